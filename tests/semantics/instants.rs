@@ -17,16 +17,29 @@ const STEP: Duration = Duration::from_micros(700);
 const INSTANTS: u32 = 24;
 
 /// A shell in a process group of its own, as a terminal starts one.
-fn shell(place: &Path, script: &str) -> Child {
-    let mut command = Command::new("env");
-    command.args(["--default-signal=INT", "bash", "-c", script]).current_dir(place);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
-    command.spawn().unwrap()
+struct Victim(Child);
+
+impl Victim {
+    fn start(place: &Path, script: &str) -> Victim {
+        let mut command = Command::new("env");
+        command.args(["--default-signal=INT", "bash", "-c", script]).current_dir(place);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+        Victim(command.spawn().unwrap())
+    }
+
+    fn send_all(&self, signal: i32) {
+        // SAFETY: kill takes two integers; the group is the one we made for this child.
+        unsafe { libc::kill(-(self.0.id() as libc::pid_t), signal) };
+    }
 }
 
-fn send_all(group: &Child, signal: i32) {
-    // SAFETY: kill takes two integers; the group is the one we made for this child.
-    unsafe { libc::kill(-(group.id() as libc::pid_t), signal) };
+impl Drop for Victim {
+    fn drop(&mut self) {
+        if let Ok(None) = self.0.try_wait() {
+            self.send_all(libc::SIGKILL);
+            let _ = self.0.wait();
+        }
+    }
 }
 
 /// Runs the script again and again on hosts a and c in turn, and sends it each signal a little
@@ -35,16 +48,16 @@ fn sweep(hosts: &Hosts, script: &str) {
     for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGKILL, libc::SIGSTOP] {
         for instant in 0..INSTANTS {
             let place = if instant % 2 == 0 { &hosts.a } else { &hosts.c };
-            let mut victim = shell(place, script);
+            let mut victim = Victim::start(place, script);
             std::thread::sleep(STEP * instant);
-            send_all(&victim, signal);
+            victim.send_all(signal);
             if signal == libc::SIGSTOP {
                 std::thread::sleep(STEP * 10);
-                send_all(&victim, libc::SIGCONT);
+                victim.send_all(libc::SIGCONT);
             }
             let mut status = None;
             eventually(&format!("{script} ends: {signal} at {instant}"), SOON, || {
-                status = victim.try_wait().unwrap();
+                status = victim.0.try_wait().unwrap();
                 status.is_some()
             });
             let has_run = status.unwrap().success();
@@ -96,6 +109,8 @@ fn l3_t6_signals_at_every_instant_leave_no_lock() {
 #[test]
 fn r4_a_claim_is_never_lost_whenever_its_process_ends() {
     let Some(hosts) = hosts("r4-instants") else { return };
+    // As the init of a container: it adopts the `mv` of a script that dies, and lives on.
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid())).unwrap();
     for name in ["jobs", "busy"] {
         fs::create_dir(hosts.a.join(name)).unwrap();
     }

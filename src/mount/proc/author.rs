@@ -4,40 +4,53 @@
 //! does it. A service that a script has started means itself. Both are children of a shell, and
 //! only what they are tells them apart.
 
-use super::processes::{name, process_of, session, with_ancestors};
+use super::processes::{group, is_being_killed, name, process_of, session, with_ancestors};
 
 /// Commands that make and move files for who runs them, or run such commands.
 const HANDS: [&str; 16] = [
     "cp", "dd", "find", "install", "ln", "mkdir", "mkfifo", "mknod", "mktemp", "mv", "rsync",
     "tee", "timeout", "touch", "truncate", "xargs",
 ];
-const SHELLS: [&str; 8] = ["ash", "bash", "busybox", "dash", "ksh", "mksh", "sh", "zsh"];
+const SHELLS: [&str; 10] =
+    ["ash", "bash", "busybox", "dash", "fish", "ksh", "mksh", "sh", "tcsh", "zsh"];
 
 /// The process that means it, if this thread makes a file: its own, or a script that it is a
-/// subshell of, or one of [`HANDS`]. `None`: it is gone. May wait for the memory of processes.
+/// subshell of, or one of [`HANDS`]. `None`: it is gone, or is being killed and tells nobody what
+/// it did. May wait for the memory of processes.
 pub fn author(thread: u32) -> Option<u32> {
     let mut author = process_of(thread)?;
     while let Some(parent) = with_ancestors(author).nth(1)
-        && session(author) == session(parent)
         && (is_hand(author) || is_subshell(author, parent))
+        && !is_adopted(author, parent)
     {
         author = parent;
     }
-    Some(author)
+    (!is_being_killed(thread)).then_some(author)
+}
+
+/// Whether whoever started it is gone, and `by` only waits for its end: an init, which in a
+/// container has the session of all others. None but a shell puts a child into another's group.
+fn is_adopted(process: u32, by: u32) -> bool {
+    let is_apart = ![Some(process), group(by)].contains(&group(process));
+    session(process) != session(by) || (is_apart && !is_shell(by))
 }
 
 fn is_hand(process: u32) -> bool {
     name(process).is_some_and(|name| HANDS.contains(&name.as_str()))
 }
 
-/// Whether a shell goes on in a child of its own, rather than run another script.
-fn is_subshell(process: u32, of: u32) -> bool {
+/// Whether a process is a shell, or a script of one. May wait for its memory.
+pub fn is_shell(process: u32) -> bool {
     let arguments = super::command_line_may_wait(process);
     let program = arguments.split(|byte| *byte == 0).next().unwrap_or_default();
     let program = program.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     let program = program.strip_prefix(b"-").unwrap_or(program);
-    let is_shell = SHELLS.iter().any(|shell| shell.as_bytes() == program);
-    is_shell && arguments == super::command_line_may_wait(of)
+    SHELLS.iter().any(|shell| shell.as_bytes() == program)
+}
+
+/// Whether a shell goes on in a child of its own, rather than run another script.
+fn is_subshell(process: u32, of: u32) -> bool {
+    is_shell(process) && super::command_line_may_wait(process) == super::command_line_may_wait(of)
 }
 
 #[cfg(test)]

@@ -111,6 +111,11 @@ pub fn session(process: u32) -> Option<u32> {
     Status::read(process)?.numbers("NSsid:").first().copied()
 }
 
+/// The process group that a process is in.
+pub fn group(process: u32) -> Option<u32> {
+    Status::read(process)?.numbers("NSpgid:").first().copied()
+}
+
 /// What a process is called: its program, as a rule.
 pub fn name(process: u32) -> Option<String> {
     field(&Status::read(process)?.0, "Name:").map(str::to_owned)
