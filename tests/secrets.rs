@@ -96,9 +96,9 @@ fn no_secret_is_in_logs_attributes_arguments_or_data_that_others_can_read() {
     let one = dir.join("restored").join(dir.strip_prefix("/").unwrap()).join("files/one");
     assert_eq!(fs::read_to_string(one).unwrap(), "one");
 
-    // What no file below that directory has.
+    // What no file below that directory has. Processes end while they are looked at.
     let shown = "getfattr -R -d -m - $a/backup $a/.keepfs 2>/dev/null
-         cat /proc/[0-9]*/cmdline | tr '\\0' ' '; cat $a/.keepfs/*";
+         (cat /proc/[0-9]*/cmdline || true) | tr '\\0' ' '; cat $a/.keepfs/*";
     let shown = cluster.try_sh(shown, SOON).out;
     assert!(shown.contains("keepfs_backup"), "it shows something");
     for (name, secret) in &secrets {
