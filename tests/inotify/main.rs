@@ -3,6 +3,7 @@
 mod faults;
 #[path = "../support/mod.rs"]
 mod support;
+mod tools;
 mod watcher;
 
 use std::collections::BTreeSet;

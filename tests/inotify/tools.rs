@@ -1,0 +1,54 @@
+//! The programs that people watch with. Each copies `f` to `$out/f` when it hears of a change.
+
+use super::support::cluster::Cluster;
+use super::support::{can_mount, eventually, has_programs};
+use std::fs;
+use std::time::Duration;
+
+const TOOLS: [(&str, &str); 6] = [
+    (
+        "inotifywait",
+        "inotifywait -qmr -e close_write,moved_to . | while read -r _; do cp f $out; done",
+    ),
+    ("tail", "tail -F f > $out/f"),
+    ("entr", "echo f | entr -n -a cp f $out"),
+    (
+        "fswatch",
+        "fswatch -l 0.1 --event Updated --event MovedTo . | while read -r _; do cp f $out; done",
+    ),
+    (
+        "lsyncd",
+        r#"echo "sync{default.rsync, source='$PWD', target='$out', delay=0, rsync={checksum=true}}" > $out.lua
+           lsyncd -nodaemon $out.lua"#,
+    ),
+    (
+        "incrond",
+        r#"mkdir $out.system $out.users; echo "$PWD IN_CLOSE_WRITE,IN_MOVED_TO,loopable=true cp $PWD/f $out" > $out.system/t
+           printf '%s\n' system_table_dir=$out.system user_table_dir=$out.users lockfile_dir=$out > $out.conf
+           incrond -n -f $out.conf"#,
+    ),
+];
+
+/// W1, W2.
+#[test]
+fn watching_programs_follow_a_file_that_another_host_writes_and_replaces() {
+    if !can_mount() || !has_programs(&TOOLS.map(|(tool, _)| tool)) {
+        return;
+    }
+    let (cluster, soon) = (Cluster::start(2), Duration::from_secs(30));
+    for (tool, script) in TOOLS {
+        let out = cluster.dir.path().join(tool);
+        cluster.sh(&format!("mkdir $a/{tool} {}; echo first > $a/{tool}/f", out.display()));
+        let _runs = cluster.background(&format!("cd $b/{tool}; out={}; {script}", out.display()));
+        let has = |line: &str| fs::read_to_string(out.join("f")).is_ok_and(|it| it.contains(line));
+        let change = |how: &str| cluster.sh(&format!("cd $a/{tool}; {how}"));
+        eventually(&format!("{tool} watches"), soon, || {
+            change("echo begun >> f; sleep 0.5");
+            has("begun")
+        });
+        change("echo appended >> f");
+        eventually(&format!("{tool} hears of a write"), soon, || has("appended"));
+        change("echo replaced > new; mv new f");
+        eventually(&format!("{tool} hears of a rename"), soon, || has("replaced"));
+    }
+}
