@@ -127,6 +127,12 @@ settings! {
     /// What may fail as a whole, and this replica with it, the largest first: a site, a rack, up to
     /// four names. Copies of backups lie as far apart as these allow.
     location: Option<String> = None, example "\"paris/rack3\"";
+    /// A bucket that speaks S3, for one more copy of all backups: https://HOST/BUCKET[/PREFIX].
+    /// Give every replica the same. Default: none.
+    bucket: Option<String> = None, example "\"https://s3.example.org/backups/keepfs\"";
+    /// For `bucket`: a file of mode 0600 with the lines AWS_ACCESS_KEY_ID=...,
+    /// AWS_SECRET_ACCESS_KEY=... and AWS_REGION=... Default: these variables, or the host's role.
+    bucket_credentials: Option<PathBuf> = None, example "\"/etc/keepfs-bucket.env\"";
     /// HOST:PORT where stock `restic` and `rustic` can back up to this replica, or a port for
     /// programs of this host alone: `keepfs backup restic NODE` says how. Default: none.
     restic_listen: Option<String> = None, example "\"8000\"";

@@ -228,3 +228,75 @@ fn a_user_mounts_without_root() {
     let made = fs::metadata(theirs.join("file")).unwrap();
     assert_eq!(std::os::unix::fs::MetadataExt::uid(&made), 65534);
 }
+
+/// P4.
+#[test]
+fn root_of_a_host_without_a_vote_can_be_made_nobody() {
+    if !can_mount() || !has_programs(&["setfattr"]) {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let guest = Guest::start(&cluster, "g", &[]);
+    let there = |script: &str| {
+        cluster.try_sh(&format!("cd {}; {script}", guest.mount.display()), Duration::from_secs(30))
+    };
+    cluster.sh("cd $a; mkdir -m 1777 open; mkdir -m 700 shut; mkdir backup/node/n
+        echo 1 | tee conf open/roots shut/file secret; chmod 600 secret
+        setfattr -n user.keepfs.root_squash -v 1 .");
+    for refused in [
+        "echo 2 > conf",
+        "rm -f conf",
+        "chmod 666 conf",
+        "mkdir new",
+        "mv open/roots open/x",
+        "cat secret",
+        "cat shut/file",
+        "ln conf open/l",
+        "touch open/own; chown 0 open/own",
+        "setfattr -x user.keepfs.root_squash .",
+        "echo full command=id > backup/node/n/strategy",
+    ] {
+        let ran = there(refused);
+        assert!(ran.err.contains("Permission denied"), "{refused}: {ran:?}");
+    }
+    let ran = there("flock conf cat conf > open/own; stat -c %u:%g open/own; rm open/own");
+    assert_eq!((ran.code, &*ran.out), (Some(0), "65534:65534\n"), "{ran:?}");
+    cluster.sh("echo 2 > $a/conf; setfattr -x user.keepfs.root_squash $a");
+    assert_eq!(there("echo 3 > conf").code, Some(0));
+}
+
+/// C1, whoever brings the entries.
+#[test]
+fn hosts_feed_each_other_and_do_without_a_feeder_that_fails() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(1, &[("KEEPFS_VISIBILITY_TIMEOUT", "5s")]);
+    let mut feeders =
+        ["f1", "f2"].map(|name| Guest::start(&cluster, name, &["--feed", "127.0.0.1:0"]));
+    let guests: Vec<_> =
+        (0..12).map(|it| Guest::start(&cluster, format!("g{it}").leak(), &[])).collect();
+    let is_fed = |guest: &&Guest| {
+        let metrics = fs::read_to_string(guest.path(".keepfs/metrics")).unwrap();
+        metrics
+            .lines()
+            .any(|it| it.starts_with("keepfs") && it.contains("fed_bytes") && !it.ends_with(" 0"))
+    };
+    let mut round = 0;
+    let mut write = || {
+        round += 1;
+        let text = format!("{round:9}\n").repeat(10_000);
+        fs::write(cluster.path(0, "large"), &text).unwrap();
+        text
+    };
+    let all_show =
+        |text: &str| guests.iter().all(|it| fs::read_to_string(it.path("large")).unwrap() == text);
+    eventually("the replica sends to eight at most", Duration::from_secs(60), || {
+        assert!(all_show(&write()));
+        guests.iter().filter(is_fed).count() >= 6
+    });
+    feeders[0].signal(libc::SIGSTOP);
+    feeders[1].kill();
+    let text = write();
+    eventually("all have it", Duration::from_secs(8), || all_show(&text));
+}

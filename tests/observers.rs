@@ -277,3 +277,17 @@ fn what_is_looked_at_for_the_first_time_is_as_new_as_it_was_when_its_change_was_
     }
     observer.stop();
 }
+
+/// P4, whatever the host itself makes of it.
+#[test]
+fn the_tree_believes_no_observer_that_root_asks() {
+    let cluster = Mounted::start(1);
+    let observer = cluster.observer("liar");
+    support::system::set_xattr(&cluster.root(0), "user.keepfs.root_squash", b"1", 0).unwrap();
+    let off = Command::RemoveXattr { ino: Ino::ROOT, name: keepfs::tree::SQUASH_XATTR.into() };
+    let unlink = Command::Unlink { parent: Ino::ROOT, name: b"ready-0"[..].into() };
+    for command in [create("roots"), off, unlink] {
+        let answer = observer.submit_and_wait(observer.wait_for_session().unwrap(), command);
+        assert_eq!(answer.unwrap_err().errno(), libc::EACCES);
+    }
+}

@@ -1,6 +1,7 @@
 //! How a file gets its name: it is written aside, synced, read back from the disk, renamed, and its
 //! directory synced. So what has its name was there, whole and right, at least once.
 
+use super::direct;
 use super::files::FileId;
 use crate::durable;
 use crate::error::Error;
@@ -8,13 +9,10 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{Advice, fadvise};
 use sha2::{Digest, Sha256};
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, BufRead};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Bytes read at a time.
-const READ_BYTES: usize = 256 << 10;
 
 /// The place for files being written.
 pub struct Aside {
@@ -88,19 +86,16 @@ impl Aside {
 
 /// The SHA-256 of what the disk has of the file, not of what memory remembers.
 pub fn digest(file: &mut File) -> io::Result<FileId> {
-    // Only advice: a filesystem without a cache may not know it.
+    // For filesystems that read through their cache in any case. Only advice: some have none.
     let forget = |file: &File| {
         let _ = fadvise(file, 0, None, Advice::DontNeed);
     };
     forget(file);
-    file.seek(SeekFrom::Start(0))?;
-    let mut digest = Sha256::new();
-    let mut buffer = vec![0; READ_BYTES];
-    loop {
-        match file.read(&mut buffer)? {
-            0 => break,
-            count => digest.update(&buffer[..count]),
-        }
+    let (mut digest, mut reader) = (Sha256::new(), direct::Reader::new(file)?);
+    while let bytes @ [_, ..] = reader.fill_buf()? {
+        let count = bytes.len();
+        digest.update(bytes);
+        reader.consume(count);
     }
     forget(file);
     Ok(FileId(digest.finalize().into()))

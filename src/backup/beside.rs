@@ -117,6 +117,12 @@ pub fn read(store: &Store, repository: FileId) -> Result<Option<Kept>, Error> {
     Ok((!manifests.is_empty()).then_some(Kept { repository, sealed, manifests }))
 }
 
+/// Where all that lies in the repository, in order.
+pub fn names(store: &Store) -> Result<BTreeSet<String>, Error> {
+    let files = files(&store.root().join(DIRECTORY))?;
+    Ok(files.iter().filter_map(|path| Some(format!("{DIRECTORY}/{}", name_of(path)?))).collect())
+}
+
 fn name_of(path: &Path) -> Option<&str> {
     path.file_name()?.to_str()
 }

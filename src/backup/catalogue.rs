@@ -138,21 +138,21 @@ impl InTree {
         }
     }
 
-    /// The newest stream that is complete, but for one, and its size.
-    fn newest_complete(&self, host: &str, but: &str) -> Result<Option<(Name, u64)>, Error> {
+    /// The manifests of streams, the newest first. One that cannot be read is none to show.
+    fn streams(&self, host: &str) -> Result<impl Iterator<Item = Manifest>, Error> {
         let mut names = self.snapshots(host)?;
-        names.sort();
-        for name in names.into_iter().rev().filter(|name| name != but) {
-            // One that cannot be read is none to show.
-            let manifest = self.manifest(host, &name).and_then(|json| Manifest::from_json(&json));
-            if let Ok(manifest) = manifest
-                && manifest.is_stream()
-                && manifest.is_complete()
-            {
-                return Ok(Some((name.into_bytes().into(), manifest.bytes)));
-            }
-        }
-        Ok(None)
+        // Names tell seconds only.
+        names.sort_by_cached_key(|name| {
+            (name.get(..20).map(str::to_owned), self.recorded(host, name).ok())
+        });
+        let read = move |name: String| Manifest::from_json(&self.manifest(host, &name).ok()?).ok();
+        Ok(names.into_iter().rev().filter_map(read).filter(Manifest::is_stream))
+    }
+
+    /// The newest stream that is whole, but for one, and its size.
+    fn newest_complete(&self, host: &str, but: &str) -> Result<Option<(Name, u64)>, Error> {
+        let found = self.streams(host)?.find(|it| it.is_whole() && it.name() != but);
+        Ok(found.map(|it| (it.name().into_bytes().into(), it.bytes)))
     }
 }
 
@@ -209,6 +209,11 @@ impl Catalogue for InTree {
             Err(Refusal::NotFound) => return Ok(None),
             Err(refusal) => return Err(refused("find `backup` in", refusal)),
         };
+        if tree.attributes(stream).is_some_and(|found| found.is_directory()) {
+            drop(tree);
+            let whole = self.streams(host)?.find(Manifest::is_whole);
+            return Ok(whole.or(self.streams(host)?.next()).map(|it| it.name()));
+        }
         Ok(tree.stream_latest(stream).and_then(|name| String::from_utf8(name.to_vec()).ok()))
     }
 
@@ -265,7 +270,7 @@ impl Catalogue for InTree {
                 name: snapshot.as_bytes().into(),
                 seen,
                 manifest: self.vault.sign(&new.to_json())?.into(),
-                shows: match new.is_stream() && !new.is_complete() {
+                shows: match new.is_stream() && !new.is_whole() {
                     true => self.newest_complete(host, snapshot)?,
                     false => None,
                 },

@@ -32,6 +32,12 @@ pub fn mend(
     }
     let (inventories, problem) = known(repository);
     let mut mended = Mended { problem, ..Mended::default() };
+    let is_at_peer = |file: &Key| inventories.iter().any(|inventory| inventory.has(file));
+    let in_bucket = match missing.iter().all(is_at_peer) {
+        true => Ok(BTreeSet::new()),
+        false => repository.in_bucket(),
+    };
+    let in_bucket = in_bucket.map_err(|error| mended.problem = Some(error)).unwrap_or_default();
     for (kind, id) in missing {
         if is_stopping() {
             break;
@@ -40,7 +46,7 @@ pub fn mend(
         if !repository.store.lacks(&(kind, id)) {
             continue;
         }
-        let fetched = match inventories.iter().any(|inventory| inventory.has(&(kind, id))) {
+        let fetched = match is_at_peer(&(kind, id)) || in_bucket.contains(&(kind, id)) {
             true => repository.fetch(kind, id),
             // Without the key nobody knows whether it is needed: whoever has that misses it too.
             false if mended.problem.is_none() && repository.key().is_err() => {

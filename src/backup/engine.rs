@@ -8,6 +8,7 @@ use super::files::{FileId, FileKind, RepositoryFile};
 use super::ledger::Key;
 use super::manifest::Packs;
 use super::repository::Repository;
+use super::strategy::Form;
 use super::tally::Tally;
 use crate::error::Error;
 use std::collections::BTreeSet;
@@ -31,8 +32,7 @@ pub struct Label {
     pub host: String,
     /// When it began.
     pub started: jiff::Timestamp,
-    /// Whether a stream is an archive of tar's, whose files shall be there as such too.
-    pub expands: bool,
+    pub form: Form,
 }
 
 /// Beside a stream in its snapshot, the directory of the files that are in it.

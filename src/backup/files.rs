@@ -40,14 +40,16 @@ impl FromStr for FileId {
 
     fn from_str(text: &str) -> Result<FileId, Error> {
         let wrong = || Error::Backup(format!("{text:?} is no name of 64 lower-case hex digits"));
-        let lower = |byte: &u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(byte);
-        if text.len() != 64 || !text.as_bytes().iter().all(lower) {
+        let mut id = [0; 32];
+        // Without a branch for each digit: directories of thousands are listed for each snapshot.
+        let is_lower =
+            |all: bool, byte: u8| all & (byte.is_ascii_digit() | matches!(byte, b'a'..=b'f'));
+        if text.len() != 64 || !text.bytes().fold(true, is_lower) {
             return Err(wrong());
         }
-        let mut id = [0; 32];
+        let value = |digit: u8| (digit & 0xf) + 9 * (digit >> 6);
         for (byte, digits) in id.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| wrong())?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| wrong())?;
+            *byte = value(digits[0]) << 4 | value(digits[1]);
         }
         Ok(FileId(id))
     }
@@ -81,6 +83,15 @@ pub enum FileKind {
 
 impl FileKind {
     pub const ALL: [FileKind; 3] = [FileKind::Pack, FileKind::Index, FileKind::Snapshot];
+
+    /// Where such a file lies in a repository.
+    pub fn path(self, id: FileId) -> String {
+        match self {
+            FileKind::Pack => format!("data/{:02x}/{id}", id.0[0]),
+            FileKind::Index => format!("index/{id}"),
+            FileKind::Snapshot => format!("snapshots/{id}"),
+        }
+    }
 
     pub fn name(self) -> &'static str {
         match self {

@@ -16,6 +16,17 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// Where a stream comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// Somebody writes the file `backup`.
+    Writer,
+    /// It is a tar of what was copied into the directory `backup`.
+    Directory,
+    /// The command of this task prints it.
+    Command(String),
+}
+
 /// How often a long stream is heard of in the log.
 const PROGRESS_EVERY: Duration = Duration::from_secs(30);
 

@@ -8,9 +8,10 @@ use super::beside;
 use super::copies::{gather, mend};
 use super::files::{FileId, FileKind, RepositoryFile};
 use super::going::Going;
-use super::manifest::Manifest;
+use super::manifest::{Holder, Manifest, State};
 use super::overview::Look;
 use super::peers::Place;
+use super::receipt::Receipt;
 use super::repository::Repository;
 use super::store::Holding;
 use crate::error::Error;
@@ -270,7 +271,40 @@ impl Keeper {
             }
             log::info!("backup of {host}: snapshot {} is here now", snapshot.short());
         }
-        repository.store.promote(snapshot).map(|()| snapshot)
+        repository.store.promote(snapshot)?;
+        if manifest.state == State::Pending {
+            self.give_receipt(repository, host, &manifest)?;
+        }
+        Ok(snapshot)
+    }
+
+    /// Becomes a holder of a snapshot that waits for more. What it needs cannot be told without the
+    /// key, so this replica vouches for all that a holder has.
+    fn give_receipt(
+        &self,
+        repository: &Repository,
+        host: &str,
+        of: &Manifest,
+    ) -> Result<(), Error> {
+        let replica = self.context.peers.me().name;
+        let is_holder = |of: &Manifest| of.holders.iter().any(|it| it.replica == replica);
+        if is_holder(of) {
+            return Ok(());
+        }
+        self.gather(repository, Some(of.snapshot))?;
+        let mut files = repository.store.missing(&[FileKind::Pack, FileKind::Index]);
+        for kind in FileKind::ALL {
+            files.extend(repository.store.list(kind)?.iter().map(|file| (kind, file.id)));
+        }
+        let Receipt { at, verified } = repository.vouch(&files)?;
+        let holder = Holder { replica: replica.clone(), at, verified };
+        let join = |manifest: &mut Manifest| {
+            if let Some(wanted) = manifest.wanted.filter(|_| !is_holder(manifest)) {
+                manifest.holders.push(holder.clone());
+                manifest.want(wanted);
+            }
+        };
+        self.context.catalogue.amend(host, &of.name(), &join).map(drop)
     }
 }
 

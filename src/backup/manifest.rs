@@ -42,7 +42,7 @@ pub struct Manifest {
     pub files: Vec<RepositoryFile>,
     /// The packs this stream added.
     pub packs: Packs,
-    /// Who had all of it, durable and verified, when the snapshot was recorded.
+    /// Who had all of it, durable and verified, when it was recorded or became complete.
     pub holders: Vec<Holder>,
     /// When all of it was last read back, and what came of that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,6 +53,12 @@ pub struct Manifest {
     /// Of a stream that a strategy's command gave: the strategy, and the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strategy: Option<String>,
+    /// Whether the stream is a tar that keepfs made of what was copied into the directory `backup`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub directory: bool,
+    /// How many holders it takes to be complete, for as long as they are fewer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wanted: Option<usize>,
     /// Somebody wants it to stay, whatever the rules say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Note>,
@@ -143,6 +149,9 @@ pub enum State {
     /// All that was to be in it is in it, as far as anybody knows.
     #[default]
     Complete,
+    /// The same, but fewer replicas have given a receipt than a strategy wants. It is read like a
+    /// complete one, and is no reason for another to go.
+    Pending,
     /// Something may be missing. It can be restored, but is never the one that is chosen, nor the
     /// last good one.
     Suspect,
@@ -155,6 +164,7 @@ impl State {
     pub fn name(self) -> &'static str {
         match self {
             State::Complete => "complete",
+            State::Pending => "pending",
             State::Suspect => "suspect",
             State::Bad => "bad",
         }
@@ -219,7 +229,22 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Whether it counts as a backup: others are restored only if they are named.
+    /// Whether all is in it: others are restored only if they are named.
+    pub fn is_whole(&self) -> bool {
+        matches!(self.state, State::Complete | State::Pending)
+    }
+
+    /// A whole one is pending until it has so many holders.
+    pub fn want(&mut self, copies: usize) {
+        if self.is_whole() {
+            let there = self.holders.len();
+            self.wanted = (there < copies).then_some(copies);
+            self.reason = self.wanted.map(|copies| format!("{there} of {copies} copies so far"));
+            self.state = if there < copies { State::Pending } else { State::Complete };
+        }
+    }
+
+    /// Whether it counts as a backup.
     pub fn is_complete(&self) -> bool {
         self.state == State::Complete
     }
@@ -227,6 +252,11 @@ impl Manifest {
     /// Whether it is of a stream, not of paths.
     pub fn is_stream(&self) -> bool {
         self.run.is_none()
+    }
+
+    /// Whether a restore of all of it gives its stream, and not a directory.
+    pub fn is_one_file(&self) -> bool {
+        self.is_stream() && !self.directory
     }
 
     /// `suspect: pg_dump failed with exit code 1`; `None` for a complete one.

@@ -20,6 +20,8 @@
 //! - `catalogue.rs` is what the tree knows, by `vault.rs` sealed and signed, `texts.rs` how it is
 //!   read there, `beside.rs` its copy for `rebuild.rs`; `peers.rs` who is asked;
 //! - `keys.rs` has passwords and recovery keys, `own.rs` the keys that only this host has;
+//! - `mirror/` keeps one more copy in a `bucket.rs`;
+//! - `mounted.rs` is what a mount asks for, `remote/` the same for hosts that are no replica;
 //! - `rest/` serves stock restics of nodes, which log in by `access.rs`.
 //!
 //! Two hosts may write streams for one NAME at the same time: both only add files under names of
@@ -31,10 +33,12 @@ mod aside;
 pub mod beside;
 mod borrowed;
 pub mod browsing;
+pub mod bucket;
 pub mod catalogue;
 mod contained;
 mod copies;
 pub mod credentials;
+mod direct;
 pub mod engine;
 pub mod entry;
 pub mod files;
@@ -45,6 +49,8 @@ mod keys;
 pub mod ledger;
 pub mod manifest;
 mod metrics;
+mod mirror;
+mod mounted;
 mod overview;
 pub mod own;
 mod pace;
@@ -54,6 +60,7 @@ mod proof;
 mod prune;
 pub mod rebuild;
 pub mod receipt;
+pub mod remote;
 mod replicate;
 pub mod repository;
 pub mod rest;
@@ -76,19 +83,16 @@ mod texts;
 mod vault;
 pub mod verify;
 
-use crate::cluster::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
 use crate::error::Error;
 use catalogue::Catalogue;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, unbounded};
+use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use engine::Engine;
-use manifest::{Manifest, State};
 use metrics::Metrics;
 use overview::Overview;
 use parking_lot::Mutex;
 use peers::{Peers, Replicas};
 use repository::Repositories;
 use std::collections::BTreeSet;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -101,9 +105,6 @@ pub use rustic::RusticEngine;
 
 /// How long a stop waits for streams that are being written to notice.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
-
-/// When to try again to record that a snapshot is no good.
-const DOUBT_AGAIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub struct BackupConfig {
@@ -118,6 +119,8 @@ pub struct BackupConfig {
     pub grace: Duration,
     /// Where this replica is; see [`peers::Place`].
     pub location: String,
+    /// Where one more copy of everything is kept, off-site.
+    pub bucket: Option<Arc<bucket::Bucket>>,
 }
 
 impl Default for BackupConfig {
@@ -128,6 +131,7 @@ impl Default for BackupConfig {
             scrub: Duration::from_secs(30 * 24 * 3600),
             grace: Duration::from_secs(7 * 24 * 3600),
             location: String::new(),
+            bucket: None,
         }
     }
 }
@@ -154,41 +158,6 @@ impl Context {
     fn is_stopping(&self) -> bool {
         self.stopping.try_recv() == Err(TryRecvError::Disconnected)
     }
-
-    /// See [`StreamStore::begin`]. `strategy`: whose command gives the stream, if one does;
-    /// `expands`: it is an archive, whose files are kept as such too.
-    fn begin(
-        self: &Arc<Self>,
-        name: &str,
-        strategy: Option<String>,
-        expands: bool,
-    ) -> io::Result<Box<dyn StreamSink>> {
-        let context = self.clone();
-        if context.is_stopping() {
-            return Err(io::Error::from_raw_os_error(libc::ESHUTDOWN));
-        }
-        if !context.catalogue.is_registered(name) {
-            return Err(io::Error::from_raw_os_error(libc::ENOENT));
-        }
-        if !context.active.lock().insert(name.to_owned()) {
-            return Err(io::Error::from_raw_os_error(libc::EBUSY));
-        }
-        let (steps, taken) = unbounded();
-        let started = jiff::Timestamp::now();
-        let stream = stream::Stream {
-            context: context.clone(),
-            host: name.to_owned(),
-            strategy,
-            expands,
-            steps: taken,
-            started,
-        };
-        if let Err(error) = spawn("backup stream", move || stream.run()) {
-            context.active.lock().remove(name);
-            return Err(io::Error::from_raw_os_error(error.errno()));
-        }
-        Ok(Box::new(intake::Sink { steps }))
-    }
 }
 
 /// The backup of one replica.
@@ -214,10 +183,13 @@ impl Backup {
         let catalogue =
             Arc::new(catalogue::InTree::new(replicas.cluster.clone(), replicas.bulk.clone()));
         let (client, root) = (replicas.runs.clone(), data.join("backup"));
+        let (bulk, cluster) = (replicas.bulk.clone(), replicas.cluster.clone());
         let engine = Arc::new(RusticEngine);
         let mut backup = Backup::with_parts(&root, catalogue, Arc::new(replicas), engine, config)?;
         backup.runs = Some(Arc::new(run::Runs::start(backup.context.clone(), client)?));
-        Ok(Arc::new(backup))
+        let backup = Arc::new(backup);
+        remote::offer(&bulk, &backup, cluster);
+        Ok(backup)
     }
 
     /// [`Backup::start`] with other parts: a tree, a network, an engine. Runs nothing by itself.
@@ -239,8 +211,10 @@ impl Backup {
         config: BackupConfig,
     ) -> Result<Backup, Error> {
         let metrics = Arc::new(Metrics::default());
-        let repositories =
-            Arc::new(Repositories::open(root, config.scrub, peers.clone(), metrics.clone())?);
+        let repositories = Arc::new(
+            Repositories::open(root, config.scrub, peers.clone(), metrics.clone())?
+                .with_bucket(config.bucket.clone()),
+        );
         let service =
             serve::Service { stores: repositories.stores.clone(), metrics: metrics.clone() };
         peers.serve(Arc::new(service));
@@ -266,6 +240,11 @@ impl Backup {
             spawn("backup scrub", move || prover.run())?,
             spawn("backup sweep", move || sweeper.run())?,
         ];
+        if let Some(bucket) = context.config.bucket.clone() {
+            // Nobody waits for its end: it may wait for another continent.
+            let mirror = mirror::Mirror::new(context.clone(), bucket);
+            spawn("backup bucket", move || mirror.run())?;
+        }
         let (running, threads) = (Mutex::new(Some(running)), Mutex::new(threads));
         Ok(Backup { context, running, threads, runs: None, restic_at: Mutex::default() })
     }
@@ -308,6 +287,11 @@ impl Backup {
         move |tally| verify::verify(&context, &target, &verify::Wanted::default(), tally)
     }
 
+    /// Whether a node's backups are for its own host alone to read (`key = host`).
+    pub fn is_private(&self, node: &str) -> bool {
+        self.context.repository(node).is_ok_and(|repository| repository.credentials.are_hosts())
+    }
+
     /// Which replica has what of which node.
     pub fn matrix(&self) -> Vec<run::matrix::Row> {
         let all = self.context.overview.all();
@@ -318,77 +302,6 @@ impl Backup {
 impl Drop for Backup {
     fn drop(&mut self) {
         self.stop();
-    }
-}
-
-impl StreamStore for Backup {
-    fn begin(&self, name: &str) -> io::Result<Box<dyn StreamSink>> {
-        let expands = self.runs.as_ref().is_some_and(|runs| runs.expands(name));
-        self.context.begin(name, None, expands)
-    }
-
-    fn check(&self, path: &str, text: &[u8], done: StreamDone<()>) {
-        match &self.runs {
-            Some(runs) => runs.check(path, text, done),
-            None => done(Ok(())),
-        }
-    }
-
-    fn order(&self, name: &str, file: &str, text: &[u8], done: StreamDone<()>) {
-        let words = std::str::from_utf8(text).map(str::trim).unwrap_or_default();
-        match &self.runs {
-            Some(runs) if file == "verify" => runs.verify(&self.context, name, words, done),
-            _ if words.is_empty() => done(Err(io::Error::from_raw_os_error(libc::EINVAL))),
-            Some(runs) if file == "restore" => runs.restore(name, words, done),
-            Some(runs) if file == "hold" => {
-                let (runs, name, words) = (runs.clone(), name.to_owned(), words.to_owned());
-                let hold = move || {
-                    let held = runs.hold(&name, &words).map(drop);
-                    done(held.map_err(|error| {
-                        log::error!("backup of {name}: cannot hold {words}: {error}");
-                        io::Error::from_raw_os_error(error.errno())
-                    }));
-                };
-                if let Err(error) = spawn("backup hold", hold) {
-                    log::error!("{error}");
-                }
-            }
-            Some(runs) => runs.ask(name, file, words, done),
-            None => done(Err(io::Error::from_raw_os_error(libc::ENOTSUP))),
-        }
-    }
-
-    fn open(&self, name: &str) -> io::Result<Box<dyn StreamSource>> {
-        let opened = source::newest(&self.context, name).and_then(|manifest| {
-            let Manifest { snapshot, bytes, .. } = manifest;
-            source::Source::open(self.context.clone(), name.to_owned(), snapshot, bytes)
-        });
-        match opened {
-            Ok(source) => Ok(Box::new(source)),
-            Err(error) => {
-                if error.errno() != libc::ENODATA {
-                    log::error!("backup of {name} cannot be read: {error}");
-                }
-                Err(io::Error::from_raw_os_error(error.errno()))
-            }
-        }
-    }
-
-    fn doubt(&self, name: &str, snapshot: &str, why: &str) {
-        log::error!("backup of {name}: {snapshot} is suspect: {why}");
-        let degrade = |manifest: &mut Manifest| manifest.degrade(State::Suspect, why);
-        while let Err(error) = self.context.catalogue.amend(name, snapshot, &degrade) {
-            log::error!("backup of {name}: that cannot be recorded: {error}");
-            let stopping = self.context.stopping.recv_timeout(DOUBT_AGAIN);
-            if error.errno() == libc::ENOENT || stopping != Err(RecvTimeoutError::Timeout) {
-                return;
-            }
-        }
-    }
-
-    fn metrics(&self) -> String {
-        let active = self.context.active.lock().len();
-        self.context.metrics.render(active) + &self.context.overview.render()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::Context;
 use super::manifest::{Manifest, timestamp};
-use super::peers::{Here, Place};
+use super::peers::{Here, InBucket, Place};
 use super::repository::Repository;
 use super::store::Holding;
 use crate::error::Error;
@@ -12,6 +12,7 @@ use crate::room;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// How often it is looked how long ago the files of a repository were read back.
@@ -20,7 +21,10 @@ const SURVEY_EVERY: Duration = Duration::from_secs(600);
 const FAILURES_MAX: usize = 100;
 
 #[derive(Default)]
-pub struct Overview(Mutex<BTreeMap<String, Standing>>);
+pub struct Overview {
+    nodes: Mutex<BTreeMap<String, Standing>>,
+    changed: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
 
 /// Of one node.
 #[derive(Clone, Debug, Default)]
@@ -58,12 +62,32 @@ pub struct Good {
 
 impl Overview {
     pub fn all(&self) -> BTreeMap<String, Standing> {
-        self.0.lock().clone()
+        self.nodes.lock().clone()
+    }
+
+    /// `tell` runs whenever this replica has something else to say of a node.
+    pub fn on_change(&self, tell: impl Fn() + Send + Sync + 'static) {
+        self.changed.get_or_init(|| Box::new(tell));
+    }
+
+    /// What the bucket has of a node, as this replica has found it.
+    pub fn set_bucket(&self, node: &str, bucket: Option<InBucket>) {
+        self.change(node, |known| known.here.bucket = bucket);
+    }
+
+    fn change(&self, node: &str, change: impl FnOnce(&mut Standing)) {
+        let mut nodes = self.nodes.lock();
+        let standing = nodes.entry(node.to_owned()).or_default();
+        let before = standing.here.clone();
+        change(standing);
+        if let Some(tell) = self.changed.get().filter(|_| standing.here != before) {
+            tell();
+        }
     }
 
     /// Forgets nodes that are not registered any more.
     pub fn keep(&self, nodes: &[String]) {
-        self.0.lock().retain(|node, _| nodes.contains(node));
+        self.nodes.lock().retain(|node, _| nodes.contains(node));
     }
 
     /// Looks at a node. `has`: whether all of a snapshot is here.
@@ -76,7 +100,7 @@ impl Overview {
         has: &dyn Fn(&str) -> bool,
         places: &[Place],
     ) -> Result<(), Error> {
-        let mut standing = self.0.lock().get(node).cloned().unwrap_or_default();
+        let mut standing = self.nodes.lock().get(node).cloned().unwrap_or_default();
         (standing.good, standing.failures) = newest(context, node)?;
         standing.copies = look.copies;
         let here = &mut standing.here;
@@ -99,13 +123,16 @@ impl Overview {
             (here.verified, here.bytes) = survey(repository)?;
             standing.surveyed = Some(Instant::now());
         }
-        self.0.lock().insert(node.to_owned(), standing);
+        self.change(node, |known| {
+            standing.here.bucket = known.here.bucket.take();
+            *known = Standing { there: known.there, ..standing };
+        });
         Ok(())
     }
 
     /// Each node's copies.
     pub fn count<'a>(&self, there: impl Iterator<Item = (&'a str, usize)>) {
-        let mut all = self.0.lock();
+        let mut all = self.nodes.lock();
         for (node, there) in there {
             if let Some(standing) = all.get_mut(node) {
                 standing.there = Some(there);
@@ -136,6 +163,12 @@ impl Overview {
             it.good.as_ref()?;
             Some(it.copies.saturating_sub(it.there?) as i64)
         });
+        gauge("queued_files", "Files that this replica has yet to fetch.", &|it| {
+            Some(it.here.missing as i64)
+        });
+        gauge("bucket_failing", "Whether this replica fails to copy to its bucket.", &|it| {
+            Some(it.here.bucket.as_ref()?.problem.is_some().into())
+        });
         gauge("failures", "Snapshots since then that are suspect or bad.", &|it| {
             Some(it.failures as i64)
         });
@@ -152,7 +185,7 @@ fn newest(context: &Context, node: &str) -> Result<(Option<Good>, usize), Error>
     for snapshot in names.into_iter().take(FAILURES_MAX) {
         let json = context.catalogue.manifest(node, &snapshot);
         match json.and_then(|json| Manifest::from_json(&json)) {
-            Ok(manifest) if manifest.is_complete() => {
+            Ok(manifest) if manifest.is_whole() => {
                 return Ok((Some(Good { snapshot, manifest }), failures));
             }
             _ => failures += 1,
@@ -171,7 +204,10 @@ fn survey(repository: &Repository) -> Result<(Option<String>, u64), Error> {
         }
     }
     let oldest = oldest.filter(|oldest| *oldest < u64::MAX);
-    let day =
-        |at| timestamp(Timestamp::from_second(at as i64).unwrap_or_default())[..10].to_owned();
     Ok((oldest.map(day), bytes))
+}
+
+/// `2026-12-24`, of seconds since 1970.
+pub fn day(at: u64) -> String {
+    timestamp(Timestamp::from_second(at as i64).unwrap_or_default())[..10].to_owned()
 }

@@ -74,6 +74,22 @@ pub struct Here {
     /// Of all its files, once in a while.
     #[serde(default)]
     pub bytes: u64,
+    /// If this replica is the one that copies them to a bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<InBucket>,
+}
+
+/// What a bucket has of a node's backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InBucket {
+    /// The bucket's.
+    pub url: String,
+    /// The newest snapshot of which all is there, and was read back.
+    pub snapshot: Option<String>,
+    /// See [`Here::verified`].
+    pub verified: Option<String>,
+    /// Why the last attempt failed.
+    pub problem: Option<String>,
 }
 
 fn is_false(value: &bool) -> bool {

@@ -35,6 +35,8 @@ pub struct Placement {
     pub copies: usize,
     /// How many must have a snapshot before it is one.
     pub enough: usize,
+    /// How many must have it before it is complete.
+    pub wanted: usize,
     /// How fast it may be sent there.
     pub bandwidths: Vec<Bandwidth>,
 }
@@ -50,6 +52,7 @@ impl Placement {
         mut places: Vec<Place>,
     ) -> Placement {
         let all = places.len();
+        let wanted = copies.unwrap_or(majority).min(all);
         let copies = copies.unwrap_or(majority.max(COPIES)).clamp(1, all.max(1));
         let mut chosen: Vec<Place> = Vec::with_capacity(all);
         while !places.is_empty() {
@@ -67,7 +70,7 @@ impl Placement {
             chosen.push(places.swap_remove(best));
         }
         let order = chosen.into_iter().map(|place| place.peer).collect();
-        Placement { order, copies, enough: copies.min(majority), bandwidths: Vec::new() }
+        Placement { order, copies, enough: copies.min(majority), wanted, bandwidths: Vec::new() }
     }
 
     /// Those that hold it.

@@ -238,7 +238,7 @@ impl Context {
         }
         let latest = catalogue.latest(node).ok().flatten();
         let is_shown = manifest.is_stream()
-            && (latest.is_none() || manifest.is_complete() && latest.is_some_and(|it| *it < *name));
+            && (latest.is_none() || manifest.is_whole() && latest.is_some_and(|it| *it < *name));
         let recorded = Recorded {
             name: name.to_owned(),
             size: is_shown.then_some(manifest.bytes),

@@ -12,7 +12,7 @@
 //! disk hangs, or that has years of backups to catch up with, would hold up the writer. Its own
 //! keeper fetches what it lacks.
 
-use super::files::{FileKind, RepositoryFile};
+use super::files::{FileId, RepositoryFile};
 use super::ledger::Key;
 use super::peers::Peer;
 use super::placement::Placement;
@@ -21,7 +21,7 @@ use super::repository::{Repository, TRIES};
 use crate::error::Error;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::{Condvar, Mutex};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ pub struct Replication {
     tell: Sender<Word>,
     answers: Receiver<Word>,
     /// The snapshots that were here before.
-    seen: Vec<RepositoryFile>,
+    seen: BTreeSet<FileId>,
 }
 
 /// The peers that nobody has asked yet, the best first.
@@ -71,7 +71,7 @@ impl Replication {
         me: &Peer,
     ) -> Result<Replication, Error> {
         let (tell, answers) = unbounded();
-        let seen = repository.store.list(FileKind::Snapshot)?;
+        let seen = repository.store.snapshots()?;
         repository.store.writes();
         repository.store.pace().limit(&placement.bandwidths);
         let mut replication = Replication {
@@ -129,7 +129,7 @@ impl Replication {
         let store = &self.repository.store;
         let _alone = store.going().receipts.write();
         // Somebody else's may rely on it.
-        if store.list(FileKind::Snapshot).is_ok_and(|now| now == self.seen) {
+        if store.snapshots().is_ok_and(|now| now == self.seen) {
             for file in added {
                 if let Err(error) = store.remove(file.kind, file.id) {
                     log::warn!("backup: {error}");
@@ -169,6 +169,7 @@ impl Replication {
         asked.retain(|peer| copies.iter().all(|copy| copy.peer != *peer));
         let late = || Err(Error::Backup("it is late, and will fetch the rest by itself".into()));
         copies.extend(asked.into_iter().map(|peer| Copy { peer, receipt: late() }));
+        copies.sort_by(|one, other| one.peer.name.cmp(&other.peer.name));
         copies
     }
 }

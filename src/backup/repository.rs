@@ -8,7 +8,9 @@ mod repositories;
 pub use repositories::Repositories;
 
 use super::borrowed::Borrowed;
+use super::bucket::{self, Bucket};
 use super::credentials::Credentials;
+use super::direct;
 use super::files::{FileId, FileKind};
 use super::ledger::Key;
 use super::metrics::Metrics;
@@ -37,6 +39,7 @@ pub struct Repository {
     pub credentials: Credentials,
     pub store: Arc<Store>,
     peers: Arc<dyn Peers>,
+    bucket: Option<Arc<Bucket>>,
     metrics: Arc<Metrics>,
     borrowed: Borrowed,
     /// Who gave the last file: asked first for the next.
@@ -138,7 +141,8 @@ impl Repository {
         })
     }
 
-    /// Lets `take` have a file, from one peer after the other until one's is right.
+    /// Lets `take` have a file, from one peer after the other until one's is right; from the bucket
+    /// last.
     fn ask_for(
         &self,
         kind: FileKind,
@@ -172,6 +176,17 @@ impl Repository {
                 Err(error) => problems.push(format!("{}: {error}", peer.name)),
             }
         }
+        if let Some(bucket) = &self.bucket {
+            let found = bucket.get(&bucket::object(self.id(), &kind.path(id)));
+            match found.and_then(|(content, _)| take(content.len() as u64, &mut &*content)) {
+                Ok(()) => {
+                    log::info!("backup: {} {} came from {}", kind.name(), id.short(), bucket.url());
+                    return Ok(());
+                }
+                Err(error) if is_local(&error) => return Err(NotFetched::Here(error)),
+                Err(error) => problems.push(error.to_string()),
+            }
+        }
         let problems = problems.join("; ");
         let problem = format!("no peer gives {} {id}: {problems}", kind.name());
         Err(NotFetched::There(Error::Backup(problem)))
@@ -202,6 +217,12 @@ impl Repository {
         self.peers.others().into_iter().map(ask).collect()
     }
 
+    /// The files that the bucket has; none if there is none.
+    pub fn in_bucket(&self) -> Result<BTreeSet<Key>, Error> {
+        let Some(bucket) = &self.bucket else { return Ok(BTreeSet::new()) };
+        Ok(bucket.list(self.id())?.keys().filter_map(|name| bucket::file_named(name)).collect())
+    }
+
     /// The key files that a peer has; none if it holds no copy.
     pub fn keys_of(&self, peer: &Peer) -> Result<BTreeSet<FileId>, Error> {
         let name = Name::Keys { repository: self.id() };
@@ -218,7 +239,8 @@ impl Repository {
     /// Gives a peer a file: verified and durable there once this returns.
     pub fn push(&self, peer: &Peer, (kind, id): Key) -> Result<(), Error> {
         let (content, length) = self.store.open_file(kind, id)?;
-        let mut content = Paced { data: content, pace: self.store.pace() };
+        let data = direct::Reader::new(&content).map_err(Error::file("read", kind.path(id)))?;
+        let mut content = Paced { data, pace: self.store.pace() };
         let name = Name::File { repository: self.id(), kind, id };
         self.peers
             .push(peer.id, &name, length, &mut content)

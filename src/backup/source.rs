@@ -36,7 +36,7 @@ pub fn newest(context: &Context, host: &str) -> Result<Manifest, Error> {
     };
     let manifest = Manifest::from_json(&catalogue.manifest(host, &latest)?)?;
     context.repository(host)?.key()?;
-    match manifest.complaint() {
+    match manifest.complaint().filter(|_| !manifest.is_whole()) {
         None => Ok(manifest),
         Some(why) => Err(Error::Backup(format!(
             "{host} has no complete stream, and {latest} is {why}; `keepfs backup restore \

@@ -14,9 +14,11 @@
 //!    snapshots, and a damaged file once there is a good one in its place.
 
 mod keys;
+mod listing;
 mod locks;
 
 use super::aside::{Aside, digest, make_directory, sync_directory};
+use super::direct;
 use super::files::{FileId, FileKind, RepositoryFile};
 use super::going::Going;
 use super::ledger::{self, Ledger};
@@ -25,14 +27,11 @@ use crate::durable;
 use crate::error::Error;
 use crate::room;
 use std::fs::{self, File, Metadata};
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Bytes of a peer's file that are written at a time.
-const WRITE_BYTES: usize = 128 << 10;
 
 const DIRECTORIES: [&str; 6] = ["data", "index", "keys", "locks", "pending", "snapshots"];
 
@@ -81,50 +80,6 @@ impl Store {
     /// What shall leave it.
     pub fn going(&self) -> &Going {
         &self.going
-    }
-
-    /// All files of one kind; snapshots with those not recorded yet.
-    pub fn list(&self, kind: FileKind) -> Result<Vec<RepositoryFile>, Error> {
-        Ok(self.survey(kind)?.into_iter().map(|held| held.file).collect())
-    }
-
-    /// [`Store::list`], with what is known of each.
-    pub fn survey(&self, kind: FileKind) -> Result<Vec<Held>, Error> {
-        let mut found = Vec::new();
-        match kind {
-            FileKind::Index => self.list_into("index", kind, &mut found)?,
-            FileKind::Snapshot => {
-                // In this order: one that is promoted meanwhile is seen at least once.
-                self.list_into("pending", kind, &mut found)?;
-                self.list_into("snapshots", kind, &mut found)?;
-            }
-            FileKind::Pack => {
-                for entry in self.entries("data")? {
-                    if let Some(name) = entry.file_name().to_str().filter(|name| name.len() == 2) {
-                        self.list_into(&format!("data/{name}"), kind, &mut found)?;
-                    }
-                }
-            }
-        }
-        found.sort();
-        found.dedup_by_key(|held| held.file.id);
-        Ok(found)
-    }
-
-    /// The snapshots not recorded yet.
-    pub fn pending(&self) -> Result<Vec<RepositoryFile>, Error> {
-        self.snapshots_in("pending")
-    }
-
-    /// The recorded snapshots.
-    pub fn counted(&self) -> Result<Vec<RepositoryFile>, Error> {
-        self.snapshots_in("snapshots")
-    }
-
-    fn snapshots_in(&self, directory: &str) -> Result<Vec<RepositoryFile>, Error> {
-        let mut found = Vec::new();
-        self.list_into(directory, FileKind::Snapshot, &mut found)?;
-        Ok(found.into_iter().map(|held| held.file).collect())
     }
 
     /// How long ago a file arrived; a snapshot, in `pending/`.
@@ -206,11 +161,7 @@ impl Store {
         data: &mut dyn Read,
     ) -> Result<(), Error> {
         self.put(kind, id, length, &mut |file| {
-            let mut file = BufWriter::with_capacity(WRITE_BYTES, file);
-            let data = room::Coming::new(data, &self.root);
-            let whole = io::copy(&mut data.take(length), &mut file)?;
-            file.flush()?;
-            if whole == length { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+            direct::write(file, length, &mut room::Coming::new(data, &self.root))
         })
     }
 
@@ -325,12 +276,7 @@ impl Store {
     }
 
     fn settled(&self, kind: FileKind, id: FileId) -> PathBuf {
-        let name = id.to_string();
-        match kind {
-            FileKind::Pack => self.root.join("data").join(&name[..2]).join(&name),
-            FileKind::Index => self.root.join("index").join(&name),
-            FileKind::Snapshot => self.root.join("snapshots").join(&name),
-        }
+        self.root.join(kind.path(id))
     }
 
     /// Where a new file goes.
@@ -343,37 +289,6 @@ impl Store {
 
     fn damaged(&self, id: FileId) -> PathBuf {
         self.root.join("damaged").join(id.to_string())
-    }
-
-    fn entries(&self, name: &str) -> Result<Vec<fs::DirEntry>, Error> {
-        let directory = self.root.join(name);
-        let entries = match fs::read_dir(&directory) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            other => other.and_then(Iterator::collect),
-        };
-        entries.map_err(Error::file("list", directory))
-    }
-
-    /// Adds the files of one directory. Names that are no ids are others' (restic's temporary
-    /// files).
-    fn list_into(&self, name: &str, kind: FileKind, found: &mut Vec<Held>) -> Result<(), Error> {
-        for entry in self.entries(name)? {
-            let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
-                continue;
-            };
-            match entry.metadata() {
-                Ok(metadata) => found.push(self.held(kind, id, &metadata)),
-                // Promoted or forgotten since the directory was read.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(Error::file("look at", entry.path())(error)),
-            }
-        }
-        Ok(())
-    }
-
-    fn held(&self, kind: FileKind, id: FileId, metadata: &Metadata) -> Held {
-        let file = RepositoryFile { kind, id, size: metadata.len() };
-        Held { file, proven: self.ledger.proven((kind, id), metadata) }
     }
 }
 

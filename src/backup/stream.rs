@@ -15,12 +15,13 @@ use super::Context;
 use super::catalogue::{NotRecorded, Recorded};
 use super::engine::{Archived, Follower, Label};
 use super::files::{FileKind, RepositoryFile};
-use super::intake::{End, Intake, Step, Witness, refuse};
+use super::intake::{End, Intake, Origin, Step, Witness, refuse};
 use super::manifest::{Holder, Kind, Manifest, Packs, State, timestamp};
 use super::receipt::Receipt;
 use super::replicate::{Copy, Queue, Replication};
 use super::repository::Repository;
 use super::run;
+use super::strategy::Form;
 use crate::cluster::streams::{Kept, StreamDone};
 use crate::error::Error;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
@@ -35,10 +36,8 @@ use std::time::Instant;
 pub struct Stream {
     pub context: Arc<Context>,
     pub host: String,
-    /// The strategy whose command gives it; see [`Manifest::strategy`].
-    pub strategy: Option<String>,
-    /// Whether it is an archive, whose files are kept as such too.
-    pub expands: bool,
+    pub origin: Origin,
+    pub form: Form,
     pub steps: Receiver<Step>,
     pub started: Timestamp,
 }
@@ -86,7 +85,7 @@ impl Stream {
         match stored {
             Ok(stored) => {
                 self.report(&stored);
-                let flaw = stored.manifest.reason;
+                let flaw = stored.manifest.reason.clone().filter(|_| !stored.manifest.is_whole());
                 (stored.done)(Ok(Kept { snapshot: stored.name, flaw }));
             }
             Err(error) => {
@@ -118,8 +117,8 @@ impl Stream {
         let places = context.places();
         let placement = context.placement(&self.host, repository.id(), Some(&me), places)?;
         let replication = Replication::start(&repository, &placement, &me)?;
-        let Stream { started, expands, .. } = *self;
-        let label = Label { host: self.host.clone(), started, expands };
+        let Stream { started, form, .. } = *self;
+        let label = Label { host: self.host.clone(), started, form };
         let progress = Arc::new(Progress {
             added: Mutex::default(),
             to_peers: replication.queue(),
@@ -147,7 +146,8 @@ impl Stream {
             repository.store.forget_pending(archived.id)?;
             Err(error)
         })?;
-        let manifest = self.manifest(&repository, &archived, &witness.lock(), files, holders);
+        let mut manifest = self.manifest(&repository, &archived, &witness.lock(), files, holders);
+        manifest.want(placement.wanted);
         let name = self.record(&repository, &manifest)?;
         match witness.lock().end.take() {
             Some(End::Finished(done)) => Ok(Stored { name, manifest, done }),
@@ -227,7 +227,12 @@ impl Stream {
             holders,
             verified: None,
             run: None,
-            strategy: self.strategy.clone(),
+            strategy: match &self.origin {
+                Origin::Command(strategy) => Some(strategy.clone()),
+                Origin::Writer | Origin::Directory => None,
+            },
+            directory: self.origin == Origin::Directory,
+            wanted: None,
             held: None,
             going: None,
         }
@@ -238,7 +243,7 @@ impl Stream {
         let catalogue = &self.context.catalogue;
         let last = catalogue.latest(&self.host).ok()??;
         let json = catalogue.manifest(&self.host, &last).ok()?;
-        let before = Manifest::from_json(&json).ok().filter(Manifest::is_complete)?.bytes;
+        let before = Manifest::from_json(&json).ok().filter(Manifest::is_whole)?.bytes;
         let (size_text, before_text) = (run::bytes(size), run::bytes(before));
         (size < before / 2)
             .then(|| format!("{size_text} are less than half of the {before_text} that {last} has"))
@@ -248,8 +253,7 @@ impl Stream {
     fn record(&self, repository: &Repository, manifest: &Manifest) -> Result<String, Error> {
         let name = manifest.name();
         // What is no good is only shown if there is nothing else.
-        let is_shown =
-            manifest.is_complete() || self.context.catalogue.latest(&self.host)?.is_none();
+        let is_shown = manifest.is_whole() || self.context.catalogue.latest(&self.host)?.is_none();
         let size = is_shown.then_some(manifest.bytes);
         let snapshot = Recorded { name: name.clone(), size, manifest: manifest.to_json() };
         match self.context.catalogue.record(&self.host, snapshot) {

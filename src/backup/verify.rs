@@ -67,7 +67,7 @@ pub(super) fn verify(
     let opened = context.look_into(target)?;
     let sample = wanted.sample.filter(|_| opened.manifest.bytes > SMALL);
     let levels = sample.map_or(Levels::All, Levels::Sample);
-    let is_stream = target.path.is_none() && opened.manifest.is_stream();
+    let is_stream = target.path.is_none() && opened.manifest.is_one_file();
     let check = wanted.check.as_deref().filter(|_| is_stream);
     let check =
         check.map(|check| Check::start(&target.node, &opened.snapshot, check)).transpose()?;

@@ -6,17 +6,24 @@ mod restore;
 mod show;
 
 use super::control::{Daemon, Ran};
+use super::site::Site;
 use crate::error::Error;
+use crate::observer::Guest;
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Look after backups, and get files back.
 ///
-/// Each command speaks to a daemon of this host, as root or as the user that runs it. Exit code 0
-/// says that all is well, 1 that it is not: a run that failed, a restore that lacks a file, a node
-/// whose last backup is no good.
+/// Each command speaks to a daemon of this host, as root or as the user that runs it; with
+/// --cluster to a replica elsewhere, but for those about keys. Exit code 0 says that all is well, 1
+/// that it is not: a run that failed, a restore that lacks a file, a node whose last backup is no
+/// good.
 #[derive(clap::Args)]
+#[command(mut_args = |it| match it.get_id().as_str() {
+    "cluster" | "state" | "host_name" => it.global(true),
+    _ => it,
+})]
 #[command(after_help = "\
 Examples:
   keepfs backup status                           how the backups of all nodes stand
@@ -32,6 +39,8 @@ pub struct Args {
     /// The daemon to ask: its name, data directory, mount or socket [default: the only one here].
     #[arg(long, global = true, value_name = "WHERE")]
     at: Option<PathBuf>,
+    #[command(flatten)]
+    site: Site,
     /// Print JSON.
     #[arg(long, global = true)]
     json: bool,
@@ -116,6 +125,10 @@ Examples:
     ///
     /// Exits with 1 if a replica has not all of the newest complete snapshot, or there is none.
     Matrix,
+    /// Say what is wrong in strategies, and why texts for them were refused: file, line, reason.
+    ///
+    /// Exits with 1 if there is anything to say. A refusal is told until that file is written anew.
+    Check,
     RebuildCatalog(rebuild::Args),
     Password(keys::Password),
     RecoveryKey(keys::RecoveryKey),
@@ -124,7 +137,12 @@ Examples:
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let daemon = Daemon::find(args.at.as_deref())?;
+    let daemon = match args.at.is_none() && args.site.is_remote() {
+        true => {
+            args.site.known(Guest::Reader).map(|it| Daemon::Afar(it.replicas, it.certificate))?
+        }
+        false => Daemon::find(args.at.as_deref())?,
+    };
     let is_well = match &args.verb {
         Verb::Status { node } => show::status(&daemon, node.as_deref(), args.json)?,
         Verb::List { node } => show::list(&daemon, node.as_deref(), args.json)?,
@@ -139,6 +157,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         Verb::Drill { node } => order(&daemon, "backup.drill", node, "yes", args.json)?,
         Verb::Verify { target } => show::verify(&daemon, target, args.json)?,
         Verb::RebuildCatalog(how) => rebuild::run(&daemon, how, args.json)?,
+        Verb::Check => show::check(&daemon, args.json)?,
         Verb::Matrix => show::matrix(&daemon, args.json)?,
         Verb::Password(what) => keys::password(&daemon, what, args.json).map(|()| true)?,
         Verb::RecoveryKey(what) => keys::recovery_key(&daemon, what, args.json).map(|()| true)?,

@@ -34,6 +34,9 @@ pub fn run(config: &Config) -> Result<ExitCode, Error> {
         }
         Err(error) => complain(&error),
     }
+    if let Err(error) = super::daemon::bucket(config) {
+        complain(&error);
+    }
     if let Err(error) = mounted::options(config) {
         complain(&error);
     }

@@ -7,6 +7,7 @@ use super::memory::Memory;
 use super::mounted::{self, Mounts};
 use super::reload::Settings;
 use super::{logging, mounts, signals};
+use crate::backup::bucket::Bucket;
 use crate::backup::peers::{Peer, Replicas};
 use crate::backup::rest::Place;
 use crate::backup::{Backup, BackupConfig, run};
@@ -17,7 +18,9 @@ use crate::mount::MountHandle;
 use crate::node::Node;
 use crate::panics;
 use crossbeam_channel::{Receiver, select};
-use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+use rustix::process::{
+    DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit,
+};
 use signal_hook::consts::SIGHUP;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,6 +29,8 @@ use std::time::Duration;
 
 /// How often a replica that nobody stops is asked whether it stopped by itself.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How many a replica asks for.
+const DESCRIPTORS: u64 = 16_384;
 
 /// Runs one replica until it is asked to stop (`Ok`) or cannot go on. `announce` runs once it is
 /// mounted.
@@ -41,6 +46,7 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
     panics::end_the_process();
     let mut memory = Memory::new();
     leave_no_core();
+    allow_descriptors();
     let stop = signals::stop_requests()?;
     let outcome = run_once(&mut settings, &stop, &mut memory, &announce);
     match outcome {
@@ -84,7 +90,8 @@ fn serve(
     let _pid_file = PidFile::write(node.data())?;
     let (scrub, grace) = (config.scrub.0, config.grace.0);
     let location = config.location.clone().unwrap_or_default();
-    let how = BackupConfig { scrub, grace, location, ..BackupConfig::default() };
+    let bucket = bucket(config)?.map(Arc::new);
+    let how = BackupConfig { scrub, grace, location, bucket, ..BackupConfig::default() };
     let backup = Backup::start(replicas(node), node.data(), how)?;
     if let Some(address) = &config.restic_listen {
         backup.serve_restic(Place::bind(address, config.restic_certificate.as_deref())?)?;
@@ -115,6 +122,12 @@ fn serve(
     drop(control);
     backup.stop();
     outcome
+}
+
+/// The bucket of these settings, if they name one.
+pub fn bucket(config: &config::Config) -> Result<Option<Bucket>, Error> {
+    let credentials = config.bucket_credentials.as_deref();
+    config.bucket.as_deref().map(|url| Bucket::new(url, credentials)).transpose()
 }
 
 /// Until a signal or the end of the node.
@@ -155,6 +168,13 @@ fn watch(
 /// other process of the same user may look into it (root may).
 pub fn leave_no_core() {
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+}
+
+/// The usual 1,024 descriptors are fewer than hosts may follow a replica.
+fn allow_descriptors() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let current = current.map(|now| now.max(DESCRIPTORS.min(maximum.unwrap_or(u64::MAX))));
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
 /// `DATA/pid`, there while the daemon runs.

@@ -28,7 +28,8 @@ pub fn is_cluster(source: &str) -> bool {
 pub fn arguments(text: &str, options: &mut Options) -> Vec<String> {
     let is_own = |option: &mut String| {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        name == "relaxed" || (["name", "state", "cache"].contains(&name) && !value.is_empty())
+        name == "relaxed"
+            || (["name", "state", "cache", "feed"].contains(&name) && !value.is_empty())
     };
     let own: Vec<String> = options.others.extract_if(.., is_own).collect();
     let is_common = |option: &&str| !own.iter().chain(&options.others).any(|other| other == option);

@@ -2,7 +2,7 @@
 
 use super::site::observing;
 use super::{daemon, logging, mounted, mounts, signals};
-use crate::backup::browsing::ManifestsOnly;
+use crate::backup::remote::Remote;
 use crate::config::{self, Config, Flags};
 use crate::error::Error;
 use crate::mount::options::Options;
@@ -53,6 +53,10 @@ pub struct Args {
     /// it starts can be read all the same.
     #[arg(long, value_name = "DIR")]
     cache: Option<PathBuf>,
+    /// Listen at this address of this host, and pass large changes on to up to eight other hosts:
+    /// where many follow a replica, they find it by themselves.
+    #[arg(long, value_name = "HOST:PORT")]
+    feed: Option<String>,
     /// `relaxed`: no other host's change waits until it shows here; and `ro`, `uid=`, `gid=`,
     /// `umask=`, `subtree=/DIR` and others, as in /etc/fstab.
     #[arg(short = 'o', value_name = "OPTION,...")]
@@ -88,7 +92,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let state = State::open(&state)?;
     let observer = Observer::start(follow(args, &config, &state, relaxed)?)?;
     let mut how = mounted::how_to_mount(&mount, options, config.inotify);
-    how.snapshots = Some(Arc::new(ManifestsOnly));
+    let caller = observer.clone();
+    let dial = Arc::new(move |service: &str| caller.call(service));
+    let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial));
+    how.streams = Some(backups.clone());
+    how.snapshots = Some(backups);
+    how.spool = Some(state.path().join("spool"));
     let outcome = serve(how, &state, &observer, &stop);
     observer.stop();
     outcome.map(|()| ExitCode::SUCCESS)
@@ -122,7 +131,7 @@ fn follow(
     replicas.extend(given);
     let guest = if relaxed { Guest::RelaxedMount } else { Guest::Mount };
     let known = observing(config, Arc::new(certificate), replicas, guest, state.path());
-    Ok(ObserverConfig { cache: args.cache.clone(), ..known })
+    Ok(ObserverConfig { cache: args.cache.clone(), feeds: args.feed.clone(), ..known })
 }
 
 /// Until a signal, or the end of the mount.

@@ -99,6 +99,7 @@ impl Mounts {
         let mut how = how_to_mount(point, options, self.inotify);
         how.streams = Some(Arc::clone(&self.backup) as Arc<dyn StreamStore>);
         how.snapshots = Some(Arc::clone(&self.backup) as Arc<dyn SnapshotStore>);
+        how.spool = Some(self.node.data().join("backup/spool"));
         Mount::start(client, how)
     }
 

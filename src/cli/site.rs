@@ -92,7 +92,8 @@ impl Site {
         Ok(Some(remote))
     }
 
-    pub fn attach(&self, changes: bool) -> Result<Remote, Error> {
+    /// Who this host is to the cluster that is meant, and where that is.
+    pub fn known(&self, guest: Guest) -> Result<ObserverConfig, Error> {
         let flags = Flags::default().set("name", self.name.as_ref());
         let config = Config::of_process(None, flags)?;
         let cluster = self.cluster().unwrap_or_default();
@@ -100,8 +101,12 @@ impl Site {
             Some(state) => state.clone(),
             None => config::default_data(Path::new("client"))?,
         };
+        known_as(&cluster, &config, &state, guest)
+    }
+
+    pub fn attach(&self, changes: bool) -> Result<Remote, Error> {
         let guest = if changes { Guest::Process } else { Guest::Reader };
-        let observer = Observer::start(known_as(&cluster, &config, &state, guest)?)?;
+        let observer = Observer::start(self.known(guest)?)?;
         while !observer.wait_until_ready(LOOK_EVERY)? {}
         let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());
         let owner = Owner { uid, gid, umask: umask() };
@@ -151,6 +156,7 @@ pub fn observing(
         session_timeout: config.session_timeout.0,
         visibility_timeout: config.visibility_timeout.0,
         cache: None,
+        feeds: None,
         data: data.to_owned(),
     }
 }

@@ -101,8 +101,13 @@ impl Files {
     }
 
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let is_nobody = self.cluster.squashes(self.owner.uid);
         let tree = self.cluster.tree();
-        tree.read(there(&tree, path, true)?, 0, usize::MAX).map_err(refused)
+        let ino = there(&tree, path, true)?;
+        if is_nobody && !tree.opens_for_nobody(ino, true, false) {
+            return Err(refused(Refusal::Squashed));
+        }
+        tree.read(ino, 0, usize::MAX).map_err(refused)
     }
 
     /// A directory's entries, in the order of their names; tickets in that of their queue.
@@ -265,7 +270,10 @@ impl Files {
         }
     }
 
-    fn ask(&self, command: Command) -> io::Result<Reply> {
+    fn ask(&self, mut command: Command) -> io::Result<Reply> {
+        if self.cluster.squashes(self.owner.uid) {
+            self.cluster.tree().squash(&mut command).map_err(refused)?;
+        }
         let session = self.cluster.wait_for_session().map_err(failed)?;
         let answer: Answer = self.cluster.submit_and_wait(session, command);
         answer.map_err(failed)

@@ -56,6 +56,16 @@ pub trait Audience: Send + Sync {
 /// The cluster, as one client of it sees it: a tree to read, a session to change it in, and what
 /// changes.
 pub trait Cluster: Send + Sync {
+    /// Whether this host has no vote: its root may be nobody ([`Tree::squashes_root`]).
+    fn is_observer(&self) -> bool {
+        false
+    }
+
+    /// Whether this user of this host is root, and is taken for nobody. Reads the tree.
+    fn squashes(&self, uid: u32) -> bool {
+        uid == 0 && self.is_observer() && self.tree().squashes_root()
+    }
+
     /// The tree as far as it is applied here. Hold it for microseconds: `apply` waits.
     fn tree(&self) -> RwLockReadGuard<'_, Tree>;
 

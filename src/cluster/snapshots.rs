@@ -5,6 +5,7 @@
 
 use super::streams::StreamSource;
 use crate::tree::Kind;
+use bincode::{Decode, Encode};
 use std::io;
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub fn manifest_name(directory: &str) -> Option<String> {
 }
 
 /// A snapshot, as the tree names it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Snapshot {
     /// The registered host.
     pub node: String,
@@ -54,7 +55,7 @@ pub type DirectoryId = [u8; 32];
 pub type Listing = Arc<[SnapshotEntry]>;
 
 /// A file, directory or other in a snapshot, with all that makes it up but its bytes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Encode, Decode)]
 pub struct SnapshotEntry {
     /// Any bytes.
     pub name: Vec<u8>,

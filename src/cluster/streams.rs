@@ -1,19 +1,29 @@
 //! What the mount needs of a place for backup streams; `backup/` is that place.
 
+use bincode::{Decode, Encode};
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 /// Files of a registered host that stand for what can be done with its backups.
-pub const ORDERS: [&str; 6] = ["run", "prune", "hold", "verify", "drill", RESTORE];
+pub const ORDERS: [&str; 7] = ["run", "prune", "hold", "verify", "drill", RESTORE, COMMIT];
 /// Of these, the one that writes files on the host itself: only for who may do that anyway.
 pub const RESTORE: &str = "restore";
+/// And the one that the mount carries out itself: what it has in a directory `backup` is stored.
+pub const COMMIT: &str = "commit";
 
 /// The outcome of one step, told on a thread of the store's.
 pub type StreamDone<T> = Box<dyn FnOnce(io::Result<T>) + Send>;
 
+/// Begins a step, and waits for its outcome.
+pub fn wait<T: Send + 'static>(begin: impl FnOnce(StreamDone<T>)) -> io::Result<T> {
+    let (tell, told) = crossbeam_channel::bounded(1);
+    begin(Box::new(move |result| drop(tell.send(result))));
+    told.recv().unwrap_or_else(|_| Err(io::Error::from_raw_os_error(libc::EIO)))
+}
+
 /// What a stream has become.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Kept {
     /// The snapshot's name.
     pub snapshot: String,
@@ -33,6 +43,11 @@ pub fn fate(status: ExitStatus) -> String {
 pub trait StreamStore: Send + Sync {
     /// A new stream for host `name` (the directory's name). One at a time for each host: EBUSY.
     fn begin(&self, name: &str) -> io::Result<Box<dyn StreamSink>>;
+    /// The same for a tar of what was copied into the directory `backup`: its files are what
+    /// counts.
+    fn begin_directory(&self, _name: &str) -> io::Result<Box<dyn StreamSink>> {
+        Err(io::Error::from_raw_os_error(libc::ENOTSUP))
+    }
     /// The newest snapshot's bytes (ENODATA if there is none), from here or a peer's copy.
     fn open(&self, name: &str) -> io::Result<Box<dyn StreamSource>>;
     /// Carries out what was written into `/backup/node/NAME/FILE`, one of [`ORDERS`], on whichever

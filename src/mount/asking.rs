@@ -3,7 +3,7 @@
 use crate::cluster::{Answer, Done, Failure};
 use crate::mount::waiting::owed::Debt;
 use crate::mount::{Caller, Mount, answer_empty, kernel};
-use crate::tree::{Command, Ino, Refusal, Reply, SessionId};
+use crate::tree::{Command, Ino, NewNode, Refusal, Reply, SessionId};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -105,10 +105,20 @@ impl Mount {
         self: &Arc<Self>,
         by: Caller,
         checked: Option<SessionId>,
-        command: Command,
+        mut command: Command,
         then: impl FnOnce(&Arc<Mount>, Result<Reply, Failure>) + Send + 'static,
         undo: impl FnOnce(&Arc<Mount>, Answer) + Send + 'static,
     ) {
+        // Without a pid it is the kernel, which goes on with what somebody was let begin.
+        let admitted = match by.pid != 0 && self.cluster.squashes(by.uid) {
+            true => self.cluster.tree().squash(&mut command),
+            false => Ok(()),
+        };
+        let delivery = match admitted.and_then(|()| self.delivery_by(by, &command)) {
+            Ok(delivery) => delivery,
+            Err(refusal) => return then(self, Err(Failure::Refused(refusal))),
+        };
+        let is_file = matches!(&command, Command::Create(it) if it.node == NewNode::File);
         let coming = self.coming_by(&command);
         if by.pid == 0 && coming.as_ref().is_some_and(|coming| coming.terms.bound) {
             // Nobody would hear of its end.
@@ -122,6 +132,12 @@ impl Mount {
                 Ok(_) => mount.showing.doubts.succeeded(before, || mount.cluster.tree().zxid()),
                 Err(failure) => mount.showing.doubts.failed(*failure),
             }
+            if let (Some(at_work), Ok(Reply::Created { ino, .. })) = (&delivery, &answer)
+                && is_file
+            {
+                mount.view.spooled.add(*ino, at_work.spool());
+            }
+            drop(delivery);
             if let Err(late) = owed.answer(answer) {
                 mount.showing.doubts.came_late();
                 made.iter().for_each(|made| mount.undo_coming(made, &late));

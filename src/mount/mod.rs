@@ -21,6 +21,7 @@
 mod adapter;
 mod asking;
 pub mod control;
+mod delivery;
 mod ephemeral;
 mod handles;
 mod kernel;
@@ -32,6 +33,7 @@ pub mod proc;
 pub mod replay;
 mod setup;
 mod snapshots;
+mod spool;
 mod stream;
 mod tickets;
 mod view;
@@ -62,6 +64,8 @@ pub struct MountConfig {
     pub threads: usize,
     /// Where backup streams go; without it, `backup` files cannot be opened (ENOTSUP).
     pub streams: Option<Arc<dyn StreamStore>>,
+    /// Where files wait that are copied into a directory `backup`; without it, none can be (EPERM).
+    pub spool: Option<PathBuf>,
     /// What is in the snapshots of backups; without it, their manifests are shown.
     pub snapshots: Option<Arc<dyn SnapshotStore>>,
     /// The `keepfs` program, whose verb `replay` has `inotify` tell of other hosts' changes.
@@ -76,6 +80,7 @@ impl MountConfig {
             options: Options::default(),
             threads: request_threads(),
             streams: None,
+            spool: None,
             snapshots: None,
             replayer: None,
         }
@@ -105,6 +110,7 @@ pub struct Mount {
     leases: ephemeral::Leases,
     listings: control::Listings,
     streams: Option<Arc<dyn StreamStore>>,
+    deliveries: delivery::Deliveries,
     snapshots: snapshots::Snapshots,
 }
 
@@ -144,6 +150,7 @@ impl Mount {
             leases: Default::default(),
             listings: control::Listings::of(Arc::clone(&cluster), Arc::clone(&view))?,
             streams: config.streams.clone(),
+            deliveries: delivery::Deliveries::new(config.spool.as_deref(), &config.mountpoint),
             snapshots: snapshots::Snapshots::of(config.snapshots.clone()),
             view,
             cluster,

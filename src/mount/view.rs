@@ -6,6 +6,7 @@
 //! let in only if that lies within.
 
 use super::options::Options;
+use super::spool::Spool;
 use crate::mount::kernel::attr::file_attr;
 use crate::tree::{Attributes, Ino, Tree};
 use fuser::{FileAttr, INodeNo};
@@ -13,6 +14,8 @@ use fuser::{FileAttr, INodeNo};
 pub struct View {
     /// What is mounted: the tree's root, or that of a subtree.
     pub root: Ino,
+    /// Files that are longer here than the tree says.
+    pub spooled: Spool,
     uid: Option<u32>,
     gid: Option<u32>,
     umask: Option<u32>,
@@ -20,7 +23,13 @@ pub struct View {
 
 impl View {
     pub fn new(root: Ino, options: &Options) -> View {
-        View { root, uid: options.uid, gid: options.gid, umask: options.umask }
+        View {
+            root,
+            spooled: Spool::default(),
+            uid: options.uid,
+            gid: options.gid,
+            umask: options.umask,
+        }
     }
 
     /// The inode that the kernel means.
@@ -40,7 +49,11 @@ impl View {
 
     /// As whose, and with which mode, the kernel knows it and checks permissions.
     pub fn shown(&self, attributes: Attributes) -> Attributes {
+        let spooled = (attributes.size == 0).then(|| self.spooled.get(attributes.ino)).flatten();
+        let spooled = spooled.map(|file| file.size());
         Attributes {
+            size: spooled.unwrap_or(attributes.size),
+            stored: spooled.unwrap_or(attributes.stored),
             uid: self.uid.unwrap_or(attributes.uid),
             gid: self.gid.unwrap_or(attributes.gid),
             mode: self.umask.map_or(attributes.mode, |umask| 0o777 & !umask),
@@ -50,10 +63,7 @@ impl View {
 
     /// Whether this inode lies in what is mounted; asked of those that came by no name.
     pub fn has(&self, ino: Ino, tree: &Tree) -> bool {
-        let mut above = std::iter::successors(Some(ino), |at| {
-            tree.directory_of(*at).filter(|directory| directory != at)
-        });
-        self.root == Ino::ROOT || above.any(|at| at == self.root)
+        [Ino::ROOT, ino].contains(&self.root) || tree.above(ino).any(|at| at == self.root)
     }
 
     /// The path from what is mounted; `None`: it lies outside, or has no name.

@@ -30,6 +30,7 @@ mod shift;
 mod snapshots;
 mod start;
 mod status;
+mod tiers;
 mod tokens;
 
 pub use crate::cluster::{Answer, Awaited, Cluster, Done, Event, Failure, MemberStatus, Status};

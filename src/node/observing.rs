@@ -18,6 +18,7 @@ use crate::replica::{ClientId, Input};
 use crate::session::observer_name;
 use crate::tree::{Proposal, SessionId, Zxid};
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,7 @@ pub fn serve(shared: &Arc<Shared>, mount: &Subject, key: u64, frames: Frames) ->
     let writer = Writer {
         shared: Arc::clone(shared),
         post: Arc::clone(&follower.post),
+        client: follower.client,
         speaking: speaking.clone(),
         outgoing: Vec::new(),
         next: after.saturating_add(1),
@@ -98,6 +100,16 @@ impl Follower {
                 Request::Interest { id, as_of, marks } => {
                     Input::Interest { client: self.client, id, as_of, marks }
                 }
+                Request::Feeds { address } => {
+                    let address: SocketAddr =
+                        address.parse().map_err(|_| invalid("it feeds at no address"))?;
+                    self.shared.posts.tiers.lock().feeds(self.client.0, address.to_string());
+                    continue;
+                }
+                Request::FedBy { feeder } => {
+                    self.shared.posts.tiers.lock().choose(self.client.0, feeder);
+                    continue;
+                }
                 Request::Barrier { id } => {
                     self.barrier(id);
                     continue;
@@ -147,6 +159,7 @@ impl Drop for Follower {
 struct Writer {
     shared: Arc<Shared>,
     post: Arc<Post>,
+    client: ClientId,
     speaking: Speaking,
     /// Frames that leave together.
     outgoing: Vec<u8>,
@@ -187,6 +200,7 @@ impl Writer {
             if looks {
                 self.post.looks();
                 if Instant::now() >= pulse || has_changed(&told, &status::standing(&self.shared)) {
+                    self.offer_feeders()?;
                     told = self.standing()?;
                     pulse = Instant::now() + PULSE;
                 }
@@ -201,6 +215,12 @@ impl Writer {
         let standing = status::standing(&self.shared);
         self.send(&Update::Standing(standing.clone()))?;
         Ok(standing)
+    }
+
+    fn offer_feeders(&mut self) -> io::Result<()> {
+        let all = self.shared.posts.count();
+        let offers = self.shared.posts.tiers.lock().offers(self.client.0, all);
+        if offers.is_empty() { Ok(()) } else { self.add(&update_frame(&Update::Feeders(offers))?) }
     }
 
     fn send(&mut self, update: &Update) -> io::Result<()> {
@@ -232,7 +252,10 @@ impl Writer {
     fn send_entries(&mut self, entries: &Framed) -> io::Result<()> {
         while self.next <= entries.last && self.next != entries.first && self.read_on()? {}
         if self.next == entries.first {
-            self.add(&entries.frame)?;
+            match self.shared.posts.announce(self.client, entries) {
+                Some(digest) => self.add(&update_frame(&Update::Announced(digest))?)?,
+                None => self.add(&entries.frame)?,
+            }
             self.next = entries.last + 1;
         }
         self.post.sent(entries);

@@ -9,16 +9,18 @@
 //! that somebody waits for it, and else together, some milliseconds after the first. So many idle
 //! observers cost a change nothing, and little for each of many changes.
 
+use super::tiers::Tiers;
 use crate::mailbox::{Mailbox, Taken};
-use crate::peers::observing::{Update, entries_frame};
+use crate::peers::observing::{Digest, Update, entries_frame};
+use crate::peers::tier::announcement;
 use crate::replica::ClientId;
 use crate::replica::relay::Notice;
 use crate::tree::Zxid;
 use parking_lot::Mutex;
 use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Entries that wait for one observer, bytes.
@@ -32,6 +34,7 @@ const GATHERED_FOR: [Duration; 2] = [Duration::from_millis(20), Duration::from_m
 /// The posts of all observers here.
 pub struct Posts {
     all: Mutex<BTreeMap<ClientId, Arc<Post>>>,
+    pub tiers: Mutex<Tiers>,
     /// Entries wait for [`Posts::hurry`].
     gathered: Mailbox<()>,
     has_gathered: AtomicBool,
@@ -61,6 +64,7 @@ pub struct Framed {
     pub first: Zxid,
     pub last: Zxid,
     pub frame: Vec<u8>,
+    announcement: OnceLock<Option<Digest>>,
 }
 
 /// What the tree has of an entry: nothing, if it is raft's alone.
@@ -78,7 +82,7 @@ impl Framed {
         let made = entries_frame(first, entries.iter().map(proposal_of));
         made.inspect_err(|error| log::warn!("entries {first}..={last} reach no observer: {error}"))
             .ok()
-            .map(|frame| Framed { first, last, frame })
+            .map(|frame| Framed { first, last, frame, announcement: OnceLock::new() })
     }
 }
 
@@ -87,6 +91,7 @@ impl Posts {
     pub fn new(zxid: Zxid) -> Posts {
         Posts {
             all: Mutex::default(),
+            tiers: Mutex::default(),
             gathered: Mailbox::default(),
             has_gathered: AtomicBool::new(false),
             published: AtomicU64::new(zxid),
@@ -119,7 +124,17 @@ impl Posts {
         Arc::clone(self.all.lock().entry(client).or_default())
     }
 
+    /// What an observer is told instead of these entries, if its feeder shall give them. That gets
+    /// them at once.
+    pub fn announce(&self, client: ClientId, entries: &Framed) -> Option<Digest> {
+        let feeder = ClientId(self.tiers.lock().above(client.0).next()?);
+        let digest = (*entries.announcement.get_or_init(|| announcement(&entries.frame)))?;
+        self.all.lock().get(&feeder)?.parcels.rouse();
+        Some(digest)
+    }
+
     pub fn close(&self, client: ClientId) {
+        self.tiers.lock().leave(client.0);
         if let Some(post) = self.all.lock().remove(&client) {
             post.parcels.close();
         }

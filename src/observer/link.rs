@@ -1,9 +1,11 @@
 //! Finds a replica to follow, hears what it says, and finds another when it is gone.
 
 use super::shared::{Job, Line, Shared};
+use super::tier::Tier;
 use crate::disk::SnapshotReader;
 use crate::peers::bulk::fetch_as_mount;
 use crate::peers::observing::{self, Followed, NEWEST_SNAPSHOT, SNAPSHOTS, Update};
+use crate::peers::tier::Feeder;
 use crate::random;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -21,9 +23,10 @@ const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_LAST: Duration = Duration::from_secs(1);
 
 /// Until the observer stops.
-pub fn run(shared: &Arc<Shared>) {
+pub fn run(shared: &Arc<Shared>, feeder: Option<Feeder>) {
+    let tier = Tier::new(Arc::clone(shared), feeder);
     let mut pause = PAUSE_FIRST;
-    let mut link = Link { shared: Arc::clone(shared), lines: 0 };
+    let mut link = Link { shared: Arc::clone(shared), tier, lines: 0 };
     while !link.is_over() {
         let mut trouble = None;
         for address in in_any_order(shared.replicas()) {
@@ -77,6 +80,7 @@ fn in_any_order(mut replicas: Vec<String>) -> Vec<String> {
 
 struct Link {
     shared: Arc<Shared>,
+    tier: Tier,
     /// Connections that there were.
     lines: u64,
 }
@@ -104,10 +108,11 @@ impl Link {
         self.shared.has_followed.store(true, Ordering::Release);
         let closes = speaking.clone();
         self.shared.tell(Job::Connected(Line { number: line, replica: welcome.id, speaking }));
+        let mut is_first = true;
         let ended = loop {
             let mut updates = Vec::new();
             let heard = loop {
-                match hearing.next_update() {
+                match self.tier.hear(&mut hearing, &closes) {
                     Ok(Update::SnapshotNeeded) => break Err(ErrorKind::NotFound.into()),
                     Ok(update) => add(&mut updates, update),
                     Err(error) => break Err(error),
@@ -118,6 +123,11 @@ impl Link {
             };
             let job = Job::Heard { line, updates };
             self.shared.inbox.send_all_within(INBOX_CROWDED, [job]);
+            // The driver has the first word, and this was the answer.
+            let heard = match std::mem::take(&mut is_first) {
+                true => heard.and_then(|()| self.tier.begin(&closes)),
+                false => heard,
+            };
             if let Err(error) = heard {
                 break error;
             }

@@ -16,15 +16,20 @@ mod link;
 mod shared;
 pub mod state;
 mod status;
+mod tier;
 
 use crate::cluster::feed::Reader;
 use crate::cluster::{Audience, Awaited, Cluster, Done, Status};
 use crate::error::Error;
 use crate::panics;
+use crate::peers::bulk;
+use crate::peers::call::Call;
 use crate::peers::identity::MountCertificate;
+use crate::peers::tier::Feeder;
 use crate::tree::{Command, Ino, Program, SessionId, Tree, Zxid};
 use parking_lot::{Mutex, RwLockReadGuard};
 use shared::{Job, Shared};
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,6 +54,8 @@ pub struct ObserverConfig {
     pub visibility_timeout: Duration,
     /// Where the tree is kept, if it is.
     pub cache: Option<PathBuf>,
+    /// `HOST:PORT` where it feeds other observers, if it does.
+    pub feeds: Option<String>,
     /// What this mount keeps of itself, for the status.
     pub data: PathBuf,
 }
@@ -91,6 +98,9 @@ impl Observer {
         let cache = config.cache.as_deref();
         let cache = cache.map(|cache| cache::open(cache, config.program.level)).transpose()?;
         let (snapshots, tree) = cache.map_or((None, None), |(kept, tree)| (Some(kept), tree));
+        let feed =
+            |at| Feeder::start(at, &config.certificate).map_err(Error::network("feed at", at));
+        let feeder = config.feeds.as_deref().map(feed).transpose()?;
         let shared = Arc::new(Shared::new(config, tree.unwrap_or_default()));
         let driver = driver::Driver::new(Arc::clone(&shared))?;
         let mut threads = vec![spawn(&shared, "observer", |_| driver.run())?];
@@ -99,7 +109,7 @@ impl Observer {
         }
         let threads = Mutex::new(threads);
         // Nobody waits for its end: it may be about to dial.
-        spawn(&shared, "link", link::run)?;
+        spawn(&shared, "link", |shared| link::run(shared, feeder))?;
         Ok(Observer { running: Arc::new(Running { shared, threads, begun: Instant::now() }) })
     }
 
@@ -135,6 +145,17 @@ impl Observer {
     /// Where replicas are, as far as is known: to begin with next time.
     pub fn replicas(&self) -> Vec<String> {
         self.running.shared.replicas()
+    }
+
+    /// Calls a service of the replica that is followed, whose tree is at least as new as this one;
+    /// of another, if that does not answer.
+    pub fn call(&self, service: &str) -> io::Result<Call> {
+        let shared = &self.running.shared;
+        let followed = shared.seen.lock().replica;
+        let followed = self.tree().members().iter().find(|it| Some(it.id) == followed).cloned();
+        let mut replicas = shared.replicas();
+        replicas.sort_by_key(|address| followed.as_ref().is_none_or(|it| it.address != *address));
+        bulk::call(&replicas, &shared.config.certificate, service)
     }
 
     /// Ends the session, answers what waits with `Stopping`, joins the threads. Not to be called
@@ -216,6 +237,10 @@ impl Cluster for Observer {
 
     fn follow(&self, inos: Vec<Ino>, then: Box<dyn FnOnce() + Send>) {
         self.running.shared.tell(Job::Follow { inos, done: Box::new(|_| then()) });
+    }
+
+    fn is_observer(&self) -> bool {
+        true
     }
 
     fn status(&self) -> Status {

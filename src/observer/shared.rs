@@ -35,6 +35,8 @@ pub struct Shared {
     pub seen: Mutex<Seen>,
     /// A replica has let this mount in, once at least.
     pub has_followed: AtomicBool,
+    /// Of entries that came from another observer.
+    pub fed_bytes: AtomicU64,
     ready: Mutex<bool>,
     is_ready: Condvar,
     /// What keeps it from following anyone, in a sentence.
@@ -121,6 +123,7 @@ impl Shared {
             reached: Reached::default(),
             seen: Mutex::default(),
             has_followed: AtomicBool::new(false),
+            fed_bytes: AtomicU64::new(0),
             ready: Mutex::new(false),
             is_ready: Condvar::new(),
             trouble: Mutex::default(),

@@ -98,5 +98,7 @@ pub fn metrics(shared: &Shared) -> String {
     page.gauge("applied_index", "Last index applied to the tree.", zxid);
     page.gauge("tree_inodes", "Inodes in the tree.", usage.inodes);
     page.gauge("tree_bytes", "Data, names and xattrs in the tree.", usage.bytes);
+    let fed = shared.fed_bytes.load(Ordering::Relaxed);
+    page.counter("fed_bytes_total", "Entries that came from another observer.", fed);
     page.finish()
 }

@@ -4,12 +4,14 @@
 //! ```text
 //! push    -> request   -> data ... -> data            <- receipt | error
 //! fetch   -> request   <- ready | error    <- data ... <- data [<- error]
+//! call    -> request   <- ready | error    <-> whatever its service says
 //! ```
 //!
 //! Data travels in checked frames and the length is said before, so what arrives is whole or an
 //! error. Every step has a timeout, and a peer that vanished is noticed by TCP's probes.
 
 use super::Shared;
+use super::call::{Call, Service};
 use super::connection::{CHUNK_BYTES, Frames, RECEIPT_BYTES_MAX, append, decode, invalid, kind};
 use super::hello::{Purpose, Standing, greet};
 use super::identity::{Keyring, MountCertificate};
@@ -38,6 +40,7 @@ const LINGER: Duration = Duration::from_secs(2);
 pub struct Bulk {
     shared: Arc<Shared>,
     handlers: Arc<RwLock<BTreeMap<&'static str, Arc<dyn BulkHandler>>>>,
+    services: Arc<RwLock<BTreeMap<&'static str, Service>>>,
 }
 
 /// Serves one kind of thing to peers. Called on a connection's own thread.
@@ -65,6 +68,7 @@ pub trait BulkHandler: Send + Sync {
 pub(super) enum Request {
     Push { kind: String, name: String, length: u64 },
     Fetch { kind: String, name: String, offset: u64, length: u64 },
+    Call { service: String },
 }
 
 /// An error as it crosses the wire: its errno, so that the other side can tell kinds apart.
@@ -77,7 +81,7 @@ pub(super) struct RemoteError {
 
 impl Bulk {
     pub(super) fn new(shared: Arc<Shared>) -> Bulk {
-        Bulk { shared, handlers: Arc::default() }
+        Bulk { shared, handlers: Arc::default(), services: Arc::default() }
     }
 
     /// The cluster's secrets, as this replica has them now.
@@ -90,9 +94,15 @@ impl Bulk {
         self.handlers.write().insert(kind, handler);
     }
 
+    /// From now on, `service` answers those who [`call`] it by this name.
+    pub fn offer(&self, name: &'static str, service: Service) {
+        self.services.write().insert(name, service);
+    }
+
     /// Serves nothing any more; lets go of the handlers.
     pub(super) fn close(&self) {
         self.handlers.write().clear();
+        self.services.write().clear();
     }
 
     /// Pushes `length` bytes of `data` to a peer and waits for its receipt.
@@ -149,6 +159,14 @@ impl Bulk {
                 Err(invalid(format!("it pushes a {kind}, which a mount may not")))
             }
             Request::Push { kind, name, length } => self.take(from, frames, &kind, &name, length),
+            Request::Call { service } => {
+                let Some(serve) = self.services.read().get(&*service).cloned() else {
+                    let error = io::Error::other(format!("this replica has no `{service}`"));
+                    return frames.send(kind::BULK_ERROR, &RemoteError::of(&error));
+                };
+                frames.send(kind::BULK_READY, &0u64)?;
+                serve(Call::new(frames)?)
+            }
             Request::Fetch { kind, name, offset, length } => {
                 let found = self
                     .handler(&kind)
@@ -215,6 +233,25 @@ pub fn fetch_as_mount(
 ) -> io::Result<(u64, Box<dyn Read + Send>)> {
     let (frames, _) = greet(address, certificate.client(), Purpose::Bulk)?;
     fetch(frames, kind, name, offset, length)
+}
+
+/// Calls a service of the first of these replicas that answers; else the error of the last.
+pub fn call(
+    replicas: &[String],
+    certificate: &MountCertificate,
+    service: &str,
+) -> io::Result<Call> {
+    let call = |address: &str| {
+        let (mut frames, _) = greet(address, certificate.client(), Purpose::Bulk)?;
+        frames.send(kind::BULK_REQUEST, &Request::Call { service: service.into() })?;
+        match frames.next_frame()? {
+            (kind::BULK_READY, _) => {}
+            other => refusal(other)?,
+        }
+        Call::new(frames)
+    };
+    let none = Err(io::Error::other("no replica is known"));
+    replicas.iter().fold(none, |called, address| called.or_else(|_| call(address)))
 }
 
 fn fetch(

@@ -28,6 +28,7 @@ pub mod kind {
     pub const GRANT: u8 = 5;
     pub const REQUEST: u8 = 6;
     pub const UPDATE: u8 = 7;
+    pub const CALL: u8 = 8;
     pub const BULK_REQUEST: u8 = 16;
     pub const BULK_DATA: u8 = 17;
     pub const BULK_READY: u8 = 18;
@@ -42,7 +43,7 @@ pub mod kind {
             BULK_RECEIPT => RECEIPT_BYTES_MAX + 16,
             BULK_DATA => CHUNK_BYTES + 16,
             REQUEST => REQUEST_BYTES_MAX,
-            MESSAGE | UPDATE => crate::limits::PEER_FRAME_BYTES_MAX,
+            MESSAGE | UPDATE | CALL => crate::limits::PEER_FRAME_BYTES_MAX,
             _ => 0,
         }
     }

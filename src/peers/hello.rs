@@ -356,6 +356,11 @@ pub fn greet(
     if wire.subject()?.role != Role::Replica {
         return Err(denied(format!("{address} is no replica").into()));
     }
+    introduce(wire, purpose)
+}
+
+/// Says hello as one that is no member.
+pub fn introduce(wire: Wire, purpose: Purpose) -> io::Result<(Frames, Welcome)> {
     let mut frames = Frames::new(wire);
     let hello = Hello {
         purpose,

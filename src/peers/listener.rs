@@ -20,11 +20,11 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Connections at once of those who have shown a certificate: some for each replica.
-const CONNECTIONS_MAX: usize = 256;
+const CONNECTIONS_MAX: usize = MOUNTS_MAX + 64;
 /// Of these, for mounts,
-const MOUNTS_MAX: usize = 192;
+const MOUNTS_MAX: usize = 1024;
 /// and for those that came by one token.
-const CONNECTIONS_OF_A_TOKEN_MAX: usize = 64;
+const CONNECTIONS_OF_A_TOKEN_MAX: usize = 256;
 /// After a failure to accept, such as for want of descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// A process heard this lately is alive, and no other may speak in its place.

@@ -7,6 +7,7 @@
 //! address book ([`hello`]). Big things travel on connections of their own ([`bulk`]).
 
 pub mod bulk;
+pub mod call;
 pub mod connection;
 mod desertion;
 mod former;
@@ -26,6 +27,7 @@ mod quiet;
 mod redemption;
 mod socket;
 mod speaker;
+pub mod tier;
 mod wire;
 
 pub use halves::{Hearing, Speaking};

@@ -33,6 +33,10 @@ pub enum Request {
     /// more than before (`None`). When anything else changes, nobody waits for it. `id` comes back
     /// in the answer.
     Interest { id: u64, as_of: Option<Zxid>, marks: Vec<Mark> },
+    /// It feeds other observers at this address.
+    Feeds { address: String },
+    /// It has reached this one of those that were offered, and takes large entries from there.
+    FedBy { feeder: u64 },
 }
 
 /// From the replica. Variants keep their order.
@@ -71,6 +75,24 @@ pub enum Update {
         id: u64,
         as_of: Option<Zxid>,
     },
+    /// The replica sends to many. These could feed the observer instead.
+    Feeders(Vec<Offer>),
+    /// In the place of `Entries`: its feeder has them.
+    Announced(Digest),
+}
+
+/// Of the payload of a frame: SHA-256.
+pub type Digest = [u8; 32];
+
+/// An observer that has room to feed another one.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Offer {
+    pub feeder: u64,
+    pub address: String,
+    /// Through how many others it is fed itself.
+    pub tier: u32,
+    /// How many it feeds.
+    pub load: u32,
 }
 
 /// How the cluster stands, as the replica sees it.

@@ -3,8 +3,7 @@
 
 use super::{PeerMessage, Replica};
 use crate::limits::PROPOSALS_IN_FLIGHT_MAX;
-use crate::session::OBSERVER_PREFIX;
-use crate::tree::{Command, Level, Proposal, ReplicaId, SessionId, Zxid};
+use crate::tree::{Command, Level, OBSERVER_PREFIX, Proposal, ReplicaId, SessionId, Zxid};
 
 /// The longest a session may be silent, milliseconds: the upper end of `session_timeout`.
 const SESSION_TIMEOUT_MAX_MS: u32 = 3_600_000;

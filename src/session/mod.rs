@@ -14,11 +14,7 @@ pub use client::{Client, ClientId, Unreleased};
 pub use interest::Interest;
 pub use life::Need;
 
-use crate::tree::{Name, Refusal, Reply};
-
-/// What the names of observers' clients begin with: mounts on hosts that are no replica. Their
-/// sessions bear the name of their own host.
-pub const OBSERVER_PREFIX: &[u8] = b"mount-";
+use crate::tree::{Name, OBSERVER_PREFIX, Refusal, Reply};
 
 /// The name of the observer whose certificate has this number; of one of several processes that
 /// have it, with a number of its own.

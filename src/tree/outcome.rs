@@ -84,6 +84,10 @@ pub enum Refusal {
     TooNew,
     /// Only who holds a lock may change this: see [`super::Tree::fence`].
     Fenced,
+    /// Only root may do this, and root is nobody on that host.
+    Squashed,
+    /// The bytes of a file are kept elsewhere than where it is to go.
+    CrossDevice,
 }
 
 impl Refusal {
@@ -116,6 +120,8 @@ impl Refusal {
             Refusal::GivenUp => libc::ETIMEDOUT,
             Refusal::TooNew => libc::EOPNOTSUPP,
             // Permissions have nothing to do with it, and a full disk neither.
+            Refusal::Squashed => libc::EACCES,
+            Refusal::CrossDevice => libc::EXDEV,
             Refusal::Fenced => libc::ENOLCK,
         }
     }

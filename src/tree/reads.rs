@@ -35,6 +35,12 @@ impl Tree {
         self.inodes.get(ino)?.home.parent()
     }
 
+    /// The directories that an inode lies in, the nearest first.
+    pub fn above(&self, ino: Ino) -> impl Iterator<Item = Ino> {
+        let next = |at: &Ino| self.directory_of(*at).filter(|directory| directory != at);
+        std::iter::successors(Some(ino), next).skip(1)
+    }
+
     /// Calls `each` for the entries after `cookie` (0: from the start) until it returns false.
     /// Plain directories are in a fixed arbitrary order; `lock` directories in queue order.
     pub fn list(

@@ -3,6 +3,7 @@
 
 use super::edit::Edit;
 use super::fence::FENCE_XATTR;
+use super::squash::SQUASH_XATTR;
 use super::{Ino, Refusal, Reply, Role, Terms, Tree};
 use crate::limits::SLOTS_MAX;
 use std::ops::RangeInclusive;
@@ -27,6 +28,7 @@ impl Edit<'_> {
         Some(match name {
             ROLE_XATTR => self.set_role(ino, value.unwrap_or(b"plain")),
             FENCE_XATTR => self.set_fence(ino, value.unwrap_or(b"")),
+            SQUASH_XATTR => self.set_squash(ino, value.unwrap_or(b"0")),
             SLOTS_XATTR => self.set_slots(ino, value.unwrap_or(b"1")),
             BIND_XATTR => self.set_terms(ino, |terms| {
                 terms.bound = match value.unwrap_or(b"host") {

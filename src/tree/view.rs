@@ -3,7 +3,7 @@
 use super::{Ino, LockMode, LockOwner, Name, ReplicaId, SessionId, Stamp, Time, TreeLimits, Zxid};
 
 /// What kind of thing a znode is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
 pub enum Kind {
     File,
     Directory,

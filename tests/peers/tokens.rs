@@ -112,8 +112,8 @@ fn a_mount_does_not_crowd_out_replicas() {
         let mut speaker = Speaker::connect_as(two.peers.address(), mount.client());
         speaker.claim((BULK, Some(7), 0, 0, 0, 2, 0)).is_ok().then_some(speaker)
     };
-    let open: Vec<Speaker> = (0..70).map_while(|_| connect()).collect();
-    assert_eq!(open.len(), 64);
+    let open: Vec<Speaker> = (0..270).map_while(|_| connect()).collect();
+    assert_eq!(open.len(), 256);
     connected(&one, &two, 2);
     drop(open);
     eventually("there is room again", || connect().is_some());

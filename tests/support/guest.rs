@@ -77,6 +77,10 @@ impl Guest {
         cluster.replicas.iter().position(|replica| replica.name == followed)
     }
 
+    pub fn signal(&self, signal: i32) {
+        self.process.iter().for_each(|process| send(process.id(), signal));
+    }
+
     /// kill -9.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {

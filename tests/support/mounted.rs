@@ -22,8 +22,9 @@ pub const OP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Beyond this a test hangs, and with it all that wait for its mounts.
 const WATCHDOG: Duration = Duration::from_secs(240);
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// The program `tests/observed.rs` mounts on hosts that are no replica, one beside each.
-const OBSERVED: bool = matches!(env!("CARGO_CRATE_NAME").as_bytes(), b"observed");
+/// These test programs mount on hosts that are no replica, one beside each.
+const OBSERVED: bool =
+    matches!(env!("CARGO_CRATE_NAME").as_bytes(), b"observed" | b"observed_programs");
 
 /// Unmounted and stopped when dropped, mounts first.
 pub struct Mounted {
@@ -160,6 +161,7 @@ pub fn observe(node: &Node, name: &str, set: impl FnOnce(&mut ObserverConfig)) -
         session_timeout: Duration::from_secs(6),
         visibility_timeout: Duration::from_millis(2000),
         cache: None,
+        feeds: None,
         data: "/nowhere".into(),
     };
     set(&mut config);

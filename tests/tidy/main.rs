@@ -52,7 +52,7 @@ const WALLS: &[(&str, &[&str])] = &[
         &["cluster", "disk", "exposition", "mailbox", "panics", "peers", "session", "tree"],
     ),
     ("client", &["cluster", "tree"]),
-    ("mount", &["cluster", "cow", "mailbox", "tree"]),
+    ("mount", &["cluster", "cow", "mailbox", "room", "tree"]),
     ("backup", &["cluster", "exposition", "panics", "peers", "room", "tree"]),
     ("sim", &["mix", "replica", "session", "tree"]),
     ("config", &["node", "tree"]),

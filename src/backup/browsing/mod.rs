@@ -18,7 +18,7 @@ use crate::cluster::snapshots::{
 };
 use crate::cluster::streams::StreamSource;
 use crate::error::Error;
-use listings::Listings;
+pub(super) use listings::Listings;
 use parking_lot::Mutex;
 use pieces::Pieces;
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,42 +210,6 @@ impl SnapshotStore for Backup {
     }
 }
 
-/// Of a mount on a host that keeps no backups: it says which snapshots there are.
-pub struct ManifestsOnly;
-
-impl ManifestsOnly {
-    fn refuse<T>(of: &Snapshot) -> io::Result<T> {
-        log::warn!(
-            "backup of {}: what is in {} can be read on the cluster's replicas only",
-            of.node,
-            of.manifest
-        );
-        Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP))
-    }
-}
-
-impl SnapshotStore for ManifestsOnly {
-    fn describe(&self, manifest: &[u8]) -> Option<Described> {
-        describe(manifest)
-    }
-
-    fn listed(&self, _: &Snapshot, _: Option<&DirectoryId>) -> Option<Listing> {
-        None
-    }
-
-    fn list(&self, of: &Snapshot, _: Option<&DirectoryId>) -> io::Result<Listing> {
-        ManifestsOnly::refuse(of)
-    }
-
-    fn open(&self, of: &Snapshot, _: &SnapshotEntry) -> io::Result<Box<dyn StreamSource>> {
-        ManifestsOnly::refuse(of)
-    }
-
-    fn open_stream(&self, of: &Snapshot) -> io::Result<Box<dyn StreamSource>> {
-        ManifestsOnly::refuse(of)
-    }
-}
-
 /// The directory that holds all files of a snapshot.
 fn top(manifest: &Manifest, browsed: &dyn Browsed) -> Result<Found, Error> {
     let root = browsed.root_of(manifest.snapshot)?;
@@ -257,7 +221,8 @@ fn top(manifest: &Manifest, browsed: &dyn Browsed) -> Result<Found, Error> {
     files.ok_or_else(|| Error::Backup("there are no files in this stream".into()))
 }
 
-fn describe(manifest: &[u8]) -> Option<Described> {
+/// See [`SnapshotStore::describe`].
+pub(super) fn describe(manifest: &[u8]) -> Option<Described> {
     let manifest = Manifest::from_json(manifest).ok()?;
     let kind = match manifest.kind {
         Kind::Full => "full",
@@ -266,7 +231,7 @@ fn describe(manifest: &[u8]) -> Option<Described> {
     let is_stream = manifest.is_stream();
     Some(Described {
         name: directory_name(&manifest.name(), kind),
-        is_complete: manifest.is_complete(),
+        is_complete: manifest.is_whole(),
         stream: is_stream.then_some(manifest.bytes),
         has_files: !is_stream || manifest.expanded.is_some(),
     })

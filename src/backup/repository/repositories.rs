@@ -3,6 +3,7 @@
 use super::Repository;
 use crate::backup::aside;
 use crate::backup::borrowed::Borrowed;
+use crate::backup::bucket::Bucket;
 use crate::backup::catalogue::Catalogue;
 use crate::backup::credentials::Credentials;
 use crate::backup::files::FileId;
@@ -23,6 +24,7 @@ pub struct Repositories {
     links: Mutex<PathBuf>,
     own: OwnKeys,
     pub(super) peers: Arc<dyn Peers>,
+    bucket: Option<Arc<Bucket>>,
     metrics: Arc<Metrics>,
 }
 
@@ -39,7 +41,12 @@ impl Repositories {
         aside::make_directory(&links)?;
         let stores = Arc::new(Stores::new(repositories, trust, metrics.clone()));
         let own = OwnKeys::open(root.join("keys"))?;
-        Ok(Repositories { stores, links: Mutex::new(links), own, peers, metrics })
+        Ok(Repositories { stores, links: Mutex::new(links), own, peers, bucket: None, metrics })
+    }
+
+    /// What no peer has is looked for there.
+    pub fn with_bucket(self, bucket: Option<Arc<Bucket>>) -> Repositories {
+        Repositories { bucket, ..self }
     }
 
     /// The keys that this host alone has.
@@ -79,10 +86,19 @@ impl Repositories {
             Some(own) => own.complete(credentials),
             None => credentials,
         };
-        let host = host.to_owned();
+        let (host, bucket) = (host.to_owned(), self.bucket.clone());
         let (peers, metrics) = (self.peers.clone(), self.metrics.clone());
         let (borrowed, giver) = (Borrowed::default(), Mutex::default());
-        Ok(Arc::new(Repository { host, credentials, store, peers, metrics, borrowed, giver }))
+        Ok(Arc::new(Repository {
+            host,
+            credentials,
+            store,
+            peers,
+            bucket,
+            metrics,
+            borrowed,
+            giver,
+        }))
     }
 
     /// Takes away what [`Repositories::lay_out`] made for people, if it leads to this repository.

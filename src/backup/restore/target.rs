@@ -65,7 +65,7 @@ impl Target {
                 catalogue.manifest(node, &name).and_then(|manifest| Manifest::from_json(&manifest));
             match manifest {
                 Ok(manifest) if self.snapshot.is_some() => return Ok((name, manifest)),
-                Ok(manifest) if manifest.is_complete() && self.is_in(&manifest) => {
+                Ok(manifest) if manifest.is_whole() && self.is_in(&manifest) => {
                     return Ok((name, manifest));
                 }
                 Ok(_) => others += 1,
@@ -104,10 +104,11 @@ impl Target {
         manifest: &Manifest,
         snapshot: &str,
     ) -> Result<Found, Error> {
-        let whole = Path::new(if manifest.run.is_some() { "/" } else { STREAM });
+        let whole = Path::new(if manifest.is_one_file() { STREAM } else { "/" });
         let path = self.path.as_deref().unwrap_or(whole);
         // What is in an archive is asked for as if it had been backed up itself.
-        let is_in_archive = manifest.expanded.is_some() && path != Path::new(STREAM);
+        let is_in_archive =
+            manifest.directory || manifest.expanded.is_some() && path != Path::new(STREAM);
         let path = match is_in_archive {
             true => &Path::new("/").join(FILES).join(path.strip_prefix("/").unwrap_or(path)),
             false => path,

@@ -70,6 +70,10 @@ impl Board {
 
     /// What a node's `strategy` names.
     pub fn tasks(&self, node: &Node) -> (Vec<Task>, Vec<Fault>) {
+        if self.is_of_another_user(node) {
+            let why = "it and its directory must be root's or the daemon's user's".into();
+            return (Vec::new(), vec![Fault { line: 1, why }]);
+        }
         let text = self.read(node.directory, "strategy").unwrap_or_default();
         let find = |name: &str| self.read(Ino::BACKUP_STRATEGY, name);
         let (mut good, mut faults) = (Vec::new(), Vec::new());
@@ -80,6 +84,14 @@ impl Board {
             }
         }
         (good, faults)
+    }
+
+    /// Whether a node's `strategy` is in the hands of a user who could not do here what it says.
+    fn is_of_another_user(&self, node: &Node) -> bool {
+        let (tree, trusted) = (self.0.tree(), [0, rustix::process::geteuid().as_raw()]);
+        let is_his = |ino| tree.attributes(ino).is_some_and(|it| !trusted.contains(&it.uid));
+        let file = tree.lookup(node.directory, b"strategy");
+        file.is_ok_and(|file| is_his(file) || is_his(node.directory))
     }
 
     /// When the node's strategies were named.
@@ -118,17 +130,21 @@ impl Board {
         checked.err()
     }
 
+    /// Why texts were refused: the lines of `/backup/strategy/.errors`.
+    pub fn refusals(&self) -> Vec<String> {
+        let errors = self.read(Ino::BACKUP_STRATEGY, ERRORS).unwrap_or_default();
+        String::from_utf8_lossy(&errors).lines().map(str::to_owned).collect()
+    }
+
     /// Whether the last text for this path was refused.
     pub fn complains(&self, path: &str) -> bool {
-        let errors = self.read(Ino::BACKUP_STRATEGY, ERRORS).unwrap_or_default();
-        complaints(&errors).any(|line| is_of(line, path))
+        self.refusals().iter().any(|line| is_of(line, path))
     }
 
     /// Lets `/backup/strategy/.errors` say this of a path, and nothing else.
     pub fn complain(&self, path: &str, fault: Option<&Fault>) -> Result<(), Error> {
-        let errors = self.read(Ino::BACKUP_STRATEGY, ERRORS).unwrap_or_default();
-        let mut lines: Vec<String> =
-            complaints(&errors).filter(|line| !is_of(line, path)).map(str::to_owned).collect();
+        let mut lines = self.refusals();
+        lines.retain(|line| !is_of(line, path));
         lines.extend(fault.map(|fault| format!("{path}, {fault}")));
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
         self.put(Ino::BACKUP_STRATEGY, ERRORS, text.as_bytes())
@@ -213,10 +229,6 @@ impl Board {
         self.0.barrier(Box::new(move |answer| drop(tell.send(answer))));
         told.recv().unwrap_or(Err(Failure::Stopping)).map(drop).map_err(failed)
     }
-}
-
-fn complaints(errors: &[u8]) -> impl Iterator<Item = &str> {
-    std::str::from_utf8(errors).unwrap_or_default().lines()
 }
 
 fn is_of(line: &str, path: &str) -> bool {

@@ -1,18 +1,20 @@
 //! A task of a command: what it prints becomes a snapshot, as if it had been written to `backup`,
-//! but here it is known how it ended.
+//! but here it is known how it ended. And the commands around a run.
 
 use super::progress::Progress;
 use super::recording::{Outcome, sentence};
 use crate::backup::Context;
+use crate::backup::intake::Origin;
 use crate::backup::manifest::Manifest;
 use crate::backup::shell::shell;
 use crate::backup::strategy::Task;
-use crate::cluster::streams::{Kept, StreamDone, StreamSink, fate};
+use crate::backup::tally::Tally;
+use crate::cluster::streams::{Kept, StreamSink, fate, wait};
 use crate::error::Error;
 use crossbeam_channel::{Receiver, bounded};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process_group};
-use std::io::{self, ErrorKind, Read};
+use std::io::{ErrorKind, Read};
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,7 +37,7 @@ pub fn run(
 ) -> Result<Outcome, Error> {
     let command = task.strategy.command.as_deref().unwrap_or_default();
     progress.say(format!("storing what `{command}` prints"));
-    let sink = context.begin(node, Some(task.id()), task.strategy.expands);
+    let sink = context.begin(node, Origin::Command(task.id()), task.strategy.form);
     let mut sink = sink.map_err(Error::file("begin a backup of", node))?;
     let mut child = match start(node, command) {
         Ok(child) => child,
@@ -46,7 +48,7 @@ pub fn run(
     };
     let complaint = listen(&mut child);
     let stored = pass_on(&mut child, &mut *sink, progress);
-    let ended = stored.and_then(|()| end(&mut child, progress));
+    let ended = stored.and_then(|()| end(&mut child, &progress.tally));
     let status = match ended {
         Ok(status) => status,
         Err(error) => {
@@ -56,18 +58,40 @@ pub fn run(
         }
     };
     if !status.success() {
-        let problem = fate(status);
-        sink.abort(&problem);
-        // A child of its own may keep standard error open for as long as it likes.
-        let said = complaint.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-        let said = said.trim().lines().last().unwrap_or_default().to_owned();
-        let separator = if said.is_empty() { "" } else { ": " };
-        return Err(Error::Backup(format!("`{command}` {problem}{separator}{said}")));
+        sink.abort(&fate(status));
+        return Err(failure(command, status, &complaint));
     }
     progress.say("copying to the other replicas".into());
     let kept = wait(|done| sink.finish(done));
     let kept = kept.map_err(Error::file("store the output of", command))?;
     outcome(context, node, kept, task.strategy.copies)
+}
+
+/// Runs a strategy's `before`, `after` or `failed`, with these variables, to its end or until
+/// `tally` is stopped.
+pub fn hook(
+    node: &str,
+    command: &str,
+    variables: &[(&str, &str)],
+    tally: &Tally,
+) -> Result<(), Error> {
+    let mut shell = shell(node, command);
+    shell.envs(variables.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = shell.spawn().map_err(Error::file("run", command))?;
+    let complaint = listen(&mut child);
+    match end(&mut child, tally).inspect_err(|_| kill(&mut child))? {
+        status if status.success() => Ok(()),
+        status => Err(failure(command, status, &complaint)),
+    }
+}
+
+/// How a command ended, with its last words.
+fn failure(command: &str, status: ExitStatus, complaint: &Receiver<String>) -> Error {
+    // A child of its own may keep standard error open for as long as it likes.
+    let said = complaint.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
+    let said = said.trim().lines().last().unwrap_or_default();
+    let separator = if said.is_empty() { "" } else { ": " };
+    Error::Backup(format!("`{command}` {}{separator}{said}", fate(status)))
 }
 
 fn start(node: &str, command: &str) -> Result<Child, Error> {
@@ -102,9 +126,9 @@ fn pass_on(child: &mut Child, sink: &mut dyn StreamSink, progress: &Progress) ->
 }
 
 /// Its end; it may come later than that of its output.
-fn end(child: &mut Child, progress: &Progress) -> Result<ExitStatus, Error> {
+fn end(child: &mut Child, tally: &Tally) -> Result<ExitStatus, Error> {
     loop {
-        progress.tally.go_on()?;
+        tally.go_on()?;
         match child.try_wait().map_err(Error::file("wait for", "a command"))? {
             Some(status) => return Ok(status),
             None => std::thread::sleep(Duration::from_millis(20)),
@@ -158,11 +182,5 @@ fn outcome(
     let name = kept.snapshot;
     let manifest = Manifest::from_json(&context.catalogue.manifest(node, &name)?)?;
     let lacking = copies.unwrap_or_default().saturating_sub(manifest.holders.len());
-    Ok(Outcome { name, manifest, lacking })
-}
-
-fn wait<T: Send + 'static>(begin: impl FnOnce(StreamDone<T>)) -> io::Result<T> {
-    let (tell, told) = bounded(1);
-    begin(Box::new(move |result| drop(tell.send(result))));
-    told.recv().unwrap_or_else(|_| Err(io::Error::from_raw_os_error(libc::EIO)))
+    Ok(Outcome { name, manifest, lacking, sequel: None })
 }

@@ -3,11 +3,14 @@
 use super::board::{Board, Node};
 use super::history::History;
 use super::progress::Progress;
-use super::recording::Outcome;
+use super::recording::{Outcome, sentence};
 use super::ticket::Ticket;
 use super::{command, paths};
 use crate::backup::Context;
+use crate::backup::restore::Target;
 use crate::backup::strategy::{Kind, Task};
+use crate::backup::tally::Tally;
+use crate::backup::verify::{Wanted, verify};
 use crate::error::Error;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -42,6 +45,12 @@ impl Job {
                 Ok(outcome) => log::info!("backup of {}: {} stored", self.node.name, outcome.name),
                 Err(error) => log::error!("backup of {}, {}: {error}", self.node.name, task.name),
             }
+            let problem = result.as_ref().map_or_else(|it| Some(sentence(it)), Outcome::complaint);
+            if let Some(why) = problem
+                && let Err(error) = self.hook(task, &task.strategy.failed, ("KEEPFS_ERROR", &why))
+            {
+                log::error!("backup of {}, {}: {error}", self.node.name, task.name);
+            }
             Done { task: task.clone(), began, ended: Timestamp::now(), result }
         };
         self.tasks.iter().map(done).collect()
@@ -56,6 +65,41 @@ impl Job {
         let ticket = ticket.map(|lock| Ticket::take(&self.board, lock, node, progress));
         let _ticket = ticket.transpose()?;
         confirm(&self.board, &self.context, node)?;
+        let before = self.hook(task, &strategy.before, ("KEEPFS_SNAPSHOT", ""));
+        let stored = before.and_then(|()| self.store(task));
+        let name = stored.as_ref().map_or("", |outcome| &outcome.name);
+        let after = self.hook(task, &strategy.after, ("KEEPFS_SNAPSHOT", name));
+        let after = after.inspect_err(|error| log::error!("backup of {}: {error}", node.name));
+        let mut outcome = stored?;
+        let unread = strategy.verifies.then(|| self.verify(&outcome.name)).flatten();
+        outcome.sequel = unread.or(after.err().map(|error| sentence(&error)));
+        Ok(outcome)
+    }
+
+    /// Runs one of a strategy's commands, if it has that. What cleans up after a run that was
+    /// cancelled is not cancelled with it.
+    fn hook(&self, task: &Task, command: &Option<String>, told: (&str, &str)) -> Result<(), Error> {
+        let Some(command) = command else { return Ok(()) };
+        self.progress.say(format!("running `{command}`"));
+        let tally = &self.progress.tally;
+        let tally = if tally.is_stopped() { &Tally::default() } else { tally };
+        command::hook(&self.node.name, command, &[("KEEPFS_STRATEGY", &task.name), told], tally)
+    }
+
+    /// Why a snapshot cannot be read back, if it cannot.
+    fn verify(&self, snapshot: &str) -> Option<String> {
+        self.progress.say("reading it back".into());
+        let (node, snapshot) = (self.node.name.clone(), Some(snapshot.to_owned()));
+        let (target, tally) = (Target { node, snapshot, path: None }, &self.progress.tally);
+        tally.clear();
+        match verify(&self.context, &target, &Wanted::default(), tally) {
+            Ok(report) => report.problem(),
+            Err(error) => Some(sentence(&error)),
+        }
+    }
+
+    fn store(&self, task: &Task) -> Result<Outcome, Error> {
+        let (node, progress, strategy) = (&self.node, &*self.progress, &task.strategy);
         if strategy.command.is_some() {
             return command::run(&self.context, &node.name, task, progress);
         }

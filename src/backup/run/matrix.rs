@@ -10,7 +10,7 @@ use crate::backup::peers::{COPIES, Here, LOCATION};
 use crate::error::Error;
 use crate::tree::Ino;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MATRIX: &str = "matrix";
 
@@ -29,6 +29,9 @@ pub struct Row {
     pub wanted: usize,
     /// By replica.
     pub copies: BTreeMap<String, Copy>,
+    /// By URL. They are no part of `wanted`.
+    #[serde(default)]
+    pub buckets: BTreeMap<String, Copy>,
 }
 
 impl Row {
@@ -40,9 +43,32 @@ impl Row {
     /// What there is to say if these are too few.
     pub fn complaint(&self) -> Option<String> {
         let (there, wanted) = (self.there(), self.wanted);
-        (self.snapshot.is_some() && there < wanted)
-            .then(|| format!("only {there} of {wanted} copies of the newest snapshot"))
+        if self.snapshot.is_some() && there < wanted {
+            return Some(format!("only {there} of {wanted} copies of the newest snapshot"));
+        }
+        let is_stuck = |copy: &Copy| ["failing", "away"].contains(&&*copy.state);
+        let (url, _) = self.buckets.iter().find(|(_, copy)| is_stuck(copy))?;
+        Some(format!("nothing can be copied to {url}"))
     }
+
+    /// `a=ok b=damaged c=behind`
+    pub fn states(&self) -> String {
+        let all = self.copies.iter().chain(&self.buckets);
+        all.map(|(name, copy)| format!("{name}={}", copy.state)).collect::<Vec<_>>().join(" ")
+    }
+
+    /// What a replica or a bucket has, as in a table.
+    pub fn cell(&self, column: &str) -> String {
+        let copy = self.copies.get(column).or(self.buckets.get(column));
+        copy.map_or_else(|| "unknown".to_owned(), Copy::describe)
+    }
+}
+
+/// All replicas, then all buckets.
+pub fn columns(rows: &[Row]) -> Vec<&str> {
+    let replicas = rows.iter().take(1).flat_map(|row| row.copies.keys());
+    let buckets: BTreeSet<_> = rows.iter().flat_map(|row| row.buckets.keys()).collect();
+    replicas.chain(buckets).map(String::as_str).collect()
 }
 
 const OK: &str = "ok";
@@ -50,7 +76,7 @@ const OK: &str = "ok";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Copy {
     /// `ok`, `behind` (not all of the newest is there yet), `damaged` (files are missing), `away`,
-    /// `elsewhere` (others shall hold it) or `unknown`.
+    /// `elsewhere` (others shall hold it), `failing` (a bucket) or `unknown`.
     pub state: String,
     /// The day since which every file was read back there.
     pub verified: Option<String>,
@@ -112,7 +138,21 @@ pub fn rows(board: &Board, all: &BTreeMap<String, Standing>) -> Vec<Row> {
         };
         let copies = replicas.iter();
         let copies = copies.map(|(said, is_here, replica)| (replica.clone(), copy(said, *is_here)));
+        let mut buckets = BTreeMap::new();
+        for (said, is_here, _) in &replicas {
+            let Some(has) = said.get(node).and_then(|here| here.bucket.clone()) else { continue };
+            let state = match has.problem {
+                // Another one has taken over.
+                _ if !is_here && buckets.contains_key(&has.url) => continue,
+                _ if !is_here => "away",
+                Some(_) => "failing",
+                None if has.snapshot == snapshot && snapshot.is_some() => OK,
+                None => "behind",
+            };
+            buckets.insert(has.url, Copy { state: state.into(), verified: has.verified });
+        }
         Row {
+            buckets,
             node: node.clone(),
             finished: good.map(|good| good.manifest.finished.clone()),
             verified: good.and_then(|good| good.manifest.verified.clone()),
@@ -126,15 +166,15 @@ pub fn rows(board: &Board, all: &BTreeMap<String, Standing>) -> Vec<Row> {
 
 /// For people; without ages, so that it changes only when something does.
 fn text(rows: &[Row]) -> String {
-    let replicas = rows.first().into_iter().flat_map(|row| row.copies.keys());
+    let columns = columns(rows);
     let mut lines = vec!["node newest verified".to_owned()];
-    lines[0].extend(replicas.map(|replica| format!(" {replica}")));
+    lines[0].extend(columns.iter().map(|column| format!(" {column}")));
     for row in rows {
         let or_never = |at: Option<&String>| at.cloned().unwrap_or_else(|| "never".to_owned());
         let verified = row.verified.as_ref().map(|verified| &verified.at);
         let mut line =
             format!("{} {} {}", row.node, or_never(row.finished.as_ref()), or_never(verified));
-        line.extend(row.copies.values().map(|copy| format!(" {}", copy.describe())));
+        line.extend(columns.iter().map(|column| format!(" {}", row.cell(column))));
         lines.push(line);
     }
     lines.iter().map(|line| format!("{line}\n")).collect()
@@ -142,7 +182,7 @@ fn text(rows: &[Row]) -> String {
 
 impl Copy {
     /// `ok,2026-12-01`
-    pub fn describe(&self) -> String {
+    fn describe(&self) -> String {
         match &self.verified {
             Some(day) => format!("{},{day}", self.state),
             None => self.state.clone(),

@@ -40,6 +40,7 @@ mod watch;
 
 pub use super::peers::CLIENT;
 use super::restore::Target;
+use super::strategy::Form;
 use super::{Context, overview};
 use crate::cluster::streams::StreamDone;
 use crate::cluster::{Cluster, feed};
@@ -47,7 +48,7 @@ use crate::error::Error;
 pub use history::age;
 pub use progress::bytes;
 pub(in crate::backup) use recording::{Recording, sentence};
-pub use standing::{Standing, last, standing};
+pub use standing::{Standing, faults, last, standing};
 
 use board::Board;
 use crossbeam_channel::{Sender, unbounded};
@@ -77,6 +78,8 @@ impl Runs {
         let wake = tell.clone();
         let closer =
             watch::start(&board, watched.clone(), move || drop(wake.send(Message::Changed)))?;
+        let wake = tell.clone();
+        context.overview.on_change(move || drop(wake.send(Message::Changed)));
         let scheduler = Scheduler::new(context.clone(), board.clone(), watched, tell.clone());
         let scheduler = super::spawn("backup runs", move || scheduler.run(&inbox))?;
         Ok(Runs { context, board, tell, closer, scheduler: Mutex::new(Some(scheduler)) })
@@ -91,11 +94,14 @@ impl Runs {
         self.send(Message::Asked { node: node.to_owned(), file, what: what.to_owned(), done });
     }
 
-    /// Whether the streams that others write for `node` are archives, by its `strategy`.
-    pub(super) fn expands(&self, node: &str) -> bool {
+    /// How the streams that others write for `node` are stored, by its `strategy`.
+    pub(super) fn form(&self, node: &str) -> Form {
         let tasks = self.board.node(node).map(|node| self.board.tasks(&node).0);
-        let mut tasks = tasks.iter().flatten();
-        tasks.any(|task| task.is_of_streams() && task.strategy.expands)
+        let tasks = tasks.iter().flatten().filter(|task| task.is_of_streams());
+        tasks.map(|task| task.strategy.form).fold(Form::default(), |all, one| Form {
+            expands: all.expands || one.expands,
+            compression: all.compression.or(one.compression),
+        })
     }
 
     /// Lets a snapshot stay, or go again: see `holding.rs`. Its whole name.

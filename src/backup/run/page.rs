@@ -20,6 +20,8 @@ pub struct View<'a> {
     pub host: &'a str,
     /// Who has the key, if not every replica has it.
     pub key: Option<String>,
+    /// How each copy stands now.
+    pub copies: Option<String>,
     pub tasks: &'a [Task],
     pub faults: &'a [Fault],
     pub history: &'a History,
@@ -49,6 +51,7 @@ pub fn status(view: &View<'_>, now: Timestamp) -> String {
         None => "ok".to_owned(),
     };
     let mut text = format!("state = {state}\nhost = {}\n", view.host);
+    view.copies.iter().for_each(|copies| line(&mut text, "copies", copies));
     view.key.iter().for_each(|key| line(&mut text, "key", key));
     view.alarms.iter().for_each(|alarm| line(&mut text, "alarm", alarm));
     for fault in view.faults {

@@ -39,7 +39,8 @@ pub fn run(
         exclude: strategy.exclude.clone(),
         parent: chosen.parent.filter(is_there),
     };
-    let files = read(context, &recording, selection, progress)
+    let label = Label { host: node.to_owned(), started, form: strategy.form };
+    let files = read(context, &recording, &label, selection, progress)
         .inspect_err(|error| recording.take_back(error))?;
     let tally = &progress.tally;
     let missing = tally.missing();
@@ -68,17 +69,16 @@ pub fn run(
 fn read(
     context: &Context,
     recording: &Recording,
+    label: &Label,
     mut selection: Selection,
     progress: &Progress,
 ) -> Result<ArchivedFiles, Error> {
     let (repository, tally) = (&recording.repository, &progress.tally);
-    let label = Label { host: recording.node.clone(), started: recording.started, expands: false };
     let mut earlier = Earlier { repository, pass: None };
     for pass in 1.. {
         tally.clear();
         let follower = recording.follower();
-        let files =
-            context.engine.archive_files(repository, &selection, &label, tally, follower)?;
+        let files = context.engine.archive_files(repository, &selection, label, tally, follower)?;
         recording.check()?;
         if tally.missing().changed == 0 || pass == PASSES {
             return Ok(files);

@@ -35,16 +35,19 @@ pub struct Outcome {
     pub manifest: Manifest,
     /// How many copies are fewer than the strategy wants.
     pub lacking: usize,
+    /// What failed once it was recorded: `verify`, or `after`.
+    pub sequel: Option<String>,
 }
 
 impl Outcome {
     /// Why it is no complete backup, if it is none.
     pub fn complaint(&self) -> Option<String> {
-        if !self.manifest.is_complete() {
+        if !self.manifest.is_whole() {
             return self.manifest.reason.clone().or_else(|| self.manifest.complaint());
         }
         let there = self.manifest.holders.len();
-        (self.lacking > 0).then(|| format!("{there} copies, {} too few", self.lacking))
+        let few = (self.lacking > 0).then(|| format!("{there} copies, {} too few", self.lacking));
+        few.or_else(|| self.sequel.clone())
     }
 }
 
@@ -156,7 +159,7 @@ impl Recording {
             added.into_iter().partition(|file| file.kind == FileKind::Pack);
         let lacking = wanted.saturating_sub(holders.len());
         let flaw = run.flaw();
-        let manifest = Manifest {
+        let mut manifest = Manifest {
             version: 1,
             host: self.node.clone(),
             repository: repository.id(),
@@ -180,11 +183,14 @@ impl Recording {
             verified: None,
             run: Some(run),
             strategy: None,
+            directory: false,
+            wanted: None,
             held: None,
             going: None,
         };
+        manifest.want(self.placement.wanted);
         let name = record(context, &self.node, repository, &manifest)?;
-        Ok(Outcome { name, manifest, lacking })
+        Ok(Outcome { name, manifest, lacking, sequel: None })
     }
 }
 

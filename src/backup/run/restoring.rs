@@ -90,7 +90,7 @@ fn carry_out(
     }
     let opened = context.look_into(&wish.target)?;
     let snapshot = opened.snapshot.clone();
-    let digest = (opened.manifest.is_stream()).then_some(opened.manifest.sha256);
+    let digest = (opened.manifest.is_one_file()).then_some(opened.manifest.sha256);
     let (from, to) = io::pipe().map_err(Error::file("make", "a pipe"))?;
     let send = move || {
         // Whoever does not listen any more says why.

@@ -12,6 +12,7 @@ use super::alarms;
 use super::board::{Board, Node};
 use super::drills::Drilled;
 use super::job::{Done, Job, named};
+use super::matrix::Row;
 use super::orders::{self, Answer, CANCEL, DRILL, Order, Orders, PRUNE};
 use super::owned::{Owned, Running, answer};
 use super::page::{self, View};
@@ -82,6 +83,8 @@ pub struct Scheduler {
     next: Option<Zoned>,
     /// Nodes with too few copies.
     few: alarms::Few,
+    /// Who has what, as of the last look.
+    rows: Vec<Row>,
 }
 
 impl Scheduler {
@@ -105,6 +108,7 @@ impl Scheduler {
             ask_again: None,
             next: None,
             few: alarms::Few::default(),
+            rows: Vec::new(),
         }
     }
 
@@ -188,6 +192,7 @@ impl Scheduler {
         self.next = None;
         let nodes = self.board.nodes();
         self.watch(&nodes);
+        self.publish(&nodes);
         // Read only now: an order is a file before it says anything.
         let posted = orders::posted(&self.board);
         let mine = nodes.iter().filter(|node| self.is_mine(node));
@@ -209,7 +214,6 @@ impl Scheduler {
             running.for_each(|running| running.progress.tally.stop("the node was removed"));
         }
         self.owned.retain(|name, owned| owned.running.is_some() || mine.contains(&**name));
-        self.publish(&nodes);
     }
 
     fn is_mine(&self, node: &Node) -> bool {
@@ -221,9 +225,7 @@ impl Scheduler {
         let tree = self.board.0.tree();
         let directories = [Ino::BACKUP, Ino::BACKUP_NODE, Ino::BACKUP_STRATEGY, Ino::BACKUP_ORDERS];
         let mut seen = BTreeSet::from(directories);
-        seen.extend(tree.lookup(Ino::BACKUP, alarms::ALARMS.as_bytes()));
         for node in nodes {
-            seen.insert(node.directory);
             let files =
                 ["host", "strategy"].map(|name| tree.lookup(node.directory, name.as_bytes()));
             seen.extend(files.into_iter().flatten());
@@ -231,8 +233,9 @@ impl Scheduler {
         drop(tree);
         let mine = nodes.iter().filter(|node| self.is_mine(node));
         seen.extend(mine.flat_map(|node| streams::seen(&self.board, node)));
-        seen.extend(self.board.list(Ino::BACKUP_STRATEGY).into_iter().map(|(ino, _)| ino));
-        seen.extend(self.board.list(Ino::BACKUP_ORDERS).into_iter().map(|(ino, _)| ino));
+        for directory in directories {
+            seen.extend(self.board.list(directory).into_iter().map(|(ino, _)| ino));
+        }
         self.watched.set(seen);
     }
 
@@ -290,21 +293,19 @@ impl Scheduler {
         let due: Vec<_> = tasks.iter().map(|task| due(owned, task)).collect();
         let streams = streams::past(&*self.context.catalogue, &node.name, &tasks);
         self.next = due.iter().flatten().chain(&self.next).min().cloned();
-        owned.show(
-            &board,
-            node,
-            &View {
-                host: &self.me,
-                key: keys::note(&self.context, &node.name, &named_tasks),
-                tasks: &tasks,
-                faults: &faults,
-                history: &owned.history.clone(),
-                streams: streams.as_ref(),
-                alarms: &alarms::of(&board, &node.name),
-                due: &due,
-                running: owned.running.as_ref().map(|running| running.progress.describe()),
-            },
-        );
+        let view = View {
+            host: &self.me,
+            key: keys::note(&self.context, &node.name, &named_tasks),
+            copies: self.rows.iter().find(|row| row.node == node.name).map(Row::states),
+            tasks: &tasks,
+            faults: &faults,
+            history: &owned.history.clone(),
+            streams: streams.as_ref(),
+            alarms: &alarms::of(&board, &node.name),
+            due: &due,
+            running: owned.running.as_ref().map(|running| running.progress.describe()),
+        };
+        owned.show(&board, node, &view);
     }
 
     fn begin(&mut self, node: &Node, tasks: Vec<Task>, asked: String, orders: Vec<Ino>) {

@@ -2,6 +2,8 @@
 
 use super::board::{Board, Node};
 use crate::cluster::Cluster;
+use crate::tree::Ino;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Of one node.
@@ -30,6 +32,25 @@ pub fn standing(cluster: Arc<dyn Cluster>) -> Vec<Standing> {
     let mut all: Vec<_> = board.nodes().into_iter().map(of).collect();
     all.sort_by(|one, other| one.node.cmp(&other.node));
     all
+}
+
+/// What is wrong in the strategies as they are, and what was refused: `PATH, line N: why`.
+pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
+    let board = Board(cluster);
+    let mut faults = BTreeSet::from_iter(board.refusals());
+    for (ino, name) in board.list(Ino::BACKUP_STRATEGY) {
+        // As in the mount, what editors put beside a file is no strategy.
+        if !name.starts_with('.') && !name.ends_with('~') {
+            let path = format!("/backup/strategy/{name}");
+            let fault = board.content(ino).and_then(|text| board.fault(&path, &text));
+            faults.extend(fault.map(|fault| format!("{path}, {fault}")));
+        }
+    }
+    for node in board.nodes() {
+        let told = |fault| format!("/backup/node/{}/strategy, {fault}", node.name);
+        faults.extend(board.tasks(&node).1.into_iter().map(told));
+    }
+    faults
 }
 
 /// What a node's `run` says: how the last run went; or another file there.

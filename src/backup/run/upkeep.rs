@@ -14,4 +14,6 @@ pub struct Upkeep {
     pub report: (String, String),
     /// What the plan was made of that is shown: the rules, and the last change of a manifest.
     pub seen: Option<(Vec<Task>, Zxid)>,
+    /// New snapshots alone are no reason for another plan before.
+    pub rests_until: Option<Instant>,
 }

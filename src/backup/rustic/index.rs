@@ -59,6 +59,14 @@ pub fn all(repository: &Repository) -> Result<Vec<RepositoryFile>, Error> {
     Ok(files)
 }
 
+/// [`all`], by their ids alone: each snapshot asks, and there may be thousands.
+pub fn ids(repository: &Repository) -> Result<Vec<FileId>, Error> {
+    let mut ids = repository.store.indexes()?;
+    let known = repository.store.ledger().known().into_iter();
+    ids.extend(known.filter(|(kind, _)| *kind == FileKind::Index).map(|(_, id)| id));
+    Ok(ids.into_iter().collect())
+}
+
 /// What an index names, which is here or at a peer.
 pub fn read(repository: &Repository, id: FileId) -> Result<IndexFile, Error> {
     let index = content(repository, id).and_then(|(_, plain)| parse(&plain))?;

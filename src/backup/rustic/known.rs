@@ -1,43 +1,39 @@
 //! What a repository has and a new snapshot may rely on: the blobs in packs that are proven to be
 //! here. All else is stored again.
 
-use super::file_id;
-use super::index::{self, Blob, blob};
+use super::index::{self, Blob};
+use super::{file_id, rustic_id};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
+use crate::backup::store::Store;
 use crate::error::Error;
-use rustic_core::repofile::{IndexBlob, IndexFile};
-use std::collections::{BTreeSet, HashMap};
+use rustic_core::Id;
+use rustic_core::repofile::{BlobType, IndexBlob, IndexFile};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The blobs, and which packs are relied on. Some 40 bytes for one of a file.
-#[derive(Default)]
 pub struct Known {
-    packs: Vec<FileId>,
-    is_relied_on: Vec<bool>,
+    store: Arc<Store>,
+    /// With whether each is proven, once one of its blobs was wanted: then it is relied on.
+    packs: Vec<(Id, Option<bool>)>,
     /// Blobs of files and the numbers of their packs, sorted.
-    data: Vec<(FileId, u32)>,
-    trees: HashMap<FileId, (u32, IndexBlob)>,
+    data: Vec<(Id, u32)>,
+    trees: BTreeMap<(Id, u32), IndexBlob>,
 }
 
 impl Known {
     /// What the indexes here name, but for those that go.
     pub fn of(repository: &Repository) -> Result<Known, Error> {
-        let store = &repository.store;
-        let packs = store.survey(FileKind::Pack)?.into_iter();
-        let proven = packs.filter(|held| held.proven.is_some()).map(|held| held.file.id);
-        let packs: Vec<FileId> = proven.collect();
-        let numbers: HashMap<FileId, u32> = packs.iter().copied().zip(0..).collect();
+        let store = repository.store.clone();
         let condemned = store.going().condemned();
-        let is_relied_on = vec![false; packs.len()];
-        let mut known = Known { packs, is_relied_on, ..Known::default() };
-        for file in index::all(repository)? {
-            if condemned.contains(&file.id) {
-                continue;
-            }
-            match index::read_lately(repository, file.id) {
-                Ok(index) => known.add(&index, &numbers),
+        let mut known =
+            Known { store, packs: Vec::new(), data: Vec::new(), trees: BTreeMap::new() };
+        for id in index::ids(repository)?.into_iter().filter(|id| !condemned.contains(id)) {
+            match index::read_lately(repository, id) {
+                Ok(index) => known.add(&index),
                 Err(error) => {
-                    log::error!("backup: the blobs of index {} cannot be found: {error}", file.id);
+                    log::error!("backup: the blobs of index {id} cannot be found: {error}")
                 }
             }
         }
@@ -45,13 +41,14 @@ impl Known {
         Ok(known)
     }
 
-    fn add(&mut self, index: &IndexFile, numbers: &HashMap<FileId, u32>) {
+    fn add(&mut self, index: &IndexFile) {
         for pack in &index.packs {
-            let Some(number) = numbers.get(&file_id(&pack.id)) else { continue };
+            let number = self.packs.len() as u32;
+            self.packs.push((*pack.id, None));
             for found in &pack.blobs {
-                match blob(found) {
-                    (false, id) => self.data.push((id, *number)),
-                    (true, id) => drop(self.trees.insert(id, (*number, *found))),
+                match found.tpe {
+                    BlobType::Data => self.data.push((*found.id, number)),
+                    BlobType::Tree => drop(self.trees.insert((*found.id, number), *found)),
                 }
             }
         }
@@ -59,26 +56,34 @@ impl Known {
 
     /// Whether the blob is here; its pack is needed from now on.
     pub fn rely_on(&mut self, (is_tree, id): Blob) -> bool {
-        let pack = if is_tree {
-            self.trees.get(&id).map(|(pack, _)| *pack)
-        } else {
-            let first = self.data.partition_point(|(other, _)| *other < id);
-            self.data.get(first).filter(|(found, _)| *found == id).map(|(_, pack)| *pack)
+        let id = rustic_id(id);
+        let mut holds = |number: &u32| {
+            let (pack, proven) = &mut self.packs[*number as usize];
+            *proven.get_or_insert_with(|| is_proven(&self.store, pack))
         };
-        pack.is_some_and(|pack| {
-            self.is_relied_on[pack as usize] = true;
-            true
-        })
+        if is_tree {
+            return self.trees.range((id, 0)..=(id, u32::MAX)).any(|((_, pack), _)| holds(pack));
+        }
+        let from = &self.data[self.data.partition_point(|(other, _)| *other < id)..];
+        from.iter().take_while(|(other, _)| *other == id).any(|(_, pack)| holds(pack))
     }
 
     /// Where a directory is.
     pub fn tree(&self, id: FileId) -> Option<(FileId, IndexBlob)> {
-        self.trees.get(&id).map(|(pack, found)| (self.packs[*pack as usize], *found))
+        let id = rustic_id(id);
+        self.trees.range((id, 0)..=(id, u32::MAX)).find_map(|((_, number), found)| {
+            let (pack, proven) = &self.packs[*number as usize];
+            proven.unwrap_or_else(|| is_proven(&self.store, pack)).then(|| (file_id(pack), *found))
+        })
     }
 
     /// The packs of all blobs that were found.
     pub fn relied_on(&self) -> BTreeSet<FileId> {
-        let packs = self.packs.iter().zip(&self.is_relied_on);
-        packs.filter(|(_, is_relied_on)| **is_relied_on).map(|(pack, _)| *pack).collect()
+        let packs = self.packs.iter().filter(|(_, proven)| *proven == Some(true));
+        packs.map(|(pack, _)| file_id(pack)).collect()
     }
+}
+
+fn is_proven(store: &Store, pack: &Id) -> bool {
+    store.proven(FileKind::Pack, file_id(pack)).is_some()
 }

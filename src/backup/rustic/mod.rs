@@ -155,22 +155,22 @@ fn needs(
 ) -> Result<Vec<Key>, Error> {
     let condemned = repository.store.going().condemned();
     let mut needs = files.to_vec();
-    let mut indexes = index::all(repository)?;
+    let mut indexes = index::ids(repository)?;
     // One that goes counts only for what no other names.
-    indexes.sort_by_key(|index| condemned.contains(&index.id));
+    indexes.sort_by_key(|index| condemned.contains(index));
     let mut unnamed = packs.clone();
     for index in indexes {
         // The ledger may have forgotten what it names since the snapshot was begun.
-        let named = match index::packs(repository, index.id) {
+        let named = match index::packs(repository, index) {
             Ok(named) => named,
             Err(error) => {
-                log::error!("backup: what index {} names is not known: {error}", index.id);
+                log::error!("backup: what index {index} names is not known: {error}");
                 continue;
             }
         };
-        let of = if condemned.contains(&index.id) { &unnamed } else { packs };
+        let of = if condemned.contains(&index) { &unnamed } else { packs };
         if named.iter().any(|pack| of.contains(pack)) {
-            needs.push((FileKind::Index, index.id));
+            needs.push((FileKind::Index, index));
             unnamed.retain(|pack| !named.contains(pack));
         }
     }

@@ -18,8 +18,8 @@ pub fn archive(
     label: &Label,
     follower: Arc<dyn Follower>,
 ) -> Result<Archived, Error> {
-    let mut writer = Writer::new(repository, follower)?;
-    let stored = match label.expands {
+    let mut writer = Writer::new(repository, label, follower)?;
+    let stored = match label.form.expands {
         true => unpacked::store(&mut writer, stream),
         false => writer.store(stream).map(|(content, size)| Stored::plain(content, size)),
     };

@@ -25,7 +25,7 @@ pub fn archive(
     tally: &Arc<Tally>,
     follower: Arc<dyn Follower>,
 ) -> Result<ArchivedFiles, Error> {
-    let mut writer = Writer::new(repository, follower)?;
+    let mut writer = Writer::new(repository, label, follower)?;
     let walk = Walk::new(selection, tally.clone(), repository.store.root())?;
     let before = selection.parent.and_then(|parent| tree_of(repository, parent));
     let mut trees = Trees::new(&mut writer, before);

@@ -64,7 +64,8 @@ fn start() -> (tempfile::TempDir, Arc<Bare>, Arc<Repository>) {
 
 /// Stores a stream, and its snapshot.
 fn write(repository: &Arc<Repository>, stream: &[u8], expands: bool) -> Archived {
-    let label = Label { host: "web1".into(), started: jiff::Timestamp::now(), expands };
+    let form = crate::backup::strategy::Form { expands, compression: None };
+    let label = Label { host: "web1".into(), started: jiff::Timestamp::now(), form };
     let stream = Box::new(io::Cursor::new(stream.to_vec()));
     let archived = RusticEngine.archive(repository, stream, &label, Arc::new(Nobody)).unwrap();
     let (kind, id) = (FileKind::Snapshot, archived.id);

@@ -7,7 +7,7 @@ use super::known::Known;
 use super::pack;
 use super::packer::Packer;
 use super::{failed, file_id, needs, rustic_id, seal};
-use crate::backup::engine::{Archived, Follower};
+use crate::backup::engine::{Archived, Follower, Label};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
@@ -48,11 +48,16 @@ impl From<Error> for Unstored {
 }
 
 impl Writer {
-    pub fn new(repository: &Arc<Repository>, follower: Arc<dyn Follower>) -> Result<Writer, Error> {
+    pub fn new(
+        repository: &Arc<Repository>,
+        label: &Label,
+        follower: Arc<dyn Follower>,
+    ) -> Result<Writer, Error> {
         let config = seal::open(repository.key()?, &repository.credentials.config)?;
         let config: ConfigFile = serde_json::from_slice(&config)
             .map_err(|error| Error::Backup(format!("the repository's config: {error}")))?;
-        let level = config.zstd().map_err(|error| failed("read the config", *error))?;
+        let usual = config.zstd().map_err(|error| failed("read the config", *error))?;
+        let level = label.form.compression.or(usual).filter(|level| *level != 0);
         let cutter = Cutter::of(&config)?;
         Ok(Writer {
             known: Known::of(repository)?,

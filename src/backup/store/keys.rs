@@ -26,8 +26,7 @@ impl Store {
 
     /// The key files that are here.
     pub fn keys(&self) -> Result<BTreeSet<FileId>, Error> {
-        let entries = self.entries("keys")?;
-        Ok(entries.iter().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
+        self.ids_in("keys")
     }
 
     /// Nobody shall open the repository by this key file any more.

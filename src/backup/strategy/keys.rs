@@ -116,6 +116,36 @@ pub const KEYS: &[Key] = &[
         meaning: "what a stream of this format has in it is kept as files too",
         repeats: false,
     },
+    Key {
+        name: "compression",
+        example: "9",
+        meaning: "none, or a level of zstd from 1 to 19: smaller, and slower [default: 1]",
+        repeats: false,
+    },
+    Key {
+        name: "before",
+        example: "zfs snapshot tank/srv@keepfs",
+        meaning: "a command before each run, under its lock; if it fails, so does the run",
+        repeats: false,
+    },
+    Key {
+        name: "after",
+        example: "zfs destroy tank/srv@keepfs",
+        meaning: "a command after each run, however that went; if it fails, so does the run",
+        repeats: false,
+    },
+    Key {
+        name: "failed",
+        example: "logger -p err \"$KEEPFS_ERROR\"",
+        meaning: "a command after each run that failed",
+        repeats: false,
+    },
+    Key {
+        name: "verify",
+        example: "yes",
+        meaning: "yes: a run reads all of its snapshot back before it says ok [default: no]",
+        repeats: false,
+    },
 ];
 
 impl Strategy {
@@ -145,8 +175,14 @@ impl Strategy {
             "notify" => self.notify = Some(value.to_owned()),
             "drill" => self.drill = Some(value.parse().map_err(|why| format!("drill: {why}"))?),
             "check" => self.check = Some(value.to_owned()),
-            "expand" if value == "tar" => self.expands = true,
+            "expand" if value == "tar" => self.form.expands = true,
             "expand" => return Err("expand is tar: no other format is looked into".into()),
+            "compression" => self.form.compression = Some(compression(value)?),
+            "before" => self.before = Some(value.to_owned()),
+            "after" => self.after = Some(value.to_owned()),
+            "failed" => self.failed = Some(value.to_owned()),
+            "verify" if ["yes", "no"].contains(&value) => self.verifies = value == "yes",
+            "verify" => return Err("verify is yes or no; `drill` reads back by schedule".into()),
             "lock" if value == "none" => self.lock = None,
             "lock" if value.starts_with('/') => self.lock = Some(value.to_owned()),
             "lock" => {
@@ -180,6 +216,12 @@ fn path(value: &str) -> Result<PathBuf, String> {
         return Err(format!("path is absolute, without `..`; this is {}", value.escape_debug()));
     }
     Ok(path.components().collect())
+}
+
+fn compression(value: &str) -> Result<i32, String> {
+    let level = value.parse().ok().filter(|level| (1..=19).contains(level));
+    let level = level.or((value == "none").then_some(0));
+    level.ok_or_else(|| "compression is none, or a number from 1 to 19".to_owned())
 }
 
 fn duration(value: &str) -> Result<Duration, String> {
@@ -217,6 +259,8 @@ mod tests {
             ("keep", "7 days"),
             ("key", "mine"),
             ("expand", "zip"),
+            ("compression", "20"),
+            ("verify", "1d"),
             ("kin", "full"),
         ] {
             assert!(Strategy::called("x").set(key, value).is_err(), "{key} = {value}");

@@ -56,8 +56,24 @@ pub struct Strategy {
     pub check: Option<String>,
     /// Who can read what it stores.
     pub key: KeyOwner,
+    pub form: Form,
+    /// For the shell: before a run, which fails if this does;
+    pub before: Option<String>,
+    /// after it, however it went;
+    pub after: Option<String>,
+    /// and last, if it failed.
+    pub failed: Option<String>,
+    /// Whether a run reads its snapshot back before it says `ok`.
+    pub verifies: bool,
+}
+
+/// How something is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Form {
     /// Whether a stream is an archive of tar's, whose files are kept as such too.
     pub expands: bool,
+    /// A level of zstd, 0 for none; `None`: the repository's own.
+    pub compression: Option<i32>,
 }
 
 /// Who has the key of a node's backups. One strategy of a node that says `host` counts for all.
@@ -118,7 +134,11 @@ impl Strategy {
             drill: None,
             check: None,
             key: KeyOwner::Cluster,
-            expands: false,
+            form: Form::default(),
+            before: None,
+            after: None,
+            failed: None,
+            verifies: false,
         }
     }
 

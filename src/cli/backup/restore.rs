@@ -41,7 +41,7 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
     if let Some(why) = seen.manifest.complaint() {
         complain(format!("{} is {why}", seen.snapshot));
     }
-    let is_stream = seen.manifest.is_stream();
+    let is_stream = seen.manifest.is_one_file();
     if args.dest == Path::new("-") {
         return pour(&seen, &mut from);
     }

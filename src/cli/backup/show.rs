@@ -3,7 +3,7 @@
 use super::restore;
 use crate::backup::entry::{Entry, EntryKind};
 use crate::backup::restore::{Frame, receive};
-use crate::backup::run::matrix::{Copy, Row};
+use crate::backup::run::matrix::{Copy, Row, columns};
 use crate::backup::run::{age, bytes};
 use crate::backup::verify::Report;
 use crate::cli::control::{Daemon, Seen, SnapshotRow, StatusRow, Verifying};
@@ -96,6 +96,18 @@ pub fn page(text: &str) -> Value {
     top.into()
 }
 
+/// Whether all strategies are right.
+pub fn check(daemon: &Daemon, json: bool) -> Result<bool, Error> {
+    let faults: Vec<String> = daemon.ask("backup.check", Value::Null)?;
+    let text = match json {
+        true => format!("{:#}", json!(faults)),
+        false if faults.is_empty() => "all strategies are right".to_owned(),
+        false => faults.join("\n"),
+    };
+    print(format!("{text}\n").as_bytes())?;
+    Ok(faults.is_empty())
+}
+
 /// Always well: it says what there is.
 pub fn list(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Error> {
     let rows: Value = daemon.ask("backup.list", json!({ "host": node }))?;
@@ -172,7 +184,9 @@ pub fn matrix(daemon: &Daemon, json: bool) -> Result<bool, Error> {
     let rows: Vec<Row> = daemon.ask("backup.matrix", Value::Null)?;
     let is_fine = |copy: &Copy| ["ok", "elsewhere"].contains(&copy.state.as_str());
     let is_well = |row: &Row| {
-        row.snapshot.is_some() && row.complaint().is_none() && row.copies.values().all(is_fine)
+        row.snapshot.is_some()
+            && row.complaint().is_none()
+            && row.copies.values().chain(row.buckets.values()).all(is_fine)
     };
     if json {
         let text = serde_json::to_string_pretty(&rows).expect("rows are plain data");
@@ -180,7 +194,8 @@ pub fn matrix(daemon: &Daemon, json: bool) -> Result<bool, Error> {
         return Ok(rows.iter().all(is_well));
     }
     let mut heading = vec!["NODE", "NEWEST", "AGE", "VERIFIED"];
-    heading.extend(rows.iter().take(1).flat_map(|row| row.copies.keys().map(String::as_str)));
+    let columns = columns(&rows);
+    heading.extend(&columns);
     let now = Timestamp::now();
     let ago = |at: Option<&String>| match at.and_then(|at| at.parse().ok()) {
         Some(at) => age(at, now),
@@ -190,7 +205,7 @@ pub fn matrix(daemon: &Daemon, json: bool) -> Result<bool, Error> {
         let newest = row.snapshot.clone().unwrap_or_else(|| "-".into());
         let verified = row.verified.as_ref().map(|verified| &verified.at);
         let mut cells = vec![row.node.clone(), newest, ago(row.finished.as_ref()), ago(verified)];
-        cells.extend(row.copies.values().map(Copy::describe));
+        cells.extend(columns.iter().map(|column| row.cell(column)));
         cells
     });
     print(text.as_bytes())?;

@@ -1,27 +1,44 @@
 //! The operator's end: which daemon is meant, and asking it.
 
-use super::{ANSWER_BYTES_MAX, Answer, LINK, Outcome, Request, VERSION, place};
+use super::{ANSWER_BYTES_MAX, Answer, LINK, Outcome, Request, SERVICE, VERSION, place};
 use crate::cli::mounts;
 use crate::config::{Config, Flags};
 use crate::error::Error;
+use crate::peers::bulk;
+use crate::peers::identity::MountCertificate;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::fs;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::FileTypeExt;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs};
 
 /// A membership change waits for a quorum: longer than the daemon does.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Read from the socket, bytes.
 const AT_ONCE: usize = 256 << 10;
 
-/// A daemon of this host, by its socket.
-#[derive(Clone, Debug)]
-pub struct Daemon {
-    socket: PathBuf,
+/// What follows an answer.
+type Rest = BufReader<Box<dyn Read>>;
+
+/// Who is asked.
+#[derive(Clone)]
+pub enum Daemon {
+    /// One of this host, by its socket.
+    Here(PathBuf),
+    /// The first of these replicas that answers.
+    Afar(Vec<String>, Arc<MountCertificate>),
+}
+
+impl fmt::Display for Daemon {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Daemon::Here(socket) => socket.display().fmt(f),
+            Daemon::Afar(replicas, _) => replicas.join(",").fmt(f),
+        }
+    }
 }
 
 impl Daemon {
@@ -44,7 +61,7 @@ impl Daemon {
         sockets.sort();
         sockets.dedup();
         sockets.retain(|socket| place::is_alive(socket));
-        sockets.into_iter().map(|socket| Daemon { socket }).collect()
+        sockets.into_iter().map(|socket| Daemon::Here(socket)).collect()
     }
 
     fn named(at: &Path) -> Result<Daemon, Error> {
@@ -64,7 +81,7 @@ impl Daemon {
         } else {
             mounts::status(&mounts::absolute(at)?)?.data.join(LINK)
         };
-        Ok(Daemon { socket })
+        Ok(Daemon::Here(socket))
     }
 
     fn only() -> Result<Daemon, Error> {
@@ -77,7 +94,7 @@ impl Daemon {
                     .into(),
             )),
             (Some(one), _) => {
-                let names = all.iter().chain([&one]).map(|one| one.socket.display().to_string());
+                let names = all.iter().chain([&one]).map(Daemon::to_string);
                 Err(Error::Other(format!(
                     "several daemons run on this host; name one with --at: {}",
                     names.collect::<Vec<_>>().join(", ")
@@ -97,7 +114,7 @@ impl Daemon {
         &self,
         verb: &str,
         arguments: Value,
-    ) -> Result<(T, BufReader<UnixStream>), Error> {
+    ) -> Result<(T, Rest), Error> {
         self.converse(verb, arguments, None)
     }
 
@@ -106,10 +123,10 @@ impl Daemon {
         verb: &str,
         arguments: Value,
         patience: Option<Duration>,
-    ) -> Result<(T, BufReader<UnixStream>), Error> {
+    ) -> Result<(T, Rest), Error> {
         let (said, rest) =
             self.say(verb, arguments, patience).map_err(|error| self.explain(error))?;
-        let odd = |error| Error::Other(format!("{}: odd answer: {error}", self.socket.display()));
+        let odd = |error| Error::Other(format!("{self}: odd answer: {error}"));
         let answer: Answer = serde_json::from_slice(&said).map_err(odd)?;
         match answer.outcome {
             Outcome::Ok(value) => Ok((serde_json::from_value(value).map_err(odd)?, rest)),
@@ -123,14 +140,24 @@ impl Daemon {
         verb: &str,
         arguments: Value,
         patience: Option<Duration>,
-    ) -> io::Result<(Vec<u8>, BufReader<UnixStream>)> {
-        let mut stream: UnixStream = place::connect(&self.socket)?;
-        stream.set_read_timeout(patience)?;
+    ) -> io::Result<(Vec<u8>, Rest)> {
         let request = Request { version: VERSION, verb: verb.to_owned(), arguments };
         let mut line = serde_json::to_vec(&request)?;
         line.push(b'\n');
         // Who is refused is told so before it has said anything.
-        let asked = stream.write_all(&line);
+        let (asked, stream): (_, Box<dyn Read>) = match self {
+            Daemon::Here(socket) => {
+                let mut stream = place::connect(socket)?;
+                stream.set_read_timeout(patience)?;
+                (stream.write_all(&line), Box::new(stream))
+            }
+            Daemon::Afar(replicas, certificate) => {
+                let mut call =
+                    bulk::call(replicas, certificate, SERVICE).map_err(io::Error::other)?;
+                call.set_patience(patience)?;
+                (call.write_all(&line), Box::new(call))
+            }
+        };
         let mut said = Vec::new();
         let mut from = BufReader::with_capacity(AT_ONCE, stream);
         from.by_ref().take(ANSWER_BYTES_MAX).read_until(b'\n', &mut said)?;
@@ -142,7 +169,7 @@ impl Daemon {
     }
 
     fn explain(&self, error: io::Error) -> Error {
-        let socket = self.socket.display();
+        let socket = self;
         Error::Other(match error.kind() {
             ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
                 format!("no daemon listens on {socket}: it has stopped")

@@ -37,6 +37,8 @@ const VERSION: u32 = 1;
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
 /// An answer: a listing of a hundred thousand locks has room.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
+/// What hosts without a daemon call at a replica, to say the same.
+const SERVICE: &str = "control";
 /// In a data directory: the socket of its daemon, or a link to it.
 const LINK: &str = "control";
 

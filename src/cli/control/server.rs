@@ -1,11 +1,12 @@
 //! The daemon's end.
 
 use super::verbs::{self, Asked, Rest};
-use super::{Answer, LINK, Outcome, REQUEST_BYTES_MAX, Request, VERSION, place};
+use super::{Answer, LINK, Outcome, REQUEST_BYTES_MAX, Request, SERVICE, VERSION, place};
 use crate::backup::Backup;
 use crate::cli::mounted::Mounts;
 use crate::error::Error;
 use crate::node::Node;
+use crate::peers::call::Call;
 use log::{info, warn};
 use rustix::process::geteuid;
 use serde_json::Value;
@@ -72,12 +73,31 @@ impl ControlSocket {
             mounts: Arc::clone(mounts),
             busy: Arc::default(),
         };
+        offer(node, backup, mounts);
         let thread = std::thread::Builder::new()
             .name("control".into())
             .spawn(move || server.run())
             .map_err(|error| Error::Other(format!("cannot start a thread: {error}")))?;
         Ok(ControlSocket { listener, stopping, thread: Some(thread), paths })
     }
+}
+
+/// Lets hosts without a daemon ask too, until the node stops.
+fn offer(node: &Node, backup: &Arc<Backup>, mounts: &Arc<Mounts>) {
+    let (own, backup, mounts) = (node.clone(), Arc::downgrade(backup), Arc::downgrade(mounts));
+    let serve = move |mut call: Call| {
+        let (Some(backup), Some(mounts)) = (&backup.upgrade(), &mounts.upgrade()) else {
+            return Ok(());
+        };
+        call.set_patience(Some(PATIENCE))?;
+        let line = request(&mut call)?;
+        call.set_patience(None)?;
+        let asked = |arguments| Asked { node: &own, backup, mounts, uid: u32::MAX, arguments };
+        let (outcome, rest) = answer(&line, asked, verbs::carry_out_for_guest);
+        say(&mut call, outcome)?;
+        rest.map_or(Ok(()), |rest| pour(rest, call))
+    };
+    node.bulk().offer(SERVICE, Arc::new(serve));
 }
 
 fn usual(run: &Path, name: &str) -> Option<(UnixListener, PathBuf)> {
@@ -181,23 +201,37 @@ fn converse(
         say(stream, Outcome::Error(text))?;
         return stream.shutdown(Shutdown::Write);
     }
-    let mut line = Vec::new();
-    BufReader::new(stream.take(REQUEST_BYTES_MAX)).read_until(b'\n', &mut line)?;
+    let line = request(stream)?;
     if line.is_empty() {
         // Only looked whether somebody listens.
         return Ok(());
     }
-    let (outcome, rest) = answer(&line, |arguments| Asked { node, backup, mounts, uid, arguments });
+    let asked = |arguments| Asked { node, backup, mounts, uid, arguments };
+    let (outcome, rest) = answer(&line, asked, verbs::carry_out);
     say(stream, outcome)?;
     let Some(rest) = rest else { return Ok(()) };
     // Whoever reads a snapshot may have to wait for his own disk, or for a pager.
     stream.set_write_timeout(None)?;
+    pour(rest, stream)
+}
+
+fn request(from: impl Read) -> io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    BufReader::new(from.take(REQUEST_BYTES_MAX)).read_until(b'\n', &mut line)?;
+    Ok(line)
+}
+
+fn pour(rest: Rest, stream: impl Write) -> io::Result<()> {
     let mut to = BufWriter::with_capacity(AT_ONCE, stream);
     rest(&mut to)?;
     to.flush()
 }
 
-fn answer<'a>(line: &[u8], asked: impl FnOnce(Value) -> Asked<'a>) -> (Outcome, Option<Rest>) {
+fn answer<'a>(
+    line: &[u8],
+    asked: impl FnOnce(Value) -> Asked<'a>,
+    carry_out: fn(&str, &Asked<'_>) -> verbs::Said,
+) -> (Outcome, Option<Rest>) {
     let refused = |text| (Outcome::Error(text), None);
     let request: Request = match serde_json::from_slice(line) {
         Ok(request) => request,
@@ -211,13 +245,13 @@ fn answer<'a>(line: &[u8], asked: impl FnOnce(Value) -> Asked<'a>) -> (Outcome, 
         );
         return refused(text);
     }
-    match verbs::carry_out(&request.verb, &asked(request.arguments)) {
+    match carry_out(&request.verb, &asked(request.arguments)) {
         Ok((value, rest)) => (Outcome::Ok(value), rest),
         Err(text) => refused(text),
     }
 }
 
-fn say(mut stream: &UnixStream, outcome: Outcome) -> io::Result<()> {
+fn say(mut stream: impl Write, outcome: Outcome) -> io::Result<()> {
     let mut line = serde_json::to_vec(&Answer { version: VERSION, outcome })?;
     line.push(b'\n');
     stream.write_all(&line)

@@ -2,6 +2,8 @@
 
 use crate::cluster::streams::StreamSource;
 use crate::mount::control::Text;
+use crate::mount::delivery::state::AtWork;
+use crate::mount::spool::Spooled;
 use crate::mount::stream::OpenStream;
 use crate::tree::{Ino, Name, SessionId};
 use std::sync::Arc;
@@ -60,6 +62,16 @@ pub enum HandleKind {
     Stream(OpenStream),
     /// A file in a snapshot.
     Archived(Archived),
+    /// A file in a directory `backup`.
+    Spooled(Arc<OpenSpooled>),
+}
+
+/// Where the bytes of such a file are.
+pub struct OpenSpooled {
+    pub file: std::fs::File,
+    pub spooled: Arc<Spooled>,
+    /// If it is open for writing.
+    pub at_work: Option<AtWork>,
 }
 
 impl Handle {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-pub use handle::{ACCESS, Archived, Handle, HandleKind};
+pub use handle::{ACCESS, Archived, Handle, HandleKind, OpenSpooled};
 
 #[derive(Default)]
 pub struct Handles {

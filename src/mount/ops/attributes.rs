@@ -88,6 +88,9 @@ impl Mount {
         if current.kind == Kind::Stream && asked.size.is_some() {
             return self.resize_stream(ino, asked.size.unwrap_or(0), fh, reply);
         }
+        if let Some(size) = asked.size.filter(|_| self.is_delivered(&current)) {
+            return self.resize_spooled(caller, current, size, reply);
+        }
         let session = self.cluster.session();
         let handle = fh.and_then(|fh| self.handles.get(fh));
         if self.is_unprotected(caller, ino, handle.as_deref(), session) {

@@ -221,6 +221,9 @@ impl Mount {
         if attributes.kind == Kind::Stream {
             return self.open_stream(caller, attributes, flags, OpenReply::Create(reply));
         }
+        if self.is_delivered(&attributes) {
+            return self.open_spooled(caller, attributes, flags, OpenReply::Create(reply));
+        }
         let fopen = self.fopen_flags(ino, flags);
         let mut handle = Handle::new(ino, flags, self.cluster.session(), HandleKind::File);
         self.give_meaning(&mut handle);

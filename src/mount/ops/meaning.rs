@@ -6,7 +6,7 @@
 //! * what is written into a strategy is refused if no strategy can say so.
 
 use super::write::Writing;
-use crate::cluster::streams::{ORDERS, RESTORE};
+use crate::cluster::streams::{COMMIT, ORDERS, RESTORE};
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
@@ -126,7 +126,10 @@ impl Mount {
             let _ = outcome.set(errno);
             waiters.end(wait, End::Done);
         };
-        streams.order(node, file, data, Box::new(done));
+        match *file {
+            COMMIT => self.commit_delivery(node, Box::new(done)),
+            _ => streams.order(node, file, data, Box::new(done)),
+        }
     }
 }
 

@@ -12,6 +12,7 @@ mod read;
 mod remove;
 mod snapshot;
 mod space;
+mod spooled;
 mod store;
 mod stream;
 mod sync;

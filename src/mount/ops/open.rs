@@ -31,6 +31,11 @@ impl Mount {
         if is_kept && (writable || flags & libc::O_TRUNC != 0) {
             return reply.error(Errno::EPERM);
         }
+        if self.cluster.squashes(caller.uid)
+            && !self.cluster.tree().opens_for_nobody(ino, !writes_only, writable)
+        {
+            return reply.error(Errno::EACCES);
+        }
         if let (Some(ticket), Some(attributes)) = (ticket, attributes) {
             return self.open_ticket(caller, (attributes, ticket), flags, reply);
         }
@@ -45,6 +50,9 @@ impl Mount {
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
         if attributes.kind == Kind::Stream {
             return self.open_stream(caller, attributes, flags, OpenReply::Open(reply));
+        }
+        if self.is_delivered(&attributes) {
+            return self.open_spooled(caller, attributes, flags, OpenReply::Open(reply));
         }
         if writes_only || !self.handles.truncation_waits_of(ino, caller.pid) {
             return self.open_file(caller, ino, flags, reply);
@@ -159,7 +167,10 @@ impl Mount {
                 });
             }
             HandleKind::Archived(_) => reply.ok(),
-            HandleKind::File | HandleKind::Control(_) | HandleKind::Orders(_) => {
+            HandleKind::File
+            | HandleKind::Spooled(_)
+            | HandleKind::Control(_)
+            | HandleKind::Orders(_) => {
                 self.unlock_at_flush(caller, ino, owner, || reply.ok());
             }
         }
@@ -198,6 +209,7 @@ impl Mount {
             HandleKind::File
             | HandleKind::Control(_)
             | HandleKind::Orders(_)
+            | HandleKind::Spooled(_)
             | HandleKind::Archived(_) => {}
         }
         // Nobody waits for this answer; the truncation is carried out all the same.

@@ -26,6 +26,7 @@ impl Mount {
         match &handle.kind {
             HandleKind::Control(text) => reply.data(part(text, offset, size)),
             HandleKind::Stream(stream) => self.read_stream(thread, stream, (offset, size), reply),
+            HandleKind::Spooled(open) => self.read_spooled(open.clone(), offset, size, reply),
             HandleKind::Archived(file) => match &file.source {
                 Some(source) if offset < file.size => {
                     self.read_source(thread, &**source, (offset, size), reply);
@@ -68,7 +69,10 @@ impl Mount {
         if self.sees_truncation(ino, fh) {
             return reply.error(Errno::ENXIO);
         }
-        let found = self.cluster.tree().seek(ino, offset, hole);
+        let found = match self.view.spooled.get(ino).map(|spooled| spooled.size()) {
+            Some(size) => Ok((offset < size).then_some(if hole { size } else { offset })),
+            None => self.cluster.tree().seek(ino, offset, hole),
+        };
         match found {
             Ok(Some(offset)) => reply.offset(offset as i64),
             Ok(None) => reply.error(Errno::ENXIO),

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 const PUT_AWAY: Duration = Duration::from_secs(5);
 
 /// What to do with a program that needs a file (`sqlite3 .backup`).
-const BY_FILE: &str = "let it write a file elsewhere, and `cat` that";
+const BY_FILE: &str = "make `backup` a directory, or `cat` a file that was written elsewhere";
 
 impl Mount {
     /// OPEN or CREATE of a znode of kind `Stream`: for reading or for writing, not both, and not
@@ -272,7 +272,7 @@ impl Mount {
     }
 
     /// The directory a stream is in: `/backup/node/NAME/backup`.
-    fn stream_host(&self, ino: Ino) -> Option<String> {
+    pub(in crate::mount) fn stream_host(&self, ino: Ino) -> Option<String> {
         let path = self.cluster.tree().path(ino)?;
         let mut parts = path.rsplit(|&byte| byte == b'/').skip(1);
         String::from_utf8(parts.next()?.to_vec()).ok()

@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 impl Mount {
     pub fn fsync(self: &Arc<Self>, by: Caller, ino: Ino, reply: ReplyEmpty) {
+        if let Some(spooled) = self.view.spooled.get(ino) {
+            return self.sync_spooled(spooled, reply);
+        }
         let session = self.cluster.session();
         self.settle_truncation(by, ino, session, move |mount, settled| match settled {
             Ok(_) => {

@@ -36,6 +36,10 @@ impl Mount {
                 self.write_stream(caller, &handle, stream, written, reply);
             }
             HandleKind::Control(_) | HandleKind::Archived(_) => reply.error(Errno::EBADF),
+            HandleKind::Spooled(open) => {
+                let written = (writing.offset, writing.data.to_vec());
+                self.write_spooled(caller, open.clone(), written, reply);
+            }
             HandleKind::Orders(order) => {
                 self.write_order(caller, order, &handle, writing.data, reply);
             }

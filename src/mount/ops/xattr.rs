@@ -5,7 +5,7 @@ use crate::cluster::snapshots::SnapshotEntry;
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::{is_of_snapshot, part};
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Command, Ino, Kind, Role, Tree, XattrHow};
+use crate::tree::{Attributes, Command, Ino, Kind, Role, SQUASH_XATTR, Tree, XattrHow};
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
 
@@ -15,8 +15,14 @@ use super::control::is_made_up;
 /// along.
 const VIRTUAL: &[u8] = b"user.keepfs.";
 const ROLE: &[u8] = b"user.keepfs.role";
-const SETTABLE: [&[u8]; 5] =
-    [ROLE, b"user.keepfs.fence", b"user.keepfs.slots", b"user.keepfs.bind", b"user.keepfs.lease"];
+const SETTABLE: [&[u8]; 6] = [
+    ROLE,
+    SQUASH_XATTR,
+    b"user.keepfs.fence",
+    b"user.keepfs.slots",
+    b"user.keepfs.bind",
+    b"user.keepfs.lease",
+];
 
 impl Mount {
     pub fn setxattr(
@@ -89,7 +95,8 @@ impl Mount {
         let list = names.map(|names| {
             let mut list = Vec::new();
             let special = (role != Role::Plain).then_some(ROLE);
-            for name in names.iter().map(|name| &name[..]).chain(special) {
+            let names = names.iter().map(|name| &name[..]);
+            for name in names.filter(|name| *name != SQUASH_XATTR).chain(special) {
                 list.extend_from_slice(name);
                 list.push(0);
             }
@@ -147,6 +154,7 @@ fn virtual_value(tree: &Tree, of: &Attributes, name: &[u8]) -> Option<String> {
     let directory = of.kind == Kind::Directory;
     Some(match name {
         b"zxid" => tree.zxid().to_string(),
+        b"root_squash" => u8::from(tree.squashes_root()).to_string(),
         b"czxid" => of.czxid.to_string(),
         b"mzxid" => of.mzxid.to_string(),
         b"pzxid" if directory => of.pzxid.to_string(),

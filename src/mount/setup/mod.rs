@@ -69,6 +69,7 @@ pub(super) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<Mo
     let _ = told.recv();
     // The kernel remembers nothing yet, so it has been told everything.
     mount.showing.visible.reach(mount.cluster.tree().zxid());
+    mount.resume_deliveries().map_err(failed)?;
     if !as_root && !config.options.read_only {
         let (uid, gid) = user();
         adopt::start(mount.cluster.clone(), uid, gid).map_err(failed)?;

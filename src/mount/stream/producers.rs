@@ -61,7 +61,7 @@ impl Producers {
     }
 
     /// Finds who feeds this process, and who feeds those.
-    fn trace(&mut self, process: u32) {
+    pub fn trace(&mut self, process: u32) {
         let mut readers = vec![process];
         while let Some(reader) = readers.pop() {
             let Some(pipe) = pipes::feeding(reader).filter(|pipe| self.pipes.insert(*pipe)) else {
@@ -144,7 +144,14 @@ impl Producers {
         self.complaint()
     }
 
-    fn complaint(&self) -> Option<String> {
+    /// The name of one who writes, and has not ended.
+    pub fn writer(&mut self) -> Option<String> {
+        self.settle();
+        self.living.iter().find(|it| it.pipe.is_none()).map(|it| it.name.clone())
+    }
+
+    /// Who has failed so far, and how.
+    pub fn complaint(&self) -> Option<String> {
         (!self.faults.is_empty()).then(|| self.faults.join("; "))
     }
 }

@@ -218,8 +218,8 @@ impl Driver {
             Update::Standing(standing) => self.stands(standing),
             Update::Awaited { zxid } => self.awaited = self.awaited.max(zxid),
             Update::Interest { id, as_of } => self.interest_noted(id, as_of),
-            // The link has heard it, and fetches one.
-            Update::SnapshotNeeded => {}
+            // The link has seen to these.
+            Update::SnapshotNeeded | Update::Feeders(_) | Update::Announced(_) => {}
         }
     }
 

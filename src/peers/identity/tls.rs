@@ -11,7 +11,9 @@ use bincode::{Decode, Encode};
 use rustls::client::WantsClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, TrustAnchor, UnixTime};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, TrustAnchor, UnixTime,
+};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName,
@@ -41,18 +43,12 @@ impl Credentials {
         let trusted = keyring.trusted().iter().map(Authority::of).collect::<Result<Vec<_>, _>>()?;
         let verifier = Verifier::new(trusted.iter().map(Authority::certificate))?;
         let Certified { certificate, key } = own;
-        let mut server = ServerConfig::builder_with_provider(Arc::new(provider()))
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(failed)?
-            .with_client_cert_verifier(verifier.clone())
-            // With the authority's, for one that has nothing but its fingerprint.
-            .with_single_cert(vec![certificate.clone(), authority], key.clone_key())
-            .map_err(failed)?;
-        // A dialler that only writes must not be sent anything after the handshake.
-        server.send_tls13_tickets = 0;
+        // With the authority's, for one that has nothing but its fingerprint.
+        let chain = vec![certificate.clone(), authority];
+        let server = server(verifier.clone(), chain, key.clone_key())?;
         let client =
             client(verifier)?.with_client_auth_cert(vec![certificate], key).map_err(failed)?;
-        Ok(Credentials { keyring, subject, server: Arc::new(server), client: settled(client) })
+        Ok(Credentials { keyring, subject, server, client: settled(client) })
     }
 
     pub fn keyring(&self) -> &Keyring {
@@ -102,6 +98,7 @@ impl Credentials {
 pub struct MountCertificate {
     subject: Subject,
     number: u64,
+    server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     kept: Zeroizing<Vec<u8>>,
 }
@@ -130,7 +127,7 @@ impl MountCertificate {
         let layout = bincode::config::standard().with_limit::<KEPT_BYTES_MAX>();
         let ((key, grant), _): ((Vec<u8>, MountGrant), usize) =
             bincode::decode_from_slice(kept, layout).map_err(failed)?;
-        let key = PrivatePkcs8KeyDer::from(key).into();
+        let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key));
         let certificate = CertificateDer::from(grant.certificate);
         let subject = subject_of(Some(std::slice::from_ref(&certificate))).map_err(failed)?;
         if subject.role != Role::Mount {
@@ -138,16 +135,22 @@ impl MountCertificate {
         }
         let number = key_number(&certificate);
         let authorities: Vec<_> = grant.authorities.into_iter().map(CertificateDer::from).collect();
-        let client = client(Verifier::new(authorities.iter())?)?
-            .with_client_auth_cert(vec![certificate], key)
-            .map_err(failed)?;
+        let verifier = Verifier::new(authorities.iter())?;
+        let server = server(verifier.clone(), vec![certificate.clone()], key.clone_key())?;
+        let client =
+            client(verifier)?.with_client_auth_cert(vec![certificate], key).map_err(failed)?;
         let kept = Zeroizing::new(kept.to_vec());
-        Ok(MountCertificate { subject, number, client: settled(client), kept })
+        Ok(MountCertificate { subject, number, server, client: settled(client), kept })
     }
 
     /// Certificate and key, for a file that nobody else may read.
     pub fn to_bytes(&self) -> &[u8] {
         &self.kept
+    }
+
+    /// For a mount that feeds others.
+    pub fn server(&self) -> Arc<ServerConfig> {
+        self.server.clone()
     }
 
     /// See [`key_number`].
@@ -168,6 +171,22 @@ impl MountCertificate {
 pub fn token_client(fingerprint: [u8; 32]) -> Result<Arc<ClientConfig>, Error> {
     let verifier = Verifier::of(Trust::Fingerprint(fingerprint));
     Ok(settled(client(verifier)?.with_no_client_auth()))
+}
+
+fn server(
+    verifier: Arc<Verifier>,
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<Arc<ServerConfig>, Error> {
+    let mut server = ServerConfig::builder_with_provider(Arc::new(provider()))
+        .with_protocol_versions(&[&version::TLS13])
+        .map_err(failed)?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, key)
+        .map_err(failed)?;
+    // A dialler that only writes must not be sent anything after the handshake.
+    server.send_tls13_tickets = 0;
+    Ok(Arc::new(server))
 }
 
 fn client(verifier: Arc<Verifier>) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {

@@ -19,9 +19,12 @@ use crate::backup::strategy::{Task, tasks};
 use crate::error::Error;
 use crate::tree::{Ino, Zxid};
 use jiff::Timestamp;
+use jiff::Zoned;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+/// Between two plans, for each snapshot in them: one more costs the same, however many there are.
+const REST_FOR_EACH: Duration = Duration::from_millis(5);
 /// What is written into `prune` to carry out what it says,
 const YES: &str = "yes";
 /// and to have it weighed first.
@@ -158,11 +161,17 @@ impl Scheduler {
         if owned.upkeep.seen.as_ref() == Some(&seen) {
             return;
         }
+        let same_rules = owned.upkeep.seen.as_ref().is_some_and(|(rules, _)| *rules == seen.0);
+        if same_rules && owned.upkeep.rests_until.is_some_and(|until| Instant::now() < until) {
+            self.next = Some(Zoned::now());
+            return;
+        }
         let candidates = match candidates(&*self.context.catalogue, &node.name) {
             Ok(candidates) if candidates.is_empty() => return,
             Ok(candidates) => candidates,
             Err(error) => return log::warn!("backup of {}: {error}", node.name),
         };
+        owned.upkeep.rests_until = Some(Instant::now() + REST_FOR_EACH * candidates.len() as u32);
         let (head, end) = &owned.upkeep.report;
         let plan = Plan::new(&seen.0, candidates).page();
         let end = if end.is_empty() { String::new() } else { format!("\n{end}\n") };

@@ -17,6 +17,7 @@ impl Scheduler {
             log::warn!("backup: {error}; will be tried again");
         }
         self.few.look(&rows);
+        self.rows = rows;
         if self.board.is_first(&self.me) {
             match alarms::tell(&self.board, &*self.context.catalogue, nodes, &self.few) {
                 Ok(next) => {

@@ -5,10 +5,9 @@ use crate::backup::catalogue::{Catalogue, InTree};
 use crate::backup::manifest::{Kind, Manifest};
 use crate::backup::restore::{Levels, Target};
 use crate::backup::run::standing;
-use crate::cluster::streams::StreamStore;
+use crate::cluster::streams::{StreamStore, wait};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::io;
 use std::sync::Arc;
 
 #[derive(Deserialize)]
@@ -37,7 +36,7 @@ pub(super) struct Place {
 pub struct SnapshotRow {
     pub node: String,
     pub snapshot: String,
-    /// `complete`, `suspect` (something may not be in it) or `bad` (not all of it can be read).
+    /// See [`crate::backup::manifest::State`].
     pub state: String,
     /// `full` or `increment`.
     pub kind: String,
@@ -49,7 +48,7 @@ pub struct SnapshotRow {
     pub added: u64,
     /// The replicas that had it when it was recorded.
     pub copies: Vec<String>,
-    /// Paths, or `stream`.
+    /// Paths, `stream` or `directory`.
     pub of: Vec<String>,
     /// What is wrong, or looks so.
     pub problem: Option<String>,
@@ -135,6 +134,7 @@ fn row(catalogue: &InTree, node: &str, snapshot: String) -> SnapshotRow {
     row.copies = manifest.holders.into_iter().map(|holder| holder.replica).collect();
     row.of = match manifest.run {
         Some(run) => run.paths,
+        None if manifest.directory => vec!["directory".into()],
         None => vec!["stream".into()],
     };
     row
@@ -183,10 +183,7 @@ pub fn hold(asked: &Asked<'_>) -> Result<Value, String> {
 /// Writes into a node's file, and waits for what comes of it.
 fn order(asked: &Asked<'_>, file: &str) -> Result<Value, String> {
     let Order { host, what } = asked.arguments()?;
-    let (tell, told) = crossbeam_channel::bounded(1);
-    let done = Box::new(move |ended| drop(tell.send(ended)));
-    asked.backup.order(&host, file, what.as_bytes(), done);
-    let ended = told.recv().unwrap_or_else(|_| Err(io::Error::from_raw_os_error(libc::EIO)));
+    let ended = wait(|done| asked.backup.order(&host, file, what.as_bytes(), done));
     let errno = ended.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EIO), |()| 0);
     if errno == libc::ENOENT {
         return Err(format!("there is no {host} in /backup/node"));
@@ -194,6 +191,11 @@ fn order(asked: &Asked<'_>, file: &str) -> Result<Value, String> {
     let text =
         crate::backup::run::last(Arc::new(asked.node.clone()), &host, file).unwrap_or_default();
     value(Ran { errno, text })
+}
+
+/// What is wrong in strategies, a line each.
+pub fn check(asked: &Asked<'_>) -> Result<Value, String> {
+    value(crate::backup::run::faults(Arc::new(asked.node.clone())))
 }
 
 /// Which replica has what.

@@ -13,7 +13,9 @@ pub mod token;
 pub mod verifying;
 
 use crate::backup::Backup;
+use crate::backup::restore::Target;
 use crate::cli::mounted::Mounts;
+use crate::cluster::Cluster;
 use crate::node::Node;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -25,7 +27,7 @@ pub struct Asked<'a> {
     pub node: &'a Node,
     pub backup: &'a Arc<Backup>,
     pub mounts: &'a Mounts,
-    /// Who asks: root, or the daemon's user.
+    /// Who asks: root, the daemon's user, or `u32::MAX` from another host.
     pub uid: u32,
     pub arguments: Value,
 }
@@ -57,6 +59,7 @@ const VERBS: &[(&str, Verb)] = &[
     ("backup.run", backup::run),
     ("backup.prune", backup::prune),
     ("backup.drill", backup::drill),
+    ("backup.check", backup::check),
     ("backup.hold", backup::hold),
     ("limits", limits::limits),
     ("backup.matrix", backup::matrix),
@@ -74,7 +77,25 @@ const VERBS: &[(&str, Verb)] = &[
     ("token.revoke", token::revoke),
 ];
 
-pub fn carry_out(verb: &str, asked: &Asked<'_>) -> Result<(Value, Option<Rest>), String> {
+/// What a verb has answered.
+pub type Said = Result<(Value, Option<Rest>), String>;
+
+/// [`carry_out`] for a host that has a token: what it could do with backups in a mount.
+pub fn carry_out_for_guest(verb: &str, asked: &Asked<'_>) -> Said {
+    let target = asked.arguments::<backup::Place>().and_then(|it| it.target.parse::<Target>());
+    let is_squashed = asked.node.tree().squashes_root();
+    match verb.strip_prefix("backup.") {
+        Some("status" | "list" | "matrix" | "check") => carry_out(verb, asked),
+        _ if is_squashed => Err("that is for root on a replica's host (root_squash)".into()),
+        _ if target.is_ok_and(|target| asked.backup.is_private(&target.node)) => {
+            Err("these backups are read on their own host alone (key = host)".into())
+        }
+        Some("run" | "prune" | "drill" | "hold" | "read" | "verify") => carry_out(verb, asked),
+        _ => Err("that is for root on a replica's host, without --cluster".into()),
+    }
+}
+
+pub fn carry_out(verb: &str, asked: &Asked<'_>) -> Said {
     if let Some((_, read)) = READERS.iter().find(|(name, _)| *name == verb) {
         return read(asked).map(|(value, rest)| (value, Some(rest)));
     }

@@ -1,69 +1,16 @@
 //! Backups that run by themselves, and when somebody asks, on real clusters.
 
+mod afar;
+mod around;
+mod bucket;
+mod delivered;
+mod ordeals;
+#[path = "../support/mod.rs"]
 mod support;
+mod world;
 
-use std::time::Duration;
-use support::cluster::{Cluster, PATIENT};
-use support::shell::Ran;
 use support::{can_mount, eventually, has_programs};
-
-/// A run is over much sooner; but the machine may be busy.
-const SOON: Duration = Duration::from_secs(60);
-
-/// Files in `$s` that a restore may well get wrong.
-const MANY_KINDS: &str = r"cd $s; ln one hard; ln -s one link; mkfifo pipe; truncate -s 1M sparse
-     setfattr -n user.color -v blue one; touch -d 2001-02-03T04:05:06.789 one; mkdir empty
-     chmod 4711 sub/two; chown 1234:4321 sub; chmod 2750 sub; printf x > $'odd \xff\n name'
-     head -c 3000000 /dev/urandom > sub/large";
-
-/// `list DIRECTORY`: all that makes up what is in it, but for the bytes.
-const LIST: &str = r"list() {
-     cd $1; find . -printf '%p %y %m %U %G %s %n %l %T@\n' | sort; getfattr -R -d . | grep user
- }";
-
-struct Runs {
-    cluster: Cluster,
-}
-
-impl Runs {
-    /// Three replicas, and the node `web`, which `a` owns. `$n` is its directory at each mount:
-    /// `$a$n`; `$s` holds files to back up.
-    fn start() -> Runs {
-        let runs = Runs { cluster: Cluster::start_with(3, PATIENT) };
-        runs.sh("mkdir $a$n; mkdir -p $s/sub; echo one > $s/one; echo two > $s/sub/two");
-        runs
-    }
-
-    fn script(&self, script: &str) -> String {
-        let files = self.cluster.dir.path().join("files");
-        format!("n=/backup/node/web s={}\n{script}", files.display())
-    }
-
-    fn sh(&self, script: &str) -> String {
-        let ran = self.try_sh(script);
-        assert_eq!(ran.code, Some(0), "{script}\n{ran:#?}\n{}", self.read("run"));
-        ran.out.trim_end().to_owned()
-    }
-
-    fn try_sh(&self, script: &str) -> Ran {
-        self.cluster.try_sh(&self.script(script), SOON)
-    }
-
-    fn read(&self, file: &str) -> String {
-        self.try_sh(&format!("cat $b$n/{file}")).out
-    }
-
-    fn snapshots(&self) -> usize {
-        self.try_sh("ls $c$n/snapshots").out.lines().count()
-    }
-
-    /// What a line of `run` or `status` says.
-    fn value(&self, file: &str, key: &str) -> Option<String> {
-        let text = self.read(file);
-        let mut lines = text.lines().filter_map(|line| line.split_once(" = "));
-        lines.find(|(found, _)| *found == key).map(|(_, value)| value.to_owned())
-    }
-}
+use world::{LIST, MANY_KINDS, Runs, SOON};
 
 /// B10, B11.
 #[test]

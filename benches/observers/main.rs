@@ -2,12 +2,13 @@
 //! with a mount, and up to fifty `keepfs mount`, which have read a file and do nothing more.
 //!
 //! `cargo bench --bench observers`, or `-- 10 50` for these numbers of them, and `--files N` for a
-//! tree with so many files. Takes four minutes.
+//! tree with so many files. Takes four minutes, and draws `target/tmp/observers.svg`.
 
-#[path = "speed/cpu.rs"]
+#[path = "../speed/cpu.rs"]
 #[allow(dead_code)]
 mod cpu;
-#[path = "../tests/support/mod.rs"]
+mod plot;
+#[path = "../../tests/support/mod.rs"]
 mod support;
 
 use std::fs::{self, File};
@@ -22,6 +23,7 @@ use support::{KEEPFS, detach, eventually, send};
 /// How long each number is measured, with one writer and with eight.
 const SPAN: Duration = Duration::from_secs(4);
 const WRITERS: usize = 8;
+const FILLERS: usize = 100;
 const FILES: usize = 20_000;
 /// With fifty idle observers a write may take so many times as long as without.
 const RATIO_MAX: f64 = 1.5;
@@ -36,33 +38,25 @@ fn main() -> ExitCode {
     let cluster = Cluster::start_with(3, &[]);
     fill(&cluster, files.unwrap_or(FILES));
     println!("load {}; a tree of {} files", cpu::load(), files.unwrap_or(FILES));
-    println!("observers          write p50      p99   8 writers   leader's CPU a write");
-    let mut without = vec![measure(&cluster, "none")];
-    let mut worst: f64 = 0.0;
+    println!("observers          write p50      p99   8 writers   leader's CPU a write   attached");
+    let mut lines = Vec::new();
     for mode in ["strict", "relaxed"] {
+        let mut points = vec![measure(&cluster, mode, &[])];
         let mut observers = Vec::new();
-        let mut attached = Vec::new();
         for number in &numbers {
             while observers.len() < *number {
-                let observer = Observer::start(&cluster, mode, observers.len());
-                attached.push(observer.attached);
-                observers.push(observer);
+                observers.push(Observer::start(&cluster, mode, observers.len()));
             }
             // Until it is agreed what each has shown.
             sleep(Duration::from_secs(2));
-            let with = measure(&cluster, &format!("{number} {mode}"));
-            if mode == "strict" {
-                worst = worst.max(with.as_secs_f64() / without[0].as_secs_f64());
-            }
+            points.push(measure(&cluster, mode, &observers));
         }
-        attached.sort();
-        println!("  attached within {:.0?}, half of them", attached[attached.len() / 2]);
-        drop(observers);
-        without.push(measure(&cluster, "none"));
+        lines.push((mode, points));
     }
-    let span = (without.iter().min().unwrap(), without.iter().max().unwrap());
-    println!("without any: {span:.0?}; with strict ones at most {worst:.2} times the first");
-    println!("load {}", cpu::load());
+    fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/observers.svg"), plot::svg(&lines)).unwrap();
+    let strict = &lines[0].1;
+    let worst = strict.iter().map(|it| it.values[0] / strict[0].values[0]).fold(0.0, f64::max);
+    println!("with strict ones a write takes {worst:.2} times as long; load {}", cpu::load());
     if worst <= RATIO_MAX { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -70,11 +64,11 @@ fn fill(cluster: &Cluster, files: usize) {
     let root = cluster.path(0, "many");
     fs::create_dir(&root).unwrap();
     std::thread::scope(|scope| {
-        for writer in 0..WRITERS {
+        for writer in 0..FILLERS {
             let directory = root.join(writer.to_string());
             scope.spawn(move || {
                 fs::create_dir(&directory).unwrap();
-                for file in 0..files / WRITERS {
+                for file in 0..files / FILLERS {
                     File::create(directory.join(file.to_string())).unwrap();
                 }
             });
@@ -87,8 +81,8 @@ fn fill(cluster: &Cluster, files: usize) {
     fs::write(cluster.path(0, "config/all"), "read by all").unwrap();
 }
 
-/// Writes on the mount of a replica; prints a line, and returns the median of one writer.
-fn measure(cluster: &Cluster, observers: &str) -> Duration {
+/// Writes on the mount of a replica, and prints a line.
+fn measure(cluster: &Cluster, mode: &str, observers: &[Observer]) -> plot::Point {
     let leader = &cluster.replicas[cluster.leader(0)];
     let write = |number: usize| {
         let path = leader.mount.join(format!("many/written-{number}"));
@@ -112,12 +106,18 @@ fn measure(cluster: &Cluster, observers: &str) -> Duration {
     });
     let used = Duration::from_nanos(cpu::used(leader.pid()).unwrap() - before);
     let (half, late) = (alone[alone.len() / 2], alone[alone.len() * 99 / 100]);
+    let (rate, cost) = (together as f64 / SPAN.as_secs_f64(), used / together.max(1) as u32);
+    let mut attached: Vec<_> = observers.iter().rev().take(5).map(|it| it.attached).collect();
+    attached.sort();
+    let attached = attached.get(attached.len() / 2).map_or(f64::NAN, |it| it.as_millis() as f64);
+    let observers = observers.len();
     println!(
-        "{observers:<16} {half:>10.0?} {late:>9.0?} {:>7.0}/s   {:>10.0?}",
-        together as f64 / SPAN.as_secs_f64(),
-        used / together.max(1) as u32,
+        "{observers:>2} {mode:<13} {half:>10.0?} {late:>9.0?} {rate:>7.0}/s {cost:>12.0?} {attached:>19} ms"
     );
-    half
+    plot::Point {
+        observers,
+        values: [half.as_micros() as f64, rate, cost.as_micros() as f64, attached],
+    }
 }
 
 /// A host with a mount, as far as the cluster can tell.

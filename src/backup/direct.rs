@@ -1,0 +1,126 @@
+//! Files that are read and written past the kernel's cache. What is read so is the disk's, pushes
+//! out nothing that the host works with, and is copied once less. Where a filesystem cannot do
+//! that, it goes through the cache.
+
+use parking_lot::Mutex;
+use rustix::fs::{OFlags, fcntl_setfl};
+use std::fs::File;
+use std::io::{self, BufRead, ErrorKind, Read};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+/// Memory, offsets and lengths are multiples of it, bytes.
+const BLOCK: usize = 4096;
+/// Read or written at a time, bytes.
+const STEP: usize = 1 << 20;
+
+struct Blocks(Vec<u8>);
+
+/// New memory costs as much as a copy: so many are kept for the next files.
+const SPARES_MAX: usize = 4;
+static SPARES: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+
+impl Blocks {
+    fn new() -> Blocks {
+        Blocks(SPARES.lock().pop().unwrap_or_else(|| vec![0; STEP + BLOCK]))
+    }
+
+    fn aligned(&mut self) -> &mut [u8] {
+        let start = self.0.as_ptr().align_offset(BLOCK);
+        &mut self.0[start..start + STEP]
+    }
+}
+
+impl Drop for Blocks {
+    fn drop(&mut self) {
+        let mut spares = SPARES.lock();
+        spares.truncate(SPARES_MAX - 1);
+        spares.push(std::mem::take(&mut self.0));
+    }
+}
+
+/// Does it past the cache if the kernel takes it so: not the end of a file, as a rule.
+fn attempt<T>(file: &File, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let direct = fcntl_setfl(file, OFlags::DIRECT).map_err(io::Error::from).and_then(|()| act());
+    fcntl_setfl(file, OFlags::empty())?;
+    match direct {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => act(),
+        other => other,
+    }
+}
+
+/// Writes exactly `length` bytes of `data` into an empty file.
+pub fn write(file: &File, length: u64, data: &mut dyn Read) -> io::Result<()> {
+    let mut blocks = Blocks::new();
+    for at in (0..length).step_by(STEP) {
+        let step = &mut blocks.aligned()[..(length - at).min(STEP as u64) as usize];
+        data.read_exact(step)?;
+        let (whole, end) = step.split_at(step.len() / BLOCK * BLOCK);
+        attempt(file, || file.write_all_at(whole, at))?;
+        file.write_all_at(end, at + whole.len() as u64)?;
+    }
+    Ok(())
+}
+
+/// Reads a file from its start.
+pub struct Reader<'a> {
+    file: &'a File,
+    blocks: Blocks,
+    unread: Range<usize>,
+    at: u64,
+    length: u64,
+}
+
+impl Reader<'_> {
+    pub fn new(file: &File) -> io::Result<Reader<'_>> {
+        Ok(Reader {
+            file,
+            blocks: Blocks::new(),
+            length: file.metadata()?.len(),
+            unread: 0..0,
+            at: 0,
+        })
+    }
+}
+
+impl BufRead for Reader<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        let blocks = self.blocks.aligned();
+        if self.unread.is_empty() && self.at < self.length {
+            let left = (self.length - self.at).min(STEP as u64) as usize;
+            let blocks = &mut blocks[..left.next_multiple_of(BLOCK)];
+            self.unread = 0..attempt(self.file, || self.file.read_at(blocks, self.at))?;
+            self.at += self.unread.end as u64;
+        }
+        Ok(&blocks[self.unread.clone()])
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.unread.start += count;
+    }
+}
+
+impl Read for Reader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_length_comes_back_and_less_than_was_said_is_an_error() {
+        for length in [0, 1, BLOCK, BLOCK + 1, STEP, 2 * STEP + BLOCK - 1, 7] {
+            let content: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
+            let (file, mut back) = (tempfile::tempfile().unwrap(), Vec::new());
+            write(&file, length as u64, &mut &*content).unwrap();
+            Reader::new(&file).unwrap().read_to_end(&mut back).unwrap();
+            assert!(back == content, "{length}");
+            write(&file, length as u64 + 1, &mut &*content).unwrap_err();
+        }
+    }
+}

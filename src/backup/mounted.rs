@@ -1,0 +1,130 @@
+//! What a mount asks of this replica's backups: streams to write and to read, and orders.
+
+use super::intake::Origin;
+use super::manifest::{Manifest, State};
+use super::strategy::Form;
+use super::{Backup, Context, intake, source, spawn, stream};
+use crate::cluster::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
+use crossbeam_channel::{RecvTimeoutError, unbounded};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// When to try again to record that a snapshot is no good.
+const DOUBT_AGAIN: Duration = Duration::from_secs(10);
+
+impl Context {
+    /// See [`StreamStore::begin`].
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        name: &str,
+        origin: Origin,
+        form: Form,
+    ) -> io::Result<Box<dyn StreamSink>> {
+        let context = self.clone();
+        if context.is_stopping() {
+            return Err(io::Error::from_raw_os_error(libc::ESHUTDOWN));
+        }
+        if !context.catalogue.is_registered(name) {
+            return Err(io::Error::from_raw_os_error(libc::ENOENT));
+        }
+        if !context.active.lock().insert(name.to_owned()) {
+            return Err(io::Error::from_raw_os_error(libc::EBUSY));
+        }
+        let (steps, taken) = unbounded();
+        let started = jiff::Timestamp::now();
+        let stream = stream::Stream {
+            context: context.clone(),
+            host: name.to_owned(),
+            origin,
+            form,
+            steps: taken,
+            started,
+        };
+        if let Err(error) = spawn("backup stream", move || stream.run()) {
+            context.active.lock().remove(name);
+            return Err(io::Error::from_raw_os_error(error.errno()));
+        }
+        Ok(Box::new(intake::Sink { steps }))
+    }
+}
+
+impl Backup {
+    fn form(&self, node: &str) -> Form {
+        self.runs.as_ref().map(|runs| runs.form(node)).unwrap_or_default()
+    }
+}
+
+impl StreamStore for Backup {
+    fn begin(&self, name: &str) -> io::Result<Box<dyn StreamSink>> {
+        self.context.begin(name, Origin::Writer, self.form(name))
+    }
+
+    fn begin_directory(&self, name: &str) -> io::Result<Box<dyn StreamSink>> {
+        self.context.begin(name, Origin::Directory, Form { expands: true, ..self.form(name) })
+    }
+
+    fn check(&self, path: &str, text: &[u8], done: StreamDone<()>) {
+        match &self.runs {
+            Some(runs) => runs.check(path, text, done),
+            None => done(Ok(())),
+        }
+    }
+
+    fn order(&self, name: &str, file: &str, text: &[u8], done: StreamDone<()>) {
+        let words = std::str::from_utf8(text).map(str::trim).unwrap_or_default();
+        match &self.runs {
+            Some(runs) if file == "verify" => runs.verify(&self.context, name, words, done),
+            _ if words.is_empty() => done(Err(io::Error::from_raw_os_error(libc::EINVAL))),
+            Some(runs) if file == "restore" => runs.restore(name, words, done),
+            Some(runs) if file == "hold" => {
+                let (runs, name, words) = (runs.clone(), name.to_owned(), words.to_owned());
+                let hold = move || {
+                    let held = runs.hold(&name, &words).map(drop);
+                    done(held.map_err(|error| {
+                        log::error!("backup of {name}: cannot hold {words}: {error}");
+                        io::Error::from_raw_os_error(error.errno())
+                    }));
+                };
+                if let Err(error) = spawn("backup hold", hold) {
+                    log::error!("{error}");
+                }
+            }
+            Some(runs) => runs.ask(name, file, words, done),
+            None => done(Err(io::Error::from_raw_os_error(libc::ENOTSUP))),
+        }
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn StreamSource>> {
+        let opened = source::newest(&self.context, name).and_then(|manifest| {
+            let Manifest { snapshot, bytes, .. } = manifest;
+            source::Source::open(self.context.clone(), name.to_owned(), snapshot, bytes)
+        });
+        match opened {
+            Ok(source) => Ok(Box::new(source)),
+            Err(error) => {
+                if error.errno() != libc::ENODATA {
+                    log::error!("backup of {name} cannot be read: {error}");
+                }
+                Err(io::Error::from_raw_os_error(error.errno()))
+            }
+        }
+    }
+
+    fn doubt(&self, name: &str, snapshot: &str, why: &str) {
+        log::error!("backup of {name}: {snapshot} is suspect: {why}");
+        let degrade = |manifest: &mut Manifest| manifest.degrade(State::Suspect, why);
+        while let Err(error) = self.context.catalogue.amend(name, snapshot, &degrade) {
+            log::error!("backup of {name}: that cannot be recorded: {error}");
+            let stopping = self.context.stopping.recv_timeout(DOUBT_AGAIN);
+            if error.errno() == libc::ENOENT || stopping != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+        }
+    }
+
+    fn metrics(&self) -> String {
+        let active = self.context.active.lock().len();
+        self.context.metrics.render(active) + &self.context.overview.render()
+    }
+}

@@ -1,0 +1,151 @@
+//! The replica's end. Whoever calls may do what root may at a mount, but for what concerns this
+//! host itself: no files are restored onto it, and what only it has the key of is not read.
+
+use super::{Answer, Request, SERVICE};
+use crate::backup::{Backup, source};
+use crate::cluster::Cluster;
+use crate::cluster::snapshots::{Snapshot, SnapshotStore};
+use crate::cluster::streams::{RESTORE, StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::peers::bulk::Bulk;
+use crate::peers::call::Call;
+use crossbeam_channel::{RecvTimeoutError, bounded};
+use rustix::io::Errno;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the caller hears that the answer is still to come.
+const PULSE: Duration = Duration::from_secs(1);
+/// No kernel asks for more at once, bytes.
+const READ_BYTES_MAX: u32 = 16 << 20;
+/// Of a listing, in one frame.
+const ENTRIES_AT_ONCE: usize = 64;
+
+/// Answers calls from now on, for as long as there is this backup.
+pub fn offer(bulk: &Bulk, backup: &Arc<Backup>, cluster: Arc<dyn Cluster>) {
+    let (backup, cluster) = (Arc::downgrade(backup), Arc::downgrade(&cluster));
+    let serve = move |call| match backup.upgrade().zip(cluster.upgrade()) {
+        Some((backup, cluster)) => Server { backup, cluster, call, sink: None, source: None }.run(),
+        None => Ok(()),
+    };
+    bulk.offer(SERVICE, Arc::new(serve));
+}
+
+struct Server {
+    backup: Arc<Backup>,
+    cluster: Arc<dyn Cluster>,
+    call: Call,
+    sink: Option<Box<dyn StreamSink>>,
+    source: Option<Box<dyn StreamSource>>,
+}
+
+impl Server {
+    fn run(mut self) -> io::Result<()> {
+        loop {
+            let request = self.call.hear()?;
+            let answer = self.admit(&request).and_then(|()| self.carry_out(request));
+            let failed = |why: io::Error| Answer::Failed(why.raw_os_error().unwrap_or(libc::EIO));
+            self.call.say(&answer.unwrap_or_else(failed))?;
+        }
+    }
+
+    fn admit(&self, request: &Request) -> io::Result<()> {
+        let stream_of = match request {
+            Request::Write { .. } | Request::Flaw(_) | Request::Finish | Request::Read { .. } => {
+                return Ok(());
+            }
+            Request::Order { file, .. } if file == RESTORE => return Err(Errno::NOTSUP.into()),
+            Request::Open { of, .. } | Request::List { of, .. }
+                if self.backup.is_private(&of.node) =>
+            {
+                return Err(Errno::NOKEY.into());
+            }
+            Request::Begin { node, .. } | Request::Newest { node } => Some(node),
+            Request::Open { of, file: None } | Request::Doubt { of, .. } => Some(&of.node),
+            Request::Open { .. } | Request::List { .. } => None,
+            Request::Order { .. } | Request::Check { .. } => None,
+        };
+        // Where the caller's root is nobody, what is left are the streams that were given to users.
+        let tree = self.cluster.tree();
+        let stream = stream_of.map(|node| format!("/backup/node/{node}/backup"));
+        let stream = stream.and_then(|path| tree.attributes(tree.at_path(path.as_bytes())?));
+        match tree.squashes_root() && stream.is_none_or(|stream| stream.uid == 0) {
+            true => Err(Errno::ACCESS.into()),
+            false => Ok(()),
+        }
+    }
+
+    fn carry_out(&mut self, request: Request) -> io::Result<Answer> {
+        let Server { backup, call, sink, source, .. } = self;
+        let backup = Arc::clone(backup);
+        match request {
+            Request::Begin { node, is_directory: false } => *sink = Some(backup.begin(&node)?),
+            Request::Begin { node, .. } => *sink = Some(backup.begin_directory(&node)?),
+            Request::Write { offset, data } => {
+                let sink = sink.as_mut().ok_or(Errno::BADF)?;
+                attend(call, |done| sink.write(offset, data, done))?;
+            }
+            Request::Flaw(why) => sink.as_mut().ok_or(Errno::BADF)?.doubt(&why),
+            Request::Finish => {
+                let sink = sink.take().ok_or(Errno::BADF)?;
+                return attend(call, |done| sink.finish(done)).map(Answer::Kept);
+            }
+            Request::Newest { node } => {
+                let newest = source::newest(&backup.context, &node);
+                let newest = newest.map_err(|error| io::Error::from_raw_os_error(error.errno()))?;
+                return Ok(Answer::Snapshot(
+                    Snapshot { node, manifest: newest.name() },
+                    newest.bytes,
+                ));
+            }
+            Request::Open { of, file: None } => *source = Some(backup.open_stream(&of)?),
+            Request::Open { of, file: Some(file) } => {
+                *source = Some(SnapshotStore::open(&*backup, &of, &file)?);
+            }
+            Request::Read { offset, length } => {
+                let source = source.as_ref().ok_or(Errno::BADF)?;
+                if offset >= source.size() {
+                    return Ok(Answer::Data(Vec::new()));
+                }
+                let length = length.min(READ_BYTES_MAX);
+                return attend(call, |done| source.read(offset, length, done)).map(Answer::Data);
+            }
+            Request::List { of, directory } => {
+                let listing = aside(call, move || backup.list(&of, directory.as_ref()))?;
+                for part in listing.chunks(ENTRIES_AT_ONCE) {
+                    call.say(&Answer::Entries(part.to_vec()))?;
+                }
+            }
+            Request::Order { node, file, text } => {
+                attend(call, |done| backup.order(&node, &file, &text, done))?;
+            }
+            Request::Check { path, text } => attend(call, |done| backup.check(&path, &text, done))?,
+            Request::Doubt { of, why } => aside(call, move || {
+                backup.doubt(&of.node, &of.manifest, &why);
+                Ok(())
+            })?,
+        }
+        Ok(Answer::Done)
+    }
+}
+
+/// Begins a step and waits for its outcome, while the caller hears that it goes on.
+fn attend<T: Send + 'static>(call: &mut Call, begin: impl FnOnce(StreamDone<T>)) -> io::Result<T> {
+    let (tell, told) = bounded(1);
+    begin(Box::new(move |outcome| drop(tell.send(outcome))));
+    loop {
+        match told.recv_timeout(PULSE) {
+            Ok(outcome) => return outcome,
+            Err(RecvTimeoutError::Timeout) => call.say(&Answer::Working)?,
+            Err(RecvTimeoutError::Disconnected) => return Err(Errno::IO.into()),
+        }
+    }
+}
+
+/// The same for work that keeps its thread.
+fn aside<T: Send + 'static>(
+    call: &mut Call,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    attend(call, |done| drop(crate::backup::spawn("backup call", move || done(work()))))
+}

@@ -1,0 +1,106 @@
+//! A delivery as a stream of tar's.
+
+use crate::mount::spool::Spool;
+use crate::tree::{Attributes, Ino, Kind, Name, Tree};
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use tar::{Builder, EntryType, Header};
+
+/// One name in a delivery.
+pub struct Item {
+    pub parent: Ino,
+    pub name: Name,
+    pub path: PathBuf,
+    pub attributes: Attributes,
+}
+
+/// All that is in a directory, each directory before what is in it, and names in order.
+pub fn items(tree: &Tree, directory: Ino) -> Vec<Item> {
+    let list = |parent: Ino, above: &Path| {
+        let mut found = Vec::new();
+        // What is no directory has nothing in it.
+        let _ = tree.list(parent, 0, &mut |entry| {
+            let (name, path) = (entry.name.into(), above.join(OsStr::from_bytes(entry.name)));
+            found.extend(tree.attributes(entry.ino).map(|attributes| Item {
+                parent,
+                name,
+                path,
+                attributes,
+            }));
+            true
+        });
+        found.sort_by(|one, other| other.name.cmp(&one.name));
+        found
+    };
+    let (mut items, mut next) = (Vec::new(), list(directory, Path::new("")));
+    while let Some(item) = next.pop() {
+        next.extend(list(item.attributes.ino, &item.path));
+        items.push(item);
+    }
+    items
+}
+
+/// Writes them all, but for sockets, which tar does not know.
+pub fn write(tree: &Tree, spool: &Spool, items: &[Item], to: impl Write) -> io::Result<()> {
+    let mut tar = Builder::new(to);
+    let mut first_names = BTreeMap::new();
+    for Item { path, attributes, .. } in items {
+        let Some(mut header) = header(attributes)? else { continue };
+        let ino = attributes.ino;
+        let more = extensions(tree, attributes);
+        tar.append_pax_extensions(more.iter().map(|(key, value)| (&**key, &**value)))?;
+        let first = *first_names.entry(ino).or_insert(path);
+        if first != path {
+            header.set_entry_type(EntryType::Link);
+            tar.append_link(&mut header, path, first)?;
+        } else if let Some(spooled) = spool.get(ino).filter(|it| it.size() > 0) {
+            header.set_size(spooled.size());
+            let mut bytes = spooled.open()?.take(header.size()?);
+            tar.append_data(&mut header, path, &mut bytes)?;
+            if bytes.limit() > 0 {
+                return Err(io::Error::other(format!("{} is cut short", path.display())));
+            }
+        } else {
+            tar.append_data(&mut header, path, io::empty())?;
+        }
+    }
+    tar.into_inner()?.flush()
+}
+
+fn header(of: &Attributes) -> io::Result<Option<Header>> {
+    let mut header = Header::new_gnu();
+    header.set_entry_type(match of.kind {
+        Kind::File | Kind::Stream => EntryType::Regular,
+        Kind::Directory => EntryType::Directory,
+        Kind::Symlink => EntryType::Symlink,
+        Kind::Fifo => EntryType::Fifo,
+        Kind::CharDevice => EntryType::Char,
+        Kind::BlockDevice => EntryType::Block,
+        Kind::Socket => return Ok(None),
+    });
+    header.set_size(0);
+    header.set_mode(of.mode);
+    header.set_uid(of.uid.into());
+    header.set_gid(of.gid.into());
+    header.set_device_major(libc::major(of.rdev.into()))?;
+    header.set_device_minor(libc::minor(of.rdev.into()))?;
+    Ok(Some(header))
+}
+
+/// What a header has no room for: the exact time, where a link leads, extended attributes.
+fn extensions(tree: &Tree, of: &Attributes) -> Vec<(String, Vec<u8>)> {
+    let time = match (of.mtime.seconds(), of.mtime.nanoseconds()) {
+        (seconds @ ..0, nanos @ 1..) => format!("-{}.{:09}", -(seconds + 1), 1_000_000_000 - nanos),
+        (seconds, nanos) => format!("{seconds}.{nanos:09}"),
+    };
+    let mut all = vec![("mtime".to_owned(), time.into_bytes())];
+    all.extend(tree.symlink_target(of.ino).map(|target| ("linkpath".to_owned(), target.to_vec())));
+    for name in tree.xattrs(of.ino).unwrap_or_default() {
+        let key = String::from_utf8_lossy(&name).replace('%', "%25").replace('=', "%3D");
+        all.extend(tree.xattr(of.ino, &name).map(|value| (format!("SCHILY.xattr.{key}"), value)));
+    }
+    all
+}

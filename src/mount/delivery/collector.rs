@@ -1,0 +1,178 @@
+//! The thread of one delivery: waits until all is there, has it stored, and takes it away.
+//!
+//! Nothing goes before it is in a snapshot: after a failure it is tried again, and so it is when
+//! something changes meanwhile.
+
+use super::archive::{self, Item};
+use super::state::Delivery;
+use crate::cluster::streams::{StreamSink, wait};
+use crate::cluster::{Answer, Failure};
+use crate::mount::kernel::Pages;
+use crate::mount::{Mount, spool};
+use crate::tree::{Command, Ino, Kind};
+use crossbeam_channel::{bounded, unbounded};
+use rustix::io::Errno;
+use std::io::{self, BufWriter, Write};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// After a failure, unless somebody asks sooner.
+const AGAIN: Duration = Duration::from_secs(15);
+/// Given to the store at a time, bytes.
+const PIECE: usize = 256 << 10;
+/// Of a delivery that an earlier process left.
+const INTERRUPTED: &str = "keepfs was stopped before it was stored";
+
+pub fn start(mount: &Arc<Mount>, delivery: &Arc<Delivery>) -> io::Result<()> {
+    let (mount, delivery) = (Arc::downgrade(mount), Arc::clone(delivery));
+    let thread = thread::Builder::new().name("keepfs-delivery".into());
+    thread.spawn(move || run(&mount, &delivery)).map(drop)
+}
+
+fn run(mount: &Weak<Mount>, delivery: &Arc<Delivery>) {
+    // By which the next process knows of it. If that fails, so does the first file.
+    let _ = spool::make_directory(&delivery.spool);
+    let mut due = Instant::now();
+    loop {
+        thread::sleep(LOOK_EVERY);
+        let Some(mount) = mount.upgrade() else { return };
+        let is_due = Instant::now() >= due || !delivery.state.lock().waiting.is_empty();
+        let Some((changes, flaw)) = delivery.ripe().filter(|_| is_due) else { continue };
+        let outcome = mount.collect(delivery, changes, flaw);
+        let mut state = delivery.state.lock();
+        if state.changes != changes {
+            continue;
+        }
+        let errno = outcome.as_ref().err().map(|error| error.raw_os_error().unwrap_or(libc::EIO));
+        for done in state.waiting.drain(..) {
+            done(errno.map_or(Ok(()), |errno| Err(io::Error::from_raw_os_error(errno))));
+        }
+        match outcome {
+            Err(error) if !state.is_over => {
+                log::error!("what was copied into a directory `backup` is not stored yet: {error}")
+            }
+            _ => return,
+        }
+        due = Instant::now() + AGAIN;
+    }
+}
+
+impl Mount {
+    /// Goes on with the deliveries that an earlier process left.
+    pub(in crate::mount) fn resume_deliveries(self: &Arc<Self>) -> io::Result<()> {
+        let number = |name: std::ffi::OsString| name.to_str()?.split('.').next()?.parse().ok();
+        for left in self.deliveries.spool.iter().flat_map(fs::read_dir).flatten().flatten() {
+            let Some(directory) = number(left.file_name()).map(Ino) else { continue };
+            for file in fs::read_dir(left.path())?.flatten() {
+                let Some(ino) = number(file.file_name()).map(Ino) else { continue };
+                let spooled = self.view.spooled.add(ino, &left.path());
+                spooled.size.store(file.metadata()?.len(), Ordering::Release);
+            }
+            let delivery = Delivery::new(directory, left.path(), Some(INTERRUPTED.into()));
+            self.deliveries.under_way.lock().insert(directory, Arc::clone(&delivery));
+            start(self, &delivery)?;
+        }
+        Ok(())
+    }
+
+    /// EIO also if it has become a snapshot that is suspect.
+    fn collect(
+        &self,
+        delivery: &Arc<Delivery>,
+        changes: u64,
+        flaw: Option<String>,
+    ) -> io::Result<()> {
+        let (tell, told) = bounded(1);
+        self.cluster.barrier(Box::new(move |answer| drop(tell.send(answer))));
+        told.recv().ok().and_then(Result::ok).ok_or(Errno::ROFS)?;
+        let tree = self.cluster.tree().clone();
+        let all = archive::items(&tree, delivery.directory);
+        let is_here = |it: &Item| {
+            it.attributes.kind != Kind::File || self.view.spooled.get(it.attributes.ino).is_some()
+        };
+        let (items, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_here);
+        let elsewhere = |it: &Item| format!("{} was written elsewhere", it.path.display());
+        let mut flaw = flaw.or(others.first().map(elsewhere));
+        if let (Some(streams), false) = (&self.streams, items.is_empty()) {
+            let node = self.stream_host(delivery.directory).ok_or(Errno::STALE)?;
+            let mut sink = streams.begin_directory(&node)?;
+            let pour = Pour { sink: &mut *sink, at: 0, delivery, changes };
+            archive::write(
+                &tree,
+                &self.view.spooled,
+                &items,
+                BufWriter::with_capacity(PIECE, pour),
+            )?;
+            flaw.iter().for_each(|why| sink.doubt(why));
+            flaw = wait(|done| sink.finish(done))?.flaw;
+        }
+        self.deliveries.went_well.lock().insert(delivery.directory, flaw.is_none());
+        self.take_away(delivery, changes, &items)?;
+        flaw.map_or(Ok(()), |_| Err(Errno::IO.into()))
+    }
+
+    /// Removes the names, unless something has changed since they were stored, and then the bytes.
+    fn take_away(&self, delivery: &Arc<Delivery>, changes: u64, items: &[Item]) -> io::Result<()> {
+        let session = self.cluster.wait_for_session().map_err(|_| Errno::ROFS)?;
+        let (tell, told) = unbounded();
+        let mut state = delivery.state.lock();
+        if state.changes != changes {
+            return Err(Errno::AGAIN.into());
+        }
+        state.is_over = true;
+        // Under the lock: what the next delivery makes comes after them in the log.
+        for Item { parent, name, attributes, .. } in items.iter().rev() {
+            let (parent, name, tell) = (*parent, name.clone(), tell.clone());
+            let command = match attributes.is_directory() {
+                true => Command::RemoveDirectory { parent, name },
+                false => Command::Unlink { parent, name },
+            };
+            self.cluster.submit(session, command, Box::new(move |answer| drop(tell.send(answer))));
+        }
+        drop((state, tell));
+        let is_unheard = |it: &Answer| !matches!(it, Ok(_) | Err(Failure::Refused(_)));
+        let unheard = told.iter().filter(is_unheard).count();
+        // This kernel did not ask for that, and the notifier takes it that it did.
+        if let Some(kernel) = self.link.kernel.get() {
+            for item in items.iter().filter(|item| item.parent == delivery.directory) {
+                let _ = kernel.forget_name(item.parent, &item.name);
+            }
+            let _ = kernel.forget_inode(delivery.directory, Pages::Forget);
+        }
+        if unheard > 0 {
+            let mut state = delivery.state.lock();
+            state.flaw = Some("it is what was left over of the snapshot before".into());
+            state.is_over = false;
+            return Err(Errno::ROFS.into());
+        }
+        self.deliveries.under_way.lock().retain(|_, other| !Arc::ptr_eq(other, delivery));
+        self.view.spooled.forget(&delivery.spool);
+        fs::remove_dir_all(&delivery.spool)
+    }
+}
+
+/// Gives bytes to the store, for as long as the delivery stays as it was.
+struct Pour<'a> {
+    sink: &'a mut dyn StreamSink,
+    at: u64,
+    delivery: &'a Delivery,
+    changes: u64,
+}
+
+impl Write for Pour<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.delivery.state.lock().changes != self.changes {
+            return Err(Errno::AGAIN.into());
+        }
+        wait(|done| self.sink.write(self.at, bytes.to_vec(), done))?;
+        self.at += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
