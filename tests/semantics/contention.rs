@@ -138,3 +138,25 @@ fn n1_no_ring_is_lost() {
         assert!(there(format!("{y}/in/{x}/in")) || there(format!("{x}/in/{y}/in")), "{outcomes:?}");
     }
 }
+
+/// **C2** ... Not so ... the names of a directory that this host and another have changed at the
+/// same moment: all others stay, and with them the way to working directories.
+#[test]
+fn c2_a_contested_directory_costs_no_other_its_name() {
+    if !super::support::can_mount() {
+        return;
+    }
+    let cluster = super::Mounted::start(2);
+    let (calm, contested) = (cluster.fresh("calm"), cluster.fresh("contested"));
+    let script = format!(
+        "contend() {{ for at in {} {}; do (for i in $(seq 60); do
+             mkdir $at/$BASHPID; rmdir $at/$BASHPID; done) & done; wait; }}
+         cd {}; contend; test -d $PWD; contend & both=$!
+         while kill -0 $both; do test -d $PWD; done &
+         while kill -0 $both; do python3 -c 'import os; [os.getcwd() for _ in range(99999)]'; done",
+        contested[0].display(),
+        contested[1].display(),
+        calm[0].display()
+    );
+    super::support::shell::sh(&script);
+}

@@ -4,6 +4,10 @@
 //! and invalidating a name in it waits for that lock. The answer may in turn wait for other mounts
 //! to show the change, each of which may be in the same position: so the notifier never waits for a
 //! name's invalidation once an operation of this host turns up in its directory.
+//!
+//! It has the kernel forget all names instead. That has a price: while a directory is looked up
+//! anew, `getcwd` fails in it. So it is paid once: from then on the directory is *contested*, and
+//! the kernel keeps none of its names.
 
 use crate::mount::Mount;
 use crate::tree::Ino;
@@ -11,6 +15,10 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// After two hosts last changed a directory at once; longer than between two minutes of cron.
+const CONTESTED_FOR: Duration = Duration::from_secs(90);
 
 pub struct Directories {
     table: Mutex<Table>,
@@ -22,6 +30,21 @@ struct Table {
     held: HashMap<Ino, usize>,
     /// Where the notifier is invalidating names right now.
     announced: HashSet<Ino>,
+    /// Until when.
+    contested: HashMap<Ino, Instant>,
+}
+
+impl Table {
+    fn is_contested(&self, directory: Ino) -> bool {
+        self.contested.get(&directory).is_some_and(|until| Instant::now() < *until)
+    }
+
+    /// A name that moves is kept for as long as it was to be where it comes from.
+    fn may_move(&mut self, directories: [Ino; 2]) {
+        if !directories.iter().all(|directory| self.is_contested(*directory)) {
+            directories.iter().for_each(|directory| _ = self.contested.remove(directory));
+        }
+    }
 }
 
 impl Default for Directories {
@@ -53,6 +76,7 @@ impl Mount {
 impl Directories {
     fn take(&self, directories: [Ino; 2]) {
         let mut table = self.table.lock();
+        table.may_move(directories);
         for directory in directories {
             *table.held.entry(directory).or_default() += 1;
             if table.announced.contains(&directory) {
@@ -72,6 +96,31 @@ impl Directories {
                 }
             }
         }
+    }
+
+    /// Whether the kernel shall keep no name of this directory.
+    pub fn is_contested(&self, directory: Ino) -> bool {
+        self.table.lock().is_contested(directory)
+    }
+
+    /// Another host has changed a name in it: whether the kernel is known to keep none.
+    pub fn stays_contested(&self, directory: Ino) -> bool {
+        let mut table = self.table.lock();
+        let is_contested = table.is_contested(directory);
+        if is_contested && table.held.contains_key(&directory) {
+            table.contested.insert(directory, Instant::now() + CONTESTED_FOR);
+        }
+        is_contested
+    }
+
+    /// Those that are held now are contested, if the kernel forgets all names by `forget`, which
+    /// must not wait.
+    pub fn contest<E>(&self, forget: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        let (Table { held, contested, .. }, now) = (&mut *self.table.lock(), Instant::now());
+        forget()?;
+        contested.retain(|_, until| now < *until);
+        contested.extend(held.keys().map(|directory| (*directory, now + CONTESTED_FOR)));
+        Ok(())
     }
 
     /// The notifier is about to invalidate names in these. False: an operation of this host holds

@@ -233,7 +233,7 @@ impl Notifier {
         self.mount.cluster.made_visible(batch.last);
     }
 
-    fn forget(&mut self, plan: Plan) {
+    fn forget(&mut self, mut plan: Plan) {
         for (ino, pages) in plan.inodes {
             self.forget_inode(ino, pages);
         }
@@ -241,6 +241,8 @@ impl Notifier {
             // With its own name, those in it go.
             self.forget_names(plan.emptied);
         }
+        let directories = &self.mount.memory.directories;
+        plan.names.retain(|(directory, _)| !directories.stays_contested(*directory));
         if !plan.names.is_empty() {
             self.forget_names(plan.names);
         }
@@ -292,7 +294,7 @@ impl Notifier {
         if !self.covers.paths().is_empty() {
             return Err(ErrorKind::Unsupported.into());
         }
-        self.kernel.forget_all_names()
+        self.mount.memory.directories.contest(|| self.kernel.forget_all_names())
     }
 
     /// A snapshot took the tree's place. What is mounted on a directory that may be no more goes.

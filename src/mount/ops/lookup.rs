@@ -94,7 +94,8 @@ impl Mount {
 
     /// How long the kernel may keep this name; if it may, that is noted.
     pub(in crate::mount) fn name_ttl(&self, tree: &Tree, directory: Ino, name: &[u8]) -> Duration {
-        if !attr::names_are_kept(tree, directory) {
+        if !attr::names_are_kept(tree, directory) || self.memory.directories.is_contested(directory)
+        {
             return TTL_NONE;
         }
         self.memory.inodes.gives_name(directory, name);
