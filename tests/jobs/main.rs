@@ -109,16 +109,17 @@ fn the_lock_is_held_until_all_that_the_command_started_has_ended() {
         return;
     }
     let cluster = shared();
-    let flag = cluster.dir.path().join("go");
-    let leaves = format!("(until test -e {}; do sleep 0.1; done) & exit 5", flag.display());
+    let flag = cluster.dir.path().join("stays");
+    // It ends with the directory too.
+    let leaves =
+        format!("touch {0}; (while test -e {0}; do sleep 0.1; done) & exit 5", flag.display());
     assert_eq!(code(&cluster, &["lock", "$a/j1", "bash", "-c", &leaves]), Some(5));
     assert!(!is_free(&cluster, "j1"), "what the command has left running keeps the lock");
-    std::fs::write(&flag, "").unwrap();
-    eventually("it is free", SOON, || is_free(&cluster, "j1"));
     std::fs::remove_file(&flag).unwrap();
+    eventually("it is free", SOON, || is_free(&cluster, "j1"));
     assert_eq!(code(&cluster, &["lock", "-o", "$a/j1", "bash", "-c", &leaves]), Some(5));
     assert!(is_free(&cluster, "j1"), "with -o it does not");
-    std::fs::write(&flag, "").unwrap();
+    std::fs::remove_file(&flag).unwrap();
 }
 
 /// J2.
