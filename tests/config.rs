@@ -40,7 +40,7 @@ fn the_sample_as_printed_is_the_defaults() {
 #[test]
 fn the_sample_uncommented_is_the_defaults_but_for_its_examples() {
     let examples = "name data listen advertise key bootstrap join mount mount_options allow_other \
-         run location restic_listen restic_certificate";
+         run location bucket bucket_credentials restic_listen restic_certificate";
     let is_example =
         |line: &str| examples.split(' ').any(|name| line.starts_with(&format!("{name} ")));
     let defaults = uncommented(|line| !is_example(line));

@@ -240,7 +240,7 @@ fn root_of_a_host_without_a_vote_can_be_made_nobody() {
     let there = |script: &str| {
         cluster.try_sh(&format!("cd {}; {script}", guest.mount.display()), Duration::from_secs(30))
     };
-    cluster.sh("cd $a; mkdir -m 1777 open; mkdir -m 700 shut; mkdir backup/node/n
+    cluster.sh("cd $a; mkdir -m 1777 open; mkdir -m 700 shut; mkdir lock/roots; mkdir -m 1777 once
         echo 1 | tee conf open/roots shut/file secret; chmod 600 secret
         setfattr -n user.keepfs.root_squash -v 1 .");
     for refused in [
@@ -250,17 +250,21 @@ fn root_of_a_host_without_a_vote_can_be_made_nobody() {
         "mkdir new",
         "mv open/roots open/x",
         "cat secret",
+        "echo > lock/roots/ticket",
+        "touch -d 2001-01-01 open",
         "cat shut/file",
         "ln conf open/l",
         "touch open/own; chown 0 open/own",
         "setfattr -x user.keepfs.root_squash .",
-        "echo full command=id > backup/node/n/strategy",
     ] {
         let ran = there(refused);
         assert!(ran.err.contains("Permission denied"), "{refused}: {ran:?}");
     }
     let ran = there("flock conf cat conf > open/own; stat -c %u:%g open/own; rm open/own");
     assert_eq!((ran.code, &*ran.out), (Some(0), "65534:65534\n"), "{ran:?}");
+    let once = format!("{} once job --per day --at . -- true", support::KEEPFS);
+    let ran = there(&format!("mkdir lock/own; echo hi > lock/own/ticket; {once}; cd $a; {once}"));
+    assert_eq!(ran.code, Some(0), "{ran:?}");
     cluster.sh("echo 2 > $a/conf; setfattr -x user.keepfs.root_squash $a");
     assert_eq!(there("echo 3 > conf").code, Some(0));
 }
@@ -271,7 +275,7 @@ fn hosts_feed_each_other_and_do_without_a_feeder_that_fails() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(1, &[("KEEPFS_VISIBILITY_TIMEOUT", "5s")]);
+    let cluster = Cluster::start_with(1, &[("KEEPFS_VISIBILITY_TIMEOUT", "450ms")]);
     let mut feeders =
         ["f1", "f2"].map(|name| Guest::start(&cluster, name, &["--feed", "127.0.0.1:0"]));
     let guests: Vec<_> =
@@ -297,6 +301,63 @@ fn hosts_feed_each_other_and_do_without_a_feeder_that_fails() {
     });
     feeders[0].signal(libc::SIGSTOP);
     feeders[1].kill();
-    let text = write();
-    eventually("all have it", Duration::from_secs(8), || all_show(&text));
+    assert!(all_show(&write()) && all_show(&write()));
+}
+
+#[test]
+fn a_host_that_only_reads_keeps_its_session() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let guest = Guest::start(&cluster, "g", &[]);
+    let session = || guest.status()["session"].clone();
+    eventually("it has one", Duration::from_secs(30), || !session().is_null());
+    let first = session();
+    std::thread::sleep(Duration::from_secs(11));
+    assert_eq!(session(), first);
+}
+
+#[test]
+fn all_replicas_move_and_are_found_again() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = Cluster::start(3);
+    let mut guest = Guest::start(&cluster, "g", &[]);
+    let kept = cluster.dir.path().join("g.state/replicas");
+    for index in 0..3 {
+        let free =
+            std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        cluster.replicas[index].stop();
+        cluster.replicas[index].address.clone_from(&free);
+        cluster.run(&[index]);
+        cluster.wait_ready();
+        let knows = || fs::read_to_string(&kept).is_ok_and(|all| all.contains(&free));
+        eventually("it knows where that is", Duration::from_secs(30), knows);
+    }
+    fs::write(guest.path("f"), "still here").unwrap();
+    guest.kill();
+    guest.run();
+    assert_eq!(fs::read(guest.path("f")).unwrap(), b"still here");
+}
+
+#[test]
+fn a_container_needs_its_token_and_dev_fuse() {
+    if !can_mount() || !support::can_make_namespaces() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let script = format!(
+        "mkdir -p box/{{dev,proc}}; cp {} box/keepfs; mknod box/dev/fuse c 10 229
+         cp --parents $(ldd box/keepfs | grep -o '/[^ ]*') box; mount --bind box box
+         mount -t proc proc box/proc; chroot box /keepfs mount {} /keep >log 2>&1 &
+         until test -e box/keep/.keepfs/status; do kill -0 $!; sleep 0.1; done
+         flock box/keep/file echo boxed > box/keep/file; umount -f box/keep; wait $!",
+        support::KEEPFS,
+        support::guest::token(&cluster, 0),
+    );
+    let boxed =
+        format!("unshare --mount-proc --pid --kill-child bash -euc {}", quoted(script.as_ref()));
+    assert_eq!(cluster.sh(&format!("cd $a/..; {boxed} || cat log; cat $a/file")), "boxed");
 }

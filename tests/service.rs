@@ -254,3 +254,29 @@ fn a_package_has_all_that_a_host_needs() {
     let page = fs::read_to_string(dir.path().join("usr/share/man/man1/keepfs-serve.1")).unwrap();
     assert!(page.contains("\\-\\-bootstrap") && !page.contains("replay"), "{page}");
 }
+
+#[test]
+fn the_doctor_finds_what_is_wrong_on_a_host_and_nothing_else() {
+    if !can_mount() || !support::can_make_namespaces() || !has_programs(&["faketime"]) {
+        return;
+    }
+    let mut cluster = support::cluster::Cluster::start(3);
+    let guest = support::guest::Guest::start(&cluster, "g", &[]);
+    cluster.sh(&format!("{KEEPFS} doctor {}", guest.mount.display()));
+
+    cluster.replicas[2].stop();
+    cluster.replicas[2].program = cluster.dir.path().join("ahead");
+    cluster.sh(&format!(
+        r#"cd $a/..; printf '%s\n' '#!/bin/sh' "export LD_PRELOAD='$(faketime -m now printenv LD_PRELOAD)'" \
+               'FAKETIME=+1h FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1 exec {KEEPFS} "$@"' > ahead
+           chmod 755 ahead data/a; {KEEPFS} limits --at $a --tree-size 1MiB; yes | head -c 1000000 > $a/f || true"#
+    ));
+    cluster.run(&[2]);
+    let soon = Duration::from_secs(60);
+    let doctor = format!(
+        "unshare --mount sh -c 'mount -t tmpfs etc /etc; : > /etc/updatedb.conf; {KEEPFS} doctor'"
+    );
+    for wrong in ["let NTP set it on c", "chmod 700", "of its bytes are taken", "PRUNEFS"] {
+        eventually(wrong, soon, || cluster.try_sh(&doctor, soon).out.contains(wrong));
+    }
+}

@@ -281,7 +281,7 @@ fn a_stream_is_no_ordinary_file() {
     streams.makes_one("cat $f > $B");
     for (attempt, instead) in [
         ("echo x >> $B", "write all of it with `>`"),
-        ("exec 3<> $B", "let it write a file elsewhere"),
+        ("exec 3<> $B", "make `backup` a directory"),
         (": > ${B%/*}/.backup.a1B2c3", "use `rsync --inplace`"),
     ] {
         let ran = streams.makes_none(attempt);

@@ -84,6 +84,8 @@ pub struct Args {
 /// Seconds, with a fraction if need be.
 pub fn seconds(text: &str) -> Result<Duration, String> {
     let seconds: f64 = text.parse().map_err(|_| "that is no number of seconds".to_owned())?;
+    // A century is as good as any longer time, and no clock overflows by it.
+    let seconds = seconds.clamp(f64::MIN, 100.0 * 365.0 * 86_400.0);
     Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
 }
 

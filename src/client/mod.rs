@@ -59,6 +59,11 @@ struct Spot {
     ino: Option<Ino>,
 }
 
+/// Who has made a file of this user's: where root is squashed, nobody's are root's.
+pub fn unsquashed(uid: u32, squashes_root: bool) -> u32 {
+    if squashes_root && uid == crate::tree::NOBODY { 0 } else { uid }
+}
+
 pub(crate) fn refused(refusal: Refusal) -> io::Error {
     io::Error::from_raw_os_error(refusal.errno())
 }

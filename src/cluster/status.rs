@@ -88,3 +88,10 @@ pub struct MemberStatus {
     /// lately. With two members, each takes its own for right.
     pub clock_off_secs: Option<f64>,
 }
+
+impl Status {
+    /// Whether this host has no vote: it hears one replica, and knows nothing of the others.
+    pub fn is_of_observer(&self) -> bool {
+        self.role.starts_with("observer")
+    }
+}

@@ -3,7 +3,7 @@
 use crate::cluster::{Answer, Done, Failure};
 use crate::mount::waiting::owed::Debt;
 use crate::mount::{Caller, Mount, answer_empty, kernel};
-use crate::tree::{Command, Ino, NewNode, Refusal, Reply, SessionId};
+use crate::tree::{Command, Ino, Refusal, Reply, SessionId};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -118,7 +118,6 @@ impl Mount {
             Ok(delivery) => delivery,
             Err(refusal) => return then(self, Err(Failure::Refused(refusal))),
         };
-        let is_file = matches!(&command, Command::Create(it) if it.node == NewNode::File);
         let coming = self.coming_by(&command);
         if by.pid == 0 && coming.as_ref().is_some_and(|coming| coming.terms.bound) {
             // Nobody would hear of its end.
@@ -132,12 +131,9 @@ impl Mount {
                 Ok(_) => mount.showing.doubts.succeeded(before, || mount.cluster.tree().zxid()),
                 Err(failure) => mount.showing.doubts.failed(*failure),
             }
-            if let (Some(at_work), Ok(Reply::Created { ino, .. })) = (&delivery, &answer)
-                && is_file
-            {
-                mount.view.spooled.add(*ino, at_work.spool());
+            if let (Some(step), Ok(reply)) = (delivery, &answer) {
+                step.done(&mount, reply);
             }
-            drop(delivery);
             if let Err(late) = owed.answer(answer) {
                 mount.showing.doubts.came_late();
                 made.iter().for_each(|made| mount.undo_coming(made, &late));

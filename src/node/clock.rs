@@ -2,9 +2,10 @@
 
 use crate::cluster::clock;
 use crate::replica::Moment;
-use rustix::time::ClockId;
+use std::time::UNIX_EPOCH;
 
-/// Now, by both clocks.
+/// Now, by both clocks. The wall's is the C library's, so that tests can set it.
 pub fn now() -> Moment {
-    Moment { monotonic: clock::now(), wall: clock::read(ClockId::Realtime) }
+    let wall = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
+    Moment { monotonic: clock::now(), wall }
 }

@@ -95,7 +95,9 @@ impl Follower {
                     Input::Relay { client: self.client, proposals: self.admit(proposals)? }
                 }
                 Request::KeepAlive { session, .. } if !self.owns(session) => continue,
-                Request::KeepAlive { session, sent } => Input::RelayKeepAlive { session, sent },
+                Request::KeepAlive { session, sent } => {
+                    Input::RelayKeepAlive { client: self.client, session, sent }
+                }
                 Request::Visible { zxid } => Input::Visible { client: self.client, zxid },
                 Request::Interest { id, as_of, marks } => {
                     Input::Interest { client: self.client, id, as_of, marks }
@@ -108,6 +110,11 @@ impl Follower {
                 }
                 Request::FedBy { feeder } => {
                     self.shared.posts.tiers.lock().choose(self.client.0, feeder);
+                    continue;
+                }
+                Request::Unfed { from } => {
+                    self.shared.posts.tiers.lock().wean(self.client.0);
+                    let _ = self.post.parcels.send(Parcel::Again { from });
                     continue;
                 }
                 Request::Barrier { id } => {
@@ -194,6 +201,7 @@ impl Writer {
                 match parcel {
                     Parcel::Entries(entries) => self.send_entries(&entries)?,
                     Parcel::Update(update) => self.add(&update_frame(&update)?)?,
+                    Parcel::Again { from } => self.send_again(from)?,
                     Parcel::Look => looks = true,
                 }
             }
@@ -253,12 +261,22 @@ impl Writer {
         while self.next <= entries.last && self.next != entries.first && self.read_on()? {}
         if self.next == entries.first {
             match self.shared.posts.announce(self.client, entries) {
-                Some(digest) => self.add(&update_frame(&Update::Announced(digest))?)?,
+                Some(digest) => {
+                    self.add(&update_frame(&Update::Announced { first: self.next, digest })?)?
+                }
                 None => self.add(&entries.frame)?,
             }
             self.next = entries.last + 1;
         }
         self.post.sent(entries);
+        Ok(())
+    }
+
+    /// At once, whatever else is in the post: others may wait for the observer to show it.
+    fn send_again(&mut self, from: Zxid) -> io::Result<()> {
+        let sent = self.next;
+        self.next = sent.min(from);
+        while self.next < sent && self.read_on()? {}
         Ok(())
     }
 

@@ -55,6 +55,10 @@ pub struct Post {
 pub enum Parcel {
     Entries(Arc<Framed>),
     Update(Update),
+    /// The observer lacks the entries from here on.
+    Again {
+        from: Zxid,
+    },
     /// Something other than this post wants to be looked at.
     Look,
 }

@@ -62,7 +62,8 @@ impl Tiers {
         fed.into_iter().for_each(|other| self.wean(other));
     }
 
-    fn wean(&mut self, observer: u64) {
+    /// The replica sends to it again.
+    pub fn wean(&mut self, observer: u64) {
         let feeder = self.fed_by.remove(&observer);
         if let Some((_, fed)) = feeder.and_then(|feeder| self.feeders.get_mut(&feeder)) {
             fed.remove(&observer);

@@ -133,6 +133,7 @@ impl Link {
             }
         };
         closes.close();
+        self.tier.end();
         self.shared.tell(Job::Lost { line });
         match ended.kind() {
             ErrorKind::NotFound => self.fetch_snapshot(address).err().unwrap_or(ended),

@@ -132,6 +132,11 @@ impl Frames {
         self.wire
     }
 
+    /// See [`Wire::set_deadline`].
+    pub fn set_deadline(&mut self, deadline: Instant) {
+        self.wire.set_deadline(deadline);
+    }
+
     /// See [`Wire::set_timeout`].
     pub fn set_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.wire.set_timeout(timeout)

@@ -46,7 +46,7 @@ fn read(kind: u8, payload: &[u8]) -> Framed {
         kind::REQUEST => again::<observing::Request>(kind, payload),
         kind::UPDATE => again::<Update>(kind, payload),
         kind::BULK_REQUEST => again::<Request>(kind, payload),
-        kind::BULK_DATA | kind::BULK_RECEIPT => again::<Vec<u8>>(kind, payload),
+        kind::BULK_DATA | kind::BULK_RECEIPT | kind::CALL => again::<Vec<u8>>(kind, payload),
         kind::BULK_READY => again::<u64>(kind, payload),
         kind::BULK_ERROR => again::<RemoteError>(kind, payload),
         other => panic!("a frame of kind {other}"),
@@ -189,11 +189,25 @@ fn observed() -> Vec<Framed> {
     requests.into_iter().chain(updates.map(|update| framed(kind::UPDATE, &update))).collect()
 }
 
+fn calls_and_tiers() -> Vec<Framed> {
+    let address = "127.0.0.1:7412".to_owned();
+    let offer = observing::Offer { feeder: 300, address: address.clone(), tier: 1, load: 7 };
+    vec![
+        framed(kind::BULK_REQUEST, &Request::Call { service: "control".into() }),
+        framed(kind::CALL, &b"{}".to_vec()),
+        framed(kind::REQUEST, &observing::Request::Feeds { address }),
+        framed(kind::REQUEST, &observing::Request::FedBy { feeder: 300 }),
+        framed(kind::REQUEST, &observing::Request::Unfed { from: 251 }),
+        framed(kind::UPDATE, &Update::Feeders(vec![offer])),
+        framed(kind::UPDATE, &Update::Announced { first: 251, digest: [7; 32] }),
+    ]
+}
+
 fn make(level: Level) {
     let messages = messages();
     let said = messages.iter().map(|message| framed(kind::MESSAGE, message));
     let all = greetings().into_iter().chain(said).chain(tokens()).chain(bulk());
-    let all: Vec<Framed> = all.chain(observed()).collect();
+    let all: Vec<Framed> = all.chain(observed()).chain(calls_and_tiers()).collect();
     let bytes: Vec<u8> = all.iter().flat_map(|(bytes, _)| bytes.clone()).collect();
     let text: String = all.into_iter().map(|(_, text)| text).collect();
     fs::create_dir_all(place(level)).unwrap();

@@ -37,6 +37,8 @@ pub enum Request {
     Feeds { address: String },
     /// It has reached this one of those that were offered, and takes large entries from there.
     FedBy { feeder: u64 },
+    /// Its feeder has failed: it wants the entries from here on from the replica.
+    Unfed { from: Zxid },
 }
 
 /// From the replica. Variants keep their order.
@@ -78,7 +80,10 @@ pub enum Update {
     /// The replica sends to many. These could feed the observer instead.
     Feeders(Vec<Offer>),
     /// In the place of `Entries`: its feeder has them.
-    Announced(Digest),
+    Announced {
+        first: Zxid,
+        digest: Digest,
+    },
 }
 
 /// Of the payload of a frame: SHA-256.

@@ -26,7 +26,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Weak};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How many observers one feeds; a replica offers feeders when it sends to more.
 pub const FAN_OUT: usize = 8;
@@ -34,7 +34,7 @@ pub const FAN_OUT: usize = 8;
 const PAYLOAD_BYTES_MIN: usize = 2048;
 /// What a feeder keeps of the newest entries, bytes.
 const RECENT_BYTES: usize = 16 << 20;
-/// How long entries are waited for, at a feeder and from one.
+/// How long entries are waited for at a feeder.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// Some are about to be fed, some were.
 const CONNECTIONS_MAX: usize = 4 * FAN_OUT;
@@ -151,13 +151,12 @@ pub struct Fed(Frames);
 impl Fed {
     pub fn by(address: &str, certificate: &MountCertificate) -> io::Result<Fed> {
         let wire = Wire::dial(socket::dial(address)?, certificate.client(), HELLO_TIMEOUT)?;
-        let (mut frames, _) = introduce(wire, Purpose::Observe)?;
-        frames.set_timeout(Some(PATIENCE))?;
-        Ok(Fed(frames))
+        introduce(wire, Purpose::Observe).map(|(frames, _)| Fed(frames))
     }
 
     /// The payload that was announced so, and no other.
-    pub fn fetch(&mut self, announced: &Digest) -> io::Result<Vec<u8>> {
+    pub fn fetch(&mut self, announced: &Digest, deadline: Instant) -> io::Result<Vec<u8>> {
+        self.0.set_deadline(deadline);
         self.0.send(kind::REQUEST, announced)?;
         let payload: Vec<u8> = self.0.expect(kind::UPDATE)?;
         match digest(&payload) == Some(*announced) {

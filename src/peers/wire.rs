@@ -84,6 +84,11 @@ impl Wire {
         &self.stream
     }
 
+    /// All reads and writes together shall be over by then.
+    pub fn set_deadline(&mut self, deadline: Instant) {
+        self.deadline = Some(deadline);
+    }
+
     /// No read or write shall take longer; `None`: for ever (probes still end a dead connection).
     pub fn set_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.deadline = None;

@@ -178,6 +178,7 @@ pub enum Input {
     },
     /// An observer's session lives; `sent` is by its own clock.
     RelayKeepAlive {
+        client: ClientId,
         session: SessionId,
         sent: u64,
     },

@@ -166,7 +166,9 @@ impl Replica {
         self.relay.proposals.extend(proposals);
     }
 
-    pub(super) fn relay_keep_alive(&mut self, session: SessionId, sent: u64) {
+    pub(super) fn relay_keep_alive(&mut self, client: ClientId, session: SessionId, sent: u64) {
+        // One that only reads says in no other way which session it has got.
+        self.relay.of_session.insert(session, client);
         let sessions = vec![session];
         match self.leadership.leader {
             Some(leader) if leader == self.config.id => self.keep_alive(leader, sessions, sent),

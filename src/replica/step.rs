@@ -37,7 +37,9 @@ impl Replica {
                 self.hear_interest(client, id, as_of, &marks)
             }
             Input::Relay { client, proposals } => self.relay(client, proposals),
-            Input::RelayKeepAlive { session, sent } => self.relay_keep_alive(session, sent),
+            Input::RelayKeepAlive { client, session, sent } => {
+                self.relay_keep_alive(client, session, sent)
+            }
             Input::SnapshotTaken { mark } => self.snapshot_taken(mark),
             Input::SnapshotArrived { from, message } => self.snapshot_arrived(from, &message),
             Input::SnapshotSent { to, ok } => {

@@ -49,7 +49,7 @@ impl Edit<'_> {
         if command.level() > self.tree.level {
             return Err(Refusal::TooNew);
         }
-        self.check_squash(command)?;
+        self.check_guest(command)?;
         self.check_fences(command)?;
         match command {
             Command::OpenSession { host, client, replica, nonce, timeout_ms, seen } => {

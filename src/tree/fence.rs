@@ -129,7 +129,7 @@ impl Tree {
     }
 
     /// The directories in which an inode has its names.
-    fn parents(&self, ino: Ino) -> impl Iterator<Item = Ino> {
+    pub(super) fn parents(&self, ino: Ino) -> impl Iterator<Item = Ino> {
         let homes = self.inodes.get(ino).into_iter().flat_map(|inode| inode.homes());
         homes.take(NAMES_MAX).filter_map(|home| home.parent())
     }

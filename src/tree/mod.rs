@@ -59,7 +59,7 @@ pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
 pub use member::{Member, check_address, check_location, check_name};
 pub use name_key::NameKey;
 pub use outcome::*;
-pub use squash::{OBSERVER_PREFIX, SQUASH_XATTR};
+pub use squash::{NOBODY, OBSERVER_PREFIX, SQUASH_XATTR};
 pub use time::Time;
 pub use view::*;
 

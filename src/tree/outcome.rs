@@ -84,7 +84,7 @@ pub enum Refusal {
     TooNew,
     /// Only who holds a lock may change this: see [`super::Tree::fence`].
     Fenced,
-    /// Only root may do this, and root is nobody on that host.
+    /// Only root on a replica's host may do this.
     Squashed,
     /// The bytes of a file are kept elsewhere than where it is to go.
     CrossDevice,

@@ -3,16 +3,22 @@
 //! Permissions are the kernel's to check, and that lets root do everything. So they are checked
 //! here, twice: by the host, for nobody; and by the tree, which believes no such host who is
 //! asking, for whichever user other than root it may claim to be.
+//!
+//! Whatever the setting, such a host changes no strategy: replicas run what that says, and so a
+//! token would be as good as the key.
 
 use super::edit::Edit;
-use super::{Attributes, Command, Ino, Refusal, Reply, SetAttributes, Tree};
+use super::{Attributes, Command, Create, Ino, Refusal, Reply, TimeOrStamp, Tree};
 
 /// User and group that root becomes.
-const NOBODY: u32 = 65_534;
+pub const NOBODY: u32 = 65_534;
 /// The setting, on the root of the tree: `1` or `0`.
 pub const SQUASH_XATTR: &[u8] = b"user.keepfs.root_squash";
 /// The clients of hosts without a vote are called so, and no others.
 pub const OBSERVER_PREFIX: &[u8] = b"mount-";
+
+/// The files of a registered host that say what runs, and where.
+const OF_A_NODE: [&[u8]; 2] = [b"strategy", b"host"];
 
 const READ: u32 = 4;
 const WRITE: u32 = 2;
@@ -56,15 +62,16 @@ impl Edit<'_> {
     }
 
     /// # Errors
-    /// `Squashed` if only root could do this, and its host has none.
-    pub fn check_squash(&self, command: &Command) -> Result<(), Refusal> {
-        let client = self.tree.squashes_root().then(|| self.tree.client_of(self.session)).flatten();
-        match client {
-            Some((_, name)) if name.starts_with(OBSERVER_PREFIX) => {
-                self.tree.permit(Who::AnyUser, command)
-            }
-            _ => Ok(()),
+    /// `Squashed` if this is asked by a host without a vote, and is not for such a one to do.
+    pub fn check_guest(&self, command: &Command) -> Result<(), Refusal> {
+        let client = self.tree.client_of(self.session);
+        if client.is_none_or(|(_, name)| !name.starts_with(OBSERVER_PREFIX)) {
+            return Ok(());
         }
+        if self.tree.changes_strategy(command) {
+            return Err(Refusal::Squashed);
+        }
+        if self.tree.squashes_root() { self.tree.permit(Who::AnyUser, command) } else { Ok(()) }
     }
 }
 
@@ -80,8 +87,12 @@ impl Tree {
     /// # Errors
     /// `Squashed` if he may not do that.
     pub fn squash(&self, command: &mut Command) -> Result<(), Refusal> {
-        if let Command::Create(create) = command {
-            (create.uid, create.gid) = (NOBODY, NOBODY);
+        match command {
+            Command::Create(create) => (create.uid, create.gid) = (NOBODY, NOBODY),
+            Command::JoinQueue { create, .. } => (create.uid, create.gid) = (NOBODY, NOBODY),
+            Command::Write(write) => write.clear_set_id = true,
+            Command::SetAttributes { set, .. } => set.clear_set_id |= set.size.is_some(),
+            _ => {}
         }
         self.permit(Who::Nobody, command)
     }
@@ -97,6 +108,42 @@ impl Tree {
         may(ino, wanted) && self.above(ino).all(|directory| may(directory, SEARCH))
     }
 
+    /// Whether a command changes what replicas run, or which of them does.
+    fn changes_strategy(&self, command: &Command) -> bool {
+        let is_place = |parent: Ino, name: &[u8]| {
+            parent == Ino::BACKUP_STRATEGY
+                || OF_A_NODE.contains(&name) && self.parent(parent) == Some(Ino::BACKUP_NODE)
+        };
+        let is_one = |ino: &Ino| {
+            let has_it = |parent: Ino, name: &[u8]| {
+                is_place(parent, name) && self.lookup(parent, name) == Ok(*ino)
+            };
+            self.parents(*ino).chain([*ino]).any(|it| {
+                it == Ino::BACKUP_STRATEGY || OF_A_NODE.iter().any(|name| has_it(it, name))
+            })
+        };
+        match command {
+            Command::Create(create) => is_place(create.parent, &create.name),
+            Command::JoinQueue { directory, name, create, .. } => {
+                is_place(*directory, name) || is_place(create.parent, &create.name)
+            }
+            Command::Link { ino, parent, name } => is_one(ino) || is_place(*parent, name),
+            Command::Unlink { parent, name } => is_place(*parent, name),
+            Command::Rename { from, name, to, new_name, .. } => {
+                is_place(*from, name) || is_place(*to, new_name)
+            }
+            Command::Write(write) => is_one(&write.ino),
+            Command::Store(stored) => is_one(&stored.ino),
+            Command::Allocate { ino, .. } | Command::SetAttributes { ino, .. } => is_one(ino),
+            _ => false,
+        }
+    }
+
+    /// Whether a user other than root could open this file, for reading or for writing.
+    pub fn opens_for_users(&self, ino: Ino, writes: bool) -> bool {
+        self.lets(Who::AnyUser, ino, if writes { WRITE } else { READ })
+    }
+
     fn permit(&self, who: Who, command: &Command) -> Result<(), Refusal> {
         let writes = |ino: &Ino| self.lets(who, *ino, WRITE);
         let owns = |ino: &Ino| self.attributes(*ino).is_none_or(|it| who.is(it.uid));
@@ -106,26 +153,46 @@ impl Tree {
             let is_his = self.lookup(*parent, name).iter().all(owns);
             writes(parent) && (!is_sticky(parent) || owns(parent) || is_his)
         };
+        let is_his_group = |ino: &Ino| self.attributes(*ino).is_none_or(|it| who.is(it.gid));
+        let makes = |it: &Create| {
+            let is_plain =
+                it.mode & libc::S_ISGID == 0 || who.is(it.gid) && is_his_group(&it.parent);
+            who.is(it.uid) && writes(&it.parent) && is_plain
+        };
         let may = match command {
-            Command::Create(create) => who.is(create.uid) && writes(&create.parent),
+            Command::Create(create) => makes(create),
+            Command::JoinQueue { directory, create, .. } => writes(directory) && makes(create),
+            Command::DropTicket { directory, ticket } => {
+                owns(ticket) || writes(directory) && !is_sticky(directory)
+            }
+            Command::Lock(lock) => writes(&lock.ino) || self.lets(who, lock.ino, READ),
             Command::Link { ino, parent, .. } => writes(ino) && writes(parent),
             Command::Unlink { parent, name } | Command::RemoveDirectory { parent, name } => {
                 takes(parent, name)
             }
             Command::Rename { from, name, to, new_name, .. } => {
-                takes(from, name) && takes(to, new_name)
+                let moved = self.lookup(*from, name).ok().filter(|it| self.parent(*it).is_some());
+                takes(from, name) && takes(to, new_name) && (from == to || moved.iter().all(writes))
             }
             Command::Write(write) => writes(&write.ino),
             Command::Store(stored) => writes(&stored.ino),
             Command::Allocate { ino, .. } => writes(ino),
-            Command::SetAttributes { ino, set: SetAttributes { mode, uid, gid, .. } } => {
-                let stays_his = uid.iter().chain(gid).all(|id| who.is(*id));
-                writes(ino) && stays_his && (mode.or(*uid).or(*gid).is_none() || owns(ino))
+            Command::SetAttributes { ino, set } => {
+                let stays_his = set.uid.iter().chain(&set.gid).all(|id| who.is(*id));
+                let sets_group_id = set.mode.is_some_and(|mode| mode & libc::S_ISGID != 0);
+                let dates = [set.atime, set.mtime]
+                    .iter()
+                    .any(|it| matches!(it, Some(TimeOrStamp::Time(_))));
+                let is_owners = dates || set.mode.or(set.uid).or(set.gid).is_some();
+                writes(ino)
+                    && stays_his
+                    && (!is_owners || owns(ino))
+                    && (!sets_group_id || is_his_group(ino))
             }
             Command::SetXattr { ino, name, .. } | Command::RemoveXattr { ino, name } => {
                 **name != *SQUASH_XATTR && writes(ino) && (!is_sticky(ino) || owns(ino))
             }
-            // Sessions and locks are everybody's; the rest is no mount's.
+            // The rest gives back what is its session's, or is no mount's.
             _ => true,
         };
         if may { Ok(()) } else { Err(Refusal::Squashed) }

@@ -31,8 +31,8 @@ macro_rules! programs {
 
 programs! {
     builds copies crowds databases descriptors editors errors extended_attributes git handles
-    lock_programs locks namespaces nano pip python redirections replaced_names rotation searches
-    servers shell_locks sparse_files times truncation vim
+    in_use lock_programs locks namespaces nano pip python redirections replaced_names rotation
+    searches servers shell_locks sparse_files times truncation vim
 }
 
 fn script(name: &str) -> PathBuf {

@@ -15,12 +15,21 @@ fn a_mount_without_a_vote_writes_reads_and_orders() {
     let at = |script: &str| format!("g={}; {script}", guest.mount.display());
     runs.sh(&at("head -c 5000000 /dev/urandom > $s/large; cp $s/large $g$n/backup
         cmp $s/large $b$n/backup; cmp $s/large $g$n/backup; cmp $s/large $g$n/snapshots/*/stream
-        sleep 1; echo full path=$s > $g$n/strategy; echo full > $g$n/run
+        sleep 1; echo full path=$s > $a$n/strategy; echo full > $g$n/run
         diff -r $s $g$n/snapshots/latest/files$s
         mkdir -p $g$n.d/backup; cp -r $s/. $g$n.d/backup; echo > $g$n.d/commit
         diff -r $s $c$n.d/snapshots/latest/files"));
     runs.fails(&at("(echo x; sleep 1; exit 3) | cat > $g$n/backup"), "Input/output error");
-    runs.fails(&at("echo nonsense > $g$n/strategy"), "Invalid argument");
+    for command in [
+        "echo full command=id >> $g$n/strategy",
+        "echo before=id >> $g/backup/strategy/full",
+        "echo b > $g$n/host",
+        "ln $g$n/strategy $g/mine",
+        "echo full command=id > $g/x; mv $g/x $g$n.d/strategy",
+    ] {
+        runs.fails(&at(command), "Permission denied");
+    }
+    runs.fails(&at("truncate -s 1E $g$n/backup"), "too large");
     runs.fails(&at("echo $s.there > $g$n/restore"), "not supported");
 
     // A reader goes on elsewhere, a writer is told.

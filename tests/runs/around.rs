@@ -28,6 +28,10 @@ fn commands_around_a_run_count_and_clean_up() {
         echo cancel > $c$n/run; wait $!";
     runs.fails(cancel, "canceled");
     runs.sh("test ! -e $s.frozen");
+    runs.sh(
+        "echo \"full path=$s after='mkdir $s.frozen; sleep 2; rmdir $s.frozen'\" > $a$n/strategy",
+    );
+    runs.sh(&format!("{}; test ! -e $s.frozen", cancel.replace("echo frozen", "echo full")));
 }
 
 /// B12.

@@ -58,7 +58,9 @@ fn a_bucket_has_a_copy_gives_it_back_and_is_mended() {
     // Lost on all replicas.
     runs.sh(&with("rm -r $d/*/backup/node/web/data; cmp $s/large $b$n/backup"));
     runs.until(&with("test -e $d/a/backup/node/web/$(cat $s.pack)"));
-    // Damaged there.
+    // Lost or damaged there.
+    runs.sh(&with("s3 -X DELETE $u/keep/node/web"));
+    runs.until(&with("true"));
     runs.sh(&with("s3 -X PUT -d '' -H 'Content-MD5: 1B2M2Y8AsgTpgAmY7PhCfg==' $r/$(cat $s.pack)"));
     runs.until(&with("s3 $r/$(cat $s.pack) | cmp - $d/a/backup/node/web/$(cat $s.pack)"));
 

@@ -29,10 +29,15 @@ fn what_is_copied_in_becomes_one_snapshot_and_leaves() {
         sqlite3 $s.db '.backup db'; exec 9>&-; echo > ../commit; test -z \"$(ls -A)\"");
     let read = "cd $b$n/snapshots/latest/files; cat log moved; sqlite3 file:db?immutable=1 'select x from t'";
     assert_eq!(runs.sh(read), "one\ntwo\nthree\n7");
+    let before = runs.snapshots();
+    runs.sh("cd $a$n; echo > backup/0; echo > commit &
+        for i in $(seq 30); do echo > backup/$i || true; sleep 0.15; done; wait");
+    assert!(runs.snapshots() <= before + 2, "who waits makes no snapshot of each moment");
+    runs.until("! ls $a$n/backup/*");
     runs.until("grep 'last good = 2' $c$n/status");
     runs.sh("$k backup verify web --at $b");
     let spooled = format!("find {}/data/*/backup/spool -type f", runs.cluster.dir.path().display());
-    assert_eq!(runs.sh(&spooled), "");
+    runs.until(&format!("! {spooled} | grep ."));
 }
 
 /// B27, B16.
@@ -49,6 +54,18 @@ fn what_was_not_copied_to_its_end_is_suspect() {
     runs.fails("echo > $a$n/commit", "Input/output error");
     assert!(runs.sh(NEWEST).ends_with("exit code 3"), "{}", runs.sh(NEWEST));
 
+    for broken in [
+        "sleep never > $a$n/backup/nothing",
+        "bash -c \"exec > $a$n/backup/d; echo half; kill -9 \\$\\$\"",
+        "exec 9> $a$n/backup/log; cp $s/one $a$n/backup; rm $b$n/backup/one; exec 9>&-",
+        "cp $s/one /missing $a$n/backup; while test -e $a$n/backup/one; do sleep 0.1; done
+         cp $s/one $a$n/backup",
+    ] {
+        runs.fails(&format!("set +e; {broken}; echo > $a$n/commit"), "Input/output error");
+    }
+    runs.fails("cp $s/one $a$n/backup; rm $a$n/backup/one; echo > $a$n/commit", "No data");
+    runs.fails("setfattr -n user.keepfs.role -v lock $a$n/backup", "not permitted");
+
     let half = runs.script("exec > $a$n/backup/half; echo half; sleep 600");
     let writer = runs.cluster.background(&half);
     runs.until("grep half $a$n/backup/half");
@@ -56,9 +73,10 @@ fn what_was_not_copied_to_its_end_is_suspect() {
         runs.fails(elsewhere, "busy");
     }
     runs.fails("ln $a$n/backup/half $a/out", "cross-device");
+    runs.sh("python3 -c \"import os; os.mknod('$a$n/backup/unopened')\"; sleep 1");
     runs.cluster.replicas[0].kill();
     drop(writer);
     runs.cluster.run(&[0]);
-    runs.until(&format!("{NEWEST} | grep 'keepfs was stopped'; test ! -e $b$n/backup/half"));
+    runs.until(&format!("{NEWEST} | grep 'keepfs was stopped'; ! ls $b$n/backup/*"));
     assert_eq!(runs.sh("cat $b$n/snapshots/*/files/half"), "half");
 }

@@ -141,6 +141,9 @@ fn m4_extended_attributes() {
     }
     assert_eq!(errno(system::set_xattr(&here, "user.last", &[0; 4096], 0)), libc::ENOSPC);
     assert_eq!(errno(system::set_xattr(&here, "trusted.x", b"", 0)), libc::ENOTSUP);
+    let no_entries = 2_u32.to_le_bytes();
+    let set = system::set_xattr(&here, "system.posix_acl_access", &no_entries, 0);
+    assert_eq!(errno(set), libc::ENOTSUP);
     assert_eq!(errno(system::xattr(&here, "trusted.x")), libc::ENOTSUP);
     assert_eq!(errno(system::set_xattr(&here, "security.x", b"", 0)), libc::ENOTSUP);
     assert_eq!(errno(system::xattr(&here, "security.capability")), libc::ENODATA);

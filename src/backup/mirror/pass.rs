@@ -61,9 +61,9 @@ impl<'a> Pass<'a> {
     pub fn run(mut self, node: &str) -> Result<Option<String>, Error> {
         let store = &self.repository.store;
         let names = self.names()?;
-        if !self.proofs.contains_key("config") {
-            let id = format!("{}\n", self.repository.id());
-            self.bucket.put(&format!("node/{node}"), id.into_bytes())?;
+        let (link, id) = (format!("node/{node}"), format!("{}\n", self.repository.id()));
+        if !self.bucket.get(&link).is_ok_and(|(there, _)| there == id) {
+            self.bucket.put(&link, id.into_bytes())?;
         }
         let copied = self.copy_all(&names);
         let json = serde_json::to_vec(&self.proofs).expect("it is plain data");

@@ -34,14 +34,6 @@ impl Remote {
         let begin = Request::Begin { node: node.to_owned(), is_directory };
         Ok(Box::new(Sink::start(Line::open(&self.dial, &begin)?.0)?))
     }
-
-    fn ask_aside(&self, request: Request, done: StreamDone<()>) {
-        let dial = self.dial.clone();
-        let ask = move || done(Line::open(&dial, &request).map(drop));
-        if let Err(error) = spawn("backup call", ask) {
-            log::error!("{error}");
-        }
-    }
 }
 
 impl StreamStore for Remote {
@@ -61,11 +53,11 @@ impl StreamStore for Remote {
 
     fn order(&self, name: &str, file: &str, text: &[u8], done: StreamDone<()>) {
         let (node, file, text) = (name.to_owned(), file.to_owned(), text.to_vec());
-        self.ask_aside(Request::Order { node, file, text }, done);
-    }
-
-    fn check(&self, path: &str, text: &[u8], done: StreamDone<()>) {
-        self.ask_aside(Request::Check { path: path.to_owned(), text: text.to_vec() }, done);
+        let (dial, order) = (self.dial.clone(), Request::Order { node, file, text });
+        if let Err(error) = spawn("backup call", move || done(Line::open(&dial, &order).map(drop)))
+        {
+            log::error!("{error}");
+        }
     }
 
     fn doubt(&self, name: &str, snapshot: &str, why: &str) {

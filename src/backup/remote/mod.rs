@@ -55,10 +55,6 @@ enum Request {
         file: String,
         text: Vec<u8>,
     },
-    Check {
-        path: String,
-        text: Vec<u8>,
-    },
     Doubt {
         of: Snapshot,
         why: String,

@@ -62,14 +62,16 @@ impl Server {
             }
             Request::Begin { node, .. } | Request::Newest { node } => Some(node),
             Request::Open { of, file: None } | Request::Doubt { of, .. } => Some(&of.node),
-            Request::Open { .. } | Request::List { .. } => None,
-            Request::Order { .. } | Request::Check { .. } => None,
+            Request::Open { .. } | Request::List { .. } | Request::Order { .. } => None,
         };
         // Where the caller's root is nobody, what is left are the streams that were given to users.
         let tree = self.cluster.tree();
         let stream = stream_of.map(|node| format!("/backup/node/{node}/backup"));
-        let stream = stream.and_then(|path| tree.attributes(tree.at_path(path.as_bytes())?));
-        match tree.squashes_root() && stream.is_none_or(|stream| stream.uid == 0) {
+        let stream = stream.and_then(|path| tree.at_path(path.as_bytes()));
+        let writes = matches!(request, Request::Begin { .. } | Request::Doubt { .. });
+        match tree.squashes_root()
+            && stream.is_none_or(|stream| !tree.opens_for_users(stream, writes))
+        {
             true => Err(Errno::ACCESS.into()),
             false => Ok(()),
         }
@@ -119,7 +121,6 @@ impl Server {
             Request::Order { node, file, text } => {
                 attend(call, |done| backup.order(&node, &file, &text, done))?;
             }
-            Request::Check { path, text } => attend(call, |done| backup.check(&path, &text, done))?,
             Request::Doubt { of, why } => aside(call, move || {
                 backup.doubt(&of.node, &of.manifest, &why);
                 Ok(())

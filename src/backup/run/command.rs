@@ -48,7 +48,7 @@ pub fn run(
     };
     let complaint = listen(&mut child);
     let stored = pass_on(&mut child, &mut *sink, progress);
-    let ended = stored.and_then(|()| end(&mut child, &progress.tally));
+    let ended = stored.and_then(|()| end(&mut child, &progress.tally, Duration::ZERO));
     let status = match ended {
         Ok(status) => status,
         Err(error) => {
@@ -68,18 +68,19 @@ pub fn run(
 }
 
 /// Runs a strategy's `before`, `after` or `failed`, with these variables, to its end or until
-/// `tally` is stopped.
+/// `tally` has been stopped for as long as `respite`.
 pub fn hook(
     node: &str,
     command: &str,
     variables: &[(&str, &str)],
     tally: &Tally,
+    respite: Duration,
 ) -> Result<(), Error> {
     let mut shell = shell(node, command);
     shell.envs(variables.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = shell.spawn().map_err(Error::file("run", command))?;
     let complaint = listen(&mut child);
-    match end(&mut child, tally).inspect_err(|_| kill(&mut child))? {
+    match end(&mut child, tally, respite).inspect_err(|_| kill(&mut child))? {
         status if status.success() => Ok(()),
         status => Err(failure(command, status, &complaint)),
     }
@@ -126,9 +127,12 @@ fn pass_on(child: &mut Child, sink: &mut dyn StreamSink, progress: &Progress) ->
 }
 
 /// Its end; it may come later than that of its output.
-fn end(child: &mut Child, tally: &Tally) -> Result<ExitStatus, Error> {
+fn end(child: &mut Child, tally: &Tally, respite: Duration) -> Result<ExitStatus, Error> {
+    let mut stopped = None;
     loop {
-        tally.go_on()?;
+        if tally.is_stopped() && stopped.get_or_insert_with(Instant::now).elapsed() >= respite {
+            tally.go_on()?;
+        }
         match child.try_wait().map_err(Error::file("wait for", "a command"))? {
             Some(status) => return Ok(status),
             None => std::thread::sleep(Duration::from_millis(20)),

@@ -9,7 +9,6 @@ use super::{command, paths};
 use crate::backup::Context;
 use crate::backup::restore::Target;
 use crate::backup::strategy::{Kind, Task};
-use crate::backup::tally::Tally;
 use crate::backup::verify::{Wanted, verify};
 use crate::error::Error;
 use jiff::Timestamp;
@@ -18,6 +17,8 @@ use std::time::Duration;
 
 /// How often it is looked whether a stream that is being written has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// What `after` and `failed` have once a run is cancelled.
+const CLEANS_UP_WITHIN: Duration = Duration::from_secs(120);
 
 pub struct Job {
     pub context: Arc<Context>,
@@ -47,7 +48,8 @@ impl Job {
             }
             let problem = result.as_ref().map_or_else(|it| Some(sentence(it)), Outcome::complaint);
             if let Some(why) = problem
-                && let Err(error) = self.hook(task, &task.strategy.failed, ("KEEPFS_ERROR", &why))
+                && let Err(error) =
+                    self.hook(task, &task.strategy.failed, Some(("KEEPFS_ERROR", &why)))
             {
                 log::error!("backup of {}, {}: {error}", self.node.name, task.name);
             }
@@ -65,10 +67,10 @@ impl Job {
         let ticket = ticket.map(|lock| Ticket::take(&self.board, lock, node, progress));
         let _ticket = ticket.transpose()?;
         confirm(&self.board, &self.context, node)?;
-        let before = self.hook(task, &strategy.before, ("KEEPFS_SNAPSHOT", ""));
+        let before = self.hook(task, &strategy.before, None);
         let stored = before.and_then(|()| self.store(task));
         let name = stored.as_ref().map_or("", |outcome| &outcome.name);
-        let after = self.hook(task, &strategy.after, ("KEEPFS_SNAPSHOT", name));
+        let after = self.hook(task, &strategy.after, Some(("KEEPFS_SNAPSHOT", name)));
         let after = after.inspect_err(|error| log::error!("backup of {}: {error}", node.name));
         let mut outcome = stored?;
         let unread = strategy.verifies.then(|| self.verify(&outcome.name)).flatten();
@@ -76,14 +78,19 @@ impl Job {
         Ok(outcome)
     }
 
-    /// Runs one of a strategy's commands, if it has that. What cleans up after a run that was
-    /// cancelled is not cancelled with it.
-    fn hook(&self, task: &Task, command: &Option<String>, told: (&str, &str)) -> Result<(), Error> {
+    /// Runs one of a strategy's commands, if it has that. Those after the run are `told` of it.
+    fn hook(
+        &self,
+        task: &Task,
+        command: &Option<String>,
+        told: Option<(&str, &str)>,
+    ) -> Result<(), Error> {
         let Some(command) = command else { return Ok(()) };
         self.progress.say(format!("running `{command}`"));
-        let tally = &self.progress.tally;
-        let tally = if tally.is_stopped() { &Tally::default() } else { tally };
-        command::hook(&self.node.name, command, &[("KEEPFS_STRATEGY", &task.name), told], tally)
+        let respite = told.map_or(Duration::ZERO, |_| CLEANS_UP_WITHIN);
+        let variables: Vec<_> =
+            told.into_iter().chain([("KEEPFS_STRATEGY", &*task.name)]).collect();
+        command::hook(&self.node.name, command, &variables, &self.progress.tally, respite)
     }
 
     /// Why a snapshot cannot be read back, if it cannot.

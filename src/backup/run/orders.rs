@@ -125,7 +125,7 @@ impl Orders {
         if let Ok(Order { answer: Some(answer), .. }) = serde_json::from_slice(&text) {
             return Some(answer);
         }
-        let owner = self.board.host(&order.node);
+        let owner = self.board.host(&order.node).filter(|it| self.board.replicas().contains(it));
         if owner.as_deref().is_some_and(|owner| self.board.is_at_work(owner)) {
             order.absent = None;
             return None;
@@ -136,7 +136,7 @@ impl Orders {
         }
         let why = match owner {
             Some(owner) => format!("{owner}, which runs it, is not here"),
-            None => "no host runs it: write a replica's name into `host`".to_owned(),
+            None => "no replica runs it: write the name of one into `host`".to_owned(),
         };
         let text = format!("failed: {why}\n");
         if let Err(error) = self.board.put(order.node.directory, order.file, text.as_bytes()) {

@@ -162,7 +162,9 @@ impl Server {
             Asked::Owner { path } => {
                 let around = path.parent().unwrap_or(Path::new("/"));
                 let (file, around) = (files.look(&path, false)?, files.look(around, true)?);
-                json!((file.is_file().then_some(file.uid), around.mode))
+                let uid =
+                    crate::client::unsquashed(file.uid, files.cluster().tree().squashes_root());
+                json!((file.is_file().then_some(uid), around.mode))
             }
             Asked::Token { path } => json!(files.token(&path)?.map(|token| token.to_string())),
             Asked::MakeShared { path } => json!(files.make_directory(&path, 0o1777)?),

@@ -79,7 +79,12 @@ impl Daemon {
         } else if let Some(named) = named_in(&runs(), at) {
             named
         } else {
-            mounts::status(&mounts::absolute(at)?)?.data.join(LINK)
+            let status = mounts::status(&mounts::absolute(at)?)?;
+            if status.is_of_observer() {
+                let why = "is mounted on a host without a vote: do this on a replica's";
+                return Err(Error::Other(format!("{} {why}", at.display())));
+            }
+            status.data.join(LINK)
         };
         Ok(Daemon::Here(socket))
     }

@@ -64,6 +64,9 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
 
 fn examine_replica(at: &Path, status: &Status) -> Vec<Finding> {
     let mut findings = vec![quorum(at, status)];
+    if status.is_of_observer() {
+        return findings;
+    }
     findings.extend(status.members.iter().flat_map(|member| examine_member(at, member)));
     findings.extend(addresses(at, &status.members));
     findings.extend(disk(&status.data));

@@ -3,6 +3,7 @@
 
 use crate::cli::agent::{Agent, Asked, Channel};
 use crate::cli::{mounts, role};
+use crate::client::unsquashed;
 use crate::cluster::Status;
 use crate::error::Error;
 use jiff::Timestamp;
@@ -269,7 +270,9 @@ fn touch(path: &Path) -> io::Result<(i64, i32)> {
 fn owner(path: &Path) -> io::Result<(Option<u32>, u32)> {
     let found = fs::symlink_metadata(path)?;
     let around = path.parent().map(fs::metadata).transpose()?;
-    let uid = found.is_file().then(|| found.uid());
+    let mut squashes = [0];
+    let _ = rustix::fs::getxattr(path, "user.keepfs.root_squash", &mut squashes);
+    let uid = found.is_file().then(|| unsquashed(found.uid(), squashes == *b"1"));
     Ok((uid, around.map_or(0, |around| around.mode())))
 }
 

@@ -12,6 +12,7 @@ use crate::mount::{Mount, spool};
 use crate::tree::{Command, Ino, Kind};
 use crossbeam_channel::{bounded, unbounded};
 use rustix::io::Errno;
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -39,6 +40,7 @@ fn run(mount: &Weak<Mount>, delivery: &Arc<Delivery>) {
     loop {
         thread::sleep(LOOK_EVERY);
         let Some(mount) = mount.upgrade() else { return };
+        mount.view.spooled.sweep();
         let is_due = Instant::now() >= due || !delivery.state.lock().waiting.is_empty();
         let Some((changes, flaw)) = delivery.ripe().filter(|_| is_due) else { continue };
         let outcome = mount.collect(delivery, changes, flaw);
@@ -46,9 +48,12 @@ fn run(mount: &Weak<Mount>, delivery: &Arc<Delivery>) {
         if state.changes != changes {
             continue;
         }
-        let errno = outcome.as_ref().err().map(|error| error.raw_os_error().unwrap_or(libc::EIO));
-        for done in state.waiting.drain(..) {
-            done(errno.map_or(Ok(()), |errno| Err(io::Error::from_raw_os_error(errno))));
+        if !state.waiting.is_empty() {
+            let verdict = match &outcome {
+                Ok(()) => mount.deliveries.verdict(delivery.directory),
+                Err(error) => Err(Errno::from_io_error(error).unwrap_or(Errno::IO)),
+            };
+            state.waiting.drain(..).for_each(|done| done(verdict.map_err(Into::into)));
         }
         match outcome {
             Err(error) if !state.is_over => {
@@ -78,7 +83,7 @@ impl Mount {
         Ok(())
     }
 
-    /// EIO also if it has become a snapshot that is suspect.
+    /// Stores it as it was at so many `changes`, and takes it away.
     fn collect(
         &self,
         delivery: &Arc<Delivery>,
@@ -90,12 +95,17 @@ impl Mount {
         told.recv().ok().and_then(Result::ok).ok_or(Errno::ROFS)?;
         let tree = self.cluster.tree().clone();
         let all = archive::items(&tree, delivery.directory);
-        let is_here = |it: &Item| {
-            it.attributes.kind != Kind::File || self.view.spooled.get(it.attributes.ino).is_some()
-        };
-        let (items, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_here);
+        let own = self.view.spooled.named_in(&delivery.spool);
+        let found: BTreeSet<Ino> = all.iter().map(|it| it.attributes.ino).collect();
+        let is_here =
+            |it: &Item| it.attributes.kind != Kind::File || own.contains(&it.attributes.ino);
+        let (mut items, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_here);
+        // What an earlier process made last has no file yet, unless all of its were cleared away.
+        let are_left =
+            flaw.as_deref() == Some(INTERRUPTED) && (own.is_empty() || !own.is_disjoint(&found));
         let elsewhere = |it: &Item| format!("{} was written elsewhere", it.path.display());
-        let mut flaw = flaw.or(others.first().map(elsewhere));
+        let removed = || (!own.is_subset(&found)).then(|| "files were removed elsewhere".into());
+        let flaw = flaw.or(others.first().map(elsewhere)).or_else(removed);
         if let (Some(streams), false) = (&self.streams, items.is_empty()) {
             let node = self.stream_host(delivery.directory).ok_or(Errno::STALE)?;
             let mut sink = streams.begin_directory(&node)?;
@@ -107,11 +117,13 @@ impl Mount {
                 BufWriter::with_capacity(PIECE, pour),
             )?;
             flaw.iter().for_each(|why| sink.doubt(why));
-            flaw = wait(|done| sink.finish(done))?.flaw;
+            let is_whole = wait(|done| sink.finish(done))?.flaw.is_none();
+            *self.deliveries.went_well.lock().entry(delivery.directory).or_insert(true) &= is_whole;
+        } else if flaw.is_some() {
+            self.deliveries.went_well.lock().insert(delivery.directory, false);
         }
-        self.deliveries.went_well.lock().insert(delivery.directory, flaw.is_none());
-        self.take_away(delivery, changes, &items)?;
-        flaw.map_or(Ok(()), |_| Err(Errno::IO.into()))
+        items.extend(others.into_iter().filter(|it| are_left && it.attributes.size == 0));
+        self.take_away(delivery, changes, &items)
     }
 
     /// Removes the names, unless something has changed since they were stored, and then the bytes.
@@ -149,7 +161,8 @@ impl Mount {
             return Err(Errno::ROFS.into());
         }
         self.deliveries.under_way.lock().retain(|_, other| !Arc::ptr_eq(other, delivery));
-        self.view.spooled.forget(&delivery.spool);
+        self.view.spooled.let_go(self.view.spooled.named_in(&delivery.spool));
+        self.view.spooled.sweep();
         fs::remove_dir_all(&delivery.spool)
     }
 }

@@ -12,7 +12,7 @@ pub mod state;
 use super::spool::Spooled;
 use super::{Caller, Mount};
 use crate::cluster::streams::StreamDone;
-use crate::tree::{Command, Ino, Refusal, Tree};
+use crate::tree::{Command, Ino, NewNode, Refusal, Reply, Tree};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use state::{AtWork, Delivery};
@@ -27,7 +27,7 @@ pub struct Deliveries {
     /// Has `DIRECTORY.ZXID/` for each, by its inode and when it began.
     spool: Option<PathBuf>,
     under_way: Mutex<BTreeMap<Ino, Arc<Delivery>>>,
-    /// Whether the last one became a complete snapshot.
+    /// Whether all that were stored since the last `commit` are whole.
     went_well: Mutex<BTreeMap<Ino, bool>>,
 }
 
@@ -43,9 +43,36 @@ impl Deliveries {
         self.under_way.lock().get(&directory).cloned()
     }
 
+    /// Of all that was copied since this was last asked: EIO if any is suspect, ENODATA if there is
+    /// none.
+    fn verdict(&self, directory: Ino) -> Result<(), Errno> {
+        let went_well = self.went_well.lock().remove(&directory).ok_or(Errno::NODATA)?;
+        if went_well { Ok(()) } else { Err(Errno::IO) }
+    }
+
     /// The one that has this file.
     pub fn with(&self, file: &Spooled) -> Option<Arc<Delivery>> {
         self.under_way.lock().values().find(|it| file.path.starts_with(&it.spool)).cloned()
+    }
+}
+
+/// A command under way that is part of a delivery.
+pub struct Step {
+    at_work: AtWork,
+    makes_file: bool,
+    /// What may lose its last name by it.
+    unnames: Option<Ino>,
+}
+
+impl Step {
+    /// It has taken effect.
+    pub fn done(self, mount: &Mount, reply: &Reply) {
+        if let (true, Reply::Created { ino, .. }) = (self.makes_file, reply) {
+            mount.view.spooled.add(*ino, self.at_work.spool());
+        }
+        let is_gone =
+            |ino: &Ino| mount.cluster.tree().attributes(*ino).is_none_or(|it| it.links == 0);
+        mount.view.spooled.let_go(self.unnames.filter(is_gone));
     }
 }
 
@@ -87,7 +114,7 @@ impl Mount {
         self: &Arc<Self>,
         by: Caller,
         command: &Command,
-    ) -> Result<Option<AtWork>, Refusal> {
+    ) -> Result<Option<Step>, Refusal> {
         let (place, adds) = match command {
             Command::Create(create) => (create.parent, true),
             Command::Link { parent, .. } | Command::Rename { to: parent, .. } => (*parent, true),
@@ -106,6 +133,19 @@ impl Mount {
             }
             _ => false,
         };
+        let unnames = match command {
+            Command::Unlink { parent, name }
+            | Command::Rename { to: parent, new_name: name, .. } => {
+                directory.and_then(|_| tree.lookup(*parent, name).ok())
+            }
+            // Tickets, fences and the like could not be stored, or not be taken away.
+            Command::SetXattr { name, .. }
+                if directory.is_some() && name.starts_with(b"user.keepfs.") =>
+            {
+                return Err(Refusal::NotPermitted);
+            }
+            _ => None,
+        };
         drop(tree);
         if leaves_bytes {
             return Err(Refusal::CrossDevice);
@@ -118,14 +158,15 @@ impl Mount {
         if let Some(until_known) = at_work.as_ref().and_then(|it| it.0.work()) {
             self.waiting.aside.run(move || until_known.0.involve(by.pid));
         }
-        Ok(at_work)
+        let makes_file = matches!(command, Command::Create(it) if it.node == NewNode::File);
+        Ok(at_work.map(|at_work| Step { at_work, makes_file, unnames }))
     }
 
     /// Somebody writes a node's `commit`: `done` runs when what was copied here is a snapshot. Not
     /// `fsync` of the directory, for the kernel would hold its lock meanwhile.
     ///
     /// # Errors
-    /// EIO if it is suspect, EBUSY if it is another mount's, ENODATA if nothing was copied.
+    /// EBUSY if it is another mount's; see [`Deliveries::verdict`].
     pub(super) fn commit_delivery(&self, node: &str, done: StreamDone<()>) {
         let tree = self.cluster.tree();
         let found = tree.at_path(format!("/backup/node/{node}/backup").as_bytes());
@@ -136,16 +177,13 @@ impl Mount {
         if let Some(delivery) = self.deliveries.to(directory) {
             let mut state = delivery.state.lock();
             if !state.is_over {
+                state.asked_at = Some(state.changes);
                 return state.waiting.push(done);
             }
         } else if !is_empty(&self.cluster.tree(), directory) {
             return done(Err(Errno::BUSY.into()));
         }
-        done(match self.deliveries.went_well.lock().get(&directory) {
-            Some(true) => Ok(()),
-            Some(false) => Err(Errno::IO.into()),
-            None => Err(Errno::NODATA.into()),
-        });
+        done(self.deliveries.verdict(directory).map_err(Into::into));
     }
 
     fn deliver(self: &Arc<Self>, directory: Ino) -> Result<AtWork, Refusal> {

@@ -2,7 +2,7 @@
 
 use crate::cluster::streams::StreamDone;
 use crate::mount::proc::author::is_shell;
-use crate::mount::proc::processes;
+use crate::mount::proc::processes::{self, Ending};
 use crate::mount::stream::producers::Producers;
 use crate::tree::Ino;
 use parking_lot::Mutex;
@@ -37,8 +37,10 @@ pub struct State {
     pub is_over: bool,
     /// Why something may be missing.
     pub flaw: Option<String>,
-    /// Those who wait in `commit`.
+    /// Those who wait in `commit`,
     pub waiting: Vec<StreamDone<()>>,
+    /// and `changes` when the last one came: he has said nothing of what follows.
+    pub asked_at: Option<u64>,
 }
 
 /// A change under way, or a file that is open for writing: the delivery is not over.
@@ -47,7 +49,15 @@ pub struct AtWork(pub Arc<Delivery>);
 impl Delivery {
     pub fn new(directory: Ino, spool: PathBuf, flaw: Option<String>) -> Arc<Delivery> {
         let (changed, waiting) = (Instant::now(), Vec::new());
-        let state = State { at_work: 0, changes: 0, changed, is_over: false, flaw, waiting };
+        let state = State {
+            at_work: 0,
+            changes: 0,
+            changed,
+            is_over: false,
+            flaw,
+            waiting,
+            asked_at: None,
+        };
         Arc::new(Delivery {
             directory,
             spool,
@@ -81,13 +91,26 @@ impl Delivery {
         }
     }
 
+    /// Who opened a file closes a descriptor of it, and waits. A shell may have become another
+    /// program since, which fails before its first byte; or it may end with the file half written.
+    pub fn closed_by(&self, opener: u32) {
+        let how = match processes::ending(opener) {
+            Ending::NotEnding => return self.involve(opener),
+            Ending::Exits(0) => return,
+            Ending::Exits(code) => format!("failed with exit code {code}"),
+            Ending::Killed => "was killed".to_owned(),
+        };
+        let name = processes::name(opener).unwrap_or_default();
+        self.state.lock().flaw.get_or_insert(format!("{name} (process {opener}) {how}"));
+    }
+
     /// Once all is there: [`State::changes`] then, and why something may be missing. Who waits in
     /// `commit` says that it is.
     pub fn ripe(&self) -> Option<(u64, Option<String>)> {
         let (producers, _) = &mut *self.producers.lock();
         let writer = producers.writer();
         let state = self.state.lock();
-        let is_asked = !state.waiting.is_empty();
+        let is_asked = state.asked_at == Some(state.changes);
         let quiet = match (&writer, is_asked) {
             (None, true) => Duration::ZERO,
             (None, false) | (Some(_), true) => QUIET,

@@ -7,18 +7,23 @@ use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, answer_empty};
-use crate::tree::{Ino, Kind, LockOwner, SessionId};
+use crate::tree::{Ino, Kind, LockOwner, NOBODY, SessionId};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Mount {
     pub fn open(self: &Arc<Self>, caller: Caller, ino: Ino, flags: i32, mut reply: ReplyOpen) {
+        let is_nobody = self.cluster.squashes(caller.uid);
         if control::is_control(ino) {
-            return self.open_control(caller, ino, flags, reply);
+            let uid = if is_nobody { NOBODY } else { caller.uid };
+            return self.open_control(Caller { uid, ..caller }, ino, flags, reply);
         }
         if is_of_snapshot(ino) {
-            return self.open_archived(caller, ino, flags, reply);
+            return match is_nobody {
+                true => reply.error(Errno::EACCES),
+                false => self.open_archived(caller, ino, flags, reply),
+            };
         }
         let tree = self.cluster.tree();
         let attributes = tree.attributes(ino);
@@ -31,9 +36,7 @@ impl Mount {
         if is_kept && (writable || flags & libc::O_TRUNC != 0) {
             return reply.error(Errno::EPERM);
         }
-        if self.cluster.squashes(caller.uid)
-            && !self.cluster.tree().opens_for_nobody(ino, !writes_only, writable)
-        {
+        if is_nobody && !self.cluster.tree().opens_for_nobody(ino, !writes_only, writable) {
             return reply.error(Errno::EACCES);
         }
         if let (Some(ticket), Some(attributes)) = (ticket, attributes) {
@@ -164,6 +167,13 @@ impl Mount {
             HandleKind::File if self.may_close_truncated(caller, &handle) => {
                 self.waiting.aside.run(move || {
                     mount.flush_truncated(caller, &handle, owner, session, reply);
+                });
+            }
+            HandleKind::Spooled(open) if handle.opener == caller.pid => {
+                let open = Arc::clone(open);
+                self.waiting.aside.run(move || {
+                    open.at_work.iter().for_each(|at_work| at_work.0.closed_by(caller.pid));
+                    mount.unlock_at_flush(caller, ino, owner, || reply.ok());
                 });
             }
             HandleKind::Archived(_) => reply.ok(),

@@ -49,7 +49,8 @@ impl Mount {
                 Ok(open) => HandleKind::Spooled(Arc::new(open)),
                 Err(errno) => return reply.error(errno),
             };
-            let handle = Handle::new(ino, flags, mount.cluster.session(), kind);
+            let mut handle = Handle::new(ino, flags, mount.cluster.session(), kind);
+            handle.opener = by.pid;
             let Some(handle) = mount.handles.open(handle) else {
                 return reply.error(Errno::ESTALE);
             };

@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 /// Zeros for a hole go to the store in pieces of this size, bytes.
 const ZEROS_AT_ONCE: u64 = 1 << 20;
+/// Zeros are stored while their caller waits, and cannot be killed: so many for one call.
+const HOLE_BYTES_MAX: u64 = 1 << 30;
 
 /// Told once the step is done, or at once.
 pub type Then<T> = Box<dyn FnOnce(io::Result<T>) + Send>;
@@ -91,6 +93,10 @@ impl Writer {
         }
         if length == at {
             return then(Ok(()));
+        }
+        if length - at > HOLE_BYTES_MAX {
+            self.abort("a hole of more than a GiB", libc::EFBIG);
+            return then(Err(io::Error::from_raw_os_error(libc::EFBIG)));
         }
         let writer = self.clone();
         let zeros = vec![0; (length - at).min(ZEROS_AT_ONCE) as usize];

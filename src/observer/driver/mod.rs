@@ -219,7 +219,7 @@ impl Driver {
             Update::Awaited { zxid } => self.awaited = self.awaited.max(zxid),
             Update::Interest { id, as_of } => self.interest_noted(id, as_of),
             // The link has seen to these.
-            Update::SnapshotNeeded | Update::Feeders(_) | Update::Announced(_) => {}
+            Update::SnapshotNeeded | Update::Feeders(_) | Update::Announced { .. } => {}
         }
     }
 

@@ -1,0 +1,26 @@
+# needs: bash python3
+# Files that are run, leased, or wanted by two who wait for each other.
+cp /bin/sleep runs; ./runs 60 & until [ "$(cat /proc/$!/comm)" = runs ]; do sleep 0.01; done
+(: >>runs) 2>&1 | grep -o 'Text file busy'; kill $!; wait $! 2>/dev/null
+exec 9>>runs; (./runs 0) 2>&1 | grep -o 'Text file busy'; exec 9>&-; ./runs 0; echo $?
+python3 - "$B" <<'END'
+import errno, fcntl, os, signal, sys
+open('leased', 'w').close()
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+held = os.open('leased', os.O_RDONLY)
+fcntl.fcntl(held, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+try: os.open('leased', os.O_WRONLY | os.O_NONBLOCK)
+except OSError as error: print(errno.errorcode[error.errno], signal.sigwait([signal.SIGIO]), flush=True)
+os.close(held)
+
+pipes = [os.pipe(), os.pipe()]
+for me, host in enumerate(['.', sys.argv[1]]):
+    if os.fork() == 0:
+        file = open(host + '/leased', 'r+')
+        fcntl.lockf(file, fcntl.LOCK_EX, 1, me)
+        os.write(pipes[me][1], b'.'); os.read(pipes[1 - me][0], 1)
+        try: fcntl.lockf(file, fcntl.LOCK_EX, 1, 1 - me)
+        except OSError as error: os._exit(error.errno)
+        os._exit(0)
+print(sorted(os.wait()[1] >> 8 for _ in pipes) == [0, errno.EDEADLK])
+END
