@@ -17,6 +17,17 @@ fn is_mounted(path: &Path) -> bool {
     table.contains(&format!(" {} ", path.display()))
 }
 
+#[test]
+fn stopping_ends_the_replayer_and_does_not_wait_it_out() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    assert_eq!(cluster.replicas[0].stop(), Some(0));
+    let log = fs::read_to_string(cluster.replicas[0].log()).unwrap();
+    assert!(!log.contains("not waited for"), "{log}");
+}
+
 /// E5: a filesystem that took the mount's place is left alone.
 #[test]
 fn stopping_takes_away_no_other_mount() {

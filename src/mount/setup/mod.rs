@@ -271,9 +271,12 @@ impl MountHandle {
     fn end(&mut self) {
         let Some(feed) = self.feed.take() else { return };
         self.mount.let_go_of_waiters();
-        if let Some(replayer) = self.replayer.take() {
-            // What it works in is not free yet.
-            let _ = replayer.recv_timeout(REPLAY_PATIENCE);
+        self.mount.replay.close();
+        // What it works in is not free yet.
+        if let Some(replayer) = self.replayer.take()
+            && replayer.recv_timeout(REPLAY_PATIENCE).is_err_and(|error| error.is_timeout())
+        {
+            log::warn!("the helper that replays changes is not waited for any longer");
         }
         self.take_away();
         self.mount.cluster.made_visible(Zxid::MAX);
