@@ -17,7 +17,7 @@ const STEP: usize = 1 << 20;
 struct Blocks(Vec<u8>);
 
 /// New memory costs as much as a copy: so many are kept for the next files.
-const SPARES_MAX: usize = 4;
+const SPARES_MAX: usize = 6;
 static SPARES: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
 impl Blocks {

@@ -174,11 +174,12 @@ impl Keeper {
         let mut outcome = laid_out.and(mended.problem.map_or(Ok(()), Err));
         let compared = self.compared.get(&repository.id());
         let mut gathered = !stays || compared.is_none_or(|at| at.elapsed() > COMPARE_EVERY);
-        if gathered && stays {
+        let names = context.catalogue.snapshots(host)?;
+        // The files of a first snapshot are on their way here: to fetch them brings them twice.
+        if gathered && stays && !names.is_empty() {
             outcome = outcome.and(self.gather(repository, None));
             self.compared.insert(repository.id(), Instant::now());
         }
-        let names = context.catalogue.snapshots(host)?;
         if !stays {
             self.count(host, repository, &names)?;
         }

@@ -4,11 +4,6 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// Nanoseconds of CLOCK_BOOTTIME.
 pub fn now() -> u64 {
-    read(ClockId::Boottime)
-}
-
-/// Nanoseconds of any clock.
-pub fn read(clock: ClockId) -> u64 {
-    let time = clock_gettime(clock);
+    let time = clock_gettime(ClockId::Boottime);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }

@@ -12,7 +12,9 @@
 
 use super::Shared;
 use super::call::{Call, Service};
-use super::connection::{CHUNK_BYTES, Frames, RECEIPT_BYTES_MAX, append, decode, invalid, kind};
+use super::connection::{
+    CHUNK_BYTES, Frames, RECEIPT_BYTES_MAX, append, decode, invalid, kind, length_of_bytes,
+};
 use super::hello::{Purpose, Standing, greet};
 use super::identity::{Keyring, MountCertificate};
 use super::socket;
@@ -329,13 +331,13 @@ impl RemoteError {
 struct Incoming {
     frames: Frames,
     left: u64,
-    chunk: Vec<u8>,
-    used: usize,
+    /// Of the last frame, bytes.
+    unread: usize,
 }
 
 impl Incoming {
     fn new(frames: Frames, length: u64) -> Incoming {
-        Incoming { frames, left: length, chunk: Vec::new(), used: 0 }
+        Incoming { frames, left: length, unread: 0 }
     }
 }
 
@@ -344,23 +346,21 @@ impl Read for Incoming {
         if buffer.is_empty() {
             return Ok(0);
         }
-        if self.used == self.chunk.len() {
+        if self.unread == 0 {
             if self.left == 0 {
                 return Ok(0);
             }
-            self.chunk = match self.frames.next_frame()? {
-                (kind::BULK_DATA, payload) => decode(payload)?,
+            self.unread = match self.frames.next_frame()? {
+                (kind::BULK_DATA, payload) => length_of_bytes(payload)?,
                 other => return Err(refusal(other).err().unwrap_or_else(|| invalid("no data"))),
             };
-            self.used = 0;
-            self.left = match self.left.checked_sub(self.chunk.len() as u64) {
-                Some(left) if !self.chunk.is_empty() => left,
+            self.left = match self.left.checked_sub(self.unread as u64) {
+                Some(left) if self.unread > 0 => left,
                 _ => return Err(invalid("more data than was said")),
             };
         }
-        let count = buffer.len().min(self.chunk.len() - self.used);
-        buffer[..count].copy_from_slice(&self.chunk[self.used..self.used + count]);
-        self.used += count;
+        let count = self.frames.end_of_last(self.unread).read(buffer)?;
+        self.unread -= count;
         Ok(count)
     }
 }

@@ -73,6 +73,14 @@ pub fn decode<T: Decode<()>>(payload: &[u8]) -> io::Result<T> {
     if used != payload.len() { Err(invalid("bytes after the message")) } else { Ok(value) }
 }
 
+/// How many bytes a frame of bytes holds: they are its end.
+pub fn length_of_bytes(payload: &[u8]) -> io::Result<usize> {
+    match bincode::decode_from_slice::<usize, _>(payload, layout()) {
+        Ok((length, used)) if length == payload.len() - used => Ok(length),
+        _ => Err(invalid("not as many bytes as it says")),
+    }
+}
+
 pub fn invalid(problem: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, problem.into())
 }
@@ -196,6 +204,11 @@ impl<W: Read> Frames<W> {
         let frame = frame.ok_or(ErrorKind::UnexpectedEof)?;
         self.used += frame.encoded_bytes();
         Ok((frame.kind, frame.payload))
+    }
+
+    /// So many bytes from the end of the frame that was handed out last, where they lie.
+    pub fn end_of_last(&self, length: usize) -> &[u8] {
+        &self.buffer[self.used - length..self.used]
     }
 
     /// Whether [`Frames::next_frame`] would return at once.

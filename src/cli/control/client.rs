@@ -61,7 +61,7 @@ impl Daemon {
         sockets.sort();
         sockets.dedup();
         sockets.retain(|socket| place::is_alive(socket));
-        sockets.into_iter().map(|socket| Daemon::Here(socket)).collect()
+        sockets.into_iter().map(Daemon::Here).collect()
     }
 
     fn named(at: &Path) -> Result<Daemon, Error> {
