@@ -111,13 +111,12 @@ fn measure(cluster: &Cluster, mode: &str, observers: &[Observer]) -> plot::Point
     attached.sort();
     let attached = attached.get(attached.len() / 2).map_or(f64::NAN, |it| it.as_millis() as f64);
     let observers = observers.len();
+    let [half, late, cost] = [half, late, cost].map(|time| time.as_micros() as f64);
+    let last = if observers == 0 { String::new() } else { format!("{attached:>7} ms") };
     println!(
-        "{observers:>2} {mode:<13} {half:>10.0?} {late:>9.0?} {rate:>7.0}/s {cost:>12.0?} {attached:>19} ms"
+        "{observers:>2} {mode:<13} {half:>8} us {late:>5} us {rate:>9.0}/s {cost:>19} us {last}"
     );
-    plot::Point {
-        observers,
-        values: [half.as_micros() as f64, rate, cost.as_micros() as f64, attached],
-    }
+    plot::Point { observers, values: [half, rate, cost, attached] }
 }
 
 /// A host with a mount, as far as the cluster can tell.
