@@ -173,6 +173,9 @@ fn mount_of_util_linux_mounts_here_too() {
     assert_eq!(sh(&again), "v1");
     let shown = sh(&format!("grep -cF \"{source} $m fuse.keepfs ro,\" /proc/mounts"));
     assert_eq!(shown, "1", "`mount -a` finds what is mounted");
+    let beside = fails("$mount $replica $m.other -o name=web8,state=$state");
+    assert!(beside.contains("uses it"), "{beside}");
+    sh("for n in $(seq 10); do umount $m; $mount $replica $m -o name=web8,state=$state; done");
     sh("umount $m");
     let sessions = || fs::read_to_string(cluster.path(0, ".keepfs/sessions")).unwrap();
     eventually("the process has ended", PATIENCE, || !sessions().contains("web8"));

@@ -14,6 +14,12 @@ use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// `umount` returns while the process that served still ends its session: for so long the next
+/// one waits for it.
+const LEAVING: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// What to do where there is no certificate.
 pub fn no_certificate(state: &Path) -> Error {
@@ -39,11 +45,16 @@ impl State {
         private::create_directory(path)?;
         let file = path.join("lock");
         let lock = private::create(&file).map_err(Error::file("create", &file))?;
-        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
-            return Err(Error::DataDirectory {
-                path: path.to_owned(),
-                problem: "another `keepfs mount` uses it: give each its own with --state".into(),
-            });
+        let begun = Instant::now();
+        while flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+            if begun.elapsed() > LEAVING {
+                let problem = "another `keepfs mount` uses it: give each its own with --state";
+                return Err(Error::DataDirectory {
+                    path: path.to_owned(),
+                    problem: problem.into(),
+                });
+            }
+            std::thread::sleep(LOOK_EVERY);
         }
         Ok(State { path: path.to_owned(), _lock: Some(lock) })
     }
