@@ -30,6 +30,9 @@ fn figures_of_a_directory() {
 
     let table = bench(&["--each", "20ms"]);
     assert!(operations.iter().all(|name| table.contains(name)), "{table}");
+    let table = bench(&["locks", "--each", "20ms"]);
+    let is_right = |name: &&str| table.contains(name) == name.contains("lock");
+    assert!(operations.iter().all(is_right), "{table}");
 
     let figures: serde_json::Value =
         serde_json::from_str(&bench(&["--each", "20ms", "--json"])).unwrap();

@@ -41,6 +41,31 @@ fn a_lock_passes_between_hosts_in_the_order_of_asking() {
     eventually("nobody holds", SOON, || holders(&cluster) == "0");
 }
 
+/// The daemon has a few things of its own to commit.
+#[test]
+fn a_free_lock_takes_two_commits_and_waiting_takes_none() {
+    if !can_mount() || !has_programs(&["flock", "awk", "jq"]) {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let applied = || cluster.sh("jq .applied $a/.keepfs/status.json").parse::<u64>().unwrap();
+    let file = std::fs::File::create(cluster.path(0, "f")).unwrap();
+    let before = applied();
+    for _ in 0..100 {
+        file.lock().unwrap();
+        file.unlock().unwrap();
+    }
+    let commits = applied() - before;
+    assert!((190..220).contains(&commits), "{commits}");
+
+    file.lock().unwrap();
+    let _waiting: Vec<_> = (0..20).map(|_| cluster.background("flock $a/f true")).collect();
+    waiters(&cluster, 20);
+    let before = applied();
+    std::thread::sleep(Duration::from_secs(2));
+    assert!(applied() - before < 10);
+}
+
 /// L2: `-n` answers at once, `-w` when its time is over, and both find a free lock free.
 #[test]
 fn a_try_fails_at_once_and_a_timed_wait_in_time() {

@@ -22,24 +22,39 @@ use std::time::{Duration, Instant};
 /// directory of its own inside DIR that it removes afterwards, also when interrupted. DIR may be in
 /// any filesystem.
 #[derive(clap::Args)]
+#[command(subcommand_negates_reqs = true)]
 #[command(after_help = "\
 Examples:
   keepfs bench /keep
+  keepfs bench locks /keep
   keepfs bench --json --each 10s /keep > figures.json
   keepfs bench --watch /tmp/play/b /tmp/play/a    # two mounts of a playground")]
 pub struct Args {
+    #[command(subcommand)]
+    only: Option<Part>,
     /// The directory to measure in.
-    dir: PathBuf,
+    #[arg(required = true)]
+    dir: Option<PathBuf>,
     /// How long to repeat each call.
-    #[arg(long, value_name = "DURATION", default_value = "2s")]
+    #[arg(long, global = true, value_name = "DURATION", default_value = "2s")]
     each: Span,
     /// DIR as another mount on this host shows it: measure too how long until `inotify` there tells
     /// of a write.
     #[arg(long, value_name = "OTHER")]
     watch: Option<PathBuf>,
     /// JSON instead of the table.
-    #[arg(long)]
+    #[arg(long, global = true)]
     json: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Part {
+    /// Measure only `flock`: a lock that nobody else wants, and one that eight want.
+    #[command(after_help = "Examples:\n  keepfs bench locks --each 10s /keep")]
+    Locks {
+        /// The directory to measure in.
+        dir: PathBuf,
+    },
 }
 
 /// No more names than this are made, however fast they are: a benchmark shall not fill a tree.
@@ -74,11 +89,15 @@ struct Figure {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let stop = signals::stop_requests()?;
-    let dir = mounts::absolute(&args.dir)?;
+    let dir = args.only.as_ref().map(|Part::Locks { dir }| dir).or(args.dir.as_ref());
+    let dir = mounts::absolute(dir.expect("the command line requires one"))?;
     let scratch = Scratch::new(&dir)?;
     let mut bench = Bench { each: args.each.0, stop, figures: Vec::new() };
     let watched = args.watch.as_ref().map(|other| other.join(scratch.name()));
-    let measured = bench.measure(&scratch.0, watched.as_deref());
+    let measured = match args.only {
+        Some(Part::Locks { .. }) => bench.locks(&scratch.0),
+        None => bench.measure(&scratch.0, watched.as_deref()),
+    };
     let removed = scratch.remove();
     match measured {
         // Whoever interrupts wants no figures.
@@ -117,11 +136,7 @@ impl Bench {
         self.repeat("write 100 B", u64::MAX, |_| file.write_all_at(&DATA, 0))?;
         let mut buffer = [0; DATA.len()];
         self.repeat("open, read, close", u64::MAX, |_| File::open(&path)?.read_exact(&mut buffer))?;
-        self.repeat("flock, unlock", u64::MAX, |_| {
-            flock(&file, FlockOperation::LockExclusive)?;
-            Ok(flock(&file, FlockOperation::Unlock)?)
-        })?;
-        self.contend(&path)?;
+        self.locks(dir)?;
         if let Some(watched) = watched {
             progress(EVENT);
             let write = || file.write_all_at(&DATA, 0);
@@ -131,6 +146,16 @@ impl Bench {
         }
         self.repeat("rename", made, |number| fs::rename(before(number), after(number)))?;
         Ok(())
+    }
+
+    fn locks(&mut self, dir: &Path) -> io::Result<()> {
+        let path = dir.join("locked");
+        let file = File::create_new(&path)?;
+        self.repeat("flock, unlock", u64::MAX, |_| {
+            flock(&file, FlockOperation::LockExclusive)?;
+            Ok(flock(&file, FlockOperation::Unlock)?)
+        })?;
+        self.contend(&path)
     }
 
     /// From one who has the lock to the next, while some always wait for it.
