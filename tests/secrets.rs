@@ -77,11 +77,11 @@ fn no_secret_is_in_logs_attributes_arguments_or_data_that_others_can_read() {
     let files = quoted(&dir.join("files"));
     cluster.sh(&format!("echo full path={files} key=host > $a/backup/node/own/strategy"));
     eventually("whoever registers is told what it means", SOON, || {
-        cluster.sh(STATUS).contains("NO RECOVERY KEY")
+        cluster.try_sh(STATUS, SOON).out.contains("NO RECOVERY KEY")
     });
     let secrets = make_all(&cluster);
     eventually("the recovery key is told of", SOON, || {
-        cluster.sh(STATUS).contains("there is a recovery key")
+        cluster.try_sh(STATUS, SOON).out.contains("there is a recovery key")
     });
 
     // `b` cannot read, says why, and is given the key, on standard input.
@@ -109,6 +109,7 @@ fn no_secret_is_in_logs_attributes_arguments_or_data_that_others_can_read() {
     }
     assert!(!files_with("one", dir).is_empty(), "a search that finds nothing proves nothing");
     assert!(!cluster.replicas[2].data.join("backup/keys").exists(), "c has no business with it");
-    let open = format!("find {}/*/backup -perm /077 ! -type l", quoted(&dir.join("data")));
+    let data = quoted(&dir.join("data"));
+    let open = format!("find {data}/*/backup -ignore_readdir_race -perm /077 ! -type l");
     assert_eq!(cluster.sh(&open), "");
 }

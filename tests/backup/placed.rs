@@ -122,7 +122,7 @@ fn what_a_peer_has_no_room_for_goes_to_another() {
     world.write(0, b"the first, so that there is a repository").unwrap();
     eventually("two hold it", || holders(&world).len() == 2);
     let second = *holders(&world).iter().next_back().unwrap();
-    let repository = fs::canonicalize(world.repository(second)).unwrap();
+    let repository = world.laid_out(second);
     let Some(_small) = crate::pruning::Small::mount(&repository, "16M") else {
         return eprintln!("nothing can be mounted here");
     };

@@ -267,7 +267,7 @@ impl Drop for Small {
 fn a_full_disk_has_room_again() {
     let world = World::with_grace(AT_ONCE);
     world.write(0, b"the first, so that there is a repository").unwrap();
-    let repository = std::fs::canonicalize(world.repository(2)).unwrap();
+    let repository = world.laid_out(2);
     let Some(_small) = Small::mount(&repository, "16M") else {
         return eprintln!("nothing can be mounted here");
     };

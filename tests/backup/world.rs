@@ -109,6 +109,12 @@ impl World {
         self.directory.path().join(self.replicas[number].name).join("backup/node/web1")
     }
 
+    /// Where that leads, once the replica's keeper has made the link.
+    pub fn laid_out(&self, number: usize) -> PathBuf {
+        eventually("the repository has its name", || self.repository(number).exists());
+        self.repository(number).canonicalize().unwrap()
+    }
+
     /// The names in one of the repository's directories; packs by `data`.
     pub fn files(&self, number: usize, directory: &str) -> Vec<PathBuf> {
         let root = self.repository(number).join(directory);
