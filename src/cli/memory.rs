@@ -13,6 +13,10 @@ use std::time::{Duration, Instant};
 /// backup passes through memory.
 #[cfg(target_env = "gnu")]
 const LARGE_BYTES: libc::c_int = 256 << 10;
+/// So much stays at the end of an arena, bytes: less would go back and be taken anew with each
+/// buffer of a transfer.
+#[cfg(target_env = "gnu")]
+const SPARE_BYTES: libc::c_int = 1 << 20;
 /// How often there is a look.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Nothing was committed between so many looks: nobody is kept waiting by the allocator's locks.
@@ -79,9 +83,10 @@ impl Memory {
 
 fn set_large() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: sets a number in the allocator; refused, it stays as it is.
+    // SAFETY: sets numbers in the allocator; refused, they stay as they are.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BYTES);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, SPARE_BYTES);
     }
 }
 

@@ -86,9 +86,10 @@ impl Pack {
         self.content.extend_from_slice(&other.content);
     }
 
-    /// Stores it: what an index says of it, and its file. `None` if nothing is in it.
+    /// Stores it: what an index says of it, and its file. `None` if nothing is in it. Then it is
+    /// empty, and keeps its memory for the next; after an error it is of no use.
     pub fn store(
-        mut self,
+        &mut self,
         repository: &Repository,
         follower: &dyn Follower,
     ) -> Result<Option<(IndexPack, RepositoryFile)>, Error> {
@@ -105,7 +106,8 @@ impl Pack {
         let file = RepositoryFile { kind, id, size: self.content.len() as u64 };
         follower.stored(file);
         self.index.id = rustic_id(id).into();
-        Ok(Some((self.index, file)))
+        self.content.clear();
+        Ok(Some((std::mem::take(&mut self.index), file)))
     }
 }
 

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use parking_lot::Mutex;
 use rustic_core::repofile::IndexPack;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -30,6 +31,10 @@ const UNNAMED_MAX: Duration = Duration::from_secs(300);
 
 /// Bytes handed to a thread at once, at the least: small blobs go together.
 const BATCH_BYTES: usize = 512 << 10;
+
+/// Buffers of so many bytes are used again: new pages cost more than the copy into them. Smaller
+/// ones the allocator keeps, and larger ones are rare.
+const REUSED: RangeInclusive<usize> = 256 << 10..=3 << 20;
 
 /// Stores blobs that the repository does not have.
 pub struct Packer {
@@ -55,6 +60,8 @@ struct Common {
     /// Set with `outcome.failed`: nothing more will come of it.
     has_failed: AtomicBool,
     outcome: Mutex<Outcome>,
+    /// Empty; no more than were under way at once.
+    spares: Mutex<Vec<Vec<u8>>>,
 }
 
 /// What came of the threads' work.
@@ -83,8 +90,8 @@ impl Packer {
             stored: Vec::new(),
             rest: Default::default(),
         });
-        let has_failed = AtomicBool::new(false);
-        let common = Arc::new(Common { repository, follower, level, has_failed, outcome });
+        let (has_failed, spares) = Default::default();
+        let common = Arc::new(Common { repository, follower, level, has_failed, outcome, spares });
         let next = Batch::default();
         Packer { common, next, batches: Some(batches), taken, threads: Vec::new() }
     }
@@ -93,12 +100,16 @@ impl Packer {
     ///
     /// # Errors
     /// What a thread could not store, now or before.
-    pub fn add(&mut self, blob: Blob, content: Vec<u8>) -> Result<(), Error> {
+    pub fn add(&mut self, blob: Blob, content: &[u8]) -> Result<(), Error> {
         if self.common.has_failed.load(Ordering::Acquire) {
             return Err(self.common.failure());
         }
         self.next.bytes += content.len();
-        self.next.blobs.push((blob, content));
+        let spare = REUSED.contains(&content.len()).then(|| self.common.spares.lock().pop());
+        let mut copy = spare.flatten().unwrap_or_default();
+        copy.reserve_exact(content.len());
+        copy.extend_from_slice(content);
+        self.next.blobs.push((blob, copy));
         if self.next.bytes < BATCH_BYTES {
             return Ok(());
         }
@@ -139,10 +150,11 @@ impl Packer {
                 if last.has_room(&pack) {
                     last.join(pack);
                 } else {
-                    common.store(std::mem::replace(&mut last, pack))?;
+                    common.store(&mut last)?;
+                    last = pack;
                 }
             }
-            common.store(last)?;
+            common.store(&mut last)?;
         }
         let mut outcome = common.outcome.lock();
         common.name(&mut outcome)?;
@@ -192,7 +204,7 @@ impl Common {
         let mut compressor = self.level.map(Compressor::new).transpose().map_err(cannot)?;
         let mut packs = [Pack::default(), Pack::default()];
         let mut small = Vec::new();
-        for (blob, content) in batches.flat_map(|batch| batch.blobs) {
+        for (blob, mut content) in batches.flat_map(|batch| batch.blobs) {
             if self.has_failed.load(Ordering::Acquire) {
                 continue;
             }
@@ -206,14 +218,18 @@ impl Common {
                 if is_smaller { (&small, Some(content.len())) } else { (&content, None) };
             let pack = &mut packs[usize::from(blob.0)];
             pack.seal(self.repository.key()?, blob, stored, plain)?;
+            if REUSED.contains(&content.len()) {
+                content.clear();
+                self.spares.lock().push(content);
+            }
             if pack.is_full() {
-                self.store(std::mem::take(pack))?;
+                self.store(pack)?;
             }
         }
         Ok(packs)
     }
 
-    fn store(&self, pack: Pack) -> Result<(), Error> {
+    fn store(&self, pack: &mut Pack) -> Result<(), Error> {
         let stored = pack.store(&self.repository, &*self.follower);
         let Some((index, file)) = stored.inspect_err(|error| self.lose(error))? else {
             return Ok(());

@@ -75,11 +75,11 @@ pub fn repack(
                     new.copy(found, &pack::open(repository, *id, found)?.0);
                 }
                 if new.is_full() {
-                    done.store(std::mem::take(&mut new), repository, follower)?;
+                    done.store(&mut new, repository, follower)?;
                 }
             }
         }
-        done.store(new, repository, follower)?;
+        done.store(&mut new, repository, follower)?;
     }
     Ok(done)
 }
@@ -87,7 +87,7 @@ pub fn repack(
 impl Repacked {
     fn store(
         &mut self,
-        pack: Pack,
+        pack: &mut Pack,
         repository: &Repository,
         follower: &dyn Follower,
     ) -> Result<(), Error> {

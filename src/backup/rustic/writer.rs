@@ -92,7 +92,7 @@ impl Writer {
             }
             let id = FileId::of(&self.buffer[..end]);
             if self.is_new((false, id)) {
-                self.packer.add((false, id), self.buffer[..end].to_vec())?;
+                self.packer.add((false, id), &self.buffer[..end])?;
             }
             blobs.push(rustic_id(id).into());
             bytes += end as u64;
@@ -108,7 +108,7 @@ impl Writer {
             serialized.map_err(|error| Error::Backup(format!("cannot write a tree: {error}")))?;
         let blob = (true, file_id(&id));
         if self.is_new(blob) {
-            self.packer.add(blob, json)?;
+            self.packer.add(blob, &json)?;
         }
         Ok(id)
     }
