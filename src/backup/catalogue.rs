@@ -16,6 +16,7 @@ use super::credentials::Credentials;
 use super::manifest::{Manifest, Pruned};
 use super::texts;
 use super::vault::Vault;
+use crate::cluster::snapshots::in_order;
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
 use crate::peers::bulk::Bulk;
@@ -27,8 +28,6 @@ use std::sync::Arc;
 /// Below a host's directory, that of the manifests.
 pub const SNAPSHOTS: &str = "snapshots";
 const STREAM: &str = "backup";
-/// Beside the snapshots, hidden from people: what is no snapshot.
-const HIDDEN: char = '.';
 
 /// The replicated part of backup. Every call is about one host's directory: `ENOENT` if it is not
 /// there.
@@ -41,7 +40,7 @@ pub trait Catalogue: Access + Send + Sync {
     fn credentials(&self, host: &str) -> Result<Option<Vec<u8>>, Error>;
     /// Stores credentials unless there are some; those that count from now on.
     fn found(&self, host: &str, credentials: &[u8]) -> Result<Vec<u8>, Error>;
-    /// The names of the recorded snapshots.
+    /// The names of the recorded snapshots, the oldest first: see [`in_order`].
     fn snapshots(&self, host: &str) -> Result<Vec<String>, Error>;
     /// What `backup` reads as now: the newest complete stream, or one that is not if there is none.
     fn latest(&self, host: &str) -> Result<Option<String>, Error>;
@@ -140,11 +139,7 @@ impl InTree {
 
     /// The manifests of streams, the newest first. One that cannot be read is none to show.
     fn streams(&self, host: &str) -> Result<impl Iterator<Item = Manifest>, Error> {
-        let mut names = self.snapshots(host)?;
-        // Names tell seconds only.
-        names.sort_by_cached_key(|name| {
-            (name.get(..20).map(str::to_owned), self.recorded(host, name).ok())
-        });
+        let names = self.snapshots(host)?;
         let read = move |name: String| Manifest::from_json(&self.manifest(host, &name).ok()?).ok();
         Ok(names.into_iter().rev().filter_map(read).filter(Manifest::is_stream))
     }
@@ -192,11 +187,7 @@ impl Catalogue for InTree {
     fn snapshots(&self, host: &str) -> Result<Vec<String>, Error> {
         let tree = self.cluster.tree();
         match tree.lookup(directory(&tree, host)?, SNAPSHOTS.as_bytes()) {
-            Ok(snapshots) => {
-                let mut names = names(&tree, snapshots)?;
-                names.retain(|name| !name.starts_with(HIDDEN));
-                Ok(names)
-            }
+            Ok(found) => Ok(in_order(&tree, found).into_iter().map(|(_, name)| name).collect()),
             Err(Refusal::NotFound) => Ok(Vec::new()),
             Err(refusal) => Err(refused("list snapshots in", refusal)),
         }

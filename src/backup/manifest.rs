@@ -35,6 +35,9 @@ pub struct Manifest {
     /// RFC 3339, UTC.
     pub started: String,
     pub finished: String,
+    /// How long after that second began: it orders those of one second when the log is lost.
+    #[serde(default)]
+    pub finished_nanos: i32,
     /// The replica the stream was written at.
     pub writer: String,
     /// The snapshot file and the index files this stream added: what it takes, besides the packs
@@ -56,6 +59,9 @@ pub struct Manifest {
     /// Whether the stream is a tar that keepfs made of what was copied into the directory `backup`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub directory: bool,
+    /// Whether it was recorded anew, from a disk: when the log took it says nothing of its age.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rebuilt: bool,
     /// How many holders it takes to be complete, for as long as they are fewer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted: Option<usize>,
@@ -212,6 +218,12 @@ impl Pruned {
     pub fn from_json(json: &[u8]) -> Result<Pruned, Error> {
         serde_json::from_slice(json)
             .map_err(|error| Error::Backup(format!("a record is not as written: {error}")))
+    }
+}
+
+impl Packs {
+    pub fn of(packs: &[RepositoryFile]) -> Packs {
+        Packs { count: packs.len() as u64, bytes: packs.iter().map(|pack| pack.size).sum() }
     }
 }
 

@@ -178,11 +178,9 @@ impl Overview {
 
 /// The newest complete snapshot, and how many came after it.
 fn newest(context: &Context, node: &str) -> Result<(Option<Good>, usize), Error> {
-    let mut names = context.catalogue.snapshots(node)?;
-    // They begin with the time.
-    names.sort_unstable_by(|one, other| other.cmp(one));
+    let names = context.catalogue.snapshots(node)?;
     let mut failures = 0;
-    for snapshot in names.into_iter().take(FAILURES_MAX) {
+    for snapshot in names.into_iter().rev().take(FAILURES_MAX) {
         let json = context.catalogue.manifest(node, &snapshot);
         match json.and_then(|json| Manifest::from_json(&json)) {
             Ok(manifest) if manifest.is_whole() => {

@@ -125,12 +125,10 @@ impl Context {
     }
 
     fn last_writer(&self, node: &str) -> Result<Option<String>, Error> {
-        let mut names = self.catalogue.snapshots(node)?;
-        // They begin with the time.
-        names.sort_unstable_by(|one, other| other.cmp(one));
+        let names = self.catalogue.snapshots(node)?;
         let manifest =
             |name: String| Manifest::from_json(&self.catalogue.manifest(node, &name).ok()?).ok();
-        Ok(names.into_iter().find_map(manifest).map(|manifest| manifest.writer))
+        Ok(names.into_iter().rev().find_map(manifest).map(|manifest| manifest.writer))
     }
 }
 

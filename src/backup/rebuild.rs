@@ -13,6 +13,7 @@ use super::peers::{Name, Peer};
 use super::receipt::Inventory;
 use super::run::sentence;
 use super::{Backup, Context};
+use crate::cluster::snapshots::time_of;
 use crate::error::Error;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -125,8 +126,9 @@ impl Backup {
                 false => Ok(()),
             };
             let problem = registered.err().map(|error| sentence(&error));
-            // In the order of their names, which begin with the time: `backup` shows the newest.
-            for (name, manifest) in &found.recognised.manifests {
+            let mut oldest_first: Vec<_> = found.recognised.manifests.iter().collect();
+            oldest_first.sort_by_key(|(_, it)| (&it.finished, it.finished_nanos));
+            for (name, manifest) in oldest_first {
                 let step = match &problem {
                     Some(why) => step(found, name, Fate::Refused, Some(why.clone())),
                     None => self.context.add(catalogue, found, name, manifest, acts),
@@ -223,7 +225,7 @@ impl Context {
         if is_there {
             return step(found, name, Fate::Known, None);
         }
-        let mut manifest = manifest.clone();
+        let mut manifest = Manifest { rebuilt: true, ..manifest.clone() };
         let lost =
             manifest.files.iter().filter(|file| !found.files.contains(&(file.kind, file.id)));
         let lost = lost.count() as u64;
@@ -238,7 +240,7 @@ impl Context {
         }
         let latest = catalogue.latest(node).ok().flatten();
         let is_shown = manifest.is_stream()
-            && (latest.is_none() || manifest.is_whole() && latest.is_some_and(|it| *it < *name));
+            && latest.is_none_or(|it| manifest.is_whole() && time_of(&it) <= time_of(name));
         let recorded = Recorded {
             name: name.to_owned(),
             size: is_shown.then_some(manifest.bytes),

@@ -203,6 +203,7 @@ impl Stream {
         let (packs, files): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|file| file.kind == FileKind::Pack);
         let unpacked = archived.unpacked.clone().unwrap_or_default();
+        let finished = Timestamp::now();
         let flaw = witness.flaw.clone().or(unpacked.flaw);
         Manifest {
             version: 1,
@@ -217,13 +218,11 @@ impl Stream {
             bytes: witness.bytes,
             sha256: witness.digest(),
             started: timestamp(self.started),
-            finished: timestamp(Timestamp::now()),
+            finished: timestamp(finished),
+            finished_nanos: finished.subsec_nanosecond(),
             writer: self.context.peers.me().name,
             files,
-            packs: Packs {
-                count: packs.len() as u64,
-                bytes: packs.iter().map(|pack| pack.size).sum(),
-            },
+            packs: Packs::of(&packs),
             holders,
             verified: None,
             run: None,
@@ -232,6 +231,7 @@ impl Stream {
                 Origin::Writer | Origin::Directory => None,
             },
             directory: self.origin == Origin::Directory,
+            rebuilt: false,
             wanted: None,
             held: None,
             going: None,

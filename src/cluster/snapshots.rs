@@ -4,13 +4,15 @@
 //! People see a directory there, `2026-11-22T17-30-00Z-full-1a2b3c4d`, with the manifest in it.
 
 use super::streams::StreamSource;
-use crate::tree::Kind;
+use crate::tree::{Ino, Kind, Tree};
 use bincode::{Decode, Encode};
 use std::io;
 use std::sync::Arc;
 
 /// How a snapshot came about, as its directory's name says.
 const KINDS: [&str; 2] = ["full", "increment"];
+/// So begins what lies beside the manifests and is none.
+const HIDDEN: char = '.';
 
 /// The name of a snapshot's directory, by that of its manifest.
 pub fn directory_name(manifest: &str, kind: &str) -> String {
@@ -25,6 +27,43 @@ pub fn manifest_name(directory: &str) -> Option<String> {
     let (rest, id) = directory.rsplit_once('-')?;
     let (time, kind) = rest.rsplit_once('-')?;
     KINDS.contains(&kind).then(|| format!("{time}-{id}"))
+}
+
+/// The manifests in a node's `snapshots/`, the oldest first: as the log took them, for names tell
+/// seconds only, and by clocks that may be wrong. Those that were recorded anew after a loss have
+/// nothing but these to go by.
+pub fn in_order(tree: &Tree, snapshots: Ino) -> Vec<(Ino, String)> {
+    let mut recorded = Vec::new();
+    // What is no directory has none.
+    let _ = tree.list(snapshots, 0, &mut |entry| {
+        let name = str::from_utf8(entry.name).ok().filter(|name| !name.starts_with(HIDDEN));
+        let found = tree.attributes(entry.ino).zip(name);
+        recorded.extend(found.map(|(it, name)| (it.czxid, it.ino, name.to_owned())));
+        true
+    });
+    recorded.sort_unstable();
+    let mut order: Vec<(Ino, String)> = Vec::new();
+    for (_, ino, name) in recorded {
+        let later =
+            order.iter().rev().take_while(|(_, other)| time_of(other) > time_of(&name)).count();
+        let passed = if later > 0 && is_rebuilt(tree, ino) { later } else { 0 };
+        order.insert(order.len() - passed, (ino, name));
+    }
+    order
+}
+
+/// The second that a manifest's name tells, as text that sorts.
+pub fn time_of(manifest: &str) -> &str {
+    manifest.rsplit_once('-').map_or(manifest, |(time, _)| time)
+}
+
+fn is_rebuilt(tree: &Tree, manifest: Ino) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Says {
+        rebuilt: bool,
+    }
+    let text = tree.attributes(manifest).and_then(|it| tree.read(it.ino, 0, it.size as usize).ok());
+    text.is_some_and(|text| serde_json::from_slice(&text).is_ok_and(|it: Says| it.rebuilt))
 }
 
 /// A snapshot, as the tree names it.

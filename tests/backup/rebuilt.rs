@@ -2,12 +2,11 @@
 
 use crate::nodes::{Replica, free_addresses, read, register, start, write};
 use crate::world::{bytes, eventually};
-use keepfs::backup::catalogue::Catalogue;
+use keepfs::backup::catalogue::{Catalogue, Recorded};
 use keepfs::backup::manifest::{Manifest, Note, State};
 use keepfs::backup::rebuild::{Fate, Step};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// What lies beside the packs of a replica's only repository.
 fn beside(root: &Path, replica: &str) -> Vec<PathBuf> {
@@ -49,6 +48,33 @@ fn manifests(replica: &Replica) -> Vec<Manifest> {
     json.map(|json| Manifest::from_json(&json).unwrap()).collect()
 }
 
+fn move_disk(replica: &str, old: &Path, new: &Path) {
+    let place = |root: &Path| root.join(replica).join("backup/repository");
+    fs::remove_dir(place(new)).unwrap();
+    fs::rename(place(old), place(new)).unwrap();
+}
+
+/// B21, B24
+#[test]
+fn those_of_one_second_come_back_in_their_order() {
+    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let found = |root: &Path| -> Vec<Replica> {
+        let members = free_addresses();
+        (0..3).map(|n| start(root, &members, n)).collect()
+    };
+    let replicas = found(old.path());
+    register(&replicas[0].node, "web1");
+    (1..=12).for_each(|number| write(&replicas[0], &[number]));
+    let names = replicas[0].catalogue().snapshots("web1").unwrap();
+    eventually("they lie beside the packs", || beside(old.path(), "a").len() == 12);
+    drop(replicas);
+    let replicas = found(new.path());
+    move_disk("a", old.path(), new.path());
+    rebuild(&replicas[0], true);
+    assert_eq!(replicas[0].catalogue().snapshots("web1").unwrap(), names);
+    assert_eq!(read(&replicas[0]), [12]);
+}
+
 /// B24
 #[test]
 fn a_lost_tree_comes_back_from_the_disks_of_backups() {
@@ -58,11 +84,8 @@ fn a_lost_tree_comes_back_from_the_disks_of_backups() {
     register(&replicas[0].node, "web1");
     let contents = [bytes(70, 3 << 20), bytes(71, 3 << 20)];
     write(&replicas[0], &contents[0]);
-    // Their names have the second in which they were finished.
-    std::thread::sleep(Duration::from_millis(1100));
     write(&replicas[0], &contents[1]);
-    let mut names = replicas[0].catalogue().snapshots("web1").unwrap();
-    names.sort();
+    let names = replicas[0].catalogue().snapshots("web1").unwrap();
     let note = Note { at: "2026-12-17T00:00:00Z".into(), by: "a".into() };
     let hold = |manifest: &mut Manifest| manifest.held = Some(note.clone());
     replicas[0].catalogue().amend("web1", &names[0], &hold).unwrap();
@@ -85,11 +108,7 @@ fn a_lost_tree_comes_back_from_the_disks_of_backups() {
     let members = free_addresses();
     let replicas: Vec<_> = (0..3).map(|n| start(new.path(), &members, n)).collect();
     assert_eq!(rebuild(&replicas[1], true), []);
-    for name in ["a", "b"] {
-        let place = |root: &Path| root.join(name).join("backup/repository");
-        fs::remove_dir(place(new.path())).unwrap();
-        fs::rename(place(old.path()), place(new.path())).unwrap();
-    }
+    ["a", "b"].into_iter().for_each(|name| move_disk(name, old.path(), new.path()));
     // Looked at only, from one that has nothing itself.
     use Fate::{Added, Known, Refused};
     assert_eq!(fates(&rebuild(&replicas[2], false)), [Refused, Added, Added]);
@@ -112,4 +131,17 @@ fn a_lost_tree_comes_back_from_the_disks_of_backups() {
     assert_eq!(manifests(&replicas[2]).iter().filter(|it| !it.is_complete()).count(), 1);
     write(&replicas[1], &contents[0]);
     assert!(read(&replicas[1]) == contents[0]);
+
+    // One that comes back late takes its place by its age, and is as old for the rules.
+    let (catalogue, before) = (replicas[1].catalogue(), manifests(&replicas[1]));
+    assert_eq!(before.iter().map(|it| it.rebuilt).collect::<Vec<_>>(), [true, true, false]);
+    for finished in ["2002-01-01T00:00:00Z", "2001-01-01T00:00:00Z", "2003-01-01T00:00:00Z"] {
+        let old = Manifest { finished: finished.into(), held: None, ..before[0].clone() };
+        let recorded = Recorded { name: old.name(), size: None, manifest: old.to_json() };
+        assert!(catalogue.record("web1", recorded).is_ok());
+    }
+    replicas[1].backup.prune("web1", b"auto keep='yearly 3'").unwrap();
+    let all = manifests(&replicas[1]);
+    let fates: Vec<_> = all.iter().map(|it| (&it.finished[..4], it.going.is_some())).collect();
+    assert_eq!(fates[..3], [("2001", true), ("2002", false), ("2003", false)]);
 }

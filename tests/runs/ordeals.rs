@@ -57,14 +57,27 @@ fn a_clock_jumps_by_years_and_a_parent_is_gone() {
     for jump in ["+3y", "-3y"] {
         fs::write(&offset, jump).unwrap();
         runs.sh(&format!("sleep 3; {run}; {VERIFY_ALL}"));
+        runs.sh("cmp $s/one $c$n/snapshots/latest/files$s/one");
     }
     let kept = "ls $s/../data/a/backup/node/web/snapshots | wc -l";
     assert_eq!(runs.sh(kept), "3", "no grace is over by a calendar");
     assert_eq!(runs.sh("ls $a$n/snapshots | cut -c1-4 | sort -u | wc -l"), "3");
 
     runs.sh("rm -f $s/../data/*/backup/node/web/{snapshots,pending}/*; echo increment > $b$n/run");
-    let newest = runs.value("run", "snapshot").unwrap();
-    runs.sh(&format!("$k backup restore web@{newest}:$s $s.back --at $c; diff -r $s $s.back"));
+    runs.sh("$k backup restore web:$s $s.back --at $c; diff -r $s $s.back");
+}
+
+/// B21.
+#[test]
+fn of_several_in_one_second_the_last_is_the_newest() {
+    if !can_mount() {
+        return;
+    }
+    Runs::start().sh("for i in $(seq 20); do
+            echo $i > $a$n/backup
+            test $(cat $b$n/snapshots/latest/stream) = $i
+            test $($k backup restore web - --at $c) = $i
+        done");
 }
 
 /// A hundredth of a million files and of 20 GB, or as many hundredths as `KEEPFS_TEST_SIZE` says.

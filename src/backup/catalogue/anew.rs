@@ -1,13 +1,14 @@
 //! The catalogue as it lies beside packs: what goes there, and how it comes back into the tree.
 
 use super::errors::{at, failed};
-use super::{Catalogue, HIDDEN, InTree, SNAPSHOTS, directory, find, names};
+use super::{Catalogue, InTree, SNAPSHOTS, directory, find};
 use crate::backup::beside::{Kept, Originals, parse};
 use crate::backup::credentials::Credentials;
 use crate::backup::files::FileId;
 use crate::backup::manifest::Manifest;
 use crate::backup::vault::Key;
 use crate::cluster::Failure;
+use crate::cluster::snapshots::in_order;
 use crate::error::Error;
 use crate::tree::{Command, Create, Ino, NewNode, Refusal};
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ impl InTree {
         let sealed = sealed.map(<[u8]>::to_vec).collect();
         let mut originals = Originals { sealed, ..Originals::default() };
         let Ok(snapshots) = tree.lookup(ino, SNAPSHOTS.as_bytes()) else { return Ok(originals) };
-        let names = names(&tree, snapshots)?.into_iter().filter(|name| !name.starts_with(HIDDEN));
+        let names = in_order(&tree, snapshots).into_iter().map(|(_, name)| name);
         for name in names {
             let found = tree.lookup(snapshots, name.as_bytes()).ok();
             let Some(found) = found.and_then(|ino| tree.attributes(ino)) else { continue };

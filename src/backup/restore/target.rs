@@ -50,9 +50,7 @@ impl Target {
     /// The newest snapshot that is meant. If none is named, it is complete.
     pub fn choose(&self, catalogue: &dyn Catalogue) -> Result<(String, Manifest), Error> {
         let node = &self.node;
-        let mut names = catalogue.snapshots(node)?;
-        // They begin with the time.
-        names.sort_by(|one, other| other.cmp(one));
+        let names = catalogue.snapshots(node)?;
         // Its directory in a mount has the kind in its name.
         let by_directory = self.snapshot.as_deref().and_then(manifest_name);
         let is_meant = |name: &String| match by_directory.as_ref().or(self.snapshot.as_ref()) {
@@ -60,7 +58,7 @@ impl Target {
             None => true,
         };
         let mut others = 0;
-        for name in names.into_iter().filter(is_meant) {
+        for name in names.into_iter().rev().filter(is_meant) {
             let manifest =
                 catalogue.manifest(node, &name).and_then(|manifest| Manifest::from_json(&manifest));
             match manifest {

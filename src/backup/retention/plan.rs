@@ -25,7 +25,7 @@ struct Group {
     fates: Vec<Fate>,
 }
 
-/// All snapshots of a node whose manifests can be read; the others stay.
+/// All snapshots of a node whose manifests can be read, the oldest first; the others stay.
 pub fn candidates(catalogue: &dyn Catalogue, node: &str) -> Result<Vec<Candidate>, Error> {
     let latest = catalogue.latest(node)?;
     let mut found = Vec::new();
@@ -43,8 +43,10 @@ pub fn candidates(catalogue: &dyn Catalogue, node: &str) -> Result<Vec<Candidate
             None if latest.as_ref() == Some(&name) => Some("`backup` reads as it"),
             None => None,
         };
+        let recorded = catalogue.recorded(node, &name)?;
+        let made = manifest.finished.parse().ok().filter(|_| manifest.rebuilt);
         found.push(Candidate {
-            at: catalogue.recorded(node, &name)?,
+            at: made.map_or(recorded, |made| recorded.min(made)),
             name,
             of: of(&manifest),
             is_complete: manifest.is_complete(),

@@ -18,7 +18,7 @@ pub struct Candidate {
     pub name: String,
     /// What it is one of: the snapshots that take each other's place.
     pub of: String,
-    /// When the log took it, by the cluster's time.
+    /// When the log took it, by the cluster's time; of a rebuilt one, when it was made.
     pub at: Timestamp,
     pub is_complete: bool,
     /// Why it stays in any case.
@@ -32,10 +32,10 @@ pub struct Fate {
     pub kept: Vec<&'static str>,
 }
 
-/// What becomes of the snapshots of one strategy and its paths, the newest first. Without a rule,
-/// nothing goes.
+/// What becomes of the snapshots of one strategy and its paths, the newest first; `candidates`
+/// begins with the oldest. Without a rule, nothing goes.
 pub fn fates(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Fate> {
-    candidates.sort_by(|one, other| (other.at, &other.name).cmp(&(one.at, &one.name)));
+    candidates.reverse();
     let all: Vec<usize> = (0..candidates.len()).collect();
     let complete: Vec<usize> =
         all.iter().copied().filter(|number| candidates[*number].is_complete).collect();
@@ -190,5 +190,7 @@ mod tests {
         // One from a clock that was ahead displaces by count, not by age.
         let ahead = ["2024-01-01T00", "2024-01-02T00", "2034-01-01T00"];
         assert_eq!(kept("daily 3", &ahead).len(), 3);
+        // Nor does it stay the newest when the clock is right again.
+        assert_eq!(kept("last 1", &["2034-01-01T00", "2024-01-03T00"]), ["2024-01-03T00"]);
     }
 }

@@ -158,6 +158,7 @@ impl Recording {
         let (packs, files): (Vec<_>, Vec<_>) =
             added.into_iter().partition(|file| file.kind == FileKind::Pack);
         let lacking = wanted.saturating_sub(holders.len());
+        let finished = Timestamp::now();
         let flaw = run.flaw();
         let mut manifest = Manifest {
             version: 1,
@@ -172,18 +173,17 @@ impl Recording {
             bytes: archived.bytes,
             sha256: tree,
             started: timestamp(self.started),
-            finished: timestamp(Timestamp::now()),
+            finished: timestamp(finished),
+            finished_nanos: finished.subsec_nanosecond(),
             writer: context.peers.me().name,
             files,
-            packs: Packs {
-                count: packs.len() as u64,
-                bytes: packs.iter().map(|pack| pack.size).sum(),
-            },
+            packs: Packs::of(&packs),
             holders,
             verified: None,
             run: Some(run),
             strategy: None,
             directory: false,
+            rebuilt: false,
             wanted: None,
             held: None,
             going: None,

@@ -7,6 +7,7 @@ use super::recording::sentence;
 use crate::backup::catalogue::{Catalogue, SNAPSHOTS};
 use crate::backup::manifest::Manifest;
 use crate::backup::strategy::Task;
+use crate::cluster::snapshots::in_order;
 use crate::error::Error;
 use crate::tree::Ino;
 
@@ -27,10 +28,8 @@ fn read(catalogue: &dyn Catalogue, node: &str) -> Result<Option<Past>, Error> {
     let Some(shown) = catalogue.latest(node)? else { return Ok(None) };
     let read = |name: &str| Manifest::from_json(&catalogue.manifest(node, name)?);
     let manifest = read(&shown)?;
-    let mut names = catalogue.snapshots(node)?;
-    // They begin with the time.
-    names.sort_unstable_by(|one, other| other.cmp(one));
-    let newer = names.iter().take(NEWEST).take_while(|name| **name > shown);
+    let names = catalogue.snapshots(node)?;
+    let newer = names.iter().rev().take(NEWEST).take_while(|name| **name != shown);
     let mut newer = newer.filter_map(|name| Some((name.as_str(), read(name).ok()?)));
     let worse = newer.find(|(_, newer)| newer.is_stream() && !newer.is_complete());
     let worse = worse.or_else(|| (!manifest.is_complete()).then(|| (&*shown, manifest.clone())));
@@ -51,8 +50,7 @@ pub fn seen(board: &Board, node: &Node) -> Vec<Ino> {
     let Ok(snapshots) = board.0.tree().lookup(node.directory, SNAPSHOTS.as_bytes()) else {
         return Vec::new();
     };
-    let mut manifests = board.list(snapshots);
-    manifests.sort_unstable_by(|(_, one), (_, other)| other.cmp(one));
-    let newest = manifests.into_iter().take(NEWEST).map(|(ino, _)| ino);
+    let manifests = in_order(&board.0.tree(), snapshots);
+    let newest = manifests.into_iter().rev().take(NEWEST).map(|(ino, _)| ino);
     newest.chain([snapshots]).collect()
 }

@@ -1,7 +1,7 @@
 //! `/backup/node/NODE/snapshots/`: a directory for each snapshot, and what is in it down to
 //! `files/`. All of it is answered from the tree.
 
-use crate::cluster::snapshots::{Described, Snapshot, manifest_name};
+use crate::cluster::snapshots::{Described, Snapshot, in_order, manifest_name};
 use crate::mount::Mount;
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::snapshots::{LATEST, Part, number, part};
@@ -120,27 +120,11 @@ impl Mount {
         is_it.then(|| self.part_attr(manifest, &shown, Part::Directory))
     }
 
-    /// The newest complete one. Names begin with the time.
+    /// The newest complete one.
     fn latest_snapshot(&self, directory: Ino) -> Option<(Ino, Shown)> {
-        let mut before: Option<Vec<u8>> = None;
-        loop {
-            let mut newest: Option<(Vec<u8>, Ino)> = None;
-            let tree = self.cluster.tree();
-            let each = &mut |entry: crate::tree::DirectoryEntry<'_>| {
-                let is_older = before.as_deref().is_none_or(|before| entry.name < before);
-                if is_older && newest.as_ref().is_none_or(|(name, _)| entry.name > &name[..]) {
-                    newest = Some((entry.name.to_vec(), entry.ino));
-                }
-                true
-            };
-            tree.list(directory, 0, each).ok()?;
-            drop(tree);
-            let (name, manifest) = newest?;
-            match self.snapshot(manifest) {
-                Some(shown) if shown.described.is_complete => return Some((manifest, shown)),
-                _ => before = Some(name),
-            }
-        }
+        let newest_first = in_order(&self.cluster.tree(), directory).into_iter().rev();
+        let mut shown = newest_first.filter_map(|(ino, _)| Some((ino, self.snapshot(ino)?)));
+        shown.find(|(_, shown)| shown.described.is_complete)
     }
 
     /// `stat` of a part of a snapshot; `None`: the snapshot is gone.

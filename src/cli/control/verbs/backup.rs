@@ -98,8 +98,7 @@ pub fn list(asked: &Asked<'_>) -> Result<Value, String> {
     let hosts = host.map_or_else(|| catalogue.hosts().map_err(told), |host| Ok(vec![host]))?;
     let mut rows = Vec::new();
     for host in hosts {
-        let mut names = catalogue.snapshots(&host).map_err(told)?;
-        names.sort();
+        let names = catalogue.snapshots(&host).map_err(told)?;
         rows.extend(names.into_iter().map(|name| row(&catalogue, &host, name)));
     }
     value(rows)
