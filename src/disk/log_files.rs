@@ -8,6 +8,7 @@
 //! **The first error is the last.** After a failed write or sync nothing may change any more, least
 //! of all may an old file be deleted because its content has "moved".
 
+use super::tail::Tail;
 use super::{private, torn};
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
@@ -119,11 +120,11 @@ impl FileSystem for LogFiles {
     }
 
     fn new_reader(&self, file: Arc<LogFile>) -> io::Result<Cursor> {
-        Ok(Cursor { file, offset: 0 })
+        Ok(Cursor { file, offset: 0, tail: None })
     }
 
     fn new_writer(&self, file: Arc<LogFile>) -> io::Result<Cursor> {
-        Ok(Cursor { file, offset: 0 })
+        Ok(Cursor { file, offset: 0, tail: None })
     }
 }
 
@@ -144,10 +145,10 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+    fn write(&self, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
         self.health.attempt(&self.path, "write", || {
             self.health.inject(FileOperation::Write, &self.path)?;
-            self.file.write_all_at(bytes, offset)
+            write(&self.file)
         })
     }
 
@@ -183,6 +184,8 @@ impl Handle for LogFile {
 pub struct Cursor {
     file: Arc<LogFile>,
     offset: u64,
+    /// Once it has written.
+    tail: Option<Tail>,
 }
 
 impl Read for Cursor {
@@ -195,7 +198,8 @@ impl Read for Cursor {
 
 impl Write for Cursor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write_at(bytes, self.offset)?;
+        let tail = self.tail.get_or_insert_with(|| Tail::open(&self.file.file, &self.file.path));
+        self.file.write(|file| tail.append(file, bytes, self.offset))?;
         self.offset += bytes.len() as u64;
         Ok(bytes.len())
     }
@@ -219,6 +223,7 @@ impl Seek for Cursor {
 
 impl WriteExt for Cursor {
     fn truncate(&mut self, length: usize) -> io::Result<()> {
+        self.tail = None;
         self.file.cut(length as u64)?;
         self.offset = length as u64;
         Ok(())
@@ -229,7 +234,7 @@ impl WriteExt for Cursor {
         let mut at = offset as u64;
         while at < end {
             let step = (end - at).min(ZEROS.len() as u64) as usize;
-            self.file.write_at(&ZEROS[..step], at)?;
+            self.file.write(|file| file.write_all_at(&ZEROS[..step], at))?;
             at += step as u64;
         }
         Ok(())

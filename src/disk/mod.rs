@@ -22,6 +22,7 @@ mod place;
 pub mod private;
 mod snapshots;
 mod starts;
+mod tail;
 mod torn;
 
 pub use directory::DataDirectory;
