@@ -4,7 +4,7 @@
 //! is waited for: two ends that both write more than the sockets hold would else wait for each
 //! other.
 
-use super::wire::{Wire, name_timeout};
+use super::wire::{Wire, timed};
 use parking_lot::Mutex;
 use rustls::Connection;
 use std::io::{self, ErrorKind, Read, Write};
@@ -90,7 +90,7 @@ impl Read for Hearing {
             // It stays as long: to fill it with zeros each time would cost more than what has come.
             self.ahead.resize(STEP_BYTES, 0);
             (self.used, self.filled) = (0, 0);
-            self.filled = (&*self.both.stream).read(&mut self.ahead).map_err(name_timeout)?;
+            self.filled = timed(|| (&*self.both.stream).read(&mut self.ahead))?;
             if self.filled == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }

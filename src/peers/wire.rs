@@ -122,7 +122,7 @@ impl Wire {
     pub fn push(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
             self.hurry()?;
-            self.tls.write_tls(&mut &*self.stream).map_err(name_timeout)?;
+            timed(|| self.tls.write_tls(&mut &*self.stream))?;
         }
         Ok(())
     }
@@ -132,7 +132,7 @@ impl Wire {
         if self.used == self.filled {
             self.hurry()?;
             self.ahead.resize(AHEAD_BYTES, 0);
-            self.filled = (&*self.stream).read(&mut self.ahead).map_err(name_timeout)?;
+            self.filled = timed(|| (&*self.stream).read(&mut self.ahead))?;
             self.used = 0;
         }
         self.decrypt()
@@ -179,7 +179,7 @@ impl Wire {
         let Some(deadline) = self.deadline else { return Ok(()) };
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(name_timeout(ErrorKind::WouldBlock.into()));
+            return Err(timed_out());
         }
         self.stream.set_read_timeout(Some(left))?;
         self.stream.set_write_timeout(Some(left))
@@ -197,12 +197,21 @@ impl Read for Wire {
     }
 }
 
-/// A socket timeout is told as `WouldBlock`, which says nothing to people.
-pub(super) fn name_timeout(error: io::Error) -> io::Error {
-    match error.kind() {
-        ErrorKind::WouldBlock => io::Error::new(ErrorKind::TimedOut, "the peer did not answer"),
-        _ => error,
+/// Reads or writes a socket that has a timeout. Such a call is not begun anew by the kernel when
+/// the process was stopped and goes on; and its timeout is `WouldBlock`, which tells people
+/// nothing.
+pub(super) fn timed(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(timed_out()),
+            other => return other,
+        }
     }
+}
+
+fn timed_out() -> io::Error {
+    io::Error::new(ErrorKind::TimedOut, "the peer did not answer")
 }
 
 /// TLS's errors as sentences; `PermissionDenied` if they are about who is who.
