@@ -88,6 +88,9 @@ struct Figure {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
+    if args.only.is_some() && args.watch.is_some() {
+        return Err(Error::Configuration("--watch measures writes: leave out `locks`".into()));
+    }
     let stop = signals::stop_requests()?;
     let dir = args.only.as_ref().map(|Part::Locks { dir }| dir).or(args.dir.as_ref());
     let dir = mounts::absolute(dir.expect("the command line requires one"))?;
