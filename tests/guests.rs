@@ -44,6 +44,23 @@ fn a_host_without_a_vote_mounts_by_a_token_and_again_without_one() {
     });
 }
 
+#[test]
+fn a_guest_that_was_stopped_for_a_moment_keeps_its_replica_and_judges_no_other() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(3);
+    let guest = Guest::start(&cluster, "web7", &[]);
+    for signal in [libc::SIGSTOP, libc::SIGCONT].repeat(5) {
+        guest.signal(signal);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    fs::write(guest.path("config"), "v1").unwrap();
+    let says = |file| fs::read_to_string(guest.path(".keepfs").join(file)).unwrap();
+    assert!(says("metrics").contains("replicas_followed_total 1\n"), "{}", says("metrics"));
+    assert!(!says("status").contains("never"), "{}", says("status"));
+}
+
 /// Lines are appended through the guest's mount while the replica that it follows is killed, three
 /// times; and a lock is held all the time.
 #[test]
@@ -363,4 +380,34 @@ fn a_container_needs_its_token_and_dev_fuse() {
     let boxed =
         format!("unshare --mount-proc --pid --kill-child bash -euc {}", quoted(script.as_ref()));
     assert_eq!(cluster.sh(&format!("cd $a/..; {boxed} || cat log; cat $a/file")), "boxed");
+}
+
+/// C1, L5.
+#[test]
+fn a_guest_knows_who_has_a_lock_and_calls_none_taken_for_want_of_an_answer() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(1, support::cluster::PATIENT);
+    let guest = Guest::start(&cluster, "web7", &[]);
+    let file = File::create(cluster.path(0, "job")).unwrap();
+    let is_listed = || fs::read_to_string(guest.path(".keepfs/locks")).unwrap().contains("/job");
+    let has_holder =
+        || rustix::fs::getxattr(guest.path("job"), "user.keepfs.holder", &mut [0; 64]).is_ok();
+    // Not before it has agreed with its replica on what it shows.
+    eventually("it is right each time", PATIENCE, || {
+        (0..20).all(|_| {
+            file.lock().unwrap();
+            let was_listed = is_listed();
+            file.unlock().unwrap();
+            was_listed && !has_holder()
+        })
+    });
+    // Each child would close its copy, and wait for the mount that stands still.
+    drop(file);
+    cluster.replicas[0].signal(libc::SIGSTOP);
+    let script = format!("{KEEPFS} lock {} -w 1 true", quoted(&guest.path("job")));
+    let ran = shell::try_sh(&script, PATIENCE);
+    cluster.replicas[0].signal(libc::SIGCONT);
+    assert_eq!(ran.code, Some(77), "{ran:?}");
 }

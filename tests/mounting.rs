@@ -70,6 +70,8 @@ fn p1_a_subtree_is_a_world_of_its_own() {
         hosts.sh("echo in; echo conf; ls $m/..")
     );
     assert_eq!(hosts.sh("stat -c %i $m $m/conf"), hosts.sh("stat -c %i $a/app $a/app/conf"));
+    let control = "touch $b/app/.keepfs; ls -lA $m | grep -c keepfs || cat $m/.keepfs/version";
+    assert_eq!(hosts.sh(control), hosts.sh("rm $b/app/.keepfs; echo 0; cat $a/.keepfs/version"));
     // Both ways, from every host.
     assert_eq!(
         hosts.sh("echo new > $b/app/conf/x; cat $m/conf/x; rm $b/app/conf/x; ls $m/conf"),

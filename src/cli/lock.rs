@@ -1,6 +1,6 @@
 //! `keepfs lock`: a command that runs while a cluster-wide lock is held, and no longer.
 
-use super::agent::Agent;
+use super::agent::{Agent, Asked};
 use super::job::status::{BUSY, LOST, UNAVAILABLE};
 use super::job::{self, Ended, Lockable, Task, Wanted};
 use super::role;
@@ -98,7 +98,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         }
     };
     let wanted = Wanted {
-        paths: args.paths(agent.is_some())?,
+        paths: args.paths(agent.as_ref())?,
         shared: args.shared,
         patience: if args.nonblock { Some(Duration::ZERO) } else { args.timeout },
         agent,
@@ -129,20 +129,20 @@ impl Args {
     }
 
     /// What is to be locked. In a lock directory that is a ticket of our own.
-    fn paths(&self, is_remote: bool) -> Result<Vec<PathBuf>, Error> {
-        if is_remote && self.slots.is_some() {
-            return Err(Error::Configuration(
-                "--slots takes a mount: a lock directory is not locked by --cluster".into(),
-            ));
+    fn paths(&self, agent: Option<&Agent>) -> Result<Vec<PathBuf>, Error> {
+        match (self.slots, agent) {
+            (Some(slots), None) => role::make_lock(&self.path, slots)?,
+            (Some(slots), Some(agent)) => agent
+                .ask(&Asked::MakeLock { path: self.path.clone(), slots })
+                .map_err(|error| role::explain(&self.path, error))?,
+            (None, _) => {}
         }
-        if is_remote {
-            return Ok(self.named());
-        }
-        if let Some(slots) = self.slots {
-            role::make_lock(&self.path, slots)?;
-        }
+        let has_tickets = |path: &PathBuf| match agent {
+            None => role::has_tickets(path),
+            Some(agent) => agent.ask(&Asked::HasTickets { path: path.clone() }).unwrap_or(false),
+        };
         let ticket = format!("{}.{}", config::host_name(), std::process::id());
-        let locked = |path: PathBuf| match role::has_tickets(&path) {
+        let locked = |path: PathBuf| match has_tickets(&path) {
             true => path.join(&ticket),
             false => path,
         };

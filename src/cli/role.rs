@@ -130,7 +130,8 @@ fn set(directory: &Path, xattr: &CStr, value: &str) -> io::Result<()> {
     }
 }
 
-fn explain(directory: &Path, error: io::Error) -> Error {
+/// Why a directory does not take a role or an option, for people.
+pub fn explain(directory: &Path, error: io::Error) -> Error {
     let path = directory.display();
     Error::Other(match error.raw_os_error() {
         Some(libc::ENODATA | libc::EOPNOTSUPP) => {

@@ -63,10 +63,10 @@ impl Site {
         self.cluster().is_some()
     }
 
-    /// For another process that shall find the same.
+    /// For a child that shall find the same. A token in the environment stays there, out of `ps`.
     pub fn arguments(&self) -> Vec<OsString> {
         let mut arguments: Vec<OsString> = Vec::new();
-        if let Some(cluster) = self.cluster() {
+        if let Some(cluster) = &self.cluster {
             arguments.extend(["--cluster".into(), cluster.into()]);
         }
         if let Some(state) = &self.state {

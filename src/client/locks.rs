@@ -1,25 +1,40 @@
-//! Locks of files, in the queue that `flock` has on every mount.
+//! Locks of files and tickets in lock directories, in the queues that every mount has.
 
-use super::{Files, failed};
+use super::{Files, failed, refused};
 use crate::cluster::{Event, Failure};
 use crate::tree::locks::LockGrant;
-use crate::tree::{Command, Ino, Lock, LockMode, LockOwner, Reply, SessionId, TicketInfo, Zxid};
+use crate::tree::{
+    Command, Create, Ino, Lock, LockMode, LockOwner, Name, NewNode, Refusal, Reply, Role,
+    SessionId, TicketInfo, Tree, Zxid,
+};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 /// The last byte a lock can cover, as `flock` has it on a mount.
 const LAST_BYTE: u64 = i64::MAX as u64;
 
-/// Told once: the session of the grant, and the fencing token.
-type Then = Box<dyn FnOnce(io::Result<(SessionId, Zxid)>) + Send>;
+/// Told once whether the lock is had.
+type Then = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// What is locked by a path.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// A file, or a directory with tickets.
+    pub ino: Ino,
+    /// What one's own is called there.
+    pub ticket: Option<Name>,
+}
 
 /// How somebody wants a lock.
 #[derive(Clone, Debug)]
 pub struct Wish {
-    pub ino: Ino,
-    /// Nobody else's here.
+    pub target: Target,
+    /// Nobody else's here; it has one lock at a time.
     pub owner: LockOwner,
+    /// A ticket never is.
     pub shared: bool,
     /// Queue, if somebody else has it.
     pub waits: bool,
@@ -32,21 +47,100 @@ pub struct Wish {
 /// The locks of one client, and who waits for one.
 pub struct Locks {
     files: Files,
+    places: Mutex<BTreeMap<LockOwner, Place>>,
     waiting: Mutex<Vec<Waiting>>,
 }
 
-struct Waiting {
-    ino: Ino,
-    waiter: Zxid,
-    owner: LockOwner,
+/// In the queue of `ino`, as its holder or not.
+#[derive(Clone, Copy)]
+struct Place {
     session: SessionId,
+    owner: LockOwner,
+    ino: Ino,
+    ticket: Option<Ino>,
+}
+
+struct Waiting {
+    place: Place,
+    waiter: Zxid,
     then: Then,
+}
+
+impl Place {
+    /// The fencing token, while it holds.
+    fn token(&self, tree: &Tree) -> Option<Zxid> {
+        let Some(ticket) = self.ticket else {
+            let mut all = tree.locks_of(self.ino).into_iter();
+            return all.find(|it| (it.session, it.owner) == (self.session, self.owner))?.token;
+        };
+        tree.ticket(ticket)?.token
+    }
+}
+
+impl Waiting {
+    fn goes_on(&self, tree: &Tree) -> bool {
+        let outcome = || tree.lock_outcome(self.place.ino, self.waiter);
+        match self.place.ticket {
+            Some(ticket) => tree.ticket(ticket).is_some_and(|it| it.token.is_none()),
+            None => matches!(outcome(), Some(LockGrant::Queued { .. })),
+        }
+    }
+}
+
+impl Files {
+    /// What a path locks: a name among tickets, or a file, which is made if it is missing.
+    ///
+    /// # Errors
+    /// EISDIR, EINVAL: it is no file, and no mount would see its lock.
+    pub fn target(&self, path: &Path) -> io::Result<Target> {
+        loop {
+            let (spot, was, role) = self.spot(path)?;
+            let ino = match was {
+                Some(was) if was.is_directory() => Err(refused(Refusal::IsADirectory)),
+                _ if role.has_tickets() => {
+                    return Ok(Target { ino: spot.parent, ticket: Some(spot.name) });
+                }
+                Some(was) if was.is_file() => Ok(was.ino),
+                Some(_) => Err(refused(Refusal::Invalid)),
+                // It would get another name each time.
+                None if role == Role::Sequential => Err(refused(Refusal::NotFound)),
+                None => {
+                    let mode = 0o666 & !self.owner.umask;
+                    self.make(spot.parent, spot.name, NewNode::File, mode).map(|(ino, _)| ino)
+                }
+            };
+            match ino {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                ino => return Ok(Target { ino: ino?, ticket: None }),
+            }
+        }
+    }
+
+    fn request(&self, wish: Wish) -> io::Result<Command> {
+        let Wish { target: Target { ino, ticket }, owner, shared, waits: wait, .. } = wish;
+        let who = TicketInfo { pid: wish.pid, uid: wish.uid, command: wish.command.into() };
+        let Some(name) = ticket else {
+            let mode = if shared { LockMode::Shared } else { LockMode::Exclusive };
+            return Ok(Command::Lock(Lock {
+                ino,
+                owner,
+                start: 0,
+                end: LAST_BYTE,
+                mode,
+                wait,
+                who,
+            }));
+        };
+        let create = self.creation(ino, name.clone(), NewNode::File, 0o666 & !self.owner.umask);
+        let create = Box::new(Create { ticket: Some(who.clone()), wait, ..create });
+        self.admitted(Command::JoinQueue { directory: ino, name, ticket: who, create, wait })
+    }
 }
 
 impl Locks {
     /// Starts a thread that hears of grants.
     pub fn start(files: Files) -> io::Result<Arc<Locks>> {
-        let locks = Arc::new(Locks { files, waiting: Mutex::default() });
+        let locks = Arc::new(Locks { files, places: Mutex::default(), waiting: Mutex::default() });
         let (reader, weak) = (locks.files.cluster.subscribe(None), Arc::downgrade(&locks));
         std::thread::Builder::new().name("grants".into()).spawn(move || {
             while let Ok(event) = reader.next(None) {
@@ -61,71 +155,75 @@ impl Locks {
         Ok(locks)
     }
 
-    /// Takes the lock, and calls `then` when it is had, or cannot be.
-    pub fn lock(self: &Arc<Self>, wish: Wish, then: Then) {
-        let Wish { ino, owner, shared, waits, pid, uid, command } = wish;
-        let mode = if shared { LockMode::Shared } else { LockMode::Exclusive };
-        let who = TicketInfo { pid, uid, command: command.into() };
-        let lock = Lock { ino, owner, start: 0, end: LAST_BYTE, mode, wait: waits, who };
-        let locks = Arc::clone(self);
-        self.files.cluster.await_session(Box::new(move |session| {
-            let session = match session {
-                Ok(session) => session,
-                Err(failure) => return then(Err(failed(failure))),
-            };
-            let cluster = Arc::clone(&locks.files.cluster);
-            let answered = move |answer: Result<Reply, Failure>| match answer {
-                Ok(Reply::Granted { token, .. }) => then(Ok((session, token))),
-                Ok(Reply::Queued { waiter, .. }) => {
-                    locks.waiting.lock().push(Waiting { ino, waiter, owner, session, then });
-                    // It may have been granted, or lost, before it was entered.
-                    locks.look();
-                }
-                Ok(_) => then(Err(failed(Failure::Unknown))),
-                Err(failure) => then(Err(failed(failure))),
-            };
-            cluster.submit(session, Command::Lock(lock), Box::new(answered));
-        }));
+    /// Returns when the owner has its place in the queue; calls `then` when it has the lock, or
+    /// cannot have it.
+    pub fn lock(&self, wish: Wish, then: Then) {
+        match self.queue(wish) {
+            Ok(Some((place, waiter))) => {
+                self.waiting.lock().push(Waiting { place, waiter, then });
+                // It may have been granted, or lost, before it was entered.
+                self.look();
+            }
+            over => then(over.map(drop)),
+        }
     }
 
-    /// Gives back what an owner has of a file, and its place in the queue. `then` runs when others
-    /// can have it, or when that cannot be said.
-    pub fn unlock(&self, ino: Ino, owner: LockOwner, then: Box<dyn FnOnce() + Send>) {
-        let is_its = |waiting: &mut Waiting| (waiting.ino, waiting.owner) == (ino, owner);
-        let left: Vec<Waiting> = self.waiting.lock().extract_if(.., is_its).collect();
-        let cluster = &self.files.cluster;
-        let Some(session) = cluster.session() else { return then() };
-        for Waiting { waiter, .. } in left {
-            cluster.submit(session, Command::CancelWait { ino, waiter }, Box::new(|_| ()));
+    /// Where it waits, and since when; `None`: it holds.
+    fn queue(&self, wish: Wish) -> io::Result<Option<(Place, Zxid)>> {
+        let (cluster, is_ticket) = (&self.files.cluster, wish.target.ticket.is_some());
+        let session = cluster.wait_for_session().map_err(failed)?;
+        if self.token(wish.owner).is_some() {
+            return Ok(None);
         }
-        let unlock = Command::Unlock { ino, owner, start: 0, end: LAST_BYTE };
-        cluster.submit(session, unlock, Box::new(move |_| then()));
+        self.unlock(wish.owner);
+        let mut place = Place { session, owner: wish.owner, ino: wish.target.ino, ticket: None };
+        let (ino, waiter) = match cluster.submit_and_wait(session, self.files.request(wish)?) {
+            Ok(Reply::Granted { ino, .. }) => (Some(ino), Ok(None)),
+            Ok(Reply::Queued { ino, waiter }) => (Some(ino), Ok(Some(waiter))),
+            // It may be granted yet, and has to be given back then.
+            Ok(_) | Err(Failure::Unknown) => (None, Err(failed(Failure::Unknown))),
+            Err(failure) => return Err(failed(failure)),
+        };
+        place.ticket = ino.filter(|_| is_ticket);
+        self.places.lock().insert(place.owner, place);
+        Ok(waiter?.map(|waiter| (place, waiter)))
+    }
+
+    /// Gives back an owner's lock, or its place in the queue. Returns when others can have it, or
+    /// when that cannot be said.
+    pub fn unlock(&self, owner: LockOwner) {
+        let Some(Place { session, ino, ticket, .. }) = self.places.lock().remove(&owner) else {
+            return;
+        };
+        let left = self.waiting.lock().extract_if(.., |it| it.place.owner == owner).next();
+        let command = match (ticket, left) {
+            (Some(ticket), _) => Command::DropTicket { directory: ino, ticket },
+            (None, Some(Waiting { waiter, .. })) => Command::CancelWait { ino, waiter },
+            (None, None) => Command::Unlock { ino, owner, start: 0, end: LAST_BYTE },
+        };
+        // Should it fail, it goes with the session.
+        let _ = self.files.cluster.submit_and_wait(session, command);
+    }
+
+    /// The fencing token, while an owner holds its lock in a session that is believed.
+    pub fn token(&self, owner: LockOwner) -> Option<Zxid> {
+        let (place, cluster) = (*self.places.lock().get(&owner)?, &self.files.cluster);
+        cluster.session().filter(|believed| *believed == place.session)?;
+        place.token(&cluster.tree())
+    }
+
+    /// Whether an owner here has this one.
+    pub fn has_token(&self, token: Zxid) -> bool {
+        let owners: Vec<LockOwner> = self.places.lock().keys().copied().collect();
+        owners.into_iter().any(|owner| self.token(owner) == Some(token))
     }
 
     /// Tells those whose wait is over.
     fn look(&self) {
-        let believed = self.files.cluster.session();
-        let over: Vec<(Waiting, _)> = {
-            let mut waiting = self.waiting.lock();
-            if waiting.is_empty() {
-                return;
-            }
-            let tree = self.files.cluster.tree();
-            let outcome = |of: &Waiting| tree.lock_outcome(of.ino, of.waiter);
-            let is_over = |of: &mut Waiting| !matches!(outcome(of), Some(LockGrant::Queued { .. }));
-            let with_outcome = |of: Waiting| {
-                let outcome = outcome(&of);
-                (of, outcome)
-            };
-            waiting.extract_if(.., is_over).map(with_outcome).collect()
-        };
-        for (Waiting { session, then, .. }, outcome) in over {
-            then(match outcome {
-                Some(LockGrant::Held { token }) if believed == Some(session) => {
-                    Ok((session, token))
-                }
-                _ => Err(failed(Failure::SessionLost)),
-            });
+        let is_over = |it: &mut Waiting| !it.goes_on(&self.files.cluster.tree());
+        let over: Vec<Waiting> = self.waiting.lock().extract_if(.., is_over).collect();
+        for Waiting { place, then, .. } in over {
+            then(self.token(place.owner).map(drop).ok_or_else(|| failed(Failure::SessionLost)));
         }
     }
 

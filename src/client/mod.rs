@@ -8,13 +8,13 @@ mod changes;
 mod locks;
 
 pub use changes::{Changes, News};
-pub use locks::{Locks, Wish};
+pub use locks::{Locks, Target, Wish};
 
 use crate::cluster::{Answer, Cluster, Failure};
 use crate::random;
 use crate::tree::{
-    Attributes, Command, Create, Ino, Kind, Name, NewNode, Place, Refusal, RenameHow, Reply, Role,
-    SetAttributes, TimeOrStamp, Tree, Write,
+    Attributes, CONTROL_NAME, Command, Create, Ino, Kind, Name, NewNode, Place, Refusal, RenameHow,
+    Reply, Role, SetAttributes, TimeOrStamp, Tree, Write, XattrHow,
 };
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -111,6 +111,11 @@ impl Files {
         let ino = there(&tree, path, true)?;
         if is_nobody && !tree.opens_for_nobody(ino, true, false) {
             return Err(refused(Refusal::Squashed));
+        }
+        if tree.stream_latest(ino).is_some() {
+            return Err(io::Error::other(
+                "it is a backup: `keepfs backup restore NODE -` prints it",
+            ));
         }
         tree.read(ino, 0, usize::MAX).map_err(refused)
     }
@@ -209,19 +214,21 @@ impl Files {
         }
     }
 
-    /// Makes a file, unless there is one, and says which inode it is.
-    pub fn open(&self, path: &Path) -> io::Result<Ino> {
-        loop {
-            let (spot, was, _) = self.spot(path)?;
-            if let Some(was) = was {
-                return Ok(was.ino);
-            }
-            let mode = 0o666 & !self.owner.umask;
-            match self.make(spot.parent, spot.name, NewNode::File, mode) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                made => return made.map(|(ino, _)| ino),
-            }
+    /// A lock directory with so many slots. Leaves alone what is so already: it may be another's.
+    pub fn make_lock(&self, path: &Path, slots: u32) -> io::Result<()> {
+        self.make_directory(path, 0o777 & !self.owner.umask)?;
+        let Attributes { ino, role, .. } = self.look(path, true)?;
+        let set = |name: &[u8], value: &str| {
+            let (name, value) = (name.into(), value.as_bytes().into());
+            self.ask(Command::SetXattr { ino, name, value, how: XattrHow::Set })
+        };
+        if role != Role::Lock {
+            set(b"user.keepfs.role", Role::Lock.name())?;
         }
+        if self.cluster.tree().slots(ino) != Some(slots) {
+            set(b"user.keepfs.slots", &slots.to_string())?;
+        }
+        Ok(())
     }
 
     /// Changes the file's time to the cluster's, and says which that is.
@@ -248,13 +255,6 @@ impl Files {
         self.ask(Command::BreakLock { ino }).map(drop)
     }
 
-    /// The fencing token of a file's lock, if somebody has it.
-    pub fn token(&self, path: &Path) -> io::Result<Option<u64>> {
-        let tree = self.cluster.tree();
-        let lock = tree.lock_holder(there(&tree, path, true)?);
-        Ok(lock.and_then(|lock| lock.token))
-    }
-
     fn write(&self, ino: Ino, place: Place, data: &[u8]) -> io::Result<()> {
         let write = Write { ino, place, data: data.into(), clear_set_id: true };
         self.ask(Command::Write(write)).map(drop)
@@ -267,18 +267,27 @@ impl Files {
         node: NewNode,
         mode: u32,
     ) -> io::Result<(Ino, Option<Name>)> {
-        let Owner { uid, gid, .. } = self.owner;
-        let create = Create { parent, name, node, mode, uid, gid, ticket: None, wait: false };
-        match self.ask(Command::Create(create))? {
+        match self.ask(Command::Create(self.creation(parent, name, node, mode)))? {
             Reply::Created { ino, name } => Ok((ino, name)),
             _ => Err(refused(Refusal::Invalid)),
         }
     }
 
-    fn ask(&self, mut command: Command) -> io::Result<Reply> {
+    fn creation(&self, parent: Ino, name: Name, node: NewNode, mode: u32) -> Create {
+        let Owner { uid, gid, .. } = self.owner;
+        Create { parent, name, node, mode, uid, gid, ticket: None, wait: false }
+    }
+
+    /// As this user may ask for it.
+    fn admitted(&self, mut command: Command) -> io::Result<Command> {
         if self.cluster.squashes(self.owner.uid) {
             self.cluster.tree().squash(&mut command).map_err(refused)?;
         }
+        Ok(command)
+    }
+
+    fn ask(&self, command: Command) -> io::Result<Reply> {
+        let command = self.admitted(command)?;
         let session = self.cluster.wait_for_session().map_err(failed)?;
         let answer: Answer = self.cluster.submit_and_wait(session, command);
         answer.map_err(failed)
@@ -288,6 +297,9 @@ impl Files {
     fn spot(&self, path: &Path) -> io::Result<(Spot, Option<Attributes>, Role)> {
         let tree = self.cluster.tree();
         let spot = find(&tree, path, true)?;
+        if (spot.parent, &*spot.name) == (Ino::ROOT, CONTROL_NAME) {
+            return Err(refused(Refusal::NotPermitted));
+        }
         let was = spot.ino.and_then(|ino| tree.attributes(ino));
         let role = tree.attributes(spot.parent).map_or(Role::Plain, |parent| parent.role);
         Ok((spot, was, role))

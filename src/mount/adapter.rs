@@ -346,7 +346,7 @@ impl Filesystem for Adapter {
         reply: ReplyLock,
     ) {
         let range = Range { ino: self.node(ino), fh: fh.0, owner: owner.0, start, end };
-        self.0.getlk(range, typ, reply);
+        self.0.once_current(move |mount| mount.getlk(range, typ, reply));
     }
     fn setlk(
         &self,

@@ -184,6 +184,12 @@ impl Mount {
         self.cluster.follow(inos, Box::new(move || then(&mount)));
     }
 
+    /// `then` finds the tree as new as this host's replica has it. For who holds which lock: no
+    /// kernel keeps that, so nobody waits for a mount to show it.
+    pub(super) fn once_current(self: &Arc<Self>, then: impl FnOnce(&Arc<Mount>) + Send + 'static) {
+        self.once_followed(Vec::new(), then);
+    }
+
     /// See [`crate::cluster::Cluster::barrier`].
     pub(super) fn pass(
         self: &Arc<Self>,

@@ -63,6 +63,9 @@ pub use squash::{NOBODY, OBSERVER_PREFIX, SQUASH_XATTR};
 pub use time::Time;
 pub use view::*;
 
+/// In its root, each mount has a directory of this name that is not the tree's.
+pub const CONTROL_NAME: &[u8] = b".keepfs";
+
 use crate::cow::CowMap;
 use crate::limits::{
     FILE_BYTES_DEFAULT, INODES_DEFAULT, TREE_BYTES_DEFAULT, WORK_IN_ONE_ENTRY_MAX,

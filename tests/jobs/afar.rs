@@ -145,3 +145,70 @@ fn jobs_with_and_without_a_mount_are_the_same_ones() {
     assert_eq!(ended(&mut afar.start("elect", &["far4", "true"])).code(), Some(0));
     assert_eq!(afar.cluster.sh("stat -c %a:%s $a/elect $c/elect/far4").lines().count(), 2);
 }
+
+/// J6 and L8.
+#[test]
+fn a_lock_directory_is_one_queue_with_a_mount_and_without() {
+    if !can_mount() {
+        return;
+    }
+    let afar = Afar::new("far7");
+    let cluster = &afar.cluster;
+    let until_queued = |count: &str| {
+        let queued = || cluster.sh("grep -c '^/far7' $a/.keepfs/locks || true");
+        eventually("so many hold or wait", SOON, || queued() == count);
+    };
+    let mut first = afar.start("lock", &["/far7", "--slots", "2", "--grace", "0", "sleep", "1000"]);
+    until_queued("1");
+    let mut second = keepfs(cluster, &["lock", "$b/far7", "sleep", "1000"]);
+    until_queued("2");
+    for how in ["/far7 -n", "/far7 -s -w 0.3", "/far7/me -n", "/far7/me -w 0.3"] {
+        assert_eq!(afar.sh(&format!("k lock {how} echo twice || echo $?")), "75", "{how}");
+    }
+    assert_eq!(super::code(cluster, &["lock", "$a/far7", "-n", "true"]), Some(75));
+    until_queued("2");
+    let mut third = afar.start("lock", &["/far7", "-c", "test $KEEPFS_TOKEN -gt 0"]);
+    until_queued("3");
+    send(second.id(), libc::SIGTERM);
+    ended(&mut second);
+    assert_eq!(ended(&mut third).code(), Some(0));
+    cluster.sh(&format!("{KEEPFS} unlock --break $a/far7"));
+    assert_eq!(ended(&mut first).code(), Some(76));
+    until_queued("0");
+}
+
+/// L5 and L8.
+#[test]
+fn a_job_without_a_mount_shows_no_token_and_ends_when_its_lock_is_broken() {
+    if !can_mount() {
+        return;
+    }
+    let afar = Afar::new("far8");
+    let mut job = afar.start("lock", &["/far8", "-c", "sleep 1000 # keepfs-token-secret"]);
+    let line = || afar.cluster.sh("grep '^/far8' $a/.keepfs/locks || true");
+    eventually("it is held", SOON, || !line().is_empty());
+    assert!(!line().contains("secret"), "{}", line());
+    afar.cluster.sh(&format!("{KEEPFS} unlock --break $a/far8"));
+    assert_eq!(ended(&mut job).code(), Some(76));
+}
+
+/// N8.
+#[test]
+fn what_is_no_file_is_refused_at_once() {
+    if !can_mount() {
+        return;
+    }
+    let afar = Afar::new("far9");
+    afar.sh(&format!("mkdir $a/far9; mkfifo $a/far9.pipe; {KEEPFS} role $a/far9 sequential"));
+    for verb in [
+        "k lock /far9 true",
+        "k lock /far9/new true",
+        "k lock /far9.pipe true",
+        "k lock /far9/../.keepfs true",
+        &format!("{KEEPFS} lock $a/far9.pipe true"),
+        &format!("{KEEPFS} wait $a/far9.pipe --content x"),
+    ] {
+        assert_eq!(afar.sh(&format!("{verb} || echo $?")), "77", "{verb}");
+    }
+    assert!(afar.sh("k put /.keepfs 2>&1 || true").contains("not permitted"));
+}

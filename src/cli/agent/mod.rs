@@ -32,7 +32,8 @@ use std::sync::Arc;
 pub enum Asked {
     /// Answered when the cluster can be spoken to.
     Begin,
-    /// The lock of this file, which is made if it is missing. It is the channel's from then on.
+    /// The lock of this file, which is made if it is missing, or a ticket of this name. It is the
+    /// channel's from then on.
     Lock {
         path: PathBuf,
         shared: bool,
@@ -65,9 +66,20 @@ pub enum Asked {
     Owner {
         path: PathBuf,
     },
-    /// The fencing token, if somebody has the lock.
-    Token {
+    /// The fencing token, while the channel has its lock.
+    Token,
+    /// Whether any channel has the lock with this one.
+    HasToken {
+        token: String,
+    },
+    /// Whether names in this directory are tickets.
+    HasTickets {
         path: PathBuf,
+    },
+    /// A lock directory.
+    MakeLock {
+        path: PathBuf,
+        slots: u32,
     },
     /// A directory where everyone may have files.
     MakeShared {
@@ -130,6 +142,11 @@ impl Agent {
             )),
             Err(error) => Err(odd(error)),
         }
+    }
+
+    /// On a channel of its own: others may be waited at.
+    pub fn ask<T: DeserializeOwned>(&self, asked: &Asked) -> io::Result<T> {
+        self.channel()?.ask(asked)
     }
 
     /// One more channel.

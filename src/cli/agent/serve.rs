@@ -2,7 +2,7 @@
 
 use super::{Asked, Problem, Question, Reply};
 use crate::cli::site::Site;
-use crate::client::{Files, Locks, Wish};
+use crate::client::{Files, Locks, Target, Wish};
 use crate::error::Error;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use nix::unistd::{ForkResult, fork, setsid};
@@ -100,41 +100,30 @@ fn serve(server: &Result<Server, String>, channel: &UnixStream) {
             }
         };
         match asked {
-            Asked::Lock { path, shared, waits, pid, command } => {
-                let ino = match server.files.open(&path) {
-                    Ok(ino) => ino,
-                    Err(error) => {
-                        reply(Err(problem(&error)));
-                        continue;
+            Asked::Lock { path, shared, waits, pid, command } => match server.files.target(&path) {
+                Ok(target) => {
+                    // Asked for again, a lock that is held stays that of the file it was.
+                    if server.locks.token(owner).is_none() {
+                        locked = Some(target.clone());
                     }
-                };
-                locked = Some(ino);
-                let (uid, command) = (geteuid().as_raw(), command.into_bytes());
-                let wish = Wish { ino, owner, shared, waits, pid, uid, command };
-                let then = move |had: io::Result<(_, u64)>| {
-                    let token = had.map(|(_, token)| json!(token.to_string()));
-                    reply(token.map_err(|error| problem(&error)));
-                };
-                server.locks.lock(wish, Box::new(then));
-            }
-            Asked::Unlock => match locked {
-                Some(ino) => {
-                    server.locks.unlock(ino, owner, Box::new(move || reply(Ok(Value::Null))));
+                    let (uid, command) = (geteuid().as_raw(), command.into_bytes());
+                    let wish = Wish { target, owner, shared, waits, pid, uid, command };
+                    let then = move |had: io::Result<()>| {
+                        reply(had.map(|()| Value::Null).map_err(|error| problem(&error)));
+                    };
+                    server.locks.lock(wish, Box::new(then));
                 }
-                None => reply(Ok(Value::Null)),
+                Err(error) => reply(Err(problem(&error))),
             },
             Asked::IsThere { path } => {
                 let now = server.files.look(&path, true).ok().map(|now| now.ino);
-                reply(Ok(json!(now.is_some() && now == locked)));
+                let is_there = |it: &Target| it.ticket.is_some() || Some(it.ino) == now;
+                reply(Ok(json!(locked.as_ref().is_some_and(is_there))));
             }
-            asked => reply(server.answer(asked).map_err(|error| problem(&error))),
+            asked => reply(server.answer(owner, asked).map_err(|error| problem(&error))),
         }
     }
-    if let (Ok(server), Some(ino)) = (server, locked) {
-        let (tell, told) = crossbeam_channel::bounded::<()>(0);
-        server.locks.unlock(ino, owner, Box::new(move || drop(tell)));
-        let _ = told.recv();
-    }
+    server.iter().for_each(|server| server.locks.unlock(owner));
 }
 
 fn say(to: &Mutex<UnixStream>, id: u64, answer: Result<Value, Problem>) {
@@ -148,7 +137,7 @@ fn problem(error: &io::Error) -> Problem {
 }
 
 impl Server {
-    fn answer(&self, asked: Asked) -> io::Result<Value> {
+    fn answer(&self, owner: u64, asked: Asked) -> io::Result<Value> {
         let files = &self.files;
         Ok(match asked {
             Asked::Status => json!(files.cluster().status()),
@@ -166,11 +155,15 @@ impl Server {
                     crate::client::unsquashed(file.uid, files.cluster().tree().squashes_root());
                 json!((file.is_file().then_some(uid), around.mode))
             }
-            Asked::Token { path } => json!(files.token(&path)?.map(|token| token.to_string())),
-            Asked::MakeShared { path } => json!(files.make_directory(&path, 0o1777)?),
-            Asked::Begin | Asked::Lock { .. } | Asked::Unlock | Asked::IsThere { .. } => {
-                Value::Null
+            Asked::Token => json!(self.locks.token(owner).map(|token| token.to_string())),
+            Asked::HasToken { token } => {
+                json!(token.parse().is_ok_and(|it| self.locks.has_token(it)))
             }
+            Asked::Unlock => json!(self.locks.unlock(owner)),
+            Asked::HasTickets { path } => json!(files.look(&path, true)?.role.has_tickets()),
+            Asked::MakeLock { path, slots } => json!(files.make_lock(&path, slots)?),
+            Asked::MakeShared { path } => json!(files.make_directory(&path, 0o1777)?),
+            Asked::Begin | Asked::Lock { .. } | Asked::IsThere { .. } => Value::Null,
         })
     }
 }

@@ -29,7 +29,7 @@ pub struct Grant {
     pub token: Option<String>,
     server: Server,
     session: Session,
-    /// Tells the token of the lock as it is now, if that is nobody else's.
+    /// Tells whether it has been broken, where that can be known.
     teller: Option<Teller>,
 }
 
@@ -67,7 +67,7 @@ impl Grant {
             match after {
                 Some(session) if before.as_ref().is_some_and(|before| before.id == session.id) => {
                     let server = lockable.server();
-                    let teller = if wanted.shared { None } else { lockable.teller() };
+                    let teller = lockable.teller(wanted.shared);
                     return Ok(Ok(Some(Grant { index, token, server, session, teller })));
                 }
                 _ => before = after,
@@ -85,10 +85,8 @@ impl Grant {
         let (server, session) = (self.server.clone(), self.session.clone());
         let Session { until, timeout, .. } = session;
         let (teller, token) = (self.teller.clone(), self.token.clone());
-        let is_broken = move || {
-            let now = teller.as_ref().and_then(Teller::token);
-            now.is_some_and(|now| now != token)
-        };
+        let is_broken =
+            move || teller.as_ref().and_then(|it| it.confirms(token.as_ref())) == Some(false);
         let look = move || look_after(&server, &session, &is_broken, &tell);
         std::thread::Builder::new().name("session".into()).spawn(look)?;
         Ok(Watch { told, until, timeout, lost: false })

@@ -5,6 +5,7 @@ use super::keeper::{Errand, Keeper, Task};
 use super::lockable::Lockable;
 use super::offspring::{Offspring, Reaped};
 use super::status::LOST;
+use super::status::UNAVAILABLE;
 use super::talk::{GO_ON, Word};
 use super::wanted::Wanted;
 use crate::cli::complain;
@@ -131,7 +132,7 @@ struct Watch {
 impl Watch {
     /// Until the keeper has said its last word. `None`: another file has the name by now.
     fn go_on(mut self) -> Option<Ended> {
-        let mut granted = None;
+        let (mut granted, mut is_queued) = (None, false);
         loop {
             let left = self.deadline.filter(|_| granted.is_none());
             let left = left.map(|deadline| deadline.saturating_duration_since(Instant::now()));
@@ -153,6 +154,7 @@ impl Watch {
                         let _ = self.here.write_all(&[GO_ON]);
                     }
                     Some(Word::Queued) => {
+                        is_queued = true;
                         self.deadline = self.deadline.and_then(|at| at.checked_sub(ASKING));
                     }
                     Some(word) => return self.told(word, granted),
@@ -160,9 +162,21 @@ impl Watch {
                 }
             } else if left.is_some_and(|left| left.is_zero()) {
                 self.dismiss_keeper();
-                return Some(Ended::Busy);
+                return Some(self.timed_out(is_queued));
             }
         }
+    }
+
+    /// Only the cluster can say that somebody else has it. A ticket queues without asking first.
+    fn timed_out(&self, is_queued: bool) -> Ended {
+        let (wanted, server) = (&self.of[0], self.of[0].server());
+        let has_quorum = || server.status().is_ok_and(|status| status.quorum);
+        if is_queued && (!wanted.is_ticket() || has_quorum()) {
+            return Ended::Busy;
+        }
+        let (path, tells) = (wanted.path.display(), server.tells());
+        complain(format!("cannot lock {path}: the cluster does not answer; {tells} says why"));
+        Ended::Failed(UNAVAILABLE)
     }
 
     /// Whether there is a signal, and a word.

@@ -6,6 +6,7 @@ use crate::cli::{mounts, role};
 use crate::client::unsquashed;
 use crate::cluster::Status;
 use crate::error::Error;
+use crate::node::TOKEN_PREFIX;
 use jiff::Timestamp;
 use rustix::fs::{
     AtFlags, CWD, FlockOperation, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, flock, utimensat,
@@ -66,14 +67,14 @@ impl Lockable {
             ))
         })?;
         let is_ticket = path.parent().is_some_and(role::has_tickets);
-        let file = File::options().read(true).custom_flags(libc::O_CREAT).open(&path);
-        let file = file.map_err(Error::file("open", &path))?;
-        if file.metadata().is_ok_and(|metadata| metadata.is_dir()) {
+        if !is_ticket && fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
             return Err(Error::Other(format!(
-                "{} is a directory, whose lock no other host sees; name a file in it",
+                "{} is a directory, pipe or device, whose lock no other host sees; name a file",
                 path.display()
             )));
         }
+        let file = File::options().read(true).custom_flags(libc::O_CREAT).open(&path);
+        let file = file.map_err(Error::file("open", &path))?;
         Ok(Lockable { path, door: Door::Mounted { mount, file: Arc::new(file), is_ticket } })
     }
 
@@ -90,12 +91,9 @@ impl Lockable {
                 },
             ),
             Door::Remote { channel, .. } => {
-                let words: Vec<_> = std::env::args_os().collect();
-                let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
-                let command = words.join(" ").chars().take(COMMAND_CHARS).collect();
                 let (path, pid) = (self.path.clone(), std::process::id());
-                let asked = Asked::Lock { path, shared, waits, pid, command };
-                channel.ask(&asked).map(|_: String| ()).map_err(|error| errno(&error))
+                let asked = Asked::Lock { path, shared, waits, pid, command: command_line() };
+                channel.ask(&asked).map_err(|error| errno(&error))
             }
         }
     }
@@ -131,17 +129,19 @@ impl Lockable {
     pub fn token(&self) -> Option<String> {
         match &self.door {
             Door::Mounted { file, .. } => token(file).ok()?,
-            Door::Remote { .. } => self.ask(Asked::Token { path: self.path() }).ok()?,
+            Door::Remote { .. } => self.ask(Asked::Token).ok()?,
         }
     }
 
-    /// For another thread, which hears so that an operator has taken the lock. Only a mount tells.
-    pub fn teller(&self) -> Option<Teller> {
+    /// For another thread, which hears so that an operator has taken the lock. A mount tells the
+    /// token of one holder only, and so nothing of a `shared` one.
+    pub fn teller(&self, shared: bool) -> Option<Teller> {
         match &self.door {
+            Door::Mounted { .. } if shared => None,
             Door::Mounted { mount, file, .. } => {
-                Some(Teller { mount: mount.clone(), file: Arc::clone(file) })
+                Some(Teller::Mount { mount: mount.clone(), file: Arc::clone(file) })
             }
-            Door::Remote { .. } => None,
+            Door::Remote { agent, .. } => Some(Teller::Agent(agent.clone())),
         }
     }
 
@@ -226,18 +226,26 @@ impl Lockable {
     }
 }
 
-/// Says which token a lock has.
+/// Says whether a lock is still the one that was granted.
 #[derive(Clone)]
-pub struct Teller {
-    mount: PathBuf,
-    file: Arc<File>,
+pub enum Teller {
+    Mount { mount: PathBuf, file: Arc<File> },
+    Agent(Agent),
 }
 
 impl Teller {
-    /// `None`: nobody can say now.
-    pub fn token(&self) -> Option<Option<String>> {
-        let file = Arc::clone(&self.file);
-        mounts::answered(&self.mount, move || token(&file)).ok()?.ok()
+    /// Whether it has the token that was `granted`; `None`: nobody can say now.
+    pub fn confirms(&self, granted: Option<&String>) -> Option<bool> {
+        match self {
+            Teller::Mount { mount, file } => {
+                let file = Arc::clone(file);
+                Some(mounts::answered(mount, move || token(&file)).ok()?.ok()?.as_ref() == granted)
+            }
+            Teller::Agent(agent) => {
+                let token = granted.cloned().unwrap_or_default();
+                agent.ask(&Asked::HasToken { token }).ok()
+            }
+        }
     }
 }
 
@@ -253,6 +261,16 @@ fn token(file: &File) -> io::Result<Option<String>> {
 
 /// Of a command line, for those who look who has the lock.
 const COMMAND_CHARS: usize = 200;
+
+/// This process's, without a token: other hosts see it.
+fn command_line() -> String {
+    let shown = |word: std::ffi::OsString| match word.to_string_lossy().split_once(TOKEN_PREFIX) {
+        Some((before, _)) => format!("{before}{TOKEN_PREFIX}..."),
+        None => word.to_string_lossy().into_owned(),
+    };
+    let words: Vec<String> = std::env::args_os().map(shown).collect();
+    words.join(" ").chars().take(COMMAND_CHARS).collect()
+}
 
 fn errno(error: &io::Error) -> Errno {
     Errno::from_raw_os_error(error.raw_os_error().unwrap_or(libc::EPIPE))
@@ -293,7 +311,8 @@ impl Server {
     pub fn status(&self) -> Result<Status, Error> {
         match self {
             Server::Mount(mount) => mounts::status(mount),
-            Server::Agent(agent) => ask_agent(agent)
+            Server::Agent(agent) => agent
+                .ask(&Asked::Status)
                 .map_err(|error| Error::Other(format!("the agent does not answer: {error}"))),
         }
     }
@@ -302,7 +321,7 @@ impl Server {
     pub fn status_now(&self) -> io::Result<Option<Status>> {
         let mount = match self {
             Server::Mount(mount) => mount,
-            Server::Agent(agent) => return ask_agent(agent).map(Some),
+            Server::Agent(agent) => return agent.ask(&Asked::Status).map(Some),
         };
         let file = mount.join(".keepfs/status.json");
         match mounts::answered(mount, move || fs::read(&file)) {
@@ -321,9 +340,4 @@ impl Server {
             Server::Agent(_) => "`keepfs status` on a replica's host".into(),
         }
     }
-}
-
-/// On a channel of its own: others may be waited at.
-fn ask_agent(agent: &Agent) -> io::Result<Status> {
-    agent.channel()?.ask(&Asked::Status)
 }

@@ -260,7 +260,11 @@ impl Sight for Lookout {
     }
 
     fn read(&self, file: &Path) -> io::Result<Vec<u8>> {
-        fs::read(file)
+        // A pipe or a device may never end.
+        match fs::metadata(file)? {
+            found if found.is_file() || found.is_dir() => fs::read(file),
+            _ => Err(io::Error::other("it is no regular file")),
+        }
     }
 
     fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {

@@ -14,9 +14,7 @@ pub use text::{escaped, members as members_table, status as status_text, table};
 use crate::cluster::Cluster;
 use crate::tree::Ino;
 
-/// The directory's name in the root.
-pub const DIRECTORY_NAME: &[u8] = b".keepfs";
-/// Its inode number, above all that a tree gives; its files follow.
+/// The directory's inode number, above all that a tree gives; its files follow.
 pub const DIRECTORY: Ino = Ino(1 << 62);
 
 /// One file of the directory.

@@ -93,10 +93,18 @@ pub fn leader(status: &Status) -> String {
 }
 
 pub fn members(members: &[MemberStatus]) -> String {
+    // A host that is none of them hears one, and does not try the others meanwhile.
+    let follows_one = !members.iter().any(|it| it.is_self) && members.iter().any(|it| it.reachable);
     let row = |member: &MemberStatus| {
+        let reachable = match member.is_self || member.reachable {
+            true => "yes",
+            false if follows_one => "-",
+            false => "no",
+        };
         let seen = match (member.is_self, member.heard_secs_ago) {
             (true, _) => "here".to_string(),
             (false, Some(secs)) => format!("{} ago", age(secs as u64)),
+            (false, None) if follows_one => "-".to_string(),
             (false, None) => "never".to_string(),
         };
         vec![
@@ -104,7 +112,7 @@ pub fn members(members: &[MemberStatus]) -> String {
             escaped(member.name.as_bytes()),
             escaped(member.address.as_bytes()),
             if member.learner { "learner" } else { "voter" }.to_string(),
-            if member.is_self || member.reachable { "yes" } else { "no" }.to_string(),
+            reachable.to_string(),
             seen,
             member.behind.map_or("-".to_string(), |entries| entries.to_string()),
             member.version.as_ref().map_or("-".to_string(), |version| escaped(version.as_bytes())),

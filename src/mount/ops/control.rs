@@ -2,8 +2,9 @@
 
 use crate::mount::control::{self, ControlFile, Text};
 use crate::mount::{Mount, snapshots};
-use crate::tree::Ino;
+use crate::tree::{CONTROL_NAME, Ino};
 use fuser::{FileAttr, FileType, INodeNo};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Whether no tree knows this inode.
@@ -14,7 +15,7 @@ pub(super) fn is_made_up(ino: Ino) -> bool {
 impl Mount {
     /// Names that are not the tree's to give.
     pub(super) fn is_reserved(&self, parent: Ino, name: &[u8]) -> bool {
-        let in_root = parent == self.view.root && name == control::DIRECTORY_NAME;
+        let in_root = parent == self.view.root && name == CONTROL_NAME;
         control::is_control(parent) || in_root
     }
 
@@ -75,13 +76,13 @@ impl Mount {
     /// Hands the text of a control file, as of now and as this user may see it, to `then`: at
     /// once, or when a listing is made. `None`: it cannot be had.
     pub(super) fn control_text(
-        &self,
+        self: &Arc<Self>,
         file: ControlFile,
         uid: u32,
         then: impl FnOnce(Option<Text>) + Send + 'static,
     ) {
         if file.is_listing() {
-            return self.listings.ask(file, uid, Box::new(then));
+            return self.once_current(move |mount| mount.listings.ask(file, uid, Box::new(then)));
         }
         let mut text = file.render(&*self.cluster);
         if let (ControlFile::Metrics, Some(streams)) = (file, &self.streams) {

@@ -60,7 +60,13 @@ impl Mount {
         }
         let listed = tree.list(directory, after(offset), &mut |entry| {
             let kind = attr::file_type(entry.kind);
-            !reply.add(INodeNo(entry.ino.0), entry.cookie, kind, OsStr::from_bytes(entry.name))
+            self.is_reserved(directory, entry.name)
+                || !reply.add(
+                    INodeNo(entry.ino.0),
+                    entry.cookie,
+                    kind,
+                    OsStr::from_bytes(entry.name),
+                )
         });
         drop(tree);
         match listed {
@@ -131,6 +137,10 @@ impl Mount {
         }
         let (mut unseen, mut is_empty) = (Vec::new(), offset >= DOT_DOT);
         let each = &mut |entry: crate::tree::DirectoryEntry<'_>| {
+            // Made through a mount that has another root.
+            if self.is_reserved(directory, entry.name) {
+                return true;
+            }
             if !self.cluster.is_followed(entry.ino) {
                 if is_empty {
                     unseen.push(entry.ino);

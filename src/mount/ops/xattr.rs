@@ -76,6 +76,10 @@ impl Mount {
                 answer(entry.and_then(|entry| archived_value(entry, &name)), size, reply);
             });
         }
+        if matches!(name.strip_prefix(VIRTUAL), Some(b"holder" | b"token")) {
+            let name = name.to_vec();
+            return self.once_current(move |it| answer(it.xattr_value(ino, &name), size, reply));
+        }
         answer(self.xattr_value(ino, name), size, reply);
     }
 
