@@ -40,7 +40,7 @@ pub fn serve(shared: &Arc<Shared>, mount: &Subject, key: u64, frames: Frames) ->
     let Request::Follow { after, session, relaxed } = hearing.next_request()? else {
         return Err(invalid("it does not say from where on it follows"));
     };
-    let follower = Follower::new(shared, mount, key);
+    let follower = Follower::new(shared, mount, key, relaxed);
     let session = session.filter(|session| follower.owns(*session));
     let zxid = (!relaxed).then_some(after);
     shared.tell(Job::Input(Input::ObserverCame { client: follower.client, session, zxid }));
@@ -75,11 +75,11 @@ struct Follower {
 }
 
 impl Follower {
-    fn new(shared: &Arc<Shared>, mount: &Subject, key: u64) -> Follower {
+    fn new(shared: &Arc<Shared>, mount: &Subject, key: u64, relaxed: bool) -> Follower {
         let client = shared.next_client();
         let observer =
             Observer { host: mount.name.as_bytes().into(), client: observer_name(key, None) };
-        let post = shared.posts.open(client);
+        let post = shared.posts.open(client, relaxed);
         Follower { shared: Arc::clone(shared), observer, client, post }
     }
 

@@ -25,11 +25,16 @@ use std::time::{Duration, Instant};
 
 /// Entries that wait for one observer, bytes.
 const WAITING_BYTES_MAX: usize = 8 << 20;
+/// So many are worth waking any observer for, bytes.
+const GATHERED_BYTES: usize = 64 << 10;
 
 /// How old entries get that no observer waits for: so much for each observer here, and no less and
 /// no more than that. So two hundred of them cost 1,000 sends a second, as twenty do.
 const GATHERED_FOR_EACH: Duration = Duration::from_millis(1);
 const GATHERED_FOR: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(200)];
+/// The same for strict ones. They are called for all that they have shown, and ask before they
+/// show anything else but totals, as those of `df`.
+const GATHERED_FOR_EACH_STRICT: Duration = Duration::from_millis(12);
 
 /// The posts of all observers here.
 pub struct Posts {
@@ -50,6 +55,8 @@ pub struct Post {
     waiting: AtomicUsize,
     /// Told to look, and has not looked.
     looks: AtomicBool,
+    /// Nobody waits for it, and it shows what it has.
+    is_relaxed: bool,
 }
 
 pub enum Parcel {
@@ -108,24 +115,33 @@ impl Posts {
         while self.gathered.take(&mut told, None) == Taken::Items {
             told.clear();
             // While there is something each time, nobody has to say so.
-            loop {
-                let span = GATHERED_FOR_EACH * self.count() as u32;
-                let span = span.clamp(GATHERED_FOR[0], GATHERED_FOR[1]);
-                self.gathered.rest(Instant::now() + span);
-                if !self.has_gathered.swap(false, Ordering::AcqRel) {
-                    break;
+            let (mut all_left, mut goes_on) = (Instant::now(), true);
+            while goes_on {
+                self.gathered.rest(Instant::now() + self.span(GATHERED_FOR_EACH));
+                goes_on = self.has_gathered.swap(false, Ordering::AcqRel);
+                let for_all = !goes_on || all_left.elapsed() >= self.span(GATHERED_FOR_EACH_STRICT);
+                if for_all {
+                    all_left = Instant::now();
                 }
-                self.all.lock().values().for_each(|post| post.parcels.rouse());
+                let all = self.all.lock();
+                let due = all.values().filter(|post| for_all || post.is_pressing());
+                due.filter(|post| !post.is_drained()).for_each(|post| post.parcels.rouse());
             }
         }
+    }
+
+    fn span(&self, for_each: Duration) -> Duration {
+        (for_each * self.count() as u32).clamp(GATHERED_FOR[0], GATHERED_FOR[1])
     }
 
     pub fn stop(&self) {
         self.gathered.close();
     }
 
-    pub fn open(&self, client: ClientId) -> Arc<Post> {
-        Arc::clone(self.all.lock().entry(client).or_default())
+    pub fn open(&self, client: ClientId, is_relaxed: bool) -> Arc<Post> {
+        let post = Arc::new(Post { is_relaxed, ..Post::default() });
+        self.all.lock().insert(client, Arc::clone(&post));
+        post
     }
 
     /// What an observer is told instead of these entries, if its feeder shall give them. That gets
@@ -202,6 +218,10 @@ impl Posts {
 impl Post {
     pub fn tell(&self, update: Update) {
         let _ = self.parcels.send(Parcel::Update(update));
+    }
+
+    fn is_pressing(&self) -> bool {
+        self.is_relaxed || self.waiting.load(Ordering::Acquire) >= GATHERED_BYTES
     }
 
     /// False if it has too many already.
