@@ -212,3 +212,15 @@ fn what_is_no_file_is_refused_at_once() {
     }
     assert!(afar.sh("k put /.keepfs 2>&1 || true").contains("not permitted"));
 }
+
+#[test]
+fn the_agent_of_a_long_job_does_not_grow() {
+    if !can_mount() {
+        return;
+    }
+    let job = "maps=/proc/$(pgrep -f \"agen[t] .*$0\")/maps
+        sleep 1; before=$(wc -l <$maps); sleep 6; echo $(($(wc -l <$maps) - before))";
+    let afar = Afar::new("lasting");
+    let grown = afar.sh(&format!("k lock /lasting -- bash -ec '{job}' {}", afar.site[3]));
+    assert!(grown.parse::<i32>().unwrap() < 30, "{grown} more mappings");
+}

@@ -43,6 +43,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let server = Arc::clone(&server);
         let serve = move || serve(&server, &channel);
         threads.extend(std::thread::Builder::new().name("channel".into()).spawn(serve));
+        // A job asks several times a second, and a thread keeps its stack as long as its handle.
+        threads.retain(|thread| !thread.is_finished());
     }
     // Nobody comes any more; those who came may still have a lock.
     threads.into_iter().for_each(|thread| drop(thread.join()));

@@ -4,8 +4,7 @@
 use super::keeper::{Errand, Keeper, Task};
 use super::lockable::Lockable;
 use super::offspring::{Offspring, Reaped};
-use super::status::LOST;
-use super::status::UNAVAILABLE;
+use super::status::{LOST, UNAVAILABLE};
 use super::talk::{GO_ON, Word};
 use super::wanted::Wanted;
 use crate::cli::complain;
