@@ -1,8 +1,7 @@
 //! `keepfs serve` processes, one a replica, each with a mount.
 
-use super::{KEEPFS, detach, eventually, key, send, shell};
+use super::{KEEPFS, detach, eventually, free_address, key, send, shell};
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -60,11 +59,7 @@ impl Cluster {
 
     /// Replicas that run `program`.
     pub fn start_as(program: &Path, count: usize, settings: Settings) -> Cluster {
-        let listeners: Vec<_> =
-            (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = listeners.iter().map(|l| (l.local_addr().unwrap().to_string(), None));
-        let addresses: Vec<_> = addresses.collect();
-        drop(listeners);
+        let addresses = (0..count).map(|_| (free_address(), None)).collect();
         Cluster::of(program, addresses, settings)
     }
 
@@ -97,8 +92,7 @@ impl Cluster {
         let (data, mount) = (self.dir.path().join("data").join(name), self.dir.path().join(name));
         key::give(&data);
         fs::create_dir(&mount).unwrap();
-        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let (address, joins) = (free.to_string(), Some(self.replicas[0].address.clone()));
+        let (address, joins) = (free_address(), Some(self.replicas[0].address.clone()));
         let (program, namespace, settings, process) = (KEEPFS.into(), None, SETTINGS, None);
         let mut replica =
             Replica { name, address, data, mount, program, namespace, joins, settings, process };

@@ -83,3 +83,18 @@ pub fn abort(mount: &Path) {
     let _ = std::process::Command::new("umount").arg("-f").arg(mount).status();
     detach(mount);
 }
+
+/// One on loopback that nobody listens at, another each time. Below the ports that the kernel hands
+/// out: such a one may be somebody else's before its server runs, or while that is restarted.
+pub fn free_address() -> String {
+    use std::sync::atomic::{AtomicU64, Ordering};
+    static TRIED: AtomicU64 = AtomicU64::new(0);
+    loop {
+        // Programs that run side by side begin far from each other.
+        let number = u64::from(std::process::id()) * 7919 + TRIED.fetch_add(1, Ordering::Relaxed);
+        let address = format!("127.0.0.1:{}", 10_000 + number % 20_000);
+        if std::net::TcpStream::connect(&address).is_err() {
+            return address;
+        }
+    }
+}

@@ -9,7 +9,6 @@ use keepfs::peers::redeem_mount;
 use keepfs::tree::TreeLimits;
 use parking_lot::Mutex;
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -42,12 +41,9 @@ impl Mounted {
         let directory = tempfile::Builder::new().prefix("keepfs-test-").tempdir().unwrap();
         // Other users are to reach the mounts.
         fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        let listeners: Vec<_> =
-            (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = listeners.iter().map(|l| l.local_addr().unwrap().to_string());
+        let addresses = (0..count).map(|_| super::free_address());
         let founders: Vec<(String, String)> =
             NAMES.iter().map(|name| name.to_string()).zip(addresses).collect();
-        drop(listeners);
         let nodes: Vec<Node> = (0..count)
             .map(|at| Node::start(config(directory.path(), &founders, at)).unwrap())
             .collect();
