@@ -127,7 +127,7 @@ impl Context {
 
     /// Has the key files here, and waits a little for the others; those that have them not.
     fn spread(&self, node: &str) -> Result<Vec<String>, Error> {
-        let repository = self.repository(node)?;
+        let mut repository = self.repository(node)?;
         self.repositories.lay_out(node, &repository)?;
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -136,6 +136,8 @@ impl Context {
                 return Ok(behind);
             }
             std::thread::sleep(LOOK_EVERY);
+            // A former password's file may have ended meanwhile, and nobody gets that any more.
+            repository = self.repository(node).unwrap_or(repository);
         }
     }
 
