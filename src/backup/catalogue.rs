@@ -225,16 +225,13 @@ impl Catalogue for InTree {
             size: snapshot.size,
             manifest: manifest.into(),
         };
-        let recorded = self
-            .cluster
-            .wait_for_session()
-            .and_then(|session| self.cluster.submit_and_wait(session, command));
-        match recorded {
+        let failed = |failure| failed("record a snapshot in", failure);
+        let session =
+            self.cluster.wait_for_session().map_err(failed).map_err(NotRecorded::Never)?;
+        match self.cluster.submit_and_wait(session, command) {
             Ok(_) => Ok(()),
-            Err(failure @ (Failure::Unknown | Failure::Stopping)) => {
-                Err(NotRecorded::Unknown(failed("record a snapshot in", failure)))
-            }
-            Err(failure) => Err(NotRecorded::Never(failed("record a snapshot in", failure))),
+            Err(failure @ Failure::Refused(_)) => Err(NotRecorded::Never(failed(failure))),
+            Err(failure) => Err(NotRecorded::Unknown(failed(failure))),
         }
     }
 

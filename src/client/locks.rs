@@ -1,6 +1,7 @@
 //! Locks of files and tickets in lock directories, in the queues that every mount has.
 
 use super::{Files, failed, refused};
+use crate::cluster::releases::{Key, Releases};
 use crate::cluster::{Event, Failure};
 use crate::tree::locks::LockGrant;
 use crate::tree::{
@@ -47,6 +48,7 @@ pub struct Wish {
 /// The locks of one client, and who waits for one.
 pub struct Locks {
     files: Files,
+    releases: Releases,
     places: Mutex<BTreeMap<LockOwner, Place>>,
     waiting: Mutex<Vec<Waiting>>,
 }
@@ -67,6 +69,11 @@ struct Waiting {
 }
 
 impl Place {
+    /// Whoever queues there waits for all that is being given back there.
+    fn key(&self) -> Key {
+        (self.ino, 0)
+    }
+
     /// The fencing token, while it holds.
     fn token(&self, tree: &Tree) -> Option<Zxid> {
         let Some(ticket) = self.ticket else {
@@ -140,14 +147,24 @@ impl Files {
 impl Locks {
     /// Starts a thread that hears of grants.
     pub fn start(files: Files) -> io::Result<Arc<Locks>> {
-        let locks = Arc::new(Locks { files, places: Mutex::default(), waiting: Mutex::default() });
+        let releases = Releases::of(Arc::clone(&files.cluster));
+        let locks = Arc::new(Locks {
+            files,
+            releases,
+            places: Mutex::default(),
+            waiting: Mutex::default(),
+        });
         let (reader, weak) = (locks.files.cluster.subscribe(None), Arc::downgrade(&locks));
         std::thread::Builder::new().name("grants".into()).spawn(move || {
             while let Ok(event) = reader.next(None) {
                 let Some(locks) = weak.upgrade() else { return };
                 match event {
                     Event::Batch(_) => locks.look(),
-                    Event::SessionLost(_) | Event::Stopping => locks.end(),
+                    Event::SessionLost(session) => {
+                        locks.releases.session_lost(session);
+                        locks.end();
+                    }
+                    Event::Stopping => locks.end(),
                     Event::SessionOpened(_) => {}
                 }
             }
@@ -177,32 +194,64 @@ impl Locks {
         }
         self.unlock(wish.owner);
         let mut place = Place { session, owner: wish.owner, ino: wish.target.ino, ticket: None };
-        let (ino, waiter) = match cluster.submit_and_wait(session, self.files.request(wish)?) {
-            Ok(Reply::Granted { ino, .. }) => (Some(ino), Ok(None)),
-            Ok(Reply::Queued { ino, waiter }) => (Some(ino), Ok(Some(waiter))),
-            // It may be granted yet, and has to be given back then.
-            Ok(_) | Err(Failure::Unknown) => (None, Err(failed(Failure::Unknown))),
-            Err(failure) => return Err(failed(failure)),
+        self.releases.wait_for(place.key()).map_err(failed)?;
+        let (request, before) = (self.files.request(wish.clone())?, cluster.tree().zxid());
+        let (ino, waiter) = match cluster.submit_and_wait(session, request) {
+            Ok(Reply::Granted { ino, .. }) => (ino, None),
+            Ok(Reply::Queued { ino, waiter }) => (ino, Some(waiter)),
+            Ok(_) => return Err(refused(Refusal::Invalid)),
+            Err(failure) => {
+                if failure.may_take_effect() {
+                    self.undo(place, wish, before);
+                }
+                return Err(failed(failure));
+            }
         };
-        place.ticket = ino.filter(|_| is_ticket);
+        place.ticket = is_ticket.then_some(ino);
         self.places.lock().insert(place.owner, place);
-        Ok(waiter?.map(|waiter| (place, waiter)))
+        Ok(waiter.map(|waiter| (place, waiter)))
+    }
+
+    /// Gives back whatever comes of a wish that was proposed after `before`, and not answered.
+    fn undo(&self, place: Place, wish: Wish, before: Zxid) {
+        let (cluster, releases) = (Arc::clone(&self.files.cluster), self.releases.clone());
+        let Place { session, owner, ino, .. } = place;
+        let give_back = move || {
+            let tree = cluster.tree();
+            let commands: Vec<Command> = match &wish.target.ticket {
+                Some(name) => {
+                    let all = tree.tickets_asked_for(session, ino, name, wish.pid, before);
+                    let drop = |ticket| Command::DropTicket { directory: ino, ticket };
+                    all.into_iter().map(drop).collect()
+                }
+                None => {
+                    let all = tree.locks_of(ino).into_iter();
+                    let own = all.filter(|it| (it.session, it.owner) == (session, owner));
+                    own.map(|it| Command::CancelWait { ino, waiter: it.waiter }).collect()
+                }
+            };
+            drop(tree);
+            for command in commands {
+                releases.release(session, place.key(), command, Box::new(|| ()));
+            }
+        };
+        self.releases.when_settled(session, place.key(), Box::new(give_back));
     }
 
     /// Gives back an owner's lock, or its place in the queue. Returns when others can have it, or
-    /// when that cannot be said.
+    /// when there is no quorum: it is given back as soon as there is one.
     pub fn unlock(&self, owner: LockOwner) {
-        let Some(Place { session, ino, ticket, .. }) = self.places.lock().remove(&owner) else {
-            return;
-        };
+        let Some(place) = self.places.lock().remove(&owner) else { return };
+        let Place { session, ino, ticket, .. } = place;
         let left = self.waiting.lock().extract_if(.., |it| it.place.owner == owner).next();
         let command = match (ticket, left) {
             (Some(ticket), _) => Command::DropTicket { directory: ino, ticket },
             (None, Some(Waiting { waiter, .. })) => Command::CancelWait { ino, waiter },
             (None, None) => Command::Unlock { ino, owner, start: 0, end: LAST_BYTE },
         };
-        // Should it fail, it goes with the session.
-        let _ = self.files.cluster.submit_and_wait(session, command);
+        let (tell, told) = crossbeam_channel::bounded(1);
+        self.releases.release(session, place.key(), command, Box::new(move || _ = tell.send(())));
+        let _ = told.recv();
     }
 
     /// The fencing token, while an owner holds its lock in a session that is believed.

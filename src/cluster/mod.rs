@@ -7,6 +7,7 @@ pub mod clock;
 mod event;
 pub mod feed;
 mod reached;
+pub mod releases;
 pub mod snapshots;
 mod status;
 pub mod streams;

@@ -6,7 +6,7 @@
 
 use super::proc::author::author;
 use super::{Caller, Mount};
-use crate::cluster::{Answer, Done, Failure};
+use crate::cluster::{Answer, Done};
 use crate::tree::{Command, Ino, Leased, Name, Reply, SessionId, Terms, Time};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -77,7 +77,7 @@ impl Mount {
         answer: Answer,
         then: Done,
     ) {
-        if !matches!(answer, Ok(_) | Err(Failure::Unknown)) {
+        if answer.as_ref().is_err_and(|failure| !failure.may_take_effect()) {
             return then(answer);
         }
         let mount = Arc::clone(self);
@@ -86,10 +86,9 @@ impl Mount {
             match session {
                 _ if answer.is_ok() => mount.watch(&coming, coming.which(&answer), process),
                 Some(session) => {
-                    let nothing = Command::CancelWait { ino: coming.directory, waiter: 0 };
                     let (key, later) = ((coming.directory, 0), Arc::clone(&mount));
                     let known = move || later.watch(&coming, coming.moved, process);
-                    mount.waiting.releases.release_then(session, key, nothing, Box::new(known));
+                    mount.waiting.releases.when_settled(session, key, Box::new(known));
                 }
                 None => {}
             }

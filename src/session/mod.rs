@@ -47,6 +47,11 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Whether a change that was submitted and failed so may yet be made, in a session that lives.
+    pub fn may_take_effect(self) -> bool {
+        matches!(self, Failure::NoQuorum | Failure::Unknown)
+    }
+
     /// A total match, as [`Refusal::errno`] is.
     pub fn errno(self) -> i32 {
         match self {

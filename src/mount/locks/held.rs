@@ -1,6 +1,6 @@
 //! Which owners hold ranges through which handles of this mount.
 
-use crate::mount::waiting::releases::Key;
+use crate::cluster::releases::Key;
 use crate::tree::{Ino, LockOwner, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 

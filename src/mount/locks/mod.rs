@@ -8,12 +8,12 @@ mod held;
 
 pub use held::Held;
 
+use crate::cluster::releases::Key;
 use crate::cluster::{Answer, Failure};
 use crate::mount::handles::Handle;
 use crate::mount::kernel::errno;
 use crate::mount::proc::processes;
 use crate::mount::snapshots::is_of_snapshot;
-use crate::mount::waiting::releases::Key;
 use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
 use crate::tree::locks::{LockGrant, Owner, Span};
@@ -237,7 +237,7 @@ impl Mount {
                 Ok(_) => reply.error(Errno::EIO),
                 Err(failure) => {
                     reply.error(errno::of_failure(failure));
-                    if failure == Failure::Unknown {
+                    if failure.may_take_effect() {
                         mount.give_back_unknown(range, session);
                     }
                 }
@@ -343,10 +343,11 @@ impl Mount {
         self.showing.visible.after(token, Box::new(grant));
     }
 
-    /// The lock may have been taken or queued for, and nobody will use it: undo both.
+    /// The lock may have been taken or queued for, and nobody will use it: undo both. An owner
+    /// that holds something of the file relies on that, and keeps all until it unlocks or closes.
     fn give_back_unknown(self: &Arc<Self>, range: Range, session: SessionId) {
         let (mount, key) = (Arc::clone(self), range.key());
-        let unlocked = move || {
+        let leave_queue = move || {
             let owner = Owner { session, owner: range.owner };
             let waits = mount.cluster.tree().waits_of(range.ino, owner);
             let is_left =
@@ -356,7 +357,11 @@ impl Mount {
                 mount.waiting.releases.release(session, key, cancel, Box::new(|| ()));
             }
         };
-        self.waiting.releases.release_then(session, key, range.unlock(), Box::new(unlocked));
+        let (releases, held_in) = (&self.waiting.releases, self.held.lock().session(key));
+        match held_in == Some(session) {
+            true => releases.when_settled(session, key, Box::new(leave_queue)),
+            false => releases.release_then(session, key, range.unlock(), Box::new(leave_queue)),
+        }
     }
 
     /// What is written through the descriptors that held it fails from now on, as if the session

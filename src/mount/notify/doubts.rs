@@ -34,14 +34,11 @@ impl Doubts {
     }
 
     pub fn failed(&self, failure: Failure) {
-        match failure {
-            Failure::NoQuorum | Failure::Unknown => {
-                let mut state = self.state.lock();
-                state.failures += 1;
-                state.open = true;
-                state.settled_by = None;
-            }
-            Failure::Refused(_) | Failure::SessionLost | Failure::Stopping => {}
+        if failure.may_take_effect() {
+            let mut state = self.state.lock();
+            state.failures += 1;
+            state.open = true;
+            state.settled_by = None;
         }
     }
 

@@ -10,7 +10,7 @@
 //! as any `flock` is: it goes with `flock -u` or the last descriptor, whatever the file says.
 
 use super::Asked;
-use crate::cluster::{Answer, Failure};
+use crate::cluster::Answer;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
@@ -246,7 +246,7 @@ impl Mount {
                     Ok(_) => asker.reply.error(Errno::EIO),
                     Err(failure) => {
                         asker.reply.error(errno::of_failure(failure));
-                        if failure == Failure::Unknown {
+                        if failure.may_take_effect() {
                             mount.drop_unknown(session, asked, process, before);
                         }
                     }

@@ -230,7 +230,7 @@ impl Mount {
                 Ok(_) => reply.error(Errno::EIO),
                 Err(failure) => {
                     reply.error(asked.errno_of(failure));
-                    if failure == Failure::Unknown {
+                    if failure.may_take_effect() {
                         mount.drop_unknown(session, asked, process, before);
                     }
                 }
@@ -356,8 +356,7 @@ impl Mount {
         }
     }
 
-    /// The ticket may have been taken, and nobody will open it. Once a later command has got
-    /// through, the proposal cannot take effect any more: then whatever it made is dropped.
+    /// The ticket may have been taken, and nobody will open it.
     fn drop_unknown(
         self: &Arc<Self>,
         session: SessionId,
@@ -376,7 +375,6 @@ impl Mount {
                 mount.drop_ticket(session, directory, ticket);
             }
         };
-        let nothing = Command::CancelWait { ino: directory, waiter: 0 };
-        self.waiting.releases.release_then(session, (directory, 0), nothing, Box::new(drop_it));
+        self.waiting.releases.when_settled(session, (directory, 0), Box::new(drop_it));
     }
 }

@@ -1,19 +1,18 @@
 //! What answers later than others: who waits and is told ([`waiters`]), how a signal ends a wait
 //! ([`interrupts`], [`owed`]), what is given back even when the cluster cannot take it now
-//! ([`releases`]), and threads for what may itself wait ([`aside`]).
+//! ([`Releases`]), and threads for what may itself wait ([`aside`]).
 
 pub mod aside;
 pub mod interrupts;
 pub mod owed;
-pub mod releases;
 pub mod waiters;
 
 use crate::cluster::Cluster;
+use crate::cluster::releases::Releases;
 use crate::mount::proc::processes;
 use aside::{Aside, THREADS_MAX};
 use owed::Debts;
 use parking_lot::Mutex;
-use releases::Releases;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -51,10 +50,9 @@ impl Waiting {
     pub fn start(cluster: Arc<dyn Cluster>) -> io::Result<Waiting> {
         let waiters = Arc::default();
         interrupts::start(Arc::clone(&waiters))?;
-        let submit = move |session, command, done| cluster.submit(session, command, done);
         Ok(Waiting {
             waiters,
-            releases: Releases::new(Box::new(submit)),
+            releases: Releases::of(cluster),
             aside: Aside::default(),
             debts: Debts::start()?,
             patience: interrupts::patience(),

@@ -1,8 +1,9 @@
 //! The mount needs nothing of a cluster but the port: here it mounts a tree that no replica keeps,
 //! and whose changes nobody replicates.
 
-#[path = "support/mod.rs"]
+#[path = "../support/mod.rs"]
 mod support;
+mod unanswered;
 
 use keepfs::cluster::feed::{Feed, Reader};
 use keepfs::cluster::{Audience, Awaited, Cluster, Done, Event, Failure, Status};
@@ -29,6 +30,8 @@ struct Alone {
     other: SessionId,
     shown: AtomicU64,
     belief: Mutex<Belief>,
+    /// How the next change fails, and whether it is made nonetheless.
+    fails: Mutex<Option<(Failure, bool)>>,
 }
 
 /// Whether the client believes in its session, and who waits until it does again.
@@ -46,6 +49,7 @@ impl Alone {
             asked: Mutex::new(0),
             other: SessionId(3),
             shown: AtomicU64::new(0),
+            fails: Mutex::new(None),
             belief: Mutex::new(Belief { holds: true, awaiting: Vec::new() }),
         };
         let limits = TreeLimits { file_bytes: 1 << 20, tree_bytes: 1 << 30, inodes: 1 << 20 };
@@ -140,11 +144,15 @@ impl Cluster for Alone {
     }
 
     fn submit(&self, session: SessionId, command: Command, done: Done) {
+        let fails = self.fails.lock().take();
+        if let Some((failure, false)) = fails {
+            return done(Err(failure));
+        }
         let mut asked = self.asked.lock();
         *asked += 1;
         let reply = self.apply(session, *asked, command);
         drop(asked);
-        done(reply.map_err(Failure::Refused));
+        done(fails.map_or(reply.map_err(Failure::Refused), |(failure, _)| Err(failure)));
     }
 
     fn barrier(&self, done: Done) {

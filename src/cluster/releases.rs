@@ -5,7 +5,7 @@
 //! the same thing again waits for them, and each is proposed in the session in which the thing was
 //! had, so that a late release never frees a newer lock.
 
-use crate::cluster::{Answer, Done, Failure};
+use super::{Answer, Cluster, Done, Failure};
 use crate::tree::{Command, Ino, LockOwner, Refusal, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -18,8 +18,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The thing given back: an owner's ranges of a file; or a ticket, with owner 0.
 pub type Key = (Ino, LockOwner);
 
-/// Proposes a command: [`Cluster::submit`](crate::cluster::Cluster::submit).
-pub type Submit = Box<dyn Fn(SessionId, Command, Done) + Send + Sync>;
+/// Proposes a command: [`Cluster::submit`].
+type Submit = Box<dyn Fn(SessionId, Command, Done) + Send + Sync>;
 
 /// Runs when the thing is given back, or with why it is not yet.
 pub type Then = Box<dyn FnOnce(Result<(), Failure>) + Send>;
@@ -61,7 +61,14 @@ struct Release {
 }
 
 impl Releases {
-    pub fn new(submit: Submit) -> Releases {
+    /// Those of one client.
+    pub fn of(cluster: Arc<dyn Cluster>) -> Releases {
+        Releases::new(Box::new(move |session, command, done| {
+            cluster.submit(session, command, done)
+        }))
+    }
+
+    fn new(submit: Submit) -> Releases {
         Releases(Arc::new(Shared { submit, owed: Mutex::default() }))
     }
 
@@ -85,6 +92,13 @@ impl Releases {
     /// [`Releases::release`] for those who have something to do afterwards, however late.
     pub fn release_then(&self, session: SessionId, key: Key, command: Command, through: Through) {
         self.add(session, key, command, Some(through), None);
+    }
+
+    /// Runs `through` when the tree has all that will ever come of what has failed in `session`: a
+    /// proposal takes no effect once a later one has got through.
+    pub fn when_settled(&self, session: SessionId, key: Key, through: Through) {
+        let nothing = Command::CancelWait { ino: key.0, waiter: 0 };
+        self.release_then(session, key, nothing, through);
     }
 
     fn add(
@@ -125,6 +139,13 @@ impl Releases {
                 self.go_on(key);
             }
         }
+    }
+
+    /// [`Releases::after`] for threads that may wait.
+    pub fn wait_for(&self, key: Key) -> Result<(), Failure> {
+        let (tell, told) = crossbeam_channel::bounded(1);
+        self.after(key, Box::new(move |result| _ = tell.send(result)));
+        told.recv().unwrap_or(Err(Failure::Stopping))
     }
 
     /// This session and those before it ended, and everything they held: nothing of it is left to
@@ -172,19 +193,25 @@ impl Releases {
         if release.commands.front().is_none_or(|owing| owing.number != number) {
             return;
         }
-        release.busy = false;
         let full = Failure::Refused(Refusal::NoLocks);
         let refused = (answer == Err(full)).then_some(full);
         let lost =
             matches!(answer, Err(Failure::SessionLost | Failure::Refused(Refusal::SessionExpired)));
         let result = match answer {
-            Err(failure @ (Failure::NoQuorum | Failure::Unknown)) => Err(failure),
+            Err(failure) if failure.may_take_effect() => Err(failure),
             _ => Ok(()),
         };
-        let through = match result {
-            Ok(()) => release.commands.pop_front().and_then(|owing| owing.through),
-            Err(_) => None,
-        };
+        let through = release.commands[0].through.take_if(|_| result.is_ok() && !lost);
+        if let Some(through) = through {
+            // What that gives back is owed before anybody finds that nothing is.
+            drop(owed);
+            through();
+            return self.answered(key, number, answer);
+        }
+        release.busy = false;
+        if result.is_ok() {
+            release.commands.pop_front();
+        }
         let more = result.is_ok() && !release.commands.is_empty();
         let then = if more { Vec::new() } else { std::mem::take(&mut release.then) };
         match result {
@@ -193,9 +220,6 @@ impl Releases {
             Err(_) => self.retry(&mut owed),
         }
         drop(owed);
-        if let Some(through) = through.filter(|_| !lost) {
-            through();
-        }
         let told = refused.map_or(result, Err);
         then.into_iter().for_each(|then| then(told));
         if more {

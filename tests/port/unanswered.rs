@@ -1,0 +1,89 @@
+//! L9: requests for locks, and their releases, whose answers are lost in a session that lives on.
+
+use super::{Alone, support};
+use keepfs::client::{Files, Locks, Owner, Wish};
+use keepfs::cluster::{Cluster, Failure};
+use keepfs::mount::{Mount, MountConfig};
+use keepfs::tree::{Ino, Refusal};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOSSES: [Failure; 2] = [Failure::Unknown, Failure::NoQuorum];
+
+fn comes_to(alone: &Alone, locks: usize, case: impl std::fmt::Debug) {
+    let what = format!("{locks} hold or wait after {case:?}");
+    support::eventually(&what, Duration::from_secs(10), || alone.tree().lock_count() == locks);
+}
+
+/// With the directory `tickets`.
+fn files(alone: &Arc<Alone>) -> Files {
+    let files = Files::new(alone.clone(), Owner { uid: 0, gid: 0, umask: 0 });
+    files.make_lock(Path::new("/tickets"), 1).unwrap();
+    files
+}
+
+#[test]
+fn a_client_without_a_mount_leaves_no_lock_and_no_place() {
+    let alone = Arc::new(Alone::new());
+    let files = files(&alone);
+    let locks = Locks::start(files.clone()).unwrap();
+    for path in ["/file", "/tickets/mine"] {
+        let target = files.target(Path::new(path)).unwrap();
+        let gets = |pid: u32, fails| {
+            *alone.fails.lock() = fails;
+            let (target, owner, command) = (target.clone(), pid.into(), Vec::new());
+            let wish = Wish { target, owner, shared: false, waits: true, pid, uid: 0, command };
+            let (tell, told) = std::sync::mpsc::channel();
+            locks.lock(wish, Box::new(move |had| tell.send(had.is_ok()).unwrap()));
+            told.recv_timeout(Duration::from_secs(10)).unwrap()
+        };
+        for loss in LOSSES {
+            assert!(!gets(1, Some((loss, true))));
+            comes_to(&alone, 0, (path, loss, "a grant"));
+            assert!(gets(1, None) && !gets(2, Some((loss, true))));
+            comes_to(&alone, 1, (path, loss, "a place"));
+            assert!(locks.token(1).is_some());
+            *alone.fails.lock() = Some((loss, false));
+            locks.unlock(1);
+            comes_to(&alone, 0, (path, loss, "a release"));
+        }
+    }
+}
+
+#[test]
+fn a_mount_leaves_none_and_keeps_what_was_held_before() {
+    if !support::can_mount() {
+        return;
+    }
+    let (place, alone) = (tempfile::tempdir().unwrap(), Arc::new(Alone::new()));
+    files(&alone);
+    let mount = Mount::start(alone.clone(), MountConfig::new(place.path())).unwrap();
+    let open = || File::options().read(true).append(true).create(true).open(place.path().join("f"));
+    for (sequence, loss) in (1..).zip(LOSSES) {
+        let lose = || *alone.fails.lock() = Some((loss, true));
+        let (holder, waiter) = (open().unwrap(), open().unwrap());
+        lose();
+        assert_eq!(holder.lock().unwrap_err().raw_os_error(), Some(loss.errno()));
+        comes_to(&alone, 0, (loss, "a grant"));
+        fcntl_lock(&holder, FlockOperation::LockShared).unwrap();
+        lose();
+        waiter.lock().unwrap_err();
+        comes_to(&alone, 1, (loss, "a place"));
+        lose();
+        fcntl_lock(&holder, FlockOperation::LockExclusive).unwrap_err();
+        holder.sync_all().unwrap();
+        let ino = alone.tree().lookup(Ino::ROOT, b"f").unwrap();
+        assert_eq!(alone.lock(sequence, ino), Err(Refusal::WouldBlock), "{loss:?}: an upgrade");
+        drop((holder, waiter));
+        comes_to(&alone, 0, (loss, "a close"));
+    }
+    for loss in LOSSES {
+        *alone.fails.lock() = Some((loss, true));
+        File::create(place.path().join("tickets/mine")).unwrap_err();
+        comes_to(&alone, 0, (loss, "a ticket"));
+    }
+    mount.unmount();
+}
