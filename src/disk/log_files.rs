@@ -133,7 +133,8 @@ impl LogFiles {
         let file = self.health.attempt(path, "open", || {
             private::options().read(true).write(true).create(create).truncate(false).open(path)
         })?;
-        Ok(LogFile { file, path: path.to_path_buf(), health: self.health.clone() })
+        let unsynced = Mutex::new(true);
+        Ok(LogFile { file, path: path.to_path_buf(), health: self.health.clone(), unsynced })
     }
 }
 
@@ -142,13 +143,16 @@ pub struct LogFile {
     file: File,
     path: PathBuf,
     health: Arc<Health>,
+    /// Something of it may not be durable.
+    unsynced: Mutex<bool>,
 }
 
 impl LogFile {
-    fn write(&self, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    /// `write` tells whether what it wrote is durable.
+    fn write(&self, write: impl FnOnce(&File) -> io::Result<bool>) -> io::Result<()> {
         self.health.attempt(&self.path, "write", || {
             self.health.inject(FileOperation::Write, &self.path)?;
-            write(&self.file)
+            write(&self.file).map(|is_durable| *self.unsynced.lock() |= !is_durable)
         })
     }
 
@@ -156,7 +160,9 @@ impl LogFile {
         if self.health.recovering.load(Ordering::Acquire) {
             torn::check_cut(&self.file, &self.path, length)?;
         }
-        self.health.attempt(&self.path, "truncate", || self.file.set_len(length))
+        self.health.attempt(&self.path, "truncate", || self.file.set_len(length))?;
+        *self.unsynced.lock() = true;
+        Ok(())
     }
 }
 
@@ -174,7 +180,8 @@ impl Handle for LogFile {
     fn sync(&self) -> io::Result<()> {
         let _ = self.health.attempt(&self.path, "sync", || {
             self.health.inject(FileOperation::Sync, &self.path)?;
-            self.file.sync_data()
+            let mut unsynced = self.unsynced.lock();
+            if std::mem::take(&mut *unsynced) { self.file.sync_data() } else { Ok(()) }
         });
         Ok(())
     }
@@ -234,7 +241,7 @@ impl WriteExt for Cursor {
         let mut at = offset as u64;
         while at < end {
             let step = (end - at).min(ZEROS.len() as u64) as usize;
-            self.file.write(|file| file.write_all_at(&ZEROS[..step], at))?;
+            self.file.write(|file| file.write_all_at(&ZEROS[..step], at).map(|()| false))?;
             at += step as u64;
         }
         Ok(())

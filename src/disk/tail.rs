@@ -1,5 +1,5 @@
-//! Small appends go past the kernel's cache: the sync that follows then has no page to find and
-//! write back, which spares a tenth of its time and a quarter of its CPU.
+//! Small appends go past the kernel's cache, and are durable in one system call (`O_DSYNC`): there
+//! is no page to find and write back, and a disk that can write through needs no flush.
 //!
 //! Such writes are of whole blocks. So the last one, as far as it is written, is kept here; what
 //! follows it in the file is nobody's, and becomes zeros up to the block's end.
@@ -31,15 +31,16 @@ pub struct Tail {
 impl Tail {
     /// Of `file`, which was opened by `path`. Good until it is cut.
     pub fn open(file: &File, path: &Path) -> Tail {
-        let direct = File::options().write(true).custom_flags(libc::O_DIRECT).open(path).ok();
+        let flags = libc::O_DIRECT | libc::O_DSYNC;
+        let direct = File::options().write(true).custom_flags(flags).open(path).ok();
         let identity = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
         let direct = direct.filter(|it| identity(it).is_some_and(|it| identity(file) == Some(it)));
         Tail { direct, blocks: Box::new(Blocks([0; SMALL])), known: None, length: 0 }
     }
 
     /// Writes at `offset` of the same `file`, and makes it no longer than that takes.
-    /// It is not durable before a sync.
-    pub fn append(&mut self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    /// Whether these bytes are durable without a sync.
+    pub fn append(&mut self, file: &File, bytes: &[u8], offset: u64) -> io::Result<bool> {
         let known = self.known.take();
         let before = (offset % BLOCK as u64) as usize;
         let (start, end) = (offset - before as u64, before + bytes.len());
@@ -47,9 +48,10 @@ impl Tail {
         if start + padded as u64 > self.length {
             self.length = file.metadata()?.len();
         }
+        let cached = || file.write_all_at(bytes, offset).map(|()| false);
         let fits = padded <= SMALL && start + padded as u64 <= self.length;
         let Some(direct) = self.direct.as_ref().filter(|_| fits) else {
-            return file.write_all_at(bytes, offset);
+            return cached();
         };
         let blocks = &mut self.blocks.0[..padded];
         if known != Some(offset) {
@@ -60,13 +62,13 @@ impl Tail {
         match direct.write_all_at(blocks, start) {
             Err(error) if error.kind() == ErrorKind::InvalidInput => {
                 self.direct = None;
-                return file.write_all_at(bytes, offset);
+                return cached();
             }
             other => other?,
         }
         blocks.copy_within(end - end % BLOCK..end, 0);
         self.known = Some(start + end as u64);
-        Ok(())
+        Ok(true)
     }
 }
 
