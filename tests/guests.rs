@@ -362,19 +362,23 @@ fn all_replicas_move_and_are_found_again() {
     assert_eq!(fs::read(guest.path("f")).unwrap(), b"still here");
 }
 
+/// And its libraries, unless `KEEPFS_STATIC` names a build that needs none.
 #[test]
 fn a_container_needs_its_token_and_dev_fuse() {
     if !can_mount() || !support::can_make_namespaces() {
         return;
     }
     let cluster = Cluster::start(1);
+    let (program, libraries) = match std::env::var("KEEPFS_STATIC") {
+        Ok(program) => (program, ":"),
+        Err(_) => (KEEPFS.into(), "cp --parents $(ldd box/keepfs | grep -o '/[^ ]*') box"),
+    };
     let script = format!(
-        "mkdir -p box/{{dev,proc}}; cp {} box/keepfs; mknod box/dev/fuse c 10 229
-         cp --parents $(ldd box/keepfs | grep -o '/[^ ]*') box; mount --bind box box
+        "mkdir -p box/{{dev,proc}}; cp {program} box/keepfs; mknod box/dev/fuse c 10 229
+         {libraries}; mount --bind box box
          mount -t proc proc box/proc; chroot box /keepfs mount {} /keep >log 2>&1 &
          until test -e box/keep/.keepfs/status; do kill -0 $!; sleep 0.1; done
          flock box/keep/file echo boxed > box/keep/file; umount -f box/keep; wait $!",
-        support::KEEPFS,
         support::guest::token(&cluster, 0),
     );
     let boxed =
