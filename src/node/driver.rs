@@ -65,8 +65,6 @@ pub struct Driver {
     /// Announced to the replica since it was last asked what to do.
     arrived: Vec<Arrived>,
     seats: BTreeMap<ClientId, Arc<Seat>>,
-    /// As of the last tick.
-    leads: bool,
     next_tick: Instant,
     /// When clients without a mount next let go of what has no name any more.
     let_go_at: Instant,
@@ -95,7 +93,6 @@ impl Driver {
             arrived: Vec::new(),
             seats: BTreeMap::from([(ClientId::OWN, Arc::clone(&shared.seat))]),
             shared,
-            leads: false,
             next_tick: Instant::now(),
             let_go_at: Instant::now(),
             placed: Placed::now(),
@@ -294,7 +291,7 @@ impl Driver {
         }
         // A leader's followers shall write while it writes, and apply while it applies. What a
         // follower says can wait for what it will say when it has applied.
-        if persists || self.leads {
+        if persists || self.replica.leads() {
             self.shared.peers.flush();
         }
         if let Some(tree) = restored {

@@ -9,7 +9,7 @@ use crate::disk::{DataDirectory, Disk, FaultInjector, Identity, RaftLog};
 use crate::error::Error;
 use crate::peers::{Listener, Peers, PeersConfig, observing};
 use crate::random;
-use crate::replica::{LogBounds, Replica, ReplicaConfig};
+use crate::replica::{LogBounds, Replica, ReplicaConfig, Runs};
 use crate::tree::NameKey;
 use log::{info, warn};
 use parking_lot::Mutex;
@@ -109,6 +109,7 @@ fn replica_config(
         session_timeout: nanos(config.session_timeout),
         op_timeout: nanos(config.op_timeout),
         visibility_timeout: nanos(config.visibility_timeout),
+        runs: Runs::usual(nanos(config.visibility_timeout)),
         log: LogBounds::default(),
         seed: u64::from_le_bytes(random::bytes()?),
         with_session: true,

@@ -96,6 +96,7 @@ fn messages() -> Vec<PeerMessage> {
         PeerMessage::AskLog { process: 1 << 63 },
         PeerMessage::Log { process: 1 << 63, term: 2, log_term: 1, index: 9 },
         PeerMessage::LeaderLost { term: 2, log_term: 1, index: 9 },
+        PeerMessage::Pledge { term: 2, zxid: 9 },
     ]
 }
 

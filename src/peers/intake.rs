@@ -4,8 +4,8 @@
 //! A connection's own thread lends it after its first words, and sleeps until it ends, or until
 //! nobody reads here any more. The end is its own to look after.
 
-use super::Shared;
 use super::speaker::Speaker;
+use super::{Shared, socket};
 use crate::bell::Bell;
 use crate::replica::PeerMessage;
 use crate::tree::ReplicaId;
@@ -16,6 +16,9 @@ use std::io;
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::time::Instant;
+
+/// More than the word of a commit takes on the wire as a rule, and less than two of any kind; bytes.
+const SHORT_WORD: i32 = 70;
 
 /// Where connections are lent.
 pub struct Intake {
@@ -43,6 +46,8 @@ struct Loan {
     speaker: Option<Speaker>,
     /// Nothing was read since it was lent: something may have come before.
     fresh: bool,
+    /// See [`Connections::doze`].
+    dozes: bool,
     /// Why the reader has given it up.
     error: Option<io::Error>,
 }
@@ -53,6 +58,26 @@ pub struct Connections(Arc<Vec<Arc<Lent>>>);
 /// Who reads. Dropped, the connections go back to their threads.
 pub struct IntakeReader {
     shared: Arc<Shared>,
+}
+
+impl Loan {
+    fn doze(&mut self, dozes: bool) {
+        let Some(speaker) = self.speaker.as_ref().filter(|_| self.dozes != dozes) else { return };
+        if socket::set_low_water(speaker.stream(), if dozes { SHORT_WORD } else { 1 }).is_ok() {
+            self.dozes = dozes;
+        }
+    }
+}
+
+impl Connections {
+    /// One short word of this replica's, and of no other, waits in the kernel here until more comes.
+    pub fn doze(&self, at: Option<ReplicaId>) {
+        for lent in self.0.iter() {
+            let mut loan = lent.speaker.lock();
+            let dozes = loan.speaker.as_ref().is_some_and(|speaker| Some(speaker.id()) == at);
+            loan.doze(dozes);
+        }
+    }
 }
 
 impl Intake {
@@ -69,7 +94,7 @@ impl Intake {
     /// error if the reader found it, and else with what is left to read.
     pub fn lend(&self, speaker: Speaker) -> io::Result<Speaker> {
         let stream = Arc::clone(speaker.stream());
-        let loan = Loan { speaker: Some(speaker), fresh: true, error: None };
+        let loan = Loan { speaker: Some(speaker), fresh: true, dozes: false, error: None };
         let lent = Arc::new(Lent { stream, speaker: Mutex::new(loan) });
         let is_open = {
             let mut state = self.state.lock();
@@ -85,6 +110,7 @@ impl Intake {
             waited?;
         }
         let mut loan = lent.speaker.lock();
+        loan.doze(false);
         match loan.error.take() {
             Some(error) => Err(error),
             None => Ok(loan.speaker.take().expect("only its lender takes it back")),

@@ -92,6 +92,12 @@ pub enum PeerMessage {
         log_term: u64,
         index: u64,
     },
+    /// The sender's mounts pledge entries of this term that its disk has not yet. Only to a leader
+    /// that has spared it the writing, and so knows this message.
+    Pledge {
+        term: u64,
+        zxid: Zxid,
+    },
 }
 
 impl PeerMessage {

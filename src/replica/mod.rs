@@ -31,6 +31,7 @@ mod guard;
 mod hub;
 mod input;
 mod leadership;
+mod leisure;
 mod levels;
 mod log;
 mod loss;
@@ -59,7 +60,9 @@ pub use crate::session::{Answer, ClientId, Failure};
 pub use crate::tree::{Applied, Batch};
 pub use acquaintance::{Meeting, keep_met};
 pub use effects::{Effects, Fatal, MembersAnswer, Persist, SessionEvent};
-pub use input::{Input, LogBounds, LogReader, Moment, Recovered, ReplicaConfig, SnapshotMark};
+pub use input::{
+    Input, LogBounds, LogReader, Moment, Recovered, ReplicaConfig, Runs, SnapshotMark,
+};
 pub use message::PeerMessage;
 pub use pledges::Onlookers;
 pub use status::ReplicaStatus;
@@ -89,6 +92,7 @@ pub struct Replica {
     relay: relay::Relay,
     visibility: visibility::Visibility,
     pledges: pledges::Pledges,
+    leisure: leisure::Leisure,
     membership: membership::Membership,
     levels: levels::Levels,
     /// Whether this replica may have forgotten what it promised.
@@ -140,6 +144,7 @@ impl Replica {
             relay: Default::default(),
             visibility: visibility::Visibility::new(&config),
             pledges: Default::default(),
+            leisure: Default::default(),
             membership: membership::Membership::of(config.id, config.incarnation),
             levels: levels::Levels::default(),
             doubt: doubt::Doubt::new(config.doubtful),

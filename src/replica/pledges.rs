@@ -15,7 +15,7 @@
 //! Raft tells them that an entry is committed before it is applied and its caller is answered. So
 //! the entry is shown there, whatever becomes of the leader's process a moment later.
 
-use super::Replica;
+use super::{PeerMessage, Replica};
 use crate::tree::{Command, Ino, ReplicaId, Zxid, entry};
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -47,41 +47,52 @@ pub(super) struct Pledges {
     asked: VecDeque<(Zxid, Zxid, u64)>,
 }
 
+/// Whether it says that entries are on a follower's disk.
+pub(super) fn acknowledges(message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgAppendResponse && !message.reject
+}
+
 impl Replica {
-    /// A Ready brings entries: with the answer to their leader goes how far the mounts here pledge
-    /// to be.
-    pub(super) fn pledge(
-        &mut self,
-        entries: &[Entry],
-        messages: &mut [Message],
-        onlookers: &dyn Onlookers,
-    ) {
-        let (term, leader) = (self.raw.raft.term, self.raw.raft.leader_id);
-        if self.raw.raft.state != StateRole::Follower || leader == raft::INVALID_ID {
-            return;
+    /// Asks the mounts here about the entries that have come. Whether they pledge more by that.
+    pub(super) fn pledge(&mut self, onlookers: &dyn Onlookers) -> bool {
+        let raft = &self.raw.raft;
+        if raft.state != StateRole::Follower || raft.leader_id == raft::INVALID_ID {
+            return false;
         }
-        if self.pledges.given.0 != term {
-            self.pledges.given = (term, 0);
+        if self.pledges.given.0 != raft.term {
+            self.pledges.given = (raft.term, 0);
         }
         let covered = self.pledges.given.1.max(self.applied.0);
-        let follows = entries.first().is_some_and(|first| first.index == covered + 1);
-        if follows
+        let come = raft.raft_log.unstable_entries();
+        let new = &come[come.partition_point(|entry| entry.index <= covered)..];
+        let (next, last) = ((raft.term, covered + 1), covered + new.len() as u64);
+        let pledges = new.first().is_some_and(|first| (first.term, first.index) == next)
             && self.visibility.shown() >= self.applied.0
             && !self.has_observers()
-            && let Some(files) = self.files_written(entries, ReplicaId(leader))
-            && onlookers.pledge(covered + entries.len() as u64, &files)
-        {
-            self.pledges.given.1 = covered + entries.len() as u64;
+            && (self.files_written(new, ReplicaId(raft.leader_id)))
+                .is_some_and(|files| onlookers.pledge(last, &files));
+        if pledges {
+            self.pledges.given.1 = last;
+            self.leisure.pledged(self.now.monotonic, self.config.runs);
         }
-        let given = self.pledges.given.1;
-        let answers = messages.iter_mut().filter(|message| {
-            message.get_msg_type() == MessageType::MsgAppendResponse
-                && (message.term, message.to) == (term, leader)
-                && !message.reject
-                && message.index >= given
-        });
-        if given > self.applied.0 {
-            answers.for_each(|answer| answer.context = given.to_le_bytes().to_vec().into());
+        pledges
+    }
+
+    /// The pledge goes ahead of its acknowledgement.
+    pub(super) fn send_pledge(&mut self) {
+        let (term, zxid) = self.pledges.given;
+        self.send(ReplicaId(self.raw.raft.leader_id), PeerMessage::Pledge { term, zxid });
+    }
+
+    /// The pledge goes with its acknowledgement, which makes those of earlier entries needless.
+    pub(super) fn enclose_pledge(&self, messages: &mut Vec<Message>) {
+        let ((term, given), leader) = (self.pledges.given, self.raw.raft.leader_id);
+        let answers = |it: &Message| acknowledges(it) && (it.term, it.to) == (term, leader);
+        if given > self.applied.0 && messages.iter().any(|it| answers(it) && it.index >= given) {
+            messages.retain(|it| !answers(it) || it.index >= given);
+            for answer in messages.iter_mut().filter(|it| answers(it)) {
+                answer.context = given.to_le_bytes().to_vec().into();
+            }
         }
     }
 
@@ -110,22 +121,24 @@ impl Replica {
     }
 
     /// An acknowledgement may bring a pledge.
-    pub(super) fn hear_pledge(&mut self, message: &Message) {
-        if message.get_msg_type() != MessageType::MsgAppendResponse
-            || message.reject
-            || message.term != self.raw.raft.term
-            || self.raw.raft.state != StateRole::Leader
+    pub(super) fn look_for_pledge(&mut self, message: &Message) {
+        if acknowledges(message)
+            && let Ok(zxid) = message.context[..].try_into().map(u64::from_le_bytes)
         {
+            self.hear_pledge(ReplicaId(message.from), message.term, zxid.min(message.index));
+        }
+    }
+
+    pub(super) fn hear_pledge(&mut self, from: ReplicaId, term: u64, zxid: Zxid) {
+        if term != self.raw.raft.term || self.raw.raft.state != StateRole::Leader {
             return;
         }
-        let Ok(zxid) = <[u8; 8]>::try_from(&message.context[..]) else { return };
-        let zxid = u64::from_le_bytes(zxid).min(message.index);
         let at = self.pledges.asked.partition_point(|(_, last, _)| *last < zxid);
         // Of a batch that was proposed too long ago nothing is left.
         let batch = self.pledges.asked.get(at).filter(|(first, ..)| *first <= zxid);
         let Some((.., asked)) = batch else { return };
         let until = asked + self.config.visibility_timeout / 2;
-        self.visibility.pledged_there(ReplicaId(message.from), zxid, until);
+        self.visibility.pledged_there(from, zxid, until);
     }
 
     /// Another leader, or another term.

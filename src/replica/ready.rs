@@ -37,9 +37,14 @@ impl Replica {
         self.hand_over();
         self.begin_reads();
         self.serve();
-        if self.outbox.fatal.is_none() && self.fetch_committed() && self.has_demand() {
+        let pledges = self.pledge(onlookers);
+        if self.puts_ready_off() {
+            if pledges {
+                self.send_pledge();
+            }
+        } else if self.outbox.fatal.is_none() && self.fetch_committed() && self.has_demand() {
             let ready = self.raw.ready();
-            self.take(ready, onlookers);
+            self.take(ready);
             self.observe_leader();
         }
         self.outbox.wants_snapshot = self.raw.store().take_snapshot_wish();
@@ -107,10 +112,13 @@ impl Replica {
     }
 
     fn has_demand(&self) -> bool {
-        self.raw.has_ready() || self.persistence.has_own_demand() || self.commit_flush_due()
+        self.raw.has_ready()
+            || self.persistence.has_own_demand()
+            || self.commit_flush_due()
+            || self.has_overdue()
     }
 
-    fn take(&mut self, mut ready: Ready, onlookers: &dyn Onlookers) {
+    fn take(&mut self, mut ready: Ready) {
         let leads = self.raw.raft.state == StateRole::Leader;
         let mut messages = ready.take_messages();
         messages.extend(ready.take_persisted_messages());
@@ -126,9 +134,12 @@ impl Replica {
             flush: self.commit_flush_due(),
         };
         self.flush_commit = false;
-        self.outbox.committed = ready.take_committed_entries();
+        self.outbox.committed = self.due(ready.take_committed_entries(), mark.is_some());
         let entries = ready.take_entries();
-        self.pledge(&entries, &mut messages, onlookers);
+        match leads {
+            true => self.spare(&mut messages),
+            false => self.enclose_pledge(&mut messages),
+        }
         self.raw.advance_append_async(ready);
         self.give_to_disk(leads, demand, mark, entries, messages);
     }

@@ -42,6 +42,11 @@ pub struct ReplicaStatus {
 }
 
 impl Replica {
+    /// Whether this one is the leader.
+    pub fn leads(&self) -> bool {
+        self.leadership.here
+    }
+
     /// For operators: what this replica believes.
     pub fn status(&self) -> ReplicaStatus {
         let raft = &self.raw.raft;

@@ -87,6 +87,7 @@ impl Replica {
             PeerMessage::KeepAliveAck { sessions, sent } => self.kept_alive(&sessions, sent),
             PeerMessage::Clock { wall } => self.proposing.clocks.heard(from, wall, now),
             PeerMessage::Visible { zxid } => self.visibility.shown_there(from, zxid),
+            PeerMessage::Pledge { term, zxid } => self.hear_pledge(from, term, zxid),
             PeerMessage::Digest { zxid, digest } => self.hear_digest(from, zxid, digest),
             PeerMessage::Join { id, name, address, incarnation, level } => {
                 self.requested(from, id, Wish::Join { name, address, incarnation, level })
@@ -171,7 +172,8 @@ impl Replica {
         if matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             self.loss.found(message.term);
         }
-        self.hear_pledge(&message);
+        self.look_for_pledge(&message);
+        self.leisure.hear(&message);
         if let Err(error) = self.raw.step(message) {
             ::log::debug!("raft did not take a message: {error}");
         }

@@ -5,7 +5,7 @@ use super::dice::Dice;
 use super::disk::{Disk, Snapshot};
 use super::mounts::{Mount, VISIBILITY_TIMEOUT};
 use super::{MILLISECOND, SECOND};
-use crate::replica::{LogBounds, Moment, Replica, ReplicaConfig};
+use crate::replica::{LogBounds, Moment, Replica, ReplicaConfig, Runs};
 use crate::tree::{
     FIRST_LEVEL, Incarnation, Level, Member, NameKey, Program, ReplicaId, SessionId, Tree,
     TreeLimits,
@@ -121,6 +121,8 @@ impl Host {
             session_timeout: SESSION_TIMEOUT,
             op_timeout: OP_TIMEOUT,
             visibility_timeout: VISIBILITY_TIMEOUT,
+            // Clients here seldom write twice in a row.
+            runs: Runs { pledges: 1, pause: 20 * MILLISECOND },
             log: LOG,
             seed: dice.next(),
             with_session: true,

@@ -86,3 +86,25 @@ fn only_those_are_read_that_were_lent_before() {
     }
     assert_eq!(read_until(&reader, 7).last(), Some(&7));
 }
+
+#[test]
+fn one_short_word_wakes_nobody_who_dozes_and_is_not_lost() {
+    let (one, two) = pair(identity(1), identity(2));
+    let reader = two.peers.reader();
+    connected(&one, &two, 2);
+    one.say(2, 1);
+    read_until(&reader, 1);
+    reader.lent().doze(Some(ReplicaId(1)));
+    one.say(2, 2);
+    let soon = Instant::now() + Duration::from_millis(100);
+    assert!(reader.read(&reader.lent(), Some(soon)).is_empty());
+    one.say(2, 3);
+    assert_eq!(read_until(&reader, 3), [2, 3]);
+    one.say(2, 4);
+    reader.lent().doze(None);
+    assert_eq!(read_until(&reader, 4), [4]);
+    reader.lent().doze(Some(ReplicaId(1)));
+    drop(reader);
+    one.say(2, 5);
+    eventually("its own thread hears it", || two.visible() == [5]);
+}

@@ -89,6 +89,7 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::Log { term, log_term, index, .. } => {
             format!("Log term {term} to {index}/{log_term}")
         }
+        PeerMessage::Pledge { term, zxid } => format!("Pledge term {term} up to {zxid}"),
         PeerMessage::LeaderLost { term, log_term, index } => {
             format!("LeaderLost term {term} log {index}/{log_term}")
         }

@@ -91,6 +91,7 @@ fn config(id: u64, found: Option<u64>) -> ReplicaConfig {
         session_timeout: 9 * SECOND,
         op_timeout: 10 * SECOND,
         visibility_timeout: SECOND / 5,
+        runs: Runs::usual(SECOND / 5),
         log: LogBounds { window_entries: 16, tail_entries: 8, ..LogBounds::default() },
         seed: id,
         with_session: false,

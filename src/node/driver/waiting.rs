@@ -13,6 +13,7 @@ impl Driver {
         let (shared, intake) = (Arc::clone(&self.shared), Arc::clone(&self.intake));
         // Before the inbox is looked at: it has the first words of all of these by now.
         let lent = intake.lent();
+        lent.doze(self.replica.dozes());
         let sleeps = shared.inbox.look(jobs, true) != Taken::Items;
         let heard = if sleeps {
             let (shift, until) = (Arc::clone(&self.shift), self.wakes_at());

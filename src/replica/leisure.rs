@@ -1,0 +1,124 @@
+//! In a run of writes that it has pledged ([`super::pledges`]), a follower does at once only what
+//! their writer waits for, and the rest for many of them together.
+//!
+//! * That an entry is committed needs no answer, and wakes nobody ([`Replica::dozes`]).
+//! * What is committed is applied later.
+//! * A follower whose disk the leader can spare, for a quorum has kept up without it, only pledges:
+//!   it writes later, and acknowledges then. If that quorum fails, this is what commits.
+//!
+//! To Raft all this is delay. It ends with the run, with any other entry or message, and so when
+//! somebody uses a mount here, which then pledges no more.
+
+use super::{Replica, Runs};
+use crate::tree::ReplicaId;
+use raft::StateRole;
+use raft::eraftpb::{Entry, Message, MessageType};
+
+/// Entries that are put off, at most.
+const BEHIND_MAX: u64 = 32;
+/// The context of an append that need not be written at once.
+const SPARED: &[u8] = &[1];
+
+#[derive(Default)]
+pub(super) struct Leisure {
+    /// The pledges of this run, and when it ends without another one.
+    run: u64,
+    until: u64,
+    /// The most urgent of what raft has heard since its last Ready.
+    heard: Urgency,
+    /// Committed, and not handed out.
+    unapplied: Vec<Entry>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    #[default]
+    Nothing,
+    /// Entries have to be written.
+    Disk,
+    Everything,
+}
+
+impl Leisure {
+    pub(super) fn pledged(&mut self, now: u64, runs: Runs) {
+        self.run = if now < self.until { self.run + 1 } else { 1 };
+        self.until = now + runs.pause;
+    }
+
+    pub(super) fn hear(&mut self, message: &Message) {
+        let can_wait = message.entries.is_empty() || message.context == SPARED;
+        self.heard = self.heard.max(match message.get_msg_type() {
+            MessageType::MsgAppend if can_wait => Urgency::Nothing,
+            MessageType::MsgAppend => Urgency::Disk,
+            _ => Urgency::Everything,
+        });
+    }
+}
+
+impl Replica {
+    /// Until when this replica is at leisure, if it is.
+    pub(super) fn at_leisure(&self) -> Option<u64> {
+        let (raft, Leisure { run, until, heard, .. }) = (&self.raw.raft, &self.leisure);
+        let last = || raft.raft_log.last_index();
+        let is = *run >= self.config.runs.pledges
+            && self.now.monotonic < *until
+            && *heard < Urgency::Everything
+            && raft.state == StateRole::Follower
+            && self.has_pledged(last(), ReplicaId(raft.leader_id))
+            && last() < self.applied.0 + BEHIND_MAX;
+        is.then_some(*until)
+    }
+
+    /// The leader, if its next word of a commit need not be heard before [`Replica::wakes_at`].
+    pub fn dozes(&self) -> Option<ReplicaId> {
+        let log = &self.raw.raft.raft_log;
+        self.at_leisure().and(self.leadership.leader).filter(|_| log.committed < log.last_index())
+    }
+
+    /// Whether raft's next Ready can wait. Not behind a disk that is busy: it may be stuck.
+    pub(super) fn puts_ready_off(&self) -> bool {
+        self.at_leisure().is_some()
+            && self.leisure.heard == Urgency::Nothing
+            && !self.persistence.outstanding()
+            && self.raw.raft.msgs.iter().all(super::pledges::acknowledges)
+    }
+
+    /// Whether entries were put off that are to be applied now.
+    pub(super) fn has_overdue(&self) -> bool {
+        !self.leisure.unapplied.is_empty() && self.at_leisure().is_none()
+    }
+
+    /// Takes the committed entries of a Ready, and gives those that are to be applied now. If it
+    /// `restores` a snapshot, that has all before them.
+    pub(super) fn due(&mut self, committed: Vec<Entry>, restores: bool) -> Vec<Entry> {
+        let waits = self.at_leisure().is_some();
+        let Leisure { heard, unapplied, .. } = &mut self.leisure;
+        *heard = Urgency::Nothing;
+        match restores || unapplied.is_empty() {
+            true => *unapplied = committed,
+            false => unapplied.extend(committed),
+        }
+        if waits { Vec::new() } else { std::mem::take(unapplied) }
+    }
+
+    /// As the leader: if enough voters have everything before their appends, the others are spared.
+    pub(super) fn spare(&self, messages: &mut [Message]) {
+        let raft = &self.raw.raft;
+        let (voters, last) = (raft.prs().conf().voters(), raft.raft_log.last_index());
+        let is_news = |it: &Message| {
+            it.get_msg_type() == MessageType::MsgAppend
+                && it.entries.last().is_some_and(|entry| entry.index == last)
+        };
+        let has_kept_up = |it: &&Message| {
+            let matched = raft.prs().get(it.to).map(|progress| progress.matched);
+            is_news(it) && voters.contains(it.to) && matched == Some(it.index)
+        };
+        let mut needed: Vec<u64> = messages.iter().filter(has_kept_up).map(|it| it.to).collect();
+        needed.sort_unstable();
+        let besides_leader = raft.prs().iter().filter(|(id, _)| voters.contains(**id)).count() / 2;
+        let Some(needed) = needed.get(..besides_leader) else { return };
+        for append in messages.iter_mut().filter(|it| is_news(it) && !needed.contains(&it.to)) {
+            append.context = SPARED.into();
+        }
+    }
+}
