@@ -15,7 +15,7 @@ pub type Level = u8;
 /// What every program can do.
 pub const FIRST_LEVEL: Level = 1;
 /// What this program can do.
-pub const LEVEL: Level = 1;
+pub const LEVEL: Level = 2;
 
 /// Longest name of a program's version, bytes.
 const VERSION_BYTES_MAX: usize = 64;
