@@ -71,7 +71,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let why = match job::run(&wanted, &task, &mut Office) {
             Ok(Ended::With(0)) => return Ok(ExitCode::SUCCESS),
             Ok(Ended::With(code)) => format!("the command has failed with exit code {code}"),
-            Ok(Ended::Lost { path, begun }) => lock::lost(&path, begun),
+            Ok(Ended::Lost { path, loss, begun }) => lock::lost(&path, loss, begun),
             Ok(Ended::Failed(code)) if code != LOST && code != UNAVAILABLE => {
                 return Ok(ExitCode::from(code));
             }
@@ -90,11 +90,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 struct Office;
 
 impl Errand for Office {
-    fn begin(&mut self, file: &Lockable) -> Result<Option<u8>, Error> {
+    fn begin(&mut self, file: &Lockable, token: u64) -> Result<Option<u8>, Error> {
         file.check_owner()?;
         let since = file.touch()?.strftime("%FT%TZ").to_string();
         let (host, process) = named::holder(file);
-        let token = file.token().unwrap_or_default();
         file.write(&format!("host={host} pid={process} since={since} token={token}\n"))?;
         Ok(None)
     }

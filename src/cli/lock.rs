@@ -2,7 +2,7 @@
 
 use super::agent::{Agent, Asked};
 use super::job::status::{BUSY, LOST, UNAVAILABLE};
-use super::job::{self, Ended, Lockable, Task, Wanted};
+use super::job::{self, Ended, Lockable, Loss, Task, Wanted};
 use super::role;
 use super::site::Site;
 use super::{complain, mounts};
@@ -64,7 +64,7 @@ pub struct Args {
     #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "argv")]
     line: Option<OsString>,
     /// How long the command may take to end when it has to, before it is killed. If the lock is
-    /// lost, a quarter of the session's timeout at most.
+    /// lost, a quarter of the session's timeout at most; two seconds if the daemon stops.
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = seconds)]
     grace: Duration,
     /// Let so many hold it at once: PATH is a lock directory, made if it is missing, and has so
@@ -111,8 +111,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             complain(held_by(&args.named(), wanted.agent.as_ref()));
             args.conflict_exit_code
         }
-        Ok(Ended::Lost { path, begun }) => {
-            complain(lost(&path, begun));
+        Ok(Ended::Lost { path, loss, begun }) => {
+            complain(lost(&path, loss, begun));
             LOST
         }
         Err(error) => {
@@ -164,12 +164,16 @@ fn shell(line: &OsString) -> Vec<OsString> {
 }
 
 /// Says what became of the command.
-pub fn lost(path: &Path, begun: bool) -> String {
+pub fn lost(path: &Path, loss: Loss, begun: bool) -> String {
     let command = if begun { "was ended" } else { "was not begun" };
-    format!(
-        "the lock on {} was lost with this host's session; the command {command}",
-        path.display()
-    )
+    let how = match loss {
+        // Before there is a token, that is all that is known.
+        Loss::Session if !begun => "lost",
+        Loss::Session | Loss::Superseded => "lost with this host's session",
+        Loss::Daemon => "lost with this host's daemon",
+        Loss::Broken => "broken",
+    };
+    format!("the lock on {} was {how}; the command {command}", path.display())
 }
 
 /// Who has what we wanted, as far as it is known by now.

@@ -86,8 +86,8 @@ fn run_once(args: &Args) -> Result<u8, Error> {
     Ok(match job::run(&wanted, &task, &mut once)? {
         Ended::With(code) | Ended::Failed(code) => code,
         Ended::Busy => UNAVAILABLE,
-        Ended::Lost { path, begun } => {
-            complain(lock::lost(&path, begun));
+        Ended::Lost { path, loss, begun } => {
+            complain(lock::lost(&path, loss, begun));
             LOST
         }
     })
@@ -108,7 +108,7 @@ struct Running {
 }
 
 impl Errand for Once<'_> {
-    fn begin(&mut self, file: &Lockable) -> Result<Option<u8>, Error> {
+    fn begin(&mut self, file: &Lockable, _: u64) -> Result<Option<u8>, Error> {
         file.check_owner()?;
         loop {
             let time = file.touch()?;

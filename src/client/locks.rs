@@ -3,7 +3,7 @@
 use super::{Files, failed, refused};
 use crate::cluster::releases::{Key, Releases};
 use crate::cluster::{Event, Failure};
-use crate::tree::locks::LockGrant;
+use crate::tree::locks::{LockGrant, Owner};
 use crate::tree::{
     Command, Create, Ino, Lock, LockMode, LockOwner, Name, NewNode, Refusal, Reply, Role,
     SessionId, TicketInfo, Tree, Zxid,
@@ -76,11 +76,10 @@ impl Place {
 
     /// The fencing token, while it holds.
     fn token(&self, tree: &Tree) -> Option<Zxid> {
-        let Some(ticket) = self.ticket else {
-            let mut all = tree.locks_of(self.ino).into_iter();
-            return all.find(|it| (it.session, it.owner) == (self.session, self.owner))?.token;
-        };
-        tree.ticket(ticket)?.token
+        match self.ticket {
+            Some(ticket) => tree.ticket(ticket)?.token,
+            None => tree.lock_token(self.ino, Owner { session: self.session, owner: self.owner }),
+        }
     }
 }
 
@@ -259,12 +258,6 @@ impl Locks {
         let (place, cluster) = (*self.places.lock().get(&owner)?, &self.files.cluster);
         cluster.session().filter(|believed| *believed == place.session)?;
         place.token(&cluster.tree())
-    }
-
-    /// Whether an owner here has this one.
-    pub fn has_token(&self, token: Zxid) -> bool {
-        let owners: Vec<LockOwner> = self.places.lock().keys().copied().collect();
-        owners.into_iter().any(|owner| self.token(owner) == Some(token))
     }
 
     /// Tells those whose wait is over.

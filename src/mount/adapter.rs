@@ -369,14 +369,14 @@ impl Filesystem for Adapter {
         &self,
         _: &Request,
         _: INodeNo,
-        _: FileHandle,
+        fh: FileHandle,
         _: IoctlFlags,
-        _: u32,
+        asked: u32,
         _: &[u8],
         _: u32,
         reply: ReplyIoctl,
     ) {
-        reply.error(Errno::ENOTTY);
+        self.0.ioctl(fh.0, asked, reply);
     }
     fn poll(
         &self,

@@ -52,6 +52,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use waiting::waiters::Wait;
 
+pub use locks::Tenure;
 pub use setup::{MountHandle, change_flags, clear_dead};
 
 /// How to mount the tree.
@@ -106,6 +107,7 @@ pub struct Mount {
     waiting: waiting::Waiting,
     replay: replay::Replay,
     held: Mutex<locks::Held>,
+    jobs: Mutex<locks::Jobs>,
     tickets: tickets::Tickets,
     leases: ephemeral::Leases,
     listings: control::Listings,
@@ -146,6 +148,7 @@ impl Mount {
             waiting: waiting::Waiting::start(Arc::clone(&cluster))?,
             replay: Default::default(),
             held: Default::default(),
+            jobs: Default::default(),
             tickets: tickets::Tickets::new()?,
             leases: Default::default(),
             listings: control::Listings::of(Arc::clone(&cluster), Arc::clone(&view))?,

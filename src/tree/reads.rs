@@ -203,6 +203,11 @@ impl Tree {
         self.locks.holder(ino)
     }
 
+    /// The fencing token of an owner that holds something of a file.
+    pub fn lock_token(&self, ino: Ino, owner: Owner) -> Option<Zxid> {
+        self.locks.token(ino, owner)
+    }
+
     /// What became of the range of a file that was queued at `waiter`; `None`: it is no more.
     pub fn lock_outcome(&self, ino: Ino, waiter: Zxid) -> Option<LockGrant> {
         self.locks.outcome(ino, waiter)

@@ -1,7 +1,7 @@
 //! `keepfs unlock --break`, and who is told to have a lock.
 
 use super::support::{KEEPFS, can_mount, eventually};
-use super::{SOON, ended, keepfs, shared};
+use super::{SOON, ended, keepfs, play, shared};
 
 /// L8: what its former holder writes through the descriptor fails, and its command is ended.
 #[test]
@@ -54,4 +54,29 @@ fn the_shell_has_a_lock_that_flock_took_for_it() {
     let own = cluster.sh(&format!("flock $b/l5shell {KEEPFS} locks --json $b/l5shell"));
     let own: serde_json::Value = serde_json::from_str(&own).unwrap();
     assert!(own[0]["command"].as_str().unwrap().starts_with("flock "), "{own}");
+}
+
+/// J11.
+#[test]
+fn each_holder_has_its_own_token_and_hears_when_that_is_broken() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = shared();
+    play(&cluster, "mkdir $a/lock/namesakes; $k role $a/lock/namesakes --slots 2");
+    for (lock, how) in [("sharers", " -s"), ("lock/namesakes", "/me")] {
+        let script = format!(
+            r#"hold() {{
+                $k lock $1/{lock}{how} -c "echo \$KEEPFS_TOKEN >$t/$2; exec sleep 100" 2>>$t/said &
+            }}
+            hold $a 1; one=$!; soon test -s $t/1
+            hold $b 2; two=$!; soon test -s $t/2
+            kill $one; wait $one || true
+            hold $c 3; three=$!; soon test -s $t/3
+            sleep 0.5; kill -0 $two; cat $t/[123] | sort -nuc
+            $k unlock --break $a/{lock} >/dev/null
+            wait $two || echo $?; wait $three || echo $?; grep -c 'was broken' $t/said"#
+        );
+        assert_eq!(play(&cluster, &script), "76\n76\n2", "{lock}");
+    }
 }

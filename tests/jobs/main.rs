@@ -6,6 +6,7 @@ mod support;
 mod afar;
 mod broken;
 mod named;
+mod stopping;
 mod watching;
 
 use parking_lot::Mutex;
@@ -95,6 +96,18 @@ fn code(cluster: &Cluster, arguments: &[&str]) -> Option<i32> {
 
 fn is_free(cluster: &Cluster, path: &str) -> bool {
     cluster.try_sh(&format!("flock -n $b/{path} true"), SOON).code == Some(0)
+}
+
+/// Runs a script in which `$k` is keepfs, `$t` a local directory of its own, `soon COMMAND` waits
+/// until that succeeds, and `queued PATH N` until so many hold or wait there.
+fn play(cluster: &Cluster, script: &str) -> String {
+    let words = r#"export a b c k t=$(mktemp -dp $a/..)
+        trap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT
+        soon() { until "$@" >/dev/null 2>&1; do sleep 0.05; done; }
+        queued() { until [ "$(grep -c "^$1" $a/.keepfs/locks)" = $2 ]; do sleep 0.05; done; }"#;
+    let ran = cluster.try_sh(&format!("k={KEEPFS}\n{words}\n{script}"), SOON);
+    assert_eq!(ran.code, Some(0), "{script}\n{ran:#?}");
+    ran.out.trim_end().to_owned()
 }
 
 fn children(of: u32) -> Vec<u32> {

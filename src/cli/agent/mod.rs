@@ -47,7 +47,6 @@ pub enum Asked {
     IsThere {
         path: PathBuf,
     },
-    Status,
     Read {
         path: PathBuf,
     },
@@ -66,12 +65,8 @@ pub enum Asked {
     Owner {
         path: PathBuf,
     },
-    /// The fencing token, while the channel has its lock.
-    Token,
-    /// Whether any channel has the lock with this one.
-    HasToken {
-        token: String,
-    },
+    /// How the channel's lock stands.
+    Tenure,
     /// Whether names in this directory are tickets.
     HasTickets {
         path: PathBuf,

@@ -4,6 +4,7 @@ use super::{Asked, Problem, Question, Reply};
 use crate::cli::site::Site;
 use crate::client::{Files, Locks, Target, Wish};
 use crate::error::Error;
+use crate::mount::Tenure;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use nix::unistd::{ForkResult, fork, setsid};
 use parking_lot::Mutex;
@@ -43,7 +44,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let server = Arc::clone(&server);
         let serve = move || serve(&server, &channel);
         threads.extend(std::thread::Builder::new().name("channel".into()).spawn(serve));
-        // A job asks several times a second, and a thread keeps its stack as long as its handle.
+        // A thread keeps its stack as long as its handle.
         threads.retain(|thread| !thread.is_finished());
     }
     // Nobody comes any more; those who came may still have a lock.
@@ -142,7 +143,6 @@ impl Server {
     fn answer(&self, owner: u64, asked: Asked) -> io::Result<Value> {
         let files = &self.files;
         Ok(match asked {
-            Asked::Status => json!(files.cluster().status()),
             Asked::Read { path } => json!(String::from_utf8_lossy(&files.read(&path)?)),
             Asked::Write { path, text } => json!(files.put(&path, text.as_bytes(), false)?),
             Asked::Touch { path } => {
@@ -157,9 +157,9 @@ impl Server {
                     crate::client::unsquashed(file.uid, files.cluster().tree().squashes_root());
                 json!((file.is_file().then_some(uid), around.mode))
             }
-            Asked::Token => json!(self.locks.token(owner).map(|token| token.to_string())),
-            Asked::HasToken { token } => {
-                json!(token.parse().is_ok_and(|it| self.locks.has_token(it)))
+            Asked::Tenure => {
+                let held = files.cluster().session().zip(self.locks.token(owner));
+                json!(Tenure::new(held, files.cluster().status()))
             }
             Asked::Unlock => json!(self.locks.unlock(owner)),
             Asked::HasTickets { path } => json!(files.look(&path, true)?.role.has_tickets()),

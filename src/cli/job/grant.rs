@@ -1,16 +1,16 @@
 //! A lock with the session it was granted in, and the watch over that session.
 //!
-//! flock(2) does not say in which session it was granted, and `.keepfs/status` only which one is
-//! believed now. But sessions never come back: one that is believed before and after the call is
-//! the one of the grant. If another is believed afterwards, the lock is asked for once more,
-//! without waiting: that is granted if it is ours or free, and refused if somebody else has it.
+//! flock(2) tells neither the token nor the session, so both are asked for afterwards. If no
+//! session is believed just then, the lock is asked for once more, without waiting: that waits for
+//! a session, and is granted if it is ours or free.
 //!
 //! A session is believed for two thirds of its timeout after it was last confirmed, and the cluster
 //! waits for all of it. So who loses it has a third for ending what it protected.
 
-use super::lockable::{Lockable, Server, Teller};
+use super::lockable::Lockable;
 use super::wanted::{Denied, Wanted};
 use crate::error::Error;
+use crate::mount::Tenure;
 use crate::mount::proc::processes;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -26,23 +26,27 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub struct Grant {
     /// Which of the files it is of.
     pub index: usize,
-    pub token: Option<String>,
-    server: Server,
-    session: Session,
-    /// Tells whether it has been broken, where that can be known.
-    teller: Option<Teller>,
+    pub token: u64,
+    tenure: Tenure,
+    /// When that was asked for, by [`now`].
+    asked: Duration,
 }
 
-/// What the daemon said of its session.
-#[derive(Clone, Debug)]
-struct Session {
-    id: String,
-    /// When it may be believed no longer, unless it is confirmed; by [`now`].
-    until: Duration,
-    timeout: Duration,
-    /// The daemon's process, in its own pid namespace.
-    daemon: u32,
+/// How a lock was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// Its session is not believed any more, and runs out.
+    Session,
+    /// The host has another session by now, which has ended that one.
+    Superseded,
+    /// The daemon is about to close the session; or is dead, and the next one will.
+    Daemon,
+    /// An operator has taken it.
+    Broken,
 }
+
+/// Until when a lock may be believed in.
+type News = Result<Duration, Loss>;
 
 impl Grant {
     /// Takes the lock, and calls `queued` before it waits for it. `Ok(None)`: it was granted, and
@@ -52,76 +56,66 @@ impl Grant {
         of: &[Lockable],
         queued: &dyn Fn(),
     ) -> Result<Result<Option<Grant>, Denied>, Error> {
-        let mut before: Vec<Option<Session>> = Vec::new();
-        for lockable in of {
-            before.push(believed(&lockable.server())?);
-        }
         let index = match wanted.take(of, queued) {
             Ok(index) => index,
             Err(denied) => return Ok(Err(denied)),
         };
-        let (lockable, mut before) = (&of[index], before.swap_remove(index));
-        loop {
-            let token = lockable.token();
-            let after = believed(&lockable.server())?;
-            match after {
-                Some(session) if before.as_ref().is_some_and(|before| before.id == session.id) => {
-                    let server = lockable.server();
-                    let teller = lockable.teller(wanted.shared);
-                    return Ok(Ok(Some(Grant { index, token, server, session, teller })));
-                }
-                _ => before = after,
-            }
-            if !wanted.take_again(lockable) {
-                return Ok(Ok(None));
-            }
+        let (mut asked, mut tenure) = (now(), ask(&of[index])?);
+        if tenure.session.is_none() && wanted.take_again(&of[index]) {
+            (asked, tenure) = (now(), ask(&of[index])?);
         }
+        Ok(Ok(tenure.token.map(|token| Grant { index, token, tenure, asked })))
     }
 
-    /// Looks at the session from now on, on a thread of its own: a mount may take long to answer.
+    /// Looks at the lock from now on, on a thread of its own: a mount may take long to answer.
     /// Fails if threads are used up.
-    pub fn watch(&self) -> io::Result<Watch> {
+    pub fn watch(&self, locked: &Lockable) -> io::Result<Watch> {
         let (tell, told) = unbounded();
-        let (server, session) = (self.server.clone(), self.session.clone());
-        let Session { until, timeout, .. } = session;
-        let (teller, token) = (self.teller.clone(), self.token.clone());
-        let is_broken =
-            move || teller.as_ref().and_then(|it| it.confirms(token.as_ref())) == Some(false);
-        let look = move || look_after(&server, &session, &is_broken, &tell);
+        let _ = tell.send(news(&self.tenure, &self.tenure, self.asked));
+        let (locked, granted) = (locked.clone(), self.tenure.clone());
+        let look = move || look_after(&locked, &granted, &tell);
         std::thread::Builder::new().name("session".into()).spawn(look)?;
-        Ok(Watch { told, until, timeout, lost: false })
+        Ok(Watch { told, until: self.asked, timeout: self.tenure.timeout, lost: None })
     }
 }
 
-/// Tells until when the session may be believed, again and again; or `None`, and ends.
-fn look_after(
-    server: &Server,
-    session: &Session,
-    is_broken: &dyn Fn() -> bool,
-    tell: &Sender<Option<Duration>>,
-) {
+fn ask(locked: &Lockable) -> Result<Tenure, Error> {
+    let tenure = locked.tenure().and_then(|it| it.ok_or(io::ErrorKind::TimedOut.into()));
+    tenure.map_err(Error::file("ask for the token of", &locked.path))
+}
+
+fn news(granted: &Tenure, said: &Tenure, asked: Duration) -> News {
+    if said.is_ending {
+        Err(Loss::Daemon)
+    } else if said.session.is_none() {
+        Err(Loss::Session)
+    } else if said.session != granted.session {
+        Err(Loss::Superseded)
+    } else if said.token != granted.token {
+        Err(Loss::Broken)
+    } else {
+        Ok(asked + said.left)
+    }
+}
+
+/// Tells the news again and again, until they cannot get worse.
+fn look_after(locked: &Lockable, granted: &Tenure, tell: &Sender<News>) {
     // Its end is noticed at once. In another pid namespace the number may mean somebody else, whose
     // end then only makes us look.
-    let mut daemon = processes::pidfd(session.daemon).ok();
+    let mut daemon = processes::pidfd(granted.daemon).ok();
     loop {
-        let asked = now();
-        let still = match server.status_now() {
-            // An operator has taken it.
-            Ok(Some(_)) if is_broken() => Some(None),
-            Ok(Some(status)) if status.session.as_ref() == Some(&session.id) => {
-                Some(Some(asked + Duration::from_millis(status.session_left_ms)))
-            }
-            // A daemon that stands still says nothing; what it said last holds as long as it said.
-            Ok(None) => None,
-            Ok(Some(_)) | Err(_) => Some(None),
-        };
-        if let Some(still) = still
-            && (tell.send(still).is_err() || still.is_none())
-        {
-            return;
-        }
-        if wait_for_end(daemon.as_ref(), LOOK_EVERY.min(session.timeout / 12)) {
+        if wait_for_end(daemon.as_ref(), LOOK_EVERY.min(granted.timeout / 12)) {
             daemon = None;
+        }
+        let asked = now();
+        let news = match locked.tenure() {
+            Ok(Some(said)) => news(granted, &said, asked),
+            // A daemon that stands still says nothing; what it said last holds as long as it said.
+            Ok(None) => continue,
+            Err(_) => Err(Loss::Daemon),
+        };
+        if tell.send(news).is_err() || news.is_err_and(|loss| loss != Loss::Session) {
+            return;
         }
     }
 }
@@ -136,32 +130,40 @@ fn wait_for_end(process: Option<&OwnedFd>, within: Duration) -> bool {
     poll(&mut [PollFd::new(process, PollFlags::IN)], within.as_ref()).is_ok_and(|ready| ready > 0)
 }
 
-/// Hears whether the session of a grant is still believed.
+/// Hears whether a grant still holds.
 pub struct Watch {
-    /// Until when it may be; `None`: it is not any more.
-    told: Receiver<Option<Duration>>,
+    told: Receiver<News>,
     until: Duration,
     timeout: Duration,
-    lost: bool,
+    /// How, and when that was heard.
+    lost: Option<(Loss, Duration)>,
 }
 
 impl Watch {
     /// Whether the lock is lost, or may be: a daemon that does not answer says nothing.
-    pub fn is_lost(&mut self) -> bool {
-        for told in self.told.try_iter() {
-            match told {
-                Some(until) => self.until = until,
-                None => self.lost = true,
+    pub fn loss(&mut self) -> Option<Loss> {
+        for news in self.told.try_iter() {
+            match news {
+                Ok(until) if self.lost.is_none() => self.until = until,
+                Ok(_) => {}
+                Err(loss) => self.lost = Some((loss, now())),
             }
         }
-        self.lost = self.lost || now() >= self.until;
-        self.lost
+        if now() >= self.until {
+            self.lost.get_or_insert((Loss::Session, self.until));
+        }
+        self.lost.map(|(loss, _)| loss)
     }
 
     /// Nobody else has the lock before this moment and as long again as it takes to kill somebody:
     /// a twelfth of the session's timeout.
     pub fn last_moment(&self) -> Duration {
-        self.until + self.timeout / 4
+        let runs_out = self.until + self.timeout / 4;
+        match self.lost {
+            Some((Loss::Daemon, heard)) => runs_out.min(heard + Tenure::NOTICE),
+            Some((Loss::Superseded, heard)) => heard,
+            _ => runs_out,
+        }
     }
 }
 
@@ -169,17 +171,6 @@ impl Watch {
 pub fn now() -> Duration {
     let now = clock_gettime(ClockId::Boottime);
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
-}
-
-fn believed(server: &Server) -> Result<Option<Session>, Error> {
-    let asked = now();
-    let status = server.status()?;
-    Ok(status.session.map(|id| Session {
-        id,
-        until: asked + Duration::from_millis(status.session_left_ms),
-        timeout: Duration::from_millis(status.session_timeout_ms),
-        daemon: status.pid,
-    }))
 }
 
 #[cfg(test)]
@@ -193,17 +184,20 @@ mod tests {
             told: told.clone(),
             until,
             timeout: Duration::from_secs(3),
-            lost: false,
+            lost: None,
         };
         let (past, future) = (now(), now() + Duration::from_secs(60));
-        assert!(watch(past).is_lost());
-        assert!(!watch(future).is_lost());
-        tell.send(Some(future)).unwrap();
-        assert!(!watch(past).is_lost());
-        tell.send(None).unwrap();
+        assert_eq!(watch(past).loss(), Some(Loss::Session));
+        assert_eq!(watch(future).loss(), None);
+        tell.send(Ok(future)).unwrap();
+        assert_eq!(watch(past).loss(), None);
+        tell.send(Err(Loss::Session)).unwrap();
         let mut lost = watch(future);
-        assert!(lost.is_lost());
-        tell.send(Some(future)).unwrap();
-        assert!(lost.is_lost(), "it does not come back");
+        assert_eq!(lost.loss(), Some(Loss::Session));
+        tell.send(Ok(future)).unwrap();
+        assert_eq!(lost.loss(), Some(Loss::Session), "it does not come back");
+        assert!(lost.last_moment() > future);
+        tell.send(Err(Loss::Superseded)).unwrap();
+        assert!(lost.loss().is_some() && lost.last_moment() <= now(), "no time is left");
     }
 }

@@ -1,6 +1,7 @@
 //! The guard: the process that the user has started. It takes the signals, bounds the wait, tells
 //! what became of the command, and ends what is left if its keeper is killed.
 
+use super::grant::Loss;
 use super::keeper::{Errand, Keeper, Task};
 use super::lockable::Lockable;
 use super::offspring::{Offspring, Reaped};
@@ -37,7 +38,7 @@ pub enum Ended {
     /// Somebody else has the lock, or each of them.
     Busy,
     /// The lock was lost; whether the command had been begun.
-    Lost { path: PathBuf, begun: bool },
+    Lost { path: PathBuf, loss: Loss, begun: bool },
     /// There was no lock, or no such command; that has been said.
     Failed(u8),
 }
@@ -79,7 +80,7 @@ fn odd(error: io::Error) -> Error {
 
 /// The keeper's end. The lock is free when the guard hears of it.
 fn leave(word: Word, of: &[Lockable], guard: &UnixStream) -> ! {
-    if !matches!(word, Word::Lost | Word::LostBefore) {
+    if !matches!(word, Word::Lost(_) | Word::LostBefore(_)) {
         of.iter().for_each(Lockable::unlock);
     }
     word.say(guard);
@@ -168,12 +169,12 @@ impl Watch {
 
     /// Only the cluster can say that somebody else has it. A ticket queues without asking first.
     fn timed_out(&self, is_queued: bool) -> Ended {
-        let (wanted, server) = (&self.of[0], self.of[0].server());
-        let has_quorum = || server.status().is_ok_and(|status| status.quorum);
+        let wanted = &self.of[0];
+        let has_quorum = || wanted.tenure().ok().flatten().is_some_and(|it| it.quorum);
         if is_queued && (!wanted.is_ticket() || has_quorum()) {
             return Ended::Busy;
         }
-        let (path, tells) = (wanted.path.display(), server.tells());
+        let (path, tells) = (wanted.path.display(), wanted.tells());
         complain(format!("cannot lock {path}: the cluster does not answer; {tells} says why"));
         Ended::Failed(UNAVAILABLE)
     }
@@ -199,8 +200,8 @@ impl Watch {
             Word::Busy | Word::Queued | Word::Granted(_) => Ended::Busy,
             Word::Idle(code) | Word::Exited(code) | Word::Left(code) => Ended::With(code),
             Word::Failed(code) => Ended::Failed(code),
-            Word::Lost => Ended::Lost { path: path(), begun: true },
-            Word::LostBefore => Ended::Lost { path: path(), begun: false },
+            Word::Lost(loss) => Ended::Lost { path: path(), loss, begun: true },
+            Word::LostBefore(loss) => Ended::Lost { path: path(), loss, begun: false },
             // Who started us shall see that Ctrl-C has ended us too, or its loop goes on.
             Word::Killed(code) => match self.asked {
                 Some(signal) if code == 128 + signal as u8 => self.die_of(signal),

@@ -1,6 +1,6 @@
 //! The keeper: has the lock, and is parent and subreaper of all that runs under it.
 
-use super::grant::{Grant, Watch, now};
+use super::grant::{Grant, Loss, Watch, now};
 use super::lockable::Lockable;
 use super::offspring::{Offspring, Reaped};
 use super::status::{NOT_FOUND, NOT_RUN, UNAVAILABLE};
@@ -44,8 +44,8 @@ pub struct Task {
 pub trait Errand {
     /// With the lock of `file`, before the command; `Some`: nothing is to be run, and this is the
     /// exit code.
-    fn begin(&mut self, file: &Lockable) -> Result<Option<u8>, Error> {
-        let _ = file;
+    fn begin(&mut self, file: &Lockable, token: u64) -> Result<Option<u8>, Error> {
+        let _ = (file, token);
         Ok(None)
     }
 
@@ -86,7 +86,7 @@ impl Keeper<'_> {
         setpgid(None, None).map_err(|error| started(error.into()))?;
         let grant = match Grant::take(self.wanted, self.of, &|| Word::Queued.say(self.guard))? {
             Ok(Some(grant)) => grant,
-            Ok(None) => return Ok(Word::LostBefore),
+            Ok(None) => return Ok(Word::LostBefore(Loss::Session)),
             Err(Denied::Busy) => return Ok(Word::Busy),
             Err(Denied::Failed(errno)) => return Err(explain(errno, self.of)),
         };
@@ -96,18 +96,22 @@ impl Keeper<'_> {
         }
         Word::Granted(grant.index as u8).say(self.guard);
         let mut answer = [GO_ON];
-        let (mut guard, mut watch) = (self.guard, grant.watch().map_err(started)?);
+        let (mut guard, mut watch) = (self.guard, grant.watch(locked).map_err(started)?);
         if guard.read_exact(&mut answer).is_err() {
             return Ok(Word::Busy);
         }
         // Whoever ends the guard from now on is heard of by the end of the stream.
         set_parent_process_death_signal(None).map_err(|error| started(error.into()))?;
         // This process itself may have stood still since the grant.
-        if watch.is_lost() {
-            return Ok(Word::LostBefore);
+        if let Some(loss) = watch.loss() {
+            return Ok(Word::LostBefore(loss));
         }
-        if let Some(code) = errand.begin(locked)? {
+        if let Some(code) = errand.begin(locked, grant.token)? {
             return Ok(Word::Idle(code));
+        }
+        // An errand may take its time.
+        if let Some(loss) = watch.loss() {
+            return Ok(Word::LostBefore(loss));
         }
         let offspring = Offspring::adopt()?;
         let command = match self.spawn(&grant, locked, group) {
@@ -139,10 +143,7 @@ impl Keeper<'_> {
         let program = &self.task.command[0];
         let mut command = Command::new(program);
         command.args(&self.task.command[1..]).env("KEEPFS_LOCK", &locked.path);
-        match &grant.token {
-            Some(token) => command.env("KEEPFS_TOKEN", token),
-            None => command.env_remove("KEEPFS_TOKEN"),
-        };
+        command.env("KEEPFS_TOKEN", grant.token.to_string());
         let (keeper, mask) = (getpid(), self.mask);
         let inherited = self.task.is_inherited.then(|| locked.as_fd().as_raw_fd());
         let arrange = move || {
@@ -168,10 +169,9 @@ impl Keeper<'_> {
 fn explain(errno: Errno, of: &[Lockable]) -> Error {
     let path = of[0].path.display();
     Error::Other(match errno {
-        Errno::ROFS => format!(
-            "cannot lock {path}: the cluster has no quorum; {} says why",
-            of[0].server().tells()
-        ),
+        Errno::ROFS => {
+            format!("cannot lock {path}: the cluster has no quorum; {} says why", of[0].tells())
+        }
         Errno::DEADLK => {
             format!("cannot lock {path}: its holder waits for a lock that this process has")
         }
@@ -201,21 +201,24 @@ struct Care<'a> {
 impl Care<'_> {
     /// Until nothing runs any more; the last word for the guard.
     fn go_on(mut self, errand: &mut dyn Errand) -> Word {
-        let (mut ended, mut lost) = (None, false);
+        let mut ended = None;
         loop {
             match self.offspring.reap() {
                 Reaped::Child { pid, code, killed } if pid == self.command => {
                     self.running = None;
-                    lost = lost || self.watch.is_lost();
-                    if !lost && let Err(error) = errand.end(self.locked, code) {
+                    if self.watch.loss().is_none()
+                        && let Err(error) = errand.end(self.locked, code)
+                    {
                         complain(error);
                     }
                     ended = Some(if killed { Word::Killed(code) } else { Word::Exited(code) });
                     continue;
                 }
                 Reaped::Child { .. } => continue,
-                Reaped::AllGone if lost || self.watch.is_lost() => return Word::Lost,
-                Reaped::AllGone => return ended.unwrap_or(Word::Lost),
+                Reaped::AllGone => {
+                    let word = self.watch.loss().map(Word::Lost).or(ended);
+                    return word.unwrap_or(Word::Lost(Loss::Session));
+                }
                 Reaped::Nobody => {}
             }
             match ended {
@@ -229,11 +232,8 @@ impl Care<'_> {
                 Some(Word::Killed(_)) => self.end_within(self.task.grace),
                 _ => {}
             }
-            if !lost && self.watch.is_lost() {
-                lost = true;
+            if self.watch.loss().is_some() {
                 self.end_within(self.task.grace);
-            }
-            if lost {
                 self.ending = self.ending.map(|at| at.min(self.watch.last_moment()));
             }
             self.listen();

@@ -4,8 +4,8 @@
 use crate::cli::agent::{Agent, Asked, Channel};
 use crate::cli::{mounts, role};
 use crate::client::unsquashed;
-use crate::cluster::Status;
 use crate::error::Error;
+use crate::mount::Tenure;
 use crate::node::TOKEN_PREFIX;
 use jiff::Timestamp;
 use rustix::fs::{
@@ -24,11 +24,13 @@ use std::sync::Arc;
 pub const EVERYONES: u32 = 0o1777;
 
 /// Its lock belongs to all processes that have the same descriptor.
+#[derive(Clone)]
 pub struct Lockable {
     pub path: PathBuf,
     door: Door,
 }
 
+#[derive(Clone)]
 enum Door {
     Mounted {
         mount: PathBuf,
@@ -37,16 +39,8 @@ enum Door {
         is_ticket: bool,
     },
     Remote {
-        agent: Agent,
-        channel: Channel,
+        channel: Arc<Channel>,
     },
-}
-
-/// Who serves the tree, and knows how the session stands.
-#[derive(Clone)]
-pub enum Server {
-    Mount(PathBuf),
-    Agent(Agent),
 }
 
 impl Lockable {
@@ -55,7 +49,7 @@ impl Lockable {
     pub fn open(path: &Path, agent: Option<&Agent>) -> Result<Lockable, Error> {
         if let Some(agent) = agent {
             let channel = agent.channel().map_err(Error::file("open", path))?;
-            let door = Door::Remote { agent: agent.clone(), channel };
+            let door = Door::Remote { channel: Arc::new(channel) };
             return Ok(Lockable { path: path.to_owned(), door });
         }
         let path = mounts::absolute(path)?;
@@ -90,7 +84,7 @@ impl Lockable {
                     (true, false) => FlockOperation::NonBlockingLockShared,
                 },
             ),
-            Door::Remote { channel, .. } => {
+            Door::Remote { channel } => {
                 let (path, pid) = (self.path.clone(), std::process::id());
                 let asked = Asked::Lock { path, shared, waits, pid, command: command_line() };
                 channel.ask(&asked).map_err(|error| errno(&error))
@@ -102,7 +96,7 @@ impl Lockable {
     pub fn unlock(&self) {
         match &self.door {
             Door::Mounted { file, .. } => drop(flock(&**file, FlockOperation::Unlock)),
-            Door::Remote { channel, .. } => drop(channel.ask::<()>(&Asked::Unlock)),
+            Door::Remote { channel } => drop(channel.ask::<()>(&Asked::Unlock)),
         }
     }
 
@@ -125,23 +119,14 @@ impl Lockable {
         matches!(self.door, Door::Mounted { is_ticket: true, .. })
     }
 
-    /// The fencing token, while the lock is held.
-    pub fn token(&self) -> Option<String> {
+    /// How the lock stands; `Ok(None)`: the daemon does not answer. Fails if that is dead.
+    pub fn tenure(&self) -> io::Result<Option<Tenure>> {
         match &self.door {
-            Door::Mounted { file, .. } => token(file).ok()?,
-            Door::Remote { .. } => self.ask(Asked::Token).ok()?,
-        }
-    }
-
-    /// For another thread, which hears so that an operator has taken the lock. A mount tells the
-    /// token of one holder only, and so nothing of a `shared` one.
-    pub fn teller(&self, shared: bool) -> Option<Teller> {
-        match &self.door {
-            Door::Mounted { .. } if shared => None,
             Door::Mounted { mount, file, .. } => {
-                Some(Teller::Mount { mount: mount.clone(), file: Arc::clone(file) })
+                let file = Arc::clone(file);
+                mounts::answered(mount, move || Tenure::of(&file)).ok().transpose()
             }
-            Door::Remote { agent, .. } => Some(Teller::Agent(agent.clone())),
+            Door::Remote { channel } => channel.ask(&Asked::Tenure).map(Some),
         }
     }
 
@@ -157,10 +142,11 @@ impl Lockable {
         }
     }
 
-    pub fn server(&self) -> Server {
+    /// Where it is read why there is no quorum.
+    pub fn tells(&self) -> String {
         match &self.door {
-            Door::Mounted { mount, .. } => Server::Mount(mount.clone()),
-            Door::Remote { agent, .. } => Server::Agent(agent.clone()),
+            Door::Mounted { mount, .. } => format!("{}/.keepfs/status", mount.display()),
+            Door::Remote { .. } => "`keepfs status` on a replica's host".into(),
         }
     }
 
@@ -220,42 +206,9 @@ impl Lockable {
 
     fn ask<T: serde::de::DeserializeOwned>(&self, asked: Asked) -> io::Result<T> {
         match &self.door {
-            Door::Remote { channel, .. } => channel.ask(&asked),
+            Door::Remote { channel } => channel.ask(&asked),
             Door::Mounted { .. } => Err(ErrorKind::Unsupported.into()),
         }
-    }
-}
-
-/// Says whether a lock is still the one that was granted.
-#[derive(Clone)]
-pub enum Teller {
-    Mount { mount: PathBuf, file: Arc<File> },
-    Agent(Agent),
-}
-
-impl Teller {
-    /// Whether it has the token that was `granted`; `None`: nobody can say now.
-    pub fn confirms(&self, granted: Option<&String>) -> Option<bool> {
-        match self {
-            Teller::Mount { mount, file } => {
-                let file = Arc::clone(file);
-                Some(mounts::answered(mount, move || token(&file)).ok()?.ok()?.as_ref() == granted)
-            }
-            Teller::Agent(agent) => {
-                let token = granted.cloned().unwrap_or_default();
-                agent.ask(&Asked::HasToken { token }).ok()
-            }
-        }
-    }
-}
-
-/// `None`: nobody has the lock.
-fn token(file: &File) -> io::Result<Option<String>> {
-    let mut value = [0u8; 32];
-    match rustix::fs::fgetxattr(file, c"user.keepfs.token", &mut value) {
-        Ok(length) => Ok(Some(String::from_utf8_lossy(&value[..length]).into_owned())),
-        Err(Errno::NODATA) => Ok(None),
-        Err(errno) => Err(errno.into()),
     }
 }
 
@@ -298,46 +251,7 @@ impl AsFd for Lockable {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.door {
             Door::Mounted { file, .. } => file.as_fd(),
-            Door::Remote { channel, .. } => channel.as_fd(),
-        }
-    }
-}
-
-impl Server {
-    /// What it says of its session.
-    ///
-    /// # Errors
-    /// It is dead, or does not answer.
-    pub fn status(&self) -> Result<Status, Error> {
-        match self {
-            Server::Mount(mount) => mounts::status(mount),
-            Server::Agent(agent) => agent
-                .ask(&Asked::Status)
-                .map_err(|error| Error::Other(format!("the agent does not answer: {error}"))),
-        }
-    }
-
-    /// The same; `Ok(None)`: it does not answer. Fails if it is dead.
-    pub fn status_now(&self) -> io::Result<Option<Status>> {
-        let mount = match self {
-            Server::Mount(mount) => mount,
-            Server::Agent(agent) => return agent.ask(&Asked::Status).map(Some),
-        };
-        let file = mount.join(".keepfs/status.json");
-        match mounts::answered(mount, move || fs::read(&file)) {
-            Ok(text) => {
-                let status = serde_json::from_slice(&text?);
-                status.map(Some).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
-            }
-            Err(_) => Ok(None),
-        }
-    }
-
-    /// Where it is read why there is no quorum.
-    pub fn tells(&self) -> String {
-        match self {
-            Server::Mount(mount) => format!("{}/.keepfs/status", mount.display()),
-            Server::Agent(_) => "`keepfs status` on a replica's host".into(),
+            Door::Remote { channel } => channel.as_fd(),
         }
     }
 }

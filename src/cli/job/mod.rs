@@ -23,7 +23,7 @@ pub mod status;
 mod talk;
 mod wanted;
 
-pub use grant::now;
+pub use grant::{Loss, now};
 pub use guard::{Ended, run};
 pub use keeper::{Errand, Task};
 pub use lockable::{EVERYONES, Lockable};

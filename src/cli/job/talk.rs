@@ -1,6 +1,7 @@
 //! What guard and keeper say to each other: two bytes at a time. The end of the stream is the end
 //! of the other.
 
+use super::grant::Loss;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 
@@ -23,8 +24,8 @@ pub enum Word {
     /// A signal ended it.
     Killed(u8),
     /// The lock was lost before the command was begun, or while it ran.
-    LostBefore,
-    Lost,
+    LostBefore(Loss),
+    Lost(Loss),
     /// It has told why.
     Failed(u8),
 }
@@ -43,13 +44,15 @@ impl Word {
             Word::Exited(code) => [5, code],
             Word::Left(code) => [6, code],
             Word::Killed(code) => [7, code],
-            Word::LostBefore => [8, 0],
-            Word::Lost => [9, 0],
+            Word::LostBefore(loss) => [8, loss as u8],
+            Word::Lost(loss) => [9, loss as u8],
             Word::Failed(code) => [10, code],
         }
     }
 
     fn decode([kind, value]: [u8; 2]) -> Option<Word> {
+        let losses = [Loss::Session, Loss::Superseded, Loss::Daemon, Loss::Broken];
+        let loss = losses.into_iter().find(|loss| *loss as u8 == value);
         Some(match kind {
             0 => Word::Queued,
             1 => Word::Granted(value),
@@ -59,8 +62,8 @@ impl Word {
             5 => Word::Exited(value),
             6 => Word::Left(value),
             7 => Word::Killed(value),
-            8 => Word::LostBefore,
-            9 => Word::Lost,
+            8 => Word::LostBefore(loss?),
+            9 => Word::Lost(loss?),
             10 => Word::Failed(value),
             _ => return None,
         })

@@ -28,6 +28,11 @@ impl Held {
         self.by_owner.range((ino, owner, 0)..=(ino, owner, u64::MAX)).map(|(_, s)| *s).max()
     }
 
+    /// What is held through a handle, and in which session.
+    pub fn through(&self, fh: u64) -> Vec<(SessionId, Key)> {
+        self.keys_of(fh).filter_map(|key| Some((self.session(key)?, key))).collect()
+    }
+
     /// This session and those before it are over, and all that was held in them.
     pub fn session_lost(&mut self, lost: SessionId) {
         let Held { by_owner, by_handle } = self;

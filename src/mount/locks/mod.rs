@@ -5,8 +5,10 @@
 //! file without locks costs nothing.
 
 mod held;
+mod tenure;
 
 pub use held::Held;
+pub use tenure::{Jobs, Tenure};
 
 use crate::cluster::releases::Key;
 use crate::cluster::{Answer, Failure};

@@ -254,6 +254,7 @@ impl MountHandle {
     /// Answers what waits and leaves the mount to die with this process: from then on it answers
     /// ENOTCONN, and nobody writes into the directory below.
     pub fn leave_dead(self) {
+        self.mount.end_jobs();
         self.mount.let_go_of_waiters();
         std::mem::forget(self);
     }
@@ -270,6 +271,7 @@ impl MountHandle {
 
     fn end(&mut self) {
         let Some(feed) = self.feed.take() else { return };
+        self.mount.end_jobs();
         self.mount.let_go_of_waiters();
         self.mount.replay.close();
         // What it works in is not free yet.

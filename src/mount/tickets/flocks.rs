@@ -178,6 +178,11 @@ impl Mount {
         self.tickets.flocks.0.lock().by_handle.contains_key(&fh)
     }
 
+    /// The ticket that is this handle's own, whichever it was opened as.
+    pub fn ticket_of(&self, fh: u64) -> Option<Ino> {
+        Some(self.tickets.flocks.get(fh)?.place?.ticket)
+    }
+
     /// `flock` of a file in a `lock` directory.
     pub fn flock_ticket(self: &Arc<Self>, caller: Caller, fh: u64, waits: bool, reply: ReplyEmpty) {
         let flocks = &self.tickets.flocks;

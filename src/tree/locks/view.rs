@@ -45,6 +45,11 @@ impl LockTable {
         held.map(|held| view_of_held(ino, held)).or_else(ticket)
     }
 
+    /// That of the first range that an owner holds of a file.
+    pub fn token(&self, ino: Ino, owner: Owner) -> Option<Zxid> {
+        Some(self.ranges.get(ino)?.held_by(owner).next()?.token)
+    }
+
     /// Whether a session has the lock: some of a file's ranges, exclusively; a slot of a `lock`
     /// directory; or this ticket, if it holds.
     pub fn is_held_by(&self, ino: Ino, session: SessionId) -> bool {

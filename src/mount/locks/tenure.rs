@@ -1,0 +1,127 @@
+//! What a job asks of its own lock, by an `ioctl`: unlike an attribute, that names the descriptor,
+//! and so tells one of several holders from another. It needs no `.keepfs` either, which a
+//! directory that is bound into a container lacks.
+//!
+//! Who asks will ask again, and end what it runs when it is told to. So a mount that is about to
+//! end, and its session with it, tells them and waits for them.
+
+use crate::cluster::Status;
+use crate::mount::Mount;
+use crate::tree::locks::Owner;
+use crate::tree::{SessionId, Zxid};
+use fuser::{Errno, ReplyIoctl};
+use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::time::{Duration, Instant};
+
+/// Room for a [`Tenure`] as JSON.
+type Text = [u8; 512];
+const ASK: Opcode = opcode::read::<Text>(b'k', 0xf5);
+
+/// For jobs to hear of the end, to have their [`Tenure::NOTICE`], and to die.
+const JOBS_END_WITHIN: Duration = Duration::from_secs(6);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// How the lock of one descriptor stands, and the session of its host.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Tenure {
+    /// The fencing token, while the lock is held in this session.
+    pub token: Option<u64>,
+    /// The one that is believed.
+    pub session: Option<String>,
+    /// For how long, if nothing more is heard of it.
+    pub left: Duration,
+    /// How long the cluster waits for a silent one.
+    pub timeout: Duration,
+    pub quorum: bool,
+    /// Who answers, in its own pid namespace.
+    pub daemon: u32,
+    /// The session is about to be closed.
+    pub is_ending: bool,
+}
+
+impl Tenure {
+    /// How long a job may go on when its daemon ends.
+    pub const NOTICE: Duration = Duration::from_secs(2);
+
+    /// `held`: a session, and the token that was found in it before `status` was.
+    pub fn new(held: Option<(SessionId, Zxid)>, status: Status) -> Tenure {
+        let held = held.filter(|(session, _)| Some(session.to_string()) == status.session);
+        Tenure {
+            token: held.map(|(_, token)| token),
+            session: status.session,
+            left: Duration::from_millis(status.session_left_ms),
+            timeout: Duration::from_millis(status.session_timeout_ms),
+            quorum: status.quorum,
+            daemon: status.pid,
+            is_ending: false,
+        }
+    }
+
+    /// Asks the mount that the file is in. Waits as long as its daemon stands still.
+    pub fn of(file: &File) -> io::Result<Tenure> {
+        let mut text: Text = [b' '; size_of::<Text>()];
+        // SAFETY: the opcode says how long the text is, and the kernel writes no more than that.
+        unsafe { ioctl(file, Updater::<ASK, Text>::new(&mut text)) }?;
+        Ok(serde_json::from_slice(&text)?)
+    }
+}
+
+/// Those who have asked.
+#[derive(Default)]
+pub struct Jobs {
+    handles: BTreeSet<u64>,
+    have_to_end: bool,
+}
+
+impl Mount {
+    pub fn ioctl(&self, fh: u64, asked: u32, reply: ReplyIoctl) {
+        if asked as Opcode != ASK {
+            return reply.error(Errno::ENOTTY);
+        }
+        let is_ending = {
+            let mut jobs = self.jobs.lock();
+            if jobs.handles.insert(fh) {
+                jobs.handles.retain(|fh| self.handles.get(*fh).is_some());
+            }
+            jobs.have_to_end
+        };
+        let tenure = Tenure::new(self.held_through(fh), self.cluster.status());
+        reply.ioctl(0, &serde_json::to_vec(&Tenure { is_ending, ..tenure }).unwrap_or_default());
+    }
+
+    /// Returns when no job has a lock here any more, at once if none has; and none begins after it.
+    pub(in crate::mount) fn end_jobs(&self) {
+        let handles = {
+            let mut jobs = self.jobs.lock();
+            jobs.have_to_end = true;
+            jobs.handles.clone()
+        };
+        let deadline = Instant::now() + JOBS_END_WITHIN;
+        while handles.iter().any(|fh| self.held_through(*fh).is_some()) {
+            if Instant::now() >= deadline {
+                return log::warn!(
+                    "jobs that have not given their locks back are waited for no more"
+                );
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    /// The session and the token of the lock that is held through a handle.
+    fn held_through(&self, fh: u64) -> Option<(SessionId, Zxid)> {
+        if let Some(ticket) = self.ticket_of(fh) {
+            let ticket = self.cluster.tree().ticket(ticket)?;
+            return Some((ticket.session, ticket.token?));
+        }
+        let taken = self.held.lock().through(fh);
+        let tree = self.cluster.tree();
+        let held = taken.into_iter().filter_map(|(session, (ino, owner))| {
+            Some((session, tree.lock_token(ino, Owner { session, owner })?))
+        });
+        held.min()
+    }
+}
