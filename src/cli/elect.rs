@@ -2,7 +2,7 @@
 
 use super::agent::Agent;
 use super::job::status::{LOST, UNAVAILABLE};
-use super::job::{self, Ended, Errand, Lockable, Task, Wanted};
+use super::job::{self, Ended, Errand, Leftovers, Lockable, Task, Wanted};
 use super::site::Site;
 use super::{complain, lock, named};
 use crate::error::Error;
@@ -26,7 +26,7 @@ const SETTLED: Duration = Duration::from_secs(60);
 #[command(after_help = "\
 A command that exits with 0 has resigned: `keepfs elect` ends with it, and another host leads. One
 that fails is started again where the leadership is then; a host whose command fails pauses before
-it stands again.
+it stands again. After SIGTERM or Ctrl-C it does not, however the command ends.
 
 The command finds in its environment KEEPFS_TOKEN, which grows with each leader, so that whoever is
 told it can refuse what comes late from a leader of yesterday.
@@ -56,19 +56,24 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let path = named::place(args.at.as_deref(), agent.as_ref(), "elect", &args.name)?;
         Ok(Wanted { paths: vec![path], shared: false, patience: None, agent })
     };
-    let wanted = match Agent::of(&args.site).and_then(place) {
+    let mut wanted = match Agent::of(&args.site).and_then(place) {
         Ok(wanted) => wanted,
         Err(error) => {
             complain(error);
             return Ok(ExitCode::from(UNAVAILABLE));
         }
     };
+    let leftovers = |_| Leftovers::End;
     let task =
-        Task { command: args.argv.clone(), grace: args.grace, is_inherited: true, is_kept: false };
-    let mut pause = PAUSE;
+        Task { command: args.argv.clone(), grace: args.grace, is_inherited: true, leftovers };
+    let (mut pause, mut office) = (PAUSE, Office { is_dismissed: false });
     loop {
         let began = Instant::now();
-        let why = match job::run(&wanted, &task, &mut Office) {
+        let why = match stand(&args.site, &mut wanted, &task, &mut office) {
+            Ok(Ended::With(code) | Ended::Failed(code)) if office.is_dismissed => {
+                return Ok(ExitCode::from(code));
+            }
+            Ok(Ended::Lost { .. }) if office.is_dismissed => return Ok(ExitCode::from(LOST)),
             Ok(Ended::With(0)) => return Ok(ExitCode::SUCCESS),
             Ok(Ended::With(code)) => format!("the command has failed with exit code {code}"),
             Ok(Ended::Lost { path, loss, begun }) => lock::lost(&path, loss, begun),
@@ -86,8 +91,24 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
 }
 
+/// For one term, with a new agent if the last one is gone.
+fn stand(
+    site: &Site,
+    wanted: &mut Wanted,
+    task: &Task,
+    office: &mut Office,
+) -> Result<Ended, Error> {
+    if wanted.agent.as_ref().is_some_and(Agent::is_gone) {
+        wanted.agent = Agent::of(site)?;
+    }
+    job::run(wanted, task, office)
+}
+
 /// Says who leads, while somebody does.
-struct Office;
+struct Office {
+    /// This host stands no more.
+    is_dismissed: bool,
+}
 
 impl Errand for Office {
     fn begin(&mut self, file: &Lockable, token: u64) -> Result<Option<u8>, Error> {
@@ -100,5 +121,9 @@ impl Errand for Office {
 
     fn end(&mut self, file: &Lockable, _: u8) -> Result<(), Error> {
         file.write("")
+    }
+
+    fn dismissed(&mut self) {
+        self.is_dismissed = true;
     }
 }

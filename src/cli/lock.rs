@@ -2,7 +2,7 @@
 
 use super::agent::{Agent, Asked};
 use super::job::status::{BUSY, LOST, UNAVAILABLE};
-use super::job::{self, Ended, Lockable, Loss, Task, Wanted};
+use super::job::{self, Ended, Leftovers, Lockable, Loss, Task, Wanted};
 use super::role;
 use super::site::Site;
 use super::{complain, mounts};
@@ -103,8 +103,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         patience: if args.nonblock { Some(Duration::ZERO) } else { args.timeout },
         agent,
     };
-    let (command, is_kept) = (args.command(), !args.close);
-    let task = Task { command, grace: args.grace, is_kept, is_inherited: is_kept };
+    let leftovers = match args.close {
+        true => |_| Leftovers::GoOnWithout,
+        false => |_| Leftovers::KeepTheLock,
+    };
+    let task =
+        Task { command: args.command(), grace: args.grace, leftovers, is_inherited: !args.close };
     let code = match job::run(&wanted, &task, &mut ()) {
         Ok(Ended::With(code) | Ended::Failed(code)) => code,
         Ok(Ended::Busy) => {

@@ -5,7 +5,7 @@ mod record;
 
 use super::agent::Agent;
 use super::job::status::{LOST, UNAVAILABLE};
-use super::job::{self, Ended, Errand, Lockable, Task, Wanted, now};
+use super::job::{self, Ended, Errand, Leftovers, Lockable, Task, Wanted, now};
 use super::site::Site;
 use super::{complain, lock, named};
 use crate::error::Error;
@@ -32,7 +32,8 @@ const NEAR_PART: u32 = 20;
 #[derive(clap::Args)]
 #[command(after_help = "\
 A run that failed, or whose host died, counts as the period's run: with --retry it does not, and one
-of the hosts that wait, or the next one that is started, runs the command again.
+of the hosts that wait, or the next one that is started, runs the command again. What a run that
+failed has left running is ended first.
 
 Exit codes: the command's, wherever it ran; 76 if the host that ran it died or lost the lock; 77 if
 there is no mount, no daemon or no quorum.
@@ -80,8 +81,9 @@ fn run_once(args: &Args) -> Result<u8, Error> {
     let agent = Agent::of(&args.site)?;
     let path = named::place(args.at.as_deref(), agent.as_ref(), "once", &args.name)?;
     let wanted = Wanted { paths: vec![path], shared: false, patience: None, agent };
+    let leftovers = |code| if code == 0 { Leftovers::GoOnWithout } else { Leftovers::End };
     let task =
-        Task { command: args.argv.clone(), grace: args.grace, is_inherited: true, is_kept: false };
+        Task { command: args.argv.clone(), grace: args.grace, is_inherited: true, leftovers };
     let mut once = Once { args, zone: TimeZone::system(), running: None };
     Ok(match job::run(&wanted, &task, &mut once)? {
         Ended::With(code) | Ended::Failed(code) => code,

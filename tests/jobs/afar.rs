@@ -2,7 +2,7 @@
 
 use super::support::cluster::{Cluster, quoted};
 use super::support::{KEEPFS, can_mount, eventually, send};
-use super::{SOON, Stubborn, children, ended, is_free, keepfs, shared};
+use super::{SOON, Stubborn, children, ended, is_free, keepfs, play, shared};
 use std::process::Child;
 use std::sync::Arc;
 
@@ -31,6 +31,11 @@ impl Afar {
         let site = self.site.join(" ");
         let k = format!("k() {{ v=$1; shift; {KEEPFS} $v {site} \"$@\"; }}");
         self.cluster.sh(&format!("{k}\n{script}"))
+    }
+
+    /// As [`play`], and `$far` are the options of that host.
+    fn play(&self, script: &str) -> String {
+        play(&self.cluster, &format!("export far='{}'\n{script}", self.site.join(" ")))
     }
 
     fn start(&self, verb: &str, arguments: &[&str]) -> Child {
@@ -223,4 +228,17 @@ fn the_agent_of_a_long_job_does_not_grow() {
     let afar = Afar::new("lasting");
     let grown = afar.sh(&format!("k lock /lasting -- bash -ec '{job}' {}", afar.site[3]));
     assert!(grown.parse::<i32>().unwrap() < 30, "{grown} more mappings");
+}
+
+/// J10.
+#[test]
+fn a_candidate_whose_agent_is_killed_stands_again_with_another() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"job='test -e $t/led || { touch $t/led; exec sleep 100; }'
+        $k elect $far orphan sh -c "$job" & soon test -e $t/led
+        kill -9 $(pgrep -xf "$k agent $far")
+        $k unlock --break $a/elect/orphan; wait $!"#;
+    Afar::new("orphan").play(script);
 }

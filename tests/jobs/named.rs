@@ -1,7 +1,7 @@
 //! `keepfs once` and `keepfs elect`.
 
 use super::support::{can_mount, eventually, send};
-use super::{SOON, children, code, ended, keepfs, shared};
+use super::{SOON, children, code, ended, keepfs, play, shared};
 use std::process::Child;
 
 /// No test sees two of them: until 2069.
@@ -104,4 +104,34 @@ fn the_elected_command_runs_on_one_host_and_then_on_the_next() {
     std::fs::write(&stop, "").unwrap();
     assert_eq!(ended(&mut second).code(), Some(0), "it resigns");
     eventually("nobody leads", SOON, || leader().is_none());
+}
+
+/// J8 and J10.
+#[test]
+fn what_a_failed_run_has_left_is_ended_before_the_next_one_begins() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = shared();
+    for verb in ["elect", "once --per 36500d --retry"] {
+        let script = format!(
+            r#"job='if [ -s $t/worker ]; then test -e /proc/$(cat $t/worker) || echo alone; else
+                trap "" TERM; sleep 30 >&- 2>&- & echo $! >$t/worker; exit 1; fi'
+            $k {verb} workers --grace 0.3 --at $a sh -c "$job" >/dev/null &
+            soon test -s $t/worker
+            $k {verb} workers --at $b sh -c "$job"; wait"#
+        );
+        assert_eq!(play(&cluster, &script), "alone", "{verb}");
+    }
+}
+
+/// J10.
+#[test]
+fn who_is_told_to_end_does_not_stand_again() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"$k elect told --at $a sh -c 'trap "exit 143" TERM; sleep 100 & : >$t/up; wait' &
+        soon test -e $t/up; kill $!; wait $! || echo $?"#;
+    assert_eq!(play(&shared(), script), "143");
 }

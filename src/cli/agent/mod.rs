@@ -139,6 +139,11 @@ impl Agent {
         }
     }
 
+    /// Whether it has ended.
+    pub fn is_gone(&self) -> bool {
+        self.ask::<()>(&Asked::Begin).is_err()
+    }
+
     /// On a channel of its own: others may be waited at.
     pub fn ask<T: DeserializeOwned>(&self, asked: &Asked) -> io::Result<T> {
         self.channel()?.ask(asked)

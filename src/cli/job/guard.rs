@@ -68,7 +68,7 @@ pub fn run(wanted: &Wanted, task: &Task, errand: &mut dyn Errand) -> Result<Ende
         drop(there);
         let keeper = Pid::from_raw(keeper.as_raw()).ok_or_else(|| odd(io::Error::other("fork")))?;
         let watch = Watch { keeper, here, signals, of, deadline, offspring, asked: None };
-        if let Some(ended) = watch.go_on() {
+        if let Some(ended) = watch.go_on(errand) {
             return Ok(ended);
         }
     }
@@ -131,7 +131,7 @@ struct Watch {
 
 impl Watch {
     /// Until the keeper has said its last word. `None`: another file has the name by now.
-    fn go_on(mut self) -> Option<Ended> {
+    fn go_on(mut self, errand: &mut dyn Errand) -> Option<Ended> {
         let (mut granted, mut is_queued) = (None, false);
         loop {
             let left = self.deadline.filter(|_| granted.is_none());
@@ -143,6 +143,10 @@ impl Watch {
                     return Some(self.die_of(signal));
                 }
                 self.asked = Some(signal);
+                // To a service that one says: read your settings again.
+                if signal != Signal::SIGHUP {
+                    errand.dismissed();
+                }
                 if !from_terminal {
                     let _ = self.here.write_all(&[signal as u8]);
                 }

@@ -33,11 +33,19 @@ pub struct Task {
     pub command: Vec<OsString>,
     /// Between SIGTERM and SIGKILL. Who loses the lock has less if the session ends sooner.
     pub grace: Duration,
-    /// Whether what the command leaves running keeps the lock.
-    pub is_kept: bool,
+    /// By the command's exit code.
+    pub leftovers: fn(u8) -> Leftovers,
     /// Whether the command inherits the descriptor: then the lock is held even if the two that look
     /// after it are killed at the same moment.
     pub is_inherited: bool,
+}
+
+/// What becomes of that which a command leaves running.
+pub enum Leftovers {
+    KeepTheLock,
+    GoOnWithout,
+    /// Before the lock passes on.
+    End,
 }
 
 /// What a verb does with the lock, beside running the command.
@@ -54,6 +62,10 @@ pub trait Errand {
         let _ = (file, code);
         Ok(())
     }
+
+    /// The user has asked the command to end, whatever that makes of it. This alone is told in the
+    /// process that the user has started.
+    fn dismissed(&mut self) {}
 }
 
 /// The lock's errand and no other.
@@ -223,10 +235,11 @@ impl Care<'_> {
             }
             match ended {
                 Some(Word::Exited(code)) if !self.left && self.ending.is_none() => {
-                    if !self.task.is_kept {
-                        return Word::Exited(code);
+                    match (self.task.leftovers)(code) {
+                        Leftovers::KeepTheLock => self.stay_behind(code),
+                        Leftovers::GoOnWithout => return Word::Exited(code),
+                        Leftovers::End => self.end_within(self.task.grace),
                     }
-                    self.stay_behind(code);
                 }
                 // What crashed, or was to end, has left nothing that anybody looks after.
                 Some(Word::Killed(_)) => self.end_within(self.task.grace),

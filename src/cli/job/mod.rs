@@ -25,6 +25,6 @@ mod wanted;
 
 pub use grant::{Loss, now};
 pub use guard::{Ended, run};
-pub use keeper::{Errand, Task};
+pub use keeper::{Errand, Leftovers, Task};
 pub use lockable::{EVERYONES, Lockable};
 pub use wanted::Wanted;

@@ -67,6 +67,13 @@ impl Offspring {
     }
 }
 
+/// An agent that is started between two jobs is nobody's child.
+impl Drop for Offspring {
+    fn drop(&mut self) {
+        let _ = set_child_subreaper(None);
+    }
+}
+
 /// One that has ended meanwhile, or runs as another user, is left alone: so is whoever has its
 /// number by now.
 fn send(to: Process, signal: Signal) {
