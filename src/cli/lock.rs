@@ -12,7 +12,10 @@ use crate::limits::SLOTS_MAX;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// What is left of `-w` at least: who does not wait at all has no deadline for the answer.
+const MOMENT: Duration = Duration::from_millis(1);
 
 /// Run a command while holding a lock of the whole cluster.
 ///
@@ -42,7 +45,7 @@ Examples:
 pub struct Args {
     /// The file to lock, in a keepfs mount, made if it is missing; or a lock directory.
     path: PathBuf,
-    /// Share the lock with others who do.
+    /// Share the lock of a file with others who do.
     #[arg(short, long)]
     shared: bool,
     /// Have the lock alone: the default.
@@ -90,44 +93,47 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let agent = match Agent::of(&args.site) {
-        Ok(agent) => agent,
-        Err(error) => {
-            complain(error);
-            return Ok(ExitCode::from(UNAVAILABLE));
-        }
-    };
-    let wanted = Wanted {
-        paths: args.paths(agent.as_ref())?,
-        shared: args.shared,
-        patience: if args.nonblock { Some(Duration::ZERO) } else { args.timeout },
-        agent,
-    };
+    let code = run_locked(args).unwrap_or_else(|error| {
+        complain(error);
+        UNAVAILABLE
+    });
+    Ok(ExitCode::from(code))
+}
+
+fn run_locked(args: &Args) -> Result<u8, Error> {
+    let wanted = args.wanted()?;
     let leftovers = match args.close {
         true => |_| Leftovers::GoOnWithout,
         false => |_| Leftovers::KeepTheLock,
     };
     let task =
         Task { command: args.command(), grace: args.grace, leftovers, is_inherited: !args.close };
-    let code = match job::run(&wanted, &task, &mut ()) {
-        Ok(Ended::With(code) | Ended::Failed(code)) => code,
-        Ok(Ended::Busy) => {
+    Ok(match job::run(&wanted, &task, &mut ())? {
+        Ended::With(code) | Ended::Failed(code) => code,
+        Ended::Busy => {
             complain(held_by(&args.named(), wanted.agent.as_ref()));
             args.conflict_exit_code
         }
-        Ok(Ended::Lost { path, loss, begun }) => {
+        Ended::Lost { path, loss, begun } => {
             complain(lost(&path, loss, begun));
             LOST
         }
-        Err(error) => {
-            complain(error);
-            UNAVAILABLE
-        }
-    };
-    Ok(ExitCode::from(code))
+    })
 }
 
 impl Args {
+    /// The way to the cluster counts as waiting.
+    fn wanted(&self) -> Result<Wanted, Error> {
+        let began = Instant::now();
+        let agent = Agent::within(&self.site, self.timeout.map(|it| it.max(job::ASKING)))?;
+        let paths = self.paths(agent.as_ref())?;
+        let left = self
+            .timeout
+            .map(|timeout| timeout.saturating_sub(began.elapsed()).max(timeout.min(MOMENT)));
+        let patience = if self.nonblock { Some(Duration::ZERO) } else { left };
+        Ok(Wanted { paths, shared: self.shared, patience, agent })
+    }
+
     fn named(&self) -> Vec<PathBuf> {
         std::iter::once(&self.path).chain(&self.any_of).cloned().collect()
     }
@@ -135,22 +141,29 @@ impl Args {
     /// What is to be locked. In a lock directory that is a ticket of our own.
     fn paths(&self, agent: Option<&Agent>) -> Result<Vec<PathBuf>, Error> {
         match (self.slots, agent) {
-            (Some(slots), None) => role::make_lock(&self.path, slots)?,
+            (Some(slots), None) => {
+                job::mount_of(&mounts::absolute(&self.path)?)?;
+                role::make_lock(&self.path, slots)?;
+            }
             (Some(slots), Some(agent)) => agent
                 .ask(&Asked::MakeLock { path: self.path.clone(), slots })
                 .map_err(|error| role::explain(&self.path, error))?,
             (None, _) => {}
         }
-        let has_tickets = |path: &PathBuf| match agent {
+        let has_tickets = |path: &Path| match agent {
             None => role::has_tickets(path),
-            Some(agent) => agent.ask(&Asked::HasTickets { path: path.clone() }).unwrap_or(false),
+            Some(agent) => agent.ask(&Asked::HasTickets { path: path.into() }).unwrap_or(false),
         };
         let ticket = format!("{}.{}", config::host_name(), std::process::id());
         let locked = |path: PathBuf| match has_tickets(&path) {
             true => path.join(&ticket),
             false => path,
         };
-        Ok(self.named().into_iter().map(locked).collect())
+        let paths: Vec<PathBuf> = self.named().into_iter().map(locked).collect();
+        if self.shared && paths.iter().filter_map(|path| path.parent()).any(has_tickets) {
+            complain("-s shares nothing in a lock directory: each holder takes one of its slots");
+        }
+        Ok(paths)
     }
 
     fn command(&self) -> Vec<OsString> {

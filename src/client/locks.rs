@@ -265,7 +265,17 @@ impl Locks {
         let is_over = |it: &mut Waiting| !it.goes_on(&self.files.cluster.tree());
         let over: Vec<Waiting> = self.waiting.lock().extract_if(.., is_over).collect();
         for Waiting { place, then, .. } in over {
-            then(self.token(place.owner).map(drop).ok_or_else(|| failed(Failure::SessionLost)));
+            then(self.token(place.owner).map(drop).ok_or_else(|| self.why_gone(place)));
+        }
+    }
+
+    /// A ticket that goes while its session lives was removed.
+    fn why_gone(&self, place: Place) -> io::Error {
+        let tree = self.files.cluster.tree();
+        let is_gone = place.ticket.is_some_and(|ticket| tree.ticket(ticket).is_none());
+        match is_gone && tree.client_of(place.session).is_some() {
+            true => io::Error::from_raw_os_error(libc::ECANCELED),
+            false => failed(Failure::SessionLost),
         }
     }
 

@@ -242,3 +242,49 @@ fn a_candidate_whose_agent_is_killed_stands_again_with_another() {
         $k unlock --break $a/elect/orphan; wait $!"#;
     Afar::new("orphan").play(script);
 }
+
+/// J6.
+#[test]
+fn of_several_locks_one_is_held_and_who_waits_has_the_first_that_is_free() {
+    if !can_mount() {
+        return;
+    }
+    let afar = Afar::new("any");
+    for (at, make) in [("/any-file", "touch"), ("/lock/any", "mkdir")] {
+        let script = format!(
+            r#"{make} $a{at}1 $a{at}2
+            job='echo $KEEPFS_LOCK $KEEPFS_TOKEN >$t/$0; exec sleep 100'
+            $k lock $a{at}1 --any-of $a{at}2 -- sh -c "$job" one & soon test -s $t/one
+            $k lock $far -n {at}1 --any-of {at}2 -- sh -c "$job" two & two=$!; soon test -s $t/two
+            $k lock $b{at}1 --any-of $b{at}2 -- sh -c "$job" three & three=$!; queued {at} 4
+            $k lock $far {at}1 --any-of {at}2 -- sh -c "$job" four & queued {at} 6
+            kill $two; soon grep '{at}2.* [0-9]' $t/three; queued {at} 4
+            kill $three; soon grep '{at}2.* [0-9]' $t/four; queued {at} 2"#
+        );
+        afar.play(&script);
+    }
+}
+
+/// T3.
+#[test]
+fn who_waits_without_a_mount_gives_up_when_its_ticket_is_removed() {
+    if !can_mount() {
+        return;
+    }
+    let script = "mkdir $a/lock/cancel; touch $a/lock/cancel/first
+        $k lock $far /lock/cancel/me true 2>&1 & soon rm $a/lock/cancel/me; wait $! || echo $?";
+    let said = Afar::new("cancel").play(script);
+    assert!(said.contains("canceled") && said.ends_with("77"), "{said}");
+}
+
+/// J6.
+#[test]
+fn the_way_to_a_dead_cluster_counts_as_waiting() {
+    if !can_mount() {
+        return;
+    }
+    let script = "KEEPFS_OP_TIMEOUT=15s $k lock --cluster 127.0.0.1:1 --state ${far##* } \\
+        -w 1 /f true 2>&1 || echo $?";
+    let said = Afar::new("impatient").play(script);
+    assert!(said.ends_with("does not answer in time\n77"), "{said}");
+}

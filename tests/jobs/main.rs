@@ -208,7 +208,11 @@ fn options_and_exit_codes_are_flocks_and_those_that_are_said() {
     check(&["lock", "$a/j4", "/dev/null"], 126);
     check(&["lock", "/dev/null", "true"], 77);
     check(&["lock", "$a", "true"], 77);
+    check(&["lock", "$a/../outside", "--slots", "2", "true"], 77);
+    assert!(!cluster.dir.path().join("outside").exists());
+    check(&["lock", "$a/j4", "--slots", "2", "true"], 77);
     cluster.sh("mkdir $a/lock/queue");
+    assert!(play(&cluster, "$k lock -s $a/lock/queue true 2>&1").contains("shares nothing"));
     check(&["lock", "$a/lock/queue/x", "true"], 0);
     check(&["lock", "$a/lock/queue", "-w", "50", "-c", "test $(ls $a/lock/queue | wc -l) = 1"], 0);
     eventually("no ticket is left", SOON, || cluster.sh("ls $a/lock/queue").is_empty());

@@ -26,6 +26,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What an agent does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -110,11 +111,16 @@ pub struct Agent {
 impl Agent {
     /// One for the cluster that is meant; `None`: a mount is.
     pub fn of(site: &Site) -> Result<Option<Agent>, Error> {
-        site.is_remote().then(|| Agent::start(site)).transpose()
+        Agent::within(site, None)
+    }
+
+    /// The same, if the cluster is reached in that time.
+    pub fn within(site: &Site, patience: Option<Duration>) -> Result<Option<Agent>, Error> {
+        site.is_remote().then(|| Agent::start(site, patience)).transpose()
     }
 
     /// Starts one, and waits until it can speak to the cluster.
-    fn start(site: &Site) -> Result<Agent, Error> {
+    fn start(site: &Site, patience: Option<Duration>) -> Result<Agent, Error> {
         let odd = |error: io::Error| Error::Other(format!("cannot start an agent: {error}"));
         let (here, there) = UnixStream::pair().map_err(odd)?;
         let program = std::env::current_exe().map_err(odd)?;
@@ -128,6 +134,7 @@ impl Agent {
         }
         let agent = Agent { door: Arc::new(here.into()) };
         let channel = agent.channel().map_err(odd)?;
+        channel.stream.set_read_timeout(patience).map_err(odd)?;
         match channel.converse(&Asked::Begin) {
             Ok(Ok(_)) => Ok(agent),
             Ok(Err(problem)) => Err(Error::Other(
@@ -135,6 +142,9 @@ impl Agent {
                     .text
                     .unwrap_or_else(|| io::Error::from_raw_os_error(problem.errno).to_string()),
             )),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                Err(Error::Other("the cluster does not answer in time".into()))
+            }
             Err(error) => Err(odd(error)),
         }
     }

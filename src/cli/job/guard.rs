@@ -26,7 +26,7 @@ const SIGNALS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, S
 /// Between two looks at what has to end.
 const PAUSE: Duration = Duration::from_millis(20);
 /// To find out whether the lock is free: a free one is had however short the patience is.
-const ASKING: Duration = Duration::from_secs(5);
+pub const ASKING: Duration = Duration::from_secs(5);
 /// For a keeper to leave the queue. It cannot while the daemon stands still.
 const FAREWELL: Duration = Duration::from_secs(1);
 

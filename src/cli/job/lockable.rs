@@ -53,13 +53,7 @@ impl Lockable {
             return Ok(Lockable { path: path.to_owned(), door });
         }
         let path = mounts::absolute(path)?;
-        let mut mounted = mounts::all().into_iter().filter(|mount| path.starts_with(mount));
-        let mount = mounted.next_back().ok_or_else(|| {
-            Error::Other(format!(
-                "{} is in no keepfs mount; flock(1) locks it here, and --cluster does without one",
-                path.display()
-            ))
-        })?;
+        let mount = mount_of(&path)?;
         let is_ticket = path.parent().is_some_and(role::has_tickets);
         if !is_ticket && fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
             return Err(Error::Other(format!(
@@ -210,6 +204,16 @@ impl Lockable {
             Door::Mounted { .. } => Err(ErrorKind::Unsupported.into()),
         }
     }
+}
+
+/// The mount that an absolute path lies in.
+pub fn mount_of(path: &Path) -> Result<PathBuf, Error> {
+    mounts::around(path).ok_or_else(|| {
+        Error::Other(format!(
+            "{} is in no keepfs mount; flock(1) locks it here, and --cluster does without one",
+            path.display()
+        ))
+    })
 }
 
 /// Of a command line, for those who look who has the lock.

@@ -24,7 +24,7 @@ mod talk;
 mod wanted;
 
 pub use grant::{Loss, now};
-pub use guard::{Ended, run};
+pub use guard::{ASKING, Ended, run};
 pub use keeper::{Errand, Leftovers, Task};
-pub use lockable::{EVERYONES, Lockable};
+pub use lockable::{EVERYONES, Lockable, mount_of};
 pub use wanted::Wanted;

@@ -47,7 +47,11 @@ impl Wanted {
         if self.patience.is_some() && !(waits && of[0].is_ticket()) || of.len() > 1 {
             for (index, lockable) in of.iter().enumerate() {
                 match self.lock(lockable, false) {
-                    Ok(()) => return Ok(index),
+                    Ok(()) => {
+                        // A ticket has had its place since it was opened.
+                        of[index + 1..].iter().for_each(Lockable::unlock);
+                        return Ok(index);
+                    }
                     Err(Errno::WOULDBLOCK) => {}
                     Err(error) => return Err(Denied::Failed(error)),
                 }
