@@ -3,25 +3,20 @@
 mod period;
 mod record;
 
-use super::agent::Agent;
+use super::agent::{Agent, Asked};
 use super::job::status::{LOST, UNAVAILABLE};
 use super::job::{self, Ended, Errand, Leftovers, Lockable, Task, Wanted, now};
 use super::site::Site;
-use super::{complain, lock, named};
+use super::{complain, lock, mounts, named};
 use crate::error::Error;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use period::Period;
 use record::{Records, Run};
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
-
-/// A host whose clock is a little ahead of the cluster's starts a job just before its time. Such a
-/// one waits for the next period if that is so near, and no further than a part of a period.
-const NEAR: Duration = Duration::from_secs(5);
-const NEAR_PART: u32 = 20;
 
 /// Run a command once in each period, on one host of the whole cluster.
 ///
@@ -78,13 +73,15 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 }
 
 fn run_once(args: &Args) -> Result<u8, Error> {
+    let asked = now();
     let agent = Agent::of(&args.site)?;
     let path = named::place(args.at.as_deref(), agent.as_ref(), "once", &args.name)?;
+    check_place(&path, agent.as_ref())?;
     let wanted = Wanted { paths: vec![path], shared: false, patience: None, agent };
     let leftovers = |code| if code == 0 { Leftovers::GoOnWithout } else { Leftovers::End };
     let task =
         Task { command: args.argv.clone(), grace: args.grace, is_inherited: true, leftovers };
-    let mut once = Once { args, zone: TimeZone::system(), running: None };
+    let mut once = Once { args, zone: TimeZone::system(), asked, running: None };
     Ok(match job::run(&wanted, &task, &mut once)? {
         Ended::With(code) | Ended::Failed(code) => code,
         Ended::Busy => UNAVAILABLE,
@@ -95,10 +92,28 @@ fn run_once(args: &Args) -> Result<u8, Error> {
     })
 }
 
+/// Refuses a directory in which the record would not be found again.
+fn check_place(path: &Path, agent: Option<&Agent>) -> Result<(), Error> {
+    let around = path.parent().unwrap_or(path);
+    let role = match agent {
+        Some(agent) => agent.ask(&Asked::Role { path: around.into() }),
+        None => mounts::xattr(around, c"user.keepfs.role"),
+    };
+    match role.as_deref() {
+        Ok(role @ ("lock" | "barrier" | "ephemeral" | "sequential")) => Err(Error::Other(format!(
+            "{} has the role {role}, and would forget that the job has run; name a file elsewhere",
+            around.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// What is done with the lock of the job's file.
 struct Once<'a> {
     args: &'a Args,
     zone: TimeZone,
+    /// When this was started, by this host's clock.
+    asked: Duration,
     running: Option<Running>,
 }
 
@@ -113,24 +128,28 @@ impl Errand for Once<'_> {
     fn begin(&mut self, file: &Lockable, _: u64) -> Result<Option<u8>, Error> {
         file.check_owner()?;
         loop {
-            let time = file.touch()?;
-            let (first, next) = self.args.per.around(time, &self.zone)?;
+            let (waited, time) = (now() - self.asked, file.touch()?);
             let mut records = Records::parse(&file.read()?);
-            let last = records.last_between(first, next).cloned();
-            if let Some(last) = last.filter(|last| last.code == Some(0) || !self.args.retry) {
-                let (left, whole) = (between(time, next), between(first, next));
-                if left > NEAR.min(whole / NEAR_PART) {
-                    self.say(format_args!("not run again: {}", self.told(&last)));
+            // A run that was waited for may have lasted into the next period.
+            for moment in [time.checked_sub(waited).unwrap_or(time), time] {
+                let (first, next) = self.args.per.meant_at(moment, &self.zone)?;
+                let last = records.last_between(first, next);
+                if let Some(last) = last.filter(|last| last.code == Some(0) || !self.args.retry) {
+                    self.say(format_args!("not run again: {}", self.told(last)));
                     return Ok(Some(last.code.unwrap_or(LOST)));
                 }
-                std::thread::sleep(left);
+            }
+            let (first, _) = self.args.per.meant_at(time, &self.zone)?;
+            if time < first {
+                std::thread::sleep(between(time, first));
                 continue;
             }
-            let (host, _) = named::holder(file);
-            let run = Run { started: time, host, ended: None, code: None };
+            let ((host, _), started) = (named::holder(file), record::seconds(time).max(first));
+            let run = Run { started, host, ended: None, code: None };
             records.add(run.clone());
             file.write(&records.text())?;
-            self.running = Some(Running { records, run, began: now() });
+            let began = now().saturating_sub(between(started, time));
+            self.running = Some(Running { records, run, began });
             return Ok(None);
         }
     }

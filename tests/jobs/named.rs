@@ -1,6 +1,6 @@
 //! `keepfs once` and `keepfs elect`.
 
-use super::support::{can_mount, eventually, send};
+use super::support::{can_mount, eventually, has_programs, send};
 use super::{SOON, children, code, ended, keepfs, play, shared};
 use std::process::Child;
 
@@ -134,4 +134,44 @@ fn who_is_told_to_end_does_not_stand_again() {
     let script = r#"$k elect told --at $a sh -c 'trap "exit 143" TERM; sleep 100 & : >$t/up; wait' &
         soon test -e $t/up; kill $!; wait $! || echo $?"#;
     assert_eq!(play(&shared(), script), "143");
+}
+
+/// J7. The first period of all, which began in 1970, ends when the test says so.
+#[test]
+fn hosts_that_start_a_job_at_the_turn_of_a_period_run_it_once() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"per=$(($(date +%s) + 3))500ms
+        for at in $a $b; do $k once turn --per $per --at $at echo ran & done; wait
+        $k once turn --per $per --at $c echo again"#;
+    assert_eq!(play(&shared(), script), "ran");
+}
+
+/// J7.
+#[test]
+fn who_waits_into_the_next_period_leaves_that_to_who_is_started_in_it() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"export turn=$(($(date +%s) + 15))
+        job='echo long; until [ $(date +%s) -gt $turn ]; do sleep 0.2; done'
+        for at in $a $b; do $k once long --per ${turn}s --at $at sh -c "$job" & done; wait
+        $k once long --per ${turn}s --at $c echo next"#;
+    assert_eq!(play(&shared(), script), "long\nnext");
+}
+
+/// J7.
+#[test]
+fn neither_a_wrong_clock_nor_a_directory_that_forgets_makes_a_second_run() {
+    if !can_mount() || !has_programs(&["faketime"]) {
+        return;
+    }
+    let script = "$k once skewed --per 36500d --at $a echo ran
+        DONT_FAKE_MONOTONIC=1 faketime -f +100y $k once skewed --per 36500d --at $b echo again
+        for role in lock ephemeral; do
+            mkdir $a/once-$role; $k role $a/once-$role $role
+            $k once $a/once-$role/job --per day echo forgotten || echo $?
+        done";
+    assert_eq!(play(&shared(), script), "ran\n77\n77");
 }

@@ -72,6 +72,10 @@ pub enum Asked {
     HasTickets {
         path: PathBuf,
     },
+    /// That of a directory, by its name.
+    Role {
+        path: PathBuf,
+    },
     /// A lock directory.
     MakeLock {
         path: PathBuf,

@@ -7,6 +7,11 @@ use jiff::{SignedDuration, Timestamp, ToSpan, Zoned};
 use std::str::FromStr;
 use std::time::Duration;
 
+/// A host whose clock is a little ahead of the cluster's starts a job just before its time. Such a
+/// one means the next period if that is so near, and no further than a part of a period.
+const NEAR: SignedDuration = SignedDuration::from_secs(5);
+const NEAR_PART: i32 = 20;
+
 /// In which something happens once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Period {
@@ -35,8 +40,19 @@ impl FromStr for Period {
 }
 
 impl Period {
+    /// Where the period begins that is meant by who asks at `time`, and the next one.
+    pub fn meant_at(
+        self,
+        time: Timestamp,
+        zone: &TimeZone,
+    ) -> Result<(Timestamp, Timestamp), Error> {
+        let (first, next) = self.around(time, zone)?;
+        let is_near = next.duration_since(time) <= NEAR.min(next.duration_since(first) / NEAR_PART);
+        if is_near { self.around(next, zone) } else { Ok((first, next)) }
+    }
+
     /// Where the period that `time` is in begins, and the next one.
-    pub fn around(self, time: Timestamp, zone: &TimeZone) -> Result<(Timestamp, Timestamp), Error> {
+    fn around(self, time: Timestamp, zone: &TimeZone) -> Result<(Timestamp, Timestamp), Error> {
         self.bounds(time, zone).map_err(|error| Error::Other(format!("no such period: {error}")))
     }
 

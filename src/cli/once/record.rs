@@ -16,6 +16,7 @@ const RUNS_MAX: usize = 400;
 /// One run of the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
+    /// In whole seconds, unless that would be before its period.
     pub started: Timestamp,
     /// As the cluster calls it.
     pub host: String,
@@ -43,7 +44,7 @@ impl Run {
 
     fn line(&self) -> String {
         let host = self.host.replace(|c: char| c.is_ascii_whitespace() || c.is_control(), "_");
-        let mut line = format!("started={} host={host}", seconds(self.started));
+        let mut line = format!("started={} host={host}", self.started);
         if let (Some(ended), Some(code)) = (self.ended, self.code) {
             line.push_str(&format!(" ended={} code={code}", seconds(ended)));
         }
@@ -52,7 +53,7 @@ impl Run {
 }
 
 /// Without fractions.
-fn seconds(time: Timestamp) -> Timestamp {
+pub fn seconds(time: Timestamp) -> Timestamp {
     Timestamp::from_second(time.as_second()).unwrap_or(time)
 }
 
