@@ -54,7 +54,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let place = |agent: Option<Agent>| {
         let path = named::place(args.at.as_deref(), agent.as_ref(), "elect", &args.name)?;
-        Ok(Wanted { paths: vec![path], shared: false, patience: None, agent })
+        Ok(Wanted { paths: vec![path], shared: false, is_own: true, patience: None, agent })
     };
     let mut wanted = match Agent::of(&args.site).and_then(place) {
         Ok(wanted) => wanted,

@@ -131,7 +131,7 @@ impl Args {
             .timeout
             .map(|timeout| timeout.saturating_sub(began.elapsed()).max(timeout.min(MOMENT)));
         let patience = if self.nonblock { Some(Duration::ZERO) } else { left };
-        Ok(Wanted { paths, shared: self.shared, patience, agent })
+        Ok(Wanted { paths, shared: self.shared, is_own: false, patience, agent })
     }
 
     fn named(&self) -> Vec<PathBuf> {

@@ -77,7 +77,7 @@ fn run_once(args: &Args) -> Result<u8, Error> {
     let agent = Agent::of(&args.site)?;
     let path = named::place(args.at.as_deref(), agent.as_ref(), "once", &args.name)?;
     check_place(&path, agent.as_ref())?;
-    let wanted = Wanted { paths: vec![path], shared: false, patience: None, agent };
+    let wanted = Wanted { paths: vec![path], shared: false, is_own: true, patience: None, agent };
     let leftovers = |code| if code == 0 { Leftovers::GoOnWithout } else { Leftovers::End };
     let task =
         Task { command: args.argv.clone(), grace: args.grace, is_inherited: true, leftovers };

@@ -99,6 +99,11 @@ impl Files {
     /// # Errors
     /// EISDIR, EINVAL: it is no file, and no mount would see its lock.
     pub fn target(&self, path: &Path) -> io::Result<Target> {
+        self.target_with(path, 0o666)
+    }
+
+    /// The same, and a file that is made has this mode, less the umask.
+    pub fn target_with(&self, path: &Path, mode: u32) -> io::Result<Target> {
         loop {
             let (spot, was, role) = self.spot(path)?;
             let ino = match was {
@@ -111,7 +116,7 @@ impl Files {
                 // It would get another name each time.
                 None if role == Role::Sequential => Err(refused(Refusal::NotFound)),
                 None => {
-                    let mode = 0o666 & !self.owner.umask;
+                    let mode = mode & !self.owner.umask;
                     self.make(spot.parent, spot.name, NewNode::File, mode).map(|(ino, _)| ino)
                 }
             };

@@ -175,3 +175,19 @@ fn neither_a_wrong_clock_nor_a_directory_that_forgets_makes_a_second_run() {
         done";
     assert_eq!(play(&shared(), script), "ran\n77\n77");
 }
+
+/// J9 and L11.
+#[test]
+fn nobody_holds_up_somebody_elses_job() {
+    if !can_mount() || !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let script = r#"chmod 711 $a/..; umask 022
+        nobody='setpriv --reuid=65534 --regid=65534 --clear-groups'
+        $k once pay --per day --at $a true
+        $nobody grep -c code=0 $b/once/pay
+        $nobody flock -s $b/once/pay echo held || echo refused
+        $nobody flock -F $b/once/taken sleep 100 & queued /once/taken 1
+        $k once taken --per day --at $a true || echo $?"#;
+    assert_eq!(play(&shared(), script), "1\nrefused\n77");
+}

@@ -76,6 +76,11 @@ pub enum Asked {
     Role {
         path: PathBuf,
     },
+    /// A file to lock, if it is missing.
+    MakeFile {
+        path: PathBuf,
+        mode: u32,
+    },
     /// A lock directory.
     MakeLock {
         path: PathBuf,

@@ -164,6 +164,7 @@ impl Server {
             Asked::Unlock => json!(self.locks.unlock(owner)),
             Asked::HasTickets { path } => json!(files.look(&path, true)?.role.has_tickets()),
             Asked::Role { path } => json!(files.look(&path, true)?.role.name()),
+            Asked::MakeFile { path, mode } => json!(files.target_with(&path, mode).map(drop)?),
             Asked::MakeLock { path, slots } => json!(files.make_lock(&path, slots)?),
             Asked::MakeShared { path } => json!(files.make_directory(&path, 0o1777)?),
             Asked::Begin | Asked::Lock { .. } | Asked::IsThere { .. } => Value::Null,

@@ -22,6 +22,8 @@ use std::sync::Arc;
 
 /// As `/tmp`: everyone may have files there, and remove their own.
 pub const EVERYONES: u32 = 0o1777;
+/// Sticky: who may only read such a file cannot lock it.
+const OF_A_JOB: u32 = 0o1666;
 
 /// Its lock belongs to all processes that have the same descriptor.
 #[derive(Clone)]
@@ -47,6 +49,24 @@ impl Lockable {
     /// Opens the file, made if it is missing. Reading is enough, as for flock(1); and such a
     /// descriptor is closed without the daemon, be it by a process that is killed.
     pub fn open(path: &Path, agent: Option<&Agent>) -> Result<Lockable, Error> {
+        Lockable::open_with(path, agent, 0o666)
+    }
+
+    /// The same for the file of a named job, for which no other user shall make us wait.
+    pub fn open_own(path: &Path, agent: Option<&Agent>) -> Result<Lockable, Error> {
+        if let Some(agent) = agent {
+            let made = agent.ask(&Asked::MakeFile { path: path.into(), mode: OF_A_JOB });
+            let () = made.map_err(Error::file("create", path))?;
+        }
+        let file = Lockable::open_with(path, agent, OF_A_JOB)?;
+        // A ticket without a mount is not there before it is queued for.
+        if agent.is_none() || file.read().is_ok() {
+            file.check_owner()?;
+        }
+        Ok(file)
+    }
+
+    fn open_with(path: &Path, agent: Option<&Agent>, mode: u32) -> Result<Lockable, Error> {
         if let Some(agent) = agent {
             let channel = agent.channel().map_err(Error::file("open", path))?;
             let door = Door::Remote { channel: Arc::new(channel) };
@@ -61,7 +81,7 @@ impl Lockable {
                 path.display()
             )));
         }
-        let file = File::options().read(true).custom_flags(libc::O_CREAT).open(&path);
+        let file = File::options().read(true).custom_flags(libc::O_CREAT).mode(mode).open(&path);
         let file = file.map_err(Error::file("open", &path))?;
         Ok(Lockable { path, door: Door::Mounted { mount, file: Arc::new(file), is_ticket } })
     }
@@ -175,8 +195,8 @@ impl Lockable {
     }
 
     /// Refuses the file of a job that somebody else has made where everyone may have jobs: its
-    /// owner could say that ours is done. To be asked under its lock; nobody else can replace it
-    /// from then on.
+    /// owner could say that ours is done. To be asked under its lock too; nobody else can replace
+    /// it from then on.
     pub fn check_owner(&self) -> Result<(), Error> {
         let found = match &self.door {
             Door::Mounted { .. } => owner(&self.path),

@@ -18,6 +18,8 @@ pub struct Wanted {
     /// Any one of them will do.
     pub paths: Vec<PathBuf>,
     pub shared: bool,
+    /// It is the file of a named job.
+    pub is_own: bool,
     /// For how long; `None`: for ever. With nothing, it is not queued for.
     pub patience: Option<Duration>,
     /// Who speaks to the cluster, if the paths are in no mount.
@@ -36,7 +38,8 @@ pub enum Denied {
 impl Wanted {
     /// Opens the files, made if they are missing.
     pub fn open(&self) -> Result<Vec<Lockable>, Error> {
-        self.paths.iter().map(|path| Lockable::open(path, self.agent.as_ref())).collect()
+        let open = if self.is_own { Lockable::open_own } else { Lockable::open };
+        self.paths.iter().map(|path| open(path, self.agent.as_ref())).collect()
     }
 
     /// Takes one of the locks; which one it is. Calls `queued` before it waits for one. Not to be

@@ -128,12 +128,22 @@ impl Mount {
             };
         }
         let Some(mode) = mode else { return self.unlock(&range, reply) };
+        if !self.may_lock(caller, range.ino) {
+            return reply.error(Errno::EPERM);
+        }
         let mount = Arc::clone(self);
         let given_back = move |result: Result<(), Failure>| match result {
             Ok(()) | Err(Failure::Refused(_)) => mount.lock(caller, range, mode, sleep, reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
         };
         self.waiting.releases.after(range.key(), Box::new(given_back));
+    }
+
+    /// The lock of a sticky file is not for those who may only read it.
+    fn may_lock(&self, caller: Caller, ino: Ino) -> bool {
+        let file = self.cluster.tree().attributes(ino);
+        let sticky = file.filter(|file| file.mode & libc::S_ISVTX != 0);
+        sticky.is_none_or(|file| caller.plainly_may(&self.view.shown(file), libc::O_WRONLY))
     }
 
     /// FLUSH: a process closed a descriptor, which ends all its `fcntl` locks on that file. `then`
