@@ -347,3 +347,22 @@ fn closing_without_a_quorum_gives_the_lock_back_later() {
     cluster.replicas[1].signal(libc::SIGCONT);
     cluster.sh("flock -w 20 $b/f true");
 }
+
+/// L10.
+#[test]
+fn neither_a_byte_of_the_lock_nor_many_names_open_a_fence() {
+    if !can_mount() || !has_programs(&["setfattr", "python3"]) {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let script = r#"cd $a; mkdir conf; touch db f
+        for i in $(seq 70); do ln f before$i; done; ln f conf/f
+        for i in $(seq 70); do ln f after$i; done
+        setfattr -n user.keepfs.fence -v /db conf
+        echo x >>f || echo refused
+        for bytes in 1 0; do
+            python3 -c "import fcntl, os; db = open('db', 'a'); \
+                fcntl.lockf(db, fcntl.LOCK_EX, $bytes); os.mkdir('conf/$bytes')" || true
+        done; ls conf"#;
+    assert_eq!(cluster.sh(script), "refused\n0\nf");
+}

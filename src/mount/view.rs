@@ -68,7 +68,19 @@ impl View {
 
     /// The path from what is mounted; `None`: it lies outside, or has no name.
     pub fn path(&self, ino: Ino, tree: &Tree) -> Option<Vec<u8>> {
-        let path = tree.path(ino)?;
+        self.inner(tree.path(ino)?, tree)
+    }
+
+    /// What the tree calls a path from what is mounted; `None`: that has no name any more.
+    pub fn outer(&self, path: &[u8], tree: &Tree) -> Option<Vec<u8>> {
+        match self.root {
+            Ino::ROOT => Some(path.to_vec()),
+            root => Some([&tree.path(root)?, path].concat()),
+        }
+    }
+
+    /// What a path of the tree is called here; `None`: it lies outside.
+    pub fn inner(&self, path: Vec<u8>, tree: &Tree) -> Option<Vec<u8>> {
         if self.root == Ino::ROOT {
             return Some(path);
         }

@@ -2,14 +2,11 @@
 //! a directory is the lock's path; it holds for that inode, its name, and all that is below.
 
 use super::edit::Edit;
-use super::{Command, Ino, Refusal, Reply, SessionId, Tree};
-use crate::limits::{DEPTH_MAX, XATTR_VALUE_BYTES_MAX};
+use super::{Command, Ino, OBSERVER_PREFIX, Refusal, Reply, SessionId, Tree};
+use crate::limits::XATTR_VALUE_BYTES_MAX;
 use std::collections::BTreeSet;
 
 pub(super) const FENCE_XATTR: &[u8] = b"user.keepfs.fence";
-
-/// Of the names of one file, so many are looked at.
-const NAMES_MAX: usize = 64;
 
 impl Edit<'_> {
     /// Whether the session that proposes `command` holds the locks that it takes. Locks themselves
@@ -113,13 +110,14 @@ impl Tree {
         if is_lock || self.locks.ticket(ino).is_some() {
             return true;
         }
+        let is_ours = |holder| self.are_one_host(session, holder);
         let (mut around, mut seen) = (vec![ino], BTreeSet::new());
         while let Some(at) = around.pop() {
-            if seen.len() > DEPTH_MAX || !seen.insert(at) {
+            if !seen.insert(at) {
                 continue;
             }
             if let Some(path) = self.fence(at)
-                && !self.at_path(path).is_some_and(|lock| self.locks.is_held_by(lock, session))
+                && !self.at_path(path).is_some_and(|lock| self.locks.is_held_by(lock, is_ours))
             {
                 return false;
             }
@@ -128,9 +126,19 @@ impl Tree {
         true
     }
 
+    /// The processes of a mount have one session. Without a mount each has its own, and what they
+    /// have in common is their certificate.
+    fn are_one_host(&self, one: SessionId, other: SessionId) -> bool {
+        let certificate = |session| {
+            let (host, client) = self.client_of(session)?;
+            Some((host, client.strip_prefix(OBSERVER_PREFIX)?.split(|it| *it == b'.').next()))
+        };
+        one == other || certificate(one).is_some_and(|ours| certificate(other) == Some(ours))
+    }
+
     /// The directories in which an inode has its names.
     pub(super) fn parents(&self, ino: Ino) -> impl Iterator<Item = Ino> {
         let homes = self.inodes.get(ino).into_iter().flat_map(|inode| inode.homes());
-        homes.take(NAMES_MAX).filter_map(|home| home.parent())
+        homes.filter_map(|home| home.parent())
     }
 }

@@ -288,3 +288,19 @@ fn the_way_to_a_dead_cluster_counts_as_waiting() {
     let said = Afar::new("impatient").play(script);
     assert!(said.ends_with("does not answer in time\n77"), "{said}");
 }
+
+/// L10.
+#[test]
+fn a_job_without_a_mount_writes_behind_its_fence_and_no_other_host_does() {
+    if !can_mount() {
+        return;
+    }
+    let other = Afar::new("fenced-out");
+    let script = format!(
+        "touch $a/fence $a/fenced; setfattr -n user.keepfs.fence -v /fence $a/fenced
+        $k lock $far /fence sh -ec 'echo in | $k put $far /fenced; ! echo out | $k put {} /fenced'
+        echo late | $k put $far /fenced || cat $a/fenced",
+        other.site.join(" ")
+    );
+    assert_eq!(Afar::new("fenced-in").play(&script), "in");
+}

@@ -6,6 +6,7 @@ mod support;
 mod afar;
 mod broken;
 mod named;
+mod parts;
 mod stopping;
 mod watching;
 

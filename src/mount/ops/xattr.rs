@@ -15,14 +15,9 @@ use super::control::is_made_up;
 /// along.
 const VIRTUAL: &[u8] = b"user.keepfs.";
 const ROLE: &[u8] = b"user.keepfs.role";
-const SETTABLE: [&[u8]; 6] = [
-    ROLE,
-    SQUASH_XATTR,
-    b"user.keepfs.fence",
-    b"user.keepfs.slots",
-    b"user.keepfs.bind",
-    b"user.keepfs.lease",
-];
+const FENCE: &[u8] = b"user.keepfs.fence";
+const SETTABLE: [&[u8]; 6] =
+    [ROLE, SQUASH_XATTR, FENCE, b"user.keepfs.slots", b"user.keepfs.bind", b"user.keepfs.lease"];
 
 impl Mount {
     pub fn setxattr(
@@ -47,6 +42,11 @@ impl Mount {
         if self.is_unprotected(caller, ino, None, session) {
             return reply.error(Errno::EIO);
         }
+        let value = match (name, value) {
+            (FENCE, [b'/', ..]) => self.view.outer(value, &self.cluster.tree()),
+            _ => Some(value.to_vec()),
+        };
+        let Some(value) = value else { return reply.error(Errno::ENOENT) };
         let command = Command::SetXattr { ino, name: name.into(), value: value.into(), how };
         self.submit_for(caller, session, command, reply);
     }
@@ -124,7 +124,10 @@ impl Mount {
         };
         let attributes = tree.attributes(ino).ok_or(Errno::ESTALE)?;
         let value = match virtual_name {
-            b"fence" => tree.fence(ino).map(Into::into),
+            b"fence" => {
+                let path = tree.fence(ino).ok_or(Errno::ENODATA)?;
+                return self.view.inner(path.to_vec(), &tree).ok_or(Errno::EXDEV);
+            }
             b"created" => self.handles.created_name(ino).or_else(|| tree.last_created(ino)),
             _ => virtual_value(&tree, &attributes, virtual_name)
                 .map(|value| value.into_bytes().into()),

@@ -102,6 +102,12 @@ impl TicketQueue {
         self.tickets.from(sequence.saturating_add(1))
     }
 
+    /// The sessions of those that hold.
+    pub fn holders(&self) -> impl Iterator<Item = SessionId> {
+        let let_in = self.after(0).take_while(|(sequence, _)| *sequence <= self.last_granted);
+        let_in.filter_map(|(_, ticket)| ticket.token.map(|_| ticket.session))
+    }
+
     pub fn get(&self, sequence: u64) -> Option<&Ticket> {
         self.tickets.get(sequence)
     }

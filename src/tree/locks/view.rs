@@ -50,21 +50,18 @@ impl LockTable {
         Some(self.ranges.get(ino)?.held_by(owner).next()?.token)
     }
 
-    /// Whether a session has the lock: some of a file's ranges, exclusively; a slot of a `lock`
+    /// Whether such a session has the lock: all of a file, exclusively; a slot of a `lock`
     /// directory; or this ticket, if it holds.
-    pub fn is_held_by(&self, ino: Ino, session: SessionId) -> bool {
-        let holds = |held: &Held| {
-            held.request.by.session == session && held.request.mode == LockMode::Exclusive
-        };
-        let in_ranges = self.ranges.get(ino).is_some_and(|queue| queue.held().any(holds));
-        // Of the tickets of one session, the first is granted first.
-        let first = || {
-            let ((of, at, sequence), ()) = self.owned.from((session, ino, 0)).next()?;
-            let queue = self.directories.get(ino).filter(|_| (of, at) == (session, ino))?;
-            queue.get(sequence)?.token
-        };
-        let ticket = || self.ticket(ino).filter(|ticket| ticket.session == session)?.token;
-        in_ranges || first().or_else(ticket).is_some()
+    pub fn is_held_by(&self, ino: Ino, is_meant: impl Fn(SessionId) -> bool) -> bool {
+        let alone = self.ranges.get(ino).and_then(|queue| {
+            let first = &queue.held().next()?.request;
+            let Span { start, end } = whole_of(queue, first);
+            let is_whole = start == 0 && end >= i64::MAX as u64;
+            (is_whole && first.mode == LockMode::Exclusive).then_some(first.by.session)
+        });
+        let slots = self.directories.get(ino).into_iter().flat_map(|queue| queue.holders());
+        let ticket = self.ticket(ino).filter(|it| it.token.is_some()).map(|it| it.session);
+        slots.chain(alone).chain(ticket).any(is_meant)
     }
 
     /// What became of the range of this file that was queued at `waiter`; `None` if it was given
