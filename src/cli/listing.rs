@@ -11,7 +11,7 @@ use std::process::ExitCode;
 pub struct Args {
     /// The daemon to ask: its name, data directory, mount or socket [default: the only one here].
     #[arg(long, value_name = "WHERE")]
-    at: Option<PathBuf>,
+    pub at: Option<PathBuf>,
     /// Print rows as JSON.
     #[arg(long)]
     pub json: bool,

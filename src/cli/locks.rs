@@ -1,16 +1,25 @@
 //! `keepfs locks`: who holds what, and who waits for it.
 
+use super::control::Daemon;
+use super::site::{Remote, Site};
 use super::{listing, mounts};
 use crate::error::Error;
-use crate::mount::control::escaped;
+use crate::mount::control::{ControlFile, Listings, escaped};
+use crate::mount::proc;
+use rustix::process::geteuid;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+
+/// The kernel's limit for the value of an attribute, bytes.
+const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Show locks, their holders, and who waits.
 ///
 /// With a PATH, those of this file or below this directory: that asks the mount, as everyone may.
-/// Without one, all of the cluster: that asks the daemon, as root and its own user may.
+/// Without one, all of the cluster: that asks the daemon, as root and its own user may; or
+/// the mount, on a host without a vote.
 #[derive(clap::Args)]
 #[group(skip)]
 #[command(after_help = "\
@@ -23,24 +32,26 @@ pub struct Args {
     path: Option<PathBuf>,
     #[command(flatten)]
     listing: listing::Args,
+    #[command(flatten)]
+    site: Site,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let Some(path) = &args.path else { return listing::run(&args.listing, "locks") };
-    let path = mounts::absolute(path)?;
-    let mount = mounts::around(&path)
-        .ok_or_else(|| Error::Other(format!("{} is in no keepfs mount", path.display())))?;
-    // As the cluster calls it.
-    let place = Path::new("/").join(path.strip_prefix(&mount).unwrap_or(&path));
+    let file = if args.listing.json { ControlFile::LocksJson } else { ControlFile::Locks };
+    let (text, place) = match args.site.remote(false)? {
+        Some(remote) => of_cluster(&remote, args.path.as_deref().unwrap_or(Path::new("/")), file)?,
+        None => match args.path.clone().or_else(|| guest(args.listing.at.as_deref())) {
+            Some(path) => of_mount(&path, file)?,
+            None => return listing::run(&args.listing, "locks"),
+        },
+    };
     if args.listing.json {
-        let text = mounts::read_control(&mount, "locks.json")?;
         let rows: Vec<Value> = serde_json::from_slice(&text)
-            .map_err(|error| Error::Other(format!("{}: odd locks: {error}", mount.display())))?;
+            .map_err(|error| Error::Other(format!("odd locks: {error}")))?;
         let place = place.to_string_lossy();
         let rows: Vec<Value> = rows.into_iter().filter(|row| is_row_in(row, &place)).collect();
         super::print(format!("{:#}\n", Value::from(rows)).as_bytes())?;
     } else {
-        let text = mounts::read_control(&mount, "locks")?;
         let (text, place) =
             (String::from_utf8_lossy(&text), escaped(place.as_os_str().as_encoded_bytes()));
         let is_wanted = |(number, line): &(usize, &str)| {
@@ -51,6 +62,50 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         super::print(lines.as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The mount that is meant, if it is that of a host without a vote: it has no daemon to ask.
+fn guest(at: Option<&Path>) -> Option<PathBuf> {
+    let only = || match &mounts::all()[..] {
+        [only] if Daemon::all().is_empty() => Some(only.clone()),
+        _ => None,
+    };
+    let mount = at.map(Path::to_path_buf).or_else(only)?;
+    mounts::status(&mount).ok()?.is_of_observer().then_some(mount)
+}
+
+/// A listing, and what the path is called in it.
+fn of_mount(path: &Path, file: ControlFile) -> Result<(Vec<u8>, PathBuf), Error> {
+    let path = mounts::absolute(path)?;
+    let mount = mounts::around(&path)
+        .and_then(|point| proc::mounts::at(&point))
+        .ok_or_else(|| Error::Other(format!("{} is in no keepfs mount", path.display())))?;
+    let place = mount.root.join(path.strip_prefix(&mount.point).unwrap_or(&path));
+    if mount.root == Path::new("/") {
+        return Ok((mounts::read_control(&mount.point, file.name())?, place));
+    }
+    // A directory that is bound elsewhere has no `.keepfs`.
+    let (point, name) = (mount.point.clone(), format!("user.keepfs.{}", file.name()));
+    let text = mounts::answered(&mount.point, move || {
+        let mut text = vec![0; ATTRIBUTE_BYTES_MAX];
+        let length = rustix::fs::getxattr(point, name, &mut text[..])?;
+        Ok(text[..length].to_vec())
+    })?;
+    Ok((text.map_err(Error::file("list the locks of", &mount.point))?, place))
+}
+
+/// The same without a mount.
+fn of_cluster(
+    remote: &Remote,
+    path: &Path,
+    file: ControlFile,
+) -> Result<(Vec<u8>, PathBuf), Error> {
+    let place = remote.files.place(path).unwrap_or_else(|_| Path::new("/").join(path));
+    let listings = Listings::start(Arc::clone(remote.files.cluster()));
+    let listings = listings.map_err(Error::file("list the locks of", path))?;
+    let (tell, told) = crossbeam_channel::bounded(1);
+    listings.ask(file, geteuid().as_raw(), Box::new(move |text| drop(tell.send(text))));
+    Ok((told.recv().ok().flatten().unwrap_or_default().to_vec(), place))
 }
 
 /// Whether `path` is `place`, or below it.

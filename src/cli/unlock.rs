@@ -2,12 +2,18 @@
 
 use super::control::Daemon;
 use super::mounts;
+use super::site::Site;
 use crate::error::Error;
+use crate::mount::proc;
+use crate::observer::Guest;
+use crate::observer::state::State;
 use serde_json::json;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
-/// Take a lock from its holder, for the next one in the queue.
+/// Take a lock from all its holders, for the next in the queue.
 ///
 /// A lock goes by itself when its holder ends, or loses the cluster: this is for one that lives and
 /// will not let go. Nobody asks it. What it writes through the descriptor that had the lock fails
@@ -18,22 +24,57 @@ use std::process::ExitCode;
 Examples:
   keepfs locks /keep/jobs/nightly.lck              who has it
   keepfs unlock --break /keep/jobs/nightly.lck
-  keepfs unlock --break /keep/lock/deploy          the first ticket of a lock directory goes")]
+  keepfs unlock --break /keep/lock/deploy          all tickets that have a slot go")]
 pub struct Args {
-    /// A file or a lock directory in a mount of a replica.
+    /// A file or a lock directory.
     path: PathBuf,
     /// Although somebody holds it: there is no other way.
     #[arg(long = "break", required = true)]
     breaks: bool,
+    #[command(flatten)]
+    site: Site,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     debug_assert!(args.breaks);
-    let path = mounts::absolute(&args.path)?;
-    let mount = mounts::around(&path)
-        .ok_or_else(|| Error::Other(format!("{} is in no keepfs mount", path.display())))?;
-    let place = Path::new("/").join(path.strip_prefix(&mount).unwrap_or(&path));
-    let had: String = Daemon::find(Some(&mount))?.ask("lock.break", json!({ "path": place }))?;
-    super::say(format_args!("{had} has it no more"));
+    let (daemon, ino) = match args.site.remote(false)? {
+        Some(remote) => {
+            let known = args.site.known(Guest::Reader)?;
+            let found = remote.files.look(&args.path, true);
+            (Daemon::Afar(known.replicas, known.certificate), found.map(|it| it.ino.0))
+        }
+        None => {
+            let path = args.path.canonicalize().map_err(Error::file("find", &args.path))?;
+            (daemon_behind(&path)?, path.metadata().map(|it| it.ino()))
+        }
+    };
+    let ino = ino.map_err(Error::file("find", &args.path))?;
+    let host = match &daemon {
+        Daemon::Here(_) => None,
+        Daemon::Afar(_, certificate) => Some(certificate.subject().name.clone()),
+    };
+    let had: Vec<String> = daemon.ask("lock.break", json!({ "ino": ino, "host": host }))?;
+    if had.is_empty() {
+        return Err(Error::Other(format!("nobody holds {}", args.path.display())));
+    }
+    had.iter().for_each(|holder| super::say(format_args!("{holder} has it no more")));
     Ok(ExitCode::SUCCESS)
+}
+
+/// The replica whose mount the path is in. For a host without a vote any one, by the certificate of
+/// the mount, which only its user can read.
+fn daemon_behind(path: &Path) -> Result<Daemon, Error> {
+    let refused = |why| Error::Other(format!("{} is in {why}", path.display()));
+    let around = mounts::around(path).and_then(|point| proc::mounts::at(&point));
+    let device = around.ok_or_else(|| refused("no keepfs mount"))?.device;
+    let mut all = proc::mounts::all().into_iter();
+    let whole = all.find(|it| it.device == device && it.root == Path::new("/"));
+    let mount = whole.ok_or_else(|| refused("a volume: do this where keepfs is mounted"))?.point;
+    let status = mounts::status(&mount)?;
+    if !status.is_of_observer() {
+        return Daemon::find(Some(&mount));
+    }
+    let (certificate, _) = State::visit(&status.data, None, &status.name)?;
+    let replicas = status.members.into_iter().map(|member| member.address).collect();
+    Ok(Daemon::Afar(replicas, Arc::new(certificate)))
 }

@@ -249,10 +249,23 @@ impl Files {
         }))
     }
 
-    /// Takes the lock of a file, or of a `lock` directory, from whoever holds it.
-    pub fn break_lock(&self, path: &Path) -> io::Result<()> {
-        let ino = self.look(path, true)?.ino;
-        self.ask(Command::BreakLock { ino }).map(drop)
+    /// Takes the lock of a file, or of a `lock` directory, from all who hold it. Its path, and who
+    /// they were: `HOST:PID` each.
+    pub fn break_lock(&self, ino: u64) -> io::Result<(PathBuf, Vec<String>)> {
+        self.catch_up()?;
+        let (ino, tree) = (Ino(ino), self.cluster.tree());
+        let path = OsString::from_vec(tree.path(ino).unwrap_or_default());
+        let held = tree.locks_of(ino).into_iter().filter(|lock| lock.token.is_some());
+        let named = held.filter_map(|lock| {
+            Some(format!("{}:{}", String::from_utf8_lossy(tree.host_of(lock.session)?), lock.pid))
+        });
+        let mut had: Vec<String> = named.collect();
+        had.dedup();
+        drop(tree);
+        if !had.is_empty() {
+            self.ask(Command::BreakLock { ino })?;
+        }
+        Ok((path.into(), had))
     }
 
     fn write(&self, ino: Ino, place: Place, data: &[u8]) -> io::Result<()> {

@@ -304,3 +304,15 @@ fn a_job_without_a_mount_writes_behind_its_fence_and_no_other_host_does() {
     );
     assert_eq!(Afar::new("fenced-in").play(&script), "in");
 }
+
+/// L5 and L8.
+#[test]
+fn locks_are_listed_and_broken_without_a_mount() {
+    if !can_mount() {
+        return;
+    }
+    let script = "flock -F $b/stuck sleep 100 & queued /stuck 1
+        $k locks $far /stuck | grep -c holder
+        $k unlock $far --break /stuck | cut -d: -f1; flock -n $a/stuck true";
+    assert_eq!(Afar::new("operator").play(script), "1\nb");
+}

@@ -1,7 +1,7 @@
 //! Locks where a part of the tree is mounted, and in containers.
 
-use super::support::can_mount;
 use super::support::guest::Guest;
+use super::support::{can_make_namespaces, can_mount};
 use super::{play, shared};
 
 /// L10 and P1.
@@ -18,4 +18,37 @@ fn the_path_of_a_fence_begins_at_the_root_of_the_mount() {
         for f in f $a/yard/f; do getfattr --only-values -n user.keepfs.fence $f; echo; done
         setfattr -n user.keepfs.fence -v /gate $a/yard/f; ! getfattr -n user.keepfs.fence f";
     assert_eq!(play(&cluster, script), "/gate\n/yard/gate");
+}
+
+/// L5 and L8, on a host without a vote.
+#[test]
+fn the_lock_that_is_broken_is_the_one_that_the_path_means_in_its_mount() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = shared();
+    cluster.sh("mkdir $a/part");
+    let _guest = Guest::start(&cluster, "part", &["-o", "subtree=/part"]);
+    let script = r#"flock -F $a/twin sleep 100 & queued /twin 1
+        for at in $b $c; do flock -sF $at/part/twin sleep 100 & done; queued /part/twin 2
+        $k locks --at $a/../part | grep -c ^/twin
+        $k unlock --break $a/../part/twin | cut -d: -f1 | sort
+        queued /part/twin 0; queued /twin 1
+        soon grep '"part" has broken the lock of /part/twin, which .*, ' $a/../data/*/keepfs.log"#;
+    assert_eq!(play(&cluster, script), "2\nb\nc");
+}
+
+/// J11, L3 and L5.
+#[test]
+fn a_container_locks_in_its_volume_and_is_interrupted_there() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let script = r#"mkdir $a/volume $t/v; flock -F $b/volume/busy sleep 100 & queued /volume 1
+        unshare --mount --pid --fork --mount-proc sh -ec 'mount --bind $a/volume $t/v; umount -l $a
+            $k lock $t/v/f $k locks $t/v/f | grep -c holder
+            timeout 0.5 flock $t/v/busy true || echo $?
+            timeout 0.5 $k lock $t/v/busy true || echo $?'
+        queued /volume 1"#;
+    assert_eq!(play(&shared(), script), "1\n124\n124");
 }

@@ -38,6 +38,8 @@ pub struct Listings(Arc<Mailbox<Asked>>);
 struct Asked {
     file: ControlFile,
     uid: u32,
+    /// Locks are those of this inode and below.
+    below: Option<Ino>,
     then: Then,
 }
 
@@ -59,7 +61,12 @@ impl Listings {
 
     /// Asks for a file that [`ControlFile::is_listing`], as the user `uid` may see it.
     pub fn ask(&self, file: ControlFile, uid: u32, then: Then) {
-        if let Err(asked) = self.0.send(Asked { file, uid, then }) {
+        self.ask_below(None, file, uid, then);
+    }
+
+    /// The same, with the locks of a part of the tree alone.
+    pub fn ask_below(&self, below: Option<Ino>, file: ControlFile, uid: u32, then: Then) {
+        if let Err(asked) = self.0.send(Asked { file, uid, below, then }) {
             (asked.then)(None);
         }
     }
@@ -98,15 +105,15 @@ fn answer_all(
     // Frozen in one step, read without a lock, and let go of here.
     let (tree, own) = (cluster.frozen(), cluster.session());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
-    let mut texts: BTreeMap<(ControlFile, u32), Option<Text>> = BTreeMap::new();
-    for Asked { file, uid, then } in asked {
-        let text = texts.entry((file, uid)).or_insert_with(|| {
+    let mut texts: BTreeMap<(ControlFile, u32, Option<Ino>), Option<Text>> = BTreeMap::new();
+    for Asked { file, uid, below, then } in asked {
+        let text = texts.entry((file, uid, below)).or_insert_with(|| {
             kept.has_room(uid).then(|| {
                 let text = match file {
                     ControlFile::Sessions => text::sessions(&tree.sessions(), own, now),
                     ControlFile::SessionsJson => rows::sessions(&tree.sessions(), own),
-                    ControlFile::LocksJson => rows::locks(&described(&tree, view), uid),
-                    _ => text::locks(&described(&tree, view), now, uid),
+                    ControlFile::LocksJson => rows::locks(&described(&tree, view, below), uid),
+                    _ => text::locks(&described(&tree, view, below), now, uid),
                 };
                 let text = Text::new(text.into_bytes());
                 kept.add(uid, &text);
@@ -118,9 +125,10 @@ fn answer_all(
 }
 
 /// Those of what is mounted.
-fn described(tree: &Tree, mounted: &View) -> Vec<text::Lock> {
+fn described(tree: &Tree, mounted: &View, below: Option<Ino>) -> Vec<text::Lock> {
     let mut paths: BTreeMap<Ino, Option<Arc<[u8]>>> = BTreeMap::new();
-    let path_of = |ino| match mounted.has(ino, tree) {
+    let is_meant = |ino| below.is_none_or(|top| ino == top || tree.above(ino).any(|at| at == top));
+    let path_of = |ino| match mounted.has(ino, tree) && is_meant(ino) {
         true => Some(mounted.path(ino, tree).unwrap_or_default().into()),
         false => None,
     };

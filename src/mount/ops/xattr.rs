@@ -2,10 +2,11 @@
 //! exists.
 
 use crate::cluster::snapshots::SnapshotEntry;
+use crate::mount::control::{ControlFile, Text};
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::{is_of_snapshot, part};
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Command, Ino, Kind, Role, SQUASH_XATTR, Tree, XattrHow};
+use crate::tree::{Attributes, Command, Ino, Kind, NOBODY, Role, SQUASH_XATTR, Tree, XattrHow};
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
 
@@ -75,6 +76,15 @@ impl Mount {
             return self.with_entry(caller, ino, move |_, entry| {
                 answer(entry.and_then(|entry| archived_value(entry, &name)), size, reply);
             });
+        }
+        if let Some(file @ (ControlFile::Locks | ControlFile::LocksJson)) =
+            name.strip_prefix(VIRTUAL).and_then(ControlFile::named)
+        {
+            let uid = if self.cluster.squashes(caller.uid) { NOBODY } else { caller.uid };
+            let then = Box::new(move |text: Option<Text>| {
+                answer(text.map(|text| text.to_vec()).ok_or(Errno::EMFILE), size, reply);
+            });
+            return self.once_current(move |it| it.listings.ask_below(Some(ino), file, uid, then));
         }
         if matches!(name.strip_prefix(VIRTUAL), Some(b"holder" | b"token")) {
             let name = name.to_vec();

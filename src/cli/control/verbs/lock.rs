@@ -4,24 +4,25 @@ use super::Asked;
 use crate::client::{Files, Owner};
 use serde::Deserialize;
 use serde_json::Value;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 #[derive(Deserialize)]
 struct One {
-    /// From the root of the tree.
-    path: PathBuf,
+    /// The same in every mount, as a path is not.
+    ino: u64,
+    /// Where it is asked for, if that is a host without a vote, by its own word.
+    host: Option<String>,
 }
 
-/// Answers with who had it, `HOST:PID`.
+/// Answers with all who had it, `HOST:PID` each.
 pub fn break_lock(asked: &Asked<'_>) -> Result<Value, String> {
-    let One { path } = asked.arguments()?;
+    let One { ino, host } = asked.arguments()?;
     let owner = Owner { uid: asked.uid, gid: 0, umask: 0 };
     let files = Files::new(Arc::new(asked.node.clone()), owner);
-    let shown = path.display();
-    let holder = files.holder(&path).map_err(|error| format!("{shown}: {error}"))?;
-    let Some((host, process)) = holder else { return Err(format!("nobody holds {shown}")) };
-    files.break_lock(&path).map_err(|error| format!("{shown}: {error}"))?;
-    log::warn!("user {} has broken the lock of {shown}, which {host}:{process} had", asked.uid);
-    Ok(Value::from(format!("{host}:{process}")))
+    let (path, had) = files.break_lock(ino).map_err(|error| format!("cannot break it: {error}"))?;
+    if !had.is_empty() {
+        let who = host.map_or_else(|| format!("user {}", asked.uid), |it| format!("host {it:?}"));
+        log::warn!("{who} has broken the lock of {}, which {} had", path.display(), had.join(", "));
+    }
+    Ok(Value::from(had))
 }

@@ -80,7 +80,8 @@ const VERBS: &[(&str, Verb)] = &[
 /// What a verb has answered.
 pub type Said = Result<(Value, Option<Rest>), String>;
 
-/// [`carry_out`] for a host that has a token: what it could do with backups in a mount.
+/// [`carry_out`] for a host that has a token: what it could do with backups in a mount; and to
+/// break a lock, whose file or tickets it could remove.
 pub fn carry_out_for_guest(verb: &str, asked: &Asked<'_>) -> Said {
     let target = asked.arguments::<backup::Place>().and_then(|it| it.target.parse::<Target>());
     let is_squashed = asked.node.tree().squashes_root();
@@ -91,6 +92,7 @@ pub fn carry_out_for_guest(verb: &str, asked: &Asked<'_>) -> Said {
             Err("these backups are read on their own host alone (key = host)".into())
         }
         Some("run" | "prune" | "drill" | "hold" | "read" | "verify") => carry_out(verb, asked),
+        None if verb == "lock.break" => carry_out(verb, asked),
         _ => Err("that is for root on a replica's host, without --cluster".into()),
     }
 }
