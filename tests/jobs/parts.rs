@@ -1,7 +1,7 @@
 //! Locks where a part of the tree is mounted, and in containers.
 
 use super::support::guest::Guest;
-use super::support::{can_make_namespaces, can_mount};
+use super::support::{can_make_namespaces, can_mount, has_programs};
 use super::{play, shared};
 
 /// L10 and P1.
@@ -51,4 +51,22 @@ fn a_container_locks_in_its_volume_and_is_interrupted_there() {
             timeout 0.5 $k lock $t/v/busy true || echo $?'
         queued /volume 1"#;
     assert_eq!(play(&shared(), script), "1\n124\n124");
+}
+
+/// L12.
+#[test]
+fn the_pid_in_a_dotlock_is_dead_only_where_that_is_known() {
+    if !can_mount() || !can_make_namespaces() || !has_programs(&["dotlockfile"]) {
+        return;
+    }
+    let script = r#"mkdir $a/mail $a/lock/mail; $k role $a/mail ephemeral; mkfifo $t/end
+        contained() { unshare --pid --fork sh -c 'sh -c "$0; :"; :' "$1"; }
+        try() { contained "dotlockfile -p -r 0 $1 && printf 'got ' || printf 'no '"; }
+        contained 'for i in $(seq 20); do env true; done
+            sh -c "dotlockfile -p $a/mail/l; echo \$\$ >$t/pid; cat $t/end; :"' &
+        soon test -s $t/pid
+        try $a/mail/l; try $b/mail/l; cmp $t/pid $b/mail/l || printf 'changed '
+        echo -n >$t/end; wait
+        try $b/mail/l; try $a/mail/l; try $a/lock/mail/l"#;
+    assert_eq!(play(&shared(), script), "no no no got no");
 }

@@ -4,6 +4,7 @@
 //! the process), and so do we. What an owner holds is remembered here too, only so that closing a
 //! file without locks costs nothing.
 
+pub mod dotlocks;
 mod held;
 mod tenure;
 

@@ -66,6 +66,7 @@ impl Mount {
         if is_made_up(parent) || is_made_up(ino) {
             return reply.error(Errno::EPERM);
         }
+        self.note_holder(caller.pid, ino);
         let held = self.hold([parent, parent]);
         let name = Name::from(name);
         let command = Command::Link { ino, parent, name: name.clone() };
@@ -143,6 +144,7 @@ impl Mount {
         if role.is_some_and(Role::has_tickets) {
             return self.create_ticket(caller, parent, name.into(), mode & 0o7777, flags, reply);
         }
+        self.note_contender(caller.pid, parent, name);
         let held = self.hold([parent, parent]);
         let asked = Name::from(name);
         let create = self.new_entry(caller, parent, asked.clone(), NewNode::File, mode);
@@ -254,7 +256,7 @@ struct Created {
 
 impl Caller {
     /// Whether it may open a file so, whichever further groups and capabilities it has.
-    fn plainly_may(self, file: &Attributes, flags: i32) -> bool {
+    pub(in crate::mount) fn plainly_may(self, file: &Attributes, flags: i32) -> bool {
         let wanted = match flags & libc::O_ACCMODE {
             libc::O_RDONLY => 0o4,
             libc::O_WRONLY => 0o2,

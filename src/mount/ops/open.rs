@@ -1,10 +1,11 @@
 //! OPEN, FLUSH, RELEASE.
 
-use crate::mount::control::{self, ControlFile};
+use crate::mount::control::{self, ControlFile, Text};
 use crate::mount::handles::orphans;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
+use crate::mount::locks::dotlocks;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, answer_empty};
 use crate::tree::{Ino, Kind, LockOwner, NOBODY, SessionId};
@@ -53,6 +54,9 @@ impl Mount {
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
         if attributes.kind == Kind::Stream {
             return self.open_stream(caller, attributes, flags, OpenReply::Open(reply));
+        }
+        if !writable && self.is_living_dotlock(caller.pid, ino) {
+            return self.open_text(ino, flags, Text::new(dotlocks::ALIVE.into()), reply);
         }
         if self.is_delivered(&attributes) {
             return self.open_spooled(caller, attributes, flags, OpenReply::Open(reply));
@@ -111,17 +115,22 @@ impl Mount {
         let mount = Arc::clone(self);
         self.control_text(file, caller.uid, move |text| {
             let Some(text) = text else { return reply.error(Errno::EMFILE) };
-            let kind = HandleKind::Control(text);
-            match mount.handles.open(Handle::new(ino, flags, mount.cluster.session(), kind)) {
-                // Direct I/O, for the kernel would believe the size it was told before the text
-                // was made, and show one user's text to the next.
-                Some(handle) => reply.opened(
-                    fuser::FileHandle(handle.fh),
-                    FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_NOFLUSH,
-                ),
-                None => reply.error(Errno::ESTALE),
-            }
+            mount.open_text(ino, flags, text, reply);
         });
+    }
+
+    /// With a text that is this opener's alone.
+    fn open_text(&self, ino: Ino, flags: i32, text: Text, reply: ReplyOpen) {
+        let kind = HandleKind::Control(text);
+        match self.handles.open(Handle::new(ino, flags, self.cluster.session(), kind)) {
+            // Direct I/O, for the kernel would believe the size it was told before the text was
+            // made, and show one user's text to the next.
+            Some(handle) => reply.opened(
+                fuser::FileHandle(handle.fh),
+                FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_NOFLUSH,
+            ),
+            None => reply.error(Errno::ESTALE),
+        }
     }
 
     /// Readers use the kernel's cache, which the notifier keeps right, and need no FLUSH, unless
