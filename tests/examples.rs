@@ -167,6 +167,10 @@ fn after_a_failure_the_others_are_not_restarted() {
     cluster.sh(&with_examples(&cluster, "bad", script));
     assert_eq!(said(&cluster, "bad"), "a\n1\n1\n");
     assert_eq!(cluster.sh("cat $c/bad"), cluster.sh("hostname"));
+    let script = "$x/rolling_restart.sh $a/cut sh -c 'kill -9 $PPID' || echo $? >>$out\n\
+                  $x/rolling_restart.sh $b/cut sh -c 'echo b >>$out' || echo $? >>$out";
+    cluster.sh(&with_examples(&cluster, "cut", script));
+    assert_eq!(said(&cluster, "cut"), "137\n1\n", "nor after one that broke off");
 }
 
 #[test]
