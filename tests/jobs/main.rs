@@ -274,3 +274,21 @@ fn a_signal_is_for_the_command_once_there_is_one() {
     send(guard.id(), libc::SIGTERM);
     assert_eq!(ended(&mut guard).code(), Some(9));
 }
+
+/// J2. What is put into the group is below no process of the job.
+#[test]
+fn a_job_is_killed_with_its_control_group_where_there_are_such() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"root=$(findmnt -nft cgroup2 -o target) || exit 0
+        test -w $root$(sed -n 's/^0:://p' /proc/self/cgroup) || exit 0
+        job='sed -n "s/^0:://p" /proc/self/cgroup >$t/group; exec sleep 100'
+        $k lock $a/grouped --grace 0 -c "$job" & guard=$!; soon test -s $t/group
+        grep keepfs-job-$guard $t/group; group=$root$(cat $t/group)
+        test -e $group/cgroup.kill || exit 0
+        sleep 100 & echo $! >$group/cgroup.procs
+        kill -9 $guard; wait $! || test $? = 137
+        soon sh -c "$k lock $a/grouped true; test ! -e $group""#;
+    play(&shared(), script);
+}

@@ -1,6 +1,7 @@
 //! The guard: the process that the user has started. It takes the signals, bounds the wait, tells
 //! what became of the command, and ends what is left if its keeper is killed.
 
+use super::cgroup::Cgroup;
 use super::grant::Loss;
 use super::keeper::{Errand, Keeper, Task};
 use super::lockable::Lockable;
@@ -52,7 +53,8 @@ pub fn run(wanted: &Wanted, task: &Task, errand: &mut dyn Errand) -> Result<Ende
     loop {
         let of = wanted.open()?;
         let signals = Signals::take().map_err(odd)?;
-        let offspring = Offspring::adopt()?;
+        let cgroup = Cgroup::name();
+        let offspring = Offspring::adopt(cgroup.clone())?;
         let (here, there) = UnixStream::pair().map_err(odd)?;
         let guard_id = getpid();
         // SAFETY: this process has one thread.
@@ -60,8 +62,8 @@ pub fn run(wanted: &Wanted, task: &Task, errand: &mut dyn Errand) -> Result<Ende
             ForkResult::Child => {
                 drop(here);
                 let (guard, mask) = (&there, signals.before);
-                let word = Keeper { wanted, of: &of, task, guard, guard_id, mask }.keep(errand);
-                leave(word, &of, guard)
+                let keeper = Keeper { wanted, of: &of, task, guard, guard_id, mask, cgroup };
+                leave(keeper.keep(errand), &of, guard)
             }
             ForkResult::Parent { child } => child,
         };

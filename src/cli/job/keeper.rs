@@ -1,5 +1,6 @@
 //! The keeper: has the lock, and is parent and subreaper of all that runs under it.
 
+use super::cgroup::Cgroup;
 use super::grant::{Grant, Loss, Watch, now};
 use super::lockable::Lockable;
 use super::offspring::{Offspring, Reaped};
@@ -79,12 +80,15 @@ pub struct Keeper<'a> {
     pub guard_id: Pid,
     /// The signals that the user's process had blocked.
     pub mask: SigSet,
+    pub cgroup: Option<Cgroup>,
 }
 
 impl Keeper<'_> {
     /// The whole life of a keeper; its last word is for the guard.
     pub fn keep(&self, errand: &mut dyn Errand) -> Word {
-        self.run(errand).unwrap_or_else(|error| {
+        let word = self.run(errand);
+        self.cgroup.iter().for_each(Cgroup::remove);
+        word.unwrap_or_else(|error| {
             complain(error);
             Word::Failed(UNAVAILABLE)
         })
@@ -125,7 +129,7 @@ impl Keeper<'_> {
         if let Some(loss) = watch.loss() {
             return Ok(Word::LostBefore(loss));
         }
-        let offspring = Offspring::adopt()?;
+        let offspring = Offspring::adopt(self.cgroup.clone())?;
         let command = match self.spawn(&grant, locked, group) {
             Ok(command) => command,
             Err(code) => {
@@ -158,8 +162,12 @@ impl Keeper<'_> {
         command.env("KEEPFS_TOKEN", grant.token.to_string());
         let (keeper, mask) = (getpid(), self.mask);
         let inherited = self.task.is_inherited.then(|| locked.as_fd().as_raw_fd());
+        let cgroup = self.cgroup.as_ref().and_then(Cgroup::make);
         let arrange = move || {
             signals::end_with(keeper, Signal::KILL)?;
+            if let Some(cgroup) = &cgroup {
+                let _ = rustix::io::write(cgroup, b"0");
+            }
             if let Some(file) = inherited {
                 // SAFETY: the keeper has it open, and so has its child before `exec`.
                 fcntl_setfd(unsafe { BorrowedFd::borrow_raw(file) }, FdFlags::empty())?;

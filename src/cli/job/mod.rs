@@ -14,6 +14,7 @@
 //! which inherits all that was below it. The keeper is in a process group of its own, so that
 //! what is meant for the terminal's job (Ctrl-C, Ctrl-Z, a `kill -9` of the group) passes it by.
 
+mod cgroup;
 mod grant;
 mod guard;
 mod keeper;

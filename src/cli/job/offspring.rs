@@ -2,6 +2,7 @@
 //! their parent ends, wherever they have gone, for it is their subreaper. So it has no children
 //! left exactly when everything has ended.
 
+use super::cgroup::Cgroup;
 use super::status::code;
 use crate::error::Error;
 use crate::mount::proc::{Process, processes};
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 pub struct Offspring {
     /// Have been sent SIGTERM.
     told: BTreeSet<Process>,
+    cgroup: Option<Cgroup>,
 }
 
 /// What [`Offspring::reap`] has found.
@@ -29,10 +31,10 @@ pub enum Reaped {
 
 impl Offspring {
     /// From now on whoever is below this process stays below it.
-    pub fn adopt() -> Result<Offspring, Error> {
+    pub fn adopt(cgroup: Option<Cgroup>) -> Result<Offspring, Error> {
         let adopted = set_child_subreaper(Some(getpid()));
         adopted.map_err(|error| Error::Other(format!("cannot keep hold of processes: {error}")))?;
-        Ok(Offspring { told: BTreeSet::new() })
+        Ok(Offspring { told: BTreeSet::new(), cgroup })
     }
 
     /// Takes note of one that has ended, if there is one.
@@ -57,8 +59,9 @@ impl Offspring {
         }
     }
 
-    /// A signal for all. What they start while it is sent does not get it.
+    /// A signal for all. What they start while it is sent may not get it.
     pub fn signal(&self, signal: Signal) {
+        self.cgroup.iter().filter(|_| signal == Signal::KILL).for_each(Cgroup::kill);
         self.all().into_iter().for_each(|process| send(process, signal));
     }
 

@@ -46,6 +46,12 @@ pub fn own_mount_table_changes() -> io::Result<fs::File> {
     fs::File::open("/proc/self/mountinfo")
 }
 
+/// The control group of this process, in the hierarchy of the second version.
+pub fn own_cgroup() -> Option<PathBuf> {
+    let lines = fs::read_to_string("/proc/self/cgroup").ok()?;
+    lines.lines().find_map(|line| line.strip_prefix("0::")).map(PathBuf::from)
+}
+
 /// `fdinfo` of a descriptor of this process.
 pub fn own_descriptor(number: RawFd) -> Option<String> {
     fs::read_to_string(format!("/proc/self/fdinfo/{number}")).ok()
