@@ -333,18 +333,19 @@ fn closing_without_a_quorum_gives_the_lock_back_later() {
     if !can_mount() || !has_programs(&["flock", "awk"]) {
         return;
     }
-    let cluster = Cluster::start(2);
+    let mut cluster = Cluster::start(2);
     cluster.sh("touch $a/f");
     let script = "exec 9<$a/f; flock 9; while [ ! -e $a/../go ]; do sleep 0.05; done; \
                   exec 9<&-; touch $a/../closed; sleep 60";
     let _holder = cluster.background(script);
     eventually("a holds", SOON, || holders(&cluster) == "1");
-    cluster.replicas[1].signal(libc::SIGSTOP);
+    cluster.voter(1).signal(libc::SIGSTOP);
     std::fs::write(cluster.dir.path().join("go"), "").unwrap();
     let closed = cluster.dir.path().join("closed");
     eventually("it is closed", SOON, || closed.exists());
     std::thread::sleep(support::cluster::OP_TIMEOUT + Duration::from_secs(2));
-    cluster.replicas[1].signal(libc::SIGCONT);
+    cluster.voter(1).signal(libc::SIGCONT);
+    cluster.wait_ready();
     cluster.sh("flock -w 20 $b/f true");
 }
 

@@ -134,9 +134,9 @@ fn a_place_is_kept_for_who_is_late() {
     let mut takers = cluster.background(&script);
     let queued = || cluster.sh("ls -U $b/lock/x | wc -l").parse::<u32>().unwrap();
     eventually("some are queued", SOON, || queued() > 10);
-    cluster.replicas[1].signal(libc::SIGSTOP);
+    cluster.voter(1).signal(libc::SIGSTOP);
     std::thread::sleep(Duration::from_secs(9));
-    cluster.replicas[1].signal(libc::SIGCONT);
+    cluster.voter(1).signal(libc::SIGCONT);
     eventually("all are queued", 2 * SOON, || queued() == 1 + TAKERS_COUNT);
     cluster.sh("rm $b/lock/x/first");
     eventually("all had it", 2 * SOON, || !takers.is_running());

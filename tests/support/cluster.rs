@@ -1,6 +1,6 @@
 //! `keepfs serve` processes, one a replica, each with a mount.
 
-use super::{KEEPFS, detach, eventually, free_address, key, send, shell};
+use super::{KEEPFS, detach, eventually, free_address, guest, key, send, shell};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -27,8 +27,16 @@ pub const PATIENT: Settings = &[
 
 pub const OP_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// In these test programs each of [`Cluster::replicas`] is a host without a vote instead.
+const OBSERVED: bool = matches!(
+    env!("CARGO_CRATE_NAME").as_bytes(),
+    b"observed_locks" | b"observed_tickets" | b"observed_fencing"
+);
+
 pub struct Cluster {
     pub replicas: Vec<Replica>,
+    /// Whom those follow, where they have no vote.
+    followed: Vec<Replica>,
     pub dir: tempfile::TempDir,
 }
 
@@ -41,7 +49,7 @@ pub struct Replica {
     pub program: PathBuf,
     /// The network namespace it runs in, for a replica on a host of its own.
     pub namespace: Option<String>,
-    /// Where it joins a running cluster, if it does not found one.
+    /// Where it joins a running cluster, if it does not found one; or the token of a mount.
     joins: Option<String>,
     settings: Settings,
     process: Option<Child>,
@@ -79,11 +87,24 @@ impl Cluster {
             Replica { name, address, data, mount, program, namespace, joins, settings, process }
         });
         let replicas = replicas.collect();
-        let mut cluster = Cluster { replicas, dir };
+        let mut cluster = Cluster { replicas, followed: Vec::new(), dir };
         let all: Vec<usize> = (0..cluster.replicas.len()).collect();
         cluster.run(&all);
         cluster.wait_ready();
+        if OBSERVED {
+            let observers =
+                cluster.replicas.iter().map(|it| it.observer(guest::token(&cluster, 0)));
+            let observers = observers.collect();
+            cluster.followed = std::mem::replace(&mut cluster.replicas, observers);
+            cluster.run(&all);
+            cluster.wait_ready();
+        }
         cluster
+    }
+
+    /// Who has the vote of this number.
+    pub fn voter(&self, index: usize) -> &Replica {
+        self.followed.get(index).unwrap_or(&self.replicas[index])
     }
 
     /// One more replica, which joins the others.
@@ -158,6 +179,15 @@ impl Cluster {
 }
 
 impl Replica {
+    /// A host without a vote beside this one, of the same name.
+    fn observer(&self, token: String) -> Replica {
+        let [data, mount] = [&self.data, &self.mount].map(|path| path.with_extension("observer"));
+        fs::create_dir(&data).unwrap();
+        let (program, namespace) = (self.program.clone(), self.namespace.clone());
+        let (address, joins, process) = (String::new(), Some(token), None);
+        Replica { address, data, mount, program, namespace, joins, process, ..*self }
+    }
+
     fn run(&mut self, founders: &str) {
         assert!(self.process.is_none(), "{} runs already", self.name);
         let mut command = match &self.namespace {
@@ -170,16 +200,24 @@ impl Replica {
             }
         };
         let log = File::options().create(true).append(true).open(self.log()).unwrap();
-        command.args(["serve", "--name", self.name, "--listen", &self.address]);
+        match self.joins.as_ref().filter(|_| OBSERVED) {
+            Some(token) => command.args(["mount", token, "--state"]).arg(&self.data),
+            None => self.serve(&mut command, founders),
+        };
+        command.arg(&self.mount).args(["--name", self.name]);
+        command.envs(self.settings.iter().copied()).stdin(Stdio::null());
+        command.stdout(log.try_clone().unwrap()).stderr(log);
+        self.process = Some(command.spawn().unwrap());
+    }
+
+    fn serve<'a>(&self, command: &'a mut Command, founders: &str) -> &'a mut Command {
+        command.args(["serve", "--listen", &self.address]);
         match &self.joins {
             _ if self.data.join("identity").exists() => {}
             Some(address) => drop(command.args(["--join", address])),
             None => drop(command.args(["--bootstrap", founders])),
         }
-        command.arg("--data").arg(&self.data).arg("--mount").arg(&self.mount);
-        command.envs(self.settings.iter().copied()).stdin(Stdio::null());
-        command.stdout(log.try_clone().unwrap()).stderr(log);
-        self.process = Some(command.spawn().unwrap());
+        command.arg("--data").arg(&self.data).arg("--mount")
     }
 
     pub fn log(&self) -> PathBuf {
