@@ -264,3 +264,26 @@ impl Post {
         self.waiting.load(Ordering::Acquire) == 0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn observers_that_read_nothing_share_one_copy_of_so_many_entries() {
+        const BYTES: usize = 1 << 20;
+        let posts = Posts::new(0);
+        let all: Vec<Arc<Post>> = (0..50).map(|it| posts.open(ClientId(it), false)).collect();
+        for index in 1..=20 {
+            let entry = Entry { index, data: vec![7; BYTES].into(), ..Entry::default() };
+            posts.publish(index, posts.frame(&[entry]));
+        }
+        let mut parcels = Vec::new();
+        all[0].parcels.take(&mut parcels, Some(Instant::now()));
+        let sharers = parcels.iter().filter_map(|parcel| match parcel {
+            Parcel::Entries(entries) => Some(Arc::strong_count(entries)),
+            _ => None,
+        });
+        assert_eq!(sharers.collect::<Vec<_>>(), [all.len(); WAITING_BYTES_MAX / BYTES]);
+    }
+}

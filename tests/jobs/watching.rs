@@ -2,7 +2,7 @@
 
 use super::support::cluster::Cluster;
 use super::support::{KEEPFS, can_mount, eventually};
-use super::{SOON, STEADY, ended, keepfs, shared};
+use super::{SOON, STEADY, ended, keepfs, play, shared};
 use std::path::Path;
 use std::process::Child;
 
@@ -118,4 +118,21 @@ fn who_has_a_lock_is_asked_by_its_path() {
     assert_eq!((told.lines().count(), words[0], words[1], words[4]), (2, "/l5/f", "holder", "b"));
     let rows: serde_json::Value = serde_json::from_str(&locks("$a/l5/f --json")).unwrap();
     assert_eq!((rows.as_array().map(Vec::len), &rows[0]["door"]), (Some(1), &"flock".into()));
+}
+
+/// W8.
+#[test]
+fn a_watch_sleeps_until_there_is_something_to_tell_and_tells_it_as_json() {
+    if !can_mount() {
+        return;
+    }
+    // Of its own: on the way to what is watched nothing changes.
+    let cluster = Cluster::start_with(2, STEADY);
+    let script = r#"mkdir $a/d; touch $a/d/old
+        $k watch -i --json $a/d >$t/said & soon test -s $t/said
+        woken() { cat /proc/$!/task/*/status | grep ^voluntary; }
+        sleeps() { before=$(woken); sleep 2; test "$before" = "$(woken)"; }
+        soon sleeps; mkdir $b/d/new; soon grep /d/new $t/said; grep -m1 /d/new $t/said"#;
+    let said: serde_json::Value = serde_json::from_str(&play(&cluster, script)).unwrap();
+    assert_eq!(said, serde_json::json!({"event": "created", "path": cluster.path(0, "d/new")}));
 }
