@@ -13,7 +13,7 @@ use crate::mount::proc::processes;
 use nix::sys::signal::SigSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
-use rustix::process::{Pid, Signal, getpgrp, getpid, set_parent_process_death_signal, setpgid};
+use rustix::process::{Pid, Signal, getpid, set_parent_process_death_signal, setpgid};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -98,8 +98,11 @@ impl Keeper<'_> {
         let started = |error| Error::Other(format!("cannot look after a command: {error}"));
         // While it waits for the lock it hears nothing.
         signals::end_with(self.guard_id, Signal::KILL).map_err(started)?;
-        let group = getpgrp();
-        setpgid(None, None).map_err(|error| started(error.into()))?;
+        // One of another pid namespace has no number here: the command can only inherit it.
+        let group = Pid::from_raw(nix::unistd::getpgrp().as_raw());
+        if group.is_some() {
+            setpgid(None, None).map_err(|error| started(error.into()))?;
+        }
         let grant = match Grant::take(self.wanted, self.of, &|| Word::Queued.say(self.guard))? {
             Ok(Some(grant)) => grant,
             Ok(None) => return Ok(Word::LostBefore(Loss::Session)),
@@ -137,6 +140,7 @@ impl Keeper<'_> {
                 return Ok(Word::Failed(code));
             }
         };
+        let _ = setpgid(None, None);
         let running = processes::pidfd(command.as_raw_nonzero().get() as u32).ok();
         let care = Care {
             task: self.task,
@@ -155,7 +159,7 @@ impl Keeper<'_> {
     }
 
     /// Starts the command, in the process group it would have without us. Or its exit code.
-    fn spawn(&self, grant: &Grant, locked: &Lockable, group: Pid) -> Result<Pid, u8> {
+    fn spawn(&self, grant: &Grant, locked: &Lockable, group: Option<Pid>) -> Result<Pid, u8> {
         let program = &self.task.command[0];
         let mut command = Command::new(program);
         command.args(&self.task.command[1..]).env("KEEPFS_LOCK", &locked.path);
@@ -174,7 +178,9 @@ impl Keeper<'_> {
             }
             Ok(mask.thread_set_mask()?)
         };
-        command.process_group(group.as_raw_nonzero().get());
+        if let Some(group) = group {
+            command.process_group(group.as_raw_nonzero().get());
+        }
         // SAFETY: `arrange` runs between fork and exec; it makes a few system calls, allocates
         // nothing and takes no lock.
         let started = unsafe { command.pre_exec(arrange) }.spawn();
