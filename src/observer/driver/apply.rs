@@ -2,9 +2,13 @@
 
 use super::{Driver, Held};
 use crate::cluster::{Failure, clock};
+use crate::observer::Guest;
 use crate::session::Unreleased;
 use crate::tree::entry::{self, EntryError};
-use crate::tree::{Applied, Batch, Change, Outcome, Proposal, Refusal, Reply, Tree, Zxid};
+use crate::tree::{
+    Applied, Batch, Change, Command, Outcome, Proposal, Refusal, Reply, SetAttributes, TimeOrStamp,
+    Tree, Zxid,
+};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -79,14 +83,22 @@ impl Driver {
         let answer = reply.clone().map_err(Failure::Refused);
         let shows = (answer.is_ok() && changes.iter().any(Change::shows)).then_some(zxid);
         let told = self.client.check(proposal.session, Unreleased { id, shows, answer });
-        told.into_iter().for_each(|told| self.release(told));
+        let is_barrier = !may_be_write_back(&proposal.command);
+        told.into_iter().for_each(|told| self.hold(told, is_barrier));
     }
 
     pub(super) fn release(&mut self, told: Unreleased) {
+        self.hold(told, true);
+    }
+
+    /// Nobody has waited for a relaxed mount to show what came before its change: so that does.
+    fn hold(&mut self, told: Unreleased, is_barrier: bool) {
+        let catches_up = is_barrier && self.shared.config.guest == Guest::RelaxedMount;
         match told.shows {
-            Some(zxid) if zxid > self.shown => {
+            Some(zxid) if zxid > self.shown || catches_up => {
+                let behind = if catches_up { zxid - 1 } else { 0 };
                 let (id, answer, since) = (told.id, told.answer, clock::now());
-                self.held.push(Held { zxid, id, answer, since });
+                self.held.push(Held { zxid, behind, id, answer, since });
             }
             _ => self.answer(told.id, told.answer),
         }
@@ -95,9 +107,11 @@ impl Driver {
     /// Answers what shows everywhere by now. The replica says so, and waits for no laggard; that
     /// it is gone itself holds nobody up for longer.
     pub(super) fn release_shown(&mut self) {
-        let (now, shown) = (clock::now(), self.shown);
+        let (now, shown, here) = (clock::now(), self.shown, self.shared.look_at_visible());
         let patience = 2 * self.shared.config.visibility_timeout.as_nanos() as u64;
-        let due = |held: &mut Held| held.zxid <= shown || now >= held.since + patience;
+        let due = |held: &mut Held| {
+            held.zxid <= shown && held.behind <= here || now >= held.since + patience
+        };
         let released: Vec<Held> = self.held.extract_if(.., due).collect();
         released.into_iter().for_each(|held| self.answer(held.id, held.answer));
     }
@@ -137,5 +151,14 @@ impl Driver {
         self.pass_barriers();
         self.pass_looks();
         self.look_whether_ready();
+    }
+}
+
+/// Of mapped pages, changed or not. To show what came before, the kernel may be waiting for these.
+fn may_be_write_back(command: &Command) -> bool {
+    let touch = SetAttributes { mtime: Some(TimeOrStamp::Stamp), ..SetAttributes::default() };
+    match command {
+        Command::SetAttributes { set, .. } => *set == touch,
+        command => matches!(command, Command::Store(_)),
     }
 }

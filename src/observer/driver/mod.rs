@@ -60,6 +60,8 @@ pub struct Driver {
 /// An answer to a change that is applied.
 struct Held {
     zxid: Zxid,
+    /// The mount here shows this first.
+    behind: Zxid,
     id: u64,
     answer: Answer,
     since: u64,
@@ -130,6 +132,9 @@ impl Driver {
             }
             if Instant::now() >= self.next_tick {
                 self.tick();
+            }
+            if self.shared.config.guest == Guest::RelaxedMount {
+                self.release_shown();
             }
             self.tell_answers();
             self.say();
