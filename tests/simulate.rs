@@ -50,6 +50,18 @@ fn a_thousand_observers_show_what_was_answered() {
     assert!(report.counts.looks > 5_000, "{:?}", report.counts);
 }
 
+/// C1.
+#[test]
+fn observers_that_have_lived_through_faults_show_what_was_answered() {
+    let settings = Settings { observers: 30, clients: 1, ..Settings::default() };
+    let looks = (1..=3).map(|seed| {
+        let report = run(seed, &settings);
+        assert_good(&report, &settings);
+        report.counts.looks
+    });
+    assert!(looks.sum::<u64>() > 200);
+}
+
 #[test]
 fn clusters_survive_fixed_seeds() {
     let mut sum = Counts::default();

@@ -93,6 +93,7 @@ pub(super) enum Event {
     },
     ObserverSays {
         host: usize,
+        boot: u64,
         input: Box<Input>,
     },
     WriteFile {
@@ -153,6 +154,9 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     world.calm_down();
     world.play_until(settings.length + RECOVERY);
     world.checker.must_succeed();
+    if settings.faults {
+        world.write_files(LAST_WORK, true);
+    }
     world.play_until(settings.length + RECOVERY + LAST_WORK);
     world.workload.stop();
     let end = settings.length + RECOVERY + 2 * LAST_WORK;
@@ -279,7 +283,9 @@ impl World {
                 self.travel(traveller, last);
             }
             Event::Onlook { number, step } => self.onlook(number, step),
-            Event::ObserverSays { host, input } => self.step(host, *input),
+            Event::ObserverSays { host, boot, input } if self.is_up(host, boot) => {
+                self.step(host, *input);
+            }
             Event::WriteFile { file } => self.write_file(file),
             Event::Fault => self.fault(),
             Event::Upgrade { host, level } => self.upgrade(host, level),
@@ -299,6 +305,7 @@ impl World {
             | Event::Asked { host, .. }
             | Event::Refused { host, .. }
             | Event::Deserted { host, .. }
+            | Event::ObserverSays { host, .. }
             | Event::Wake { host, .. }
             | Event::Shown { host, .. } => Some(*host),
             Event::Deliver { to, .. } => Some(*to),
@@ -309,7 +316,6 @@ impl World {
             }
             Event::Travel { .. }
             | Event::Onlook { .. }
-            | Event::ObserverSays { .. }
             | Event::WriteFile { .. }
             | Event::Fault
             | Event::Upgrade { .. }

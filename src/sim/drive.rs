@@ -74,10 +74,6 @@ impl World {
         }
         for (id, answer) in effects.answers {
             self.trace.note(self.now, format_args!("h{host} answers {id}: {answer:?}"));
-            if id >= FIRST_WRITE && !self.awaiting.contains_key(&id) {
-                self.file_written(host, id, &answer);
-                continue;
-            }
             if (FIRST_QUESTION..FIRST_WRITE).contains(&id) {
                 self.travellers_answered(id, &answer);
                 continue;
@@ -88,6 +84,10 @@ impl World {
                 let (boot, request) =
                     (self.hosts[host].boot, Request::Change(Some(session), command));
                 self.at(0, Event::Asked { host, boot, id, request });
+                continue;
+            }
+            if id >= FIRST_WRITE {
+                self.file_written(host, id, &answer);
                 continue;
             }
             self.counts.answered += u64::from(answer.is_ok());

@@ -51,7 +51,7 @@ pub struct Settings {
     pub replicas: usize,
     /// On each host.
     pub clients: usize,
-    /// Hosts without a vote, which look at what others write; in worlds without faults.
+    /// Hosts without a vote, which look at what others write.
     pub observers: usize,
     /// Nanoseconds of the world's time with clients, and with faults if there are any. The time to
     /// recover comes on top.

@@ -3,7 +3,7 @@
 use crate::replica::ClientId;
 use crate::replica::relay::Notice;
 use crate::session::Interest;
-use crate::tree::{Ino, Zxid};
+use crate::tree::{Ino, ReplicaId, Zxid};
 
 /// Questions of the writers are numbered from here on.
 pub(super) const FIRST_WRITE: u64 = 1 << 49;
@@ -12,6 +12,10 @@ pub(super) const FIRST_WRITE: u64 = 1 << 49;
 pub(super) struct Onlookers {
     pub all: Vec<Onlooker>,
     pub files: Vec<Written>,
+    /// Files are written until then.
+    pub until: u64,
+    /// Nothing breaks: observers must show what was answered.
+    pub are_judged: bool,
 }
 
 /// A file with one writer.
@@ -20,10 +24,14 @@ pub(super) struct Written {
     pub ino: Option<Ino>,
     /// The last change that was answered.
     pub answered: Zxid,
+    /// Who was believed to keep up then, the writer's replica included.
+    pub attentive: Vec<ReplicaId>,
 }
 
 pub(super) struct Onlooker {
     pub host: usize,
+    /// The start of that host which it has come to.
+    pub boot: u64,
     pub client: ClientId,
     /// Where its tree stands.
     pub applied: Zxid,

@@ -3,6 +3,9 @@
 //!
 //! They are what a replica sees of an observer: how far its tree stands, and what it says. Words
 //! between the two may take long, but keep their order.
+//!
+//! One whose replica is gone goes to another. While things break any of them may be out of touch;
+//! when all is mended, each must be waited for again.
 
 use super::MILLISECOND;
 use super::cluster::{Event, World};
@@ -22,40 +25,59 @@ const STRAYS: u64 = 100;
 impl World {
     /// Lets the writers begin, and the observers come.
     pub fn gather_onlookers(&mut self) {
+        self.write_files(self.settings.length, !self.settings.faults);
+        for number in 0..self.settings.observers {
+            self.send_onlooker(number % self.settings.replicas);
+        }
+    }
+
+    /// New ones, for so long.
+    pub fn write_files(&mut self, length: u64, are_judged: bool) {
         if self.settings.observers == 0 {
             return;
         }
         self.onlookers.files = vec![Written::default(); FILES];
+        (self.onlookers.until, self.onlookers.are_judged) = (self.now + length, are_judged);
         for file in 0..FILES {
             self.at(500 * MILLISECOND, Event::WriteFile { file });
         }
-        for number in 0..self.settings.observers {
-            let onlooker = Onlooker {
-                host: number % self.settings.replicas,
-                client: ClientId(FIRST_CLIENT + number as u64),
-                applied: 0,
-                shown: Interest::default(),
-                is_agreed: false,
-                wants: None,
-                says_at: 0,
-                hears_at: 0,
-            };
-            self.onlookers.all.push(onlooker);
-            let after = self.dice.between(600 * MILLISECOND, 900 * MILLISECOND);
-            self.at(after, Event::Onlook { number, step: Step::Come });
-        }
+    }
+
+    fn send_onlooker(&mut self, host: usize) {
+        let number = self.onlookers.all.len();
+        self.onlookers.all.push(Onlooker {
+            host,
+            boot: 0,
+            client: ClientId(FIRST_CLIENT + number as u64),
+            applied: 0,
+            shown: Interest::default(),
+            is_agreed: false,
+            wants: None,
+            says_at: 0,
+            hears_at: 0,
+        });
+        let after = self.dice.between(600 * MILLISECOND, 900 * MILLISECOND);
+        self.at(after, Event::Onlook { number, step: Step::Come });
+    }
+
+    fn go_elsewhere(&mut self) {
+        let host = self.dice.roll(self.hosts.len());
+        self.send_onlooker(host);
     }
 
     pub fn onlook(&mut self, number: usize, step: Step) {
+        let Onlooker { host, boot, client, .. } = self.onlookers.all[number];
         match step {
             Step::Come => {
-                let host = self.onlookers.all[number].host;
-                let Some(running) = &self.hosts[host].running else { return };
-                let (zxid, client) = (running.tree.zxid(), self.onlookers.all[number].client);
-                self.onlookers.all[number].applied = zxid;
+                let at = &self.hosts[host];
+                let running = at.running.as_ref().filter(|_| at.paused_until <= self.now);
+                let Some(running) = running else { return self.go_elsewhere() };
+                let (zxid, onlooker) = (running.tree.zxid(), &mut self.onlookers.all[number]);
+                (onlooker.applied, onlooker.boot) = (zxid, at.boot);
                 self.step(host, Input::ObserverCame { client, session: None, zxid: Some(zxid) });
                 self.look_again(number);
             }
+            Step::Look if !self.is_up(host, boot) => self.go_elsewhere(),
             Step::Look => {
                 let own = number % FILES;
                 let strays = self.dice.chance(STRAYS);
@@ -65,14 +87,14 @@ impl World {
             }
             Step::Hear(notice) => self.onlooker_hears(number, notice),
             Step::Show => {
-                let Onlooker { client, applied: zxid, .. } = self.onlookers.all[number];
+                let zxid = self.onlookers.all[number].applied;
                 self.say(number, Input::Visible { client, zxid });
             }
         }
     }
 
     fn look_again(&mut self, number: usize) {
-        if !self.calm {
+        if self.now < self.onlookers.until || !self.onlookers.are_judged {
             let after = self.dice.between(10 * MILLISECOND, 400 * MILLISECOND);
             self.at(after, Event::Onlook { number, step: Step::Look });
         }
@@ -92,8 +114,11 @@ impl World {
         }
         onlooker.shown.insert(mark(ino));
         let (applied, answered) = (onlooker.applied, self.onlookers.files[file].answered);
-        self.counts.looks += 1;
-        if answered > applied {
+        // After faults a replica may lag for long, or have left.
+        let keeps_up = self.onlookers.files[file].attentive.contains(&self.hosts[onlooker.host].id);
+        let is_judged = self.onlookers.are_judged && (keeps_up || !self.settings.faults);
+        self.counts.looks += u64::from(is_judged);
+        if is_judged && answered > applied {
             let what = format!(
                 "observer {number} shows file {file} as of {applied}, though its change at \
                  {answered} was answered"
@@ -113,8 +138,8 @@ impl World {
         let after = self.dice.between(0, 5 * MILLISECOND);
         let onlooker = &mut self.onlookers.all[number];
         onlooker.says_at = onlooker.says_at.max(self.now + after);
-        let (host, after) = (onlooker.host, onlooker.says_at - self.now);
-        self.at(after, Event::ObserverSays { host, input: Box::new(input) });
+        let (host, boot, after) = (onlooker.host, onlooker.boot, onlooker.says_at - self.now);
+        self.at(after, Event::ObserverSays { host, boot, input: Box::new(input) });
     }
 
     /// A replica has something for one of them: it comes with all that is applied there.
@@ -153,8 +178,12 @@ impl World {
     }
 
     pub fn write_file(&mut self, file: usize) {
-        if self.calm {
+        let host = file % self.settings.replicas;
+        if self.now >= self.onlookers.until {
             return;
+        }
+        if self.hosts[host].running.is_none() || self.hosts[host].paused_until > self.now {
+            return self.at(200 * MILLISECOND, Event::WriteFile { file });
         }
         let command = match self.onlookers.files[file].ino {
             Some(ino) => {
@@ -163,7 +192,7 @@ impl World {
             }
             None => Command::Create(Create {
                 parent: Ino::ROOT,
-                name: format!("looked at {file}").into_bytes().into(),
+                name: format!("looked at {file} since {}", self.now).into_bytes().into(),
                 node: NewNode::File,
                 mode: 0o644,
                 uid: 0,
@@ -172,7 +201,6 @@ impl World {
                 wait: false,
             }),
         };
-        let host = file % self.settings.replicas;
         self.asked(host, FIRST_WRITE + file as u64, Request::Change(None, command));
     }
 
@@ -186,6 +214,8 @@ impl World {
         let now = written.ino.and_then(|ino| running.tree.attributes(ino));
         if answer.is_ok() {
             written.answered = now.map_or(0, |now| now.mzxid);
+            let others = running.replica.status().attentive.into_iter();
+            written.attentive = others.chain([self.hosts[host].id]).collect();
         }
         let after = self.dice.between(20 * MILLISECOND, 200 * MILLISECOND);
         self.at(after, Event::WriteFile { file });
