@@ -44,11 +44,12 @@ fn a_lock_passes_between_hosts_in_the_order_of_asking() {
 /// The daemon has a few things of its own to commit.
 #[test]
 fn a_free_lock_takes_two_commits_and_waiting_takes_none() {
-    if !can_mount() || !has_programs(&["flock", "awk", "jq"]) {
+    if !can_mount() || !has_programs(&["flock", "awk", "getfattr"]) {
         return;
     }
     let cluster = Cluster::start(1);
-    let applied = || cluster.sh("jq .applied $a/.keepfs/status.json").parse::<u64>().unwrap();
+    let zxid = "getfattr --only-values -n user.keepfs.zxid $a";
+    let applied = || cluster.sh(zxid).parse::<u64>().unwrap();
     let file = std::fs::File::create(cluster.path(0, "f")).unwrap();
     let before = applied();
     for _ in 0..100 {
