@@ -123,6 +123,7 @@ impl Mount {
             // Nobody would hear of its end.
             return then(self, Err(Failure::Refused(Refusal::NotPermitted)));
         }
+        let command = self.signed(by, command);
         let (mount, made) = (Arc::clone(self), coming.clone());
         let before = self.showing.doubts.begin();
         let owed = self.owe(by.pid, then, |mount| mount.showing.doubts.given_up());

@@ -61,6 +61,11 @@ impl View {
         }
     }
 
+    /// Whether files are here whose they are in the tree.
+    pub fn shows_owners(&self) -> bool {
+        self.uid.is_none()
+    }
+
     /// Whether this inode lies in what is mounted; asked of those that came by no name.
     pub fn has(&self, ino: Ino, tree: &Tree) -> bool {
         [Ino::ROOT, ino].contains(&self.root) || tree.above(ino).any(|at| at == self.root)

@@ -102,6 +102,8 @@ fn is_for_mounts(command: &Command) -> bool {
         | Command::JoinQueue { .. }
         | Command::DropTicket { .. }
         | Command::EndEphemeral { .. }
+        | Command::AsOwner { .. }
+        | Command::DropSetId { .. }
         | Command::Probe { .. } => true,
         Command::OpenSession { .. }
         | Command::MoveSession { .. }

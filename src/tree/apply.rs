@@ -45,12 +45,16 @@ impl Tree {
 }
 
 impl Edit<'_> {
-    fn execute(&mut self, command: &Command) -> Result<Reply, Refusal> {
+    pub fn execute(&mut self, command: &Command) -> Result<Reply, Refusal> {
         if command.level() > self.tree.level {
             return Err(Refusal::TooNew);
         }
         self.check_guest(command)?;
         self.check_fences(command)?;
+        self.carry_out(command)
+    }
+
+    fn carry_out(&mut self, command: &Command) -> Result<Reply, Refusal> {
         match command {
             Command::OpenSession { host, client, replica, nonce, timeout_ms, seen } => {
                 self.open_session((host, client), *replica, (*nonce, *seen), *timeout_ms)
@@ -112,6 +116,8 @@ impl Edit<'_> {
             }
             Command::BreakLock { ino } => self.break_lock(*ino),
             Command::EndEphemeral { ino, unrenewed } => self.end_ephemeral(*ino, *unrenewed),
+            Command::AsOwner { users, deed } => self.do_as_owner(users, deed),
+            Command::DropSetId { ino, bits } => self.drop_set_id(*ino, *bits),
         }
     }
 

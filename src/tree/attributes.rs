@@ -51,6 +51,15 @@ impl Edit<'_> {
         Ok(Reply::Done)
     }
 
+    pub fn drop_set_id(&mut self, ino: Ino, bits: u32) -> Result<Reply, Refusal> {
+        let inode = self.inode(ino)?;
+        if inode.is_directory() {
+            return Err(Refusal::IsADirectory);
+        }
+        let mode = Some(inode.mode() & !(bits & (libc::S_ISUID | libc::S_ISGID)));
+        self.set_attributes(ino, &SetAttributes { mode, ..SetAttributes::default() })
+    }
+
     pub fn set_xattr(
         &mut self,
         ino: Ino,

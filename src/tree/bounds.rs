@@ -1,8 +1,19 @@
 //! The limits of the tree, which every replica has to apply alike: so they change through the log.
 
 use super::edit::Edit;
-use super::{Refusal, Reply, TreeLimits};
+use super::{Refusal, Reply};
 use crate::limits::{FILE_BYTES_MAX, FILE_BYTES_MIN, INODES_MIN};
+use bincode::{Decode, Encode};
+
+/// Bounds that every replica must apply alike, so they live in the tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct TreeLimits {
+    /// Bytes of one file's data.
+    pub file_bytes: u64,
+    /// Bytes of all names, data and xattrs.
+    pub tree_bytes: u64,
+    pub inodes: u64,
+}
 
 impl TreeLimits {
     /// Whether a tree can live with them.

@@ -1,12 +1,15 @@
 //! [`Command`]: the only thing in the log.
 
+use super::bounds::TreeLimits;
 use super::credentials::TokenTerms;
 use super::ids::{Ino, Name, ReplicaId, SessionId, Stamp, Zxid};
 use super::level::{Level, Program};
 use super::member::Member;
 use super::name_key::NameKey;
+use super::owners::Deed;
 use super::time::Time;
 use bincode::{Decode, Encode};
+use std::ops::Range;
 
 /// A command with the identity that makes it apply once, however often it is proposed.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -228,16 +231,16 @@ pub enum Command {
         ino: Ino,
         unrenewed: bool,
     },
-}
-
-/// Bounds that every replica must apply alike, so they live in the tree.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct TreeLimits {
-    /// Bytes of one file's data.
-    pub file_bytes: u64,
-    /// Bytes of all names, data and xattrs.
-    pub tree_bytes: u64,
-    pub inodes: u64,
+    /// What only an owner may do, by somebody who counts as these users: see `owners.rs`.
+    AsOwner {
+        users: Vec<Range<u32>>,
+        deed: Deed,
+    },
+    /// Takes these of the set-id bits off a file, whatever else its mode is by now.
+    DropSetId {
+        ino: Ino,
+        bits: u32,
+    },
 }
 
 /// A new znode with its first name.
@@ -305,6 +308,13 @@ pub enum Place {
     End,
     /// `O_TRUNC` and this write in one: the file becomes zeros up to the offset, then the data.
     Replace(u64),
+    /// The same for an `O_TRUNC` that found this version and size, and spares what others have
+    /// written since (`data.rs`). No offset: `O_APPEND`.
+    Truncated {
+        version: u64,
+        size: u64,
+        offset: Option<u64>,
+    },
 }
 
 /// `chmod`, `chown`, `truncate`, `utimensat` in one: what is `None` stays.

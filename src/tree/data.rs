@@ -9,37 +9,39 @@ impl Edit<'_> {
     pub fn write(&mut self, write: &Write) -> Result<Reply, Refusal> {
         let content = self.content(write.ino)?;
         let size = content.size();
-        let (offset, replace) = match write.place {
-            Place::At(offset) => (offset, false),
-            Place::End => (size, false),
-            Place::Replace(offset) => (offset, true),
-        };
+        let (offset, left) = self.landing(write, content)?;
+        let replace = left.is_some();
         let length = write.data.len() as u64;
         let end = self.check_size(offset, length)?;
         let written = Reply::Written { offset, length: write.data.len() as u32 };
         if length == 0 && !replace {
             return Ok(written);
         }
-        let growth = if replace {
-            (Content::empty().growth(offset, length) + Content::growth_to(offset))
-                .saturating_sub(content.stored())
-        } else {
-            content.growth(offset, length)
+        let growth = match &left {
+            Some(left) => {
+                (left.stored() + left.growth(offset, length) + Content::growth_to(offset))
+                    .saturating_sub(content.stored())
+            }
+            None => content.growth(offset, length),
         };
         self.check_space(0, growth)?;
         let (zxid, now) = (self.zxid(), self.now());
         self.change_stored(write.ino, |inode| {
             if let Body::File(content) = &mut inode.body {
-                if replace {
-                    *content = Content::empty();
-                    content.resize(offset);
+                if let Some(left) = left {
+                    *content = left;
+                    content.resize(offset.max(content.size()));
                 }
                 content.write(offset, &write.data);
             }
             if write.clear_set_id {
                 inode.clear_set_id();
             }
+            let appends = inode.appends();
             inode.touch_data(zxid, now);
+            if write.place == Place::End {
+                inode.rare_mut(|rare| rare.appends = appends.saturating_add(1));
+            }
         });
         // What lay between the old end and the offset reads as zeros now.
         let from = if replace { 0 } else { offset.min(size) };
@@ -50,6 +52,28 @@ impl Edit<'_> {
             Change::Attributes { ino: write.ino }
         });
         Ok(written)
+    }
+
+    /// Where a write goes, and if it truncates, what is left of the file before it.
+    ///
+    /// An `O_TRUNC` that was put off is older than what others have written since. If they have
+    /// only appended, what it found goes and theirs stays. Otherwise theirs is not to be told from
+    /// the rest: it comes to nothing, unless it brings a new content, of which the last one counts.
+    fn landing(&self, write: &Write, content: &Content) -> Result<(u64, Option<Content>), Refusal> {
+        let (version, size, offset) = match write.place {
+            Place::At(offset) => return Ok((offset, None)),
+            Place::End => return Ok((content.size(), None)),
+            Place::Replace(offset) => return Ok((offset, Some(Content::empty()))),
+            Place::Truncated { version, size, offset } => (version, size, offset),
+        };
+        let (inode, mut left) = (self.inode(write.ino)?, Content::empty());
+        if inode.version.get().saturating_sub(version) > inode.appends() {
+            return Ok(offset.map_or((content.size(), None), |offset| (offset, Some(left))));
+        }
+        if size < content.size() {
+            left.write(0, &content.read(size, content.size() - size));
+        }
+        Ok((offset.unwrap_or(left.size()), Some(left)))
     }
 
     /// Nothing stored is nothing changed, but shown as if something were.

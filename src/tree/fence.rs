@@ -37,6 +37,7 @@ impl Edit<'_> {
                 self.tree.parents(*ino).map(Some).collect()
             }
             Command::SetAttributes { ino, .. }
+            | Command::DropSetId { ino, .. }
             | Command::Allocate { ino, .. }
             | Command::SetXattr { ino, .. }
             | Command::RemoveXattr { ino, .. } => vec![Some(*ino)],
@@ -65,6 +66,7 @@ impl Edit<'_> {
             | Command::Probe { .. }
             | Command::BreakLock { .. }
             | Command::SetLimits { .. }
+            | Command::AsOwner { .. }
             | Command::EndEphemeral { .. } => return Ok(()),
         };
         match changed.into_iter().flatten().all(|ino| self.tree.admits(ino, self.session)) {

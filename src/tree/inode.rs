@@ -68,6 +68,8 @@ pub(super) struct Rare {
     pub sealed: Option<Box<[u8]>>,
     /// Where a file with several names has the others.
     pub homes: Homes,
+    /// So many of the last changes of its data were appends: see `data.rs`.
+    pub appends: u64,
 }
 
 /// At most `LINKS_MAX`. They follow from the entries, as [`Home`] does.
@@ -193,6 +195,13 @@ impl Inode {
         self.mzxid = zxid;
         self.mtime = now;
         self.ctime = now;
+        if self.appends() > 0 {
+            self.rare_mut(|rare| rare.appends = 0);
+        }
+    }
+
+    pub fn appends(&self) -> u64 {
+        self.rare.as_ref().map_or(0, |rare| rare.appends)
     }
 
     pub fn is_directory(&self) -> bool {

@@ -109,6 +109,8 @@ impl Command {
             | Command::ForgetSnapshot { .. }
             | Command::BreakLock { .. }
             | Command::SetLimits { .. }
+            | Command::AsOwner { .. }
+            | Command::DropSetId { .. }
             | Command::EndEphemeral { .. } => 1,
         }
     }

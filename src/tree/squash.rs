@@ -176,7 +176,7 @@ impl Tree {
             }
             Command::Write(write) => writes(&write.ino),
             Command::Store(stored) => writes(&stored.ino),
-            Command::Allocate { ino, .. } => writes(ino),
+            Command::Allocate { ino, .. } | Command::DropSetId { ino, .. } => writes(ino),
             Command::SetAttributes { ino, set } => {
                 let stays_his = set.uid.iter().chain(&set.gid).all(|id| who.is(*id));
                 let sets_group_id = set.mode.is_some_and(|mode| mode & libc::S_ISGID != 0);

@@ -135,6 +135,10 @@ impl Edit<'_> {
     pub fn lock(&mut self, lock: &Lock) -> Result<Reply, Refusal> {
         let session = self.live_session()?;
         self.inode(lock.ino)?;
+        let span = Span { start: lock.start, end: lock.end };
+        if !lock.wait && self.tree.is_memory_of_another(lock.ino, span, session) {
+            return Err(Refusal::WouldBlock);
+        }
         let (zxid, stamp) = (self.zxid(), self.stamp());
         let (granted, others) = self.tree.locks.lock(session, zxid, stamp, lock)?;
         self.granted(others);

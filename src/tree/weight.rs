@@ -14,6 +14,7 @@ impl Proposal {
             }
             Command::KeepSealed { new, .. } => new.len(),
             Command::Release { inodes } => 8 * inodes.len(),
+            Command::AsOwner { users, .. } => 8 * users.len(),
             _ => 0,
         };
         data + 1024

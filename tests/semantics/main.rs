@@ -8,6 +8,7 @@ mod instants;
 mod mappings;
 mod metadata;
 mod names;
+mod overtaken;
 mod roles;
 #[path = "../support/mod.rs"]
 mod support;
@@ -37,6 +38,15 @@ fn hosts(name: &str) -> Option<Hosts> {
 impl Hosts {
     fn all(&self) -> [&PathBuf; 3] {
         [&self.a, &self.b, &self.c]
+    }
+
+    /// What a script says that knows them as `$a`, `$b` and `$c`.
+    fn sh(&self, script: &str) -> String {
+        let [a, b, c] = self.all().map(|host| host.display());
+        let script = format!("export a={a} b={b} c={c}\n{script}");
+        let ran = support::shell::try_sh(&script, std::time::Duration::from_secs(150));
+        assert_eq!(ran.code, Some(0), "{script}\n{ran:#?}");
+        ran.out.trim_end().to_owned()
     }
 }
 

@@ -140,3 +140,38 @@ for step in range(150):
 m.flush()
 assert open(there, 'rb').read() == model
 "#;
+
+/// **F10** ... Stores that cannot be written back fail `msync`, and a moment later this host too
+/// shows what the cluster has.
+#[test]
+fn f10_what_was_not_written_back_is_not_shown() {
+    let Some(hosts) = hosts("f10-refused") else { return };
+    hosts.sh(REFUSED);
+}
+
+const REFUSED: &str = r#"echo old > $a/f; touch $a/lock; python3 - $a/f <<'END'
+import mmap, os, sys, time
+m = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 3)
+os.setxattr(sys.argv[1], 'user.keepfs.fence', b'/f10-refused/lock')
+m[:] = b'new'
+try: m.flush(); sys.exit('it was written')
+except OSError: until = time.time() + 20
+while open(sys.argv[1]).read() != 'old\n': assert time.time() < until
+assert m[:] == b'old'
+os.removexattr(sys.argv[1], 'user.keepfs.fence')
+END"#;
+
+/// **M3** ... What was set is kept, whatever is closed or unmapped later; and so is a truncation.
+#[test]
+fn m3_a_store_is_older_than_what_follows_it() {
+    let Some(hosts) = hosts("m3-mapped") else { return };
+    assert_eq!(hosts.sh(DATED), "new\n7\n0");
+}
+
+const DATED: &str = r#"cd $a; echo old | tee f > g; python3 - <<'END'
+import mmap, os
+for name, then in ('f', lambda: os.utime(f, (7, 7))), ('g', lambda: open('g', 'w').close()):
+    f = os.open(name, os.O_RDWR); m = mmap.mmap(f, 3)
+    m[:] = b'new'; then(); m.close(); os.close(f)
+END
+cat $b/f; stat -c %Y $b/f; stat -c %s $b/g"#;

@@ -265,7 +265,8 @@ impl Log {
 
     fn write(&self, dice: &mut Dice) -> Write {
         let offset = if dice.roll(5) == 0 { u64::MAX - dice.roll(9) } else { dice.roll(200_000) };
-        let places = [Place::At(offset), Place::End, Place::Replace(offset)];
+        let put_off = Place::Truncated { version: offset % 4, size: offset, offset: None };
+        let places = [Place::At(offset), Place::End, Place::Replace(offset), put_off];
         Write {
             ino: self.ino(dice),
             place: *dice.pick(&places),

@@ -231,6 +231,7 @@ impl Model {
         let offset = match place {
             Place::At(offset) | Place::Replace(offset) => offset,
             Place::End => data.len() as u64,
+            Place::Truncated { .. } => unreachable!("the model has no versions"),
         };
         let end = offset.checked_add(bytes.len() as u64).ok_or(Refusal::FileTooBig)?;
         if end > FILE_BYTES_DEFAULT {

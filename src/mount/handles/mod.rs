@@ -60,12 +60,15 @@ impl Fresh {
 }
 
 /// An `O_TRUNC` that no write has carried out yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Truncation {
     /// Who asked for it is not privileged.
     pub clear_set_id: bool,
     /// In which session; `None`: there was none, and it may be carried out in any.
     pub session: Option<SessionId>,
+    /// What it found: that goes, and nothing newer.
+    pub version: u64,
+    pub size: u64,
 }
 
 impl Handles {
@@ -167,6 +170,15 @@ impl Handles {
         }
     }
 
+    /// This version came of a mapping's stores, which count as older than a truncation that waits.
+    pub fn stored_before_truncation(&self, ino: Ino, version: u64) {
+        let mut table = self.table.lock();
+        let waits = table.open.get_mut(&ino).and_then(|open| open.truncation.as_mut());
+        if let Some(truncation) = waits.filter(|it| it.version < version) {
+            truncation.version += 1;
+        }
+    }
+
     pub fn truncation_waits(&self, ino: Ino) -> bool {
         self.table.lock().open.get(&ino).is_some_and(|open| open.truncation.is_some())
     }
@@ -260,7 +272,7 @@ mod tests {
     fn a_truncation_is_put_off_for_a_fresh_handle_of_the_same_thread_and_taken_once() {
         let handles = Handles::default();
         let session = Some(SessionId(7));
-        let truncation = Truncation { clear_set_id: true, session };
+        let truncation = Truncation { session, ..Truncation::default() };
         let mut writer = file(20, libc::O_WRONLY);
         (writer.opener, writer.direct) = (77, true);
         let writer = handles.open(writer).unwrap();
@@ -292,11 +304,7 @@ mod tests {
         assert!(!handles.attributes_hold(Ino(20)), "nor may the kernel spare itself to ask");
         handles.asked(Ino(20), 77);
         assert!(handles.attributes_hold(Ino(20)));
-        assert!(!handles.put_off_truncation(
-            Ino(20),
-            77,
-            Truncation { clear_set_id: false, session: None }
-        ));
+        assert!(!handles.put_off_truncation(Ino(20), 77, Truncation::default()));
     }
 
     #[test]
@@ -305,7 +313,7 @@ mod tests {
         let mut writer = file(20, libc::O_WRONLY);
         writer.opener = 77;
         let writer = handles.open(writer).unwrap();
-        let truncation = Truncation { clear_set_id: false, session: Some(SessionId(7)) };
+        let truncation = Truncation { session: Some(SessionId(7)), ..Truncation::default() };
         handles.may_truncate(&writer);
         assert!(handles.put_off_truncation(Ino(20), 77, truncation));
         assert!(!writer.is_lost(Some(SessionId(7))));

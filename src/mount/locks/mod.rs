@@ -93,6 +93,10 @@ impl Mount {
         let Some(view) = self.cluster.tree().lock_conflict(range.ino, owner, span, mode) else {
             return reply.locked(range.start, range.end, libc::F_UNLCK, 0);
         };
+        if self.cluster.tree().is_memory_of_another(range.ino, span, owner.session) {
+            // Told of a reader, SQLite would trust what is in the file, should that one's host die.
+            return reply.locked(range.start, range.end, libc::F_WRLCK, 0);
+        }
         let key = (range.ino, view.owner);
         if Some(view.session) == session && self.waiting.releases.owes(key) {
             let mount = Arc::clone(self);

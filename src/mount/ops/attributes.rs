@@ -1,17 +1,19 @@
 //! `stat`, `chmod`, `chown`, `truncate`, `utimensat`.
 
+use crate::cluster::Answer;
 use crate::mount::handles::{Handle, HandleKind, Truncation};
 use crate::mount::kernel::Pages;
 use crate::mount::kernel::attr::{self, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, control};
-use crate::tree::{Command, Ino, Kind, SetAttributes};
+use crate::tree::{Attributes, Command, Ino, Kind, SessionId, SetAttributes};
 use fuser::{Errno, ReplyAttr, TimeOrNow};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::control::is_made_up;
+use super::rights::SET_ID;
 
 /// What SETATTR asks for; `None` stays as it is.
 pub struct AskedAttributes {
@@ -31,10 +33,18 @@ impl AskedAttributes {
         self.size == Some(0) && fh.is_none() && !(mode || owner || times)
     }
 
-    /// Whether a truncation that comes later would undo some of it: the time, or set-id bits.
-    fn follows_truncation(&self) -> bool {
-        let set_id = self.mode.is_some_and(|mode| mode & (libc::S_ISUID | libc::S_ISGID) != 0);
-        self.mtime.is_some() || set_id
+    /// Only truncation asks whether the caller is `unprivileged`: `chown` takes set-id bits off
+    /// files for everyone.
+    fn to_set(&self, unprivileged: bool) -> SetAttributes {
+        SetAttributes {
+            mode: self.mode.map(|mode| mode & 0o7777),
+            uid: self.uid,
+            gid: self.gid,
+            size: self.size,
+            atime: self.atime.map(attr::time_to_set),
+            mtime: self.mtime.map(attr::time_to_set),
+            clear_set_id: unprivileged || self.uid.or(self.gid).is_some(),
+        }
     }
 }
 
@@ -96,50 +106,80 @@ impl Mount {
         if self.is_unprotected(caller, ino, handle.as_deref(), session) {
             return reply.error(Errno::EIO);
         }
-        if asked.is_truncation_at_open(fh) && caller.pid != 0 {
-            let truncation = Truncation { clear_set_id: caller.uid != 0, session };
-            if self.handles.put_off_truncation(ino, caller.pid, truncation) {
-                return self.answer_put_off(ino, reply);
+        let lost = match self.set_id_lost_with(caller, &current, &asked) {
+            Ok(lost) => lost,
+            Err(errno) => return reply.error(errno),
+        };
+        // For bits that another host sets meanwhile: those that are there are seen to first.
+        let clear_set_id = caller.uid != 0 && current.mode & SET_ID == 0;
+        self.drop_set_id(caller, session, (ino, lost), move |mount, dropped| {
+            if let Err(failure) = dropped {
+                return reply.error(errno::of_failure(failure));
             }
-        }
-        let resizes = asked.size.is_some();
-        let truncation = (resizes || asked.follows_truncation())
-            .then(|| self.handles.take_truncation(ino, session))
-            .flatten();
-        let size = asked.size.or(truncation.map(|_| 0));
-        // Only truncation asks whether the caller is privileged: `chown` takes set-id bits off
-        // files for everyone.
-        let changes_owner = asked.uid.is_some() || asked.gid.is_some();
-        let clear_set_id = (changes_owner && current.kind != Kind::Directory)
-            || (resizes && caller.uid != 0)
-            || truncation.is_some_and(|truncation| truncation.clear_set_id);
-        let set = SetAttributes {
-            mode: asked.mode.map(|mode| mode & 0o7777),
-            uid: asked.uid,
-            gid: asked.gid,
-            size,
-            atime: asked.atime.map(attr::time_to_set),
-            mtime: asked.mtime.map(attr::time_to_set),
-            clear_set_id,
-        };
-        let command = match (asked.size, truncation) {
-            (Some(size), Some(truncation)) => truncation.then_to(ino, size, clear_set_id),
-            _ => Command::SetAttributes { ino, set },
-        };
-        self.submit(caller, session, command, move |mount, answer| match answer {
-            Ok(_) => {
-                if let Some(size) = size {
-                    mount.memory.mapped.zeroed(ino, size, u64::MAX);
+            if asked.is_truncation_at_open(fh) && caller.pid != 0 {
+                let truncation = Truncation::of(&current, clear_set_id, session);
+                if mount.handles.put_off_truncation(ino, caller.pid, truncation) {
+                    return mount.answer_put_off(ino, reply);
                 }
+            }
+            mount.set_in_turn(caller, session, ino, asked.to_set(clear_set_id), reply);
+        });
+    }
+
+    /// The set-id bits that go with a SETATTR. One that asks for nothing is `chown(-1, -1)`, which
+    /// the kernel lets anybody do, or comes before a change of the data, which sees to them itself.
+    fn set_id_lost_with(
+        &self,
+        caller: Caller,
+        file: &Attributes,
+        asked: &AskedAttributes,
+    ) -> Result<u32, Errno> {
+        if asked.size.is_some() {
+            return Ok(self.set_id_lost_by(caller, file.ino));
+        }
+        if asked.mode.is_some() || asked.atime.or(asked.mtime).is_some() {
+            return Ok(0);
+        }
+        match self.set_id_at_stake(caller, file) {
+            0 => Ok(0),
+            bits if asked.uid.or(asked.gid).is_some() || self.owns(caller, file) => Ok(bits),
+            _ if self.handles.is_written(file.ino) => Ok(0),
+            _ => Err(Errno::EPERM),
+        }
+    }
+
+    /// What was done before and is not in the tree yet goes first, where it would undo some of
+    /// this: a truncation that waits, and stores into mappings.
+    fn set_in_turn(
+        self: &Arc<Self>,
+        by: Caller,
+        session: Option<SessionId>,
+        ino: Ino,
+        set: SetAttributes,
+        reply: ReplyAttr,
+    ) {
+        let (resizes, dates) = (set.size.is_some(), set.mtime.is_some());
+        let follows = resizes || dates || set.mode.is_some_and(|mode| mode & SET_ID != 0);
+        let truncates = follows && self.handles.truncation_waits(ino);
+        let end = set.size.or(truncates.then_some(0));
+        let answered = move |mount: &Arc<Mount>, answer: Answer| match answer {
+            Ok(_) => {
+                end.into_iter().for_each(|end| mount.memory.mapped.zeroed(ino, end, u64::MAX));
                 mount.answer_attributes(ino, reply);
             }
-            Err(failure) => {
-                if let Some(truncation) = truncation {
-                    mount.handles.put_back_truncation(ino, truncation);
-                }
-                reply.error(errno::of_failure(failure));
-            }
-        });
+            Err(failure) => reply.error(errno::of_failure(failure)),
+        };
+        let submit = move |mount: &Arc<Mount>, ready| match ready {
+            Ok(session) => mount.submit(by, session, Command::SetAttributes { ino, set }, answered),
+            Err(failure) => answered(mount, Err(failure)),
+        };
+        if truncates {
+            self.settle_truncation(by, ino, session, submit);
+        } else if dates && !resizes && self.memory.mapped.is_mapped(ino) {
+            self.take_pages_back(by, ino, move |mount, back| submit(mount, back.map(|()| session)));
+        } else {
+            submit(self, Ok(session));
+        }
     }
 
     /// A stream that is being written can make a hole at its end; what is stored cannot change. The

@@ -235,7 +235,7 @@ impl Mount {
         let Some(handle) = self.enter(handle) else { return reply.error(Errno::ESTALE) };
         if !created.is_new && flags & libc::O_TRUNC != 0 {
             // The kernel takes the file to be new, and so empty.
-            self.truncate_at_open(caller, &handle);
+            self.truncate_at_open(caller, &handle, &attributes);
         }
         self.memory.inodes.looked_up(ino);
         let (attr, ttl) = (self.view.attr(&attributes), ttl.min(self.attr_ttl(ino)));

@@ -212,8 +212,10 @@ impl Mount {
             return self.unlock_at_flush(caller, ino, owner, || reply.error(Errno::EIO));
         }
         self.settle_truncation(caller, ino, session, move |mount, result| {
+            let answer = move || answer_empty(reply, result.map_err(errno::of_failure));
+            let shown = Arc::clone(mount);
             mount.unlock_at_flush(caller, ino, owner, move || {
-                answer_empty(reply, result.map_err(errno::of_failure));
+                shown.when_pages_are_right(ino, answer)
             });
         });
     }

@@ -1,7 +1,8 @@
 //! Pages that were changed through shared mappings: written back by the kernel whenever it likes,
 //! through whichever descriptor it finds.
 
-use crate::mount::kernel::errno;
+use crate::cluster::Failure;
+use crate::mount::kernel::{Pages, errno};
 use crate::mount::{Caller, Mount};
 use crate::tree::{Command, Ino, SetAttributes, Stored, TimeOrStamp};
 use fuser::{Errno, ReplyWrite};
@@ -22,7 +23,7 @@ impl Mount {
         // Who stored them is not known.
         let (session, nobody) = (self.cluster.session(), Caller::NOBODY);
         if self.is_unprotected(nobody, ino, None, session) {
-            return reply.error(Errno::EIO);
+            return self.refuse_pages(ino, Errno::EIO, reply);
         }
         let command = match self.memory.mapped.stored(ino, offset, data) {
             Some(stored) => Command::Store(stored),
@@ -33,17 +34,43 @@ impl Mount {
                 Command::SetAttributes { ino, set }
             }
         };
+        let stores = matches!(command, Command::Store(_));
         let (length, data) = (data.len() as u32, data.to_vec());
         self.submit(nobody, session, command, move |mount, answer| match answer {
             Ok(_) => {
                 mount.memory.mapped.taken(ino, offset, &data);
+                let now = mount.cluster.tree().attributes(ino);
+                if let Some(now) = now.filter(|_| stores) {
+                    mount.handles.stored_before_truncation(ino, now.version);
+                }
                 reply.written(length);
                 let is_ticket = mount.cluster.tree().ticket(ino).is_some();
                 if is_ticket {
                     mount.ticket_written(ino);
                 }
             }
-            Err(failure) => reply.error(errno::of_failure(failure)),
+            Err(failure) => mount.refuse_pages(ino, errno::of_failure(failure), reply),
+        });
+    }
+
+    /// The kernel takes pages for clean that it could not write back, and would go on showing them.
+    fn refuse_pages(self: &Arc<Self>, ino: Ino, errno: Errno, reply: ReplyWrite) {
+        reply.error(errno);
+        self.take_pages_back(Caller::NOBODY, ino, |_, _| ());
+    }
+
+    /// Runs `then` once the kernel has written back what was stored, and has dropped the pages. Not
+    /// for a request that changes the size: during that it writes nothing back.
+    pub(super) fn take_pages_back(
+        self: &Arc<Self>,
+        by: Caller,
+        ino: Ino,
+        then: impl FnOnce(&Arc<Mount>, Result<(), Failure>) + Send + 'static,
+    ) {
+        let (kernel, owed) = (self.link.kernel.get().cloned(), self.owe(by.pid, then, |_| ()));
+        self.waiting.aside.run(move || {
+            let _ = kernel.map(|kernel| kernel.forget_inode(ino, Pages::Forget));
+            let _ = owed.answer(Ok(()));
         });
     }
 

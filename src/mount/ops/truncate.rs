@@ -18,15 +18,19 @@
 //! from copies by how they were opened, and by their position: nobody has written through a copy.
 //! Of those that look alike, as many are no copies as the process has opened.
 //!
-//! A process that ends without having written leaves it to RELEASE, which nobody waits for: there
-//! is nobody left to be told of an error, and other processes may still hold the descriptor.
+//! The end of a process is such a `close` if it has opened the file itself and none of its children
+//! has the descriptor. Whoever only inherited it leaves that to the opener, while that one has it;
+//! what is left to nobody is done at RELEASE, which nobody waits for.
+//!
+//! Other hosts know nothing of all this, and write on: so the entry says what the `open` has found
+//! ([`Place::Truncated`]).
 
 use crate::cluster::Failure;
 use crate::mount::handles::{ACCESS, Handle, Truncation};
 use crate::mount::kernel::Pages;
 use crate::mount::proc::{processes, search};
 use crate::mount::{Caller, Mount, proc};
-use crate::tree::{Command, Ino, Place, SessionId, Write};
+use crate::tree::{Attributes, Command, Ino, Place, SessionId, Write};
 use fuser::{Errno, ReplyAttr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -36,11 +40,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const COPIES_BELOW: usize = 256;
 
 impl Truncation {
-    /// This truncation and a new size in one entry.
-    pub(super) fn then_to(self, ino: Ino, size: u64, clear_set_id: bool) -> Command {
-        let clear_set_id = clear_set_id || self.clear_set_id;
-        let (place, data) = (Place::Replace(size), Box::default());
-        Command::Write(Write { ino, place, data, clear_set_id })
+    pub(super) fn of(found: &Attributes, clear_set_id: bool, session: Option<SessionId>) -> Self {
+        Truncation { clear_set_id, session, version: found.version, size: found.size }
+    }
+
+    /// Of the write that carries it out; without an offset, at the end.
+    pub(super) fn place(self, offset: Option<u64>) -> Place {
+        Place::Truncated { version: self.version, size: self.size, offset }
     }
 }
 
@@ -55,9 +61,13 @@ impl Mount {
     }
 
     /// An `O_TRUNC` of which the kernel will say nothing.
-    pub(super) fn truncate_at_open(&self, caller: Caller, handle: &Arc<Handle>) {
-        let session = self.cluster.session();
-        let truncation = Truncation { clear_set_id: caller.uid != 0, session };
+    pub(super) fn truncate_at_open(
+        &self,
+        caller: Caller,
+        handle: &Arc<Handle>,
+        found: &Attributes,
+    ) {
+        let truncation = Truncation::of(found, caller.uid != 0, self.cluster.session());
         self.handles.may_truncate(handle);
         self.handles.put_off_truncation(handle.ino, handle.opener, truncation);
     }
@@ -110,10 +120,12 @@ impl Mount {
         let Some(truncation) = self.handles.take_truncation(ino, checked) else {
             return then(self, Ok(checked));
         };
-        let command = truncation.then_to(ino, 0, false);
+        let (place, clear_set_id) = (truncation.place(None), truncation.clear_set_id);
+        let command = Command::Write(Write { ino, place, data: Box::default(), clear_set_id });
         let settled = move |mount: &Arc<Mount>, settled: Result<_, Failure>| {
-            if settled.is_err() {
-                mount.handles.put_back_truncation(ino, truncation);
+            match settled {
+                Ok(_) => mount.forget_attributes(ino),
+                Err(_) => mount.handles.put_back_truncation(ino, truncation),
             }
             then(mount, settled);
         };
@@ -130,17 +142,22 @@ impl Mount {
         handle.truncates() && self.handles.truncation_waits(handle.ino) && caller.pid != 0
     }
 
-    /// Whether a FLUSH by this thread, which is not answered yet, is of the last copy its process
-    /// has of the descriptor, and closed it of its own accord.
+    /// Whether a FLUSH by this thread, which is not answered yet, is of the last copy that is to
+    /// be found of the descriptor.
     pub(super) fn is_last_close(&self, thread: u32, handle: &Handle) -> bool {
+        let process = processes::process_of(thread);
+        let opener = processes::process_of(handle.opener);
+        let has_copy = |other| (1..usize::MAX).contains(&look_alikes(other, handle));
         if processes::ending(thread) != processes::Ending::NotEnding {
+            return opener == process && !proc::children(thread).into_iter().any(has_copy);
+        }
+        if opener != process && opener.is_some_and(has_copy) {
             return false;
         }
         let alike = look_alikes(thread, handle);
         if alike == 0 {
             return true;
         }
-        let process = processes::process_of(thread);
         let openers = self.handles.opened_alike(handle);
         let own = openers.iter().filter(|opener| processes::process_of(**opener) == process);
         alike <= own.count()

@@ -76,8 +76,8 @@ impl Mount {
         let appends = writing.flags & libc::O_APPEND != 0;
         let truncation = self.handles.take_truncation(ino, session);
         let place = match (truncation, appends) {
-            (Some(_), true) => Place::Replace(0),
-            (Some(_), false) => Place::Replace(writing.offset),
+            (Some(truncation), true) => truncation.place(None),
+            (Some(truncation), false) => truncation.place(Some(writing.offset)),
             (None, true) => Place::End,
             (None, false) => Place::At(writing.offset),
         };
@@ -85,14 +85,10 @@ impl Mount {
             || truncation.is_some_and(|truncation| truncation.clear_set_id);
         let data = writing.data.into();
         let is_ticket = matches!(handle.kind, HandleKind::Ticket);
-        let loses_set_id = clear_set_id && self.has_set_id(ino);
+        let lost = if clear_set_id { self.set_id_lost_by(caller, ino) } else { 0 };
         let command = Command::Write(Write { ino, place, data, clear_set_id });
-        self.submit(caller, session, command, move |mount, answer| match answer {
+        let answered = move |mount: &Arc<Mount>, answer| match answer {
             Ok(Reply::Written { length, .. }) => {
-                if loses_set_id {
-                    // The kernel takes note that size and times have changed, but not the mode.
-                    mount.forget_attributes(ino);
-                }
                 if is_ticket {
                     mount.ticket_written(ino);
                 }
@@ -109,17 +105,16 @@ impl Mount {
                 }
                 reply.error(errno::of_failure(failure));
             }
+        };
+        self.drop_set_id(caller, session, (ino, lost), move |mount, dropped| match dropped {
+            Ok(()) => mount.submit(caller, session, command, answered),
+            Err(failure) => answered(mount, Err(failure)),
         });
-    }
-
-    fn has_set_id(&self, ino: Ino) -> bool {
-        let attributes = self.cluster.tree().attributes(ino);
-        attributes.is_some_and(|now| now.mode & (libc::S_ISUID | libc::S_ISGID) != 0)
     }
 
     /// A reader on this host may have brought pages in while the change was on its way: then the
     /// notifier takes them back first.
-    fn when_pages_are_right(&self, ino: Ino, then: impl FnOnce() + Send + 'static) {
+    pub(super) fn when_pages_are_right(&self, ino: Ino, then: impl FnOnce() + Send + 'static) {
         if self.memory.inodes.may_hold_pages(ino) {
             let zxid = self.cluster.tree().zxid();
             self.showing.visible.after(zxid, Box::new(then));
@@ -154,9 +149,14 @@ impl Mount {
             _ => return reply.error(Errno::ENOTSUP),
         };
         let allocate = Command::Allocate { ino, offset, length, how };
-        self.settle_truncation(caller, ino, session, move |mount, settled| match settled {
+        let settled = move |mount: &Arc<Mount>, settled| match settled {
             Ok(session) => mount.allocate(caller, session, allocate, reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
+        };
+        let lost = self.set_id_lost_by(caller, ino);
+        self.drop_set_id(caller, session, (ino, lost), move |mount, dropped| match dropped {
+            Ok(()) => mount.settle_truncation(caller, ino, session, settled),
+            Err(failure) => settled(mount, Err(failure)),
         });
     }
 

@@ -13,6 +13,7 @@ pub mod covers;
 pub mod exits;
 pub mod mounts;
 pub mod pipes;
+pub mod powers;
 pub mod processes;
 pub mod search;
 pub mod watch;
@@ -29,6 +30,11 @@ use std::path::PathBuf;
 pub fn status(id: u32) -> Option<String> {
     let bytes = fs::read(format!("/proc/{id}/status")).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// `uid_map`: who the users of its user namespace are.
+pub fn user_map(id: u32) -> String {
+    fs::read_to_string(format!("/proc/{id}/uid_map")).unwrap_or_default()
 }
 
 /// What is mounted, as its root directory lets a process see it: the lines of `mountinfo`.

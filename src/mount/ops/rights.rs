@@ -1,0 +1,82 @@
+//! What the kernel leaves to the filesystem of a caller's rights: which set-id bits go with a
+//! change, and whether he is still the owner when it takes effect. A caller is looked at in `/proc`
+//! only where one of the two is in question.
+
+use crate::cluster::Failure;
+use crate::mount::proc::powers::Powers;
+use crate::mount::{Caller, Mount};
+use crate::tree::{Attributes, Command, Ino, Kind, NOBODY, SessionId};
+use std::sync::Arc;
+
+pub(super) const SET_ID: u32 = libc::S_ISUID | libc::S_ISGID;
+
+impl Mount {
+    fn powers(&self, caller: Caller) -> Powers {
+        match self.cluster.squashes(caller.uid) {
+            true => Powers::plain(NOBODY, NOBODY),
+            false => Powers::of(caller.pid, caller.uid, caller.gid),
+        }
+    }
+
+    pub(super) fn owns(&self, caller: Caller, file: &Attributes) -> bool {
+        let owner = self.view.shown(*file).uid;
+        self.powers(caller).users.iter().any(|users| users.contains(&owner))
+    }
+
+    /// The command with who asks for it, if it is for an owner alone.
+    pub(in crate::mount) fn signed(&self, by: Caller, command: Command) -> Command {
+        let guards = |directory: &Ino| {
+            let found = self.cluster.tree().attributes(*directory).map(|it| self.view.shown(it));
+            found.is_some_and(|it| it.mode & libc::S_ISVTX != 0 && it.uid != by.uid)
+        };
+        let is_for_owners = match &command {
+            Command::Unlink { parent, .. } | Command::RemoveDirectory { parent, .. } => {
+                guards(parent)
+            }
+            Command::Rename { from, to, .. } => guards(from) || guards(to),
+            Command::SetAttributes { set, .. } => set.mode.is_some() && by.uid != 0,
+            _ => false,
+        };
+        match is_for_owners && self.view.shows_owners() {
+            true => command.by(self.powers(by).users),
+            false => command,
+        }
+    }
+
+    /// The bits that go with a `chown`. Without group-execute, set-group-id stays for the group.
+    pub(super) fn set_id_at_stake(&self, caller: Caller, file: &Attributes) -> u32 {
+        if file.mode & SET_ID == 0 || file.kind == Kind::Directory {
+            return 0;
+        }
+        let is_in_group = |powers: Powers| powers.keeps_set_id || powers.groups.contains(&file.gid);
+        match file.mode & libc::S_IXGRP == 0 && is_in_group(self.powers(caller)) {
+            true => file.mode & libc::S_ISUID,
+            false => file.mode & SET_ID,
+        }
+    }
+
+    /// The bits that go when this caller changes the data.
+    pub(super) fn set_id_lost_by(&self, caller: Caller, ino: Ino) -> u32 {
+        let file = self.cluster.tree().attributes(ino);
+        let bits = file.map_or(0, |file| self.set_id_at_stake(caller, &file));
+        if bits != 0 && self.powers(caller).keeps_set_id { 0 } else { bits }
+    }
+
+    /// Goes on when the file is without these bits; at once, if they are none.
+    pub(super) fn drop_set_id(
+        self: &Arc<Self>,
+        by: Caller,
+        checked: Option<SessionId>,
+        (ino, bits): (Ino, u32),
+        then: impl FnOnce(&Arc<Mount>, Result<(), Failure>) + Send + 'static,
+    ) {
+        if bits == 0 {
+            return then(self, Ok(()));
+        }
+        self.submit(by, checked, Command::DropSetId { ino, bits }, move |mount, answer| {
+            // The kernel takes note that a write changes size and times, but not the mode.
+            mount.forget_attributes(ino);
+            then(mount, answer.map(drop));
+        });
+    }
+}
