@@ -118,6 +118,23 @@ fn a_pushed_configuration_is_whole_everywhere_and_loaded() {
 }
 
 #[test]
+fn several_users_push_and_none_has_root_remove_anything() {
+    if !can_mount() || !has_programs(&["setpriv"]) || !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let cluster = shared();
+    let script = r#"chmod 755 $a/..; mkdir -m 777 $a/pushed; mkdir $out; cd $out; cp $x/config_push.sh .
+        mkdir victim; ln -s $out/victim $a/pushed/app; umask 077
+        as() { setpriv --reuid $1 --regid $1 --clear-groups "${@:2}"; }
+        for user in 0 1000 1001; do
+            mkdir $user; echo $user > $user/f; chmod 644 $user/f; touch $user/key; chown -R $user $user
+            as $user ./config_push.sh $a/pushed $user app
+            as 7 cat $b/pushed/app/f; as 7 test ! -r $b/pushed/app/key
+        done; test -d victim"#;
+    assert_eq!(cluster.sh(&with_examples(&cluster, "users", script)), "0\n1000\n1001");
+}
+
+#[test]
 fn so_many_are_in_at_once_and_all_begin_together() {
     if !can_mount() {
         return;
