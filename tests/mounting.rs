@@ -196,3 +196,61 @@ fn p3_mounts_come_and_go_while_the_daemon_runs() {
     let table = fs::read_to_string("/proc/self/mounts").unwrap();
     assert!(!table.contains(&*hosts.cluster.dir.path().to_string_lossy()), "{table}");
 }
+
+/// **P1** ... In a working directory that is moved out of it, nothing is found or made any more.
+#[test]
+fn p1_nobody_is_carried_out_of_a_subtree() {
+    if !can_mount() {
+        return;
+    }
+    let hosts = hosts(1);
+    let said = hosts.sh("mkdir -p $a/app/d/e; echo in > $a/app/d/e/f; $mount $source $m -o subtree=/app
+        cd $m/d/e; cat f > /dev/null; mv $a/app/d $a/out; echo secret | tee $a/out/g > $a/out/e/f
+        for try in 'cat f' 'cat ../g' ls 'touch new' 'mkdir new' 'rm f'; do $try 2>&1 || true; done");
+    assert_eq!(said.matches("Stale file handle").count(), 6, "{said}");
+}
+
+#[test]
+fn with_noinotify_only_what_is_done_here_is_heard() {
+    if !can_mount() {
+        return;
+    }
+    let hosts = hosts(1);
+    hosts.sh("$mount $source $m -o noinotify; $mount $source $n");
+    let [mut deaf, mut other] = hosts.places.each_ref().map(|at| watcher::Watcher::new(&[at]));
+    for name in ["one", "two"] {
+        hosts.sh(&format!("touch $a/{name}"));
+        other.hears(&[&format!("CLOSE_WRITE {name}")]);
+    }
+    hosts.sh("touch $m/here");
+    assert_eq!(Vec::from_iter(deaf.names_until("CREATE here", [].into())), ["here"]);
+}
+
+/// With the helper where mount(8) looks for it, in a namespace that has the daemon too.
+#[test]
+fn mount_of_util_linux_reads_fstab_and_remounts() {
+    if !can_mount() || !support::can_make_namespaces() || !has_programs(&["setpriv"]) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("script"), FSTAB).unwrap();
+    let (here, address) = (quoted(dir.path()), support::free_address());
+    let script = format!("cd {here}; unshare --mount bash -eu script {KEEPFS} {address}");
+    let ran = support::shell::try_sh(&script, SOON * 4);
+    assert_eq!(ran.out, "kept\nread-only\nprivate\nforced\n", "{ran:#?}");
+}
+
+const FSTAB: &str = r#"chmod 755 .; mkdir sbin etc m n
+ln -s $1 sbin/mount.keepfs; ln -s $1 sbin/mount.fuse.keepfs; (umask 077; $1 key > key)
+printf '%s\n' "name = 'z'" "data = '$PWD/data'" "run = '$PWD/run'" "key = '$PWD/key'" "mount = '$PWD/own'" \
+    "listen = '$2'" "bootstrap = ['z=$2']" > etc/keepfs.toml
+echo "$PWD/data $PWD/m keepfs _netdev,nofail,x-systemd.automount,allow_other 0 0" > etc/fstab
+mount --bind sbin /sbin; mount --bind etc /etc
+$1 serve >&2 & trap 'kill -9 $!' EXIT
+until test -e own/.keepfs && echo kept > own/f; do sleep 0.1; done
+user="setpriv --reuid 7 --regid 7 --clear-groups"
+mount -a; $user cat m/f; : > etc/fstab
+mount -o remount,ro m; touch m/f || echo read-only; mount -o remount,rw m; touch m/f
+mount -t keepfs $PWD/data n -o noallow_other; $user cat n/f || echo private
+kill -STOP $!; umount -c -f $PWD/m; grep -q " $PWD/m " /proc/mounts || echo forced
+"#;

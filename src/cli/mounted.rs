@@ -137,8 +137,8 @@ impl Mounts {
 /// `inotify`: it shall tell of what other hosts change.
 pub fn how_to_mount(point: &Path, options: Options, inotify: bool) -> MountConfig {
     let mut how = MountConfig::new(point);
+    how.replayer = (inotify && !options.no_inotify).then(|| "/proc/self/exe".into());
     how.options = options;
-    how.replayer = inotify.then(|| "/proc/self/exe".into());
     how
 }
 

@@ -10,6 +10,8 @@ pub struct Options {
     pub read_only: bool,
     /// `noexec`
     pub no_exec: bool,
+    /// `noinotify`: watchers hear only of what is done through this mount.
+    pub no_inotify: bool,
     /// `allow_other`, `noallow_other`: whether users other than the mounting one may enter. `None`:
     /// root's mounts let everyone in, by the permissions of the files; a user's only that user.
     pub allow_other: Option<bool>,
@@ -77,7 +79,7 @@ impl Options {
             None => Ok(()),
             Some(option) => Err(format!(
                 "mount option {option:?} is not known; there are ro, noexec, allow_other, uid=, gid=, \
-                 umask= and subtree="
+                 umask=, subtree= and noinotify"
             )),
         }
     }
@@ -92,6 +94,8 @@ impl Options {
             ("rw", None) => self.read_only = false,
             ("noexec", None) => self.no_exec = true,
             ("exec", None) => self.no_exec = false,
+            ("noinotify", None) => self.no_inotify = true,
+            ("inotify", None) => self.no_inotify = false,
             ("allow_other", None) => self.allow_other = Some(true),
             ("noallow_other", None) => self.allow_other = Some(false),
             ("remount", None) => self.remount = true,
@@ -101,6 +105,8 @@ impl Options {
             ("subtree", Some(path)) => self.subtree = subtree(path)?,
             ("fsname", Some(source)) => self.source = Some(source.to_owned()),
             ("comment", Some(_)) | ("", None) => {}
+            // The kernel's own, which mount(8) reads in the table and hands back with `remount`.
+            ("user_id" | "group_id" | "max_read", Some(_)) => {}
             _ if name.starts_with("x-") || name.starts_with("X-") => {}
             (name, None) if IGNORED.contains(&name) => {}
             _ => self.others.push(option.to_owned()),
@@ -167,6 +173,7 @@ mod tests {
         let expected = Options {
             read_only: true,
             no_exec: true,
+            no_inotify: false,
             allow_other: Some(true),
             uid: Some(0),
             gid: Some(7),

@@ -71,6 +71,11 @@ impl View {
         [Ino::ROOT, ino].contains(&self.root) || tree.above(ino).any(|at| at == self.root)
     }
 
+    /// Whether a directory was moved out of what is mounted, with whoever stands in it.
+    pub fn has_lost(&self, directory: Ino, tree: &Tree) -> bool {
+        !self.has(directory, tree) && tree.attributes(directory).is_some_and(|it| it.links > 0)
+    }
+
     /// The path from what is mounted; `None`: it lies outside, or has no name.
     pub fn path(&self, ino: Ino, tree: &Tree) -> Option<Vec<u8>> {
         self.inner(tree.path(ino)?, tree)

@@ -24,6 +24,7 @@ impl Mount {
         self.is_reserved(parent, name)
             || snapshots::is_of_snapshot(parent)
             || self.is_snapshot_name(parent, name)
+            || self.view.has_lost(parent, &self.cluster.tree())
     }
 
     /// `name` in the control directory `parent`, or `.keepfs` in the root.

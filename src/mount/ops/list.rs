@@ -38,6 +38,9 @@ impl Mount {
         if is_of_snapshot(directory) {
             return self.list_archived(caller, directory, offset, Page::Names(reply));
         }
+        if self.view.has_lost(directory, &self.cluster.tree()) {
+            return reply.error(Errno::ESTALE);
+        }
         if self.shows_snapshots(directory) {
             return self.list_snapshots(directory, offset, Page::Names(reply));
         }
@@ -85,6 +88,9 @@ impl Mount {
     ) {
         if is_of_snapshot(directory) {
             return self.list_archived(caller, directory, offset, Page::Entries(reply));
+        }
+        if self.view.has_lost(directory, &self.cluster.tree()) {
+            return reply.error(Errno::ESTALE);
         }
         if self.shows_snapshots(directory) {
             return self.list_snapshots(directory, offset, Page::Entries(reply));

@@ -29,6 +29,9 @@ impl Mount {
         }
         let in_order = self.reply_in_order();
         let tree = self.cluster.tree();
+        if self.view.has_lost(parent, &tree) {
+            return reply.error(Errno::ESTALE);
+        }
         let ttl = self.name_ttl(&tree, parent, name);
         let own_ticket = (ttl == TTL_NONE).then(|| self.lookup_ticket(caller, parent, name));
         match own_ticket.flatten().map_or_else(|| tree.lookup(parent, name), Ok) {
