@@ -1,6 +1,7 @@
 //! What readers may ask of a tree.
 
 use super::Stamp;
+use super::home::Home;
 use super::inode::{Body, Inode};
 use super::locks::{LockGrant, Owner, Span};
 use super::{
@@ -112,7 +113,16 @@ impl Tree {
 
     /// A directory and the name that an inode has there: one of its names.
     pub fn place(&self, ino: Ino) -> Option<(Ino, &[u8])> {
-        let home = self.inodes.get(ino)?.home;
+        self.place_at(ino, self.inodes.get(ino)?.home)
+    }
+
+    /// [`Tree::place`] of each of its names.
+    pub fn places(&self, ino: Ino) -> impl Iterator<Item = (Ino, &[u8])> {
+        let homes = self.inodes.get(ino).into_iter().flat_map(Inode::homes);
+        homes.filter_map(move |home| self.place_at(ino, home))
+    }
+
+    fn place_at(&self, ino: Ino, home: Home) -> Option<(Ino, &[u8])> {
         let parent = home.parent()?;
         let (first, end) = home.cookies();
         let entries = self.inodes.get(parent)?.directory()?.entries.after(first.max(1) - 1);

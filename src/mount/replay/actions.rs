@@ -52,6 +52,10 @@ pub enum Action {
     Touch {
         at: Path,
     },
+    /// Has the kernel look the name up, of which nobody hears.
+    Find {
+        at: Path,
+    },
     /// There is nothing to do for now.
     Rest,
 }
@@ -66,6 +70,7 @@ impl Action {
             | Action::Remove { at, .. }
             | Action::Write { at }
             | Action::Close { at }
+            | Action::Find { at }
             | Action::Touch { at } => [Some(at), None],
         };
         paths.into_iter().flatten()
@@ -198,6 +203,7 @@ fn perform(root: &OwnedFd, action: &Action) -> rustix::io::Result<()> {
         Action::Close { at } => {
             openat(open(root, &at.directory)?, &*at.name, WRITING, Mode::empty()).map(drop)
         }
+        Action::Find { at } => open(&open(root, &at.directory)?, &at.name).map(drop),
         Action::Touch { at } => {
             let now = time(UTIME_NOW);
             let times = Timestamps { last_access: now, last_modification: now };
@@ -218,12 +224,15 @@ const WRITING: OFlags =
     OFlags::WRONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
 /// Sets the time of modification, which the kernel tells as one, and closes what was opened for
-/// writing. A program that runs cannot be opened so; it is told of all the same.
+/// writing. A program that runs cannot be opened so, nor a file under a lease, whose holder is
+/// asked to give it up; they are told of all the same.
 fn write(directory: &OwnedFd, name: &[u8]) -> rustix::io::Result<()> {
     let times = Timestamps { last_access: time(UTIME_OMIT), last_modification: time(0) };
     match openat(directory, name, WRITING, Mode::empty()) {
         Ok(file) => futimens(&file, &times),
-        Err(Errno::TXTBSY) => utimensat(directory, name, &times, AtFlags::SYMLINK_NOFOLLOW),
+        Err(Errno::TXTBSY | Errno::AGAIN) => {
+            utimensat(directory, name, &times, AtFlags::SYMLINK_NOFOLLOW)
+        }
         Err(errno) => Err(errno),
     }
 }

@@ -109,6 +109,14 @@ impl Mount {
         })
     }
 
+    /// What tells the kernel where a directory is, if it holds it.
+    pub(super) fn finding(&self, directory: Ino) -> Option<Action> {
+        let tree = self.cluster.tree();
+        let (parent, name) =
+            tree.place(directory).filter(|_| self.memory.inodes.is_known(directory))?;
+        Some(Action::Find { at: path(&self.view, &tree, parent, name)? })
+    }
+
     /// Takes the names of an event back from the kernel once more. May wait for the locks of their
     /// directories.
     pub(super) fn forget_places(&self, event: &Event) {

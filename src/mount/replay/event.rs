@@ -4,6 +4,9 @@ use super::scene::{Scene, Shown};
 use crate::tree::{Applied, Change, Ino, Kind, Name, Tree};
 use std::collections::BTreeSet;
 
+/// Of the names of one file, so many hear of its changes.
+const NAMES_MAX: usize = 64;
+
 /// A directory and a name in it.
 pub type Place = (Ino, Name);
 /// What a name means; `None`: nothing.
@@ -30,13 +33,13 @@ pub enum Event {
         other: Option<(Ino, Kind)>,
         exchanged: bool,
     },
-    /// The data of a file. One with several names has it told under one of them.
+    /// The data of a file.
     Written {
         at: Place,
         ino: Ino,
         kind: Kind,
     },
-    /// A new file, without a write.
+    /// A file that is new or was touched, without a write.
     Closed {
         at: Place,
         ino: Ino,
@@ -53,7 +56,9 @@ pub enum Event {
 /// what lost its last name is still in it, for this host has not let go of it.
 pub fn events(applied: &Applied, tree: &Tree) -> Vec<Event> {
     let entry = Entry::new(&applied.changes);
-    applied.changes.iter().filter_map(|change| entry.event(change, tree)).collect()
+    let events =
+        |change| entry.of_names(change, tree).into_iter().chain(entry.of_inode(change, tree));
+    applied.changes.iter().flat_map(events).collect()
 }
 
 /// The changes of one entry, and which of them only follow from others.
@@ -85,7 +90,7 @@ impl<'a> Entry<'a> {
         Entry { changes, moved, follow }
     }
 
-    fn event(&self, change: &Change, tree: &Tree) -> Option<Event> {
+    fn of_names(&self, change: &Change, tree: &Tree) -> Option<Event> {
         let at = |parent: &Ino, name: &Name| (*parent, name.clone());
         match change {
             Change::Added { parent, name, ino } if !self.moved.contains(&(*parent, name)) => {
@@ -98,15 +103,24 @@ impl<'a> Entry<'a> {
                 let (from, to) = (at(from, name), at(to, new_name));
                 self.rename(from, to, *ino, tree)
             }
-            Change::Data { ino, .. } | Change::Stored { ino, .. } => {
-                let at = place(*ino, tree)?;
-                Some(Event::Written { at, ino: *ino, kind: kind(*ino, tree) })
-            }
-            Change::Attributes { ino } if !self.follow.contains(ino) => {
-                let at = place(*ino, tree)?;
-                Some(Event::Touched { at, ino: *ino, kind: kind(*ino, tree) })
-            }
             _ => None,
+        }
+    }
+
+    /// The log does not say under which name an inode was changed: it is told under each.
+    fn of_inode(&self, change: &Change, tree: &Tree) -> Vec<Event> {
+        match *change {
+            Change::Data { ino, .. } | Change::Stored { ino, .. } => {
+                let kind = kind(ino, tree);
+                places(ino, tree).map(|at| Event::Written { at, ino, kind }).collect()
+            }
+            Change::Attributes { ino } if !self.follow.contains(&ino) => {
+                let kind = kind(ino, tree);
+                let touched = places(ino, tree).map(|at| Event::Touched { at, ino, kind });
+                let closed = places(ino, tree).filter(|_| is_by_touch(ino, tree));
+                touched.chain(closed.map(|at| Event::Closed { at, ino })).collect()
+            }
+            _ => Vec::new(),
         }
     }
 
@@ -145,11 +159,16 @@ fn kind(ino: Ino, tree: &Tree) -> Kind {
 }
 
 /// The root is `.` in itself.
-fn place(ino: Ino, tree: &Tree) -> Option<Place> {
-    if ino == Ino::ROOT {
-        return Some((ino, b"."[..].into()));
-    }
-    tree.place(ino).map(|(parent, name)| (parent, name.into()))
+fn places(ino: Ino, tree: &Tree) -> impl Iterator<Item = Place> {
+    let root = (ino == Ino::ROOT).then_some((ino, &b"."[..]));
+    let places = root.into_iter().chain(tree.places(ino)).take(NAMES_MAX);
+    places.map(|(parent, name)| (parent, name.into()))
+}
+
+/// `touch` sets all times to now, through a descriptor for writing.
+fn is_by_touch(ino: Ino, tree: &Tree) -> bool {
+    let file = tree.attributes(ino).filter(|it| it.kind == Kind::File);
+    file.is_some_and(|it| it.atime == it.ctime && it.mtime == it.ctime)
 }
 
 impl Event {
@@ -184,7 +203,7 @@ impl Event {
     /// Of a file that is there and has still no data.
     pub fn closed(ino: Ino, tree: &Tree) -> Option<Event> {
         let is_empty = tree.attributes(ino).is_some_and(|attributes| attributes.size == 0);
-        let at = place(ino, tree).filter(|_| is_empty)?;
+        let at = places(ino, tree).next().filter(|_| is_empty)?;
         Some(Event::Closed { at, ino })
     }
 

@@ -21,6 +21,7 @@ pub mod actions;
 mod answers;
 mod event;
 mod helper;
+mod moved;
 mod pending;
 mod root;
 mod scene;
@@ -39,6 +40,7 @@ use actions::Action;
 use crossbeam_channel::{Receiver, bounded};
 use event::Meaning;
 use helper::Helper;
+use moved::Moved;
 use pending::{Numbered, Pending};
 use scene::Scene;
 use std::collections::VecDeque;
@@ -80,6 +82,7 @@ struct Replayer {
     pending: Pending,
     /// New files that nobody has written to yet, and when they are told to be closed all the same.
     empty: VecDeque<(Instant, Ino)>,
+    moved: Moved,
     watchers: Watchers,
     covers: Covers,
     helper: Option<Helper>,
@@ -128,6 +131,7 @@ pub fn start(
         device,
         pending: Pending::default(),
         empty: VecDeque::new(),
+        moved: Moved::default(),
         watchers: Watchers::new(device),
         covers: Covers::new(mount.link.device.get())?,
         helper: None,
@@ -149,12 +153,14 @@ impl Replayer {
         let mount = Arc::clone(&self.mount);
         let mut heard = Vec::new();
         while mount.replay.take(&mut heard, self.gather()) {
+            self.moved.hear(&heard);
             self.pending.hear(heard.drain(..), self.watchers.known());
             // One at a time, for what comes meanwhile may make the next one superfluous.
             match self.next() {
                 Some(event) if self.replay(&event) => self.remember_empty(&event.1),
                 Some(event) => self.put_back(event),
                 None => {
+                    self.find_moved();
                     self.rest();
                     self.look();
                 }
@@ -186,7 +192,15 @@ impl Replayer {
         let replay = replay.map(|time| self.rests_until().map_or(time, |until| until.max(time)));
         let (look, ask) = (Some(self.watchers.may_look_at()), self.watchers.may_ask_at());
         let look = look.into_iter().chain(ask).min().filter(|_| self.pending.is_unsure());
-        [replay, look, self.helper_rests_at].into_iter().flatten().min()
+        [replay, look, self.moved.due_at(), self.helper_rests_at].into_iter().flatten().min()
+    }
+
+    fn find_moved(&mut self) {
+        let action = self.moved.take_due().and_then(|directory| self.mount.finding(directory));
+        let may_help = self.rests_until().is_none_or(|until| until <= Instant::now());
+        if let Some(action) = action.filter(|_| may_help) {
+            self.perform(Scene::default(), &action);
+        }
     }
 
     /// Has the helper let go of the mount when there was nothing to do for a while.
@@ -212,11 +226,10 @@ impl Replayer {
     }
 
     /// There was no helper for this event. One that several died of is given up.
-    fn put_back(&mut self, (number, event): Numbered) {
-        match event {
-            _ if self.deaths >= DEATHS_MAX => self.deaths = 0,
-            Event::Closed { ino, .. } => self.empty.push_front((Instant::now(), ino)),
-            event => self.pending.put_back((number, event)),
+    fn put_back(&mut self, event: Numbered) {
+        match self.deaths >= DEATHS_MAX {
+            true => self.deaths = 0,
+            false => self.pending.put_back(event),
         }
     }
 
@@ -225,7 +238,9 @@ impl Replayer {
             Event::Made { ino, kind: Kind::File, .. } => {
                 self.empty.push_back((Instant::now() + EMPTY, *ino));
             }
-            Event::Written { ino: written, .. } => self.empty.retain(|(_, ino)| ino != written),
+            Event::Written { ino: told, .. } | Event::Closed { ino: told, .. } => {
+                self.empty.retain(|(_, ino)| ino != told);
+            }
             _ => {}
         }
     }
@@ -265,11 +280,8 @@ impl Replayer {
             thread::sleep(PAUSE_GROWS * attempt);
             let Some((event, names)) = self.as_of_now(event) else { return true };
             let Some(action) = self.mount.action(&event) else { return true };
-            // To show the kernel how a name was would take away what others have mounted there.
-            if action.paths().any(|path| self.covers.touch(&path.from_root())) {
-                return true;
-            }
-            match self.perform(Scene { names_now: names, ..event.scene() }, &action) {
+            let Some(scene) = self.scene(&event, &action) else { return true };
+            match self.perform(Scene { names_now: names, ..scene }, &action) {
                 // One of the names has changed since.
                 Some(libc::EAGAIN) => {}
                 // The kernel was told of a name, or its absence, since the notifier took it back.
@@ -286,6 +298,16 @@ impl Replayer {
             }
         }
         true
+    }
+
+    /// To show the kernel how a name was would take away what others have mounted at or below it:
+    /// above such a mount, only what needs no showing is told.
+    fn scene(&mut self, event: &Event, action: &Action) -> Option<Scene> {
+        let mut paths = action.paths().map(actions::Path::from_root);
+        let Some(path) = paths.find(|path| self.covers.touch(path)) else {
+            return Some(event.scene());
+        };
+        (!event.is_of_names() && !self.covers.paths().contains(&path)).then(Scene::default)
     }
 
     /// What is to be told of an event, and what its names mean. Where that is something else by
@@ -320,6 +342,7 @@ impl Replayer {
         let _ = told.recv_timeout(NOTIFIER_PATIENCE);
         let mut heard = Vec::new();
         self.mount.replay.take(&mut heard, Some(Instant::now()));
+        self.moved.hear(&heard);
         self.pending.hear(heard, self.watchers.known());
     }
 

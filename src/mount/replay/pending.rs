@@ -4,6 +4,7 @@ use super::event::{Event, Place};
 use super::watchers::Watched;
 use crate::tree::Ino;
 use std::collections::{HashMap, VecDeque};
+use std::mem::{Discriminant, discriminant};
 
 /// Events kept at most, of each kind; beyond, the oldest are lost, as in the kernel's own queues.
 const EVENTS_MAX: usize = 16_384;
@@ -20,6 +21,9 @@ pub enum Heard {
 /// Numbers grow as events are heard.
 pub type Numbered = (u64, Event);
 
+/// What is told of an inode under one of its names.
+type State = (Place, Ino, Discriminant<Event>);
+
 #[derive(Default)]
 pub struct Pending {
     /// Somebody watches, as of the last look.
@@ -31,7 +35,7 @@ pub struct Pending {
     /// What they concern: later events of the same inodes wait behind them.
     unsure_inodes: HashMap<Ino, usize>,
     /// The newest event that stands for all changes of an inode's data, or of its attributes.
-    newest: HashMap<(Ino, bool), u64>,
+    newest: HashMap<State, u64>,
     heard: u64,
     /// The names that all of them are about.
     places: HashMap<Place, usize>,
@@ -197,10 +201,11 @@ impl Pending {
 }
 
 /// An event that says no more than that something is different now, and of what.
-fn state_of(event: &Event) -> Option<(Ino, bool)> {
+fn state_of(event: &Event) -> Option<State> {
     match event {
-        Event::Written { ino, .. } => Some((*ino, true)),
-        Event::Touched { ino, .. } => Some((*ino, false)),
+        Event::Written { at, ino, .. }
+        | Event::Touched { at, ino, .. }
+        | Event::Closed { at, ino } => Some((at.clone(), *ino, discriminant(event))),
         _ => None,
     }
 }

@@ -1,0 +1,65 @@
+//! What is not told the usual way, or not to the usual listener.
+
+use super::shared;
+use super::support::cluster::Cluster;
+use super::support::{can_make_namespaces, can_mount, eventually};
+use super::watcher::{WITHIN, Watcher};
+
+/// **W1** Under each name of a file, of a `touch`, under a lease, and above a mount.
+#[test]
+fn w1_nothing_keeps_a_change_from_being_heard() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let (_, here) = shared(&cluster, "w");
+    cluster.sh("cd $a/w; echo | tee ../first touched > leased; ln ../first second; mkdir -p d/m");
+    let mut watcher = Watcher::new(&[&here]);
+    cluster.sh("touch $a/w/begin");
+    watcher.hears(&["CREATE begin"]);
+    cluster.sh("echo >> $a/w/second; touch $a/w/touched");
+    watcher.hears(&["MODIFY second", "ATTRIB touched", "CLOSE_WRITE touched"]);
+
+    let _holder = cluster.background(&format!("cd $b/w; python3 -c '{LEASE}'"));
+    watcher.hears(&["CREATE held"]);
+    cluster.sh("echo >> $a/w/leased");
+    watcher.hears(&["MODIFY leased"]);
+
+    cluster.sh("mount -t tmpfs none $b/w/d/m; chmod 700 $a/w/d");
+    watcher.hears(&["ATTRIB,ISDIR d"]);
+    cluster.sh("umount $b/w/d/m");
+}
+
+const LEASE: &str = r#"import fcntl, signal
+signal.signal(signal.SIGIO, signal.SIG_IGN)
+f = open("leased"); fcntl.fcntl(f, fcntl.F_SETLEASE, fcntl.F_RDLCK); open("held", "w"); signal.pause()"#;
+
+#[test]
+fn a_working_directory_follows_where_another_host_moves_it() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"mkdir -p $a/old/d/e $a/new/beside; cd $b/old/d/e; mv $a/old/d $a/new
+        until test "$(/bin/pwd -P)" = $b/new/d/e; do sleep 0.05; done; ls ../.."#;
+    assert_eq!(Cluster::start(2).sh(script), "beside\nd");
+}
+
+#[test]
+fn fanotify_hears_too() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let mut listener = cluster.background(&format!("python3 -c '{FANOTIFY}' $b > $b/../heard"));
+    eventually("a write is heard of", WITHIN, || {
+        cluster.sh("echo news > $a/f");
+        !listener.is_running()
+    });
+    assert_eq!(cluster.sh("cat $b/../heard"), "8");
+}
+
+/// Prints the mask of the first event; 8 is `FAN_CLOSE_WRITE`.
+const FANOTIFY: &str = r#"import ctypes, os, struct, sys
+libc = ctypes.CDLL(None); group = libc.fanotify_init(0, 0); ADD, ON_CHILD = 1, 1 << 27
+assert libc.fanotify_mark(group, ADD, ctypes.c_uint64(8 | ON_CHILD), -100, sys.argv[1].encode()) == 0
+print(struct.unpack_from("Q", os.read(group, 4096), 8)[0])"#;
