@@ -73,6 +73,7 @@ fn m7_limits_are_told_and_can_be_raised() {
 
     refuses(&cluster, "setfattr -n user.a -v $(printf %05000d 0) $a/t/f", "No space left");
     refuses(&cluster, "touch $a/t/$(printf %0256d 0)", "File name too long");
+    ["an extended attribute holds", "a name has 255 bytes"].into_iter().for_each(told);
     let wrong = cluster.try_sh(&format!("{limits} --file-size 17MiB"), SOON);
     assert!(wrong.code == Some(1) && wrong.err.contains("4096 to 16777216 bytes"), "{wrong:?}");
 

@@ -280,3 +280,44 @@ fn the_doctor_finds_what_is_wrong_on_a_host_and_nothing_else() {
         eventually(wrong, soon, || cluster.try_sh(&doctor, soon).out.contains(wrong));
     }
 }
+
+#[test]
+fn what_cannot_start_is_told_by_the_check_and_founds_nothing() {
+    if !can_mount() {
+        return;
+    }
+    let (daemon, other) = (Daemon::new(), support::cluster::Cluster::start(1));
+    let serve = format!("cd {}; {} --key data/key", quoted(daemon.dir.path()), daemon.command());
+    let wrong = [
+        ("--mount keepfs.toml", "not a directory"),
+        ("--data $a/data", "lies in the keepfs"),
+        ("--data $a/..", "holds other things"),
+    ];
+    for (flags, expected) in wrong {
+        for check in ["--check", ""] {
+            fails(&other.try_sh(&format!("{serve} {flags} {check}"), SOON), expected);
+        }
+    }
+    assert!(!daemon.path("data/identity").exists() && !other.path(0, "data").exists());
+    let said = sh(&format!("export KEEPFS_MUONT=m; {serve} --check 2>&1"));
+    assert!(said.contains("KEEPFS_MUONT is no setting"), "{said}");
+}
+
+#[test]
+fn members_have_their_names_from_the_first_line_on() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = support::cluster::Cluster::start(3);
+    cluster.replicas[0].stop();
+    cluster.run(&[0]);
+    cluster.wait_ready();
+    for replica in &cluster.replicas {
+        let log = quoted(&replica.log());
+        assert_eq!(sh(&format!(r"grep -E 'replica ([0-9]|(.) \(\2\))' {log} || true")), "");
+    }
+    for (file, host) in [("sessions", "\"c\""), ("locks", "\"b\"")] {
+        let text = cluster.sh(&format!("flock $b/f cat $b/.keepfs/{file}.json"));
+        assert!(text.parse::<serde_json::Value>().is_ok() && text.contains(host), "{text}");
+    }
+}

@@ -1,7 +1,8 @@
 //! `keepfs serve --check`: whether a replica could start with these settings. Changes nothing.
 
 use super::{mounted, mounts};
-use crate::config::Config;
+use crate::backup::bucket::Bucket;
+use crate::config::{self, Config};
 use crate::disk::DataDirectory;
 use crate::error::Error;
 use crate::node::{KEY_FILE, Start};
@@ -34,22 +35,51 @@ pub fn run(config: &Config) -> Result<ExitCode, Error> {
         }
         Err(error) => complain(&error),
     }
-    if let Err(error) = super::daemon::bucket(config) {
+    if let Err(error) = bucket(config) {
         complain(&error);
     }
     if let Err(error) = mounted::options(config) {
         complain(&error);
     }
-    if let (Some(mount), Some(data)) = (&config.mount, &config.data)
-        && let Err(error) = mounts::keep_apart(mount, data)
-    {
+    if let Err(error) = places(config) {
         complain(&error);
     }
+    strangers().for_each(super::complain);
     if problems > 0 {
         return Ok(ExitCode::FAILURE);
     }
     super::say(format_args!("replica {} can start with these settings", config.name()));
     Ok(ExitCode::SUCCESS)
+}
+
+/// A warning for each `KEEPFS_*` that means nothing.
+pub fn strangers() -> impl Iterator<Item = String> {
+    let names = config::strangers(std::env::vars_os()).into_iter();
+    names.map(|name| format!("{name} is no setting; `keepfs config` lists them"))
+}
+
+/// Whether the data and the mount can be where they shall: asked before anything is founded.
+pub fn places(config: &Config) -> Result<(), Error> {
+    let Some(data) = &config.data else { return Ok(()) };
+    if let Some(mount) = &config.mount {
+        mounts::keep_apart(mount, data)?;
+        let path = mounts::resolved(mount)?;
+        let is_no_directory = |at: &Path| at.metadata().is_ok_and(|it| !it.is_dir());
+        if !mounts::is_mounted(&path) && path.ancestors().any(is_no_directory) {
+            return Err(Error::Mount { path, problem: "it is not a directory".into() });
+        }
+    }
+    if let Some(mount) = mounts::around(&mounts::resolved(data)?) {
+        let problem = format!("lies in the keepfs at {}; give it a local disk", mount.display());
+        return Err(Error::DataDirectory { path: data.clone(), problem });
+    }
+    DataDirectory::check(data)
+}
+
+/// The bucket of these settings, if they name one.
+pub fn bucket(config: &Config) -> Result<Option<Bucket>, Error> {
+    let credentials = config.bucket_credentials.as_deref();
+    config.bucket.as_deref().map(|url| Bucket::new(url, credentials)).transpose()
 }
 
 fn key(config: &Config, data: &Path, start: &Start) -> Result<(), Error> {

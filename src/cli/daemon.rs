@@ -6,16 +6,14 @@ use super::manager::Manager;
 use super::memory::Memory;
 use super::mounted::{self, Mounts};
 use super::reload::Settings;
-use super::{logging, mounts, signals};
-use crate::backup::bucket::Bucket;
+use super::{check, logging, signals};
 use crate::backup::peers::{Peer, Replicas};
 use crate::backup::rest::Place;
 use crate::backup::{Backup, BackupConfig, run};
-use crate::config;
 use crate::disk::{DataDirectory, private};
 use crate::error::Error;
 use crate::mount::MountHandle;
-use crate::node::Node;
+use crate::node::{Node, Start, founders};
 use crate::panics;
 use crossbeam_channel::{Receiver, select};
 use rustix::process::{
@@ -36,13 +34,9 @@ const DESCRIPTORS: u64 = 16_384;
 /// mounted.
 pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error> {
     logging::start(&settings.now.log);
-    for name in config::strangers(std::env::vars_os()) {
-        log::warn!("{name} is no setting; `keepfs config` lists them");
-    }
+    check::strangers().for_each(|warning| log::warn!("{warning}"));
     mounted::options(&settings.now)?;
-    if let (Some(mount), Some(data)) = (&settings.now.mount, &settings.now.data) {
-        mounts::keep_apart(mount, data)?;
-    }
+    check::places(&settings.now)?;
     panics::end_the_process();
     let mut memory = Memory::new();
     leave_no_core();
@@ -67,13 +61,18 @@ fn run_once(
     announce: impl Fn(),
 ) -> Result<(), (Error, bool)> {
     let start = settings.now.node().and_then(|mut node| {
-        if let Ok(Some(known)) = DataDirectory::identity_in(&node.data) {
-            logging::know_members(known.members.into_iter().map(|it| (it.id.0, it.name)));
+        match (DataDirectory::identity_in(&node.data), &node.start) {
+            (Ok(Some(known)), _) => logging::know_members(known.members),
+            (_, Start::Bootstrap(list)) => logging::know_members(founders(list)),
+            _ => {}
         }
         node.program = super::PROGRAM.get().cloned().unwrap_or(node.program);
         Node::start(node)
     });
     let node = start.map_err(|error| (error, false))?;
+    if let Ok(Some(joined)) = DataDirectory::identity_in(node.data()) {
+        logging::know_members(joined.members);
+    }
     let outcome = serve(settings, &node, stop, memory, announce);
     node.stop();
     outcome.map_err(|error| (error, node.is_founding()))
@@ -90,7 +89,7 @@ fn serve(
     let _pid_file = PidFile::write(node.data())?;
     let (scrub, grace) = (config.scrub.0, config.grace.0);
     let location = config.location.clone().unwrap_or_default();
-    let bucket = bucket(config)?.map(Arc::new);
+    let bucket = check::bucket(config)?.map(Arc::new);
     let how = BackupConfig { scrub, grace, location, bucket, ..BackupConfig::default() };
     let backup = Backup::start(replicas(node), node.data(), how)?;
     if let Some(address) = &config.restic_listen {
@@ -124,12 +123,6 @@ fn serve(
     outcome
 }
 
-/// The bucket of these settings, if they name one.
-pub fn bucket(config: &config::Config) -> Result<Option<Bucket>, Error> {
-    let credentials = config.bucket_credentials.as_deref();
-    config.bucket.as_deref().map(|url| Bucket::new(url, credentials)).transpose()
-}
-
 /// Until a signal or the end of the node.
 fn watch(
     node: &Node,
@@ -140,7 +133,7 @@ fn watch(
 ) -> Result<(), Error> {
     let mut key = KeyWatch::new(node.key_file());
     loop {
-        logging::know_members(node.members().into_iter().map(|it| (it.id.0, it.name)));
+        logging::know_members(node.members());
         select! {
             recv(stop) -> signal => match signal.unwrap_or_default() {
                 SIGHUP if settings.again.is_some() => settings.reload(mounts),

@@ -1,6 +1,7 @@
 //! What a daemon says, on standard error: to people, who know members by their names, and to the
 //! journal, which has times and priorities of its own.
 
+use crate::node::Member;
 use env_logger::{Builder, Logger};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use parking_lot::RwLock;
@@ -39,12 +40,9 @@ pub fn start(filters: &str) {
     let _ = log::set_logger(&LOG);
 }
 
-/// Who the members are by now.
-pub fn know_members(members: impl Iterator<Item = (u64, String)>) {
-    let members = members.collect();
-    if *LOG.members.read() != members {
-        *LOG.members.write() = members;
-    }
+/// Who the members are by now. Those who have left keep their names: no number is given twice.
+pub fn know_members(members: Vec<Member>) {
+    LOG.members.write().extend(members.into_iter().map(|member| (member.id.0, member.name)));
 }
 
 impl Log for Changing {
@@ -72,7 +70,10 @@ impl Changing {
             named += WORD;
             let digits = part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len());
             match part[..digits].parse().ok().and_then(|id: u64| members.get(&id)) {
-                Some(name) => named.extend([name, &part[digits..]]),
+                Some(name) => {
+                    let rest = &part[digits..];
+                    named.extend([name, rest.strip_prefix(&format!(" ({name})")).unwrap_or(rest)]);
+                }
                 None => named += part,
             }
         }
@@ -81,7 +82,6 @@ impl Changing {
 }
 
 /// Whether systemd has connected standard error to its journal.
-/// Whether standard error is the journal's.
 pub fn is_journal() -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
     let own = rustix::fs::fstat(std::io::stderr());

@@ -73,7 +73,7 @@ pub fn keep_apart(mount: &Path, data: &Path) -> Result<(), Error> {
 }
 
 /// `path` from the root, the links followed of as much of it as there is.
-fn resolved(path: &Path) -> Result<PathBuf, Error> {
+pub fn resolved(path: &Path) -> Result<PathBuf, Error> {
     let path = std::path::absolute(path).map_err(Error::file("find", path))?;
     for there in path.ancestors() {
         if let (Ok(found), Ok(rest)) = (there.canonicalize(), path.strip_prefix(there)) {

@@ -17,7 +17,7 @@ pub use event::Event;
 pub use reached::Reached;
 pub use status::{MemberStatus, ReachedLimit, Status};
 
-use crate::tree::{Batch, Command, Ino, SessionId, Tree, Zxid};
+use crate::tree::{Batch, Command, Ino, Refusal, SessionId, Tree, Zxid};
 use parking_lot::RwLockReadGuard;
 use std::sync::Arc;
 use std::time::Instant;
@@ -132,6 +132,9 @@ pub trait Cluster: Send + Sync {
 
     /// Answers at once, with a quorum or without.
     fn status(&self) -> Status;
+
+    /// Somebody here has run into a limit before anything was proposed: for the status and the log.
+    fn note_refusal(&self, _refusal: Refusal) {}
 
     /// Counters and gauges in the Prometheus text format.
     fn metrics(&self) -> String;

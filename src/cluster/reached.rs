@@ -88,6 +88,14 @@ fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static 
             );
             ("xattr bytes", says)
         }
+        Refusal::NameTooLong => {
+            let (name, depth) = (limits::NAME_BYTES_MAX, limits::DEPTH_MAX);
+            let says = format!(
+                "a name has {name} bytes at most, and a directory is moved no deeper than {depth}: \
+                 neither can be raised"
+            );
+            ("name bytes", says)
+        }
         Refusal::TooManyLinks => {
             let says = format!("a file has {} names at most", limits::LINKS_MAX);
             ("links", says)

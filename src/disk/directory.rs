@@ -60,6 +60,11 @@ impl DataDirectory {
         Snapshots::open(self.path.join("snapshots"))
     }
 
+    /// Whether it is keepfs's, or could become so. Changes nothing.
+    pub fn check(path: &Path) -> Result<(), Error> {
+        if path.exists() { refuse_foreign(path) } else { Ok(()) }
+    }
+
     /// Of a directory that may be in use; `None` if there is none in it.
     pub fn identity_in(path: &Path) -> Result<Option<Identity>, Error> {
         Identity::read(&path.join("identity"))

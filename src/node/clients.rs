@@ -6,7 +6,7 @@ use super::{Awaited, Cluster, Done, Node, Status, status};
 use crate::cluster::Audience;
 use crate::cluster::feed::Reader;
 use crate::session::ClientId;
-use crate::tree::{Command, SessionId, Tree, Zxid};
+use crate::tree::{Command, Refusal, SessionId, Tree, Zxid};
 use parking_lot::RwLockReadGuard;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,6 +84,10 @@ impl Cluster for NodeClient {
 
     fn metrics(&self) -> String {
         self.node.metrics()
+    }
+
+    fn note_refusal(&self, refusal: Refusal) {
+        self.node.note_refusal(refusal);
     }
 
     fn set_mounted(&self, mounted: bool) {

@@ -190,7 +190,7 @@ fn is_of_that_cluster(
 }
 
 /// Ids are positions in the list sorted by name: the same on every replica.
-fn members_of(list: &[(String, String)]) -> Vec<Member> {
+pub fn members_of(list: &[(String, String)]) -> Vec<Member> {
     let mut sorted: Vec<_> = list.to_vec();
     sorted.sort();
     let member = |(position, (name, address)): (usize, (String, String))| Member {
@@ -280,7 +280,7 @@ fn join(
                 let cluster = welcome.cluster.ok_or_else(|| {
                     Error::Other(format!("the cluster at {address} is being founded; try again"))
                 })?;
-                info!("joined cluster by {address} as replica {}", me.id);
+                info!("joined cluster by {address} as replica {}", me.name);
                 return Ok(Identity {
                     id: me.id,
                     cluster: Some(cluster),

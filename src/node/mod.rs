@@ -35,9 +35,10 @@ mod tokens;
 
 pub use crate::cluster::{Answer, Awaited, Cluster, Done, Event, Failure, MemberStatus, Status};
 pub use crate::peers::identity::token::PREFIX as TOKEN_PREFIX;
-pub use crate::tree::{Program, ReplicaId, TOKEN_LIFE_MAX, TokenTerms, TokenView};
+pub use crate::tree::{Member, Program, ReplicaId, TOKEN_LIFE_MAX, TokenTerms, TokenView};
 pub use address::check_own as check_reachable;
 pub use clients::NodeClient;
+pub use identify::members_of as founders;
 pub use seat::Departed;
 
 use crate::cluster::Audience;
@@ -47,7 +48,7 @@ use crate::error::Error;
 use crate::peers::bulk::Bulk;
 use crate::peers::identity::{Keyring, Token};
 use crate::replica::MembersAnswer;
-use crate::tree::{Command, Incarnation, Member, SessionId, Tree, Zxid};
+use crate::tree::{Command, Incarnation, Refusal, SessionId, Tree, Zxid};
 use parking_lot::{Mutex, RwLockReadGuard};
 use shared::{Job, Shared};
 use std::path::{Path, PathBuf};
@@ -261,6 +262,10 @@ impl Cluster for Node {
 
     fn metrics(&self) -> String {
         scrape::render(self.shared())
+    }
+
+    fn note_refusal(&self, refusal: Refusal) {
+        self.shared().reached.note(refusal, || self.tree().usage());
     }
 
     fn set_mounted(&self, mounted: bool) {

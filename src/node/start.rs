@@ -86,7 +86,7 @@ pub fn start(
     shared.peers.bulk().serve(observing::SNAPSHOTS, Arc::new(receiver));
     shared.peers.run(shared.clone())?;
     address::announce_if_changed(&shared)?;
-    info!("replica {id} ({}) runs, listening on {}", shared.config.name, shared.peers.address());
+    info!("replica {} runs, listening on {}", shared.config.name, shared.peers.address());
     Ok((shared, threads))
 }
 

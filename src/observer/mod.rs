@@ -26,7 +26,7 @@ use crate::peers::bulk;
 use crate::peers::call::Call;
 use crate::peers::identity::MountCertificate;
 use crate::peers::tier::Feeder;
-use crate::tree::{Command, Ino, Program, SessionId, Tree, Zxid};
+use crate::tree::{Command, Ino, Program, Refusal, SessionId, Tree, Zxid};
 use parking_lot::{Mutex, RwLockReadGuard};
 use shared::{Job, Shared};
 use std::io;
@@ -249,6 +249,10 @@ impl Cluster for Observer {
 
     fn metrics(&self) -> String {
         status::metrics(&self.running.shared)
+    }
+
+    fn note_refusal(&self, refusal: Refusal) {
+        self.running.shared.reached.note(refusal, || self.tree().usage());
     }
 
     fn set_mounted(&self, mounted: bool) {

@@ -22,6 +22,7 @@ impl Mount {
             };
         }
         if name.len() > NAME_BYTES_MAX {
+            self.cluster.note_refusal(Refusal::NameTooLong);
             return reply.error(Errno::ENAMETOOLONG);
         }
         if matches!(name, b"." | b"..") {
