@@ -254,3 +254,28 @@ mount -o remount,ro m; touch m/f || echo read-only; mount -o remount,rw m; touch
 mount -t keepfs $PWD/data n -o noallow_other; $user cat n/f || echo private
 kill -STOP $!; umount -c -f $PWD/m; grep -q " $PWD/m " /proc/mounts || echo forced
 "#;
+
+#[test]
+fn doctor_and_status_judge_the_mount_that_a_path_leads_to() {
+    if !can_mount() || !support::can_make_namespaces() {
+        return;
+    }
+    let hosts = hosts(2);
+    let says = |before: &str, verb: &str, expected: &str| {
+        let said = hosts.sh(&format!("cd $a/..; {before}\n{KEEPFS} {verb}"));
+        assert!(said.contains(expected), "{verb}: {said}");
+    };
+    says("mkdir $a/d; ln -s $a/d link", "doctor link", "between hosts too");
+    says("", "status --json link", "\"quorum\":true");
+    says("", "doctor $a/..", "readers pass a writer");
+    says("", "doctor $a $b", "is not passed");
+    says("mkdir $m; mount --bind $a/d $m", "doctor $m", "changes are possible");
+    says("mount -t tmpfs none $m", "doctor $m; umount $m", "no other host sees it");
+    says("$mount $source $n -o ro", "doctor $n", "Read-only");
+    let deaf = "umount $n; $mount $source $n -o noinotify";
+    says(deaf, "doctor $b $n || true", "not between both: watchers");
+    hosts.cluster.replicas[0].signal(libc::SIGSTOP);
+    let said = hosts.fails(&format!("{KEEPFS} status $a/never/seen"));
+    hosts.cluster.replicas[0].signal(libc::SIGCONT);
+    assert!(said.contains("does not answer"), "{said}");
+}

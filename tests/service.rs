@@ -276,7 +276,7 @@ fn the_doctor_finds_what_is_wrong_on_a_host_and_nothing_else() {
     let doctor = format!(
         "unshare --mount sh -c 'mount -t tmpfs etc /etc; : > /etc/updatedb.conf; {KEEPFS} doctor'"
     );
-    for wrong in ["let NTP set it on c", "chmod 700", "of its bytes are taken", "PRUNEFS"] {
+    for wrong in ["let NTP set it on c", "chmod 700", "limits --tree-size", "PRUNEFS"] {
         eventually(wrong, soon, || cluster.try_sh(&doctor, soon).out.contains(wrong));
     }
 }

@@ -26,10 +26,23 @@ pub fn is_mounted(path: &Path) -> bool {
 
 /// The keepfs mount that a path lies in. `path` must be absolute.
 pub fn around(path: &Path) -> Option<PathBuf> {
-    let holds = mounts::all().into_iter().filter(|mounted| path.starts_with(&mounted.point));
-    // The innermost, and of several on one place the last.
-    let innermost = holds.max_by_key(|mounted| mounted.point.components().count())?;
-    (innermost.kind == mounts::TYPE).then_some(innermost.point)
+    mounts::around(path).filter(|mounted| mounted.kind == mounts::TYPE).map(|mounted| mounted.point)
+}
+
+/// Where the `.keepfs` of a mount is: a directory that was bound elsewhere has none of its own.
+/// `None`: not in this namespace.
+pub fn whole(mount: &Path) -> Option<PathBuf> {
+    let Some(part) = mounts::at(mount).filter(|it| it.root != Path::new("/")) else {
+        return Some(mount.to_owned());
+    };
+    let is_whole = |it: &mounts::Mounted| it.device == part.device && it.root == Path::new("/");
+    mounts::all().into_iter().find(is_whole).map(|mounted| mounted.point)
+}
+
+/// [`resolved`], or a sentence if a mount on the way hangs.
+pub fn followed(path: &Path) -> Result<PathBuf, Error> {
+    let asked = path.to_owned();
+    answered(path, move || resolved(&asked))?
 }
 
 /// `path` from the root, its links followed, as `/proc/self/mounts` shows it. The last component is
@@ -92,7 +105,7 @@ pub fn status(mount: &Path) -> Result<Status, Error> {
 
 /// Reads `MOUNT/.keepfs/NAME`; a mount that hangs or is none is told in a sentence.
 pub fn read_control(mount: &Path, name: &str) -> Result<Vec<u8>, Error> {
-    let file = mount.join(".keepfs").join(name);
+    let file = whole(mount).as_deref().unwrap_or(mount).join(".keepfs").join(name);
     answered(mount, move || fs::read(&file))?.map_err(|error| explain(mount, error))
 }
 

@@ -71,14 +71,17 @@ fn json_of(at: &Path, status: &Result<Status, Error>) -> Value {
 }
 
 /// A mount says it itself, to everyone who may look into it; a daemon to whoever may command it. A
-/// single word is a daemon's name, unless something is mounted there.
+/// single word is a daemon's name, unless something is mounted there or no daemon has it.
 fn one(at: &Path) -> Result<Status, Error> {
     let is_name = matches!(at.components().collect::<Vec<_>>()[..], [Component::Normal(_)]);
-    let path = mounts::absolute(at).ok();
-    let mount = path.filter(|path| !is_name || mounts::is_mounted(path));
-    match mount.and_then(|path| mounts::around(&path)) {
-        Some(mount) => mounts::status(&mount),
-        None => Daemon::find(Some(at))?.ask("status", Value::Null),
+    let path = mounts::followed(at)?;
+    let Some(mount) = mounts::around(&path) else {
+        return Daemon::find(Some(at))?.ask("status", Value::Null);
+    };
+    match (is_name && mount != path).then(|| Daemon::find(Some(at))) {
+        Some(Ok(daemon)) => daemon.ask("status", Value::Null),
+        Some(Err(error)) if !path.exists() => Err(error),
+        _ => mounts::status(&mount),
     }
 }
 

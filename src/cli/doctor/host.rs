@@ -48,6 +48,11 @@ pub fn examine() -> Vec<Finding> {
 
 /// One mount and the replica behind it.
 pub fn examine_mount(mount: &Path) -> Vec<Finding> {
+    if mounts::whole(mount).is_none() {
+        let says =
+            "a directory of a keepfs is bound here, which says nothing of its cluster".into();
+        return vec![Finding::new("mount", mount, State::Warning, says).or("ask on its host")];
+    }
     let status = match mounts::status(mount) {
         Ok(status) => status,
         Err(error) => {
@@ -204,16 +209,17 @@ fn room_in_tree(mount: &Path) -> Vec<Finding> {
     let Ok(Ok(room)) = mounts::answered(mount, move || statvfs(&at)) else { return Vec::new() };
     let share = |free: u64, all: u64| 1.0 - free as f64 / all.max(1) as f64;
     let full = [
-        ("bytes", share(room.f_bavail, room.f_blocks), "max_tree_size"),
-        ("files", share(room.f_ffree, room.f_files), "max_inodes"),
+        ("bytes", share(room.f_bavail, room.f_blocks), "--tree-size SIZE"),
+        ("files", share(room.f_ffree, room.f_files), "--inodes N"),
     ];
     let near = full.into_iter().filter(|(_, share, _)| *share > NEARLY_FULL);
-    let findings = near.map(|(what, share, limit)| {
+    let findings = near.map(|(what, share, flag)| {
         let says = format!(
-            "{:.0} % of its {what} are taken; at {limit} changes fail with ENOSPC",
+            "{:.0} % of its {what} are taken; at the limit changes fail with ENOSPC",
             share * 100.0
         );
-        Finding::new("room", mount, State::Warning, says).or("remove what is not needed")
+        let remedy = format!("remove what is not needed, or allow more: `keepfs limits {flag}`");
+        Finding::new("room", mount, State::Warning, says).or(remedy)
     });
     findings.collect()
 }

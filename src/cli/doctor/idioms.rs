@@ -4,7 +4,7 @@
 use super::kinds::{Kind, Reach};
 use super::{Finding, State};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, StatVfsMountFlags, flock, statvfs};
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -20,10 +20,14 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long an event may take.
 const EVENT: Duration = Duration::from_secs(10);
+/// How long it takes as a rule to get a place in the queue of a lock.
+const QUEUES: Duration = Duration::from_millis(25);
 const ROUNDS: usize = 20;
 
-/// True: it holds on this host.
-type Try = fn(&Path) -> io::Result<bool>;
+/// One directory, as each of two programs reaches it.
+type Sides = [PathBuf; 2];
+/// True: it holds between them.
+type Try = fn(&Sides) -> io::Result<bool>;
 
 /// An idiom, and what is to be said of it between hosts: on a keepfs, on NFS.
 struct Idiom {
@@ -40,15 +44,15 @@ const IDIOMS: [Idiom; 6] = [
         name: "flock",
         holds: flock_excludes,
         means: "a lock keeps others out",
-        cluster: "between hosts too, first come first served",
-        nfs: (State::Warning, "between hosts unless mounted with nolock or local_lock; unfair"),
+        cluster: "between hosts too",
+        nfs: (State::Warning, "between hosts unless mounted with nolock or local_lock"),
     },
     Idiom {
         name: "fcntl locks",
         holds: fcntl_excludes,
         means: "a lock keeps others out",
-        cluster: "between hosts too, first come first served",
-        nfs: (State::Warning, "between hosts unless mounted with nolock or local_lock; unfair"),
+        cluster: "between hosts too",
+        nfs: (State::Warning, "between hosts unless mounted with nolock or local_lock"),
     },
     Idiom {
         name: "O_EXCL, mkdir",
@@ -75,38 +79,58 @@ const IDIOMS: [Idiom; 6] = [
         name: "inotify",
         holds: inotify_tells,
         means: "watchers hear of changes",
-        cluster: "other hosts' too, unless `inotify = false` is set here",
+        cluster: "other hosts' too, unless it is turned off here",
         nfs: (State::Wrong, "of this host's only"),
     },
 ];
 
-/// Tries all of them below `dir`.
-pub fn examine(dir: &Path, kind: &Kind) -> Vec<Finding> {
-    let scratch = dir.join(format!(".keepfs-doctor-{}", std::process::id()));
-    if let Err(error) = fs::create_dir(&scratch) {
+/// Tries all of them below `dir`, and between it and the same directory in an `other` mount.
+pub fn examine(dir: &Path, other: Option<&Path>, kind: &Kind) -> Vec<Finding> {
+    let name = format!(".keepfs-doctor-{}", std::process::id());
+    let scratch = [dir, other.unwrap_or(dir)].map(|dir| dir.join(&name));
+    if let Err(error) = fs::create_dir(&scratch[0]) {
+        let is_meant = statvfs(dir).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
+        let state = if is_meant { State::Warning } else { State::Wrong };
         let says = format!("cannot make a directory there to try things in: {error}");
-        return vec![Finding::new("directory", dir, State::Wrong, says)];
+        return vec![Finding::new("directory", dir, state, says)];
     }
     let mut findings: Vec<Finding> = Vec::new();
     for idiom in &IDIOMS {
-        findings.push(judge(idiom, attempt(idiom.holds, scratch.clone()), dir, kind.reach));
+        findings.push(judge(
+            idiom,
+            attempt(idiom.holds, scratch.clone()),
+            (dir, other),
+            kind.reach,
+        ));
     }
+    findings.push(fairness(attempt(writer_is_not_passed, scratch.clone()), dir));
     findings.push(errors_of_writes(dir, kind.reach));
-    let _ = fs::remove_dir_all(&scratch);
+    let _ = fs::remove_dir_all(&scratch[0]);
     findings
 }
 
 /// On a thread of its own, for it may hang.
-fn attempt(holds: Try, scratch: PathBuf) -> io::Result<bool> {
+fn attempt(holds: Try, scratch: Sides) -> io::Result<bool> {
     let (tell, told) = crossbeam_channel::bounded(1);
     thread::Builder::new().name("doctor".into()).spawn(move || drop(tell.send(holds(&scratch))))?;
     told.recv_timeout(PATIENCE).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-fn judge(idiom: &Idiom, tried: io::Result<bool>, dir: &Path, reach: Reach) -> Finding {
+fn judge(
+    idiom: &Idiom,
+    tried: io::Result<bool>,
+    (dir, other): (&Path, Option<&Path>),
+    reach: Reach,
+) -> Finding {
     let say = |state, says| Finding::new(idiom.name, dir, state, says);
     match tried {
         Err(error) => say(State::Wrong, format!("fails: {error}")),
+        Ok(true) if other.is_some() => {
+            say(State::Ok, format!("{}; tried between both", idiom.means))
+        }
+        Ok(false) if other.is_some() => {
+            say(State::Wrong, format!("not between both: {}", idiom.means))
+        }
         Ok(false) => say(State::Wrong, format!("not even on this host: {}", idiom.means)),
         Ok(true) => {
             let (state, between) = match reach {
@@ -120,6 +144,17 @@ fn judge(idiom: &Idiom, tried: io::Result<bool>, dir: &Path, reach: Reach) -> Fi
     }
 }
 
+fn fairness(tried: io::Result<bool>, dir: &Path) -> Finding {
+    let (state, says) = match tried {
+        Ok(true) => {
+            (State::Ok, "who waits for a lock is not passed by those who come later".into())
+        }
+        Ok(false) => (State::Warning, "readers pass a writer who waits for a lock".into()),
+        Err(error) => (State::Wrong, format!("fails: {error}")),
+    };
+    Finding::new("fairness", dir, state, says)
+}
+
 /// Nobody can make a disk fail to find this out.
 fn errors_of_writes(dir: &Path, reach: Reach) -> Finding {
     let (state, says) = match reach {
@@ -128,23 +163,39 @@ fn errors_of_writes(dir: &Path, reach: Reach) -> Finding {
         Reach::Nfs => (State::Warning, "may be told by fsync or close only, which shells ignore"),
         Reach::Unknown => (State::Warning, "may be told by fsync or close only: not known"),
     };
-    Finding::new("write errors", dir, state, says.into())
+    Finding::new("write errors", dir, state, format!("{says} (by its type; not tried)"))
 }
 
 fn opened(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).truncate(false).read(true).write(true).open(path)
 }
 
-fn flock_excludes(dir: &Path) -> io::Result<bool> {
-    let (one, other) = (opened(&dir.join("flock"))?, opened(&dir.join("flock"))?);
+fn flock_excludes(dirs: &Sides) -> io::Result<bool> {
+    let (one, other) = (opened(&dirs[0].join("flock"))?, opened(&dirs[1].join("flock"))?);
     flock(&one, FlockOperation::LockExclusive)?;
     let refused = flock(&other, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
     flock(&one, FlockOperation::Unlock)?;
     Ok(refused && flock(&other, FlockOperation::NonBlockingLockExclusive).is_ok())
 }
 
-fn fcntl_excludes(dir: &Path) -> io::Result<bool> {
-    let (one, other) = (opened(&dir.join("fcntl"))?, opened(&dir.join("fcntl"))?);
+/// Nothing tells that the writer waits by now: a late reader asks until it is refused.
+fn writer_is_not_passed(dirs: &Sides) -> io::Result<bool> {
+    let open = |side: usize| opened(&dirs[side].join("fair"));
+    let (holder, writer, late) = (open(0)?, open(1)?, open(0)?);
+    flock(&holder, FlockOperation::LockShared)?;
+    let waits = move || flock(&writer, FlockOperation::LockExclusive);
+    let waiting = thread::Builder::new().name("doctor-writer".into()).spawn(waits)?;
+    let is_fair = (0..ROUNDS).any(|_| {
+        thread::sleep(QUEUES);
+        let asked = flock(&late, FlockOperation::NonBlockingLockShared);
+        asked.and_then(|()| flock(&late, FlockOperation::Unlock)) == Err(Errno::WOULDBLOCK)
+    });
+    drop((holder, late));
+    Ok(waiting.join().is_ok_and(|granted| granted.is_ok()) && is_fair)
+}
+
+fn fcntl_excludes(dirs: &Sides) -> io::Result<bool> {
+    let (one, other) = (opened(&dirs[0].join("fcntl"))?, opened(&dirs[1].join("fcntl"))?);
     set_lock(&one, libc::F_WRLCK)?;
     let refused = set_lock(&other, libc::F_WRLCK).is_err();
     set_lock(&one, libc::F_UNLCK)?;
@@ -177,12 +228,12 @@ fn at_once<T: Send + 'static>(
     started.into_iter().map(|thread| thread.join().map_err(panicked)).collect()
 }
 
-fn one_creates(dir: &Path) -> io::Result<bool> {
-    let dir = dir.to_owned();
+fn one_creates(dirs: &Sides) -> io::Result<bool> {
+    let dirs = dirs.clone();
     let names = || (0..ROUNDS).flat_map(|round| [(round, 'd'), (round, 'f')]);
-    let create = move |_: u8| {
+    let create = move |number: u8| {
         let creates = |(round, kind): &(usize, char)| {
-            let path = dir.join(format!("{kind}{round}"));
+            let path = dirs[usize::from(number % 2)].join(format!("{kind}{round}"));
             if *kind == 'f' { File::create_new(path).is_ok() } else { fs::create_dir(path).is_ok() }
         };
         names().filter(creates).collect::<Vec<_>>()
@@ -192,9 +243,10 @@ fn one_creates(dir: &Path) -> io::Result<bool> {
     Ok(created.into_iter().eq(names()))
 }
 
-fn rename_replaces(dir: &Path) -> io::Result<bool> {
+fn rename_replaces(dirs: &Sides) -> io::Result<bool> {
     const BYTES: usize = 5000;
-    let (path, new) = (dir.join("replaced"), dir.join("new"));
+    let (path, new) = (dirs[0].join("replaced"), dirs[0].join("new"));
+    let read = dirs[1].join("replaced");
     fs::write(&path, [b'0'; BYTES])?;
     let is_over = Arc::new(AtomicBool::new(false));
     let work = move |number: u8| {
@@ -208,7 +260,7 @@ fn rename_replaces(dir: &Path) -> io::Result<bool> {
         }
         let mut is_whole = true;
         while !is_over.load(Ordering::Relaxed) {
-            let found = fs::read(&path).unwrap_or_default();
+            let found = fs::read(&read).unwrap_or_default();
             is_whole &= found.len() == BYTES && found.iter().all(|byte| *byte == found[0]);
         }
         Ok(is_whole)
@@ -217,10 +269,11 @@ fn rename_replaces(dir: &Path) -> io::Result<bool> {
     Ok(ended.into_iter().all(|is_whole| is_whole))
 }
 
-fn appends_are_whole(dir: &Path) -> io::Result<bool> {
-    let path = dir.join("appended");
-    let appended = path.clone();
+fn appends_are_whole(dirs: &Sides) -> io::Result<bool> {
+    let path = dirs[0].join("appended");
+    let dirs = dirs.clone();
     let append = move |number: u8| {
+        let appended = dirs[usize::from(number % 2)].join("appended");
         let mut file = OpenOptions::new().create(true).append(true).open(&appended)?;
         let mut line = [b'a' + number; 80];
         line[79] = b'\n';
@@ -233,10 +286,10 @@ fn appends_are_whole(dir: &Path) -> io::Result<bool> {
     Ok(lines.clone().count() == 3 * ROUNDS && lines.into_iter().all(is_whole))
 }
 
-fn inotify_tells(dir: &Path) -> io::Result<bool> {
+fn inotify_tells(dirs: &Sides) -> io::Result<bool> {
     let inotify = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
-    inotify::add_watch(&inotify, dir, WatchFlags::CREATE)?;
-    File::create(dir.join("watched"))?;
+    inotify::add_watch(&inotify, &dirs[1], WatchFlags::CREATE)?;
+    File::create(dirs[0].join("watched"))?;
     let begin = Instant::now();
     while begin.elapsed() < EVENT {
         if has_told(&inotify)? {

@@ -33,10 +33,7 @@ const LOCAL: [&str; 14] = [
 
 /// Of the mount that `dir` is in. `dir` must be absolute.
 pub fn of(dir: &Path) -> Result<Kind, Error> {
-    let mounted = mounts::all().into_iter().rev();
-    let found = mounted
-        .filter(|mounted| dir.starts_with(&mounted.point))
-        .max_by_key(|mounted| mounted.point.components().count());
+    let found = mounts::around(dir);
     let found = found.ok_or_else(|| Error::Other(format!("{}: not mounted", dir.display())))?;
     Ok(Kind { reach: reach(&found.kind), name: found.kind, mount: found.point })
 }

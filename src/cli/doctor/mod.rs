@@ -25,10 +25,13 @@ use std::process::ExitCode;
 Examples:
   keepfs doctor                  what is wrong with keepfs here, and what to do about it
   keepfs doctor /srv/shared      may I lock, append and replace files there?
+  keepfs doctor /mnt/a /mnt/b    and between these two mounts of it?
   keepfs doctor --json /keep | jq -r '.findings[] | select(.state == \"wrong\") | .says'")]
 pub struct Args {
     /// A directory to try things in.
     dir: Option<PathBuf>,
+    /// The same directory in another mount: then all is tried between the two.
+    other: Option<PathBuf>,
     /// One JSON object.
     #[arg(long)]
     json: bool,
@@ -67,10 +70,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let mut findings = Vec::new();
     match &args.dir {
         Some(dir) => {
-            let dir = mounts::absolute(dir)?;
+            let dir = mounts::followed(dir)?;
+            let other = args.other.as_deref().map(mounts::followed).transpose()?;
             let kind = kinds::of(&dir)?;
             let mount = (kind.name == table::TYPE).then(|| kind.mount.clone());
-            findings.extend(idioms::examine(&dir, &kind));
+            findings.extend(idioms::examine(&dir, other.as_deref(), &kind));
             findings.extend(mount.iter().flat_map(|mount| host::examine_mount(mount)));
         }
         None => findings.extend(host::examine()),

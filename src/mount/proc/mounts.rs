@@ -44,6 +44,19 @@ pub fn at(path: &Path) -> Option<Mounted> {
     all().into_iter().rfind(|mounted| mounted.point == path)
 }
 
+/// The mount that an absolute path without links leads into: of several, the one that hides the
+/// others.
+pub fn around(path: &Path) -> Option<Mounted> {
+    let mut table = all();
+    table.retain(|mounted| path.starts_with(&mounted.point));
+    let depth = |mounted: &&Mounted| mounted.point.components().count();
+    let on_top = |below: &&Mounted| {
+        table.iter().filter(|it| it.parent == below.id && it.id != below.id).min_by_key(depth)
+    };
+    let id = std::iter::successors(table.iter().min_by_key(depth), on_top).last()?.id;
+    table.into_iter().find(|mounted| mounted.id == id)
+}
+
 /// What of the filesystem `device` (`MAJOR:MINOR`) has something else mounted on it, as paths from
 /// its own root. The kernel takes such a mount away when it is to forget the name below it.
 pub fn covered(device: &str) -> Vec<PathBuf> {
