@@ -11,10 +11,12 @@ use support::{can_make_namespaces, can_mount, eventually, has_programs, shell};
 
 /// More than any answer takes that waits for nothing, also on a busy machine.
 const SOON: Duration = Duration::from_secs(15);
+/// What such a machine adds to a time that is promised.
+const LATE: Duration = Duration::from_secs(5);
 
 /// Everything that changes something, each in a directory `$d` of its own with a file `f` in it.
 /// `$i` is another number each time.
-const CHANGES: [&str; 22] = [
+const CHANGES: [&str; 25] = [
     "echo $i > $d/f",
     "echo $i >> $d/f",
     ": > $d/new$i",
@@ -34,6 +36,9 @@ const CHANGES: [&str; 22] = [
     "dd if=/dev/zero of=$d/f bs=100k count=3 conv=fsync status=none",
     "cp /etc/passwd $d/copy",
     "sync $d/f",
+    "setfattr -n user.a -v $i $d/f",
+    "python3 -Sc 'import fcntl;fcntl.lockf(0,fcntl.LOCK_EX)' <> $d/f",
+    "python3 -Sc 'import mmap;m=mmap.mmap(0,1);m[0]^=1;m.flush()' <> $d/f",
     "flock $d/f true",
     "flock -n $d/f true",
     "echo $$ > $lock/t; rm $lock/t",
@@ -63,7 +68,7 @@ impl Walk {
             // `bash -e` does not look into a condition.
             let change = change.replace("; ", " && ");
             shell::background(&format!(
-                "m={mount}; d=$m/d{number}; lock=$m/lock/l{number}; mkdir $d $lock; touch $d/f; i=1
+                "m={mount}; d=$m/d{number}; lock=$m/lock/l{number}; mkdir $d $lock; echo > $d/f; i=1
                  while began=$(date +%s%N); ({change}) 2> {out}.said
                  do i=$((i + 1)); touch {out}.runs; sleep 0.3; done
                  echo $((($(date +%s%N) - began) / 1000000)) $(cat {out}.said) > {out}.new
@@ -87,7 +92,7 @@ impl Walk {
         for (change, outcome) in CHANGES.iter().zip(&self.outcomes) {
             let text = std::fs::read_to_string(outcome).unwrap();
             let (took, said) = text.split_once(' ').unwrap_or((text.trim(), ""));
-            let in_time = took.parse().is_ok_and(|ms| Duration::from_millis(ms) < within + SOON);
+            let in_time = took.parse().is_ok_and(|ms| Duration::from_millis(ms) < within + LATE);
             if !in_time || !errors.iter().any(|error| said.contains(error)) {
                 wrong.push(format!("{change}: {text}"));
             }
@@ -119,6 +124,9 @@ fn when_the_others_are_killed_reads_answer_and_every_change_ends() {
     cluster.replicas[1].kill();
     cluster.replicas[2].kill();
     reads_answer(&cluster, 0);
+    // Behind the kernel's locks, for as long as the changes that hold them.
+    let beside = cluster.try_sh("ls -l $a/d* || true", OP_TIMEOUT * 2 + LATE);
+    assert_eq!(beside.code, Some(0), "{beside:#?}");
     nobody_waits(&cluster);
     walk.ends(OP_TIMEOUT * 2, &NO_QUORUM);
     reads_answer(&cluster, 0);
@@ -162,7 +170,7 @@ fn when_the_leader_is_paused_the_others_go_on() {
     let mount = quoted(&cluster.replicas[other].mount);
     for change in CHANGES {
         let script = format!(
-            "m={mount}; d=$m/after; lock=$m/lock/after; i=7; mkdir -p $d $lock; touch $d/f; {change}
+            "m={mount}; d=$m/after; lock=$m/lock/after; i=7; mkdir -p $d $lock; echo > $d/f; {change}
              rm -r $d"
         );
         let ran = cluster.try_sh(&script, OP_TIMEOUT + SOON);
@@ -196,7 +204,7 @@ fn e6_whoever_waits_for_the_cluster_can_be_killed() {
         return;
     }
     let mut cluster = Cluster::start_with(3, PATIENT);
-    let prepare = "mkdir $d; touch $d/f; mkdir $lock";
+    let prepare = "mkdir $d; echo > $d/f; mkdir $lock";
     for number in 0..CHANGES.len() {
         cluster.sh(&format!("d=$a/d{number}; lock=$a/lock/l{number}; {prepare}"));
     }
@@ -215,8 +223,8 @@ fn e6_whoever_waits_for_the_cluster_can_be_killed() {
     waiting.iter().for_each(|(_, process)| process.kill());
     for (change, process) in &waiting {
         // `op_timeout` is 20 s.
-        eventually(change, Duration::from_secs(12), || !process.is_alive());
+        eventually(change, LATE, || !process.is_alive());
     }
-    assert!(killed.elapsed() < Duration::from_secs(14), "{:?}", killed.elapsed());
+    assert!(killed.elapsed() < LATE * 2, "{:?}", killed.elapsed());
     assert!(Path::new(&cluster.path(0, "d0/f")).exists());
 }

@@ -1,7 +1,7 @@
 //! How an operation asks the cluster for a change, and who is answered.
 
 use crate::cluster::{Answer, Done, Failure};
-use crate::mount::waiting::owed::Debt;
+use crate::mount::waiting::owed::{Debt, Leaves, is_ending};
 use crate::mount::{Caller, Mount, answer_empty, kernel};
 use crate::tree::{Command, Ino, Refusal, Reply, SessionId};
 use parking_lot::Mutex;
@@ -41,6 +41,17 @@ impl Mount {
         then: impl FnOnce(&Arc<Mount>, Result<T, Failure>) + Send + 'static,
         given_up: fn(&Mount),
     ) -> Owed<T> {
+        self.owe_until(thread, is_ending, then, given_up)
+    }
+
+    /// [`Mount::owe`], until the thread `leaves`.
+    pub(super) fn owe_until<T: 'static>(
+        self: &Arc<Self>,
+        thread: u32,
+        leaves: Leaves,
+        then: impl FnOnce(&Arc<Mount>, Result<T, Failure>) + Send + 'static,
+        given_up: fn(&Mount),
+    ) -> Owed<T> {
         let then: Arc<Mutex<Option<Then<T>>>> = Arc::new(Mutex::new(Some(Box::new(then))));
         let (mount, waits) = (Arc::downgrade(self), Arc::clone(&then));
         let give_up = move || {
@@ -50,7 +61,7 @@ impl Mount {
                 then(&mount, Err(Failure::Unknown));
             }
         };
-        let debt = self.waiting.debts.enter(thread, Box::new(give_up));
+        let debt = self.waiting.debts.enter(thread, leaves, Box::new(give_up));
         Owed { mount: Arc::clone(self), then, debt }
     }
 

@@ -60,6 +60,11 @@ impl Mapped {
         }
     }
 
+    /// Whether all its mappings come of one `open`.
+    pub fn is_opened_once(&self, ino: Ino) -> bool {
+        self.files.lock().get(&ino).is_some_and(|file| file.descriptors == 1)
+    }
+
     /// Whether the kernel was given pages of it, so that a mapping may have changed some.
     pub fn is_mapped(&self, ino: Ino) -> bool {
         self.pages_of(ino).is_some_and(|pages| {

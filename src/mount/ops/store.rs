@@ -2,7 +2,9 @@
 //! through whichever descriptor it finds.
 
 use crate::cluster::Failure;
+use crate::mount::handles::Handle;
 use crate::mount::kernel::{Pages, errno};
+use crate::mount::waiting::owed::is_killed;
 use crate::mount::{Caller, Mount};
 use crate::tree::{Command, Ino, SetAttributes, Stored, TimeOrStamp};
 use fuser::{Errno, ReplyWrite};
@@ -15,13 +17,13 @@ impl Mount {
     /// write goes on waiting, for the bytes may have been stored before that `open`.
     pub(super) fn write_back(
         self: &Arc<Self>,
-        ino: Ino,
+        handle: &Handle,
         offset: u64,
         data: &[u8],
         reply: ReplyWrite,
     ) {
         // Who stored them is not known.
-        let (session, nobody) = (self.cluster.session(), Caller::NOBODY);
+        let (ino, session, nobody) = (handle.ino, self.cluster.session(), Caller::NOBODY);
         if self.is_unprotected(nobody, ino, None, session) {
             return self.refuse_pages(ino, Errno::EIO, reply);
         }
@@ -36,7 +38,7 @@ impl Mount {
         };
         let stores = matches!(command, Command::Store(_));
         let (length, data) = (data.len() as u32, data.to_vec());
-        self.submit(nobody, session, command, move |mount, answer| match answer {
+        let answered = move |mount: &Arc<Mount>, answer| match answer {
             Ok(_) => {
                 mount.memory.mapped.taken(ino, offset, &data);
                 let now = mount.cluster.tree().attributes(ino);
@@ -50,6 +52,14 @@ impl Mount {
                 }
             }
             Err(failure) => mount.refuse_pages(ino, errno::of_failure(failure), reply),
+        };
+        // No process ends before its pages are written back; they may fail if they are its alone.
+        let mapper = if self.memory.mapped.is_opened_once(ino) { handle.opener } else { 0 };
+        let owed = self.owe_until(mapper, is_killed, answered, |_| ());
+        self.submit(nobody, session, command, move |mount, answer| {
+            if owed.answer(answer).is_err() {
+                mount.take_pages_back(nobody, ino, |_, _| ());
+            }
         });
     }
 

@@ -46,7 +46,7 @@ impl Mount {
             HandleKind::File | HandleKind::Ticket
                 if writing.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) =>
             {
-                self.write_back(ino, writing.offset, writing.data, reply);
+                self.write_back(&handle, writing.offset, writing.data, reply);
             }
             HandleKind::File if handle.strategy.is_some() => {
                 self.write_strategy(caller, handle, &writing, reply);

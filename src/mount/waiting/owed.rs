@@ -5,7 +5,7 @@
 //! Almost every answer comes within milliseconds: a thread looks four times a second at those that
 //! are still owed, and sleeps when there is none.
 
-use crate::mount::proc::processes::{Ending, ending, is_being_killed};
+use crate::mount::proc::processes::{Ending, ending, is_alive, is_being_killed};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::io;
@@ -17,6 +17,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// Answers whoever waits, instead of the cluster. Runs at most once, and must not block.
 type GiveUp = Box<dyn FnOnce() + Send>;
+
+/// Whether a thread shall wait no longer.
+pub type Leaves = fn(u32) -> bool;
 
 /// All that is owed in one mount.
 #[derive(Default)]
@@ -35,6 +38,7 @@ struct Table {
 
 struct Owed {
     thread: u32,
+    leaves: Leaves,
     /// It was there when the thread looked before.
     is_old: bool,
     give_up: GiveUp,
@@ -54,14 +58,14 @@ impl Debts {
     }
 
     /// `thread` (in the daemon's pid namespace; 0: it lives outside) waits from now on.
-    pub fn enter(&self, thread: u32, give_up: GiveUp) -> Debt {
+    pub fn enter(&self, thread: u32, leaves: Leaves, give_up: GiveUp) -> Debt {
         if thread == 0 {
             return Debt(0);
         }
         let mut table = self.table.lock();
         table.entered += 1;
         let number = table.entered;
-        table.owed.insert(number, Owed { thread, is_old: false, give_up });
+        table.owed.insert(number, Owed { thread, leaves, is_old: false, give_up });
         if std::mem::take(&mut table.is_asleep) {
             self.changed.notify_one();
         }
@@ -91,11 +95,15 @@ impl Debts {
                 return;
             }
             let look = |(number, owed): (&u64, &mut Owed)| {
-                std::mem::replace(&mut owed.is_old, true).then_some((*number, owed.thread))
+                std::mem::replace(&mut owed.is_old, true).then_some((
+                    *number,
+                    owed.thread,
+                    owed.leaves,
+                ))
             };
-            let old: Vec<(u64, u32)> = table.owed.iter_mut().filter_map(look).collect();
+            let old: Vec<_> = table.owed.iter_mut().filter_map(look).collect();
             drop(table);
-            for (number, _) in old.into_iter().filter(|(_, thread)| is_ending(*thread)) {
+            for (number, ..) in old.into_iter().filter(|(_, thread, leaves)| leaves(*thread)) {
                 let owed = self.table.lock().owed.remove(&number);
                 if let Some(owed) = owed {
                     (owed.give_up)();
@@ -107,8 +115,13 @@ impl Debts {
 }
 
 /// Whether a thread is about to die, or on its way: then it closes what it has open.
-fn is_ending(thread: u32) -> bool {
+pub fn is_ending(thread: u32) -> bool {
     is_being_killed(thread) || ending(thread) != Ending::NotEnding
+}
+
+/// [`is_ending`], and not of its own accord.
+pub fn is_killed(thread: u32) -> bool {
+    is_being_killed(thread) || is_alive(thread) && ending(thread) == Ending::Killed
 }
 
 #[cfg(test)]
@@ -124,10 +137,10 @@ mod tests {
             let tell = tell.clone();
             Box::new(move || tell.send(()).unwrap())
         };
-        let debt = debts.enter(std::process::id(), give_up());
+        let debt = debts.enter(std::process::id(), is_ending, give_up());
         assert!(told.recv_timeout(PAUSE * 4).is_err());
         debts.settle(debt);
-        assert_eq!(debts.enter(0, give_up()), Debt(0));
+        assert_eq!(debts.enter(0, is_ending, give_up()), Debt(0));
         assert!(debts.table.lock().owed.is_empty());
         debts.close();
     }
