@@ -2,9 +2,13 @@
 
 mod support;
 
+use keepfs::cluster::{Cluster as _, Failure};
+use keepfs::tree::{Command, Create, Name, NewNode};
 use std::fs;
 use std::time::Duration;
 use support::cluster::{Cluster, quoted};
+use support::mounted::Mounted;
+use support::shell::try_sh;
 use support::{KEEPFS, can_mount};
 
 const SOON: Duration = Duration::from_secs(60);
@@ -85,4 +89,82 @@ fn m7_limits_are_told_and_can_be_raised() {
     assert_eq!(serde_json::from_str::<serde_json::Value>(&same).unwrap()["inodes"], 2000);
     let log = fs::read_to_string(cluster.replicas[0].log()).unwrap();
     assert_eq!(log.matches("keepfs limits --file-size").count(), 1, "once a minute: {log}");
+}
+
+/// Gives `count` names, many at a time: through a kernel, a directory takes them one by one.
+fn fill(cluster: &Mounted, count: u32, command: impl Fn(Name) -> Command) {
+    let client = cluster.node(0).attach(b"filler");
+    let mut left = Vec::from_iter(0..count);
+    while !left.is_empty() {
+        let Ok(session) = client.wait_for_session() else { continue };
+        let (tell, failed) = crossbeam_channel::unbounded();
+        for number in left.split_off(left.len().saturating_sub(500)) {
+            let tell = tell.clone();
+            let done = move |answer| match answer {
+                Ok(_) | Err(Failure::Refused(_)) => {}
+                Err(_) => tell.send(number).unwrap(),
+            };
+            client.submit(session, command(number.to_string().as_bytes().into()), Box::new(done));
+        }
+        drop(tell);
+        left.extend(failed);
+    }
+}
+
+#[test]
+fn large_directories_are_listed_and_removed_and_links_have_an_end() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = Mounted::start(1);
+    let root = quoted(&cluster.root(0));
+    let sh = |script: &str| try_sh(&format!("cd {root}; exec 2>&1; {script}"), SOON * 3).out;
+    sh("mkdir large doomed; touch f");
+    cluster.unmount(0);
+    let find = |name: &str| cluster.node(0).tree().at_path(name.as_bytes()).unwrap();
+    let [large, doomed, ino] = ["large", "doomed", "f"].map(find);
+    let file = |parent, name| {
+        let (node, mode) = (NewNode::File, 0o644);
+        Command::Create(Create {
+            parent,
+            name,
+            node,
+            mode,
+            uid: 0,
+            gid: 0,
+            ticket: None,
+            wait: false,
+        })
+    };
+    fill(&cluster, 64_999, |name| Command::Link { ino, parent: large, name });
+    fill(&cluster, 35_001, |name| file(large, [b"f", &*name].concat().into()));
+    fill(&cluster, 10_000, |name| file(doomed, name));
+    cluster.mount(0);
+    assert_eq!(sh("ls -U large | sort | uniq -u | wc -l"), "100000\n");
+    let said = sh("ln f more || cat .keepfs/status");
+    assert!(said.contains("Too many links") && said.contains("65000 names at most"), "{said}");
+    let beside = "for n in {1..200}; do : > doomed/new$n || break; done 2> /dev/null &";
+    let left = "find . -path ./large -prune -o -name '[0-9]*' -print; rm -rf doomed; echo gone";
+    assert_eq!(sh(&format!("{beside} rm -rf doomed 2> /dev/null || true; wait; {left}")), "gone\n");
+}
+
+#[test]
+fn what_there_is_not_is_refused_clearly() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    cluster.sh("mkdir $a/d; echo data > $a/d/f; sync $a $a/d/f; sync -f $a");
+    assert_eq!(cluster.sh("stat -c %w $a/d/f"), "-");
+    let refused = [
+        ("python3 -c 'import os; os.open(\".\", os.O_TMPFILE | os.O_RDWR)'", "not supported"),
+        // `FS_IOC_FIEMAP`
+        ("python3 -c 'import fcntl; fcntl.ioctl(0, 0xc020660b, bytes(32))' < d/f", "not supported"),
+        ("rm -rf *", "busy"),
+    ];
+    for (script, expected) in refused {
+        let ran = cluster.try_sh(&format!("cd $a; {script}"), SOON);
+        assert!(ran.code == Some(1) && ran.err.contains(expected), "{script}: {ran:#?}");
+    }
+    assert_eq!(cluster.sh("ls $a"), "backup\nlock");
 }

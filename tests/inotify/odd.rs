@@ -2,8 +2,9 @@
 
 use super::shared;
 use super::support::cluster::Cluster;
-use super::support::{can_make_namespaces, can_mount, eventually};
+use super::support::{KEEPFS, can_make_namespaces, can_mount, eventually};
 use super::watcher::{WITHIN, Watcher};
+use std::fs;
 
 /// **W1** Under each name of a file, of a `touch`, under a lease, and above a mount.
 #[test]
@@ -63,3 +64,20 @@ const FANOTIFY: &str = r#"import ctypes, os, struct, sys
 libc = ctypes.CDLL(None); group = libc.fanotify_init(0, 0); ADD, ON_CHILD = 1, 1 << 27
 assert libc.fanotify_mark(group, ADD, ctypes.c_uint64(8 | ON_CHILD), -100, sys.argv[1].encode()) == 0
 print(struct.unpack_from("Q", os.read(group, 4096), 8)[0])"#;
+
+#[test]
+fn a_daemon_whose_program_was_replaced_serves_and_tells_on() {
+    if !can_mount() {
+        return;
+    }
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let program = dir.path().join("keepfs");
+    fs::hard_link(KEEPFS, &program).unwrap();
+    let cluster = Cluster::start_as(&program, 2, &[]);
+    fs::remove_file(&program).unwrap();
+    fs::write(&program, "another").unwrap();
+    let (there, here) = shared(&cluster, "replaced");
+    let mut watcher = Watcher::new(&[&here]);
+    fs::write(there.join("f"), "news").unwrap();
+    watcher.hears(&["CLOSE_WRITE f"]);
+}

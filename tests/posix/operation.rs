@@ -17,6 +17,9 @@ pub enum Operation {
     Allocate { slot: usize, mode: i32, offset: i64, length: i64 },
     SeekEnd { slot: usize },
     StatOpen { slot: usize },
+    Map { slot: usize },
+    ReadSparse { slot: usize },
+    Copy { slot: usize, from: u64, to: u64, length: usize },
     Truncate { path: String, length: u64 },
     Stat { path: String },
     List { path: String },
@@ -104,8 +107,8 @@ impl Operation {
 
     fn of_files(dice: &mut Dice) -> Operation {
         let slot = slot(dice);
-        match dice.roll(16) {
-            14.. | 0..=3 => {
+        match dice.roll(19) {
+            17.. | 0..=3 => {
                 Operation::Open { slot, path: path(dice), flags: flags(dice), mode: mode(dice) }
             }
             4 => Operation::Close { slot },
@@ -129,6 +132,14 @@ impl Operation {
             },
             12 => Operation::SeekEnd { slot },
             13 => Operation::StatOpen { slot },
+            14 => Operation::Map { slot },
+            15 => Operation::ReadSparse { slot },
+            16 => Operation::Copy {
+                slot,
+                from: offset(dice),
+                to: place(dice),
+                length: 1 + offset(dice) as usize,
+            },
         }
     }
 

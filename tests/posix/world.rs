@@ -46,6 +46,23 @@ fn digest(bytes: &[u8]) -> String {
     format!("{} bytes, {sum:x}", bytes.len())
 }
 
+/// As `tar -S` reads: where holes are is every filesystem's own, but none has data in it.
+fn read_sparse(file: &File) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut hole) = (vec![0; file.metadata()?.len() as usize], 0);
+    file.read_at(&mut [0], 0)?;
+    while let Ok(data) = system::seek(file, hole, libc::SEEK_DATA) {
+        hole = system::seek(file, data, libc::SEEK_HOLE)?;
+        file.read_exact_at(&mut bytes[data as usize..hole as usize], data as u64)?;
+    }
+    Ok(bytes)
+}
+
+/// Within one file, whose length the kernel has to be made to ask for.
+fn copy(file: &File, mut from: u64, mut to: u64, length: usize) -> io::Result<usize> {
+    file.metadata()?;
+    Ok(rustix::fs::copy_file_range(file, Some(&mut from), file, Some(&mut to), length)?)
+}
+
 impl World {
     /// In a directory of its own, so that `..` leads to the same in every world.
     pub fn new(bases: &[PathBuf]) -> World {
@@ -68,6 +85,9 @@ impl World {
             | Operation::SetLength { .. }
             | Operation::Allocate { .. }
             | Operation::SeekEnd { .. }
+            | Operation::Map { .. }
+            | Operation::ReadSparse { .. }
+            | Operation::Copy { .. }
             | Operation::StatOpen { .. } => self.with_open_files(operation),
             _ => self.with_paths(operation),
         }
@@ -82,6 +102,9 @@ impl World {
         | Operation::SetLength { slot, .. }
         | Operation::Allocate { slot, .. }
         | Operation::SeekEnd { slot }
+        | Operation::Map { slot }
+        | Operation::ReadSparse { slot }
+        | Operation::Copy { slot, .. }
         | Operation::StatOpen { slot }) = operation
         else {
             unreachable!("dispatched by run");
@@ -113,6 +136,13 @@ impl World {
             }
             Operation::SeekEnd { .. } => {
                 told(system::seek(file, 0, libc::SEEK_END), |end| format!("at {end}"))
+            }
+            Operation::Map { .. } => {
+                told(system::Mapping::new(file, libc::MAP_SHARED), |map| digest(&map.bytes()))
+            }
+            Operation::ReadSparse { .. } => told(read_sparse(file), |bytes| digest(&bytes)),
+            Operation::Copy { from, to, length, .. } => {
+                told(copy(file, *from, *to, *length), |copied| format!("{copied} copied"))
             }
             Operation::StatOpen { .. } => told(file.metadata(), |stat| attributes(&stat)),
             _ => {
