@@ -237,3 +237,31 @@ fn locate() -> Option<Finding> {
     let remedy = format!("add {TYPE} to PRUNEFS there");
     Some(Finding::new("updatedb", path, State::Warning, says).or(remedy))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is said of members at these addresses, of which the first is this replica's.
+    fn said(at: &[&str]) -> String {
+        let member = |(id, address)| {
+            let known = serde_json::json!({
+                "id": id, "name": "n", "address": address,
+                "learner": false, "is_self": id == 0, "reachable": true,
+            });
+            serde_json::from_value(known).unwrap()
+        };
+        let members: Vec<MemberStatus> = at.iter().enumerate().map(member).collect();
+        addresses(Path::new("/keep"), &members).into_iter().map(|found| found.says).collect()
+    }
+
+    #[test]
+    fn addresses_that_lead_nobody_there_are_found() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let own = listener.local_addr().unwrap().to_string();
+        assert_eq!(said(&[&own]), "");
+        assert!(said(&[&own, "192.0.2.1:1"]).contains("each host to itself"));
+        assert!(said(&["0.0.0.0:1"]).contains("every address"));
+        assert!(said(&["127.0.0.1:1"]).contains("does not answer"));
+    }
+}
