@@ -167,7 +167,7 @@ impl World {
 #[test]
 fn a_session_with_very_much_of_everything_ends_in_bounded_pieces() {
     const MANY: u64 = 2500;
-    let mut world = World { tree: Tree::new(), sequence: 0, most: 0 };
+    let mut world = World { tree: Tree::of_this_level(), sequence: 0, most: 0 };
     let (ending, other) = (world.open("host").unwrap(), world.open("other").unwrap());
     let live = world.create(other, Ino::ROOT, "live", NewNode::Directory);
     let lock = world.create(other, Ino::LOCK, "lock", NewNode::Directory);
@@ -201,7 +201,7 @@ fn a_session_with_very_much_of_everything_ends_in_bounded_pieces() {
 
 #[test]
 fn there_are_so_many_sessions_and_no_more() {
-    let mut world = World { tree: Tree::new(), sequence: 0, most: 0 };
+    let mut world = World { tree: Tree::of_this_level(), sequence: 0, most: 0 };
     for number in 0..SESSIONS_MAX {
         world.open(&number.to_string()).unwrap();
     }
@@ -211,7 +211,7 @@ fn there_are_so_many_sessions_and_no_more() {
 
 #[test]
 fn a_release_names_so_many_inodes_and_no_more() {
-    let mut world = World { tree: Tree::new(), sequence: 0, most: 0 };
+    let mut world = World { tree: Tree::of_this_level(), sequence: 0, most: 0 };
     let session = world.open("host").unwrap();
     let release = |count| Command::Release { inodes: vec![Ino(99); count] };
     assert_eq!(world.ask(session, release(WORK_IN_ONE_ENTRY_MAX)), Ok(Reply::Done));
@@ -221,7 +221,7 @@ fn a_release_names_so_many_inodes_and_no_more() {
 /// Somebody links a thousand of the next names into a sequential directory.
 #[test]
 fn numbers_in_use_are_passed_over_in_few_tries() {
-    let mut world = World { tree: Tree::new(), sequence: 0, most: 0 };
+    let mut world = World { tree: Tree::of_this_level(), sequence: 0, most: 0 };
     let session = world.open("host").unwrap();
     let queue = world.create(session, Ino::ROOT, "queue", NewNode::Directory);
     let file = world.create(session, Ino::ROOT, "file", NewNode::File);

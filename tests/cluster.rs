@@ -337,3 +337,26 @@ fn keepfs_lock_ends_its_command_when_the_lock_is_lost() {
     cluster.replicas[2].kill();
     eventually("the command has been ended", SOON, || !job.is_running());
 }
+
+/// C1: the word of a commit leaves before the answer, and is heard by followers that put work off.
+#[test]
+fn the_last_of_a_run_of_writes_is_shown_though_the_leader_stands_still() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(3, PATIENT);
+    let at = cluster.leader(0);
+    let (leader, pid) = (&cluster.replicas[at], cluster.replicas[at].pid());
+    let [one, other] = [1, 2].map(|next| cluster.replicas[(at + next) % 3].name);
+    let script = format!(
+        "trap 'kill -CONT {pid}' EXIT
+         for round in $(seq 12); do
+             exec 3> ${}/$round; for n in $(seq 150); do printf . >&3; done; kill -STOP {pid}
+             read -r one < ${one}/$round || :; read -r other < ${other}/$round || :
+             kill -CONT {pid}; echo ${{#one}} ${{#other}}
+         done",
+        leader.name
+    );
+    let ran = cluster.try_sh(&script, SOON * 6);
+    assert_eq!(ran.out.trim(), ["150 150"; 12].join("\n"), "{ran:?}");
+}

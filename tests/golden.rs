@@ -2,7 +2,7 @@
 //! what it meant, and is written again as it was.
 //!
 //! `KEEPFS_MAKE_GOLDEN=1 cargo test --test golden` makes that of a new level, beside the older
-//! ones. One that was released is never made anew: it is what the disks of users hold.
+//! ones. An older one is never made anew: it is what the disks of users hold.
 
 #[path = "golden/story.rs"]
 mod story;

@@ -29,7 +29,7 @@ impl Pair {
     fn new() -> Pair {
         let inos = BTreeMap::from([(Model::ROOT, Ino::ROOT)]);
         let mut pair = Pair {
-            tree: Tree::new(),
+            tree: Tree::of_this_level(),
             model: Model::new(),
             inos,
             session: SessionId::NONE,

@@ -60,7 +60,7 @@ fn damaged(what: &str, bytes: &[u8], mut parse: impl FnMut(&[u8])) {
 
 /// Commands of every kind, as users give them.
 fn proposals() -> Vec<Proposal> {
-    let (mut log, mut tree, mut dice) = (Log::default(), Tree::new(), Dice(1));
+    let (mut log, mut tree, mut dice) = (Log::default(), Tree::of_this_level(), Dice(1));
     let mut drawn = Vec::new();
     for _ in 0..300 {
         let (zxid, stamp, proposal) = log.draw(&mut dice, &tree);
@@ -134,7 +134,7 @@ fn bytes_of(tree: &Tree) -> Vec<u8> {
 
 #[test]
 fn a_tree() {
-    let (mut log, mut tree, mut dice) = (Log::default(), Tree::new(), Dice(2));
+    let (mut log, mut tree, mut dice) = (Log::default(), Tree::of_this_level(), Dice(2));
     for _ in 0..200 {
         let (zxid, stamp, proposal) = log.draw(&mut dice, &tree);
         let outcome = tree.apply(zxid, stamp, &proposal);
@@ -154,7 +154,7 @@ fn a_snapshot_file() {
     let directory = DataDirectory::open(place.path()).unwrap();
     let conf = raft::eraftpb::ConfState { voters: vec![1, 2, 3], ..Default::default() };
     let mark = SnapshotMark { index: 77, term: 2, conf };
-    let tree = bytes_of(&Tree::new());
+    let tree = bytes_of(&Tree::of_this_level());
     let body = |to: &mut dyn io::Write| to.write_all(&tree);
     let file = directory.snapshots().unwrap().write(&mark, body).unwrap();
     let whole = fs::read(&file.path).unwrap();

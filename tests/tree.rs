@@ -28,7 +28,7 @@ fn read(bytes: &[u8]) -> std::io::Result<Tree> {
 /// An empty tree. With every other seed its entries do little beside what they ask for, so that
 /// what sessions leave lies about for long.
 fn planted(seed: u64) -> Tree {
-    let mut tree = Tree::new();
+    let mut tree = Tree::of_this_level();
     limit(&mut tree, seed);
     tree
 }
@@ -96,7 +96,7 @@ impl Mirror {
 #[test]
 fn the_tree_stays_sound_and_changes_tell_all_names() {
     each_seed(|seed| {
-        let (mut heard, mut entries) = (Mirror::of(&Tree::new(), 16), 0);
+        let (mut heard, mut entries) = (Mirror::of(&Tree::of_this_level(), 16), 0);
         let (_, tree) = played(seed, |tree, proposal, outcome| {
             if outcome.reply.is_err() {
                 assert_eq!(outcome.changes, [], "a refused command changes nothing: {proposal:?}");

@@ -1,5 +1,5 @@
 //! U4: real processes, each with its mount, that get another program one after the other, while
-//! others write and hold locks. `KEEPFS_PREVIOUS=PATH` is the program of the release before.
+//! others write and hold locks. `KEEPFS_PREVIOUS=PATH` is the program of the release, or the level, before.
 
 mod support;
 
@@ -80,6 +80,11 @@ fn restart(cluster: &mut Cluster, index: usize, program: &Path) {
     let back = lines();
     eventually("writes go on with it", SOON, || lines() > back + 5);
     assert!(has_lock(cluster, name), "a session that lives keeps its lock");
+    let newer = format!(
+        "cd ${name}; mkdir -p -m 1777 public; chown 7 public; echo older > public/f
+         echo new > public/f; cat ${writer}/public/f; rm public/f"
+    );
+    assert_eq!(cluster.sh(&newer), "new", "what a higher level does better works at any");
     drop((writing, lock));
 }
 
@@ -98,8 +103,9 @@ fn assert_nothing_is_lost(cluster: &Cluster) {
 fn cluster_of(program: &Path) -> Cluster {
     let cluster = Cluster::start_as(program, 3, PATIENT);
     cluster.sh("touch $a/lck $a/log");
-    eventually("everyone says what it runs", SOON, || {
-        runs(&cluster, 0).iter().all(|(version, _)| !version.is_empty())
+    eventually("everyone says what it runs, and that is the level", SOON, || {
+        let level = level(&cluster, 0);
+        runs(&cluster, 0).iter().all(|(version, can)| !version.is_empty() && *can == level)
     });
     cluster
 }

@@ -8,7 +8,7 @@
 use super::Context;
 use super::files::FileKind;
 use super::ledger::{Key, now};
-use super::store::{Held, Store};
+use super::store::{Present, Store};
 use crate::error::Error;
 use crossbeam_channel::RecvTimeoutError;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl Prover {
             for kind in FileKind::ALL {
                 let held = store.survey(kind)?.into_iter();
                 let due = held.filter(|held| held.proven.is_none_or(|at| at < old));
-                found.extend(due.map(|Held { file, proven }| Due {
+                found.extend(due.map(|Present { file, proven }| Due {
                     proven,
                     store: store.clone(),
                     file: (file.kind, file.id),

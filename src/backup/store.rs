@@ -47,7 +47,7 @@ pub struct Store {
 
 /// A file that is here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Held {
+pub struct Present {
     pub file: RepositoryFile,
     /// When it was last read back and right, seconds since 1970; `None` if that is doubtful.
     pub proven: Option<u64>,

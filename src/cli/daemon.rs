@@ -12,7 +12,7 @@ use crate::backup::rest::Place;
 use crate::backup::{Backup, BackupConfig, run};
 use crate::disk::{DataDirectory, private};
 use crate::error::Error;
-use crate::mount::MountHandle;
+use crate::mount::{MountHandle, Roll};
 use crate::node::{Node, Start, founders};
 use crate::panics;
 use crossbeam_channel::{Receiver, select};
@@ -67,6 +67,7 @@ fn run_once(
             _ => {}
         }
         node.program = super::PROGRAM.get().cloned().unwrap_or(node.program);
+        Roll::within(&node.data).wait_for_all();
         Node::start(node)
     });
     let node = start.map_err(|error| (error, false))?;

@@ -6,7 +6,7 @@ use crate::backup::remote::Remote;
 use crate::config::{self, Config, Flags};
 use crate::error::Error;
 use crate::mount::options::Options;
-use crate::mount::{Mount, MountConfig, MountHandle};
+use crate::mount::{Mount, MountConfig, MountHandle, Roll};
 use crate::node::TOKEN_PREFIX;
 use crate::observer::state::{State, no_certificate};
 use crate::observer::{Guest, Observer, ObserverConfig};
@@ -90,6 +90,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         mounts::keep_apart(&mount, cache)?;
     }
     let state = State::open(&state)?;
+    let roll = Roll::within(state.path());
+    roll.wait_for_all();
     let observer = Observer::start(follow(args, &config, &state, relaxed)?)?;
     let mut how = mounted::how_to_mount(&mount, options, config.inotify);
     let caller = observer.clone();
@@ -97,6 +99,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial));
     how.streams = Some(backups.clone());
     how.snapshots = Some(backups);
+    how.roll = Some(roll);
     how.spool = Some(state.path().join("spool"));
     let outcome = serve(how, &state, &observer, &stop);
     observer.stop();

@@ -7,7 +7,7 @@ use crate::cluster::streams::StreamStore;
 use crate::config::Config;
 use crate::error::Error;
 use crate::mount::options::Options;
-use crate::mount::{Mount, MountConfig, MountHandle, change_flags};
+use crate::mount::{Mount, MountConfig, MountHandle, Roll, change_flags};
 use crate::node::Node;
 use parking_lot::Mutex;
 use std::os::unix::ffi::OsStrExt;
@@ -99,6 +99,7 @@ impl Mounts {
         let mut how = how_to_mount(point, options, self.inotify);
         how.streams = Some(Arc::clone(&self.backup) as Arc<dyn StreamStore>);
         how.snapshots = Some(Arc::clone(&self.backup) as Arc<dyn SnapshotStore>);
+        how.roll = Some(Roll::within(self.node.data()));
         how.spool = Some(self.node.data().join("backup/spool"));
         Mount::start(client, how)
     }

@@ -198,7 +198,7 @@ impl Locks {
         }
         self.unlock(wish.owner);
         let mut place = Place { session, owner: wish.owner, ino: wish.target.ino, ticket: None };
-        self.releases.wait_for(place.key()).map_err(failed)?;
+        let _turn = self.releases.wait_for_turn(place.key()).map_err(failed)?;
         let (request, before) = (self.files.request(wish.clone())?, cluster.tree().zxid());
         let (ino, waiter) = match cluster.submit_and_wait(session, request) {
             Ok(Reply::Granted { ino, .. }) => (ino, None),

@@ -8,6 +8,7 @@
 use super::{Answer, Cluster, Done, Failure};
 use crate::tree::{Command, Ino, LockOwner, Refusal, SessionId};
 use parking_lot::Mutex;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,25 @@ pub type Then = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 /// Runs once a release has got through; never, if the session ends before.
 pub type Through = Box<dyn FnOnce() + Send>;
 
+/// Runs with its turn, or with why what is owed cannot be given back yet.
+pub type Next = Box<dyn FnOnce(Result<Turn, Failure>) + Send>;
+
+/// The right to ask for something under a key, until it is dropped. So what comes of a request that
+/// is not answered can be told from what others have asked for.
+pub struct Turn(Releases, Key);
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let Turn(releases, key) = self;
+        let mut owed = releases.0.owed.lock();
+        let Some(next) = owed.turns.get_mut(key).and_then(VecDeque::pop_front) else {
+            return drop(owed.turns.remove(key));
+        };
+        drop(owed);
+        releases.give_turn(*key, next);
+    }
+}
+
 /// Cheap to clone; all clones are one.
 #[derive(Clone)]
 pub struct Releases(Arc<Shared>);
@@ -38,6 +58,8 @@ struct Shared {
 #[derive(Default)]
 struct Owed {
     keys: BTreeMap<Key, Release>,
+    /// Where somebody has the turn, and who is next.
+    turns: BTreeMap<Key, VecDeque<Next>>,
     /// A thread proposes again, every second, what is here.
     retrying: bool,
     last_number: u64,
@@ -64,7 +86,7 @@ impl Releases {
     /// Those of one client.
     pub fn of(cluster: Arc<dyn Cluster>) -> Releases {
         Releases::new(Box::new(move |session, command, done| {
-            cluster.submit(session, command, done)
+            cluster.submit(session, command, done);
         }))
     }
 
@@ -141,10 +163,28 @@ impl Releases {
         }
     }
 
-    /// [`Releases::after`] for threads that may wait.
-    pub fn wait_for(&self, key: Key) -> Result<(), Failure> {
+    /// Runs `next` when nobody else asks under this key, and nothing is being given back there.
+    pub fn take_turn(&self, key: Key, next: Next) {
+        match self.0.owed.lock().turns.entry(key) {
+            Entry::Occupied(mut behind) => return behind.get_mut().push_back(next),
+            Entry::Vacant(free) => free.insert(VecDeque::new()),
+        };
+        self.give_turn(key, next);
+    }
+
+    fn give_turn(&self, key: Key, next: Next) {
+        let turn = Turn(self.clone(), key);
+        let given_back = move |result| match result {
+            Ok(()) | Err(Failure::Refused(_)) => next(Ok(turn)),
+            Err(failure) => next(Err(failure)),
+        };
+        self.after(key, Box::new(given_back));
+    }
+
+    /// [`Releases::take_turn`] for threads that may wait.
+    pub fn wait_for_turn(&self, key: Key) -> Result<Turn, Failure> {
         let (tell, told) = crossbeam_channel::bounded(1);
-        self.after(key, Box::new(move |result| _ = tell.send(result)));
+        self.take_turn(key, Box::new(move |turn| drop(tell.send(turn))));
         told.recv().unwrap_or(Err(Failure::Stopping))
     }
 
@@ -254,103 +294,4 @@ impl Releases {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tree::Reply;
-    use crossbeam_channel::{Receiver, unbounded};
-
-    const KEY: Key = (Ino(9), 5);
-
-    fn unlock(start: u64) -> Command {
-        Command::Unlock { ino: KEY.0, owner: KEY.1, start, end: start }
-    }
-
-    const SESSION: SessionId = SessionId(3);
-
-    fn releases() -> (Releases, Receiver<(SessionId, Command, Done)>) {
-        let (tell, told) = unbounded();
-        let submit = move |session, command, done| drop(tell.send((session, command, done)));
-        (Releases::new(Box::new(submit)), told)
-    }
-
-    #[test]
-    fn a_release_that_fails_is_proposed_again_and_a_new_lock_waits_for_it() {
-        let (releases, proposed) = releases();
-        let (tell, told) = unbounded();
-        releases.after(KEY, Box::new(|result| assert_eq!(result, Ok(()))));
-        let tell_first = tell.clone();
-        let first = Box::new(move || tell_first.send("closed").unwrap());
-        releases.release(SESSION, KEY, unlock(0), first);
-        let tell_through = tell.clone();
-        releases.release_then(
-            SESSION,
-            KEY,
-            unlock(1),
-            Box::new(move || tell_through.send("through").unwrap()),
-        );
-        let (session, command, done) = proposed.try_recv().unwrap();
-        assert_eq!((session, command), (SESSION, unlock(0)));
-        assert!(proposed.try_recv().is_err(), "one at a time");
-        done(Err(Failure::NoQuorum));
-        assert_eq!(told.try_recv(), Ok("closed"));
-        let after = Box::new(move |result: Result<(), Failure>| {
-            tell.send(if result.is_ok() { "lock" } else { "fail" }).unwrap();
-        });
-        releases.after(KEY, after);
-        for start in [0, 1] {
-            let (_, command, done) = proposed.try_recv().unwrap();
-            assert_eq!(command, unlock(start));
-            assert!(told.try_recv().is_err());
-            done(Ok(Reply::Done));
-        }
-        assert_eq!(told.try_iter().collect::<Vec<_>>(), ["through", "lock"]);
-        assert!(proposed.recv_timeout(PAUSE * 2).is_err(), "nothing is left to retry");
-    }
-
-    #[test]
-    fn a_release_that_is_refused_is_told_and_over() {
-        let (releases, proposed) = releases();
-        let (tell, told) = unbounded();
-        releases.give_back(
-            SESSION,
-            KEY,
-            unlock(0),
-            Box::new(move |result| tell.send(result).unwrap()),
-        );
-        let full = Failure::Refused(Refusal::NoLocks);
-        let (_, _, done) = proposed.try_recv().unwrap();
-        done(Err(full));
-        assert_eq!(told.try_recv(), Ok(Err(full)));
-        assert!(proposed.recv_timeout(PAUSE * 2).is_err(), "it is not tried again");
-    }
-
-    #[test]
-    fn without_help_it_is_tried_every_second_until_the_session_ends() {
-        let (releases, proposed) = releases();
-        releases.release(SESSION, KEY, unlock(0), Box::new(|| ()));
-        for _ in 0..2 {
-            let (_, _, done) = proposed.recv_timeout(PAUSE * 5).unwrap();
-            done(Err(Failure::Unknown));
-        }
-        releases.session_lost(SESSION);
-        assert!(proposed.recv_timeout(PAUSE * 2).is_err());
-    }
-
-    #[test]
-    fn the_end_of_a_session_leaves_what_the_next_one_gives_back() {
-        let (releases, proposed) = releases();
-        let next = SessionId(9);
-        releases.release(SESSION, KEY, unlock(0), Box::new(|| ()));
-        releases.release(next, KEY, unlock(1), Box::new(|| ()));
-        let (_, _, late) = proposed.try_recv().unwrap();
-        releases.session_lost(SESSION);
-        let (session, command, done) = proposed.try_recv().unwrap();
-        assert_eq!((session, command), (next, unlock(1)));
-        late(Err(Failure::SessionLost));
-        let (tell, told) = unbounded();
-        releases.after(KEY, Box::new(move |result| tell.send(result).unwrap()));
-        assert!(told.try_recv().is_err(), "the late answer was the other one's");
-        done(Ok(Reply::Done));
-        assert_eq!(told.try_recv(), Ok(Ok(())));
-    }
-}
+mod tests;

@@ -367,7 +367,7 @@ impl Filesystem for Adapter {
 
     fn ioctl(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         fh: FileHandle,
         _: IoctlFlags,
@@ -376,7 +376,7 @@ impl Filesystem for Adapter {
         _: u32,
         reply: ReplyIoctl,
     ) {
-        self.0.ioctl(fh.0, asked, reply);
+        self.0.ioctl(request.pid(), fh.0, asked, reply);
     }
     fn poll(
         &self,

@@ -104,21 +104,8 @@ impl Mount {
         self: &Arc<Self>,
         by: Caller,
         checked: Option<SessionId>,
-        command: Command,
-        then: impl FnOnce(&Arc<Mount>, Result<Reply, Failure>) + Send + 'static,
-    ) {
-        self.submit_or_undo(by, checked, command, then, |_, _| ());
-    }
-
-    /// [`Mount::submit`] for what has to be undone if it takes effect after its caller was killed:
-    /// then `undo` has the answer.
-    pub(super) fn submit_or_undo(
-        self: &Arc<Self>,
-        by: Caller,
-        checked: Option<SessionId>,
         mut command: Command,
         then: impl FnOnce(&Arc<Mount>, Result<Reply, Failure>) + Send + 'static,
-        undo: impl FnOnce(&Arc<Mount>, Answer) + Send + 'static,
     ) {
         // Without a pid it is the kernel, which goes on with what somebody was let begin.
         let admitted = match by.pid != 0 && self.cluster.squashes(by.uid) {
@@ -135,6 +122,7 @@ impl Mount {
             return then(self, Err(Failure::Refused(Refusal::NotPermitted)));
         }
         let command = self.signed(by, command);
+        let command = self.cluster.tree().lowered(command);
         let (mount, made) = (Arc::clone(self), coming.clone());
         let before = self.showing.doubts.begin();
         let owed = self.owe(by.pid, then, |mount| mount.showing.doubts.given_up());
@@ -149,7 +137,6 @@ impl Mount {
             if let Err(late) = owed.answer(answer) {
                 mount.showing.doubts.came_late();
                 made.iter().for_each(|made| mount.undo_coming(made, &late));
-                undo(&mount, late);
             }
         };
         let done: Done = match coming {

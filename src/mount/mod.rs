@@ -46,13 +46,13 @@ use crate::error::Error;
 use crate::tree::{SessionId, TicketInfo};
 use fuser::Errno;
 use options::Options;
-use parking_lot::{Mutex, RwLockReadGuard};
+use parking_lot::RwLockReadGuard;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use waiting::waiters::Wait;
 
-pub use locks::Tenure;
+pub use locks::{Roll, Tenure};
 pub use setup::{MountHandle, change_flags, clear_dead};
 
 /// How to mount the tree.
@@ -72,6 +72,8 @@ pub struct MountConfig {
     /// The `keepfs` program, whose verb `replay` has `inotify` tell of other hosts' changes.
     /// Without it, nobody hears of them.
     pub replayer: Option<PathBuf>,
+    /// Where jobs are entered; without it, the next daemon cannot wait for them.
+    pub roll: Option<Roll>,
 }
 
 impl MountConfig {
@@ -84,6 +86,7 @@ impl MountConfig {
             spool: None,
             snapshots: None,
             replayer: None,
+            roll: None,
         }
     }
 }
@@ -106,9 +109,7 @@ pub struct Mount {
     showing: notify::Showing,
     waiting: waiting::Waiting,
     replay: replay::Replay,
-    held: Mutex<locks::Held>,
-    jobs: Mutex<locks::Jobs>,
-    dotlocks: Mutex<locks::dotlocks::Dotlocks>,
+    locks: locks::Locks,
     tickets: tickets::Tickets,
     leases: ephemeral::Leases,
     listings: control::Listings,
@@ -148,9 +149,7 @@ impl Mount {
             showing: Default::default(),
             waiting: waiting::Waiting::start(Arc::clone(&cluster))?,
             replay: Default::default(),
-            held: Default::default(),
-            jobs: Default::default(),
-            dotlocks: Default::default(),
+            locks: locks::Locks::new(config.roll.clone()),
             tickets: tickets::Tickets::new()?,
             leases: Default::default(),
             listings: control::Listings::of(Arc::clone(&cluster), Arc::clone(&view))?,
@@ -186,7 +185,7 @@ impl Mount {
     /// their inodes, which never come back.
     fn session_lost(&self, session: SessionId) {
         log::warn!("session {session} is lost: its locks, tickets and ephemeral entries are gone");
-        self.held.lock().session_lost(session);
+        self.locks.holders.lock().session_lost(session);
         self.waiting.releases.session_lost(session);
         self.waiting.waiters.session_lost(session);
     }

@@ -121,7 +121,7 @@ impl Replica {
         let verdict = judge(message, sender);
         if let Err(why) = verdict {
             let text = format!("a message is ignored: {why}");
-            self.complaints.about(from, &text, self.now.monotonic);
+            self.hearing.complaints.about(from, &text, self.now.monotonic);
         }
         verdict.is_ok()
     }
@@ -150,7 +150,7 @@ impl Replica {
                 Verdict::Later | Verdict::Drop => {}
                 Verdict::Refuse(why) => {
                     let text = format!("a proposal is refused: {why}");
-                    self.complaints.about(from, &text, self.now.monotonic);
+                    self.hearing.complaints.about(from, &text, self.now.monotonic);
                 }
             }
         }

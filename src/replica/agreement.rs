@@ -61,7 +61,7 @@ impl Replica {
             Verdict::Disputed(why) => Some(why),
             Verdict::Fine { others } => {
                 for id in others {
-                    self.complaints.about(id, "its tree differs from a majority's", now);
+                    self.hearing.complaints.about(id, "its tree differs from a majority's", now);
                 }
                 None
             }

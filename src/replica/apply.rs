@@ -35,6 +35,7 @@ impl Replica {
             self.evict();
             self.observe_leader();
             self.change_members();
+            self.raise_level();
         }
         self.found(tree);
         self.proposing.work.learn(tree.has_work());

@@ -58,7 +58,10 @@ impl Replica {
 
     /// Whether another replica was heard no longer ago than that, nanoseconds.
     pub(super) fn heard_within(&self, id: ReplicaId, limit: u64) -> bool {
-        self.heard.get(&id).is_some_and(|at| self.now.monotonic.saturating_sub(*at) <= limit)
+        self.hearing
+            .heard
+            .get(&id)
+            .is_some_and(|at| self.now.monotonic.saturating_sub(*at) <= limit)
     }
 
     /// Of the other voters that were heard lately and do not leave as well, the one whose log is
@@ -78,7 +81,7 @@ impl Replica {
 
     /// An entry that removes `id` was applied.
     pub(super) fn removed(&mut self, id: ReplicaId, was_member: bool) {
-        self.heard.remove(&id);
+        self.hearing.heard.remove(&id);
         if id == self.config.id && was_member {
             ::log::info!("this replica was removed; it votes until it is told to stop");
             // raft-rs cannot lead without being a member.
@@ -113,8 +116,8 @@ impl Replica {
     }
 
     /// The leader said that this replica is needed no more.
-    pub(super) fn released(&mut self) {
-        let (asked, members) = self.membership.released(self.config.id);
+    pub(super) fn dismissed(&mut self) {
+        let (asked, members) = self.membership.dismissed(self.config.id);
         for id in asked {
             self.outbox.members.push((id, Ok(members.clone())));
         }
@@ -123,7 +126,7 @@ impl Replica {
 
     /// On the leader: lets those go who were removed and are needed no more, and sees to it that
     /// there is an entry that tells when.
-    pub(super) fn release_removed(&mut self) {
+    pub(super) fn dismiss_removed(&mut self) {
         for id in self.membership.parted(self.raw.raft.raft_log.applied) {
             self.send(id, PeerMessage::Removed);
         }
@@ -145,7 +148,7 @@ impl Replica {
     }
 
     /// A replica asks that has applied its removal, at `applied` at the latest.
-    pub(super) fn asked_to_release(&mut self, from: ReplicaId, applied: Zxid) {
+    pub(super) fn asked_to_dismiss(&mut self, from: ReplicaId, applied: Zxid) {
         if self.raw.raft.raft_log.applied >= applied && self.can_do_without(from) {
             self.send(from, PeerMessage::Removed);
         }

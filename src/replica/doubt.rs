@@ -168,7 +168,7 @@ impl Replica {
     pub(super) fn hear_log(&mut self, from: ReplicaId, process: u64, term: u64, end: Place) {
         if let Doubt::Asking { heard, .. } = &mut self.doubt
             && process == self.process
-            && self.reach.believes_term(term)
+            && self.hearing.reach.believes_term(term)
         {
             heard.insert(from, (term, end));
             self.conclude();

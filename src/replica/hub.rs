@@ -5,7 +5,7 @@
 use super::visibility::Withheld;
 use super::{Answer, Failure, Moment, PeerMessage, Replica, SessionEvent};
 use crate::mix::mix;
-use crate::session::{Client, ClientId, Need, Unreleased, void_claim};
+use crate::session::{Client, ClientId, Need, Undelivered, void_claim};
 use crate::tree::{Command, Proposal, Refusal, ReplicaId, Reply, SessionId, Tree, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,14 +160,15 @@ impl Replica {
         let mut client = self.hub.remove(id)?;
         let session = client.session();
         let held = self.visibility.take_of(session.unwrap_or(SessionId::NONE));
-        let mut unreleased: Vec<Unreleased> = held.into_iter().map(Withheld::unreleased).collect();
+        let mut undelivered: Vec<Undelivered> =
+            held.into_iter().map(Withheld::undelivered).collect();
         for (of, id, answer) in std::mem::take(&mut self.proposing.answering) {
             match Some(of) == session {
-                true => unreleased.push(Unreleased { id, shows: None, answer }),
+                true => undelivered.push(Undelivered { id, shows: None, answer }),
                 false => self.proposing.answering.push((of, id, answer)),
             }
         }
-        client.depart(unreleased);
+        client.depart(undelivered);
         Some(client)
     }
 
@@ -277,12 +278,12 @@ impl Replica {
         let Some(id) = client.applied(session, proposal.sequence) else { return false };
         let answer = answer();
         let shows = (answer.is_ok() && shows).then_some(zxid);
-        let told = client.check(session, Unreleased { id, shows, answer });
-        told.into_iter().for_each(|told| self.release((of, session), told));
+        let told = client.check(session, Undelivered { id, shows, answer });
+        told.into_iter().for_each(|told| self.deliver((of, session), told));
         true
     }
 
-    fn release(&mut self, asker: (ClientId, SessionId), told: Unreleased) {
+    fn deliver(&mut self, asker: (ClientId, SessionId), told: Undelivered) {
         match told.shows {
             Some(index) => self.visibility.hold(asker, index, told, self.now.monotonic),
             None => self.proposing.answering.push((asker.1, told.id, told.answer)),
@@ -296,9 +297,9 @@ impl Replica {
         let mut told = Vec::new();
         for (id, answer) in client.look_up(tree) {
             let shows = answer.is_ok().then_some(tree.zxid());
-            told.extend(client.check(session, Unreleased { id, shows, answer }));
+            told.extend(client.check(session, Undelivered { id, shows, answer }));
         }
-        told.into_iter().for_each(|told| self.release((of, session), told));
+        told.into_iter().for_each(|told| self.deliver((of, session), told));
     }
 
     /// The tree is another one.
@@ -320,7 +321,7 @@ impl Replica {
         if was_believed {
             self.lose(id, session);
         }
-        withheld.into_iter().for_each(|told| self.release((id, session), told));
+        withheld.into_iter().for_each(|told| self.deliver((id, session), told));
         self.fail_all(dropped);
     }
 
@@ -378,13 +379,13 @@ impl Replica {
             if let Some((awaiting, told)) = client.moved(session, moves) {
                 self.hub.busy.insert(id);
                 self.take_up(id, session, awaiting);
-                told.into_iter().for_each(|told| self.release((id, session), told));
+                told.into_iter().for_each(|told| self.deliver((id, session), told));
             }
         } else if client.moved_on(session, moves) {
             // It is somewhere else without having left: what is here of it is a remnant.
             let (dropped, withheld) = client.drop_pending(session);
             self.lose(id, session);
-            withheld.into_iter().for_each(|told| self.release((id, session), told));
+            withheld.into_iter().for_each(|told| self.deliver((id, session), told));
             self.fail_all(dropped);
             self.hub.remove(id);
         }

@@ -54,8 +54,7 @@ impl Replica {
         }
     }
 
-    /// Says what this replica runs, and on the leader raises the level. A membership change that is
-    /// on its way is waited for: whoever comes by it may not be able to do as much.
+    /// Says what this replica runs, and on the leader raises the level.
     pub(super) fn tend_level(&mut self) {
         let now = self.now.monotonic;
         let levels = &mut self.levels;
@@ -64,10 +63,19 @@ impl Replica {
             let (replica, program) = (self.config.id, self.config.program.clone());
             self.proposing.own_commands.push(Command::DeclareProgram { replica, program });
         }
-        let may_raise = self.leadership.here
-            && self.raw.raft.apply_to_current_term()
-            && !self.raw.raft.has_pending_conf();
-        if levels.of_all > levels.cluster && may_raise && now >= levels.raise_at {
+        self.raise_level();
+    }
+
+    /// A membership change that is on its way is waited for: whoever comes by it may not be able to
+    /// do as much.
+    pub(super) fn raise_level(&mut self) {
+        let (now, levels) = (self.now.monotonic, &mut self.levels);
+        let may_raise = || {
+            self.leadership.here
+                && self.raw.raft.apply_to_current_term()
+                && !self.raw.raft.has_pending_conf()
+        };
+        if levels.of_all > levels.cluster && may_raise() && now >= levels.raise_at {
             levels.raise_at = now + RETRY_AFTER;
             self.proposing.own_commands.push(Command::RaiseLevel { to: levels.of_all });
         }

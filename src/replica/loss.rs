@@ -94,7 +94,7 @@ impl Word {
 impl Replica {
     /// Nobody speaks for a peer any more: its connections are closed, and so is its port.
     pub(super) fn deserted(&mut self, peer: ReplicaId) {
-        self.heard.remove(&peer);
+        self.hearing.heard.remove(&peer);
         self.visibility.gone(peer);
         self.raw.report_unreachable(peer.0);
         if self.leadership.leader == Some(peer) && self.loss.term != Some(self.leadership.term) {

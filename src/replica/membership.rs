@@ -135,7 +135,7 @@ impl Membership {
 
     /// This replica is told that it may go: its own requests to leave, which are answered by that,
     /// and the list without it.
-    pub(super) fn released(&mut self, here: ReplicaId) -> (Vec<u64>, Vec<Member>) {
+    pub(super) fn dismissed(&mut self, here: ReplicaId) -> (Vec<u64>, Vec<Member>) {
         let own = |request: &mut Request| match (&request.wish, request.asker) {
             (Wish::Leave { member }, Asker::Here { id }) if *member == here => Some(id),
             _ => None,

@@ -28,6 +28,7 @@ mod doubt;
 mod effects;
 mod founding;
 mod guard;
+mod hearing;
 mod hub;
 mod input;
 mod leadership;
@@ -72,8 +73,6 @@ use crate::mix::mix;
 use crate::session::Client;
 use crate::tree::{ReplicaId, SessionId, Zxid};
 use raft::RawNode;
-use raft::eraftpb::Message;
-use std::collections::BTreeMap;
 
 /// One replica: raft, and what keepfs adds to it. The tree is the driver's, lent for applying.
 pub struct Replica {
@@ -82,6 +81,7 @@ pub struct Replica {
     raw: RawNode<log::Window>,
     leadership: leadership::Leadership,
     persistence: persistence::Persistence,
+    hearing: hearing::Hearing,
 
     hub: hub::Hub,
     proposing: proposing::Proposing,
@@ -104,15 +104,7 @@ pub struct Replica {
 
     /// Where the tree stands.
     applied: (Zxid, u64),
-    reach: reach::Reach,
-    complaints: complaints::Complaints,
-    /// When each peer was last heard.
-    heard: BTreeMap<ReplicaId, u64>,
-    /// Vote answers that came before the own log was durable.
-    early_votes: BTreeMap<ReplicaId, Message>,
     next_tick: u64,
-    /// The commit index shall be written, even if nothing else takes it along.
-    flush_commit: bool,
     /// What the next [`Replica::ready`] hands out.
     outbox: Effects,
     /// After [`Effects::fatal`] nothing comes out any more.
@@ -153,12 +145,8 @@ impl Replica {
             founding: Default::default(),
             loss: Default::default(),
             applied,
-            reach: reach::Reach::new(config.id.0),
-            complaints: complaints::Complaints::default(),
-            heard: BTreeMap::new(),
-            early_votes: BTreeMap::new(),
+            hearing: hearing::Hearing::new(config.id),
             next_tick: 0,
-            flush_commit: false,
             outbox: Effects::default(),
             stopped: false,
             config,
@@ -209,7 +197,7 @@ impl Replica {
         }
         self.now.monotonic = self.now.monotonic.max(now.monotonic);
         self.now.wall = now.wall;
-        self.reach.look(self.raw.raft.term, self.now.monotonic, self.config.heartbeat);
+        self.hearing.reach.look(self.raw.raft.term, self.now.monotonic, self.config.heartbeat);
         self.lapse_sessions();
     }
 

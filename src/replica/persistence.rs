@@ -21,6 +21,8 @@ pub(super) struct Persistence {
     restoring: Option<(u64, u64)>,
     compact_to: Option<u64>,
     founding: Vec<Entry>,
+    /// The commit index shall be written, even if nothing else takes it along.
+    pub flush_commit: bool,
 }
 
 /// What one Ready asks of the disk.
@@ -44,6 +46,7 @@ impl Persistence {
             restoring: None,
             compact_to: None,
             founding,
+            flush_commit: false,
         }
     }
 

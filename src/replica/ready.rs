@@ -80,7 +80,7 @@ impl Replica {
                 }
             }
         }
-        self.release_shown();
+        self.deliver_shown();
         self.call_observers();
         let zxid = self.visibility.shown();
         for replica in self.visibility.take_served() {
@@ -133,7 +133,7 @@ impl Replica {
             snapshot: mark.as_ref().map(|mark| mark.index),
             flush: self.commit_flush_due(),
         };
-        self.flush_commit = false;
+        self.persistence.flush_commit = false;
         self.outbox.committed = self.due(ready.take_committed_entries(), mark.is_some());
         let entries = ready.take_entries();
         match leads {
@@ -188,7 +188,7 @@ impl Replica {
 
     /// The commit index is written once a heartbeat, if nothing else took it along.
     fn commit_flush_due(&self) -> bool {
-        self.flush_commit
+        self.persistence.flush_commit
             && !self.persistence.outstanding()
             && self.persistence.commit_is_behind(self.raw.raft.raft_log.committed)
     }

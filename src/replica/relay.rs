@@ -7,7 +7,7 @@
 
 use super::{PeerMessage, Replica};
 use crate::session::interest::Mark;
-use crate::session::{ClientId, Unreleased, is_of_observer};
+use crate::session::{ClientId, Undelivered, is_of_observer};
 use crate::tree::{Change, Command, Name, Proposal, ReplicaId, Reply, SessionId, Tree, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,6 +99,7 @@ fn is_for_mounts(command: &Command) -> bool {
         | Command::Lock(_)
         | Command::Unlock { .. }
         | Command::CancelWait { .. }
+        | Command::LeaveQueue { .. }
         | Command::JoinQueue { .. }
         | Command::DropTicket { .. }
         | Command::EndEphemeral { .. }
@@ -235,13 +236,13 @@ impl Replica {
     }
 
     fn await_shown_for(&mut self, client: ClientId, session: SessionId, zxid: Zxid) {
-        let told = Unreleased { id: 0, shows: Some(zxid), answer: Ok(Reply::Done) };
+        let told = Undelivered { id: 0, shows: Some(zxid), answer: Ok(Reply::Done) };
         self.visibility.hold((client, session), zxid, told, self.now.monotonic);
     }
 
     /// Replies that wait no longer go to who asked.
-    pub(super) fn release_shown(&mut self) {
-        for held in self.visibility.release(self.now.monotonic) {
+    pub(super) fn deliver_shown(&mut self) {
+        for held in self.visibility.deliver(self.now.monotonic) {
             match self.relay.observers.contains(&held.client) {
                 true => self.notice(held.client, Notice::Shown { zxid: held.index }),
                 false => self.answer(held.id, held.answer),

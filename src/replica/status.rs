@@ -71,7 +71,7 @@ impl Replica {
             session: self.session(ClientId::OWN),
             waiting: self.hub.waiting(),
             matched,
-            heard: self.heard.iter().map(|(id, at)| (*id, *at)).collect(),
+            heard: self.hearing.heard.iter().map(|(id, at)| (*id, *at)).collect(),
             attentive: self.visibility.attentive(),
             clocks: self.proposing.clocks.offsets(
                 self.config.id,
@@ -101,7 +101,7 @@ impl Replica {
         let voters = self.raw.raft.prs().conf().voters().ids();
         let (mut active, mut all) = (0, 0);
         for id in voters.iter() {
-            let heard = self.heard.get(&ReplicaId(id));
+            let heard = self.hearing.heard.get(&ReplicaId(id));
             let limit = self.config.election_timeout;
             let lately = heard.is_some_and(|at| self.now.monotonic.saturating_sub(*at) <= limit);
             all += 1;

@@ -72,7 +72,7 @@ impl Replica {
         if !self.may_say(from, &message) {
             return;
         }
-        self.heard.insert(from, now);
+        self.hearing.heard.insert(from, now);
         match message {
             PeerMessage::Raft(bytes) => self.receive_raft(from, &bytes),
             // Not to be had without its bytes: the driver keeps it until they are here.
@@ -100,12 +100,12 @@ impl Replica {
                     self.outbox.members.push((id, result));
                 }
             }
-            PeerMessage::Removed => self.released(),
+            PeerMessage::Removed => self.dismissed(),
             PeerMessage::AskLog { process } => self.asked_for_log(from, process),
             PeerMessage::Log { process, term, log_term, index } => {
                 self.hear_log(from, process, term, (log_term, index))
             }
-            PeerMessage::MayStop { applied } => self.asked_to_release(from, applied),
+            PeerMessage::MayStop { applied } => self.asked_to_dismiss(from, applied),
             PeerMessage::LeaderLost { term, log_term, index } => {
                 self.hear_of_loss(from, term, (log_term, index))
             }
@@ -150,7 +150,7 @@ impl Replica {
             return ::log::debug!("a message of replica {from} is ignored: {why}");
         }
         let writing = self.persistence.outstanding();
-        let verdict = guard::judge(&self.raw, &self.reach, writing, from, &message);
+        let verdict = guard::judge(&self.raw, &self.hearing.reach, writing, from, &message);
         self.follow(verdict, from, message);
     }
 
@@ -158,14 +158,18 @@ impl Replica {
         match verdict {
             Verdict::Step => self.step_raft(message),
             // The last of each sender: it says no more than once what counts.
-            Verdict::Later => drop(self.early_votes.insert(from, message)),
+            Verdict::Later => drop(self.hearing.early_votes.insert(from, message)),
             Verdict::Ignore(why) => self.ignore(from, why),
             Verdict::Fatal(why) => self.fail(why),
         }
     }
 
     fn ignore(&mut self, from: ReplicaId, why: &str) {
-        self.complaints.about(from, &format!("a message is ignored: {why}"), self.now.monotonic);
+        self.hearing.complaints.about(
+            from,
+            &format!("a message is ignored: {why}"),
+            self.now.monotonic,
+        );
     }
 
     pub(super) fn step_raft(&mut self, message: Message) {
@@ -188,7 +192,7 @@ impl Replica {
             self.raw.advance_apply_to(index);
         }
         self.evict();
-        for (from, message) in std::mem::take(&mut self.early_votes) {
+        for (from, message) in std::mem::take(&mut self.hearing.early_votes) {
             self.step_if_fit(from, message);
         }
     }
@@ -217,7 +221,7 @@ impl Replica {
         match Message::parse_from_bytes(bytes) {
             Ok(message) if self.doubt.forbids(&message).is_some() => {}
             Ok(message) => {
-                let verdict = guard::judge_snapshot(&self.raw, &self.reach, from, &message);
+                let verdict = guard::judge_snapshot(&self.raw, &self.hearing.reach, from, &message);
                 self.follow(verdict, from, message);
             }
             Err(error) => self.ignore(from, &error.to_string()),

@@ -45,7 +45,7 @@ impl Replica {
         }
         let late = now - self.next_tick >= self.config.heartbeat;
         self.next_tick = if late { now } else { self.next_tick } + self.config.heartbeat;
-        self.flush_commit = true;
+        self.persistence.flush_commit = true;
         let raft = &mut self.raw.raft;
         let only_voter = raft.promotable() && raft.prs().is_singleton();
         // To campaign, raft reads all that is committed and not applied, at once.
@@ -134,13 +134,13 @@ impl Replica {
         {
             return;
         }
-        self.release_removed();
+        self.dismiss_removed();
         let raft = &self.raw.raft;
         let matched = |id: ReplicaId| raft.prs().get(id.0).map_or(0, |progress| progress.matched);
         // The index of its own entry: never given twice, even if a change is lost.
         let new_id = ReplicaId(raft.raft_log.last_index() + 1);
         let since = self.now.monotonic.saturating_sub(self.config.election_timeout);
-        let heard = &self.heard;
+        let heard = &self.hearing.heard;
         let alive = |id: ReplicaId| heard.get(&id).is_some_and(|at| *at >= since);
         let (answers, next) =
             self.membership.settle(self.config.id, new_id, self.levels.cluster, alive);

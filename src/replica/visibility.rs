@@ -12,7 +12,7 @@
 
 use super::{Answer, ReplicaConfig};
 use crate::session::interest::Mark;
-use crate::session::{ClientId, Interest, Unreleased, void_claim};
+use crate::session::{ClientId, Interest, Undelivered, void_claim};
 use crate::tree::{Change, ReplicaId, SessionId, Zxid};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -106,8 +106,8 @@ pub(super) struct Withheld {
 }
 
 impl Withheld {
-    pub(super) fn unreleased(self) -> Unreleased {
-        Unreleased { id: self.id, shows: Some(self.index), answer: self.answer }
+    pub(super) fn undelivered(self) -> Undelivered {
+        Undelivered { id: self.id, shows: Some(self.index), answer: self.answer }
     }
 }
 
@@ -131,10 +131,10 @@ impl Visibility {
         &mut self,
         (client, session): (ClientId, SessionId),
         index: Zxid,
-        told: Unreleased,
+        told: Undelivered,
         now: u64,
     ) {
-        let Unreleased { id, answer, .. } = told;
+        let Undelivered { id, answer, .. } = told;
         // Nearly always the newest: only a client that came from elsewhere brings older ones.
         let place = self.held.partition_point(|held| held.index <= index);
         self.held.insert(place, Withheld { index, client, session, id, answer, since: now });
@@ -345,7 +345,7 @@ impl Visibility {
     }
 
     /// The replies that need not wait any longer.
-    pub(super) fn release(&mut self, now: u64) -> Vec<Withheld> {
+    pub(super) fn deliver(&mut self, now: u64) -> Vec<Withheld> {
         while let Some(first) = self.held.front()
             && now.saturating_sub(first.since) >= self.timeout
             && self.floor(first.client, now) < first.index
@@ -359,10 +359,10 @@ impl Visibility {
         let due = self.held.partition_point(|held| held.index <= elsewhere);
         let (mounts, applied) = (&self.mounts, self.applied);
         let waits = |held: &Withheld| floor_of(mounts, applied, held.client) < held.index;
-        let (waiting, released): (Vec<Withheld>, Vec<Withheld>) =
+        let (waiting, delivered): (Vec<Withheld>, Vec<Withheld>) =
             self.held.drain(..due).partition(waits);
         waiting.into_iter().rev().for_each(|held| self.held.push_front(held));
-        released
+        delivered
     }
 
     /// What every attentive mount shows that the replies to a client wait for.

@@ -28,12 +28,12 @@ pub struct Client {
     /// Who waits for the session to be closed as soon as it is open.
     ending: Option<u64>,
     /// Had before the session was seen to be here: not to be told before.
-    unreleased: Vec<Unreleased>,
+    undelivered: Vec<Undelivered>,
 }
 
 /// The answer to a change that is applied, which is not to be told yet.
 #[derive(Clone, Debug)]
-pub struct Unreleased {
+pub struct Undelivered {
     pub id: u64,
     /// Of the entry; it is told when every attentive mount shows that. `None`: nothing to show.
     pub shows: Option<Zxid>,
@@ -51,7 +51,7 @@ impl Client {
             proposals: Proposals::default(),
             awaiting: Vec::new(),
             ending: None,
-            unreleased: Vec::new(),
+            undelivered: Vec::new(),
         }
     }
 
@@ -184,15 +184,21 @@ impl Client {
 
     /// What is to be told now of an answer in `session`: nothing, while the session is on its way
     /// here. Without its claim, if the session is believed no longer.
-    pub fn check(&mut self, session: SessionId, mut unreleased: Unreleased) -> Option<Unreleased> {
+    pub fn check(
+        &mut self,
+        session: SessionId,
+        mut undelivered: Undelivered,
+    ) -> Option<Undelivered> {
         if self.life.moving() == Some(session) {
-            self.unreleased.push(unreleased);
+            self.undelivered.push(undelivered);
             return None;
         }
         if self.life.believed() != Some(session) {
-            void_claim(&mut unreleased.answer);
+            void_claim(&mut undelivered.answer);
+        } else if let Ok(Reply::Granted { .. } | Reply::Queued { .. }) = undelivered.answer {
+            self.life.has_locked(session);
         }
-        Some(unreleased)
+        Some(undelivered)
     }
 
     /// What the tree remembers of proposals whose entries were not seen to be applied here.
@@ -224,10 +230,14 @@ impl Client {
 
     /// The log has it that the session moved by the move numbered so, to this replica. What may be
     /// told now that it is here: who waited for it, and answers.
-    pub fn moved(&mut self, session: SessionId, moves: u64) -> Option<(Vec<u64>, Vec<Unreleased>)> {
+    pub fn moved(
+        &mut self,
+        session: SessionId,
+        moves: u64,
+    ) -> Option<(Vec<u64>, Vec<Undelivered>)> {
         self.life.moved(session, moves).then(|| {
             let awaiting = std::mem::take(&mut self.awaiting);
-            let told = std::mem::take(&mut self.unreleased);
+            let told = std::mem::take(&mut self.undelivered);
             (awaiting.into_iter().map(|(id, _)| id).collect(), told)
         })
     }
@@ -235,10 +245,10 @@ impl Client {
     /// For a client that lives on one host whatever replica it proposes by, and so believes in its
     /// session on the way too: its deadline has passed, and another one is opened. What was
     /// withheld, without its claims.
-    pub fn give_up(&mut self) -> Option<(SessionId, Vec<Unreleased>)> {
+    pub fn give_up(&mut self) -> Option<(SessionId, Vec<Undelivered>)> {
         let session = self.life.give_up()?;
-        let mut withheld = std::mem::take(&mut self.unreleased);
-        withheld.iter_mut().for_each(|unreleased| void_claim(&mut unreleased.answer));
+        let mut withheld = std::mem::take(&mut self.undelivered);
+        withheld.iter_mut().for_each(|undelivered| void_claim(&mut undelivered.answer));
         Some((session, withheld))
     }
 
@@ -254,9 +264,9 @@ impl Client {
 
     /// The session that proposed is over: what it proposed and was not applied never will be. Those
     /// who asked for it, and what was withheld, without its claims.
-    pub fn drop_pending(&mut self, session: SessionId) -> (Vec<u64>, Vec<Unreleased>) {
-        let mut withheld = std::mem::take(&mut self.unreleased);
-        withheld.iter_mut().for_each(|unreleased| void_claim(&mut unreleased.answer));
+    pub fn drop_pending(&mut self, session: SessionId) -> (Vec<u64>, Vec<Undelivered>) {
+        let mut withheld = std::mem::take(&mut self.undelivered);
+        withheld.iter_mut().for_each(|undelivered| void_claim(&mut undelivered.answer));
         let is_own = self.proposals.session() == Some(session);
         let pending = if is_own { self.proposals.session_ended() } else { Vec::new() };
         (pending, withheld)
@@ -277,10 +287,10 @@ impl Client {
         failed
     }
 
-    /// It leaves this replica for another one, with all that waits, and `unreleased` of it.
-    pub fn depart(&mut self, unreleased: Vec<Unreleased>) {
+    /// It leaves this replica for another one, with all that waits, and `undelivered` of it.
+    pub fn depart(&mut self, undelivered: Vec<Undelivered>) {
         self.life.depart();
-        self.unreleased.extend(unreleased);
+        self.undelivered.extend(undelivered);
     }
 
     /// It has come to a replica by whose clock the time is `now`. A session after this one is
@@ -296,6 +306,6 @@ impl Client {
         self.proposals.renumber(&mut change);
         self.awaiting.iter_mut().for_each(|(id, _)| change(id));
         self.ending.iter_mut().for_each(&mut change);
-        self.unreleased.iter_mut().for_each(|unreleased| change(&mut unreleased.id));
+        self.undelivered.iter_mut().for_each(|undelivered| change(&mut undelivered.id));
     }
 }

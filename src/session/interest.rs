@@ -4,6 +4,7 @@
 //! It is a set of marks, each of which stands for many inodes. So it takes 8 KiB, whatever a host
 //! has looked at, and one that has looked at everything is interested in everything.
 
+use crate::mix::STRIDE;
 use crate::tree::{Change, Ino};
 
 /// How many marks there are: as many as a `u16` has values.
@@ -14,7 +15,7 @@ pub type Mark = u16;
 
 /// The mark of an inode. Neighbours are spread: they are often made by the same host, for others.
 pub fn mark(ino: Ino) -> Mark {
-    (ino.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48) as Mark
+    (ino.0.wrapping_mul(STRIDE) >> 48) as Mark
 }
 
 #[derive(Clone)]

@@ -18,6 +18,10 @@ pub(super) struct Life {
     /// How many nonces were drawn.
     openings: u64,
     state: State,
+    /// The last session in which a lock was asked for with success.
+    locked_in: Option<SessionId>,
+    /// No session is asked for earlier, for it would end the one before.
+    opens_at: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +65,7 @@ impl Life {
     /// `timeout` in nanoseconds.
     pub(super) fn new(timeout: u64, seed: u64) -> Life {
         let state = State::Opening { nonce: mix(seed, 1), first_sent: None, retry_at: 0 };
-        Life { wanted: true, timeout, seed, openings: 1, state }
+        Life { wanted: true, timeout, seed, openings: 1, state, locked_in: None, opens_at: 0 }
     }
 
     /// The session, while it may be believed.
@@ -97,9 +101,14 @@ impl Life {
         self.timeout
     }
 
+    pub(super) fn has_locked(&mut self, session: SessionId) {
+        self.locked_in = Some(session);
+    }
+
     /// The session, if its deadline has passed: it is believed no longer.
     pub(super) fn lapse(&mut self, now: u64) -> Option<SessionId> {
         let session = self.believed().filter(|_| now >= self.deadline())?;
+        self.leave_last_third();
         self.start_opening();
         Some(session)
     }
@@ -125,11 +134,20 @@ impl Life {
     /// What the leader has to be asked for.
     pub(super) fn need(&mut self, now: u64) -> Option<Need> {
         match self.state {
-            State::Opening { retry_at, .. } if self.wanted && now >= retry_at => {
+            State::Opening { retry_at, .. }
+                if self.wanted && now >= retry_at.max(self.opens_at) =>
+            {
                 Some(self.ask_to_open(now))
             }
             State::Moving { retry_at, .. } if now >= retry_at => Some(self.ask_to_move(now)),
             _ => None,
+        }
+    }
+
+    /// Of a session that may have locks: their holders end in it what these protect.
+    fn leave_last_third(&mut self) {
+        if self.believed().is_some_and(|session| self.locked_in == Some(session)) {
+            self.opens_at = self.deadline() + self.timeout / 3;
         }
     }
 
@@ -201,6 +219,7 @@ impl Life {
 
     /// It goes to another replica, where it is not believed before the log says so.
     pub(super) fn depart(&mut self) {
+        self.leave_last_third();
         match self.state {
             State::Opening { .. } => self.start_opening(),
             State::Open { session, .. } | State::Moving { session, .. } => {
@@ -243,6 +262,9 @@ impl Life {
 
     /// The log ended `session`. True if it was this client's, and not given up before.
     pub(super) fn ended(&mut self, session: SessionId) -> bool {
+        if self.locked_in == Some(session) {
+            self.opens_at = 0;
+        }
         let own = self.session() == Some(session);
         if own {
             self.start_opening();

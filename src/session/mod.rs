@@ -10,7 +10,7 @@ pub mod interest;
 mod life;
 mod proposals;
 
-pub use client::{Client, ClientId, Unreleased};
+pub use client::{Client, ClientId, Undelivered};
 pub use interest::Interest;
 pub use life::Need;
 
@@ -60,6 +60,12 @@ impl Failure {
             Failure::Unknown => libc::ETIMEDOUT,
             Failure::SessionLost | Failure::Stopping => libc::EIO,
         }
+    }
+
+    /// For operations on names. Their directory, or what they were to link, may be gone: on a local
+    /// filesystem that is not found.
+    pub fn errno_by_name(self) -> i32 {
+        if self == Failure::Refused(Refusal::Stale) { libc::ENOENT } else { self.errno() }
     }
 }
 

@@ -82,6 +82,7 @@ impl Edit<'_> {
             Command::Release { inodes } => self.release(inodes),
             Command::Lock(lock) => self.lock(lock),
             Command::Unlock { ino, owner, start, end } => self.unlock(*ino, *owner, *start, *end),
+            Command::LeaveQueue { ino, waiter } => self.leave_queue(*ino, *waiter),
             Command::CancelWait { ino, waiter } => self.cancel_wait(*ino, *waiter),
             Command::JoinQueue { directory, name, ticket, create, wait } => {
                 self.join_queue(*directory, name, ticket, create, *wait)

@@ -241,6 +241,11 @@ pub enum Command {
         ino: Ino,
         bits: u32,
     },
+    /// [`Command::CancelWait`] for a range, which stays its owner's if it was granted meanwhile.
+    LeaveQueue {
+        ino: Ino,
+        waiter: u64,
+    },
 }
 
 /// A new znode with its first name.

@@ -25,6 +25,7 @@ impl Edit<'_> {
             None => content.growth(offset, length),
         };
         self.check_space(0, growth)?;
+        let is_counted = write.place == Place::End && self.tree.level >= 2;
         let (zxid, now) = (self.zxid(), self.now());
         self.change_stored(write.ino, |inode| {
             if let Body::File(content) = &mut inode.body {
@@ -39,8 +40,8 @@ impl Edit<'_> {
             }
             let appends = inode.appends();
             inode.touch_data(zxid, now);
-            if write.place == Place::End {
-                inode.rare_mut(|rare| rare.appends = appends.saturating_add(1));
+            if is_counted {
+                inode.rare_mut(|rare| rare.appends.0 = appends.saturating_add(1));
             }
         });
         // What lay between the old end and the offset reads as zeros now.

@@ -1,9 +1,11 @@
 //! Fences: what may be changed only by who holds a lock. The xattr `user.keepfs.fence` of a file or
 //! a directory is the lock's path; it holds for that inode, its name, and all that is below.
+//!
+//! At the first level a fence is weaker (docs/formats.md), and its logs have to mean what they meant.
 
 use super::edit::Edit;
-use super::{Command, Ino, OBSERVER_PREFIX, Refusal, Reply, SessionId, Tree};
-use crate::limits::XATTR_VALUE_BYTES_MAX;
+use super::{Command, FIRST_LEVEL, Ino, OBSERVER_PREFIX, Refusal, Reply, SessionId, Tree};
+use crate::limits::{DEPTH_MAX, XATTR_VALUE_BYTES_MAX};
 use std::collections::BTreeSet;
 
 pub(super) const FENCE_XATTR: &[u8] = b"user.keepfs.fence";
@@ -49,6 +51,7 @@ impl Edit<'_> {
             | Command::Lock(_)
             | Command::Unlock { .. }
             | Command::CancelWait { .. }
+            | Command::LeaveQueue { .. }
             | Command::JoinQueue { .. }
             | Command::DropTicket { .. }
             | Command::RecordSnapshot { .. }
@@ -112,20 +115,29 @@ impl Tree {
         if is_lock || self.locks.ticket(ino).is_some() {
             return true;
         }
-        let is_ours = |holder| self.are_one_host(session, holder);
         let (mut around, mut seen) = (vec![ino], BTreeSet::new());
         while let Some(at) = around.pop() {
-            if !seen.insert(at) {
+            if (self.level == FIRST_LEVEL && seen.len() > DEPTH_MAX) || !seen.insert(at) {
                 continue;
             }
             if let Some(path) = self.fence(at)
-                && !self.at_path(path).is_some_and(|lock| self.locks.is_held_by(lock, is_ours))
+                && !self.at_path(path).is_some_and(|lock| self.holds(session, lock))
             {
                 return false;
             }
             around.extend(self.parents(at));
         }
         true
+    }
+
+    fn holds(&self, session: SessionId, lock: Ino) -> bool {
+        let locks = &self.locks;
+        match self.level {
+            FIRST_LEVEL => {
+                locks.has_a_byte(lock, session) || locks.is_held_by(lock, |it| it == session)
+            }
+            _ => locks.is_held_by(lock, |holder| self.are_one_host(session, holder)),
+        }
     }
 
     /// The processes of a mount have one session. Without a mount each has its own, and what they
@@ -141,6 +153,7 @@ impl Tree {
     /// The directories in which an inode has its names.
     pub(super) fn parents(&self, ino: Ino) -> impl Iterator<Item = Ino> {
         let homes = self.inodes.get(ino).into_iter().flat_map(|inode| inode.homes());
-        homes.filter_map(|home| home.parent())
+        let most = if self.level == FIRST_LEVEL { 64 } else { usize::MAX };
+        homes.take(most).filter_map(|home| home.parent())
     }
 }

@@ -67,28 +67,30 @@ pub(super) struct Rare {
     /// What only replicas can read, of a directory of backups.
     pub sealed: Option<Box<[u8]>>,
     /// Where a file with several names has the others.
-    pub homes: Homes,
+    /// At most `LINKS_MAX`; they follow from the entries, as [`Home`] does.
+    pub homes: Apart<Vec<Home>>,
     /// So many of the last changes of its data were appends: see `data.rs`.
-    pub appends: u64,
+    pub appends: Apart<u64>,
 }
 
-/// At most `LINKS_MAX`. They follow from the entries, as [`Home`] does.
+/// What a snapshot does not have in the record of its inode.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Homes(Vec<Home>);
+pub(super) struct Apart<T>(pub T);
 
-impl Encode for Homes {
+impl<T> Encode for Apart<T> {
     fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
         Ok(())
     }
 }
 
-impl<Context> Decode<Context> for Homes {
+impl<T: Default, Context> Decode<Context> for Apart<T> {
     fn decode<D: Decoder<Context = Context>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Homes::default())
+        Ok(Apart::default())
     }
 }
 
-bincode::impl_borrow_decode!(Homes);
+bincode::impl_borrow_decode!(Apart<Vec<Home>>);
+bincode::impl_borrow_decode!(Apart<u64>);
 
 /// `/backup/node/NAME/backup`: its bytes are kept outside the tree.
 #[derive(Clone, Default, Encode, Decode)]
@@ -196,12 +198,12 @@ impl Inode {
         self.mtime = now;
         self.ctime = now;
         if self.appends() > 0 {
-            self.rare_mut(|rare| rare.appends = 0);
+            self.rare_mut(|rare| rare.appends.0 = 0);
         }
     }
 
     pub fn appends(&self) -> u64 {
-        self.rare.as_ref().map_or(0, |rare| rare.appends)
+        self.rare.as_ref().map_or(0, |rare| rare.appends.0)
     }
 
     pub fn is_directory(&self) -> bool {

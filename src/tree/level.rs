@@ -6,7 +6,7 @@
 //! nothing of a higher level is written before that entry.
 
 use super::edit::Edit;
-use super::{Change, Command, Refusal, ReplicaId, Reply, Tree};
+use super::{Change, Command, Place, Refusal, ReplicaId, Reply, SetAttributes, Tree, Write};
 use bincode::{Decode, Encode};
 
 /// A feature level; the first byte of every entry of the log is that of its command.
@@ -74,6 +74,10 @@ impl Command {
     pub fn level(&self) -> Level {
         match self {
             Command::Probe { level } => (*level).max(FIRST_LEVEL),
+            Command::Write(Write { place: Place::Truncated { .. }, .. })
+            | Command::AsOwner { .. }
+            | Command::DropSetId { .. }
+            | Command::LeaveQueue { .. } => 2,
             Command::OpenSession { .. }
             | Command::MoveSession { .. }
             | Command::CloseSession
@@ -109,8 +113,6 @@ impl Command {
             | Command::ForgetSnapshot { .. }
             | Command::BreakLock { .. }
             | Command::SetLimits { .. }
-            | Command::AsOwner { .. }
-            | Command::DropSetId { .. }
             | Command::EndEphemeral { .. } => 1,
         }
     }
@@ -120,6 +122,30 @@ impl Tree {
     /// Commands up to this level take effect.
     pub fn level(&self) -> Level {
         self.level
+    }
+
+    /// An empty one in which all takes effect that this program can do. That of a cluster begins at
+    /// the first level, as [`Tree::new`] does.
+    pub fn of_this_level() -> Tree {
+        Tree { level: LEVEL, ..Tree::new() }
+    }
+
+    /// The command, or if it is too new, the nearest that all members know: a mount works as it did
+    /// until the last of them is upgraded.
+    pub fn lowered(&self, command: Command) -> Command {
+        match command {
+            command if command.level() <= self.level => command,
+            Command::Write(write @ Write { place: Place::Truncated { offset, .. }, .. }) => {
+                Command::Write(Write { place: Place::Replace(offset.unwrap_or(0)), ..write })
+            }
+            Command::AsOwner { deed, .. } => deed.into(),
+            Command::DropSetId { ino, bits } => {
+                let mode = self.inodes.get(ino).map(|inode| inode.mode() & !bits);
+                Command::SetAttributes { ino, set: SetAttributes { mode, ..Default::default() } }
+            }
+            Command::LeaveQueue { ino, waiter } => Command::CancelWait { ino, waiter },
+            other => other,
+        }
     }
 
     /// What a member has declared that it runs.

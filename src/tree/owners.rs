@@ -34,6 +34,19 @@ impl Command {
     }
 }
 
+impl From<Deed> for Command {
+    fn from(deed: Deed) -> Command {
+        match deed {
+            Deed::Unlink { parent, name } => Command::Unlink { parent, name },
+            Deed::RemoveDirectory { parent, name } => Command::RemoveDirectory { parent, name },
+            Deed::Rename { from, name, to, new_name, how } => {
+                Command::Rename { from, name, to, new_name, how }
+            }
+            Deed::SetAttributes { ino, set } => Command::SetAttributes { ino, set },
+        }
+    }
+}
+
 impl Edit<'_> {
     /// # Errors
     /// `NotPermitted` if it is none of these users' to do; else those of the deed.
@@ -47,20 +60,15 @@ impl Edit<'_> {
                 || owns(parent)
                 || self.tree.lookup(parent, name).ok().is_none_or(owns)
         };
-        let (may, command) = match deed.clone() {
-            Deed::Unlink { parent, name } => {
-                (takes(parent, &name), Command::Unlink { parent, name })
-            }
-            Deed::RemoveDirectory { parent, name } => {
-                (takes(parent, &name), Command::RemoveDirectory { parent, name })
+        let may = match deed {
+            Deed::Unlink { parent, name } | Deed::RemoveDirectory { parent, name } => {
+                takes(*parent, name)
             }
             Deed::Rename { from, name, to, new_name, how } => {
-                let may =
-                    takes(from, &name) && (how == RenameHow::NoReplace || takes(to, &new_name));
-                (may, Command::Rename { from, name, to, new_name, how })
+                takes(*from, name) && (*how == RenameHow::NoReplace || takes(*to, new_name))
             }
-            Deed::SetAttributes { ino, set } => (owns(ino), Command::SetAttributes { ino, set }),
+            Deed::SetAttributes { ino, .. } => owns(*ino),
         };
-        if may { self.execute(&command) } else { Err(Refusal::NotPermitted) }
+        if may { self.execute(&deed.clone().into()) } else { Err(Refusal::NotPermitted) }
     }
 }

@@ -213,6 +213,11 @@ impl Tree {
         self.locks.holder(ino)
     }
 
+    /// Whether an owner holds or waits for any of these bytes of a file.
+    pub fn has_claim(&self, ino: Ino, owner: Owner, span: Span) -> bool {
+        self.locks.has_claim(ino, owner, span)
+    }
+
     /// The fencing token of an owner that holds something of a file.
     pub fn lock_token(&self, ino: Ino, owner: Owner) -> Option<Zxid> {
         self.locks.token(ino, owner)

@@ -12,7 +12,8 @@ const IN_USE: u64 = 128;
 impl Tree {
     /// Whether this lock is asked for to use a file as memory that another session uses so.
     pub fn is_memory_of_another(&self, ino: Ino, span: Span, session: SessionId) -> bool {
-        (span.start, span.end) == (IN_USE, IN_USE)
+        self.level >= 2
+            && (span.start, span.end) == (IN_USE, IN_USE)
             && self.place(ino).is_some_and(|(_, name)| name.ends_with(b"-shm"))
             && self
                 .locks_of(ino)

@@ -5,8 +5,8 @@
 //! frame*           section:u8  length:u32le  crc32(section, length, payload):u32le  payload
 //! ```
 //!
-//! A payload is records of one section, bincode, one after another. Sections come in the order of
-//! their numbers: head, sessions, inodes, entries, orphans, who has them open, locks, end. The end
+//! A payload is records of one section, bincode, one after another. Sections come in this order:
+//! head, sessions, inodes, entries, orphans, who has them open, locks, appends, end. The end
 //! holds a hash over the headers before it, in order: what is cut short or spliced is as damaged as
 //! a flipped bit; it begins with the level. Bytes are the same for equal trees.
 //!
@@ -51,6 +51,8 @@ enum Section {
     Open = 6,
     Locks = 7,
     End = 8,
+    /// From level 2 on.
+    Appends = 9,
 }
 
 #[derive(Encode, Decode)]
@@ -121,6 +123,9 @@ impl Tree {
             frames.record(Section::Open, &open)?;
         }
         frames.record(Section::Locks, &self.locks)?;
+        for (ino, inode) in self.inodes.iter().filter(|(_, inode)| inode.appends() > 0) {
+            frames.record(Section::Appends, &(ino, inode.appends()))?;
+        }
         frames.flush()?;
         let chain = frames.chain;
         frames.record(Section::End, &chain)?;
@@ -214,6 +219,12 @@ impl Tree {
                 self.hide_tickets();
                 Ok(())
             }
+            Section::Appends => records(payload, |(ino, appends): (Ino, u64)| {
+                let inode =
+                    self.inodes.get_mut(ino).ok_or_else(|| damaged("appends to nothing"))?;
+                inode.rare_mut(|rare| rare.appends.0 = appends);
+                Ok(())
+            }),
             Section::End => Ok(()),
         }
     }
@@ -317,6 +328,7 @@ fn read_frame(
         6 => Section::Open,
         7 => Section::Locks,
         8 => Section::End,
+        9 => Section::Appends,
         other => return Err(damaged(format!("it has a part of unknown kind {other}"))),
     };
     Ok((section, read))

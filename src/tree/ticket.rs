@@ -198,6 +198,13 @@ impl Edit<'_> {
         Ok(Reply::Done)
     }
 
+    pub fn leave_queue(&mut self, ino: Ino, waiter: Zxid) -> Result<Reply, Refusal> {
+        match self.tree.locks.outcome(ino, waiter) {
+            Some(LockGrant::Queued { .. }) => self.cancel_wait(ino, waiter),
+            _ => Ok(Reply::Done),
+        }
+    }
+
     /// A piece of the locks and tickets of sessions that ended.
     pub fn take_locks_back(&mut self, work: &mut usize) {
         let zxid = self.zxid();

@@ -107,10 +107,10 @@ impl Story {
         self.say(none, Command::Found { cluster, members: founders, limits, name_key });
         self.change(3, ConfChangeType::AddLearnerNode, Some(all));
         for (id, version) in [(1, "0.1.0"), (2, "0.1.0-rc.1+x_y"), (3, "0.1.0")] {
-            let program = Program { level: 1, version: version.into() };
+            let program = Program { level: LEVEL, version: version.into() };
             self.say(none, Command::DeclareProgram { replica: ReplicaId(id), program });
         }
-        self.say(none, Command::RaiseLevel { to: 1 });
+        self.say(none, Command::RaiseLevel { to: LEVEL });
     }
 
     fn open(&mut self, host: &str) -> SessionId {
@@ -263,7 +263,7 @@ impl Story {
         else {
             panic!("it waits");
         };
-        self.say(b, Command::CancelWait { ino, waiter });
+        self.all(b, [Command::LeaveQueue { ino, waiter: 0 }, Command::CancelWait { ino, waiter }]);
         self.say(a, lock(ranges, 1, (0, 99), LockMode::Shared));
         self.say(b, lock(ranges, 1, (50, 149), LockMode::Shared));
         self.say(a, Command::Unlock { ino: ranges, owner: 1, start: 10, end: 19 });

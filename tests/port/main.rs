@@ -43,7 +43,7 @@ struct Belief {
 impl Alone {
     fn new() -> Alone {
         let alone = Alone {
-            tree: RwLock::new(Tree::new()),
+            tree: RwLock::new(Tree::of_this_level()),
             feed: Feed::new(0, 1 << 16),
             session: SessionId(2),
             asked: Mutex::new(0),

@@ -4,7 +4,7 @@ use super::{Alone, support};
 use keepfs::client::{Files, Locks, Owner, Wish};
 use keepfs::cluster::{Cluster, Failure};
 use keepfs::mount::{Mount, MountConfig};
-use keepfs::tree::{Ino, Refusal};
+use keepfs::tree::{Command, Ino, Lock, LockMode, Refusal, Reply, TicketInfo};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use std::fs::File;
 use std::path::Path;
@@ -86,4 +86,26 @@ fn a_mount_leaves_none_and_keeps_what_was_held_before() {
         comes_to(&alone, 0, (loss, "a ticket"));
     }
     mount.unmount();
+}
+
+#[test]
+fn an_upgrade_that_is_granted_while_it_is_given_up_leaves_its_owner_a_lock() {
+    let alone = Arc::new(Alone::new());
+    let ino = files(&alone).target(Path::new("/f")).unwrap().ino;
+    let ask = |command| alone.submit_and_wait(alone.session, command).unwrap();
+    let lock = |owner, mode| {
+        let who = TicketInfo { pid: 0, uid: 0, command: Box::default() };
+        ask(Command::Lock(Lock { ino, owner, start: 0, end: 9, mode, wait: true, who }))
+    };
+    lock(1, LockMode::Shared);
+    lock(2, LockMode::Shared);
+    for is_granted in [false, true] {
+        let Reply::Queued { waiter, .. } = lock(1, LockMode::Exclusive) else { panic!("it waits") };
+        if is_granted {
+            ask(Command::Unlock { ino, owner: 2, start: 0, end: 9 });
+        }
+        ask(Command::LeaveQueue { ino, waiter });
+        let own = alone.tree().locks_of(ino).into_iter().filter(|lock| lock.owner == 1);
+        assert_eq!(own.map(|lock| lock.token.is_some()).collect::<Vec<_>>(), [true]);
+    }
 }

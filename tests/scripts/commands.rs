@@ -47,7 +47,7 @@ impl Stage for TreeStage {
 impl TreeStage {
     pub fn new() -> TreeStage {
         TreeStage {
-            tree: Tree::new(),
+            tree: Tree::of_this_level(),
             seconds: 0,
             sessions: BTreeMap::new(),
             last: None,

@@ -17,11 +17,7 @@ pub fn failed(attempt: &'static str, failure: Failure) -> Error {
 
 /// `path`: below `/backup/node`.
 pub fn at(path: &str, attempt: &'static str, failure: Failure) -> Error {
-    let errno = match failure {
-        // It was removed meanwhile.
-        Failure::Refused(Refusal::Stale) => libc::ENOENT,
-        other => other.errno(),
-    };
+    let errno = failure.errno_by_name();
     let path = [Path::new("/backup/node"), Path::new(path)].iter().collect();
     Error::File { attempt, path, source: io::Error::from_raw_os_error(errno) }
 }

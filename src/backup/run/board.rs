@@ -7,7 +7,7 @@ use crate::backup::texts;
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
 use crate::tree::{
-    Command, Create, Ino, Kind, NewNode, Place, Refusal, RenameHow, Reply, TicketInfo, Write,
+    Command, Create, Ino, Kind, NewNode, Place, RenameHow, Reply, TicketInfo, Write,
 };
 use jiff::Timestamp;
 use std::io;
@@ -246,9 +246,6 @@ fn nonce() -> Result<String, Error> {
 }
 
 fn failed(failure: Failure) -> Error {
-    let errno = match failure {
-        Failure::Refused(Refusal::Stale) => libc::ENOENT,
-        other => other.errno(),
-    };
+    let errno = failure.errno_by_name();
     Error::file("write under", "/backup")(io::Error::from_raw_os_error(errno))
 }

@@ -1,6 +1,6 @@
 //! Which files a repository has on this disk.
 
-use super::{Held, Store};
+use super::{Present, Store};
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::error::Error;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ impl Store {
     }
 
     /// [`Store::list`], with what is known of each.
-    pub fn survey(&self, kind: FileKind) -> Result<Vec<Held>, Error> {
+    pub fn survey(&self, kind: FileKind) -> Result<Vec<Present>, Error> {
         let mut found = Vec::new();
         match kind {
             FileKind::Index => self.list_into("index", kind, &mut found)?,
@@ -78,7 +78,7 @@ impl Store {
 
     /// Adds the files of one directory. Names that are no ids are others' (restic's temporary
     /// files).
-    fn list_into(&self, name: &str, kind: FileKind, found: &mut Vec<Held>) -> Result<(), Error> {
+    fn list_into(&self, name: &str, kind: FileKind, found: &mut Vec<Present>) -> Result<(), Error> {
         for entry in self.entries(name)? {
             let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
                 continue;
@@ -93,8 +93,8 @@ impl Store {
         Ok(())
     }
 
-    fn held(&self, kind: FileKind, id: FileId, metadata: &Metadata) -> Held {
+    fn held(&self, kind: FileKind, id: FileId, metadata: &Metadata) -> Present {
         let file = RepositoryFile { kind, id, size: metadata.len() };
-        Held { file, proven: self.ledger.proven((kind, id), metadata) }
+        Present { file, proven: self.ledger.proven((kind, id), metadata) }
     }
 }

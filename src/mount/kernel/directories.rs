@@ -61,7 +61,7 @@ pub struct Locked {
 
 impl Drop for Locked {
     fn drop(&mut self) {
-        self.mount.memory.directories.release(self.directories);
+        self.mount.memory.directories.leave(self.directories);
     }
 }
 
@@ -86,7 +86,7 @@ impl Directories {
         }
     }
 
-    fn release(&self, directories: [Ino; 2]) {
+    fn leave(&self, directories: [Ino; 2]) {
         let mut table = self.table.lock();
         for directory in directories {
             if let Some(count) = table.held.get_mut(&directory) {
@@ -156,9 +156,9 @@ mod tests {
         let directories = Directories::default();
         directories.take([Ino(20), Ino(20)]);
         directories.take([Ino(20), Ino(21)]);
-        directories.release([Ino(20), Ino(20)]);
+        directories.leave([Ino(20), Ino(20)]);
         assert!(!directories.announce([Ino(20)]));
-        directories.release([Ino(20), Ino(21)]);
+        directories.leave([Ino(20), Ino(21)]);
         assert!(directories.announce([Ino(20)]));
     }
 }

@@ -8,13 +8,9 @@ pub fn of_refusal(refusal: Refusal) -> Errno {
     Errno::from_i32(refusal.errno())
 }
 
-/// For operations on names. Their directory, or what they were to link, is gone: on a local
-/// filesystem it is not found.
+/// See [`Failure::errno_by_name`].
 pub fn of_name_failure(failure: Failure) -> Errno {
-    match failure {
-        Failure::Refused(Refusal::Stale) => Errno::ENOENT,
-        failure => of_failure(failure),
-    }
+    Errno::from_i32(failure.errno_by_name())
 }
 
 pub fn of_failure(failure: Failure) -> Errno {

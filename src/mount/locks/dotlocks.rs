@@ -45,7 +45,7 @@ impl Mount {
         if pid.is_some_and(|pid| pid.iter().all(u8::is_ascii_digit))
             && let Some(Ok(process)) = processes::process_of(thread).map(processes::pidfd)
         {
-            let contenders = &mut self.dotlocks.lock().contenders;
+            let contenders = &mut self.locks.dotlocks.lock().contenders;
             contenders.retain(|_, contender| contender.lives());
             contenders.insert(thread, Contender { process, directory, name: name.into() });
         }
@@ -55,7 +55,7 @@ impl Mount {
     pub fn note_holder(&self, thread: u32, ino: Ino) {
         let named = self.pid_for_contender(thread, ino);
         if let Some(holder) = named.and_then(|pid| processes::process_named_by(thread, pid)) {
-            let holders = &mut self.dotlocks.lock().holders;
+            let holders = &mut self.locks.dotlocks.lock().holders;
             holders.retain(|lock, _| self.cluster.tree().attributes(*lock).is_some());
             holders.insert(ino, holder);
         }
@@ -63,13 +63,13 @@ impl Mount {
 
     /// OPEN: whether this is a lock that the thread contends for, and its holder may be alive.
     pub fn is_living_dotlock(&self, thread: u32, ino: Ino) -> bool {
-        let holder = || self.dotlocks.lock().holders.get(&ino).copied();
+        let holder = || self.locks.dotlocks.lock().holders.get(&ino).copied();
         self.pid_for_contender(thread, ino).is_some() && holder().is_none_or(processes::is_alive)
     }
 
     /// The pid in a file, if the thread is contending.
     fn pid_for_contender(&self, thread: u32, ino: Ino) -> Option<u32> {
-        let dotlocks = self.dotlocks.lock();
+        let dotlocks = self.locks.dotlocks.lock();
         let contender = dotlocks.contenders.get(&thread).filter(|it| it.lives())?;
         let tree = self.cluster.tree();
         tree.lookup(contender.directory, &contender.name).ok()?;

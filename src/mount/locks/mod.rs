@@ -5,28 +5,44 @@
 //! file without locks costs nothing.
 
 pub mod dotlocks;
-mod held;
+mod holders;
+mod request;
+mod roll;
 mod tenure;
 
-pub use held::Held;
-pub use tenure::{Jobs, Tenure};
+pub use roll::Roll;
+pub use tenure::Tenure;
 
+use crate::cluster::Failure;
 use crate::cluster::releases::Key;
-use crate::cluster::{Answer, Failure};
 use crate::mount::handles::Handle;
 use crate::mount::kernel::errno;
 use crate::mount::proc::processes;
 use crate::mount::snapshots::is_of_snapshot;
-use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
-use crate::tree::locks::{LockGrant, Owner, Span};
-use crate::tree::{Command, Ino, Lock, LockMode, LockOwner, LockView, Reply, SessionId, Zxid};
+use crate::tree::locks::{Owner, Span};
+use crate::tree::{Command, Ino, LockMode, LockOwner, LockView, SessionId};
 use fuser::{Errno, ReplyEmpty, ReplyLock};
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// The last byte a lock can cover: the kernel's `OFFSET_MAX`.
 const LAST_BYTE: u64 = i64::MAX as u64;
+
+/// What a mount knows of its own locks beyond the tree.
+#[derive(Default)]
+pub struct Locks {
+    pub holders: Mutex<holders::Holders>,
+    jobs: Mutex<tenure::Jobs>,
+    dotlocks: Mutex<dotlocks::Dotlocks>,
+    roll: Option<Roll>,
+}
+
+impl Locks {
+    pub fn new(roll: Option<Roll>) -> Locks {
+        Locks { roll, ..Locks::default() }
+    }
+}
 
 /// A range somebody wants to lock or unlock.
 #[derive(Clone, Copy, Debug)]
@@ -137,11 +153,11 @@ impl Mount {
             return reply.error(Errno::EPERM);
         }
         let mount = Arc::clone(self);
-        let given_back = move |result: Result<(), Failure>| match result {
-            Ok(()) | Err(Failure::Refused(_)) => mount.lock(caller, range, mode, sleep, reply),
+        let next = move |turn| match turn {
+            Ok(turn) => mount.lock(turn, caller, range, (mode, sleep), reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
         };
-        self.waiting.releases.after(range.key(), Box::new(given_back));
+        self.waiting.releases.take_turn(range.key(), Box::new(next));
     }
 
     /// The lock of a sticky file is not for those who may only read it.
@@ -177,7 +193,7 @@ impl Mount {
     /// RELEASE: the last descriptor of an open file went, and with it its `flock`. Handles that
     /// need no FLUSH give back their `fcntl` locks here too. Does not wait.
     pub fn unlock_at_release(&self, fh: u64) {
-        let keys = self.held.lock().close(fh);
+        let keys = self.locks.holders.lock().close(fh);
         for (session, key) in keys {
             self.waiting.releases.release(session, key, Range::all(key).unlock(), Box::new(|| ()));
         }
@@ -186,7 +202,7 @@ impl Mount {
     /// Does not fail, unless the file is full of ranges and this would add one: what cannot be
     /// given back now is given back later.
     fn unlock(&self, range: &Range, reply: ReplyEmpty) {
-        let held_in = self.held.lock().session(range.key());
+        let held_in = self.locks.holders.lock().session(range.key());
         let Some(session) = held_in else { return reply.ok() };
         if range.is_whole() {
             self.forget_owner(range.key());
@@ -196,96 +212,6 @@ impl Mount {
             _ => reply.ok(),
         };
         self.waiting.releases.give_back(session, range.key(), range.unlock(), Box::new(then));
-    }
-
-    fn lock(
-        self: &Arc<Self>,
-        caller: Caller,
-        range: Range,
-        mode: LockMode,
-        wait: bool,
-        reply: ReplyEmpty,
-    ) {
-        let session = self.cluster.session();
-        let process = processes::process_of(caller.pid).unwrap_or(0);
-        let holder = self.holder_behind(caller, &range, process);
-        self.introduce(Caller { pid: holder, ..caller }, move |mount, who| {
-            let Range { ino, owner, start, end, .. } = range;
-            let command = Command::Lock(Lock { ino, owner, start, end, mode, wait, who });
-            mount.submit_lock(caller, process, range, session, command, reply);
-        });
-    }
-
-    /// Who has the lock when the caller has ended: `exec 9>f; flock 9` runs a program that takes it
-    /// for the shell. That is the one that opened the descriptor, if the caller descends from it.
-    fn holder_behind(&self, caller: Caller, range: &Range, process: u32) -> u32 {
-        let handle = self.handles.get(range.fh).filter(|_| range.is_whole());
-        let opener = handle.map(|handle| handle.opener).filter(|opener| *opener != caller.pid);
-        let opener = opener.and_then(processes::process_of);
-        let descends = |of: &u32| processes::with_ancestors(process).skip(1).any(|it| it == *of);
-        opener.filter(descends).unwrap_or(caller.pid)
-    }
-
-    fn submit_lock(
-        self: &Arc<Self>,
-        caller: Caller,
-        process: u32,
-        range: Range,
-        session: Option<SessionId>,
-        command: Command,
-        reply: ReplyEmpty,
-    ) {
-        self.in_session(caller, session, move |mount, session| {
-            let session = match session {
-                Ok(session) => session,
-                Err(failure) => return reply.error(errno::of_failure(failure)),
-            };
-            let answered = move |mount: &Arc<Mount>, answer: Answer| match answer {
-                Ok(Reply::Granted { token, .. }) => {
-                    let granted = Arc::clone(mount);
-                    let grant = move || {
-                        granted.answer_granted(caller, range, session, process, reply);
-                    };
-                    mount.showing.visible.after(token, Box::new(grant));
-                }
-                Ok(Reply::Queued { waiter, .. }) => {
-                    mount.wait_for_range(caller, range, session, waiter, reply);
-                }
-                Ok(_) => reply.error(Errno::EIO),
-                Err(failure) => {
-                    reply.error(errno::of_failure(failure));
-                    if failure.may_take_effect() {
-                        mount.give_back_unknown(range, session);
-                    }
-                }
-            };
-            let undo = move |mount: &Arc<Mount>, late: Answer| {
-                if late.is_ok() {
-                    mount.give_back_unknown(range, session);
-                }
-            };
-            mount.submit_or_undo(caller, Some(session), command, answered, undo);
-        });
-    }
-
-    fn answer_granted(
-        self: &Arc<Self>,
-        caller: Caller,
-        range: Range,
-        session: SessionId,
-        process: u32,
-        reply: ReplyEmpty,
-    ) {
-        self.when_certain(caller, session, move |mount, believed| {
-            if !believed {
-                let (key, unlock) = (range.key(), range.unlock());
-                mount.waiting.releases.release(session, key, unlock, Box::new(|| ()));
-                return reply.error(Errno::EIO);
-            }
-            mount.held.lock().add(session, range.key(), range.fh);
-            mount.handles.hold(range.fh, session, process);
-            reply.ok();
-        });
     }
 
     /// Whether a change of this file in this session lacks the protection its caller relies on: the
@@ -312,85 +238,16 @@ impl Mount {
             }
     }
 
-    fn wait_for_range(
-        self: &Arc<Self>,
-        caller: Caller,
-        range: Range,
-        session: SessionId,
-        waiter: Zxid,
-        reply: ReplyEmpty,
-    ) {
-        let mount = Arc::clone(self);
-        let on_end = move |end| match end {
-            End::Granted(_) => {
-                let process = processes::process_of(caller.pid).unwrap_or(0);
-                mount.answer_granted(caller, range, session, process, reply);
-            }
-            End::Interrupted | End::TimedOut => {
-                let cancel = Command::CancelWait { ino: range.ino, waiter };
-                mount.waiting.releases.release(session, range.key(), cancel, Box::new(|| ()));
-                reply.error(Errno::EINTR);
-            }
-            End::Done | End::Cancelled | End::SessionLost => reply.error(Errno::EIO),
-        };
-        let deadline = self.waiting.patience.map(|patience| Instant::now() + patience);
-        let wait = Wait::Range(range.ino, waiter);
-        let (thread, on_end) = (caller.pid, Box::new(on_end));
-        self.waiting
-            .waiters
-            .enter(wait, Waiter { session: Some(session), thread, deadline, on_end });
-        self.look_for_range(range.ino, waiter);
-    }
-
-    /// The grant may have come before the wait was entered.
-    pub(super) fn look_for_range(&self, ino: Ino, waiter: Zxid) {
-        let wait = Wait::Range(ino, waiter);
-        let token = {
-            let tree = self.cluster.tree();
-            match tree.lock_outcome(ino, waiter) {
-                Some(LockGrant::Queued { .. }) => return,
-                Some(LockGrant::Held { token }) => token,
-                // It was held, and another thread of its owner gave it back; or its session is
-                // over.
-                None => tree.zxid(),
-            }
-        };
-        let waiters = Arc::clone(&self.waiting.waiters);
-        let grant = move || waiters.end(wait, End::Granted(token));
-        self.showing.visible.after(token, Box::new(grant));
-    }
-
-    /// The lock may have been taken or queued for, and nobody will use it: undo both. An owner
-    /// that holds something of the file relies on that, and keeps all until it unlocks or closes.
-    fn give_back_unknown(self: &Arc<Self>, range: Range, session: SessionId) {
-        let (mount, key) = (Arc::clone(self), range.key());
-        let leave_queue = move || {
-            let owner = Owner { session, owner: range.owner };
-            let waits = mount.cluster.tree().waits_of(range.ino, owner);
-            let is_left =
-                |waiter: &Zxid| !mount.waiting.waiters.is_waiting(Wait::Range(range.ino, *waiter));
-            for waiter in waits.into_iter().filter(is_left) {
-                let cancel = Command::CancelWait { ino: range.ino, waiter };
-                mount.waiting.releases.release(session, key, cancel, Box::new(|| ()));
-            }
-        };
-        let (releases, held_in) = (&self.waiting.releases, self.held.lock().session(key));
-        match held_in == Some(session) {
-            true => releases.when_settled(session, key, Box::new(leave_queue)),
-            false => releases.release_then(session, key, range.unlock(), Box::new(leave_queue)),
-        }
-    }
-
     /// What is written through the descriptors that held it fails from now on, as if the session
     /// were lost.
     pub(super) fn lock_broken(&self, ino: Ino, owner: LockOwner) {
-        let (_, freed) = self.held.lock().forget((ino, owner));
+        let (_, freed) = self.locks.holders.lock().forget((ino, owner));
         freed.into_iter().for_each(|fh| self.handles.break_lock(fh));
     }
 
     /// Forgets what an owner holds of a file; in which session that was.
     fn forget_owner(&self, key: Key) -> Option<SessionId> {
-        let (session, freed) = self.held.lock().forget(key);
+        let (session, freed) = self.locks.holders.lock().forget(key);
         freed.into_iter().for_each(|fh| self.handles.let_go(fh));
         session
     }

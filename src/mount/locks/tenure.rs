@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Room for a [`Tenure`] as JSON.
@@ -78,17 +79,27 @@ pub struct Jobs {
 }
 
 impl Mount {
-    pub fn ioctl(&self, fh: u64, asked: u32, reply: ReplyIoctl) {
+    pub fn ioctl(self: &Arc<Self>, thread: u32, fh: u64, asked: u32, reply: ReplyIoctl) {
         if asked as Opcode != ASK {
             return reply.error(Errno::ENOTTY);
         }
-        let is_ending = {
-            let mut jobs = self.jobs.lock();
-            if jobs.handles.insert(fh) {
-                jobs.handles.retain(|fh| self.handles.get(*fh).is_some());
+        if !self.locks.jobs.lock().handles.insert(fh) {
+            return self.tell_tenure(fh, reply);
+        }
+        let mount = Arc::clone(self);
+        self.waiting.aside.run(move || {
+            mount.locks.jobs.lock().handles.retain(|fh| mount.handles.get(*fh).is_some());
+            if let Some(Err(error)) = mount.locks.roll.as_ref().map(|roll| roll.enter(thread)) {
+                log::warn!(
+                    "should this daemon be killed, the next will not wait for a job: {error}"
+                );
             }
-            jobs.have_to_end
-        };
+            mount.tell_tenure(fh, reply);
+        });
+    }
+
+    fn tell_tenure(&self, fh: u64, reply: ReplyIoctl) {
+        let is_ending = self.locks.jobs.lock().have_to_end;
         let tenure = Tenure::new(self.held_through(fh), self.cluster.status());
         reply.ioctl(0, &serde_json::to_vec(&Tenure { is_ending, ..tenure }).unwrap_or_default());
     }
@@ -96,7 +107,7 @@ impl Mount {
     /// Returns when no job has a lock here any more, at once if none has; and none begins after it.
     pub(in crate::mount) fn end_jobs(&self) {
         let handles = {
-            let mut jobs = self.jobs.lock();
+            let mut jobs = self.locks.jobs.lock();
             jobs.have_to_end = true;
             jobs.handles.clone()
         };
@@ -117,7 +128,7 @@ impl Mount {
             let ticket = self.cluster.tree().ticket(ticket)?;
             return Some((ticket.session, ticket.token?));
         }
-        let taken = self.held.lock().through(fh);
+        let taken = self.locks.holders.lock().through(fh);
         let tree = self.cluster.tree();
         let held = taken.into_iter().filter_map(|(session, (ino, owner))| {
             Some((session, tree.lock_token(ino, Owner { session, owner })?))

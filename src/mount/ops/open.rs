@@ -143,7 +143,11 @@ impl Mount {
     pub(in crate::mount) fn fopen_flags(&self, ino: Ino, flags: i32) -> FopenFlags {
         let keep = FopenFlags::FOPEN_KEEP_CACHE;
         match flags & libc::O_ACCMODE {
-            libc::O_RDONLY if self.handles.is_written(ino) || self.held.lock().any(ino) => keep,
+            libc::O_RDONLY
+                if self.handles.is_written(ino) || self.locks.holders.lock().any(ino) =>
+            {
+                keep
+            }
             libc::O_RDONLY => keep | FopenFlags::FOPEN_NOFLUSH,
             libc::O_WRONLY => keep | FopenFlags::FOPEN_DIRECT_IO,
             _ if self.link.maps_direct_files.load(Ordering::Relaxed)

@@ -27,7 +27,7 @@ struct Info {
 }
 
 /// A process that was there.
-pub struct Held {
+pub struct Tracked {
     pub id: u32,
     pidfd: OwnedFd,
 }
@@ -40,10 +40,10 @@ pub enum Fate {
     Ended(Option<ExitStatus>),
 }
 
-impl Held {
+impl Tracked {
     /// Fails (`ESRCH`) if it is gone.
-    pub fn of(id: u32) -> io::Result<Held> {
-        Ok(Held { id, pidfd: pidfd(id)? })
+    pub fn of(id: u32) -> io::Result<Tracked> {
+        Ok(Tracked { id, pidfd: pidfd(id)? })
     }
 
     pub fn fate(&self) -> Fate {
@@ -98,7 +98,7 @@ mod tests {
             let mut child = Command::new("sh");
             child.args(["-c", script]).stdin(std::process::Stdio::piped());
             let mut child = child.spawn().unwrap();
-            let held = Held::of(child.id()).unwrap();
+            let held = Tracked::of(child.id()).unwrap();
             assert_eq!(held.fate(), Fate::Lives);
             drop(child.stdin.take());
             let Fate::Ended(Some(status)) = held.fate_within(SOON) else { panic!("{script}") };
@@ -107,7 +107,7 @@ mod tests {
             let later = held.fate();
             // Older kernels do not know it any more.
             assert!(matches!(later, Fate::Ended(told) if told.is_none_or(|it| it == status)));
-            assert!(Held::of(held.id).is_err());
+            assert!(Tracked::of(held.id).is_err());
         }
     }
 }

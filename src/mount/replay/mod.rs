@@ -255,7 +255,7 @@ impl Replayer {
     fn look(&mut self) {
         let may_ask = self.watchers.may_ask_at().is_some_and(|time| time <= Instant::now());
         if may_ask && self.pending.is_unsure() && self.watchers.ask() {
-            return self.pending.release(self.watchers.known());
+            return self.pending.admit(self.watchers.known());
         }
         if !self.watchers.is_looking() {
             let wanted = self.pending.is_unsure() || self.watchers.are_old();
@@ -267,7 +267,7 @@ impl Replayer {
         }
         let found = self.watchers.step();
         if found || !self.watchers.is_looking() {
-            self.pending.release(self.watchers.known());
+            self.pending.admit(self.watchers.known());
         }
         if !self.watchers.is_looking() {
             self.pending.drop_unwatched();

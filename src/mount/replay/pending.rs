@@ -127,7 +127,7 @@ impl Pending {
     }
 
     /// What is watched becomes ready, in order.
-    pub fn release(&mut self, watched: &Watched) {
+    pub fn admit(&mut self, watched: &Watched) {
         let asked = self.asked;
         for place in 0..self.unsure.len() {
             let Some(event) = self.take_unsure() else { return };

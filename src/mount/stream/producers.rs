@@ -5,7 +5,7 @@
 //! had ended before the stream was opened is not known; nor is how somebody ended that kernels
 //! before 6.15 have forgotten.
 
-use crate::mount::proc::exits::{Fate, Held};
+use crate::mount::proc::exits::{Fate, Tracked};
 use crate::mount::proc::pipes::{self, Pipe};
 use crate::mount::proc::{processes, search};
 use crate::tree::Ino;
@@ -34,7 +34,7 @@ pub struct Producers {
 }
 
 struct Producer {
-    held: Held,
+    held: Tracked,
     name: String,
     /// By which it feeds somebody who makes the stream; `None`: it writes that itself.
     pipe: Option<Pipe>,
@@ -87,7 +87,7 @@ impl Producers {
         if self.living.len() >= LIVING_MAX {
             return;
         }
-        if let Ok(held) = Held::of(process) {
+        if let Ok(held) = Tracked::of(process) {
             let name = processes::name(process).unwrap_or_default();
             self.living.push(Producer { held, name, pipe, by_output });
         }

@@ -10,14 +10,13 @@
 //! as any `flock` is: it goes with `flock -u` or the last descriptor, whatever the file says.
 
 use super::Asked;
-use crate::cluster::Answer;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
 use crate::mount::proc::processes;
 use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Command, Ino, LockView, Name, Reply, SessionId};
+use crate::tree::{Attributes, Command, Ino, LockView, Name, SessionId};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -231,36 +230,12 @@ impl Mount {
     }
 
     fn join_for_flock(self: &Arc<Self>, asker: Asker, flock: Flock) {
-        let session = self.cluster.session();
         let Flock { directory, name, mode, .. } = flock;
         let flags = if asker.waits { 0 } else { libc::O_NONBLOCK };
         let asked = Asked { caller: asker.caller, directory, name, mode, flags };
-        self.introduce(asker.caller, move |mount, who| {
-            let (process, before) = (who.pid, mount.cluster.tree().zxid());
-            let command = asked.command(who);
-            mount.in_session(asker.caller, session, move |mount, session| {
-                let session = match session {
-                    Ok(session) => session,
-                    Err(failure) => return asker.reply.error(errno::of_failure(failure)),
-                };
-                let caller = asker.caller;
-                let answered = move |mount: &Arc<Mount>, answer: Answer| match answer {
-                    Ok(Reply::Granted { ino, .. } | Reply::Queued { ino, .. }) => {
-                        mount.lock_as(asker, directory, Place { session, ticket: ino });
-                    }
-                    Ok(_) => asker.reply.error(Errno::EIO),
-                    Err(failure) => {
-                        asker.reply.error(errno::of_failure(failure));
-                        if failure.may_take_effect() {
-                            mount.drop_unknown(session, asked, process, before);
-                        }
-                    }
-                };
-                let undo = move |mount: &Arc<Mount>, late: Answer| {
-                    mount.drop_late(session, directory, late);
-                };
-                mount.submit_or_undo(caller, Some(session), command, answered, undo);
-            });
+        self.join_queue(asked, move |mount, joined| match joined {
+            Ok((place, _)) => mount.lock_as(asker, directory, place),
+            Err(failure) => asker.reply.error(errno::of_failure(failure)),
         });
     }
 

@@ -9,8 +9,9 @@
 mod arrivals;
 mod ends;
 mod flocks;
+mod joining;
 
-use crate::cluster::{Answer, Failure};
+use crate::cluster::Failure;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
@@ -19,10 +20,9 @@ use crate::mount::proc::watch::ProcessWatch;
 use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
 use crate::tree::{
-    Attributes, Command, Create, Ino, LockView, Name, NewNode, Refusal, Reply, SessionId,
-    TicketInfo, Zxid,
+    Attributes, Command, Create, Ino, LockView, Name, NewNode, Refusal, SessionId, TicketInfo, Zxid,
 };
-use arrivals::{Arrivals, Asker};
+use arrivals::Arrivals;
 use flocks::{Flock, Flocks, Place};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyCreate, ReplyOpen};
 use parking_lot::Mutex;
@@ -45,6 +45,7 @@ pub struct Tickets {
 }
 
 /// A place in a queue somebody asks for.
+#[derive(Clone)]
 struct Asked {
     caller: Caller,
     directory: Ino,
@@ -196,49 +197,15 @@ impl Mount {
         if let Some(errno) = self.lost_place_under(&asker) {
             return reply.error(Errno::from_i32(errno));
         }
-        let session = self.cluster.session();
-        self.introduce(asked.caller, move |mount, who| {
-            mount.take_place_as(who, asked, asker, session, reply)
-        });
-    }
-
-    fn take_place_as(
-        self: &Arc<Self>,
-        who: TicketInfo,
-        asked: Asked,
-        asker: Asker,
-        session: Option<SessionId>,
-        reply: OpenReply,
-    ) {
-        let process = who.pid;
-        let before = self.cluster.tree().zxid();
-        let command = asked.command(who);
-        self.in_session(asked.caller, session, move |mount, session| {
-            let session = match session {
-                Ok(session) => session,
-                Err(failure) => return reply.error(asked.errno_of(failure)),
-            };
-            let (caller, directory) = (asked.caller, asked.directory);
-            let answered = move |mount: &Arc<Mount>, answer: Answer| match answer {
-                Ok(Reply::Granted { ino, token }) if reply.is_create() => {
-                    mount.open_when_visible(caller, ino, token, asked.flags, reply);
-                }
-                Ok(Reply::Granted { ino, .. } | Reply::Queued { ino, .. }) => {
-                    mount.expect_opener(session, ino, asker);
-                    reply.error(Errno::ESTALE);
-                }
-                Ok(_) => reply.error(Errno::EIO),
-                Err(failure) => {
-                    reply.error(asked.errno_of(failure));
-                    if failure.may_take_effect() {
-                        mount.drop_unknown(session, asked, process, before);
-                    }
-                }
-            };
-            let undo = move |mount: &Arc<Mount>, late: Answer| {
-                mount.drop_late(session, directory, late);
-            };
-            mount.submit_or_undo(caller, Some(session), command, answered, undo);
+        self.join_queue(asked.clone(), move |mount, joined| match joined {
+            Ok((Place { ticket, .. }, Some(token))) if reply.is_create() => {
+                mount.open_when_visible(asked.caller, ticket, token, asked.flags, reply);
+            }
+            Ok((Place { session, ticket }, _)) => {
+                mount.expect_opener(session, ticket, asker);
+                reply.error(Errno::ESTALE);
+            }
+            Err(failure) => reply.error(asked.errno_of(failure)),
         });
     }
 
@@ -347,34 +314,5 @@ impl Mount {
     fn drop_ticket(&self, session: SessionId, directory: Ino, ticket: Ino) {
         let command = Command::DropTicket { directory, ticket };
         self.waiting.releases.release(session, (ticket, 0), command, Box::new(|| ()));
-    }
-
-    /// Who asked for a ticket was killed before there was an answer.
-    fn drop_late(&self, session: SessionId, directory: Ino, late: Answer) {
-        if let Ok(Reply::Granted { ino, .. } | Reply::Queued { ino, .. }) = late {
-            self.drop_ticket(session, directory, ino);
-        }
-    }
-
-    /// The ticket may have been taken, and nobody will open it.
-    fn drop_unknown(
-        self: &Arc<Self>,
-        session: SessionId,
-        asked: Asked,
-        process: u32,
-        before: Zxid,
-    ) {
-        let mount = Arc::clone(self);
-        let directory = asked.directory;
-        let drop_it = move || {
-            let tree = mount.cluster.tree();
-            let name = &asked.name;
-            let tickets = tree.tickets_asked_for(session, directory, name, process, before);
-            drop(tree);
-            for ticket in tickets {
-                mount.drop_ticket(session, directory, ticket);
-            }
-        };
-        self.waiting.releases.when_settled(session, (directory, 0), Box::new(drop_it));
     }
 }

@@ -129,10 +129,6 @@ impl Waiters {
         }
     }
 
-    pub fn is_waiting(&self, wait: Wait) -> bool {
-        self.table.lock().waiting.range((wait, 0)..=(wait, u64::MAX)).next().is_some()
-    }
-
     /// What is waited for, each once.
     pub fn waits(&self) -> Vec<Wait> {
         let mut waits: Vec<Wait> = self.table.lock().waiting.keys().map(|id| id.0).collect();

@@ -1,9 +1,9 @@
 //! Entries of the log become changes of the tree, and answers.
 
-use super::{Driver, Held};
+use super::{Driver, Withheld};
 use crate::cluster::{Failure, clock};
 use crate::observer::Guest;
-use crate::session::Unreleased;
+use crate::session::Undelivered;
 use crate::tree::entry::{self, EntryError};
 use crate::tree::{
     Applied, Batch, Change, Command, Outcome, Proposal, Refusal, Reply, SetAttributes, TimeOrStamp,
@@ -82,23 +82,23 @@ impl Driver {
         let Some(id) = self.client.applied(proposal.session, proposal.sequence) else { return };
         let answer = reply.clone().map_err(Failure::Refused);
         let shows = (answer.is_ok() && changes.iter().any(Change::shows)).then_some(zxid);
-        let told = self.client.check(proposal.session, Unreleased { id, shows, answer });
+        let told = self.client.check(proposal.session, Undelivered { id, shows, answer });
         let is_barrier = !may_be_write_back(&proposal.command);
         told.into_iter().for_each(|told| self.hold(told, is_barrier));
     }
 
-    pub(super) fn release(&mut self, told: Unreleased) {
+    pub(super) fn deliver(&mut self, told: Undelivered) {
         self.hold(told, true);
     }
 
     /// Nobody has waited for a relaxed mount to show what came before its change: so that does.
-    fn hold(&mut self, told: Unreleased, is_barrier: bool) {
+    fn hold(&mut self, told: Undelivered, is_barrier: bool) {
         let catches_up = is_barrier && self.shared.config.guest == Guest::RelaxedMount;
         match told.shows {
             Some(zxid) if zxid > self.shown || catches_up => {
                 let behind = if catches_up { zxid - 1 } else { 0 };
                 let (id, answer, since) = (told.id, told.answer, clock::now());
-                self.held.push(Held { zxid, behind, id, answer, since });
+                self.held.push(Withheld { zxid, behind, id, answer, since });
             }
             _ => self.answer(told.id, told.answer),
         }
@@ -106,13 +106,13 @@ impl Driver {
 
     /// Answers what shows everywhere by now. The replica says so, and waits for no laggard; that
     /// it is gone itself holds nobody up for longer.
-    pub(super) fn release_shown(&mut self) {
+    pub(super) fn deliver_shown(&mut self) {
         let (now, shown, here) = (clock::now(), self.shown, self.shared.look_at_visible());
         let patience = 2 * self.shared.config.visibility_timeout.as_nanos() as u64;
-        let due = |held: &mut Held| {
+        let due = |held: &mut Withheld| {
             held.zxid <= shown && held.behind <= here || now >= held.since + patience
         };
-        let released: Vec<Held> = self.held.extract_if(.., due).collect();
+        let released: Vec<Withheld> = self.held.extract_if(.., due).collect();
         released.into_iter().for_each(|held| self.answer(held.id, held.answer));
     }
 

@@ -40,7 +40,7 @@ pub struct Driver {
     /// Since when nobody could commit anything, as far as is heard here.
     missing_since: Option<u64>,
     /// Answers that wait until other mounts show the change.
-    held: Vec<Held>,
+    held: Vec<Withheld>,
     /// Every mount in touch shows what was changed here up to this.
     shown: Zxid,
     barriers: BTreeMap<u64, Barrier>,
@@ -58,7 +58,7 @@ pub struct Driver {
 }
 
 /// An answer to a change that is applied.
-struct Held {
+struct Withheld {
     zxid: Zxid,
     /// The mount here shows this first.
     behind: Zxid,
@@ -134,7 +134,7 @@ impl Driver {
                 self.tick();
             }
             if self.shared.config.guest == Guest::RelaxedMount {
-                self.release_shown();
+                self.deliver_shown();
             }
             self.tell_answers();
             self.say();
@@ -206,7 +206,7 @@ impl Driver {
             }
             Update::Shown { zxid } => {
                 self.shown = self.shown.max(zxid);
-                self.release_shown();
+                self.deliver_shown();
             }
             Update::Barrier { id, zxid: Some(zxid) } => {
                 if let Some(barrier) = self.barriers.get_mut(&id) {
@@ -315,7 +315,7 @@ impl Driver {
             self.barriers.remove(&id);
             self.answer(id, Err(Failure::NoQuorum));
         }
-        self.release_shown();
+        self.deliver_shown();
         if self.listener.as_ref().is_some_and(|mount| !self.shared.feed.has(mount.reader)) {
             self.listener = None;
         }

@@ -5,7 +5,7 @@
 
 use super::{Driver, Line};
 use crate::cluster::{Event, Failure, clock};
-use crate::session::{Unreleased, void_claim};
+use crate::session::{Undelivered, void_claim};
 use crate::tree::{Command, Refusal, Reply, SessionId, Tree};
 
 impl Driver {
@@ -18,7 +18,7 @@ impl Driver {
             && let Some((session, withheld)) = self.client.give_up()
         {
             self.lose(session);
-            withheld.into_iter().for_each(|told| self.release(told));
+            withheld.into_iter().for_each(|told| self.deliver(told));
         }
     }
 
@@ -58,7 +58,7 @@ impl Driver {
                 if let Some((awaiting, told)) = self.client.moved(session, moves) {
                     self.extend_belief();
                     self.tell_session(awaiting, session);
-                    told.into_iter().for_each(|told| self.release(told));
+                    told.into_iter().for_each(|told| self.deliver(told));
                 }
             }
             _ => {}
@@ -83,7 +83,7 @@ impl Driver {
         if was_believed {
             self.lose(session);
         }
-        withheld.into_iter().for_each(|told| self.release(told));
+        withheld.into_iter().for_each(|told| self.deliver(told));
         self.fail_all(dropped);
     }
 
@@ -92,8 +92,8 @@ impl Driver {
         let Some(session) = self.client.sessions().last() else { return };
         for (id, answer) in self.client.look_up(tree) {
             let shows = answer.is_ok().then_some(tree.zxid());
-            let told = self.client.check(session, Unreleased { id, shows, answer });
-            told.into_iter().for_each(|told| self.release(told));
+            let told = self.client.check(session, Undelivered { id, shows, answer });
+            told.into_iter().for_each(|told| self.deliver(told));
         }
         let own: Vec<SessionId> = self.client.sessions().collect();
         for session in own.into_iter().filter(|session| tree.session(*session).is_none()) {

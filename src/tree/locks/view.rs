@@ -111,6 +111,20 @@ impl LockTable {
         self.directories.iter().map(|(ino, _)| ino)
     }
 
+    /// Whether an owner holds or waits for any of these bytes.
+    pub fn has_claim(&self, ino: Ino, owner: Owner, span: Span) -> bool {
+        self.ranges.get(ino).is_some_and(|queue| {
+            let held = queue.held_by(owner).map(|held| &held.request);
+            held.chain(queue.waits_of(owner)).any(|request| request.span.overlaps(span))
+        })
+    }
+
+    /// Whether a session holds any byte of a file exclusively.
+    pub fn has_a_byte(&self, ino: Ino, session: SessionId) -> bool {
+        let mut held = self.ranges.get(ino).into_iter().flat_map(|queue| queue.held());
+        held.any(|it| it.request.by.session == session && it.request.mode == LockMode::Exclusive)
+    }
+
     /// What an owner waits for in a file: under which zxids it queued.
     pub fn waits_of(&self, ino: Ino, owner: Owner) -> Vec<Zxid> {
         let queue = self.ranges.get(ino).into_iter();

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Two views of the same facts.
 #[derive(Default)]
-pub struct Held {
+pub struct Holders {
     /// The session in which each was granted.
     by_owner: BTreeMap<(Ino, LockOwner, u64), SessionId>,
     by_handle: BTreeSet<(u64, Ino, LockOwner)>,
 }
 
-impl Held {
+impl Holders {
     pub fn add(&mut self, session: SessionId, (ino, owner): Key, fh: u64) {
         self.by_owner.insert((ino, owner, fh), session);
         self.by_handle.insert((fh, ino, owner));
@@ -35,7 +35,7 @@ impl Held {
 
     /// This session and those before it are over, and all that was held in them.
     pub fn session_lost(&mut self, lost: SessionId) {
-        let Held { by_owner, by_handle } = self;
+        let Holders { by_owner, by_handle } = self;
         by_owner.retain(|&(ino, owner, fh), session| {
             let keeps = *session > lost;
             if !keeps {
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_lock_is_given_back_with_the_last_handle_it_was_taken_through() {
-        let mut held = Held::default();
+        let mut held = Holders::default();
         let (one, other) = ((Ino(20), 7), (Ino(21), 7));
         held.add(NOW, one, 1);
         held.add(NOW, one, 2);
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn an_owner_gives_back_through_all_its_handles() {
-        let mut held = Held::default();
+        let mut held = Holders::default();
         held.add(NOW, (Ino(20), 7), 1);
         held.add(NOW, (Ino(20), 7), 2);
         held.add(NOW, (Ino(20), 8), 2);
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_lost_session_takes_what_was_held_in_it_and_nothing_of_the_next() {
-        let mut held = Held::default();
+        let mut held = Holders::default();
         held.add(SessionId(3), (Ino(20), 7), 1);
         held.add(NOW, (Ino(20), 8), 2);
         held.session_lost(SessionId(3));

@@ -1,0 +1,112 @@
+//! Releases against a cluster that answers when the test does.
+
+use super::*;
+use crate::tree::Reply;
+use crossbeam_channel::{Receiver, unbounded};
+
+const KEY: Key = (Ino(9), 5);
+
+fn unlock(start: u64) -> Command {
+    Command::Unlock { ino: KEY.0, owner: KEY.1, start, end: start }
+}
+
+const SESSION: SessionId = SessionId(3);
+
+fn releases() -> (Releases, Receiver<(SessionId, Command, Done)>) {
+    let (tell, told) = unbounded();
+    let submit = move |session, command, done| drop(tell.send((session, command, done)));
+    (Releases::new(Box::new(submit)), told)
+}
+
+#[test]
+fn a_release_that_fails_is_proposed_again_and_a_new_lock_waits_for_it() {
+    let (releases, proposed) = releases();
+    let (tell, told) = unbounded();
+    releases.after(KEY, Box::new(|result| assert_eq!(result, Ok(()))));
+    let tell_first = tell.clone();
+    let first = Box::new(move || tell_first.send("closed").unwrap());
+    releases.release(SESSION, KEY, unlock(0), first);
+    let tell_through = tell.clone();
+    releases.release_then(
+        SESSION,
+        KEY,
+        unlock(1),
+        Box::new(move || tell_through.send("through").unwrap()),
+    );
+    let (session, command, done) = proposed.try_recv().unwrap();
+    assert_eq!((session, command), (SESSION, unlock(0)));
+    assert!(proposed.try_recv().is_err(), "one at a time");
+    done(Err(Failure::NoQuorum));
+    assert_eq!(told.try_recv(), Ok("closed"));
+    let after = Box::new(move |result: Result<(), Failure>| {
+        tell.send(if result.is_ok() { "lock" } else { "fail" }).unwrap();
+    });
+    releases.after(KEY, after);
+    for start in [0, 1] {
+        let (_, command, done) = proposed.try_recv().unwrap();
+        assert_eq!(command, unlock(start));
+        assert!(told.try_recv().is_err());
+        done(Ok(Reply::Done));
+    }
+    assert_eq!(told.try_iter().collect::<Vec<_>>(), ["through", "lock"]);
+    assert!(proposed.recv_timeout(PAUSE * 2).is_err(), "nothing is left to retry");
+}
+
+#[test]
+fn a_release_that_is_refused_is_told_and_over() {
+    let (releases, proposed) = releases();
+    let (tell, told) = unbounded();
+    releases.give_back(SESSION, KEY, unlock(0), Box::new(move |result| tell.send(result).unwrap()));
+    let full = Failure::Refused(Refusal::NoLocks);
+    let (_, _, done) = proposed.try_recv().unwrap();
+    done(Err(full));
+    assert_eq!(told.try_recv(), Ok(Err(full)));
+    assert!(proposed.recv_timeout(PAUSE * 2).is_err(), "it is not tried again");
+}
+
+#[test]
+fn without_help_it_is_tried_every_second_until_the_session_ends() {
+    let (releases, proposed) = releases();
+    releases.release(SESSION, KEY, unlock(0), Box::new(|| ()));
+    for _ in 0..2 {
+        let (_, _, done) = proposed.recv_timeout(PAUSE * 5).unwrap();
+        done(Err(Failure::Unknown));
+    }
+    releases.session_lost(SESSION);
+    assert!(proposed.recv_timeout(PAUSE * 2).is_err());
+}
+
+#[test]
+fn the_end_of_a_session_leaves_what_the_next_one_gives_back() {
+    let (releases, proposed) = releases();
+    let next = SessionId(9);
+    releases.release(SESSION, KEY, unlock(0), Box::new(|| ()));
+    releases.release(next, KEY, unlock(1), Box::new(|| ()));
+    let (_, _, late) = proposed.try_recv().unwrap();
+    releases.session_lost(SESSION);
+    let (session, command, done) = proposed.try_recv().unwrap();
+    assert_eq!((session, command), (next, unlock(1)));
+    late(Err(Failure::SessionLost));
+    let (tell, told) = unbounded();
+    releases.after(KEY, Box::new(move |result| tell.send(result).unwrap()));
+    assert!(told.try_recv().is_err(), "the late answer was the other one's");
+    done(Ok(Reply::Done));
+    assert_eq!(told.try_recv(), Ok(Ok(())));
+}
+
+#[test]
+fn who_is_next_waits_for_the_undoing_of_a_request_that_failed() {
+    let ((releases, proposed), (tell, told)) = (releases(), unbounded());
+    let first = releases.wait_for_turn(KEY).unwrap();
+    releases.take_turn(KEY, Box::new(move |turn| tell.send(turn.is_ok()).unwrap()));
+    let undoer = releases.clone();
+    let undo = move || undoer.release(SESSION, KEY, unlock(0), Box::new(|| ()));
+    releases.when_settled(SESSION, KEY, Box::new(undo));
+    drop(first);
+    for _ in ["settled", "undone"] {
+        assert!(told.is_empty());
+        proposed.try_recv().unwrap().2(Ok(Reply::Done));
+    }
+    assert_eq!(told.try_recv(), Ok(true));
+    assert!(releases.0.owed.lock().turns.is_empty());
+}

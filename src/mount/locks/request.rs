@@ -1,0 +1,178 @@
+//! A request for a range: granted, waited for, or undone.
+
+use super::Range;
+use crate::cluster::Answer;
+use crate::cluster::releases::Turn;
+use crate::mount::kernel::errno;
+use crate::mount::proc::processes;
+use crate::mount::waiting::waiters::{End, Wait, Waiter};
+use crate::mount::{Caller, Mount};
+use crate::tree::locks::{LockGrant, Owner, Span};
+use crate::tree::{Command, Ino, Lock, LockMode, Reply, SessionId, Zxid};
+use fuser::{Errno, ReplyEmpty};
+use std::sync::Arc;
+use std::time::Instant;
+
+#[derive(Clone, Copy)]
+struct Request {
+    caller: Caller,
+    /// The caller's; 0 if that is not known.
+    process: u32,
+    range: Range,
+    session: SessionId,
+    /// Where the tree stood when it was proposed.
+    before: Zxid,
+    /// Its owner held some of the range then, or waited for it: a grant becomes one with that, and
+    /// cannot be taken back.
+    converts: bool,
+}
+
+impl Mount {
+    pub(super) fn lock(
+        self: &Arc<Self>,
+        turn: Turn,
+        caller: Caller,
+        range: Range,
+        (mode, wait): (LockMode, bool),
+        reply: ReplyEmpty,
+    ) {
+        let Range { ino, owner, start, end, .. } = range;
+        let session = self.cluster.session();
+        let process = processes::process_of(caller.pid).unwrap_or(0);
+        let holder = self.holder_behind(caller, &range, process);
+        self.introduce(Caller { pid: holder, ..caller }, move |mount, who| {
+            mount.in_session(caller, session, move |mount, session| {
+                let session = match session {
+                    Ok(session) => session,
+                    Err(failure) => return reply.error(errno::of_failure(failure)),
+                };
+                let tree = mount.cluster.tree();
+                let converts = tree.has_claim(ino, Owner { session, owner }, Span { start, end });
+                let request =
+                    Request { caller, process, range, session, before: tree.zxid(), converts };
+                drop(tree);
+                let command = Command::Lock(Lock { ino, owner, start, end, mode, wait, who });
+                mount.submit(caller, Some(session), command, move |mount, answer| {
+                    mount.lock_answered(request, answer, reply);
+                    drop(turn);
+                });
+            });
+        });
+    }
+
+    /// Who has the lock when the caller has ended: `exec 9>f; flock 9` runs a program that takes it
+    /// for the shell. That is the one that opened the descriptor, if the caller descends from it.
+    fn holder_behind(&self, caller: Caller, range: &Range, process: u32) -> u32 {
+        let handle = self.handles.get(range.fh).filter(|_| range.is_whole());
+        let opener = handle.map(|handle| handle.opener).filter(|opener| *opener != caller.pid);
+        let opener = opener.and_then(processes::process_of);
+        let descends = |of: &u32| processes::with_ancestors(process).skip(1).any(|it| it == *of);
+        opener.filter(descends).unwrap_or(caller.pid)
+    }
+
+    fn lock_answered(self: &Arc<Self>, request: Request, answer: Answer, reply: ReplyEmpty) {
+        match answer {
+            Ok(Reply::Granted { token, .. }) => {
+                let mount = Arc::clone(self);
+                let grant = move || mount.answer_granted(request, reply);
+                self.showing.visible.after(token, Box::new(grant));
+            }
+            Ok(Reply::Queued { waiter, .. }) => self.wait_for_range(request, waiter, reply),
+            Ok(_) => reply.error(Errno::EIO),
+            Err(failure) => {
+                if failure.may_take_effect() {
+                    self.undo_request(request);
+                }
+                reply.error(errno::of_failure(failure));
+            }
+        }
+    }
+
+    fn answer_granted(self: &Arc<Self>, request: Request, reply: ReplyEmpty) {
+        let Request { caller, process, range, session, .. } = request;
+        self.when_certain(caller, session, move |mount, believed| {
+            if !believed {
+                mount.keep_conversion(request);
+                mount.give_grant_back(request);
+                return reply.error(Errno::EIO);
+            }
+            mount.locks.holders.lock().add(session, range.key(), range.fh);
+            mount.handles.hold(range.fh, session, process);
+            reply.ok();
+        });
+    }
+
+    fn wait_for_range(self: &Arc<Self>, request: Request, waiter: Zxid, reply: ReplyEmpty) {
+        let (mount, ino) = (Arc::clone(self), request.range.ino);
+        let on_end = move |end| match end {
+            End::Granted(_) => mount.answer_granted(request, reply),
+            End::Interrupted | End::TimedOut => {
+                mount.leave_queue(request, waiter);
+                mount.keep_conversion(request);
+                reply.error(Errno::EINTR);
+            }
+            End::Done | End::Cancelled | End::SessionLost => reply.error(Errno::EIO),
+        };
+        let deadline = self.waiting.patience.map(|patience| Instant::now() + patience);
+        let (session, thread) = (Some(request.session), request.caller.pid);
+        let waits = Waiter { session, thread, deadline, on_end: Box::new(on_end) };
+        self.waiting.waiters.enter(Wait::Range(ino, waiter), waits);
+        self.look_for_range(ino, waiter);
+    }
+
+    /// The grant may have come before the wait was entered.
+    pub(in crate::mount) fn look_for_range(&self, ino: Ino, waiter: Zxid) {
+        let wait = Wait::Range(ino, waiter);
+        let token = {
+            let tree = self.cluster.tree();
+            match tree.lock_outcome(ino, waiter) {
+                Some(LockGrant::Queued { .. }) => return,
+                Some(LockGrant::Held { token }) => token,
+                // It was held, and another thread of its owner gave it back; or its session is
+                // over.
+                None => tree.zxid(),
+            }
+        };
+        let waiters = Arc::clone(&self.waiting.waiters);
+        let grant = move || waiters.end(wait, End::Granted(token));
+        self.showing.visible.after(token, Box::new(grant));
+    }
+
+    /// It was not answered, and may yet be granted or queued.
+    fn undo_request(self: &Arc<Self>, request: Request) {
+        let (mount, Request { range, session, before, .. }) = (Arc::clone(self), request);
+        let leave = move || {
+            let owner = Owner { session, owner: range.owner };
+            let waits = mount.cluster.tree().waits_of(range.ino, owner);
+            for waiter in waits.into_iter().filter(|waiter| *waiter > before) {
+                mount.leave_queue(request, waiter);
+            }
+            mount.give_grant_back(request);
+        };
+        self.keep_conversion(request);
+        self.waiting.releases.when_settled(session, range.key(), Box::new(leave));
+    }
+
+    fn leave_queue(&self, Request { range, session, converts, .. }: Request, waiter: Zxid) {
+        let command = match converts {
+            true => self.cluster.tree().lowered(Command::LeaveQueue { ino: range.ino, waiter }),
+            false => Command::CancelWait { ino: range.ino, waiter },
+        };
+        self.waiting.releases.release(session, range.key(), command, Box::new(|| ()));
+    }
+
+    /// Of a request that fails, unless it converts.
+    fn give_grant_back(&self, Request { range, session, converts, .. }: Request) {
+        if !converts {
+            self.waiting.releases.release(session, range.key(), range.unlock(), Box::new(|| ()));
+        }
+    }
+
+    /// If it does, what it may be granted goes when its owner unlocks or closes. Before the reply,
+    /// while the handle is open.
+    fn keep_conversion(&self, Request { range, session, converts, .. }: Request) {
+        if converts {
+            self.locks.holders.lock().add(session, range.key(), range.fh);
+        }
+    }
+}
