@@ -45,6 +45,11 @@ impl Leisure {
         self.until = now + runs.pause;
     }
 
+    /// Somebody waits for what was put off.
+    pub(super) fn end(&mut self) {
+        (self.run, self.heard) = (0, Urgency::Everything);
+    }
+
     pub(super) fn hear(&mut self, message: &Message) {
         let can_wait = message.entries.is_empty() || message.context == SPARED;
         self.heard = self.heard.max(match message.get_msg_type() {

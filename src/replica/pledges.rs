@@ -4,7 +4,7 @@
 //! committed, and until all have applied it and said so. A follower whose mounts hold nothing of
 //! what is written spares the second: with its acknowledgement it *pledges* that nobody there is
 //! shown anything older from now on. Whoever asks there earlier than the entry is applied waits for
-//! it ([`Onlookers`]).
+//! it ([`Onlookers`]), and so does an observer that is about to show something new.
 //!
 //! * A pledge holds for `visibility_timeout` from when it is made. The leader relies on it for half
 //!   of that, from when it proposed the entry, which was earlier: whatever is late on the way, it
@@ -43,6 +43,8 @@ impl Onlookers for () {
 pub(super) struct Pledges {
     /// As a follower: what was pledged last, and in which term.
     given: (u64, Zxid),
+    /// The same of whichever term, and until when it holds.
+    pub owed: (Zxid, u64),
     /// As the leader: when each batch was proposed, by its first and its last index.
     asked: VecDeque<(Zxid, Zxid, u64)>,
 }
@@ -68,11 +70,12 @@ impl Replica {
         let (next, last) = ((raft.term, covered + 1), covered + new.len() as u64);
         let pledges = new.first().is_some_and(|first| (first.term, first.index) == next)
             && self.visibility.shown() >= self.applied.0
-            && !self.has_observers()
-            && (self.files_written(new, ReplicaId(raft.leader_id)))
-                .is_some_and(|files| onlookers.pledge(last, &files));
+            && (self.files_written(new, ReplicaId(raft.leader_id))).is_some_and(|files| {
+                !self.visibility.is_observed(&files) && onlookers.pledge(last, &files)
+            });
         if pledges {
             self.pledges.given.1 = last;
+            self.pledges.owed = (last, self.now.monotonic + self.config.visibility_timeout);
             self.leisure.pledged(self.now.monotonic, self.config.runs);
         }
         pledges
@@ -144,7 +147,7 @@ impl Replica {
     /// Another leader, or another term.
     pub(super) fn forget_pledges(&mut self) {
         self.visibility.forget_pledges();
-        self.pledges = Pledges { given: self.pledges.given, ..Pledges::default() };
+        self.pledges.asked.clear();
     }
 
     /// The files that entries write to, if they do nothing else, and for nobody but clients of the

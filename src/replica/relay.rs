@@ -20,6 +20,15 @@ pub(super) struct Relay {
     proposals: Vec<Proposal>,
     /// Who waits for what was just applied.
     news: BTreeSet<ClientId>,
+    looks: Vec<Look>,
+}
+
+/// An observer has said what it is about to show, and is answered when that is as new as pledged.
+struct Look {
+    client: ClientId,
+    id: u64,
+    pledged: Zxid,
+    until: u64,
 }
 
 /// What an observer has to hear besides the log.
@@ -136,6 +145,7 @@ impl Replica {
         zxid: Option<Zxid>,
     ) {
         self.relay.observers.insert(client);
+        self.leisure.end();
         if let Some(zxid) = zxid {
             self.visibility.observes(client, zxid);
         }
@@ -143,10 +153,6 @@ impl Replica {
         self.relay.of_session.insert(session, client);
         // It may have seen entries of its own that no replica waits for others to show any more.
         self.await_shown_for(client, session, self.applied.0);
-    }
-
-    pub(super) fn has_observers(&self) -> bool {
-        !self.relay.observers.is_empty()
     }
 
     pub(super) fn observer_left(&mut self, client: ClientId) {
@@ -195,6 +201,11 @@ impl Replica {
         marks: &[Mark],
     ) {
         let is_noted = self.visibility.interested(client, as_of, marks);
+        let (pledged, until) = self.pledges.owed;
+        if as_of.is_none() && pledged > self.applied.0 {
+            self.leisure.end();
+            return self.relay.looks.push(Look { client, id, pledged, until });
+        }
         let as_of = is_noted.then_some(self.applied.0);
         self.notice(client, Notice::Interest { id, as_of });
     }
@@ -219,6 +230,12 @@ impl Replica {
 
     /// Observers hear what they, or others, wait for.
     pub(super) fn call_observers(&mut self) {
+        let (applied, now) = (self.applied.0, self.now.monotonic);
+        let due = self.relay.looks.extract_if(.., |it| it.pledged <= applied || it.until <= now);
+        let as_of = Some(applied);
+        self.outbox
+            .notices
+            .extend(due.map(|it| (it.client, Notice::Interest { id: it.id, as_of })));
         for client in std::mem::take(&mut self.relay.news) {
             self.notice(client, Notice::News);
         }

@@ -11,9 +11,9 @@
 //! applied here, for it asks before it shows anything new.
 
 use super::{Answer, ReplicaConfig};
-use crate::session::interest::Mark;
+use crate::session::interest::{Mark, mark};
 use crate::session::{ClientId, Interest, Undelivered, void_claim};
-use crate::tree::{Change, ReplicaId, SessionId, Zxid};
+use crate::tree::{Change, Ino, ReplicaId, SessionId, Zxid};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Entries that other replicas wait to see shown here. What is forgotten beyond, because the mount
@@ -220,6 +220,13 @@ impl Visibility {
             }
             (None, None) => true,
         }
+    }
+
+    /// Whether an observer may have shown one of these.
+    pub(super) fn is_observed(&self, files: &[Ino]) -> bool {
+        let has_one = |interest: &Interest| files.iter().any(|file| interest.has(mark(*file)));
+        let mut sights = self.mounts.values().filter_map(|mount| mount.sight.as_ref());
+        sights.any(|sight| sight.interest.as_ref().is_none_or(has_one))
     }
 
     /// Who shall say when it shows the tree up to where.

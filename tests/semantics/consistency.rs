@@ -152,8 +152,9 @@ fn c1_an_idle_mount_shows_the_last_write() {
     let Some(hosts) = hosts("c1-idle") else { return };
     let all = hosts.all();
     for (at, writer) in all.iter().enumerate() {
-        let file = File::create(writer.join(format!("by-{at}"))).unwrap();
         for round in 0..8 {
+            let name = format!("by-{at}-{}", round / 2);
+            let file = File::create(writer.join(&name)).unwrap();
             let begun = Instant::now();
             let mut last = String::new();
             for number in 0.. {
@@ -164,9 +165,9 @@ fn c1_an_idle_mount_shows_the_last_write() {
                     break;
                 }
             }
-            // Not known there in the first round, and known in the others.
+            // Not known there in one round, and known in the next.
             for reader in all.iter().filter(|reader| *reader != writer) {
-                let seen = fs::read_to_string(reader.join(format!("by-{at}"))).unwrap();
+                let seen = fs::read_to_string(reader.join(&name)).unwrap();
                 assert_eq!(seen, last, "host {at} wrote, in round {round}");
             }
         }

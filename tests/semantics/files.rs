@@ -206,6 +206,34 @@ fn f6_a_write_is_one_step() {
     });
 }
 
+/// **F6** A file of up to 4096 bytes that is replaced every second or more often is read past the
+/// cache, and `cat` gets one version of it.
+#[test]
+fn f6_what_is_replaced_all_the_time_is_read_whole() {
+    let Some(hosts) = hosts("f6-restless") else { return };
+    let (path, long) = (hosts.a.join("f"), "long".repeat(25));
+    let read = |file: &mut File| {
+        let mut buffer = [0; 8192];
+        let length = std::io::Read::read(file, &mut buffer).unwrap();
+        String::from_utf8_lossy(&buffer[..length]).into_owned()
+    };
+    for host in [&hosts.a, &hosts.b] {
+        // On a busy machine a second may pass between two steps.
+        let in_time = (0..5).any(|_| {
+            (0..3).for_each(|_| fs::write(&path, "short").unwrap());
+            let mut file = File::open(host.join("f")).unwrap();
+            assert_eq!(read(&mut file), "short");
+            fs::write(&path, &long).unwrap();
+            read(&mut file).is_empty()
+        });
+        assert!(in_time, "the rest of another version was read");
+        let mut file = File::open(host.join("f")).unwrap();
+        assert_eq!(read(&mut file), long);
+        OpenOptions::new().append(true).open(&path).unwrap().write_all(b"more").unwrap();
+        assert_eq!(read(&mut file), "more", "what is appended is no other version");
+    }
+}
+
 /// **F7** A file holds `max_file_size` bytes. A write that would pass it fails with EFBIG and
 /// changes nothing.
 #[test]

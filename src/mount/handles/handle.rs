@@ -6,8 +6,10 @@ use crate::mount::delivery::state::AtWork;
 use crate::mount::spool::Spooled;
 use crate::mount::stream::OpenStream;
 use crate::tree::{Ino, Name, SessionId};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 /// The flags that say how a file is read and written.
 pub const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
@@ -29,6 +31,8 @@ pub struct Handle {
     pub strategy: Option<String>,
     /// Reads and writes go past the kernel's cache.
     pub direct: bool,
+    /// What its last read gave, and when, if that was all of a restless file (`ops/restless.rs`).
+    pub read_whole: Mutex<Option<(Vec<u8>, Instant)>>,
     /// Something was asked through it since it was opened.
     pub(super) used: AtomicBool,
     /// `open` asked to truncate.
@@ -86,6 +90,7 @@ impl Handle {
             opener: 0,
             strategy: None,
             direct: false,
+            read_whole: Mutex::default(),
             used: AtomicBool::new(false),
             truncates: AtomicBool::new(false),
             locked_in: AtomicU64::new(0),

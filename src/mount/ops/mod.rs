@@ -10,6 +10,7 @@ mod meaning;
 mod open;
 mod read;
 mod remove;
+mod restless;
 mod rights;
 mod snapshot;
 mod space;

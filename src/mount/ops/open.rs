@@ -80,7 +80,10 @@ impl Mount {
     /// Enters the handle before asking whether the inode is still there: from then on this session
     /// keeps it, even unlinked.
     fn open_file(&self, caller: Caller, ino: Ino, flags: i32, reply: ReplyOpen) {
-        let fopen = self.fopen_flags(ino, flags);
+        let mut fopen = self.fopen_flags(ino, flags);
+        if flags & libc::O_ACCMODE == libc::O_RDONLY && self.is_restless(ino) {
+            fopen |= FopenFlags::FOPEN_DIRECT_IO;
+        }
         let mut handle = Handle::new(ino, flags, self.cluster.session(), HandleKind::File);
         self.give_meaning(&mut handle);
         let is_file = matches!(handle.kind, HandleKind::File);

@@ -33,6 +33,12 @@ impl Mount {
                 }
                 _ => reply.data(&[]),
             },
+            HandleKind::File if handle.direct && !handle.is_writable() && !into_cache => {
+                match self.read_restless(&handle, offset, size as usize) {
+                    Ok(data) => reply.data(&data),
+                    Err(refusal) => reply.error(errno::of_refusal(refusal)),
+                }
+            }
             HandleKind::File | HandleKind::Ticket | HandleKind::Orders { .. } => {
                 // Pages are everybody's.
                 if !into_cache && self.sees_truncation(ino, fh) {
