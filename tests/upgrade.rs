@@ -1,5 +1,5 @@
 //! U4: real processes, each with its mount, that get another program one after the other, while
-//! others write and hold locks. `KEEPFS_PREVIOUS=PATH` is the program of the release, or the level, before.
+//! others write and hold locks. `KEEPFS_PREVIOUS=PATH` is the program to begin with.
 
 mod support;
 

@@ -27,22 +27,24 @@ pub type Then = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 /// Runs once a release has got through; never, if the session ends before.
 pub type Through = Box<dyn FnOnce() + Send>;
 
-/// Runs with its turn, or with why what is owed cannot be given back yet.
-pub type Next = Box<dyn FnOnce(Result<Turn, Failure>) + Send>;
+/// Runs with its turn, or with why what is owed cannot be given back yet. Who has left meanwhile
+/// returns the turn: dropped, it would be handed on within the call, for thousands in a row.
+pub type Next = Box<dyn FnOnce(Result<Turn, Failure>) -> Option<Turn> + Send>;
 
 /// The right to ask for something under a key, until it is dropped. So what comes of a request that
 /// is not answered can be told from what others have asked for.
-pub struct Turn(Releases, Key);
+pub struct Turn(Option<(Releases, Key)>);
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let Turn(releases, key) = self;
-        let mut owed = releases.0.owed.lock();
-        let Some(next) = owed.turns.get_mut(key).and_then(VecDeque::pop_front) else {
-            return drop(owed.turns.remove(key));
-        };
-        drop(owed);
-        releases.give_turn(*key, next);
+        while let Some((releases, key)) = self.0.take() {
+            let mut owed = releases.0.owed.lock();
+            let Some(next) = owed.turns.get_mut(&key).and_then(VecDeque::pop_front) else {
+                return drop(owed.turns.remove(&key));
+            };
+            drop(owed);
+            self.0 = releases.give_turn(key, next).and_then(|mut unused| unused.0.take());
+        }
     }
 }
 
@@ -172,19 +174,23 @@ impl Releases {
         self.give_turn(key, next);
     }
 
-    fn give_turn(&self, key: Key, next: Next) {
-        let turn = Turn(self.clone(), key);
+    fn give_turn(&self, key: Key, next: Next) -> Option<Turn> {
+        let turn = Turn(Some((self.clone(), key)));
+        if !self.owes(key) {
+            return next(Ok(turn));
+        }
         let given_back = move |result| match result {
-            Ok(()) | Err(Failure::Refused(_)) => next(Ok(turn)),
-            Err(failure) => next(Err(failure)),
+            Ok(()) | Err(Failure::Refused(_)) => drop(next(Ok(turn))),
+            Err(failure) => drop(next(Err(failure))),
         };
         self.after(key, Box::new(given_back));
+        None
     }
 
     /// [`Releases::take_turn`] for threads that may wait.
     pub fn wait_for_turn(&self, key: Key) -> Result<Turn, Failure> {
         let (tell, told) = crossbeam_channel::bounded(1);
-        self.take_turn(key, Box::new(move |turn| drop(tell.send(turn))));
+        self.take_turn(key, Box::new(move |turn| tell.send(turn).err()?.0.ok()));
         told.recv().unwrap_or(Err(Failure::Stopping))
     }
 

@@ -1,5 +1,6 @@
 //! How an operation asks the cluster for a change, and who is answered.
 
+use crate::cluster::releases::{Key, Turn};
 use crate::cluster::{Answer, Done, Failure};
 use crate::mount::waiting::owed::{Debt, Leaves, is_ending};
 use crate::mount::{Caller, Mount, answer_empty, kernel};
@@ -81,6 +82,17 @@ impl Mount {
             let _ = owed.answer(opened);
         };
         self.cluster.await_session(Box::new(told));
+    }
+
+    /// Goes on when it is the turn of `by` to ask for a lock under this key.
+    pub(super) fn in_turn(
+        self: &Arc<Self>,
+        by: Caller,
+        key: Key,
+        then: impl FnOnce(&Arc<Mount>, Result<Turn, Failure>) + Send + 'static,
+    ) {
+        let owed = self.owe(by.pid, then, |_| ());
+        self.waiting.releases.take_turn(key, Box::new(|turn| owed.answer(turn).err()?.ok()));
     }
 
     /// Tells `then` whether `session`, in which `by` was granted a lock, is believed. Belief may

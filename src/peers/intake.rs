@@ -17,7 +17,8 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// More than the word of a commit takes on the wire as a rule, and less than two of any kind; bytes.
+/// More than the word of a commit takes on the wire as a rule, and less than two of any kind,
+/// bytes.
 const SHORT_WORD: i32 = 70;
 
 /// Where connections are lent.
@@ -70,7 +71,7 @@ impl Loan {
 }
 
 impl Connections {
-    /// One short word of this replica's, and of no other, waits in the kernel here until more comes.
+    /// One short word of this replica's, and of no other, waits in the kernel until more comes.
     pub fn doze(&self, at: Option<ReplicaId>) {
         for lent in self.0.iter() {
             let mut loan = lent.speaker.lock();

@@ -1,7 +1,7 @@
 //! Fences: what may be changed only by who holds a lock. The xattr `user.keepfs.fence` of a file or
 //! a directory is the lock's path; it holds for that inode, its name, and all that is below.
 //!
-//! At the first level a fence is weaker (docs/formats.md), and its logs have to mean what they meant.
+//! At the first level a fence is weaker (docs/formats.md), and its logs mean what they meant.
 
 use super::edit::Edit;
 use super::{Command, FIRST_LEVEL, Ino, OBSERVER_PREFIX, Refusal, Reply, SessionId, Tree};

@@ -8,7 +8,7 @@
 //! token would be as good as the key.
 
 use super::edit::Edit;
-use super::{Attributes, Command, Create, Ino, Refusal, Reply, TimeOrStamp, Tree};
+use super::{Attributes, Command, Create, Ino, Refusal, Reply, TimeOrStamp, Tree, Write};
 
 /// User and group that root becomes.
 pub const NOBODY: u32 = 65_534;
@@ -132,7 +132,7 @@ impl Tree {
             Command::Rename { from, name, to, new_name, .. } => {
                 is_place(*from, name) || is_place(*to, new_name)
             }
-            Command::Write(write) => is_one(&write.ino),
+            Command::Write(Write { ino, .. }) | Command::DropSetId { ino, .. } => is_one(ino),
             Command::Store(stored) => is_one(&stored.ino),
             Command::Allocate { ino, .. } | Command::SetAttributes { ino, .. } => is_one(ino),
             _ => false,

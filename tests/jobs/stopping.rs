@@ -1,10 +1,11 @@
-//! Jobs whose daemon is stopped in order, or killed and started again.
+//! Jobs whose daemon is stopped, killed and started again, stands still, or loses its mount.
 
 use super::support::cluster::Cluster;
 use super::support::guest::Guest;
-use super::support::{can_mount, send};
+use super::support::{can_mount, eventually, send};
 use super::{STEADY, Stubborn, ended, keepfs, play};
 use std::path::Path;
+use std::time::Duration;
 
 fn passes_on_after_the_job(cluster: &mut Cluster, mount: &Path, stop: impl FnOnce(&mut Cluster)) {
     let (job, path) = (Stubborn::new(), mount.join("f").display().to_string());
@@ -38,4 +39,36 @@ fn a_daemon_that_stops_ends_its_jobs_before_their_locks_pass_on() {
     });
     let stop = |cluster: &mut Cluster| send(cluster.replicas[2].pid(), libc::SIGTERM);
     passes_on_after_the_job(&mut cluster, &of_replica, stop);
+}
+
+/// J3, L4.
+#[test]
+fn a_mount_that_is_aborted_gives_its_locks_back_after_its_jobs() {
+    if !can_mount() || !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let mut cluster = Cluster::start_with(3, STEADY);
+    let mount = cluster.replicas[2].mount.clone();
+    passes_on_after_the_job(&mut cluster, &mount, |it| drop(it.sh("umount -f $c || :")));
+}
+
+/// J3, J10.
+#[test]
+fn what_a_failed_leader_leaves_is_ended_while_its_daemon_stands_still() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(3, STEADY);
+    let daemon = &cluster.replicas[0];
+    let left = cluster.dir.path().join("left");
+    let script =
+        format!("sleep 100 & kill -STOP {}; echo $! > {}; exit 1", daemon.pid(), left.display());
+    let mut elect = keepfs(&cluster, &["elect", "$a/e", "--", "bash", "-c", &script]);
+    eventually("what it left has ended", Duration::from_secs(30), || {
+        let pid = std::fs::read_to_string(&left).ok().and_then(|it| it.trim().parse().ok());
+        pid.is_some_and(|pid| !keepfs::mount::proc::processes::is_alive(pid))
+    });
+    send(elect.id(), libc::SIGTERM);
+    daemon.signal(libc::SIGCONT);
+    ended(&mut elect);
 }

@@ -81,7 +81,11 @@ impl Grant {
 
 fn ask(locked: &Lockable) -> Result<Tenure, Error> {
     let tenure = locked.tenure().and_then(|it| it.ok_or(io::ErrorKind::TimedOut.into()));
-    tenure.map_err(Error::file("ask for the token of", &locked.path))
+    let explain = |error: io::Error| match error.raw_os_error() {
+        Some(libc::ENOTTY) => io::Error::other("its daemon is an older keepfs: restart that"),
+        _ => error,
+    };
+    tenure.map_err(explain).map_err(Error::file("ask for the token of", &locked.path))
 }
 
 fn news(granted: &Tenure, said: &Tenure, asked: Duration) -> News {

@@ -50,7 +50,7 @@ pub enum Leftovers {
 }
 
 /// What a verb does with the lock, beside running the command.
-pub trait Errand {
+pub trait Errand: Send {
     /// With the lock of `file`, before the command; `Some`: nothing is to be run, and this is the
     /// exit code.
     fn begin(&mut self, file: &Lockable, token: u64) -> Result<Option<u8>, Error> {
@@ -227,24 +227,36 @@ struct Care<'a> {
 impl Care<'_> {
     /// Until nothing runs any more; the last word for the guard.
     fn go_on(mut self, errand: &mut dyn Errand) -> Word {
+        let (locked, mut errand) = (self.locked, Some(errand));
+        // On a thread of its own: it waits for a daemon that stands still, and killing must not.
+        let word = std::thread::scope(|scope| {
+            self.look_after(&mut |code| {
+                let Some(errand) = errand.take() else { return };
+                let end = move || errand.end(locked, code).unwrap_or_else(complain);
+                let thread = std::thread::Builder::new().name("errand".into());
+                if let Err(error) = thread.spawn_scoped(scope, end) {
+                    complain(format_args!("cannot note how the command has ended: {error}"));
+                }
+            })
+        });
+        self.watch.loss().map_or(word, Word::Lost)
+    }
+
+    /// `note` is told the command's exit code, unless the lock is lost by then.
+    fn look_after(&mut self, note: &mut dyn FnMut(u8)) -> Word {
         let mut ended = None;
         loop {
             match self.offspring.reap() {
                 Reaped::Child { pid, code, killed } if pid == self.command => {
                     self.running = None;
-                    if self.watch.loss().is_none()
-                        && let Err(error) = errand.end(self.locked, code)
-                    {
-                        complain(error);
+                    if self.watch.loss().is_none() {
+                        note(code);
                     }
                     ended = Some(if killed { Word::Killed(code) } else { Word::Exited(code) });
                     continue;
                 }
                 Reaped::Child { .. } => continue,
-                Reaped::AllGone => {
-                    let word = self.watch.loss().map(Word::Lost).or(ended);
-                    return word.unwrap_or(Word::Lost(Loss::Session));
-                }
+                Reaped::AllGone => return ended.unwrap_or(Word::Lost(Loss::Session)),
                 Reaped::Nobody => {}
             }
             match ended {

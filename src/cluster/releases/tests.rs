@@ -98,7 +98,9 @@ fn the_end_of_a_session_leaves_what_the_next_one_gives_back() {
 fn who_is_next_waits_for_the_undoing_of_a_request_that_failed() {
     let ((releases, proposed), (tell, told)) = (releases(), unbounded());
     let first = releases.wait_for_turn(KEY).unwrap();
-    releases.take_turn(KEY, Box::new(move |turn| tell.send(turn.is_ok()).unwrap()));
+    // So many have left that no stack would hold a call for each.
+    (0..100_000).for_each(|_| releases.take_turn(KEY, Box::new(Result::ok)));
+    releases.take_turn(KEY, Box::new(move |turn| turn.ok().inspect(|_| tell.send(true).unwrap())));
     let undoer = releases.clone();
     let undo = move || undoer.release(SESSION, KEY, unlock(0), Box::new(|| ()));
     releases.when_settled(SESSION, KEY, Box::new(undo));

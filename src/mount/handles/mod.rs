@@ -99,6 +99,10 @@ impl Handles {
         self.table.lock().handles.values().any(|handle| which(handle))
     }
 
+    pub fn all(&self) -> Vec<Arc<Handle>> {
+        self.table.lock().handles.values().cloned().collect()
+    }
+
     /// Removes a handle. What it returns is an orphan that lost its last one: it is to be
     /// [`Handles::orphaned`] again.
     pub fn close(&self, fh: u64) -> Option<Ino> {

@@ -16,6 +16,8 @@ use std::os::fd::OwnedFd;
 pub const ALIVE: &[u8] = b"1\n";
 /// As much as liblockfile reads of a lock, bytes.
 const PID_BYTES_MAX: usize = 16;
+/// Each takes a descriptor of the daemon.
+const CONTENDERS_MAX: usize = 512;
 
 #[derive(Default)]
 pub struct Dotlocks {
@@ -39,16 +41,23 @@ impl Contender {
 }
 
 impl Mount {
-    /// CREATE: by this name it may begin to contend.
-    pub fn note_contender(&self, thread: u32, directory: Ino, name: &[u8]) {
+    /// CREATE: by this name it may begin to contend. False: too many do already.
+    pub fn admits_contender(&self, thread: u32, directory: Ino, name: &[u8]) -> bool {
         let pid = name.strip_prefix(b".lk").and_then(|rest| rest.get(..5));
         if pid.is_some_and(|pid| pid.iter().all(u8::is_ascii_digit))
             && let Some(Ok(process)) = processes::process_of(thread).map(processes::pidfd)
         {
             let contenders = &mut self.locks.dotlocks.lock().contenders;
             contenders.retain(|_, contender| contender.lives());
+            if contenders.len() >= CONTENDERS_MAX {
+                contenders.retain(|thread, _| processes::is_alive(*thread));
+            }
+            if contenders.len() >= CONTENDERS_MAX {
+                return false;
+            }
             contenders.insert(thread, Contender { process, directory, name: name.into() });
         }
+        true
     }
 
     /// LINK: a contender's file may become the lock.

@@ -1,21 +1,33 @@
 //! Which owners hold ranges through which handles of this mount.
 
 use crate::cluster::releases::Key;
-use crate::tree::{Ino, LockOwner, SessionId};
+use crate::tree::{Ino, LockOwner, SessionId, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Two views of the same facts.
 #[derive(Default)]
 pub struct Holders {
     /// The session in which each was granted.
     by_owner: BTreeMap<(Ino, LockOwner, u64), SessionId>,
+    /// The same facts.
     by_handle: BTreeSet<(u64, Ino, LockOwner)>,
+    /// Where the tree stood when each last asked for bytes that it held or waited for already.
+    converted: BTreeMap<Key, Zxid>,
 }
 
 impl Holders {
     pub fn add(&mut self, session: SessionId, (ino, owner): Key, fh: u64) {
         self.by_owner.insert((ino, owner, fh), session);
         self.by_handle.insert((fh, ino, owner));
+    }
+
+    /// What comes of a conversion is held, whatever its caller is told.
+    pub fn convert(&mut self, session: SessionId, key: Key, fh: u64, at: Zxid) {
+        self.add(session, key, fh);
+        self.converted.insert(key, at);
+    }
+
+    pub fn has_converted(&self, key: Key, since: Zxid) -> bool {
+        self.converted.get(&key).is_some_and(|at| *at >= since)
     }
 
     /// Whether anybody holds anything of the file.
@@ -35,11 +47,12 @@ impl Holders {
 
     /// This session and those before it are over, and all that was held in them.
     pub fn session_lost(&mut self, lost: SessionId) {
-        let Holders { by_owner, by_handle } = self;
+        let Holders { by_owner, by_handle, converted } = self;
         by_owner.retain(|&(ino, owner, fh), session| {
             let keeps = *session > lost;
             if !keeps {
                 by_handle.remove(&(fh, ino, owner));
+                converted.remove(&(ino, owner));
             }
             keeps
         });
@@ -49,6 +62,7 @@ impl Holders {
     /// nothing is held now.
     pub fn forget(&mut self, key: Key) -> (Option<SessionId>, Vec<u64>) {
         let session = self.session(key);
+        self.converted.remove(&key);
         let handles: Vec<u64> = self.handles_of(key).collect();
         for &fh in &handles {
             self.by_owner.remove(&(key.0, key.1, fh));
@@ -65,6 +79,7 @@ impl Holders {
             self.by_handle.remove(&(fh, ino, owner));
             let session = self.by_owner.remove(&(ino, owner, fh));
             if let Some(session) = session.filter(|_| self.session((ino, owner)).is_none()) {
+                self.converted.remove(&(ino, owner));
                 left.push((session, (ino, owner)));
             }
         }

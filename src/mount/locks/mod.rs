@@ -152,12 +152,10 @@ impl Mount {
         if !self.may_lock(caller, range.ino) {
             return reply.error(Errno::EPERM);
         }
-        let mount = Arc::clone(self);
-        let next = move |turn| match turn {
+        self.in_turn(caller, range.key(), move |mount, turn| match turn {
             Ok(turn) => mount.lock(turn, caller, range, (mode, sleep), reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
-        };
-        self.waiting.releases.take_turn(range.key(), Box::new(next));
+        });
     }
 
     /// The lock of a sticky file is not for those who may only read it.

@@ -1,4 +1,7 @@
 //! A request for a range: granted, waited for, or undone.
+//!
+//! One for bytes that its owner holds or waits for already *converts*: the grants become one, and
+//! neither can be taken back by itself. They go when the owner unlocks or closes.
 
 use super::Range;
 use crate::cluster::Answer;
@@ -22,9 +25,6 @@ struct Request {
     session: SessionId,
     /// Where the tree stood when it was proposed.
     before: Zxid,
-    /// Its owner held some of the range then, or waited for it: a grant becomes one with that, and
-    /// cannot be taken back.
-    converts: bool,
 }
 
 impl Mount {
@@ -48,9 +48,16 @@ impl Mount {
                 };
                 let tree = mount.cluster.tree();
                 let converts = tree.has_claim(ino, Owner { session, owner }, Span { start, end });
-                let request =
-                    Request { caller, process, range, session, before: tree.zxid(), converts };
+                let request = Request { caller, process, range, session, before: tree.zxid() };
                 drop(tree);
+                if converts {
+                    mount.locks.holders.lock().convert(
+                        session,
+                        range.key(),
+                        range.fh,
+                        request.before,
+                    );
+                }
                 let command = Command::Lock(Lock { ino, owner, start, end, mode, wait, who });
                 mount.submit(caller, Some(session), command, move |mount, answer| {
                     mount.lock_answered(request, answer, reply);
@@ -92,8 +99,7 @@ impl Mount {
         let Request { caller, process, range, session, .. } = request;
         self.when_certain(caller, session, move |mount, believed| {
             if !believed {
-                mount.keep_conversion(request);
-                mount.give_grant_back(request);
+                mount.withdraw(request, None);
                 return reply.error(Errno::EIO);
             }
             mount.locks.holders.lock().add(session, range.key(), range.fh);
@@ -107,8 +113,7 @@ impl Mount {
         let on_end = move |end| match end {
             End::Granted(_) => mount.answer_granted(request, reply),
             End::Interrupted | End::TimedOut => {
-                mount.leave_queue(request, waiter);
-                mount.keep_conversion(request);
+                mount.withdraw(request, Some(waiter));
                 reply.error(Errno::EINTR);
             }
             End::Done | End::Cancelled | End::SessionLost => reply.error(Errno::EIO),
@@ -145,34 +150,35 @@ impl Mount {
             let owner = Owner { session, owner: range.owner };
             let waits = mount.cluster.tree().waits_of(range.ino, owner);
             for waiter in waits.into_iter().filter(|waiter| *waiter > before) {
-                mount.leave_queue(request, waiter);
+                mount.take_back(request, Some(waiter));
             }
-            mount.give_grant_back(request);
+            mount.take_back(request, None);
         };
-        self.keep_conversion(request);
         self.waiting.releases.when_settled(session, range.key(), Box::new(leave));
     }
 
-    fn leave_queue(&self, Request { range, session, converts, .. }: Request, waiter: Zxid) {
-        let command = match converts {
-            true => self.cluster.tree().lowered(Command::LeaveQueue { ino: range.ino, waiter }),
-            false => Command::CancelWait { ino: range.ino, waiter },
+    /// [`Mount::take_back`], when no other request of the owner's is under way: it may convert.
+    fn withdraw(self: &Arc<Self>, request: Request, waiter: Option<Zxid>) {
+        let mount = Arc::clone(self);
+        let next = move |turn: Result<Turn, _>| {
+            mount.take_back(request, waiter);
+            turn.ok()
         };
-        self.waiting.releases.release(session, range.key(), command, Box::new(|| ()));
+        self.waiting.releases.take_turn(request.range.key(), Box::new(next));
     }
 
-    /// Of a request that fails, unless it converts.
-    fn give_grant_back(&self, Request { range, session, converts, .. }: Request) {
-        if !converts {
-            self.waiting.releases.release(session, range.key(), range.unlock(), Box::new(|| ()));
-        }
-    }
-
-    /// If it does, what it may be granted goes when its owner unlocks or closes. Before the reply,
-    /// while the handle is open.
-    fn keep_conversion(&self, Request { range, session, converts, .. }: Request) {
-        if converts {
-            self.locks.holders.lock().add(session, range.key(), range.fh);
-        }
+    /// Its place in the queue if `waiter` names one, and its grant.
+    fn take_back(&self, Request { range, session, before, .. }: Request, waiter: Option<Zxid>) {
+        let (ino, key) = (range.ino, range.key());
+        let is_converted = self.locks.holders.lock().has_converted(key, before);
+        let command = match (waiter, is_converted) {
+            (Some(waiter), true) => {
+                self.cluster.tree().lowered(Command::LeaveQueue { ino, waiter })
+            }
+            (Some(waiter), false) => Command::CancelWait { ino, waiter },
+            (None, true) => return,
+            (None, false) => range.unlock(),
+        };
+        self.waiting.releases.release(session, key, command, Box::new(|| ()));
     }
 }

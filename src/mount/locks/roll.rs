@@ -9,8 +9,6 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// For a job to hear that its daemon is dead, and to die, besides its [`Tenure::NOTICE`].
-const MARGIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Stands for processes of other pid namespaces, of whose end nothing is known.
 const UNSEEN: u32 = 0;
@@ -28,7 +26,7 @@ impl Roll {
 
     /// Returns when those on it have ended, or have had their time.
     pub fn wait_for_all(&self) {
-        let deadline = Instant::now() + Tenure::NOTICE + MARGIN;
+        let deadline = Instant::now() + Tenure::GONE_WITHIN;
         while self.strike_ended() > 0 && Instant::now() < deadline {
             std::thread::sleep(LOOK_EVERY);
         }

@@ -7,6 +7,8 @@
 
 use crate::cluster::Status;
 use crate::mount::Mount;
+use crate::mount::handles::HandleKind;
+use crate::mount::waiting::waiters::{End, Wait};
 use crate::tree::locks::Owner;
 use crate::tree::{SessionId, Zxid};
 use fuser::{Errno, ReplyIoctl};
@@ -47,6 +49,8 @@ pub struct Tenure {
 impl Tenure {
     /// How long a job may go on when its daemon ends.
     pub const NOTICE: Duration = Duration::from_secs(2);
+    /// With the time to hear of that, and to die.
+    pub const GONE_WITHIN: Duration = Duration::from_secs(3);
 
     /// `held`: a session, and the token that was found in it before `status` was.
     pub fn new(held: Option<(SessionId, Zxid)>, status: Status) -> Tenure {
@@ -119,6 +123,28 @@ impl Mount {
                 );
             }
             std::thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    /// The kernel has let go. After `umount -f` it has closed nothing, and the session may live on:
+    /// locks go as if all were closed, when jobs have had their time.
+    pub(in crate::mount) fn abandon_locks(&self) {
+        let waiters = &self.waiting.waiters;
+        for wait in waiters.waits() {
+            if matches!(wait, Wait::Range(..) | Wait::Ticket(_)) {
+                waiters.end(wait, End::Interrupted);
+            }
+        }
+        let jobs = self.locks.jobs.lock().handles.clone();
+        if jobs.iter().any(|fh| self.held_through(*fh).is_some()) {
+            std::thread::sleep(Tenure::GONE_WITHIN);
+        }
+        for handle in self.handles.all() {
+            self.unlock_at_release(handle.fh);
+            self.flock_released(handle.fh);
+            if matches!(handle.kind, HandleKind::Ticket) {
+                self.ticket_abandoned(&handle);
+            }
         }
     }
 

@@ -144,7 +144,9 @@ impl Mount {
         if role.is_some_and(Role::has_tickets) {
             return self.create_ticket(caller, parent, name.into(), mode & 0o7777, flags, reply);
         }
-        self.note_contender(caller.pid, parent, name);
+        if !self.admits_contender(caller.pid, parent, name) {
+            return reply.error(Errno::ENOLCK);
+        }
         let held = self.hold([parent, parent]);
         let asked = Name::from(name);
         let create = self.new_entry(caller, parent, asked.clone(), NewNode::File, mode);

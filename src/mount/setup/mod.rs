@@ -127,6 +127,7 @@ fn serve(
         mounted.replay.close();
         mounted.cluster.set_mounted(false);
         let _ = tell_end.send(());
+        mounted.abandon_locks();
     };
     thread::Builder::new().name("mount-session".into()).spawn(serve)?;
     Ok(MountHandle {

@@ -19,17 +19,16 @@ impl Mount {
     ) {
         let checked = self.cluster.session();
         self.introduce(asked.caller, move |mount, who| {
-            let (key, later) = ((asked.directory, who.pid.into()), Arc::clone(mount));
-            let next = move |turn| match turn {
-                Ok(turn) => {
-                    later.in_session(asked.caller, checked, |mount, session| match session {
-                        Ok(session) => mount.ask_for_place(turn, session, asked, who, then),
-                        Err(failure) => then(mount, Err(failure)),
-                    })
-                }
-                Err(failure) => then(&later, Err(failure)),
-            };
-            mount.waiting.releases.take_turn(key, Box::new(next));
+            mount.in_turn(asked.caller, (asked.directory, who.pid.into()), move |mount, turn| {
+                let turn = match turn {
+                    Ok(turn) => turn,
+                    Err(failure) => return then(mount, Err(failure)),
+                };
+                mount.in_session(asked.caller, checked, |mount, session| match session {
+                    Ok(session) => mount.ask_for_place(turn, session, asked, who, then),
+                    Err(failure) => then(mount, Err(failure)),
+                });
+            });
         });
     }
 
