@@ -42,6 +42,11 @@ impl Mount {
         Mount { delay, began, ..Mount::default() }
     }
 
+    /// Whether it may take longer than it is waited for.
+    pub fn lags(&self) -> bool {
+        self.delay > VISIBILITY_TIMEOUT
+    }
+
     pub fn asked(&self, willing: bool) -> Asked {
         Asked { willing, pledged: RefCell::default() }
     }

@@ -114,9 +114,11 @@ impl World {
         }
         onlooker.shown.insert(mark(ino));
         let (applied, answered) = (onlooker.applied, self.onlookers.files[file].answered);
-        // After faults a replica may lag for long, or have left.
+        // After faults a replica may lag for long, or have left; without, if its own mount is slow.
+        let running = self.hosts[onlooker.host].running.as_ref();
+        let may_lag = self.settings.faults || running.is_some_and(|it| it.mount.lags());
         let keeps_up = self.onlookers.files[file].attentive.contains(&self.hosts[onlooker.host].id);
-        let is_judged = self.onlookers.are_judged && (keeps_up || !self.settings.faults);
+        let is_judged = self.onlookers.are_judged && (keeps_up || !may_lag);
         self.counts.looks += u64::from(is_judged);
         if is_judged && answered > applied {
             let what = format!(

@@ -1,7 +1,6 @@
 //! What replicas do about their mounts, judged, and what they do by themselves.
 
 use super::cluster::{Event, World};
-use super::mounts::VISIBILITY_TIMEOUT;
 use super::{MICROSECOND, SECOND};
 
 impl World {
@@ -13,7 +12,7 @@ impl World {
         for (index, other) in self.hosts.iter().enumerate() {
             let Some(there) = &other.running else { continue };
             // A mount that lags is not waited for, and its last process may still be believed.
-            let lags = there.mount.delay > VISIBILITY_TIMEOUT;
+            let lags = there.mount.lags();
             if lags || !attentive.contains(&other.id) || self.now < there.mount.began + SECOND {
                 continue;
             }

@@ -120,8 +120,9 @@ fn one_that_is_lost_is_replaced_and_welcome_when_it_is_back() {
 fn what_a_peer_has_no_room_for_goes_to_another() {
     let world = World::of_five(2, WEEK);
     world.write(0, b"the first, so that there is a repository").unwrap();
-    eventually("two hold it", || holders(&world).len() == 2);
-    let second = *holders(&world).iter().next_back().unwrap();
+    // By the manifest: a third may have fetched it too, and keeps that for its grace.
+    let holder = world.manifests().pop().unwrap().holders.pop().unwrap().replica;
+    let second = world.replicas.iter().position(|it| it.name == holder).unwrap();
     let repository = world.laid_out(second);
     let Some(_small) = crate::pruning::Small::mount(&repository, "16M") else {
         return eprintln!("nothing can be mounted here");

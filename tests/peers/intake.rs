@@ -52,6 +52,8 @@ fn last_words_are_heard_and_the_end_is_noticed() {
     let (one, two) = pair(identity(1), identity(2));
     let reader = two.peers.reader();
     connected(&one, &two, 2);
+    // It is looked for where it was last reached.
+    connected(&two, &one, 1);
     one.say(2, 1);
     read_until(&reader, 1);
     one.say(2, 77);
