@@ -327,7 +327,7 @@ fn every_thread_of_a_daemon_has_a_name() {
     for source in &sources("src") {
         let tests = source.text.find("#[cfg(test)]").unwrap_or(source.text.len());
         for (number, line) in source.text[..tests].lines().enumerate() {
-            if ["thread::spawn(", "thread::scope("].iter().any(|call| line.contains(call)) {
+            if ["thread::spawn(", "scope.spawn("].iter().any(|call| line.contains(call)) {
                 problems.push(format!("{}:{}: a thread without a name", source.name(), number + 1));
             }
         }
