@@ -326,8 +326,14 @@ fn every_thread_of_a_daemon_has_a_name() {
     let mut problems = Vec::new();
     for source in &sources("src") {
         let tests = source.text.find("#[cfg(test)]").unwrap_or(source.text.len());
-        for (number, line) in source.text[..tests].lines().enumerate() {
-            if ["thread::spawn(", "scope.spawn("].iter().any(|call| line.contains(call)) {
+        let code = &source.text[..tests];
+        // A scope is for `Builder::spawn_scoped` alone, and is called so that other uses are found.
+        let is_for_named =
+            |line: &str| line.contains("(|scope|") && code.contains(".spawn_scoped(");
+        for (number, line) in code.lines().enumerate() {
+            if ["thread::spawn(", "scope.spawn("].iter().any(|call| line.contains(call))
+                || (line.contains("thread::scope(") && !is_for_named(line))
+            {
                 problems.push(format!("{}:{}: a thread without a name", source.name(), number + 1));
             }
         }
