@@ -4,7 +4,6 @@ use super::control::Daemon;
 use super::mounts;
 use super::site::Site;
 use crate::error::Error;
-use crate::mount::proc;
 use crate::observer::Guest;
 use crate::observer::state::State;
 use serde_json::json;
@@ -65,11 +64,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 /// the mount, which only its user can read.
 fn daemon_behind(path: &Path) -> Result<Daemon, Error> {
     let refused = |why| Error::Other(format!("{} is in {why}", path.display()));
-    let around = mounts::around(path).and_then(|point| proc::mounts::at(&point));
-    let device = around.ok_or_else(|| refused("no keepfs mount"))?.device;
-    let mut all = proc::mounts::all().into_iter();
-    let whole = all.find(|it| it.device == device && it.root == Path::new("/"));
-    let mount = whole.ok_or_else(|| refused("a volume: do this where keepfs is mounted"))?.point;
+    let around = mounts::around(path).ok_or_else(|| refused("no keepfs mount"))?;
+    let mount = mounts::whole(&around)
+        .ok_or_else(|| refused("a volume: do this where keepfs is mounted"))?;
     let status = mounts::status(&mount)?;
     if !status.is_of_observer() {
         return Daemon::find(Some(&mount));

@@ -114,7 +114,7 @@ impl Releases {
     }
 
     /// [`Releases::release`] for those who have something to do afterwards, however late.
-    pub fn release_then(&self, session: SessionId, key: Key, command: Command, through: Through) {
+    fn release_then(&self, session: SessionId, key: Key, command: Command, through: Through) {
         self.add(session, key, command, Some(through), None);
     }
 

@@ -101,9 +101,7 @@ impl Replica {
         let voters = self.raw.raft.prs().conf().voters().ids();
         let (mut active, mut all) = (0, 0);
         for id in voters.iter() {
-            let heard = self.hearing.heard.get(&ReplicaId(id));
-            let limit = self.config.election_timeout;
-            let lately = heard.is_some_and(|at| self.now.monotonic.saturating_sub(*at) <= limit);
+            let lately = self.heard_within(ReplicaId(id), self.config.election_timeout);
             all += 1;
             active += usize::from(id == self.config.id.0 || lately);
         }

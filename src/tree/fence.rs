@@ -8,7 +8,8 @@ use super::{Command, FIRST_LEVEL, Ino, OBSERVER_PREFIX, Refusal, Reply, SessionI
 use crate::limits::{DEPTH_MAX, XATTR_VALUE_BYTES_MAX};
 use std::collections::BTreeSet;
 
-pub(super) const FENCE_XATTR: &[u8] = b"user.keepfs.fence";
+/// The attribute that names the lock which fences a file or a directory.
+pub const FENCE_XATTR: &[u8] = b"user.keepfs.fence";
 
 impl Edit<'_> {
     /// Whether the session that proposes `command` holds the locks that it takes. Locks themselves

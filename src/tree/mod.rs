@@ -57,6 +57,7 @@ pub use bounds::TreeLimits;
 pub use command::*;
 pub use credentials::{TOKEN_LIFE_MAX, TOKEN_USES_MAX, TOKENS_MAX, TokenTerms, TokenView};
 pub use ephemeral::Leased;
+pub use fence::FENCE_XATTR;
 pub use ids::*;
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
 pub use member::{Member, check_address, check_location, check_name};

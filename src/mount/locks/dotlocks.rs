@@ -6,11 +6,10 @@
 //! know, who contends for the lock reads the pid that is alive everywhere.
 
 use crate::mount::Mount;
+use crate::mount::proc::exits::Tracked;
 use crate::mount::proc::processes;
 use crate::tree::{Ino, Name};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::HashMap;
-use std::os::fd::OwnedFd;
 
 /// What is read in the stead of a pid that may be alive.
 pub const ALIVE: &[u8] = b"1\n";
@@ -29,15 +28,9 @@ pub struct Dotlocks {
 
 /// Contends as long as it lives and its file has this name.
 struct Contender {
-    process: OwnedFd,
+    process: Tracked,
     directory: Ino,
     name: Name,
-}
-
-impl Contender {
-    fn lives(&self) -> bool {
-        poll(&mut [PollFd::new(&self.process, PollFlags::IN)], Some(&Timespec::default())) != Ok(1)
-    }
 }
 
 impl Mount {
@@ -45,10 +38,10 @@ impl Mount {
     pub fn admits_contender(&self, thread: u32, directory: Ino, name: &[u8]) -> bool {
         let pid = name.strip_prefix(b".lk").and_then(|rest| rest.get(..5));
         if pid.is_some_and(|pid| pid.iter().all(u8::is_ascii_digit))
-            && let Some(Ok(process)) = processes::process_of(thread).map(processes::pidfd)
+            && let Some(Ok(process)) = processes::process_of(thread).map(Tracked::of)
         {
             let contenders = &mut self.locks.dotlocks.lock().contenders;
-            contenders.retain(|_, contender| contender.lives());
+            contenders.retain(|_, contender| contender.process.lives());
             if contenders.len() >= CONTENDERS_MAX {
                 contenders.retain(|thread, _| processes::is_alive(*thread));
             }
@@ -79,7 +72,7 @@ impl Mount {
     /// The pid in a file, if the thread is contending.
     fn pid_for_contender(&self, thread: u32, ino: Ino) -> Option<u32> {
         let dotlocks = self.locks.dotlocks.lock();
-        let contender = dotlocks.contenders.get(&thread).filter(|it| it.lives())?;
+        let contender = dotlocks.contenders.get(&thread).filter(|it| it.process.lives())?;
         let tree = self.cluster.tree();
         tree.lookup(contender.directory, &contender.name).ok()?;
         tree.above(ino).next().filter(|directory| *directory == contender.directory)?;

@@ -6,7 +6,9 @@ use crate::mount::control::{ControlFile, Text};
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::{is_of_snapshot, part};
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Command, Ino, Kind, NOBODY, Role, SQUASH_XATTR, Tree, XattrHow};
+use crate::tree::{
+    Attributes, Command, FENCE_XATTR, Ino, Kind, NOBODY, Role, SQUASH_XATTR, Tree, XattrHow,
+};
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
 
@@ -16,9 +18,14 @@ use super::control::is_made_up;
 /// along.
 const VIRTUAL: &[u8] = b"user.keepfs.";
 const ROLE: &[u8] = b"user.keepfs.role";
-const FENCE: &[u8] = b"user.keepfs.fence";
-const SETTABLE: [&[u8]; 6] =
-    [ROLE, SQUASH_XATTR, FENCE, b"user.keepfs.slots", b"user.keepfs.bind", b"user.keepfs.lease"];
+const SETTABLE: [&[u8]; 6] = [
+    ROLE,
+    SQUASH_XATTR,
+    FENCE_XATTR,
+    b"user.keepfs.slots",
+    b"user.keepfs.bind",
+    b"user.keepfs.lease",
+];
 
 impl Mount {
     pub fn setxattr(
@@ -44,7 +51,7 @@ impl Mount {
             return reply.error(Errno::EIO);
         }
         let value = match (name, value) {
-            (FENCE, [b'/', ..]) => self.view.outer(value, &self.cluster.tree()),
+            (FENCE_XATTR, [b'/', ..]) => self.view.outer(value, &self.cluster.tree()),
             _ => Some(value.to_vec()),
         };
         let Some(value) = value else { return reply.error(Errno::ENOENT) };

@@ -46,19 +46,25 @@ impl Tracked {
         Ok(Tracked { id, pidfd: pidfd(id)? })
     }
 
+    /// Unlike [`Tracked::fate`] it never looks into `/proc`.
+    pub fn lives(&self) -> bool {
+        !self.ends_within(Duration::ZERO)
+    }
+
     pub fn fate(&self) -> Fate {
         self.fate_within(Duration::ZERO)
     }
 
     /// Waits for its end, but not longer than that.
     pub fn fate_within(&self, patience: Duration) -> Fate {
+        if self.ends_within(patience) { Fate::Ended(self.status()) } else { Fate::Lives }
+    }
+
+    fn ends_within(&self, patience: Duration) -> bool {
         let patience =
             Timespec { tv_sec: patience.as_secs() as i64, tv_nsec: patience.subsec_nanos().into() };
         let mut polled = [PollFd::new(&self.pidfd, PollFlags::IN)];
-        match poll(&mut polled, Some(&patience)) {
-            Ok(1) => Fate::Ended(self.status()),
-            _ => Fate::Lives,
-        }
+        poll(&mut polled, Some(&patience)) == Ok(1)
     }
 
     /// Of one that has ended. Its parent may ask for it at any moment.
