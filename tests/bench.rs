@@ -60,7 +60,9 @@ fn an_event_is_measured_against_its_write() {
         found.iter().find(|figure| figure["operation"] == name).unwrap()["p50_us"].as_f64().unwrap()
     };
     let expected = median("its event elsewhere") / median("write, watched");
-    assert_eq!(figures["event_per_write"].as_f64().unwrap(), expected);
+    // Parsing may round the last digit.
+    let error = figures["event_per_write"].as_f64().unwrap() / expected - 1.0;
+    assert!(error.abs() < 1e-9, "{figures}");
 }
 
 #[test]
