@@ -32,10 +32,35 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(30);
 
 /// One thing the mount wants.
 pub enum Step {
-    Write { offset: u64, data: Vec<u8>, done: StreamDone<u32> },
+    Write { offset: u64, data: Vec<u8>, done: Owed<u32> },
     Doubt(String),
-    Finish(StreamDone<Kept>),
+    Finish(Owed<Kept>),
     Abort(String),
+}
+
+/// An answer that a writer waits for. Dropped, as when the stream's thread is gone, it is EIO.
+pub struct Owed<T>(Option<StreamDone<T>>);
+
+impl<T> Owed<T> {
+    pub fn answer(mut self, value: T) {
+        self.tell(Ok(value));
+    }
+
+    pub fn refuse(mut self, errno: i32) {
+        self.tell(Err(io::Error::from_raw_os_error(errno)));
+    }
+
+    fn tell(&mut self, outcome: io::Result<T>) {
+        if let Some(done) = self.0.take() {
+            done(outcome);
+        }
+    }
+}
+
+impl<T> Drop for Owed<T> {
+    fn drop(&mut self) {
+        self.tell(Err(io::Error::from_raw_os_error(libc::EIO)));
+    }
 }
 
 /// The mount's handle on a stream. Without it and without an end, the stream is broken.
@@ -45,9 +70,7 @@ pub struct Sink {
 
 impl StreamSink for Sink {
     fn write(&mut self, offset: u64, data: Vec<u8>, done: StreamDone<u32>) {
-        if let Err(unsent) = self.steps.send(Step::Write { offset, data, done }) {
-            refuse(unsent.into_inner(), libc::EIO);
-        }
+        let _ = self.steps.send(Step::Write { offset, data, done: Owed(Some(done)) });
     }
 
     fn doubt(&mut self, why: &str) {
@@ -56,23 +79,12 @@ impl StreamSink for Sink {
     }
 
     fn finish(self: Box<Self>, done: StreamDone<Kept>) {
-        if let Err(unsent) = self.steps.send(Step::Finish(done)) {
-            refuse(unsent.into_inner(), libc::EIO);
-        }
+        let _ = self.steps.send(Step::Finish(Owed(Some(done))));
     }
 
     fn abort(self: Box<Self>, why: &str) {
         // A stream whose thread is gone is broken already.
         let _ = self.steps.send(Step::Abort(why.to_owned()));
-    }
-}
-
-/// Answers a step with an errno.
-pub fn refuse(step: Step, errno: i32) {
-    match step {
-        Step::Write { done, .. } => done(Err(io::Error::from_raw_os_error(errno))),
-        Step::Finish(done) => done(Err(io::Error::from_raw_os_error(errno))),
-        Step::Doubt(_) | Step::Abort(_) => {}
     }
 }
 
@@ -88,7 +100,7 @@ pub struct Witness {
 
 pub enum End {
     /// The writer is done, and waits for this to be told.
-    Finished(StreamDone<Kept>),
+    Finished(Owed<Kept>),
     /// And why.
     Broken(Error),
 }
@@ -166,7 +178,7 @@ impl Intake {
         };
         match step {
             Step::Write { offset, done, .. } if offset != self.expected => {
-                done(Err(io::Error::from_raw_os_error(libc::ESPIPE)));
+                done.refuse(libc::ESPIPE);
                 let expected = self.expected;
                 let why = format!("a write at {offset} where {expected} was next");
                 self.broken(Error::Backup(why))
@@ -191,10 +203,10 @@ impl Intake {
         }
     }
 
-    fn take(&mut self, data: Vec<u8>, done: StreamDone<u32>) {
+    fn take(&mut self, data: Vec<u8>, done: Owed<u32>) {
         let length = data.len() as u64;
         // At once: its writer makes the next one meanwhile.
-        done(Ok(length as u32));
+        done.answer(length as u32);
         {
             let mut witness = self.witness.lock();
             witness.bytes += length;
@@ -229,5 +241,22 @@ impl Read for Intake {
         buffer[..length].copy_from_slice(&rest[..length]);
         self.given += length;
         Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crossbeam_channel::unbounded;
+
+    #[test]
+    fn steps_that_nobody_takes_are_answered() {
+        let ((steps, taken), (tell, told)) = (unbounded(), unbounded());
+        let (mut sink, tell_too) = (Box::new(Sink { steps }), tell.clone());
+        sink.write(0, vec![1], Box::new(move |written| tell.send(written.unwrap_err()).unwrap()));
+        drop(taken);
+        sink.finish(Box::new(move |kept| tell_too.send(kept.unwrap_err()).unwrap()));
+        let errors: Vec<_> = told.try_iter().map(|error| error.raw_os_error()).collect();
+        assert_eq!(errors, [Some(libc::EIO); 2]);
     }
 }

@@ -15,14 +15,14 @@ use super::Context;
 use super::catalogue::{NotRecorded, Recorded};
 use super::engine::{Archived, Follower, Label};
 use super::files::{FileKind, RepositoryFile};
-use super::intake::{End, Intake, Origin, Step, Witness, refuse};
+use super::intake::{End, Intake, Origin, Owed, Step, Witness};
 use super::manifest::{Holder, Kind, Manifest, Packs, State, timestamp};
 use super::receipt::Receipt;
 use super::replicate::{Copy, Queue, Replication};
 use super::repository::Repository;
 use super::run;
 use super::strategy::Form;
-use crate::cluster::streams::{Kept, StreamDone};
+use crate::cluster::streams::Kept;
 use crate::error::Error;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use jiff::Timestamp;
@@ -65,7 +65,7 @@ impl Follower for Progress {
 struct Stored {
     name: String,
     manifest: Manifest,
-    done: StreamDone<Kept>,
+    done: Owed<Kept>,
 }
 
 impl Stream {
@@ -86,13 +86,13 @@ impl Stream {
             Ok(stored) => {
                 self.report(&stored);
                 let flaw = stored.manifest.reason.clone().filter(|_| !stored.manifest.is_whole());
-                (stored.done)(Ok(Kept { snapshot: stored.name, flaw }));
+                stored.done.answer(Kept { snapshot: stored.name, flaw });
             }
             Err(error) => {
                 log::error!("backup of {}: no snapshot came of it: {error}", self.host);
                 let end = witness.lock().end.take();
                 match end {
-                    Some(End::Finished(done)) => refuse(Step::Finish(done), error.errno()),
+                    Some(End::Finished(done)) => done.refuse(error.errno()),
                     _ => self.drain(error.errno()),
                 }
             }
@@ -299,9 +299,10 @@ impl Stream {
                 recv(self.context.stopping) -> _ => return,
             };
             match step {
-                Ok(step @ (Step::Write { .. } | Step::Doubt(_))) => refuse(step, errno),
-                Ok(last) => return refuse(last, errno),
-                Err(_) => return,
+                Ok(Step::Write { done, .. }) => done.refuse(errno),
+                Ok(Step::Doubt(_)) => {}
+                Ok(Step::Finish(done)) => return done.refuse(errno),
+                Ok(Step::Abort(_)) | Err(_) => return,
             }
         }
     }
