@@ -3,15 +3,15 @@
 #[path = "support/mod.rs"]
 mod support;
 
-use keepfs::cluster::{Answer, Cluster, Failure};
+use keepfs::cluster::{Answer, Audience, Cluster, Failure};
 use keepfs::mount::{Mount, MountConfig};
 use keepfs::node::{Node, NodeClient, NodeConfig, Program, Start};
-use keepfs::tree::{Command, Create, Ino, NewNode, Refusal, Reply, SessionId, TreeLimits};
+use keepfs::tree::{Batch, Command, Create, Ino, NewNode, Refusal, Reply, SessionId, TreeLimits};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use support::can_mount;
 use tempfile::TempDir;
@@ -161,6 +161,30 @@ fn a_client_goes_from_node_to_node_and_nothing_is_lost_or_done_twice() {
         let again = client.submit_and_wait(session, create(&format!("{at}-{change}")));
         assert_eq!(again, Err(Failure::Refused(Refusal::AlreadyExists)));
     }
+}
+
+/// C1: a mount whose thread never reads the feed holds up only what touches it.
+#[test]
+fn what_touches_nothing_that_was_shown_waits_for_no_mount() {
+    struct Untouched(AtomicBool);
+    impl Audience for Untouched {
+        fn is_untouched_by(&self, _: &Batch) -> bool {
+            self.0.load(Ordering::Acquire)
+        }
+    }
+    let cluster = start(1);
+    let (node, mount) = (&cluster.nodes[0], cluster.nodes[0].attach(b"mount"));
+    let session = node.wait_for_session().unwrap();
+    let audience = Arc::new(Untouched(true.into()));
+    let _unread = mount.subscribe(Some(audience.clone()));
+    node.submit_and_wait(session, create("unseen")).unwrap();
+    // Had that waited for the timeout, the mount would be a laggard, and nothing would wait again.
+    audience.0.store(false, Ordering::Release);
+    let (tell, told) = std::sync::mpsc::channel();
+    node.submit(session, create("seen"), Box::new(move |answer| tell.send(answer).unwrap()));
+    told.recv_timeout(Duration::from_millis(500)).unwrap_err();
+    mount.made_visible(u64::MAX);
+    told.recv_timeout(PATIENCE).unwrap().unwrap();
 }
 
 /// C1: also of two kernels on one replica, each with things in its memory, and with none.
