@@ -5,8 +5,11 @@ use super::control::Daemon;
 use super::{guest, mounts};
 use crate::error::Error;
 use crate::mount::options::{Options, split_source};
+use crate::mount::proc;
 use clap::Parser;
+use rustix::fs::{Mode, OFlags};
 use serde_json::{Value, json};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -72,22 +75,35 @@ pub fn main() -> ExitCode {
 }
 
 fn mount(args: &Args) -> Result<(), Error> {
-    let text = args.options.join(",");
+    let (point, text) = (mounts::absolute(&args.directory)?, args.options.join(","));
+    if args.fake || !proc::mounts::is_trigger(&point) {
+        return have_mounted(args, &point, &text);
+    }
+    // An automounter lets nobody but this process to the directory, until this process has ended.
+    let held = rustix::fs::open(&point, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+    let held = held.map_err(|errno| Error::file("open", &point)(errno.into()))?;
+    let trigger = proc::lent_descriptor_path(held.as_raw_fd());
+    let text = format!("{text},x-keepfs.trigger={}", trigger.display());
+    have_mounted(args, &point, &text)?;
+    remount(&point, &text.parse().map_err(Error::Configuration)?)
+}
+
+/// By a daemon of this host or by `keepfs mount`, with the options in `text`.
+fn have_mounted(args: &Args, point: &Path, text: &str) -> Result<(), Error> {
     let mut options: Options = text.parse().map_err(Error::Configuration)?;
     let (source, subtree) = split_source(&args.source).map_err(Error::Configuration)?;
-    let guest = guest::is_cluster(source).then(|| guest::arguments(&text, &mut options));
+    let guest = guest::is_cluster(source).then(|| guest::arguments(text, &mut options));
     if !args.sloppy {
         options.refuse_others().map_err(Error::Configuration)?;
     }
     if options.remount {
-        return if args.fake { Ok(()) } else { remount(&args.directory, &options) };
+        return if args.fake { Ok(()) } else { remount(point, &options) };
     }
-    let point = mounts::absolute(&args.directory)?;
     if let Some(mut arguments) = guest {
         arguments.extend(subtree.map(|path| format!("-osubtree={path}")));
         return match args.fake {
             true => Ok(()),
-            false => guest::mount(source, &args.source, &point, &arguments),
+            false => guest::mount(source, &args.source, point, &arguments),
         };
     }
     let named = Some(Path::new(source)).filter(|source| *source != Path::new("-"));
@@ -108,10 +124,9 @@ fn explain(source: &str, error: &Error) -> Error {
 }
 
 /// `mount -o remount,ro`: the kernel's flags alone can change.
-fn remount(directory: &Path, options: &Options) -> Result<(), Error> {
-    let point = mounts::absolute(directory)?;
-    if !mounts::is_mounted(&point) {
+fn remount(point: &Path, options: &Options) -> Result<(), Error> {
+    if !mounts::is_mounted(point) {
         return Err(Error::Other(format!("no keepfs is mounted at {}", point.display())));
     }
-    crate::mount::change_flags(&point, options).map_err(Error::file("remount", point))
+    crate::mount::change_flags(point, options).map_err(Error::file("remount", point))
 }

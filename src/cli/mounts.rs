@@ -74,7 +74,8 @@ pub fn make(path: &Path) -> Result<PathBuf, Error> {
 /// for itself, and after a crash for nobody.
 pub fn keep_apart(mount: &Path, data: &Path) -> Result<(), Error> {
     let refused = |text| Error::Configuration(format!("{text}; give each a directory of its own"));
-    let (at, of) = (resolved(mount)?, resolved(data)?);
+    let at = if mounts::is_trigger(mount) { mount.to_owned() } else { resolved(mount)? };
+    let of = resolved(data)?;
     let (mount, data) = (mount.display(), data.display());
     if at.starts_with(&of) {
         return Err(refused(format!("the mount {mount} is inside the data directory {data}")));

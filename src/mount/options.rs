@@ -1,6 +1,7 @@
 //! [`Options`]: what `-o` says of a mount, as mount(8), `/etc/fstab` and the flags of `keepfs` take
 //! it.
 
+use std::path::PathBuf;
 use std::str::FromStr;
 
 /// How a tree is mounted. What comes later in the text counts.
@@ -28,6 +29,9 @@ pub struct Options {
     pub source: Option<String>,
     /// `remount`: the options of what is mounted already change.
     pub remount: bool,
+    /// `x-keepfs.trigger=`, of `mount.keepfs` alone: another path to the mount point, for an
+    /// automounter holds up whoever takes the usual one.
+    pub trigger: Option<PathBuf>,
     /// What is not known here, each as it was written: for who knows more of them.
     pub others: Vec<String>,
 }
@@ -104,6 +108,7 @@ impl Options {
             ("umask", Some(bits)) => self.umask = Some(umask(bits)?),
             ("subtree", Some(path)) => self.subtree = subtree(path)?,
             ("fsname", Some(source)) => self.source = Some(source.to_owned()),
+            ("x-keepfs.trigger", Some(path)) => self.trigger = Some(path.into()),
             ("comment", Some(_)) | ("", None) => {}
             // The kernel's own, which mount(8) reads in the table and hands back with `remount`.
             ("user_id" | "group_id" | "max_read", Some(_)) => {}

@@ -68,6 +68,11 @@ pub fn own_descriptor_path(number: RawFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{number}"))
 }
 
+/// The same for another process to follow, while this one waits for it and executes nothing.
+pub fn lent_descriptor_path(number: RawFd) -> PathBuf {
+    PathBuf::from(format!("/proc/{}/fd/{number}", std::process::id()))
+}
+
 /// The id of the thread that asks; 0 if `/proc` does not say.
 pub fn this_thread() -> u32 {
     let link = fs::read_link("/proc/thread-self").unwrap_or_default();

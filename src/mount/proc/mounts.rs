@@ -57,6 +57,12 @@ pub fn around(path: &Path) -> Option<Mounted> {
     table.into_iter().find(|mounted| mounted.id == id)
 }
 
+/// Whether an automounter mounts something at this absolute path when it is used. Until it has done
+/// so, all who look at the path wait, but for its own process group.
+pub fn is_trigger(path: &Path) -> bool {
+    around(path).is_some_and(|mounted| mounted.kind == "autofs")
+}
+
 /// What of the filesystem `device` (`MAJOR:MINOR`) has something else mounted on it, as paths from
 /// its own root. The kernel takes such a mount away when it is to forget the name below it.
 pub fn covered(device: &str) -> Vec<PathBuf> {

@@ -63,7 +63,7 @@ impl Root<'_> {
             Some(copy) => self.checked(copy).and_then(act),
             // Who may not make a copy works in the mount that is there.
             None => {
-                let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+                let flags = OFlags::PATH | OFlags::CLOEXEC;
                 let root = openat(CWD, self.mountpoint, flags, Mode::empty())?;
                 self.checked(&root).and_then(act)
             }
@@ -82,7 +82,7 @@ impl Root<'_> {
 /// `open_tree(2)`. (rustix has it behind a feature that `nix` makes up for everywhere else.)
 fn copy_of_mount(mountpoint: &Path) -> io::Result<OwnedFd> {
     let path = CString::new(mountpoint.as_os_str().as_bytes())?;
-    let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
+    let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | libc::AT_NO_AUTOMOUNT as u32;
     // SAFETY: the path ends in NUL and outlives the call.
     let opened =
         unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) };

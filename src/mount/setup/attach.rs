@@ -40,6 +40,7 @@ pub fn attach(mountpoint: &Path, everyone: bool, how: &Options) -> io::Result<Ow
 
 fn attach_directly(mountpoint: &Path, others: &str, how: &Options) -> Result<OwnedFd, Errno> {
     let errno = |error: io::Error| Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO));
+    let mountpoint = how.trigger.as_deref().unwrap_or(mountpoint);
     let mode = fs::metadata(mountpoint).map_err(errno)?.permissions().mode();
     let device = OpenOptions::new().read(true).write(true).open(DEVICE).map_err(errno)?;
     let (uid, gid) = (nix::unistd::geteuid(), nix::unistd::getegid());
@@ -50,7 +51,9 @@ fn attach_directly(mountpoint: &Path, others: &str, how: &Options) -> Result<Own
     let source = Some(how.source.as_deref().unwrap_or(SOURCE));
     let flags = flags(how) - MsFlags::MS_RDONLY;
     nix::mount::mount(source, mountpoint, Some("fuse"), flags, Some(options.as_str()))?;
+    // A trigger leads to what is covered now: `mount.keepfs` does this itself.
     if how.read_only
+        && how.trigger.is_none()
         && let Err(error) = change(mountpoint, how)
     {
         let _ = nix::mount::umount2(mountpoint, MntFlags::MNT_DETACH);
@@ -133,7 +136,8 @@ pub struct Pinned {
 impl Pinned {
     /// `None` if nothing is mounted at exactly this path.
     pub fn at(path: &Path) -> Option<Pinned> {
-        let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW;
+        // With O_DIRECTORY, an automounter would mount again what has just gone.
+        let flags = libc::O_PATH | libc::O_NOFOLLOW;
         let root = OpenOptions::new().read(true).custom_flags(flags).open(path).ok()?;
         let info = proc::own_descriptor(root.as_raw_fd())?;
         let id: u32 = processes::field(&info, "mnt_id:")?.parse().ok()?;

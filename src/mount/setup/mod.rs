@@ -55,7 +55,10 @@ pub struct MountHandle {
 
 pub(super) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<MountHandle, Error> {
     let as_root = is_root();
-    let mountpoint = mountpoint::prepare(&config.mountpoint)?;
+    let mountpoint = match config.options.trigger {
+        Some(_) => config.mountpoint.clone(),
+        None => mountpoint::prepare(&config.mountpoint)?,
+    };
     warn_of_request_timeout();
     let failed = |source: io::Error| explain(&mountpoint, &source);
     let root = subtree::find(&*cluster, config.options.subtree.as_deref())

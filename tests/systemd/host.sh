@@ -1,0 +1,73 @@
+# What an operator does on a host with systemd. The last line says that all of it worked.
+set -Eeux
+trap 'journalctl --no-pager -n 40; sleep 1' ERR
+soon() { for _ in $(seq 300); do "$@" && return; sleep 0.2; done 2>/dev/null; false; }
+says() { [ "$(cat "$1")" = "$2" ]; }
+is() { [ "$(systemctl show -P "$2" "$1")" = "$3" ]; }
+
+: the unit is ready when the tree is mounted, and says who leads
+keepfs key > /etc/keepfs.key
+cat > /etc/keepfs.toml <<END
+name = "web1"
+data = "/var/lib/keepfs"
+listen = "127.0.0.1:7411"
+mount = "/srv/keep"
+key = "/etc/keepfs.key"
+bootstrap = ["web1=127.0.0.1:7411"]
+END
+systemctl start keepfs
+test -d /srv/keep/lock
+soon is keepfs StatusText 'web1 leads; 1 of 1 replicas in touch'
+mkdir /srv/keep/app
+echo one > /srv/keep/app/f
+
+: fstab, by the daemon of this host and without a vote, at once and on demand
+token=$(keepfs token --role mount --uses 2)
+cat > /etc/fstab <<END
+web1:/app /srv/app keepfs nofail,_netdev,x-systemd.requires=keepfs.service
+$token:/app /srv/guest keepfs nofail,_netdev,name=guest
+web1:/app /srv/asked keepfs ro,nofail,_netdev,x-systemd.requires=keepfs.service,x-systemd.automount
+$token:/app /srv/idle keepfs ro,nofail,_netdev,name=idle,x-systemd.automount,x-systemd.idle-timeout=2
+END
+systemctl daemon-reload
+systemctl start srv-{app,guest}.mount srv-{asked,idle}.automount
+for point in app guest asked idle; do says /srv/$point/f one; done
+for point in asked idle; do touch /srv/$point/f 2>&1 | grep Read-only; done
+
+: what is unmounted stays so until it is used
+systemctl stop srv-asked.mount
+soon is srv-idle.mount ActiveState inactive
+sleep 1
+for point in asked idle; do
+    is srv-$point.mount ActiveState inactive
+    says /srv/$point/f one
+done
+systemctl restart srv-{app,guest}.mount
+
+: path units hear of what another mount does
+for point in guest asked; do
+    printf '%s\n' [Path] PathChanged=/srv/$point/f > /run/systemd/system/$point.path
+    printf '%s\n' [Service] "ExecStart=cp /srv/$point/f /run/$point" > /run/systemd/system/$point.service
+done
+systemctl start guest.path asked.path
+echo written > /srv/keep/app/f
+for point in guest asked; do soon says /run/$point written; soon is $point ActiveState inactive; done
+echo replaced > /srv/keep/app/new
+mv /srv/keep/app/new /srv/keep/app/f
+for point in guest asked; do soon says /run/$point replaced; done
+
+: a reload mounts again, and a daemon that is killed comes back with all of its mounts
+umount /srv/keep
+systemctl reload keepfs
+soon says /srv/keep/app/f replaced
+systemctl kill --kill-whom=main -s KILL keepfs
+soon is keepfs NRestarts 1
+soon is keepfs ActiveState active
+echo again > /srv/keep/app/f
+for point in app guest asked idle; do soon says /srv/$point/f again; done
+
+systemctl stop keepfs srv-guest.mount srv-idle.automount
+is keepfs Result success
+[ -z "$(findmnt -t fuse.keepfs)" ]
+echo all of it worked
+sleep 1
