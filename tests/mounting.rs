@@ -226,6 +226,34 @@ fn with_noinotify_only_what_is_done_here_is_heard() {
     assert_eq!(Vec::from_iter(deaf.names_until("CREATE here", [].into())), ["here"]);
 }
 
+/// **P5** With `direct_io`, each `read` is of one version of a file, and each `close` ends the
+/// process's `fcntl` locks.
+#[test]
+fn p5_with_direct_io_the_kernel_keeps_nothing_to_itself() {
+    if !can_mount() || !has_programs(&["python3"]) {
+        return;
+    }
+    let hosts = hosts(1);
+    hosts.sh(r#"set -e; $mount $source $m -o direct_io; echo text > $a/f
+        python3 -c "if True:
+            import fcntl
+            early, locked = open('$m/f'), open('$m/f', 'r+')
+            fcntl.lockf(locked, fcntl.LOCK_EX); early.close()
+            fcntl.lockf(open('$a/f', 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB)""#);
+    let (written, versions) = (hosts.cluster.path(0, "f"), [vec![1; 9000], vec![2; 70_000]]);
+    fs::write(&written, &versions[0]).unwrap();
+    std::thread::scope(|scope| {
+        let write = |n: usize| fs::write(&written, &versions[n % 2]).unwrap();
+        let writer = scope.spawn(move || (0..500).for_each(write));
+        let mut buffer = vec![0; 128 << 10];
+        while !writer.is_finished() {
+            let mut file = File::open(hosts.places[0].join("f")).unwrap();
+            let length = io::Read::read(&mut file, &mut buffer).unwrap();
+            assert!(versions.iter().any(|it| *it == buffer[..length]), "torn, {length} bytes");
+        }
+    });
+}
+
 /// With the helper where mount(8) looks for it, in a namespace that has the daemon too.
 #[test]
 fn mount_of_util_linux_reads_fstab_and_remounts() {

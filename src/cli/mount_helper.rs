@@ -39,8 +39,9 @@ struct Args {
     source: String,
     /// Where to mount; made if it is missing.
     directory: PathBuf,
-    /// As in /etc/fstab: ro, noexec, uid=, gid=, umask=, subtree=, allow_other, noinotify; where no
-    /// replica is also relaxed, name=, state= and cache=, as `keepfs mount` has them.
+    /// As in /etc/fstab: ro, noexec, uid=, gid=, umask=, subtree=, allow_other, noinotify,
+    /// direct_io; where no replica is also relaxed, name=, state= and cache=, as `keepfs mount` has
+    /// them.
     #[arg(short, value_name = "OPTION,...")]
     options: Vec<String>,
     /// Options that are not known are no mistake.

@@ -13,6 +13,8 @@ pub struct Options {
     pub no_exec: bool,
     /// `noinotify`: watchers hear only of what is done through this mount.
     pub no_inotify: bool,
+    /// `direct_io`: the kernel keeps no `read` and no `close` to itself.
+    pub direct_io: bool,
     /// `allow_other`, `noallow_other`: whether users other than the mounting one may enter. `None`:
     /// root's mounts let everyone in, by the permissions of the files; a user's only that user.
     pub allow_other: Option<bool>,
@@ -83,7 +85,7 @@ impl Options {
             None => Ok(()),
             Some(option) => Err(format!(
                 "mount option {option:?} is not known; there are ro, noexec, allow_other, uid=, gid=, \
-                 umask=, subtree= and noinotify"
+                 umask=, subtree=, noinotify and direct_io"
             )),
         }
     }
@@ -100,6 +102,7 @@ impl Options {
             ("exec", None) => self.no_exec = false,
             ("noinotify", None) => self.no_inotify = true,
             ("inotify", None) => self.no_inotify = false,
+            ("direct_io", None) => self.direct_io = true,
             ("allow_other", None) => self.allow_other = Some(true),
             ("noallow_other", None) => self.allow_other = Some(false),
             ("remount", None) => self.remount = true,

@@ -16,6 +16,8 @@ pub struct View {
     pub root: Ino,
     /// Files that are longer here than the tree says.
     pub spooled: Spool,
+    /// See [`Options::direct_io`].
+    pub direct_io: bool,
     uid: Option<u32>,
     gid: Option<u32>,
     umask: Option<u32>,
@@ -26,6 +28,7 @@ impl View {
         View {
             root,
             spooled: Spool::default(),
+            direct_io: options.direct_io,
             uid: options.uid,
             gid: options.gid,
             umask: options.umask,

@@ -8,7 +8,7 @@ use crate::mount::kernel::errno;
 use crate::mount::locks::dotlocks;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, answer_empty};
-use crate::tree::{Ino, Kind, LockOwner, NOBODY, SessionId};
+use crate::tree::{Attributes, Ino, Kind, LockOwner, NOBODY, SessionId};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,14 +62,14 @@ impl Mount {
             return self.open_spooled(caller, attributes, flags, OpenReply::Open(reply));
         }
         if writes_only || !self.handles.truncation_waits_of(ino, caller.pid) {
-            return self.open_file(caller, ino, flags, reply);
+            return self.open_file(caller, &attributes, flags, reply);
         }
         // `sort f > f`: to who has emptied it, it is empty.
         self.settle_truncation(caller, ino, self.cluster.session(), move |mount, settled| {
             match settled {
                 Ok(_) => {
                     let (shown, zxid) = (Arc::clone(mount), mount.cluster.tree().zxid());
-                    let open = move || shown.open_file(caller, ino, flags, reply);
+                    let open = move || shown.open_file(caller, &attributes, flags, reply);
                     mount.showing.visible.after(zxid, Box::new(open));
                 }
                 Err(failure) => reply.error(errno::of_failure(failure)),
@@ -79,9 +79,9 @@ impl Mount {
 
     /// Enters the handle before asking whether the inode is still there: from then on this session
     /// keeps it, even unlinked.
-    fn open_file(&self, caller: Caller, ino: Ino, flags: i32, reply: ReplyOpen) {
-        let mut fopen = self.fopen_flags(ino, flags);
-        if flags & libc::O_ACCMODE == libc::O_RDONLY && self.is_restless(ino) {
+    fn open_file(&self, caller: Caller, file: &Attributes, flags: i32, reply: ReplyOpen) {
+        let (ino, mut fopen) = (file.ino, self.fopen_flags(file.ino, flags));
+        if flags & libc::O_ACCMODE == libc::O_RDONLY && self.is_restless(file) {
             fopen |= FopenFlags::FOPEN_DIRECT_IO;
         }
         let mut handle = Handle::new(ino, flags, self.cluster.session(), HandleKind::File);
@@ -147,7 +147,9 @@ impl Mount {
         let keep = FopenFlags::FOPEN_KEEP_CACHE;
         match flags & libc::O_ACCMODE {
             libc::O_RDONLY
-                if self.handles.is_written(ino) || self.locks.holders.lock().any(ino) =>
+                if self.view.direct_io
+                    || self.handles.is_written(ino)
+                    || self.locks.holders.lock().any(ino) =>
             {
                 keep
             }

@@ -1,11 +1,11 @@
 //! Files that are replaced all the time. With each change the kernel has the length of one version
 //! and the pages of another for a moment, and keeps neither for long: so they are read past its
 //! cache. A reader that has had all of one version and asks for more is told that this was the end,
-//! and not given the rest of a longer one.
+//! and not given the rest of a longer one. With `direct_io`, all files are read so.
 
 use crate::mount::Mount;
 use crate::mount::handles::Handle;
-use crate::tree::{Ino, Refusal};
+use crate::tree::{Attributes, Refusal};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,21 +14,20 @@ const WRITES: u64 = 3;
 /// last in this second or the one before,
 const LATELY: u64 = 1;
 /// and is no longer, bytes.
-const BYTES_MAX: usize = 4096;
+const BYTES_MAX: u64 = 4096;
 /// Who asks for more later than this has come back to see what is new.
 const MOMENT: Duration = Duration::from_secs(1);
 
 impl Mount {
-    /// None is on a kernel that would refuse to map it then, and none that may be mapped here: to
-    /// read past stores, the kernel would wait until they are committed.
-    pub(super) fn is_restless(&self, ino: Ino) -> bool {
+    /// None seems so on a kernel that would refuse to map it then. None is that may be mapped here:
+    /// to read past stores, the kernel would wait until they are committed.
+    pub(super) fn is_restless(&self, file: &Attributes) -> bool {
         let now = || SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
-        let Some(file) = self.cluster.tree().attributes(ino) else { return false };
-        file.version >= WRITES
-            && file.size <= BYTES_MAX as u64
+        let seems_so = file.version >= WRITES
+            && file.size <= BYTES_MAX
             && file.mtime.seconds().abs_diff(now()) <= LATELY
-            && self.link.maps_direct_files.load(Ordering::Relaxed)
-            && !self.memory.mapped.is_mapped(ino)
+            && self.link.maps_direct_files.load(Ordering::Relaxed);
+        (seems_so || self.view.direct_io) && !self.memory.mapped.is_mapped(file.ino)
     }
 
     pub(super) fn read_restless(
@@ -45,7 +44,7 @@ impl Mount {
             return Ok(Vec::new());
         }
         let data = tree.read(handle.ino, offset, size)?;
-        if offset == 0 && data.len() < size.min(BYTES_MAX + 1) {
+        if offset == 0 && data.len() < size {
             *whole = Some((data.clone(), Instant::now()));
         }
         Ok(data)
