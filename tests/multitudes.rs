@@ -148,3 +148,20 @@ fn ten_thousand_wait_for_one_lock_beside_a_hundred_thousand_that_are_held() {
     let _ = node.submit_and_wait(node.wait_for_session().unwrap(), Command::CloseSession);
     eventually("none is left", PATIENCE, || node.frozen().locks().is_empty());
 }
+
+/// L1.
+#[test]
+fn a_clone_of_a_host_takes_no_lock_from_it() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let original = Guest::start(&cluster, "web7", &[]);
+    let held = std::fs::File::create(original.path("f")).unwrap();
+    held.lock().unwrap();
+    let clone = original.cloned("web8");
+    let tried =
+        cluster.sh(&format!("flock -n -E 75 {} true || echo $?", clone.path("f").display()));
+    assert_eq!(tried, "75");
+    held.set_len(1).unwrap();
+}

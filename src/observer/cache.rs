@@ -36,12 +36,12 @@ pub fn open(directory: &Path, can: Level) -> Result<(Snapshots, Option<Tree>), E
 
 /// Writes the tree now and then, and when the observer stops.
 pub fn keep(shared: &Arc<Shared>, snapshots: &Snapshots) {
-    let (mut kept, mut written): (Zxid, u64) = (shared.tree.read().zxid(), 0);
+    let (mut kept, mut due): (Zxid, u64) = (shared.tree.read().zxid(), 0);
     loop {
         let stops = shared.stopping.load(Ordering::Acquire);
-        let is_due = stops || clock::now().saturating_sub(written) >= WRITTEN_EVERY;
+        let is_due = stops || clock::now() >= due;
         if is_due && shared.is_ready() {
-            written = clock::now();
+            due = clock::now() + WRITTEN_EVERY;
             let tree = shared.tree.read().clone();
             if tree.zxid() > kept {
                 kept = tree.zxid();

@@ -124,15 +124,19 @@ impl Observer {
         shared.check()?;
         let is_late = begun.elapsed() >= shared.config.op_timeout;
         let is_kept = shared.tree.read().cluster().is_some();
+        if !is_late || shared.has_followed.load(Ordering::Acquire) {
+            return Ok(is_ready);
+        }
         match shared.trouble() {
-            Some(trouble) if is_late && !shared.has_followed.load(Ordering::Acquire) => {
-                if is_kept {
-                    log::warn!("the tree is as it was kept on this host: {trouble}");
-                    return Ok(true);
-                }
+            trouble if is_kept => {
+                let trouble = trouble.unwrap_or_else(|| "no replica has answered yet".into());
+                log::warn!("the tree is as it was kept on this host: {trouble}");
+                Ok(true)
+            }
+            Some(trouble) => {
                 Err(Error::Other(format!("no replica lets this host mount: {trouble}")))
             }
-            _ => Ok(is_ready),
+            None => Ok(is_ready),
         }
     }
 

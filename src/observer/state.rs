@@ -13,8 +13,10 @@ use crate::peers::redeem_mount;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// `umount` returns while the process that served still ends its session: for so long the next
 /// one waits for it.
@@ -28,6 +30,14 @@ pub fn no_certificate(state: &Path) -> Error {
          the cluster prints a token to come by one",
         state.display()
     ))
+}
+
+/// A number that two mounts have in common only if they cannot run at once, for they would hold one
+/// `lock`. So a mount ends the session of its former life, and not that of a clone of its host.
+pub(super) fn instance(state: &Path) -> u64 {
+    let boot = fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let lock = fs::metadata(state.join("lock")).map_or([0; 2], |it| [it.dev(), it.ino()]);
+    xxh3_64(&[boot, lock.map(u64::to_le_bytes).concat()].concat())
 }
 
 /// The directory, which no other process uses as long as this is there.

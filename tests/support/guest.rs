@@ -35,6 +35,16 @@ impl Guest {
         guest
     }
 
+    /// Another host, made from an image of this one.
+    pub fn cloned(&self, name: &'static str) -> Guest {
+        let mount = self.mount.with_file_name(name);
+        let (state, arguments) = (mount.with_extension("state"), self.arguments.clone());
+        shell::sh(&format!("cp -a {} {}", quoted(&self.state), quoted(&state)));
+        let mut guest = Guest { name, mount, state, arguments, process: None };
+        guest.run();
+        guest
+    }
+
     /// Starts it, with the certificate that it has by now.
     pub fn run(&mut self) {
         let log = File::options().create(true).append(true).open(self.log()).unwrap();

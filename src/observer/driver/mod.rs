@@ -88,8 +88,12 @@ impl Driver {
         let timeout = shared.config.session_timeout.as_nanos() as u64;
         let seed = u64::from_le_bytes(random::bytes()?);
         let guest = shared.config.guest;
-        let process = (guest == Guest::Process).then_some(seed);
-        let name = observer_name(certificate.number(), process);
+        let process = if guest == Guest::Process {
+            seed
+        } else {
+            super::state::instance(&shared.config.data)
+        };
+        let name = observer_name(certificate.number(), Some(process));
         let mut client = Client::new(host, name, timeout, seed);
         if guest == Guest::Reader {
             client.resign();
