@@ -254,6 +254,18 @@ fn p5_with_direct_io_the_kernel_keeps_nothing_to_itself() {
     });
 }
 
+/// L1.
+#[test]
+fn a_second_mount_that_is_refused_ends_no_session() {
+    if !can_mount() {
+        return;
+    }
+    let hosts = hosts(1);
+    hosts.sh("set -e; $mount $source $m; exec 9> $m/f; flock 9
+        for _ in $(seq 150); do $mount $source $m && exit 1; done
+        echo still mine >&9; ! flock -n $a/f true");
+}
+
 /// With the helper where mount(8) looks for it, in a namespace that has the daemon too.
 #[test]
 fn mount_of_util_linux_reads_fstab_and_remounts() {

@@ -82,3 +82,28 @@ assert took < 5, took
 ",
     );
 }
+
+/// L1: the last copy of a descriptor that once had a lock goes while another one asks.
+#[test]
+fn a_late_close_by_a_child_takes_no_lock_from_its_parent() {
+    play(
+        "
+os.write(opened(there), b'text')
+inherited = os.open(here, os.O_RDONLY)
+for how in fcntl.LOCK_SH, fcntl.LOCK_UN: fcntl.lockf(inherited, how, 1)
+if not (child := os.fork()): time.sleep(100)
+os.close(inherited)
+own = opened(here)
+tell(signal.SIGSTOP)
+asking = beside(fcntl.lockf, own, fcntl.LOCK_EX)
+os.kill(child, signal.SIGKILL)
+time.sleep(0.2)
+tell(signal.SIGCONT)
+asking.join()
+os.write(own, b'after all that')
+try: fcntl.lockf(opened(there), fcntl.LOCK_EX | fcntl.LOCK_NB)
+except BlockingIOError: sys.exit(0)
+sys.exit('two hosts have the lock')
+",
+    );
+}

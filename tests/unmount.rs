@@ -153,3 +153,25 @@ fn a_mount_in_use_is_taken_away_without_delay() {
     assert!(!is_left && worker.is_running(), "it has been unmounted");
     assert!(took < Duration::from_secs(3), "{took:?}");
 }
+
+/// L4, T4, R2, R4: the daemon goes on, and nobody would watch these processes.
+#[test]
+fn what_was_held_through_a_mount_goes_with_it() {
+    if !can_mount() || !has_programs(&["umount"]) {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    cluster.sh(&format!(
+        "mkdir $a/{{lock/db,bound,queue,busy}}; touch $a/queue/job
+         {KEEPFS} role $a/bound ephemeral --bind process; {KEEPFS} role $a/queue queue"
+    ));
+    let _holder = cluster
+        .background("echo $$ > $b/lock/db/me; : > $b/bound/me; mv $b/queue/job $b/busy; sleep 100");
+    let files = || cluster.try_sh("cd $a; find lock bound queue busy -type f", SOON).out;
+    eventually("it has all", SOON, || files() == "lock/db/me\nbound/me\nbusy/job\n");
+    cluster.sh("umount -l $b");
+    eventually("all is given back", SOON, || files() == "queue/job\n");
+    cluster.replicas[1].signal(libc::SIGHUP);
+    eventually("it is mounted again", SOON, || is_mounted(&cluster.replicas[1].mount));
+    cluster.sh("flock -n $b/f true");
+}

@@ -8,11 +8,12 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::mount::options::Options;
 use crate::mount::{Mount, MountConfig, MountHandle, Roll, change_flags};
-use crate::node::Node;
+use crate::node::{Node, NodeClient};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 pub struct Mounts {
     node: Node,
@@ -26,6 +27,8 @@ struct Served {
     /// That of the settings, and how it is mounted.
     own: Option<(MountHandle, Options)>,
     asked: Vec<MountHandle>,
+    /// Of those, by name.
+    clients: BTreeMap<Vec<u8>, Weak<NodeClient>>,
     /// The daemon stops.
     closed: bool,
 }
@@ -44,6 +47,7 @@ impl Mounts {
     pub fn follow(&self, config: &Config) -> Result<(), Error> {
         let Some(point) = &config.mount else { return Ok(()) };
         let options = options(config)?;
+        self.sweep();
         let mut served = self.served.lock();
         if let Some((_, now)) = &mut served.own {
             let flags =
@@ -68,18 +72,13 @@ impl Mounts {
 
     /// One more, with a session of its own. Returns when it is there.
     pub fn add(&self, point: &Path, options: Options) -> Result<(), Error> {
-        // Two under one name would end each other's sessions.
+        // One that was detached lazily would share its spool with this one.
         let is_before = |mount: &mut MountHandle| {
             mount.mountpoint() == point && !super::mounts::is_mounted(point)
         };
         let before: Vec<_> = self.served.lock().asked.extract_if(.., is_before).collect();
         drop(before);
-        // The same one each time: a session that a killed daemon left ends when this one opens.
-        let name = match point.as_os_str().as_bytes() {
-            name if name.len() <= NAME_BYTES_MAX => name.to_vec(),
-            name => format!("{:08x}", crc32fast::hash(name)).into_bytes(),
-        };
-        let mount = self.start(Arc::new(self.node.attach(&name)), point, options)?;
+        let mount = self.start(self.client(point), point, options)?;
         let mut served = self.served.lock();
         if served.closed {
             return Err(Error::Other("the daemon stops".into()));
@@ -87,6 +86,23 @@ impl Mounts {
         served.asked.push(mount);
         log::info!("mounted at {}", point.display());
         Ok(())
+    }
+
+    /// Named alike each time, so that a session that a killed daemon left ends when this one opens;
+    /// but not as one that lives, whose locks would go the same way.
+    fn client(&self, point: &Path) -> Arc<NodeClient> {
+        let mut name = match point.as_os_str().as_bytes() {
+            name if name.len() <= NAME_BYTES_MAX => name.to_vec(),
+            name => format!("{:08x}", crc32fast::hash(name)).into_bytes(),
+        };
+        let clients = &mut self.served.lock().clients;
+        clients.retain(|_, client| client.strong_count() > 0);
+        while clients.contains_key(&name) {
+            name.push(b'+');
+        }
+        let client = Arc::new(self.node.attach(&name));
+        clients.insert(name, Arc::downgrade(&client));
+        client
     }
 
     fn start(
@@ -108,6 +124,8 @@ impl Mounts {
     /// mount too.
     pub fn sweep(&self) {
         let mut served = self.served.lock();
+        served.own.iter_mut().for_each(|(mount, _)| mount.settle());
+        served.asked.iter_mut().for_each(MountHandle::settle);
         let own = served.own.take_if(|(mount, _)| mount.has_left());
         let asked: Vec<MountHandle> =
             served.asked.extract_if(.., |mount| mount.has_left()).collect();

@@ -184,7 +184,11 @@ impl Mount {
     /// another session than the one that is believed now, and processes that end drop tickets by
     /// their inodes, which never come back.
     fn session_lost(&self, session: SessionId) {
-        log::warn!("session {session} is lost: its locks, tickets and ephemeral entries are gone");
+        if self.link.kernel.get().is_none_or(|kernel| kernel.is_connected()) {
+            log::warn!(
+                "session {session} is lost: its locks, tickets and ephemeral entries are gone"
+            );
+        }
         self.locks.holders.lock().session_lost(session);
         self.waiting.releases.session_lost(session);
         self.waiting.waiters.session_lost(session);

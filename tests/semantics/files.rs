@@ -231,6 +231,14 @@ fn f6_what_is_replaced_all_the_time_is_read_whole() {
         assert_eq!(read(&mut file), long);
         OpenOptions::new().append(true).open(&path).unwrap().write_all(b"more").unwrap();
         assert_eq!(read(&mut file), "more", "what is appended is no other version");
+        for barrier in [File::lock, File::sync_all] {
+            fs::write(&path, "1:a").unwrap();
+            let mut file = File::open(host.join("f")).unwrap();
+            assert_eq!(read(&mut file), "1:a");
+            fs::write(&path, "2:ab").unwrap();
+            barrier(&file).unwrap();
+            assert_eq!(read(&mut file), "b", "C3, L7");
+        }
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) struct Guard {
 impl Handles {
     /// A lock of this session is held through this handle; `process` took it.
     pub fn hold(&self, fh: u64, session: SessionId, process: u32) {
+        self.note_barrier();
         let mut table = self.table.lock();
         let Some(handle) = table.handles.get(&fh).cloned() else { return };
         handle.locked_in.store(session.0, Ordering::Release);

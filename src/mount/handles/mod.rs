@@ -28,6 +28,8 @@ struct Table {
     open: HashMap<Ino, OpenInode>,
     /// Orphans this session has let go of: they may vanish at any moment, so nobody opens them.
     released: HashSet<Ino>,
+    /// When somebody here last got a lock, or called `fsync`.
+    barrier: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -99,8 +101,12 @@ impl Handles {
         self.table.lock().handles.values().any(|handle| which(handle))
     }
 
-    pub fn all(&self) -> Vec<Arc<Handle>> {
-        self.table.lock().handles.values().cloned().collect()
+    pub fn note_barrier(&self) {
+        self.table.lock().barrier = Some(Instant::now());
+    }
+
+    pub fn has_passed_barrier(&self, since: Instant) -> bool {
+        self.table.lock().barrier >= Some(since)
     }
 
     /// Removes a handle. What it returns is an orphan that lost its last one: it is to be

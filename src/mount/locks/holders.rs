@@ -1,8 +1,12 @@
 //! Which owners hold ranges through which handles of this mount.
 
 use crate::cluster::releases::Key;
+use crate::tree::locks::Span;
 use crate::tree::{Ino, LockOwner, SessionId, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// So many of an owner's are told apart; older ones are taken for one.
+const CONVERSIONS_MAX: usize = 64;
 
 #[derive(Default)]
 pub struct Holders {
@@ -10,8 +14,8 @@ pub struct Holders {
     by_owner: BTreeMap<(Ino, LockOwner, u64), SessionId>,
     /// The same facts.
     by_handle: BTreeSet<(u64, Ino, LockOwner)>,
-    /// Where the tree stood when each last asked for bytes that it held or waited for already.
-    converted: BTreeMap<Key, Zxid>,
+    /// The bytes that each asked for although it held or waited for some, and where the tree stood.
+    converted: BTreeMap<Key, Vec<(Span, Zxid)>>,
 }
 
 impl Holders {
@@ -20,14 +24,29 @@ impl Holders {
         self.by_handle.insert((fh, ino, owner));
     }
 
-    /// What comes of a conversion is held, whatever its caller is told.
-    pub fn convert(&mut self, session: SessionId, key: Key, fh: u64, at: Zxid) {
-        self.add(session, key, fh);
-        self.converted.insert(key, at);
+    /// An owner asks for more: what it has had through other handles does not go with them now, for
+    /// this would go too.
+    pub fn extend(&mut self, session: SessionId, key: Key, fh: u64) {
+        if self.session(key).is_some() {
+            self.add(session, key, fh);
+        }
     }
 
-    pub fn has_converted(&self, key: Key, since: Zxid) -> bool {
-        self.converted.get(&key).is_some_and(|at| *at >= since)
+    /// What comes of a conversion is held, whatever its caller is told.
+    pub fn convert(&mut self, session: SessionId, key: Key, fh: u64, (span, at): (Span, Zxid)) {
+        self.add(session, key, fh);
+        let all = self.converted.entry(key).or_default();
+        all.retain(|(other, _)| *other != span);
+        all.push((span, at));
+        if all.len() > CONVERSIONS_MAX {
+            let ((oldest, _), (next, _)) = (all.remove(0), &mut all[0]);
+            *next = Span { start: oldest.start.min(next.start), end: oldest.end.max(next.end) };
+        }
+    }
+
+    pub fn has_converted(&self, key: Key, span: Span, since: Zxid) -> bool {
+        let mut all = self.converted.get(&key).into_iter().flatten();
+        all.any(|(other, at)| *at >= since && other.overlaps(span))
     }
 
     /// Whether anybody holds anything of the file.
@@ -71,19 +90,14 @@ impl Holders {
         (session, handles.into_iter().filter(|&fh| self.keys_of(fh).next().is_none()).collect())
     }
 
-    /// The handle is closed; returns what nobody holds through any other handle.
-    pub fn close(&mut self, fh: u64) -> Vec<(SessionId, Key)> {
-        let keys: Vec<Key> = self.keys_of(fh).collect();
-        let mut left = Vec::new();
-        for (ino, owner) in keys {
-            self.by_handle.remove(&(fh, ino, owner));
-            let session = self.by_owner.remove(&(ino, owner, fh));
-            if let Some(session) = session.filter(|_| self.session((ino, owner)).is_none()) {
-                self.converted.remove(&(ino, owner));
-                left.push((session, (ino, owner)));
-            }
-        }
-        left
+    /// The handle is closed. The session in which the owner held something through it, unless it
+    /// has another handle for that.
+    pub fn close(&mut self, key @ (ino, owner): Key, fh: u64) -> Option<SessionId> {
+        self.by_handle.remove(&(fh, ino, owner));
+        let session = self.by_owner.remove(&(ino, owner, fh));
+        session
+            .filter(|_| self.session(key).is_none())
+            .inspect(|_| drop(self.converted.remove(&key)))
     }
 
     fn handles_of(&self, (ino, owner): Key) -> impl Iterator<Item = u64> {
@@ -109,10 +123,19 @@ mod tests {
         held.add(NOW, one, 1);
         held.add(NOW, one, 2);
         held.add(NOW, other, 2);
-        assert_eq!(held.close(1), []);
+        assert_eq!(held.close(one, 1), None);
         assert_eq!(held.session(one), Some(NOW));
-        assert_eq!(held.close(2), [(NOW, one), (NOW, other)]);
+        assert_eq!([one, other].map(|key| held.close(key, 2)), [Some(NOW); 2]);
         assert_eq!(held.session(one), None);
+    }
+
+    #[test]
+    fn a_conversion_is_of_its_own_bytes_and_never_forgotten() {
+        let (mut held, key) = (Holders::default(), (Ino(20), 7));
+        let byte = |at| Span { start: at, end: at };
+        (100..300).for_each(|at| held.convert(NOW, key, 1, (byte(at), at)));
+        assert!((100..300).all(|at| held.has_converted(key, byte(at), at)));
+        assert!(!held.has_converted(key, byte(0), 0) && !held.has_converted(key, byte(298), 299));
     }
 
     #[test]
@@ -133,7 +156,7 @@ mod tests {
         held.add(NOW, (Ino(20), 8), 2);
         held.session_lost(SessionId(3));
         assert_eq!(held.session((Ino(20), 7)), None);
-        assert_eq!(held.close(1), []);
+        assert_eq!(held.close((Ino(20), 7), 1), None);
         assert_eq!(held.session((Ino(20), 8)), Some(NOW));
     }
 }

@@ -14,7 +14,7 @@ pub use roll::Roll;
 pub use tenure::Tenure;
 
 use crate::cluster::Failure;
-use crate::cluster::releases::Key;
+use crate::cluster::releases::{Key, Turn};
 use crate::mount::handles::Handle;
 use crate::mount::kernel::errno;
 use crate::mount::proc::processes;
@@ -61,6 +61,10 @@ impl Range {
         (self.ino, self.owner)
     }
 
+    fn span(&self) -> Span {
+        Span { start: self.start, end: self.end }
+    }
+
     fn is_whole(&self) -> bool {
         self.start == 0 && self.end >= LAST_BYTE
     }
@@ -104,7 +108,7 @@ impl Mount {
         }
         let session = self.cluster.session();
         let owner = Owner { session: session.unwrap_or(SessionId::NONE), owner: range.owner };
-        let span = Span { start: range.start, end: range.end };
+        let span = range.span();
         let mode = mode_of(typ).unwrap_or(LockMode::Shared);
         let Some(view) = self.cluster.tree().lock_conflict(range.ino, owner, span, mode) else {
             return reply.locked(range.start, range.end, libc::F_UNLCK, 0);
@@ -190,10 +194,19 @@ impl Mount {
 
     /// RELEASE: the last descriptor of an open file went, and with it its `flock`. Handles that
     /// need no FLUSH give back their `fcntl` locks here too. Does not wait.
-    pub fn unlock_at_release(&self, fh: u64) {
-        let keys = self.locks.holders.lock().close(fh);
-        for (session, key) in keys {
-            self.waiting.releases.release(session, key, Range::all(key).unlock(), Box::new(|| ()));
+    pub fn unlock_at_release(self: &Arc<Self>, fh: u64) {
+        let keys = self.locks.holders.lock().through(fh);
+        for (_, key) in keys {
+            let mount = Arc::clone(self);
+            let unlock = move |turn: Result<Turn, _>| {
+                let last = mount.locks.holders.lock().close(key, fh);
+                if let Some(session) = last {
+                    let all = Range::all(key).unlock();
+                    mount.waiting.releases.release(session, key, all, Box::new(|| ()));
+                }
+                turn.ok()
+            };
+            self.waiting.releases.take_turn(key, Box::new(unlock));
         }
     }
 

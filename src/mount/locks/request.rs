@@ -10,7 +10,7 @@ use crate::mount::kernel::errno;
 use crate::mount::proc::processes;
 use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
-use crate::tree::locks::{LockGrant, Owner, Span};
+use crate::tree::locks::{LockGrant, Owner};
 use crate::tree::{Command, Ino, Lock, LockMode, Reply, SessionId, Zxid};
 use fuser::{Errno, ReplyEmpty};
 use std::sync::Arc;
@@ -47,17 +47,15 @@ impl Mount {
                     Err(failure) => return reply.error(errno::of_failure(failure)),
                 };
                 let tree = mount.cluster.tree();
-                let converts = tree.has_claim(ino, Owner { session, owner }, Span { start, end });
+                let converts = tree.has_claim(ino, Owner { session, owner }, range.span());
                 let request = Request { caller, process, range, session, before: tree.zxid() };
                 drop(tree);
-                if converts {
-                    mount.locks.holders.lock().convert(
-                        session,
-                        range.key(),
-                        range.fh,
-                        request.before,
-                    );
+                let (mut holders, key) = (mount.locks.holders.lock(), range.key());
+                match converts {
+                    true => holders.convert(session, key, range.fh, (range.span(), request.before)),
+                    false => holders.extend(session, key, range.fh),
                 }
+                drop(holders);
                 let command = Command::Lock(Lock { ino, owner, start, end, mode, wait, who });
                 mount.submit(caller, Some(session), command, move |mount, answer| {
                     mount.lock_answered(request, answer, reply);
@@ -170,7 +168,7 @@ impl Mount {
     /// Its place in the queue if `waiter` names one, and its grant.
     fn take_back(&self, Request { range, session, before, .. }: Request, waiter: Option<Zxid>) {
         let (ino, key) = (range.ino, range.key());
-        let is_converted = self.locks.holders.lock().has_converted(key, before);
+        let is_converted = self.locks.holders.lock().has_converted(key, range.span(), before);
         let command = match (waiter, is_converted) {
             (Some(waiter), true) => {
                 self.cluster.tree().lowered(Command::LeaveQueue { ino, waiter })

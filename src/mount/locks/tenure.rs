@@ -7,8 +7,6 @@
 
 use crate::cluster::Status;
 use crate::mount::Mount;
-use crate::mount::handles::HandleKind;
-use crate::mount::waiting::waiters::{End, Wait};
 use crate::tree::locks::Owner;
 use crate::tree::{SessionId, Zxid};
 use fuser::{Errno, ReplyIoctl};
@@ -79,7 +77,8 @@ impl Tenure {
 #[derive(Default)]
 pub struct Jobs {
     handles: BTreeSet<u64>,
-    have_to_end: bool,
+    /// They have to end, and are waited for until then.
+    end_by: Option<Instant>,
 }
 
 impl Mount {
@@ -103,19 +102,19 @@ impl Mount {
     }
 
     fn tell_tenure(&self, fh: u64, reply: ReplyIoctl) {
-        let is_ending = self.locks.jobs.lock().have_to_end;
+        let is_ending = self.locks.jobs.lock().end_by.is_some();
         let tenure = Tenure::new(self.held_through(fh), self.cluster.status());
         reply.ioctl(0, &serde_json::to_vec(&Tenure { is_ending, ..tenure }).unwrap_or_default());
     }
 
     /// Returns when no job has a lock here any more, at once if none has; and none begins after it.
-    pub(in crate::mount) fn end_jobs(&self) {
-        let handles = {
+    /// If the kernel `has_let_go`, they know, and can give nothing back: they get their time.
+    pub(in crate::mount) fn end_jobs(&self, has_let_go: bool) {
+        let within = if has_let_go { Tenure::GONE_WITHIN } else { JOBS_END_WITHIN };
+        let (handles, deadline) = {
             let mut jobs = self.locks.jobs.lock();
-            jobs.have_to_end = true;
-            jobs.handles.clone()
+            (jobs.handles.clone(), *jobs.end_by.get_or_insert(Instant::now() + within))
         };
-        let deadline = Instant::now() + JOBS_END_WITHIN;
         while handles.iter().any(|fh| self.held_through(*fh).is_some()) {
             if Instant::now() >= deadline {
                 return log::warn!(
@@ -123,28 +122,6 @@ impl Mount {
                 );
             }
             std::thread::sleep(LOOK_EVERY);
-        }
-    }
-
-    /// The kernel has let go. After `umount -f` it has closed nothing, and the session may live on:
-    /// locks go as if all were closed, when jobs have had their time.
-    pub(in crate::mount) fn abandon_locks(&self) {
-        let waiters = &self.waiting.waiters;
-        for wait in waiters.waits() {
-            if matches!(wait, Wait::Range(..) | Wait::Ticket(_)) {
-                waiters.end(wait, End::Interrupted);
-            }
-        }
-        let jobs = self.locks.jobs.lock().handles.clone();
-        if jobs.iter().any(|fh| self.held_through(*fh).is_some()) {
-            std::thread::sleep(Tenure::GONE_WITHIN);
-        }
-        for handle in self.handles.all() {
-            self.unlock_at_release(handle.fh);
-            self.flock_released(handle.fh);
-            if matches!(handle.kind, HandleKind::Ticket) {
-                self.ticket_abandoned(&handle);
-            }
         }
     }
 

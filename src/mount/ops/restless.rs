@@ -36,17 +36,25 @@ impl Mount {
         offset: u64,
         size: usize,
     ) -> Result<Vec<u8>, Refusal> {
-        let (mut whole, tree) = (handle.read_whole.lock(), self.cluster.tree());
+        let mut whole = handle.read_whole.lock();
         if let Some((had, at)) = whole.take()
             && (offset == had.len() as u64 && at.elapsed() < MOMENT)
-            && tree.read(handle.ino, 0, had.len())? != had
+            && self.cluster.tree().read(handle.ino, 0, had.len())? != had
+            && !self.expects_news(handle, at)
         {
             return Ok(Vec::new());
         }
-        let data = tree.read(handle.ino, offset, size)?;
+        let data = self.cluster.tree().read(handle.ino, offset, size)?;
         if offset == 0 && data.len() < size {
             *whole = Some((data.clone(), Instant::now()));
         }
         Ok(data)
+    }
+
+    /// Whether a reader may know of a change since then: by a lock or `fsync`, or as its writer.
+    fn expects_news(&self, reader: &Handle, since: Instant) -> bool {
+        let is_own = |it: &Handle| (it.ino, it.opener) == (reader.ino, reader.opener);
+        self.handles.has_passed_barrier(since)
+            || self.handles.any(|it| is_own(it) && it.is_writable())
     }
 }

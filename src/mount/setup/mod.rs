@@ -16,7 +16,7 @@ use crate::mount::proc::mounts;
 use crate::mount::view::View;
 use crate::mount::waiting::interrupts;
 use crate::mount::{Mount, MountConfig, replay};
-use crate::tree::Zxid;
+use crate::tree::{Command, Zxid};
 use attach::Pinned;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use fuser::{Config, InitFlags, KernelConfig, Session, SessionACL};
@@ -51,6 +51,8 @@ pub struct MountHandle {
     notifier: Option<JoinHandle<()>>,
     /// Closed once nothing is replayed any more.
     replayer: Option<Receiver<()>>,
+    /// See [`MountHandle::settle`].
+    is_settled: bool,
 }
 
 pub(super) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<MountHandle, Error> {
@@ -130,7 +132,6 @@ fn serve(
         mounted.replay.close();
         mounted.cluster.set_mounted(false);
         let _ = tell_end.send(());
-        mounted.abandon_locks();
     };
     thread::Builder::new().name("mount-session".into()).spawn(serve)?;
     Ok(MountHandle {
@@ -140,6 +141,7 @@ fn serve(
         feed: Some(feed),
         notifier: Some(notifier),
         replayer: None,
+        is_settled: false,
     })
 }
 
@@ -238,11 +240,26 @@ impl MountHandle {
         &self.ended
     }
 
-    /// Whether it was unmounted from outside. What was aborted has ended too, and stays in its
-    /// place: it answers ENOTCONN until the daemon stops, so that nobody writes into the directory
-    /// below.
+    /// If the mount has ended, so does its session, when jobs have had their time: nobody hears
+    /// of the closes or watches the processes that its locks, tickets and entries go with. To be
+    /// called now and then by who outlives it; may wait for `op_timeout`.
+    pub fn settle(&mut self) {
+        if self.is_settled || !self.has_ended(Duration::ZERO) {
+            return;
+        }
+        self.mount.end_jobs(true);
+        let cluster = &self.mount.cluster;
+        self.is_settled = cluster.session().is_none_or(|session| {
+            let closed = cluster.submit_and_wait(session, Command::CloseSession);
+            !closed.is_err_and(|failure| failure.may_take_effect())
+        });
+    }
+
+    /// Whether it was unmounted from outside, and is settled. What was aborted has ended too, and
+    /// stays in its place: it answers ENOTCONN until the daemon stops, so that nobody writes into
+    /// the directory below.
     pub fn has_left(&self) -> bool {
-        self.has_ended(Duration::ZERO) && !mountpoint::is_dead(&self.mountpoint)
+        self.is_settled && !mountpoint::is_dead(&self.mountpoint)
     }
 
     pub fn mountpoint(&self) -> &Path {
@@ -258,7 +275,7 @@ impl MountHandle {
     /// Answers what waits and leaves the mount to die with this process: from then on it answers
     /// ENOTCONN, and nobody writes into the directory below.
     pub fn leave_dead(self) {
-        self.mount.end_jobs();
+        self.mount.end_jobs(self.has_ended(Duration::ZERO));
         self.mount.let_go_of_waiters();
         std::mem::forget(self);
     }
@@ -275,7 +292,7 @@ impl MountHandle {
 
     fn end(&mut self) {
         let Some(feed) = self.feed.take() else { return };
-        self.mount.end_jobs();
+        self.mount.end_jobs(self.has_ended(Duration::ZERO));
         self.mount.let_go_of_waiters();
         self.mount.replay.close();
         // What it works in is not free yet.

@@ -50,12 +50,6 @@ impl Mount {
         };
     }
 
-    /// Nothing more will be heard of a ticket's handle: as if its process had ended.
-    pub fn ticket_abandoned(&self, handle: &Handle) {
-        self.tickets.bereft.lock().insert(handle.fh);
-        self.ticket_released(handle);
-    }
-
     /// RELEASE of a ticket's handle. A ticket that is still empty when the process that had it open
     /// ends goes with it: nothing in it says whom else to wait for.
     pub fn ticket_released(&self, handle: &Handle) {
