@@ -1,5 +1,6 @@
 //! C: what one host sees of another.
 
+use super::support::has_linux;
 use super::support::mounted::Mounted;
 use super::{hosts, support, together};
 use std::fs::{self, File, OpenOptions};
@@ -47,7 +48,7 @@ fn c1_a_change_is_seen_everywhere_when_its_call_returns() {
 /// **C1**, for hosts that change one directory at once: what each has done is seen by the others.
 #[test]
 fn c1_holds_while_all_hosts_change_one_directory() {
-    let Some(hosts) = hosts("c1-together") else { return };
+    let Some(hosts) = hosts("c1-together").filter(|_| has_linux([6, 16])) else { return };
     let start = Instant::now();
     together(&hosts, |at, host| {
         for round in 0..40 {

@@ -1,5 +1,6 @@
 //! F: what a file's data promises.
 
+use super::support::has_linux;
 use super::support::mounted::FILE_BYTES;
 use super::support::shell::sh;
 use super::support::system::{self, Mapping, errno};
@@ -115,7 +116,7 @@ fn f3_truncating_by_name_is_not_put_off() {
 /// the truncation.
 #[test]
 fn f4_a_truncation_waits_for_the_first_write() {
-    let Some(hosts) = hosts("f4") else { return };
+    let Some(hosts) = hosts("f4").filter(|_| has_linux([6, 6])) else { return };
     let path = hosts.a.join("f");
     fs::write(&path, "0123456789").unwrap();
     let open = |path| {
@@ -210,7 +211,7 @@ fn f6_a_write_is_one_step() {
 /// cache, and `cat` gets one version of it.
 #[test]
 fn f6_what_is_replaced_all_the_time_is_read_whole() {
-    let Some(hosts) = hosts("f6-restless") else { return };
+    let Some(hosts) = hosts("f6-restless").filter(|_| has_linux([6, 6])) else { return };
     let (path, long) = (hosts.a.join("f"), "long".repeat(25));
     let read = |file: &mut File| {
         let mut buffer = [0; 8192];

@@ -41,6 +41,13 @@ pub fn has_programs(programs: &[&str]) -> bool {
     needs(&programs.join(", "), programs.iter().all(found))
 }
 
+/// Whether the kernel is this version or a later one; as [`can_mount`] if not.
+pub fn has_linux(version: [u32; 2]) -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let numbers = release.split(|it: char| !it.is_ascii_digit()).flat_map(str::parse::<u32>);
+    needs(&format!("Linux {}.{}", version[0], version[1]), numbers.ge(version))
+}
+
 fn needs(what: &str, there: bool) -> bool {
     let ci = std::env::var("CI").is_ok_and(|value| value == "true");
     assert!(there || !ci, "this test needs {what}");

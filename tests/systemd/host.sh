@@ -21,6 +21,16 @@ soon is keepfs StatusText 'web1 leads; 1 of 1 replicas in touch'
 mkdir /srv/keep/app
 echo one > /srv/keep/app/f
 
+: on this kernel too, a write is later than a store before it
+python3 -c 'import mmap, os
+path = "/srv/keep/mapped"
+open(path, "w").write("old")
+pages = mmap.mmap(os.open(path, os.O_RDWR), 3)
+pages[:] = b"map"
+os.write(os.open(path, os.O_WRONLY), b"new")
+pages.flush()'
+says /srv/keep/mapped new
+
 : fstab, by the daemon of this host and without a vote, at once and on demand
 token=$(keepfs token --role mount --uses 2)
 cat > /etc/fstab <<END

@@ -7,6 +7,7 @@ use crate::mount::{Caller, Mount, answer_empty};
 use crate::tree::{AllocateHow, Command, Ino, Place, Reply, SessionId, Write};
 use fuser::{Errno, ReplyEmpty, ReplyWrite, WriteFlags};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// What WRITE brings.
 pub struct Writing<'a> {
@@ -50,6 +51,22 @@ impl Mount {
             }
             HandleKind::File if handle.strategy.is_some() => {
                 self.write_strategy(caller, handle, &writing, reply);
+            }
+            // An older kernel would write earlier stores back later, over this.
+            HandleKind::File
+                if !self.link.maps_direct_files.load(Ordering::Relaxed)
+                    && handle.direct
+                    && self.memory.mapped.is_mapped(ino) =>
+            {
+                let Writing { offset, write_flags, flags, .. } = writing;
+                let data = writing.data.to_vec();
+                self.take_pages_back(caller, ino, move |mount, back| match back {
+                    Ok(()) => {
+                        let writing = Writing { offset, data: &data, write_flags, flags };
+                        mount.write_file(caller, ino, handle, writing, reply);
+                    }
+                    Err(failure) => reply.error(errno::of_failure(failure)),
+                });
             }
             HandleKind::File | HandleKind::Ticket => {
                 self.write_file(caller, ino, handle, writing, reply);
