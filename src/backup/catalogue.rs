@@ -83,6 +83,17 @@ pub trait Catalogue: Access + Send + Sync {
     fn forget_pruned(&self, host: &str, before: Timestamp) -> Result<(), Error>;
 }
 
+/// A host's snapshots whose manifests can be read, each read when it is asked for.
+pub fn newest_first<'a>(
+    catalogue: &'a dyn Catalogue,
+    host: &'a str,
+) -> Result<impl Iterator<Item = (String, Manifest)> + 'a, Error> {
+    Ok(catalogue.snapshots(host)?.into_iter().rev().filter_map(move |name| {
+        let manifest = Manifest::from_json(&catalogue.manifest(host, &name).ok()?).ok()?;
+        Some((name, manifest))
+    }))
+}
+
 /// A snapshot for the log.
 pub struct Recorded {
     pub name: String,

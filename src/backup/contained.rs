@@ -3,8 +3,7 @@
 
 use super::credentials::{Credentials, KeyFile};
 use super::engine::{
-    Archived, ArchivedFiles, Browsed, Covered, Engine, Follower, Foreign, Label, Leaner, Selection,
-    Stored,
+    Archived, ArchivedFiles, Browsed, Engine, Follower, Foreign, Label, Leaner, Selection, Stored,
 };
 use super::entry::Found;
 use super::files::{FileId, FileKind};
@@ -98,7 +97,7 @@ impl Engine for Contained {
         repository: &Arc<Repository>,
         snapshots: &[FileId],
         without: &BTreeSet<FileId>,
-    ) -> Result<Option<Covered>, Error> {
+    ) -> Result<Option<BTreeSet<FileId>>, Error> {
         contained(|| self.0.covers(repository, snapshots, without))
     }
 

@@ -68,6 +68,8 @@ pub struct Archived {
 pub struct Selection {
     /// Absolute, in order, none below another.
     pub roots: Vec<PathBuf>,
+    /// These, and paths below them that are missed unless the walk comes by.
+    pub named: Vec<PathBuf>,
     /// Patterns as in `.gitignore`, relative to each root.
     pub exclude: Vec<String>,
     /// A snapshot of the same roots: files that look as they did then are not read. `None`: every
@@ -108,15 +110,6 @@ pub struct Leaner {
     /// The packs that nobody needs, less what was copied of them.
     pub goes: Packs,
     pub stays: Packs,
-}
-
-/// The packs of a repository once some of its indexes are gone.
-#[derive(Debug)]
-pub struct Covered {
-    /// Those that the others name.
-    pub stays: BTreeSet<FileId>,
-    /// Those that only the ones named that are gone.
-    pub goes: BTreeSet<FileId>,
 }
 
 /// A repository format. Calls block, use several threads, and hold a few packs in memory.
@@ -209,14 +202,14 @@ pub trait Engine: Send + Sync {
         Err(Error::Backup("this format gives no space back".into()))
     }
 
-    /// What there would be without these indexes; `None` if `snapshots` could not be read so well
+    /// The packs that would go with these indexes; `None` if `snapshots` could not be read so well
     /// then, by the files that are here.
     fn covers(
         &self,
         _repository: &Arc<Repository>,
         _snapshots: &[FileId],
         _without: &BTreeSet<FileId>,
-    ) -> Result<Option<Covered>, Error> {
+    ) -> Result<Option<BTreeSet<FileId>>, Error> {
         Err(Error::Backup("this format gives no space back".into()))
     }
 

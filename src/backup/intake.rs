@@ -70,7 +70,10 @@ pub struct Sink {
 
 impl StreamSink for Sink {
     fn write(&mut self, offset: u64, data: Vec<u8>, done: StreamDone<u32>) {
-        let _ = self.steps.send(Step::Write { offset, data, done: Owed(Some(done)) });
+        if let Err(unsent) = self.steps.send(Step::Write { offset, data, done: Owed(Some(done)) }) {
+            // Not on this thread: its caller holds what the answer needs.
+            let _ = super::spawn("backup refuse", move || drop(unsent));
+        }
     }
 
     fn doubt(&mut self, why: &str) {

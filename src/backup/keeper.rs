@@ -35,7 +35,7 @@ pub struct Keeper {
     context: Arc<Context>,
     /// The (host, snapshot) that were found whole, and the snapshots' files.
     kept: BTreeMap<(String, String), FileId>,
-    /// When each repository was last compared with the peers'.
+    /// When each repository is compared with the peers' again.
     compared: BTreeMap<FileId, Instant>,
     /// What went wrong in the last round, so that the log hears of it once.
     troubles: BTreeSet<String>,
@@ -173,16 +173,20 @@ impl Keeper {
         }
         let mut outcome = laid_out.and(mended.problem.map_or(Ok(()), Err));
         let compared = self.compared.get(&repository.id());
-        let mut gathered = !stays || compared.is_none_or(|at| at.elapsed() > COMPARE_EVERY);
+        let mut gathered = !stays || compared.is_none_or(|at| *at < Instant::now());
         let names = context.catalogue.snapshots(host)?;
         // The files of a first snapshot are on their way here: to fetch them brings them twice.
         if gathered && stays && !names.is_empty() {
-            outcome = outcome.and(self.gather(repository, None));
-            self.compared.insert(repository.id(), Instant::now());
+            let compared = self.gather(repository, None);
+            let soon = context.config.catch_up * PAUSE_MAX;
+            let pause = if compared.is_ok() { COMPARE_EVERY } else { soon };
+            self.compared.insert(repository.id(), Instant::now() + pause);
+            outcome = outcome.and(compared);
         }
         if !stays {
             self.count(host, repository, &names)?;
         }
+        let kept = self.kept.len();
         // One that cannot be kept now must not keep the others waiting.
         for name in names.into_iter().filter(|_| stays) {
             if context.is_stopping() {
@@ -196,6 +200,9 @@ impl Keeper {
                 Ok(snapshot) => drop(self.kept.insert(key, snapshot)),
                 Err(error) => outcome = outcome.and(Err(error)),
             }
+        }
+        if self.kept.len() > kept {
+            look.missing = repository.store.missing(&[FileKind::Pack, FileKind::Index]).len();
         }
         forget_old_pending(repository)?;
         outcome.and(self.take_over(host, repository)).and(self.write_beside(host, repository))
@@ -271,6 +278,11 @@ impl Keeper {
                 repository.fetch(file.kind, file.id)?;
             }
             log::info!("backup of {host}: snapshot {} is here now", snapshot.short());
+        }
+        // From then on the ledger misses each pack that these name.
+        let indexes = manifest.files.iter().filter(|file| file.kind == FileKind::Index);
+        for index in indexes.filter(|it| repository.key().is_ok() && !condemned.contains(&it.id)) {
+            self.context.engine.packs(repository, index.id)?;
         }
         repository.store.promote(snapshot)?;
         if manifest.state == State::Pending {

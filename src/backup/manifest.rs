@@ -1,6 +1,7 @@
 //! The manifest of a snapshot: the content of the znode `/backup/node/NAME/snapshots/SNAPSHOT`.
 
 use super::files::{FileId, RepositoryFile};
+use super::strategy::{RESTIC, STREAM, Task};
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 
@@ -264,6 +265,24 @@ impl Manifest {
     /// Whether it is of a stream, not of paths.
     pub fn is_stream(&self) -> bool {
         self.run.is_none()
+    }
+
+    /// What it is one of, which take each other's place: as [`Task::id`] has it, or `stream`.
+    pub fn series(&self) -> String {
+        match (&self.run, &self.strategy) {
+            (Some(run), _) => format!("{} {}", run.strategy, run.paths.join(" ")),
+            (None, Some(strategy)) => strategy.clone(),
+            (None, None) => STREAM.to_owned(),
+        }
+    }
+
+    /// Whether this task has made it, or looks after it for others who have.
+    pub fn is_of(&self, task: &Task) -> bool {
+        match (task.is_of_streams(), &*task.name) {
+            (false, _) => self.series() == task.id(),
+            (true, RESTIC) => self.run.as_ref().is_some_and(|run| run.strategy == RESTIC),
+            (true, _) => self.series() == STREAM,
+        }
     }
 
     /// Whether a restore of all of it gives its stream, and not a directory.

@@ -94,7 +94,7 @@ use peers::{Peers, Replicas};
 use repository::Repositories;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -136,6 +136,9 @@ impl Default for BackupConfig {
     }
 }
 
+/// Hears of each stream of which no snapshot comes: its host, and why.
+type OnAbort = dyn Fn(&str, &str) + Send + Sync;
+
 /// What all parts of backup share.
 pub(crate) struct Context {
     catalogue: Arc<dyn Catalogue>,
@@ -150,6 +153,7 @@ pub(crate) struct Context {
     active: Mutex<BTreeSet<String>>,
     /// The replicas that were away for the grace.
     lost: Mutex<BTreeSet<String>>,
+    aborted: OnceLock<Box<OnAbort>>,
     /// Disconnected once backup stops.
     stopping: Receiver<()>,
 }
@@ -230,6 +234,7 @@ impl Backup {
             config,
             active: Mutex::default(),
             lost: Mutex::default(),
+            aborted: OnceLock::new(),
             stopping,
         });
         let keeper = keeper::Keeper::new(context.clone(), root);
@@ -278,13 +283,13 @@ impl Backup {
         prune::prune(&self.context, node, &rules, true)
     }
 
-    /// Reads back what is meant, once it is called; see [`verify::verify`].
+    /// Reads back what is meant, once it is called; see [`verify::verify_each`].
     pub fn verifier(
         &self,
         target: restore::Target,
     ) -> impl FnOnce(&tally::Tally) -> Result<verify::Report, Error> + Send + use<> {
         let context = self.context.clone();
-        move |tally| verify::verify(&context, &target, &verify::Wanted::default(), tally)
+        move |tally| verify::verify_each(&context, &target, tally)
     }
 
     /// Whether a node's backups are for its own host alone to read (`key = host`).

@@ -11,13 +11,17 @@
 //! anything.
 
 use super::Context;
+use super::catalogue::newest_first;
 use super::engine::{Follower, Leaner};
 use super::files::{FileId, FileKind, RepositoryFile};
 use super::manifest::{Manifest, Note, Pruned, timestamp};
 use super::replicate::{Queue, Replication};
 use super::repository::Repository;
+use super::restore::Target;
 use super::retention::{Plan, candidates};
 use super::strategy::Task;
+use super::tally::Tally;
+use super::verify::{Wanted, verify};
 use crate::error::Error;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +52,7 @@ pub fn prune(
     rules: &[Task],
     slims: bool,
 ) -> Result<Outcome, Error> {
+    find_readable(context, node)?;
     let plan = Plan::new(rules, candidates(&*context.catalogue, node)?);
     let now = context.catalogue.now()?;
     let mut outcome = Outcome::default();
@@ -58,6 +63,24 @@ pub fn prune(
         tidy(context, node, now)?;
     }
     Ok(outcome)
+}
+
+/// While files are missing, a manifest's word is not enough for others to go: of each series the
+/// newest complete snapshots are read back, and so found bad, until one can be read.
+fn find_readable(context: &Context, node: &str) -> Result<(), Error> {
+    let repository = context.repositories.of_host(node, &*context.catalogue)?;
+    if repository.is_none_or(|it| it.store.missing(&[FileKind::Pack, FileKind::Index]).is_empty()) {
+        return Ok(());
+    }
+    let mut readable = BTreeSet::new();
+    for (name, manifest) in newest_first(&*context.catalogue, node)? {
+        if manifest.is_complete() && !readable.contains(&manifest.series()) {
+            let whole = Target::whole(node, &name);
+            let report = verify(context, &whole, &Wanted::default(), &Tally::default())?;
+            readable.extend(report.lost.is_empty().then(|| manifest.series()));
+        }
+    }
+    Ok(())
 }
 
 /// Whether files are lost that perhaps nobody needs any more.
@@ -120,14 +143,7 @@ fn expire(context: &Context, node: &str, now: Timestamp) -> Result<usize, Error>
 
 /// Those that can be read, by their snapshots' names.
 fn manifests(context: &Context, node: &str) -> Result<BTreeMap<String, Manifest>, Error> {
-    let mut found = BTreeMap::new();
-    for name in context.catalogue.snapshots(node)? {
-        let manifest = context.catalogue.manifest(node, &name);
-        if let Ok(manifest) = manifest.and_then(|json| Manifest::from_json(&json)) {
-            found.insert(name, manifest);
-        }
-    }
-    Ok(found)
+    Ok(newest_first(&*context.catalogue, node)?.collect())
 }
 
 /// Without a time, it is only looked how much goes.

@@ -22,7 +22,7 @@ use super::replicate::{Copy, Queue, Replication};
 use super::repository::Repository;
 use super::run;
 use super::strategy::Form;
-use crate::cluster::streams::Kept;
+use crate::cluster::streams::{Kept, UNUSED};
 use crate::error::Error;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use jiff::Timestamp;
@@ -90,6 +90,14 @@ impl Stream {
             }
             Err(error) => {
                 log::error!("backup of {}: no snapshot came of it: {error}", self.host);
+                let why = witness.lock().flaw.take().unwrap_or_else(|| run::sentence(&error));
+                // The run of a command tells of it by itself.
+                if let Some(tell) = context.aborted.get()
+                    && why != UNUSED
+                    && !matches!(self.origin, Origin::Command(_))
+                {
+                    tell(&self.host, &why);
+                }
                 let end = witness.lock().end.take();
                 match end {
                     Some(End::Finished(done)) => done.refuse(error.errno()),
@@ -175,15 +183,20 @@ impl Stream {
         let peers = &self.context.peers;
         let holder = |replica, Receipt { at, verified }| Holder { replica, at, verified };
         let mut holders = vec![holder(peers.me().name, mine)];
-        let mut missing = Vec::new();
+        let (mut missing, mut is_full) = (Vec::new(), true);
         for Copy { peer, receipt } in copies {
             match receipt {
                 Ok(receipt) => holders.push(holder(peer.name, receipt)),
                 Err(error) => {
                     log::warn!("backup of {}: {} has no copy yet: {error}", self.host, peer.name);
                     missing.push(peer.name);
+                    is_full &= error.errno() == libc::ENOSPC;
                 }
             }
+        }
+        if holders.len() < enough && is_full && !missing.is_empty() {
+            let source = io::Error::from_raw_os_error(libc::ENOSPC);
+            return Err(Error::file("copy a backup to", missing.join(", "))(source));
         }
         if holders.len() < enough {
             let source = io::Error::from_raw_os_error(libc::ENOTCONN);
@@ -244,9 +257,7 @@ impl Stream {
         let last = catalogue.latest(&self.host).ok()??;
         let json = catalogue.manifest(&self.host, &last).ok()?;
         let before = Manifest::from_json(&json).ok().filter(Manifest::is_whole)?.bytes;
-        let (size_text, before_text) = (run::bytes(size), run::bytes(before));
-        (size < before / 2)
-            .then(|| format!("{size_text} are less than half of the {before_text} that {last} has"))
+        run::shrunk(size, before, &last)
     }
 
     /// Puts the manifest in the log; the name it has there.

@@ -15,13 +15,14 @@
 //! and a snapshot that came since it was looked stops it.
 
 use super::Context;
+use super::catalogue::newest_first;
 use super::credentials::KeyOf;
-use super::engine::Covered;
 use super::files::{FileId, FileKind};
 use super::manifest::Manifest;
 use super::prune::is_named;
 use super::repository::Repository;
 use crate::error::Error;
+use crate::room;
 use crossbeam_channel::RecvTimeoutError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,6 +34,9 @@ const LOOKS: u32 = 500;
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// A pack that no index names is of a stream that is being written, unless it is older than this.
 pub const UNNAMED: Duration = Duration::from_secs(24 * 3600);
+/// The same on a disk that has no room for so many more bytes.
+const UNNAMED_IF_FULL: Duration = Duration::from_secs(600);
+const SCARCE: u64 = 64 << 20;
 
 pub struct Sweeper {
     context: Arc<Context>,
@@ -77,9 +81,15 @@ impl Sweeper {
     }
 
     fn sweep(&self, host: &str) -> Result<(), Error> {
-        let Context { catalogue, repositories, config, .. } = &*self.context;
+        let Context { catalogue, repositories, .. } = &*self.context;
         let Some(repository) = repositories.of_host(host, &**catalogue)? else { return Ok(()) };
-        let Unwanted { snapshots, soon, indexes, keys } = self.unwanted(host, &repository)?;
+        let tidied = self.remove_unnamed(host, &repository);
+        self.remove_unwanted(host, &repository).and(tidied)
+    }
+
+    fn remove_unwanted(&self, host: &str, repository: &Repository) -> Result<(), Error> {
+        let Context { catalogue, repositories, config, .. } = &*self.context;
+        let Unwanted { snapshots, soon, indexes, keys } = self.unwanted(host, repository)?;
         let all = snapshots.iter().chain(&soon).chain(&indexes).chain(&keys).copied().collect();
         let due = repository.store.going().due(&all, config.grace);
         if [&snapshots, &indexes, &keys].iter().all(|some| due.is_disjoint(some)) {
@@ -131,11 +141,7 @@ impl Sweeper {
     }
 
     fn has_complete(&self, host: &str) -> Result<bool, Error> {
-        let catalogue = &self.context.catalogue;
-        let manifest =
-            |name: &String| Manifest::from_json(&catalogue.manifest(host, name).ok()?).ok();
-        let names = catalogue.snapshots(host)?;
-        Ok(names.iter().filter_map(manifest).any(|manifest| manifest.is_complete()))
+        Ok(newest_first(&*self.context.catalogue, host)?.any(|(_, it)| it.is_complete()))
     }
 
     /// Removes indexes, and the packs that nothing else names.
@@ -146,8 +152,8 @@ impl Sweeper {
         indexes: &BTreeSet<FileId>,
     ) -> Result<(), Error> {
         let seen = snapshots(repository)?;
-        let covered = self.context.engine.covers(repository, &seen, indexes)?;
-        let Some(covered) = covered else {
+        let packs = self.context.engine.covers(repository, &seen, indexes)?;
+        let Some(packs) = packs else {
             // It can still be had back, or was, and the next prune sees to that.
             log::debug!("backup of {host}: a snapshot needs what is to go");
             return Ok(());
@@ -156,10 +162,10 @@ impl Sweeper {
         if !self.context.active.lock().insert(host.to_owned()) {
             return Ok(());
         }
-        let removed = self.remove_now(repository, &seen, indexes, &covered);
+        let removed = self.remove_now(repository, &seen, indexes, &packs);
         self.context.active.lock().remove(host);
         if removed? {
-            log::info!("backup of {host}: removed {} packs that nobody needs", covered.goes.len());
+            log::info!("backup of {host}: removed {} packs that nobody needs", packs.len());
         }
         Ok(())
     }
@@ -170,7 +176,7 @@ impl Sweeper {
         repository: &Repository,
         seen: &[FileId],
         indexes: &BTreeSet<FileId>,
-        covered: &Covered,
+        packs: &BTreeSet<FileId>,
     ) -> Result<bool, Error> {
         let store = &repository.store;
         let _alone = store.going().receipts.write();
@@ -179,24 +185,54 @@ impl Sweeper {
         }
         // An index names nothing that is not there.
         indexes.iter().try_for_each(|index| store.remove(FileKind::Index, *index))?;
-        covered.goes.iter().try_for_each(|pack| store.remove(FileKind::Pack, *pack))?;
-        self.remove_unnamed(repository, &covered.stays)?;
+        packs.iter().try_for_each(|pack| store.remove(FileKind::Pack, *pack))?;
         Ok(true)
     }
 
-    /// What streams left behind that were broken off.
-    fn remove_unnamed(
-        &self,
-        repository: &Repository,
-        named: &BTreeSet<FileId>,
-    ) -> Result<(), Error> {
-        let (store, old) = (&repository.store, UNNAMED.max(self.context.config.grace));
-        for pack in store.list(FileKind::Pack)? {
-            if !named.contains(&pack.id) && store.age(pack.kind, pack.id)? > old {
-                store.remove(pack.kind, pack.id)?;
+    /// What streams left behind that were broken off. One that goes on after all gives it again.
+    fn remove_unnamed(&self, host: &str, repository: &Repository) -> Result<(), Error> {
+        let (Context { engine, config, .. }, store) = (&*self.context, &repository.store);
+        if repository.key().is_err() || store.is_bare() || self.context.active.lock().contains(host)
+        {
+            return Ok(());
+        }
+        let is_full = room::check(store.root(), SCARCE).is_err();
+        let old = if is_full { UNNAMED_IF_FULL } else { UNNAMED.max(config.grace) };
+        let mut unnamed: BTreeSet<_> = store.list(FileKind::Pack)?.iter().map(|it| it.id).collect();
+        unnamed.retain(|pack| store.age(FileKind::Pack, *pack).is_ok_and(|age| age > old));
+        let indexes = store.indexes()?;
+        for index in &indexes {
+            if !unnamed.is_empty() {
+                engine.packs(repository, *index)?.iter().for_each(|pack| _ = unnamed.remove(pack));
             }
         }
+        if unnamed.is_empty() || !self.has_indexes(host, repository, &indexes)? {
+            return Ok(());
+        }
+        let _alone = store.going().receipts.write();
+        if store.indexes()? == indexes {
+            log::info!("backup of {host}: removing {} packs of broken streams", unnamed.len());
+            unnamed.into_iter().try_for_each(|pack| store.remove(FileKind::Pack, pack))?;
+        }
         Ok(())
+    }
+
+    /// Whether these are all that the log and the ledger know of: another one may name any pack.
+    fn has_indexes(
+        &self,
+        host: &str,
+        repository: &Repository,
+        here: &BTreeSet<FileId>,
+    ) -> Result<bool, Error> {
+        let (catalogue, store) = (&*self.context.catalogue, &repository.store);
+        catalogue.now()?;
+        let mut files = newest_first(catalogue, host)?
+            .flat_map(|(_, manifest)| manifest.files)
+            .chain(catalogue.pruned(host)?.into_iter().flat_map(|pruned| pruned.indexes))
+            .filter(|file| file.kind == FileKind::Index);
+        let condemned = store.going().condemned();
+        Ok(files.all(|index| here.contains(&index.id) || condemned.contains(&index.id))
+            && store.missing(&[FileKind::Index]).is_empty())
     }
 }
 

@@ -21,6 +21,9 @@ use std::path::PathBuf;
 pub struct Report {
     /// Under the node's `snapshots/`.
     pub snapshot: String,
+    /// Those of the node's other series that were read before it, and are counted too.
+    #[serde(default)]
+    pub others: Vec<String>,
     /// Files, directories and others.
     pub entries: u64,
     /// That were read.
@@ -49,6 +52,23 @@ impl Report {
     /// Why not all is well, if so.
     pub fn problem(&self) -> Option<String> {
         self.lost.first().map(|first| format!("not all of it can be read: {first}"))
+    }
+}
+
+/// [`verify`] of each series that `target` means, up to the first of which something is lost.
+pub(super) fn verify_each(
+    context: &Context,
+    target: &Target,
+    tally: &Tally,
+) -> Result<Report, Error> {
+    let (mut left, mut others) = (target.choose_each(&*context.catalogue)?, Vec::new());
+    loop {
+        let one = Target { snapshot: left.pop().map(|(name, _)| name), ..target.clone() };
+        let report = verify(context, &one, &Wanted::default(), tally)?;
+        if left.is_empty() || !report.lost.is_empty() {
+            return Ok(Report { others, ..report });
+        }
+        others.push(report.snapshot);
     }
 }
 
@@ -85,6 +105,7 @@ pub(super) fn verify(
     }
     let mut report = Report {
         snapshot: opened.snapshot,
+        others: Vec::new(),
         entries: tally.entries(),
         bytes: tally.read(),
         state: opened.manifest.state,
@@ -103,7 +124,8 @@ pub(super) fn verify(
         let manifest = context.catalogue.amend(&target.node, &report.snapshot, &note)?;
         (report.state, report.reason) = (manifest.state, manifest.reason);
     }
-    match complaint {
+    let unchecked = wanted.check.is_some() && !is_stream;
+    match complaint.or(unchecked.then(|| "`check` reads a stream, and these are files".into())) {
         Some(complaint) if report.lost.is_empty() => Err(Error::Backup(complaint)),
         _ => Ok(report),
     }
@@ -128,7 +150,7 @@ fn read(
             }
             Frame::Data(data) => {
                 digest.update(data);
-                check.iter_mut().for_each(|check| check.read(data));
+                check.iter_mut().for_each(|check| check.read(data, tally));
                 tally.has_read(data.len() as u64);
             }
             Frame::Lost { why, .. } => tally.missed(&path, why),
@@ -138,7 +160,8 @@ fn read(
     });
     tally.go_on()?;
     told.map_err(Error::file("read", &opened.snapshot))?;
-    Ok((FileId(digest.finalize().into()), check.and_then(Check::end)))
+    let complaint = check.map(|check| check.end(tally)).transpose()?;
+    Ok((FileId(digest.finalize().into()), complaint.flatten()))
 }
 
 /// Nobody can say that something is lost while a peer is silent.

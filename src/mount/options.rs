@@ -181,6 +181,8 @@ mod tests {
         let expected = Options {
             read_only: true,
             no_exec: true,
+            direct_io: false,
+            trigger: None,
             no_inotify: false,
             allow_other: Some(true),
             uid: Some(0),

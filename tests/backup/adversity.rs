@@ -15,6 +15,7 @@ fn a_peer_that_lies() {
     let content = bytes(80, 20 << 20);
     world.write(0, &content).unwrap();
     assert_eq!(world.manifests()[0].holders.len(), 3, "it is believed");
+    world.laid_out(2);
     // What is missing elsewhere is asked of it, too.
     for pack in world.files(2, "data") {
         std::fs::remove_file(pack).unwrap();

@@ -15,6 +15,7 @@ fn with_own_key(content: &[u8]) -> World {
     let world = World::new();
     world.catalogue.own_keys.store(true, Ordering::Relaxed);
     world.write(0, content).unwrap();
+    world.settle();
     world
 }
 

@@ -36,6 +36,7 @@ fn a_stream_is_on_every_replica_when_close_returns() {
     assert_eq!(holders, ["a", "b", "c"]);
     for replica in 0..3 {
         assert_eq!(world.read(replica).unwrap(), content, "read at {replica}");
+        world.laid_out(replica);
         assert_eq!(world.files(replica, "data").len() as u64, manifest.packs.count);
     }
     assert!(world.replicas[0].backup.metrics().contains("streams_stored_total 1\n"));
@@ -109,6 +110,7 @@ fn first_writers_on_two_hosts_make_one_repository() {
     let manifests = world.manifests();
     assert_eq!(manifests.len(), 2);
     assert_eq!(manifests[0].repository, manifests[1].repository);
+    world.settle();
     let configs = [0, 1, 2].map(|number| std::fs::read(world.repository(number).join("config")));
     let configs = configs.map(Result::unwrap);
     assert!(configs[0] == configs[1] && configs[1] == configs[2]);
@@ -123,6 +125,7 @@ fn reading_heals_what_is_missing_or_damaged_here() {
     let world = World::new();
     let content = bytes(3, 80 << 20);
     world.write(0, &content).unwrap();
+    world.settle();
     let mut packs = world.files(2, "data");
     // The small ones hold trees, one of them of the first pass: reading does not need that.
     packs.retain(|path| path.metadata().unwrap().len() > 1 << 20);
@@ -153,6 +156,9 @@ fn damage_that_nobody_can_heal_is_an_error_and_never_other_bytes() {
     let world = World::new();
     let content = bytes(7, 20 << 20);
     world.write(0, &content).unwrap();
+    world.settle();
+    // So that none is healed by one whose turn comes later.
+    world.network.down.lock().unwrap().extend(["a", "b", "c"]);
     for replica in 0..3 {
         for pack in world.files(replica, "data") {
             let mut damaged = std::fs::read(&pack).unwrap();
@@ -160,6 +166,7 @@ fn damage_that_nobody_can_heal_is_an_error_and_never_other_bytes() {
             std::fs::write(&pack, &damaged).unwrap();
         }
     }
+    world.network.down.lock().unwrap().clear();
     assert_eq!(world.read(1).unwrap_err().raw_os_error(), Some(libc::EIO));
 }
 

@@ -28,6 +28,7 @@ fn size(world: &World, replica: usize) -> u64 {
 
 /// Prunes until nothing is left to do, as the runs of later days would.
 fn prune(world: &World, replica: usize, rules: &[u8]) {
+    world.settle();
     eventually("all that goes has gone", || {
         let outcome = world.replicas[replica].backup.prune("web1", rules).unwrap();
         let leaner = outcome.leaner.unwrap();
@@ -37,6 +38,7 @@ fn prune(world: &World, replica: usize, rules: &[u8]) {
 
 /// Each replica alone gives `content`, and stock restic finds nothing wrong there.
 fn all_is_well(world: &World, content: &[u8]) {
+    world.settle();
     let names = ["a", "b", "c"];
     for replica in 0..3 {
         let others = names.iter().filter(|name| **name != names[replica]);
@@ -139,6 +141,7 @@ fn a_wrong_date_lets_nothing_go() {
     }
     // One that goes is gone for the cluster after a year, but no replica has seen a week pass.
     world.write(0, &content(2)).unwrap();
+    world.settle();
     world.replicas[0].backup.prune("web1", ONE).unwrap();
     *world.catalogue.ahead.lock().unwrap() = 120 * WEEK;
     assert_eq!(world.replicas[0].backup.prune("web1", ONE).unwrap().gone, 1);
@@ -198,6 +201,7 @@ fn prunes_that_break_off_or_meet_are_made_good_by_the_next() {
     for number in 1..4 {
         world.write(0, &content(number)).unwrap();
     }
+    world.settle();
     // The new indexes are there, and the log never hears of them.
     let never = Error::Backup("killed".into());
     *world.catalogue.refuse.lock().unwrap() = Some(NotRecorded::Never(never));
@@ -241,6 +245,64 @@ fn what_is_lost_is_no_loss_once_no_snapshot_needs_it() {
     world.replicas[0].backup.prune("web1", ONE).unwrap();
     (0..3).for_each(|replica| eventually("it is none any more", || !lost(replica)));
     assert!(world.read(1).unwrap() == content(2));
+}
+
+/// B19
+#[test]
+fn what_cannot_be_read_lets_no_older_one_go() {
+    let world = World::with_grace(AT_ONCE);
+    world.write(0, b"older").unwrap();
+    world.write(0, &content(1)).unwrap();
+    world.settle();
+    world.network.down.lock().unwrap().extend(["a", "b", "c"]);
+    (0..3).for_each(|replica| lose_large_packs(&world, replica));
+    world.network.down.lock().unwrap().clear();
+    assert_eq!(world.replicas[0].backup.prune("web1", ONE).unwrap().going, 0);
+    let complete: Vec<_> = world.manifests().iter().map(|it| it.is_complete()).collect();
+    assert_eq!(complete, [true, false]);
+}
+
+fn lose_large_packs(world: &World, replica: usize) {
+    for pack in world.files(replica, "data") {
+        if pack.metadata().unwrap().len() > 64 << 10 {
+            std::fs::remove_file(pack).unwrap();
+        }
+    }
+}
+
+/// B9
+#[test]
+fn who_copies_from_a_damaged_peer_knows_what_it_lacks() {
+    let world = World::new();
+    world.network.down.lock().unwrap().insert("b");
+    world.write(0, &content(1)).unwrap();
+    world.network.down.lock().unwrap().insert("c");
+    lose_large_packs(&world, 0);
+    world.network.down.lock().unwrap().remove("b");
+    eventually("b misses packs", || {
+        !world.replicas[1].backup.metrics().contains("keepfs_backup_missing_files 0\n")
+    });
+    world.network.down.lock().unwrap().clear();
+    eventually("b has them", || size(&world, 1) > 6 << 20);
+}
+
+/// B20
+#[test]
+fn what_a_broken_stream_left_goes_without_a_prune() {
+    let world = World::with_grace(AT_ONCE);
+    world.write(0, &content(1)).unwrap();
+    world.settle();
+    let before = size(&world, 1);
+    let mut sink = world.replicas[0].backup.begin("web1").unwrap();
+    put(&mut *sink, 0, &bytes(9, 64 << 20)).unwrap();
+    eventually("some is copied", || size(&world, 1) > before);
+    sink.abort("a test");
+    eventually("it has gone", || {
+        let packs = world.files(1, "data").into_iter().flat_map(std::fs::File::open);
+        packs.for_each(|pack| pack.set_modified(std::time::UNIX_EPOCH).unwrap());
+        size(&world, 1) == before
+    });
+    all_is_well(&world, &content(1));
 }
 
 /// A filesystem of its own, which goes with the test.

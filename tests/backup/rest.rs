@@ -200,6 +200,7 @@ fn restic_relies_on_nothing_that_is_lost() {
     let files = files();
     let path = files.path().to_str().unwrap();
     let Some(_) = succeeds(&login, &["backup", path]) else { return };
+    world.settle();
     let packs = world.files(0, "data").len();
     // None gets them back from one that still has them.
     world.network.down.lock().unwrap().extend(["a", "b", "c"]);

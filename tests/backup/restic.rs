@@ -39,6 +39,7 @@ fn stock_restic_lists_checks_dumps_and_restores() {
     let mut sink = world.replicas[0].backup.begin("web1").unwrap();
     crate::world::put(&mut *sink, 0, &bytes(22, 20 << 20)).unwrap();
     sink.abort("a test");
+    world.settle();
 
     for replica in 0..3 {
         let Some(listed) = restic(&world, replica, &["snapshots", "--json"]) else { return };

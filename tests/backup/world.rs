@@ -88,7 +88,9 @@ impl World {
         let me = self.network.peer(number);
         let wire = Wire { me: me.clone(), network: self.network.clone() };
         let config = BackupConfig {
-            catch_up: Duration::from_millis(50),
+            catch_up: Duration::from_millis(
+                std::env::var("KEEPFS_TEST_KEEPER_MS").map_or(50, |it| it.parse().unwrap()),
+            ),
             straggler: Duration::from_secs(4),
             grace: self.grace,
             ..BackupConfig::default()
@@ -113,6 +115,16 @@ impl World {
     pub fn laid_out(&self, number: usize) -> PathBuf {
         eventually("the repository has its name", || self.repository(number).exists());
         self.repository(number).canonicalize().unwrap()
+    }
+
+    /// Waits for every replica's keeper: the repository is laid out, and what is recorded counts. A
+    /// snapshot whose manifest goes before that is taken for a failed writer's, and stays a day.
+    pub fn settle(&self) {
+        let recorded: Vec<_> = self.manifests().iter().map(|it| it.snapshot.to_string()).collect();
+        for number in 0..self.replicas.len() {
+            let pending = self.laid_out(number).join("pending");
+            eventually("all counts", || recorded.iter().all(|id| !pending.join(id).exists()));
+        }
     }
 
     /// The names in one of the repository's directories; packs by `data`.

@@ -4,6 +4,7 @@ mod afar;
 mod around;
 mod bucket;
 mod delivered;
+mod honest;
 mod ordeals;
 #[path = "../support/mod.rs"]
 mod support;

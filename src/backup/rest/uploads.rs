@@ -9,6 +9,7 @@ use crate::backup::manifest::{Kind, Run};
 use crate::backup::prune::is_named;
 use crate::backup::repository::Repository;
 use crate::backup::run::Recording;
+use crate::backup::strategy::RESTIC;
 use crate::error::Error;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -17,8 +18,6 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The strategy that these snapshots are of.
-const STRATEGY: &str = "restic";
 /// Who gives nothing for so long has given up; what he gave stays for the next time.
 const IDLE: Duration = Duration::from_secs(3600);
 /// The largest pack, bytes: restic makes them of up to 128 MiB, and one blob.
@@ -163,7 +162,7 @@ impl Uploads {
 fn record(node: &str, mut recording: Recording, foreign: Foreign) -> Result<(), Error> {
     let Foreign { files, started, paths, by, parent, entries } = foreign;
     let run = Run {
-        strategy: STRATEGY.to_owned(),
+        strategy: RESTIC.to_owned(),
         paths,
         reason: by,
         parent,

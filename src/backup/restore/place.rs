@@ -59,8 +59,13 @@ pub fn restore(from: &mut dyn Read, to: &Path, how: &How<'_>) -> Result<Restored
     };
     let mut place = Place::make(&first, to, how)?;
     while !place.open.is_empty() {
-        let frame = receive(from).map_err(broke_off())?;
-        place.take(frame).map_err(Error::file("restore into", to))?;
+        let frame = receive(from).map_err(broke_off());
+        let taken = frame.and_then(|it| place.take(it).map_err(Error::file("restore into", to)));
+        if let (Err(_), Some(Open::File(..))) = (&taken, place.open.last()) {
+            // A part of it would pass for the whole.
+            let _ = unlinkat(&place.root, &place.path, AtFlags::empty());
+        }
+        taken?;
     }
     syncfs(&place.root).map_err(|errno| Error::file("write to disk", to)(errno.into()))?;
     place.read_back();

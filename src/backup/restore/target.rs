@@ -1,11 +1,12 @@
 //! What people call a snapshot, or something in it: `NODE`, `NODE@SNAPSHOT`, `NODE:PATH`.
 
-use crate::backup::catalogue::Catalogue;
+use crate::backup::catalogue::{Catalogue, newest_first};
 use crate::backup::engine::{Browsed, FILES};
 use crate::backup::entry::Found;
 use crate::backup::manifest::Manifest;
 use crate::cluster::snapshots::manifest_name;
 use crate::error::Error;
+use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
@@ -47,33 +48,52 @@ impl FromStr for Target {
 }
 
 impl Target {
-    /// The newest snapshot that is meant. If none is named, it is complete.
-    pub fn choose(&self, catalogue: &dyn Catalogue) -> Result<(String, Manifest), Error> {
-        let node = &self.node;
-        let names = catalogue.snapshots(node)?;
+    /// All of one snapshot.
+    pub fn whole(node: &str, snapshot: &str) -> Target {
+        Target { node: node.to_owned(), snapshot: Some(snapshot.to_owned()), path: None }
+    }
+
+    /// Whether a snapshot of this name may be meant.
+    pub fn names(&self, name: &str) -> bool {
         // Its directory in a mount has the kind in its name.
         let by_directory = self.snapshot.as_deref().and_then(manifest_name);
-        let is_meant = |name: &String| match by_directory.as_ref().or(self.snapshot.as_ref()) {
-            Some(meant) => name.starts_with(meant) || name.ends_with(&format!("-{meant}")),
-            None => true,
-        };
-        let mut others = 0;
-        for name in names.into_iter().rev().filter(is_meant) {
+        let meant = by_directory.as_ref().or(self.snapshot.as_ref());
+        meant.is_none_or(|meant| name.starts_with(meant) || name.ends_with(&format!("-{meant}")))
+    }
+
+    /// What [`Target::choose`] gives, and then the newest whole one that is meant of each other
+    /// series: a node may back up several things.
+    pub fn choose_each(&self, catalogue: &dyn Catalogue) -> Result<Vec<(String, Manifest)>, Error> {
+        let mut chosen = vec![self.choose(catalogue)?];
+        let mut series = BTreeSet::from([chosen[0].1.series()]);
+        chosen.extend(newest_first(catalogue, &self.node)?.filter(|(name, manifest)| {
+            let is_meant = self.path.is_none() && self.names(name);
+            is_meant && manifest.is_whole() && series.insert(manifest.series())
+        }));
+        Ok(chosen)
+    }
+
+    /// The newest snapshot that is meant and whole; one that is not only if it is named.
+    pub fn choose(&self, catalogue: &dyn Catalogue) -> Result<(String, Manifest), Error> {
+        let (node, mut other) = (&self.node, None);
+        for name in catalogue.snapshots(node)?.into_iter().rev().filter(|name| self.names(name)) {
             let manifest =
                 catalogue.manifest(node, &name).and_then(|manifest| Manifest::from_json(&manifest));
             match manifest {
-                Ok(manifest) if self.snapshot.is_some() => return Ok((name, manifest)),
                 Ok(manifest) if manifest.is_whole() && self.is_in(&manifest) => {
                     return Ok((name, manifest));
                 }
-                Ok(_) => others += 1,
+                Ok(manifest) => other = other.or(Some((name, manifest))),
                 Err(error) if self.snapshot.is_some() => return Err(error),
                 Err(error) => log::error!("backup of {node}: {name}: {error}"),
             }
         }
-        Err(Error::Backup(match (&self.snapshot, &self.path, others) {
+        if let Some(named) = other.take_if(|_| self.snapshot.is_some()) {
+            return Ok(named);
+        }
+        Err(Error::Backup(match (&self.snapshot, &self.path, other) {
             (Some(meant), ..) => format!("{node} has no snapshot {meant}"),
-            (None, _, 0) => format!("{node} has no snapshot"),
+            (None, _, None) => format!("{node} has no snapshot"),
             (None, Some(path), _) => format!(
                 "no complete snapshot of {node} has {}; `keepfs backup list {node}` shows all",
                 path.display()

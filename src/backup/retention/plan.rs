@@ -3,13 +3,10 @@
 use super::rule::{Candidate, Fate, fates};
 use crate::backup::catalogue::Catalogue;
 use crate::backup::manifest::Manifest;
-use crate::backup::strategy::{Keep, Task};
+use crate::backup::strategy::{Keep, RESTIC, STREAM, Task};
 use crate::error::Error;
 use std::collections::BTreeMap;
 use std::fmt::Write;
-
-/// What streams are snapshots of that no strategy made.
-const STREAM: &str = "stream";
 
 /// Of one node.
 #[derive(Debug, Default)]
@@ -48,21 +45,12 @@ pub fn candidates(catalogue: &dyn Catalogue, node: &str) -> Result<Vec<Candidate
         found.push(Candidate {
             at: made.map_or(recorded, |made| recorded.min(made)),
             name,
-            of: of(&manifest),
+            of: manifest.series(),
             is_complete: manifest.is_complete(),
             held,
         });
     }
     Ok(found)
-}
-
-/// As [`Task::id`] has it, if a strategy made it.
-fn of(manifest: &Manifest) -> String {
-    match (&manifest.run, &manifest.strategy) {
-        (Some(run), _) => format!("{} {}", run.strategy, run.paths.join(" ")),
-        (None, Some(strategy)) => strategy.clone(),
-        (None, None) => STREAM.to_owned(),
-    }
 }
 
 impl Plan {
@@ -103,12 +91,14 @@ impl Plan {
     }
 }
 
-/// The rule for snapshots of this: their own task's; if that is no more, one of the same strategy.
+/// The rule for snapshots of this: their own task's; if there is none, that of a line of the same
+/// strategy that backs nothing up. What a line says of other paths is not meant for these.
 fn rule<'a>(tasks: &'a [Task], of: &str) -> Option<&'a Keep> {
     let own = tasks.iter().find(|task| task.id() == of);
     let is_of = |task: &&Task| match of {
-        STREAM => task.is_of_streams(),
+        STREAM => task.name != RESTIC,
         _ => of.strip_prefix(&*task.name).is_some_and(|rest| rest.starts_with(' ')),
     };
-    own.or_else(|| tasks.iter().find(is_of))?.strategy.keep.as_ref()
+    let mut rules = tasks.iter().filter(|task| task.is_of_streams());
+    own.or_else(|| rules.find(is_of))?.strategy.keep.as_ref()
 }

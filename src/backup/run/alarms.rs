@@ -5,7 +5,7 @@
 use super::board::{Board, Node};
 use super::history::{History, time};
 use super::matrix::Row;
-use super::streams;
+use super::pasts::Pasts;
 use crate::backup::catalogue::Catalogue;
 use crate::backup::manifest::timestamp;
 use crate::backup::shell::shell;
@@ -80,22 +80,21 @@ pub fn tell(
 
 /// The alarms of a node, those that have not begun included.
 fn of_node(board: &Board, catalogue: &dyn Catalogue, node: &Node, few: &Few) -> Vec<Alarm> {
-    let (tasks, _) = board.tasks(node);
-    let few = few.0.get(&node.name).map(|(begins, why)| Alarm {
-        begins: *begins,
+    let (tasks, faults) = board.tasks(node);
+    // What a wrong line would back up is not, and its own alarm is not known.
+    let faults = faults.iter().map(|fault| (Timestamp::MIN, format!("strategy, {fault}")));
+    let others = faults.chain(few.0.get(&node.name).cloned()).map(|(begins, why)| Alarm {
+        begins,
         node: node.name.clone(),
-        line: format!("{}: {why}", node.name),
+        line: format!("{}: {why}", node.name).replace('\n', " "),
         notify: tasks.iter().find_map(|task| task.strategy.notify.clone()),
     });
     let history = board.read(node.directory, ".history");
     let history = history.map(|json| History::from_json(&json)).unwrap_or_default();
+    let pasts = Pasts { board, catalogue, node, history: &history };
     let alarm = |task: &Task| {
         let most = SignedDuration::try_from(task.strategy.alarm?).ok()?;
-        let past = match task.is_of_streams() {
-            true => streams::past(catalogue, &node.name, &[]),
-            false => history.tasks.get(&task.id()).cloned(),
-        };
-        let good = past.and_then(|past| time(&past.good?.at));
+        let good = pasts.of(task).good.and_then(|good| time(&good.at));
         let since = good.unwrap_or_else(|| board.written(node));
         let (id, since_text) = (task.id(), timestamp(since));
         let what =
@@ -107,7 +106,7 @@ fn of_node(board: &Board, catalogue: &dyn Catalogue, node: &Node, few: &Few) -> 
             notify: task.strategy.notify.clone(),
         })
     };
-    tasks.iter().filter_map(alarm).chain(few).collect()
+    tasks.iter().filter_map(alarm).chain(others).collect()
 }
 
 impl Alarm {

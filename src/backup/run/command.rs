@@ -6,25 +6,20 @@ use super::recording::{Outcome, sentence};
 use crate::backup::Context;
 use crate::backup::intake::Origin;
 use crate::backup::manifest::Manifest;
-use crate::backup::shell::shell;
+use crate::backup::shell::{end, kill, shell, until_ready};
 use crate::backup::strategy::Task;
 use crate::backup::tally::Tally;
 use crate::cluster::streams::{Kept, StreamSink, fate, wait};
 use crate::error::Error;
 use crossbeam_channel::{Receiver, bounded};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::event::PollFlags;
 use std::io::{ErrorKind, Read};
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Read and stored at a time, bytes.
 const PIECE: usize = 128 << 10;
-/// How often it is looked whether the run shall stop.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// What a command has to clean up after SIGTERM, before SIGKILL.
-const GRACE: Duration = Duration::from_secs(10);
 /// Of what it complains, the end is kept, bytes.
 const COMPLAINT: usize = 2000;
 
@@ -36,9 +31,15 @@ pub fn run(
     progress: &Progress,
 ) -> Result<Outcome, Error> {
     let command = task.strategy.command.as_deref().unwrap_or_default();
+    let mut sink = loop {
+        match context.begin(node, Origin::Command(task.id()), task.strategy.form) {
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
+                progress.wait_for_stream()?
+            }
+            begun => break begun.map_err(Error::file("begin a backup of", node))?,
+        }
+    };
     progress.say(format!("storing what `{command}` prints"));
-    let sink = context.begin(node, Origin::Command(task.id()), task.strategy.form);
-    let mut sink = sink.map_err(Error::file("begin a backup of", node))?;
     let mut child = match start(node, command) {
         Ok(child) => child,
         Err(error) => {
@@ -105,13 +106,8 @@ fn start(node: &str, command: &str) -> Result<Child, Error> {
 fn pass_on(child: &mut Child, sink: &mut dyn StreamSink, progress: &Progress) -> Result<(), Error> {
     let mut output = child.stdout.take().expect("its output is a pipe");
     let mut at = 0;
-    let every = Timespec { tv_sec: 0, tv_nsec: LOOK_EVERY.as_nanos() as i64 };
     loop {
-        progress.tally.go_on()?;
-        let mut waited = [PollFd::new(&output, PollFlags::IN)];
-        if poll(&mut waited, Some(&every)).is_ok_and(|ready| ready == 0) {
-            continue;
-        }
+        until_ready(&output, PollFlags::IN, &progress.tally)?;
         let mut piece = vec![0; PIECE];
         let length = match output.read(&mut piece) {
             Ok(0) => return Ok(()),
@@ -124,36 +120,6 @@ fn pass_on(child: &mut Child, sink: &mut dyn StreamSink, progress: &Progress) ->
         at += length as u64;
         progress.tally.has_read(length as u64);
     }
-}
-
-/// Its end; it may come later than that of its output.
-fn end(child: &mut Child, tally: &Tally, respite: Duration) -> Result<ExitStatus, Error> {
-    let mut stopped = None;
-    loop {
-        if tally.is_stopped() && stopped.get_or_insert_with(Instant::now).elapsed() >= respite {
-            tally.go_on()?;
-        }
-        match child.try_wait().map_err(Error::file("wait for", "a command"))? {
-            Some(status) => return Ok(status),
-            None => std::thread::sleep(Duration::from_millis(20)),
-        }
-    }
-}
-
-/// Ends it with all it has started.
-fn kill(child: &mut Child) {
-    let Ok(None) = child.try_wait() else { return };
-    let group = Pid::from_child(child);
-    let _ = kill_process_group(group, Signal::TERM);
-    let deadline = Instant::now() + GRACE;
-    while Instant::now() < deadline {
-        if let Ok(Some(_)) = child.try_wait() {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    let _ = kill_process_group(group, Signal::KILL);
-    let _ = child.wait();
 }
 
 /// The end of what it complains, once it is over.

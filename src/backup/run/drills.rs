@@ -4,6 +4,7 @@
 use super::history::{Drill, History, time};
 use super::recording::sentence;
 use crate::backup::Context;
+use crate::backup::catalogue::newest_first;
 use crate::backup::manifest::timestamp;
 use crate::backup::restore::Target;
 use crate::backup::strategy::{Strategy, Task};
@@ -25,8 +26,9 @@ pub struct Drilled {
     pub result: Result<Report, Error>,
 }
 
-/// The task whose drill is due.
+/// The task whose drill is due, and has something to read.
 pub fn due<'a>(
+    context: &Context,
     node: &str,
     tasks: &'a [Task],
     history: &History,
@@ -39,7 +41,7 @@ pub fn due<'a>(
         let due = drill.past.due(&format!("{node} drill {}", task.id()), &schedule, written, now);
         due.is_some_and(|due| due <= *now)
     };
-    tasks.iter().find(is_due)
+    tasks.iter().filter(is_due).find(|task| newest(context, node, task).is_some())
 }
 
 /// What is to be read this time.
@@ -50,10 +52,23 @@ pub fn wanted(task: &Task, history: &History, now: Timestamp) -> Wanted {
     Wanted { sample: (is_sample && check.is_none()).then(|| now.as_second() as u8), check }
 }
 
-/// Reads the newest complete snapshot.
-pub fn run(context: &Context, node: &str, wanted: &Wanted, tally: &Tally) -> Result<Report, Error> {
-    let target = Target { node: node.to_owned(), snapshot: None, path: None };
-    verify(context, &target, wanted, tally)
+/// Reads the task's newest whole snapshot.
+pub fn run(
+    context: &Context,
+    node: &str,
+    task: &Task,
+    wanted: &Wanted,
+    tally: &Tally,
+) -> Result<Report, Error> {
+    let none = || Error::Backup(format!("{node} has no complete snapshot of {}", task.id()));
+    let snapshot = newest(context, node, task).ok_or_else(none)?;
+    verify(context, &Target::whole(node, &snapshot), wanted, tally)
+}
+
+/// What a drill of this task reads.
+pub fn newest(context: &Context, node: &str, task: &Task) -> Option<String> {
+    let mut all = newest_first(&*context.catalogue, node).ok()?;
+    all.find(|(_, manifest)| manifest.is_whole() && manifest.is_of(task)).map(|(name, _)| name)
 }
 
 impl Drill {

@@ -3,7 +3,7 @@
 
 use super::recording::{Outcome, sentence};
 use crate::backup::files::FileId;
-use crate::backup::manifest::{self, timestamp};
+use crate::backup::manifest::{self, Manifest, timestamp};
 use crate::backup::strategy::{Kind, Strategy, Task, spread};
 use crate::error::Error;
 use jiff::tz::TimeZone;
@@ -80,12 +80,21 @@ pub struct Good {
     pub copies: Vec<String>,
 }
 
+impl Good {
+    pub fn of(snapshot: String, manifest: &Manifest, at: String) -> Good {
+        let copies = manifest.holders.iter().map(|holder| holder.replica.clone()).collect();
+        Good { at, snapshot, kind: manifest.kind, copies }
+    }
+}
+
 /// What a run does.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Chosen {
     pub kind: manifest::Kind,
     pub reason: String,
     pub parent: Option<FileId>,
+    /// Bytes of all files of the run before.
+    pub size: u64,
 }
 
 impl Base {
@@ -95,12 +104,14 @@ impl Base {
             kind: manifest::Kind::Full,
             reason: reason.to_owned(),
             parent: None,
+            size: self.size,
         };
         let Some(parent) = self.parent else { return full("there is no snapshot before it") };
         let increment = |reason: &str| Chosen {
             kind: manifest::Kind::Increment,
             reason: reason.to_owned(),
             parent: Some(parent),
+            size: self.size,
         };
         let full_age = self.full.as_deref().and_then(time).map(|full| now.duration_since(full));
         match wish {
@@ -193,14 +204,12 @@ impl History {
         let is_good = past.failed.is_none();
         past.warning = manifest.warning.clone();
         if is_good {
-            past.good = Some(Good {
-                at: timestamp(began),
-                snapshot: outcome.name.clone(),
-                kind: manifest.kind,
-                copies: manifest.holders.iter().map(|holder| holder.replica.clone()).collect(),
-            });
+            past.good = Some(Good::of(outcome.name.clone(), manifest, timestamp(began)));
         }
-        let Some(run) = &manifest.run else { return };
+        // One without a byte is nothing to compare the next with.
+        let Some(run) = manifest.run.as_ref().filter(|_| is_good || manifest.bytes > 0) else {
+            return;
+        };
         let base = self.subjects.entry(task.strategy.subject()).or_default();
         if is_good && manifest.kind == manifest::Kind::Full {
             base.full = Some(timestamp(began));

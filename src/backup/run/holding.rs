@@ -3,14 +3,15 @@
 
 use super::board::Board;
 use crate::backup::Context;
-use crate::backup::manifest::{Manifest, Note, timestamp};
+use crate::backup::catalogue::newest_first;
+use crate::backup::manifest::{Note, timestamp};
 use crate::backup::restore::Target;
 use crate::error::Error;
 
 /// Before the name of a snapshot that may go again.
 pub const RELEASE: &str = "release ";
 
-/// Does what was written into a node's `hold`; the snapshot's whole name.
+/// Does what was written into a node's `hold`, to each series; the newest one's whole name.
 ///
 /// # Errors
 /// Also if there is no such snapshot: what goes can be held until it is gone.
@@ -22,26 +23,31 @@ pub fn hold(context: &Context, board: &Board, node: &str, words: &str) -> Result
     let catalogue = &*context.catalogue;
     let by = context.peers.me().name;
     let note = Note { at: timestamp(catalogue.now()?), by };
-    let meant = Target { node: node.to_owned(), snapshot: Some(name.to_owned()), path: None };
-    let (snapshot, _) = meant.choose(catalogue)?;
-    catalogue.amend(node, &snapshot, &|manifest| {
-        if is_held {
-            manifest.going = None;
-            manifest.held.get_or_insert_with(|| note.clone());
-        } else {
-            manifest.held = None;
-        }
-    })?;
+    let meant = Target::whole(node, name);
+    let mut chosen = meant.choose_each(catalogue)?;
+    if !is_held {
+        let all = newest_first(catalogue, node)?;
+        chosen.extend(all.filter(|(name, manifest)| meant.names(name) && manifest.held.is_some()));
+    }
+    for (snapshot, _) in &chosen {
+        catalogue.amend(node, snapshot, &|manifest| {
+            if is_held {
+                manifest.going = None;
+                manifest.held.get_or_insert_with(|| note.clone());
+            } else {
+                manifest.held = None;
+            }
+        })?;
+    }
     let mut text = String::new();
-    for name in catalogue.snapshots(node)? {
-        let manifest = catalogue.manifest(node, &name).and_then(|json| Manifest::from_json(&json));
-        if let Some(Note { at, by }) = manifest.ok().and_then(|manifest| manifest.held) {
-            text += &format!("{name} since {at}, by {by}\n");
+    for (name, manifest) in newest_first(catalogue, node)? {
+        if let Some(Note { at, by }) = manifest.held {
+            text.insert_str(0, &format!("{name} since {at}, by {by}\n"));
         }
     }
     if let Some(node) = board.node(node) {
         // As for `run`: the one that is written to is locked until this is answered.
         board.renew(node.directory, "hold", text.as_bytes())?;
     }
-    Ok(snapshot)
+    Ok(chosen.swap_remove(0).0)
 }

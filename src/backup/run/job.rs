@@ -15,8 +15,6 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it is looked whether a stream that is being written has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// What `after` and `failed` have once a run is cancelled.
 const CLEANS_UP_WITHIN: Duration = Duration::from_secs(120);
 
@@ -96,8 +94,7 @@ impl Job {
     /// Why a snapshot cannot be read back, if it cannot.
     fn verify(&self, snapshot: &str) -> Option<String> {
         self.progress.say("reading it back".into());
-        let (node, snapshot) = (self.node.name.clone(), Some(snapshot.to_owned()));
-        let (target, tally) = (Target { node, snapshot, path: None }, &self.progress.tally);
+        let (target, tally) = (Target::whole(&self.node.name, snapshot), &self.progress.tally);
         tally.clear();
         match verify(&self.context, &target, &Wanted::default(), tally) {
             Ok(report) => report.problem(),
@@ -139,9 +136,7 @@ impl<'a> Claim<'a> {
         progress: &Progress,
     ) -> Result<Claim<'a>, Error> {
         while !context.active.lock().insert(node.to_owned()) {
-            progress.say("waiting for a stream that is being written".into());
-            progress.tally.go_on()?;
-            std::thread::sleep(LOOK_EVERY);
+            progress.wait_for_stream()?;
         }
         Ok(Claim(context, node))
     }

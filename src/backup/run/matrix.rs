@@ -40,6 +40,12 @@ impl Row {
         self.copies.values().filter(|copy| copy.state == OK).count()
     }
 
+    /// Whether files are missing, and no replica has all.
+    pub fn is_damaged(&self) -> bool {
+        let any = |state| self.copies.values().any(|copy| copy.state == state);
+        any("damaged") && !any(OK) && !any("behind")
+    }
+
     /// What there is to say if these are too few.
     pub fn complaint(&self) -> Option<String> {
         let (there, wanted) = (self.there(), self.wanted);

@@ -11,7 +11,7 @@
 //! - `matrix.rs` tells everybody which replica has what;
 //! - `orders.rs` is how one host asks another, `watch.rs` how that is heard of;
 //! - `board.rs` has the files in the tree by which all this is done: `page.rs` says what operators
-//!   read there, `streams.rs` of what was written to `backup`, `history.rs` what the next run goes
+//!   read there, `pasts.rs` how each task stands, `history.rs` what the next run goes
 //!   by, `standing.rs` is for who has no mount.
 
 mod alarms;
@@ -26,13 +26,13 @@ pub mod matrix;
 mod orders;
 mod owned;
 mod page;
+mod pasts;
 mod paths;
 mod progress;
 mod recording;
 mod restoring;
 mod scheduler;
 mod standing;
-mod streams;
 mod ticket;
 mod upkeep;
 mod verifying;
@@ -47,7 +47,7 @@ use crate::cluster::{Cluster, feed};
 use crate::error::Error;
 pub use history::age;
 pub use progress::bytes;
-pub(in crate::backup) use recording::{Recording, sentence};
+pub(in crate::backup) use recording::{Recording, sentence, shrunk};
 pub use standing::{Standing, faults, last, standing};
 
 use board::Board;
@@ -80,6 +80,11 @@ impl Runs {
             watch::start(&board, watched.clone(), move || drop(wake.send(Message::Changed)))?;
         let wake = tell.clone();
         context.overview.on_change(move || drop(wake.send(Message::Changed)));
+        let note = tell.clone();
+        let _ = context.aborted.set(Box::new(move |node, why| {
+            let (node, text) = (node.to_owned(), format!("{} {why}\n", jiff::Timestamp::now()));
+            drop(note.send(Message::Aborted { node, text }));
+        }));
         let scheduler = Scheduler::new(context.clone(), board.clone(), watched, tell.clone());
         let scheduler = super::spawn("backup runs", move || scheduler.run(&inbox))?;
         Ok(Runs { context, board, tell, closer, scheduler: Mutex::new(Some(scheduler)) })

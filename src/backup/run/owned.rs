@@ -9,6 +9,7 @@ use super::progress::Progress;
 use super::upkeep::Upkeep;
 use crate::backup::Context;
 use crate::backup::manifest::timestamp;
+use crate::backup::strategy::Task;
 use crate::backup::tally::Tally;
 use crate::backup::verify::Wanted;
 use crate::tree::Ino;
@@ -28,6 +29,8 @@ pub struct Owned {
     pub drilling: Option<Arc<Tally>>,
     /// Who waits for its end.
     pub drill_orders: Vec<Ino>,
+    /// What is drilled for them after it.
+    pub undrilled: Vec<Task>,
     /// Texts that are to be written; they are tried again until that succeeds.
     pub unwritten: BTreeMap<&'static str, Vec<u8>>,
     pub shown: Option<Instant>,
@@ -60,6 +63,7 @@ impl Owned {
             running: None,
             drilling: None,
             drill_orders: Vec::new(),
+            undrilled: Vec::new(),
             unwritten,
             shown: None,
             upkeep: Upkeep::default(),
@@ -96,16 +100,16 @@ impl Owned {
         }
     }
 
-    /// Begins a drill of a task, named by its id; `tell` hears of its end.
+    /// Begins a drill of a task; `tell` hears of its end.
     pub fn drill(
         &mut self,
         context: &Arc<Context>,
         node: &Node,
-        task: String,
+        task: Task,
         wanted: Wanted,
         tell: impl FnOnce(Drilled) + Send + 'static,
     ) {
-        let drill = self.history.drills.entry(task.clone()).or_default();
+        let drill = self.history.drills.entry(task.id()).or_default();
         (drill.past.began, drill.past.ended) = (Some(timestamp(Timestamp::now())), None);
         self.unwritten.insert(".history", self.history.to_json());
         let tally = Arc::<Tally>::default();
@@ -114,8 +118,8 @@ impl Owned {
         let node = node.name.clone();
         let run = move || {
             let began = Timestamp::now();
-            let result = drills::run(&context, &node, &wanted, &tally);
-            tell(Drilled { node, task, began, wanted, result });
+            let result = drills::run(&context, &node, &task, &wanted, &tally);
+            tell(Drilled { node, task: task.id(), began, wanted, result });
         };
         if let Err(error) = crate::backup::spawn("backup drill", run) {
             log::error!("{error}");

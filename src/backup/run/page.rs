@@ -2,11 +2,12 @@
 
 use super::history::{Drill, History, Past, age, local, time};
 use super::job::Done;
+use super::matrix::Row;
 use super::progress::bytes;
 use super::recording::sentence;
 use crate::backup::manifest::Kind;
 use crate::backup::restore::Restored;
-use crate::backup::strategy::{Fault, STREAM, Task};
+use crate::backup::strategy::Fault;
 use crate::backup::verify::Report;
 use crate::error::Error;
 use jiff::{Timestamp, Zoned};
@@ -21,54 +22,45 @@ pub struct View<'a> {
     /// Who has the key, if not every replica has it.
     pub key: Option<String>,
     /// How each copy stands now.
-    pub copies: Option<String>,
-    pub tasks: &'a [Task],
+    pub copies: Option<&'a Row>,
+    /// Each by its id, how it stands, and when it is due.
+    pub tasks: &'a [(String, Past, Option<Zoned>)],
     pub faults: &'a [Fault],
     pub history: &'a History,
-    /// Of what was written to `backup`, if anything was.
-    pub streams: Option<&'a Past>,
     /// What is too old.
     pub alarms: &'a [String],
-    /// When each task is due.
-    pub due: &'a [Option<Zoned>],
     /// What runs, and how far it is.
     pub running: Option<String>,
 }
 
 /// The text of `status`.
 pub fn status(view: &View<'_>, now: Timestamp) -> String {
-    let past = |task: &Task| view.history.tasks.get(&task.id()).cloned().unwrap_or_default();
-    let drill_fails = view.history.drills.values().any(|drill| drill.past.failed.is_some());
-    let streams_fail = drill_fails || view.streams.is_some_and(|past| past.failed.is_some());
-    let failed = streams_fail || view.tasks.iter().any(|task| past(task).failed.is_some());
+    let drills = view.history.drills.values().map(|drill| &drill.past);
+    let mut pasts = view.tasks.iter().map(|(_, past, _)| past).chain(drills);
+    let failed = pasts.any(|past| past.failed.is_some())
+        || !view.faults.is_empty()
+        || view.copies.is_some_and(Row::is_damaged);
     let state = match &view.running {
         Some(doing) => format!("running: {doing}"),
         None if failed => "failed".to_owned(),
         None if !view.alarms.is_empty() => "alarm".to_owned(),
-        None if view.tasks.is_empty() && view.streams.is_none() => {
-            "idle: `strategy` names nothing to back up".to_owned()
-        }
+        None if view.tasks.is_empty() => "idle: `strategy` names nothing to back up".to_owned(),
         None => "ok".to_owned(),
     };
     let mut text = format!("state = {state}\nhost = {}\n", view.host);
-    view.copies.iter().for_each(|copies| line(&mut text, "copies", copies));
+    view.copies.iter().for_each(|copies| line(&mut text, "copies", copies.states()));
     view.key.iter().for_each(|key| line(&mut text, "key", key));
     view.alarms.iter().for_each(|alarm| line(&mut text, "alarm", alarm));
     for fault in view.faults {
         line(&mut text, "problem", format!("strategy, {fault}"));
     }
-    for (task, due) in view.tasks.iter().zip(view.due) {
-        write!(text, "\n[{}]\n", task.id()).expect("a string takes all that is written");
-        describe(&mut text, &past(task), now);
-        drilled(&mut text, view.history, &task.id(), now);
+    for (id, past, due) in view.tasks {
+        write!(text, "\n[{id}]\n").expect("a string takes all that is written");
+        describe(&mut text, past, now);
+        drilled(&mut text, view.history, id, now);
         if let Some(due) = due {
             line(&mut text, "next due", local(due));
         }
-    }
-    if let Some(past) = view.streams {
-        text.push_str("\n[stream]\n");
-        describe(&mut text, past, now);
-        drilled(&mut text, view.history, STREAM, now);
     }
     text
 }
@@ -151,6 +143,9 @@ pub fn verified(host: &str, result: &Result<Report, Error>) -> String {
         Err(error) => return text + &format!("\nfailed: {}\n", sentence(error).replace('\n', " ")),
     };
     line(&mut text, "snapshot", &report.snapshot);
+    if !report.others.is_empty() {
+        line(&mut text, "others", report.others.join(" "));
+    }
     line(&mut text, "entries", report.entries);
     line(&mut text, "read", bytes(report.bytes));
     report.lost.iter().for_each(|lost| line(&mut text, "lost", lost));

@@ -1,51 +1,105 @@
-//! How the streams of a node stand, for its `status`: nobody here runs them, so their manifests say
-//! it.
+//! How each task stands, for `status` and alarms. The history has how runs went; but others write
+//! streams, and snapshots go bad, so manifests have the last word.
 
 use super::board::{Board, Node};
-use super::history::{Good, Past};
+use super::history::{Good, History, Past, time};
 use super::recording::sentence;
-use crate::backup::catalogue::{Catalogue, SNAPSHOTS};
-use crate::backup::manifest::Manifest;
-use crate::backup::strategy::Task;
+use crate::backup::catalogue::{Catalogue, SNAPSHOTS, newest_first};
+use crate::backup::manifest::{Manifest, timestamp};
+use crate::backup::strategy::{RESTIC, STREAM, Task};
 use crate::cluster::snapshots::in_order;
 use crate::error::Error;
 use crate::tree::Ino;
+use jiff::{SignedDuration, Timestamp};
 
-/// Of the newest snapshots, so many are looked at: of streams that are not good there are few.
+/// In a node's directory, of the last stream that left no snapshot: when, a blank, and why.
+pub const ABORTED: &str = ".aborted";
+/// Of the newest snapshots, so many are watched, and searched for streams that no line expects.
 const NEWEST: usize = 16;
 
-/// The last good stream, and why a later one is none. `None`: there was never any, or they are what
-/// a command prints, and its task tells of them.
-pub fn past(catalogue: &dyn Catalogue, node: &str, tasks: &[Task]) -> Option<Past> {
-    if tasks.iter().any(|task| task.strategy.command.is_some()) {
-        return None;
+/// These tasks, and one that looks after streams if none of them does.
+pub fn with_streams(tasks: &[Task]) -> Vec<Task> {
+    let has = tasks.iter().any(|task| task.is_of_streams() && task.name != RESTIC);
+    tasks.iter().cloned().chain((!has).then(Task::of_streams)).collect()
+}
+
+/// What is known of one node.
+pub struct Pasts<'a> {
+    pub board: &'a Board,
+    pub catalogue: &'a dyn Catalogue,
+    pub node: &'a Node,
+    pub history: &'a History,
+}
+
+impl Pasts<'_> {
+    /// The task's last good snapshot, and why there is no later one.
+    pub fn of(&self, task: &Task) -> Past {
+        let past = if task.is_of_streams() { self.of_others(task) } else { self.of_runs(task) };
+        past.unwrap_or_else(|error| Past { failed: Some(sentence(&error)), ..Past::default() })
     }
-    let unread = |error| Some(Past { failed: Some(sentence(&error)), ..Past::default() });
-    read(catalogue, node).unwrap_or_else(unread)
+
+    fn of_runs(&self, task: &Task) -> Result<Past, Error> {
+        let past = self.history.tasks.get(&task.id()).cloned().unwrap_or_default();
+        let is_whole = |good: &Good| self.manifest(&good.snapshot).is_ok_and(|it| it.is_whole());
+        if past.good.as_ref().is_none_or(is_whole) {
+            return Ok(past);
+        }
+        let found = among(task, newest_first(self.catalogue, &self.node.name)?);
+        Ok(Past { good: found.good, failed: past.failed.or(found.failed), ..past })
+    }
+
+    fn of_others(&self, task: &Task) -> Result<Past, Error> {
+        let all = newest_first(self.catalogue, &self.node.name)?;
+        if task.name == RESTIC {
+            return Ok(among(task, all));
+        }
+        let mut past = match self.catalogue.latest(&self.node.name)? {
+            None => Past::default(),
+            Some(shown) if self.manifest(&shown)?.series() == STREAM => among(task, all),
+            Some(_) if *task == Task::of_streams() => among(task, all.take(NEWEST)),
+            Some(_) => among(task, all),
+        };
+        let good = past.good.as_ref().map(|good| self.manifest(&good.snapshot)).transpose()?;
+        let good = good.and_then(|it| {
+            Some(time(&it.finished)? + SignedDuration::from_nanos(it.finished_nanos.into()))
+        });
+        let last = good.max(past.ended.as_deref().and_then(time));
+        if let Some((at, why)) = self.aborted().filter(|(at, _)| Some(*at) > last) {
+            (past.ended, past.failed) = (Some(timestamp(at)), Some(why));
+        }
+        Ok(past)
+    }
+
+    fn aborted(&self) -> Option<(Timestamp, String)> {
+        let text = String::from_utf8(self.board.read(self.node.directory, ABORTED)?).ok()?;
+        let (at, why) = text.trim_end().split_once(' ')?;
+        Some((time(at)?, format!("no snapshot came of it: {why}")))
+    }
+
+    fn manifest(&self, snapshot: &str) -> Result<Manifest, Error> {
+        Manifest::from_json(&self.catalogue.manifest(&self.node.name, snapshot)?)
+    }
 }
 
-fn read(catalogue: &dyn Catalogue, node: &str) -> Result<Option<Past>, Error> {
-    let Some(shown) = catalogue.latest(node)? else { return Ok(None) };
-    let read = |name: &str| Manifest::from_json(&catalogue.manifest(node, name)?);
-    let manifest = read(&shown)?;
-    let names = catalogue.snapshots(node)?;
-    let newer = names.iter().rev().take(NEWEST).take_while(|name| **name != shown);
-    let mut newer = newer.filter_map(|name| Some((name.as_str(), read(name).ok()?)));
-    let worse = newer.find(|(_, newer)| newer.is_stream() && !newer.is_complete());
-    let worse = worse.or_else(|| (!manifest.is_complete()).then(|| (&*shown, manifest.clone())));
-    let good = manifest.is_complete().then(|| Good {
-        at: manifest.finished.clone(),
-        snapshot: shown.clone(),
-        kind: manifest.kind,
-        copies: manifest.holders.iter().map(|holder| holder.replica.clone()).collect(),
-    });
-    let failed =
-        worse.as_ref().and_then(|(name, it)| Some(format!("{name} is {}", it.complaint()?)));
-    let ended = worse.map(|(_, manifest)| manifest.finished);
-    Ok(Some(Past { ended, failed, good, warning: manifest.warning, ..Past::default() }))
+/// What these snapshots, the newest first, say of a task.
+fn among(task: &Task, snapshots: impl Iterator<Item = (String, Manifest)>) -> Past {
+    let mut past = Past::default();
+    for (name, manifest) in snapshots.filter(|(_, manifest)| manifest.is_of(task)) {
+        match manifest.complaint() {
+            Some(why) => {
+                past.failed.get_or_insert(format!("{name} is {why}"));
+                past.ended.get_or_insert(manifest.finished);
+            }
+            None => {
+                let good = Good::of(name, &manifest, manifest.finished.clone());
+                return Past { good: Some(good), warning: manifest.warning, ..past };
+            }
+        }
+    }
+    past
 }
 
-/// What tells by its changes that [`past`] says something else.
+/// What tells by its changes that [`Pasts::of`] says something else.
 pub fn seen(board: &Board, node: &Node) -> Vec<Ino> {
     let Ok(snapshots) = board.0.tree().lookup(node.directory, SNAPSHOTS.as_bytes()) else {
         return Vec::new();

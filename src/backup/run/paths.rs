@@ -2,7 +2,7 @@
 
 use super::history::Chosen;
 use super::progress::Progress;
-use super::recording::{Outcome, Recording};
+use super::recording::{Outcome, Recording, shrunk};
 use crate::backup::Context;
 use crate::backup::engine::{ArchivedFiles, Label, Selection};
 use crate::backup::files::{FileId, FileKind};
@@ -11,7 +11,7 @@ use crate::backup::repository::Repository;
 use crate::backup::strategy::Strategy;
 use crate::error::Error;
 use jiff::Timestamp;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// What changed while it was read is read again, so often at most.
@@ -27,7 +27,7 @@ pub fn run(
     progress: &Progress,
 ) -> Result<Outcome, Error> {
     let started = Timestamp::now();
-    let recording = Recording::begin(context, node, started)?;
+    let mut recording = Recording::begin(context, node, started)?;
     progress.say(format!("reading ({})", chosen.reason));
     // One that is gone is none: then every file is read.
     let is_there = |parent: &FileId| {
@@ -36,6 +36,7 @@ pub fn run(
     };
     let selection = Selection {
         roots: roots(&strategy.paths),
+        named: strategy.paths.iter().map(|path| meant(path)).collect(),
         exclude: strategy.exclude.clone(),
         parent: chosen.parent.filter(is_there),
     };
@@ -43,6 +44,11 @@ pub fn run(
     let files = read(context, &recording, &label, selection, progress)
         .inspect_err(|error| recording.take_back(error))?;
     let tally = &progress.tally;
+    recording.warning = shrunk(files.archived.bytes, chosen.size, "the one before");
+    if files.archived.bytes == 0 && chosen.size > 0 {
+        let why = "no byte is left: is its disk mounted? If that is right, write a file there";
+        tally.missed(&strategy.paths[0], why);
+    }
     let missing = tally.missing();
     if tally.entries() == 0 {
         let why = missing.named.first().map(|(path, why)| format!("{}: {why}", path.display()));
@@ -119,13 +125,15 @@ impl Drop for Earlier<'_> {
     }
 }
 
-/// In order, without those below another. A link to a file stands for that file.
+/// A link to a file stands for that file.
+fn meant(path: &Path) -> PathBuf {
+    let is_link = path.is_symlink() && path.is_file();
+    is_link.then(|| path.canonicalize().ok()).flatten().unwrap_or_else(|| path.to_owned())
+}
+
+/// In order, without those below another.
 fn roots(paths: &[PathBuf]) -> Vec<PathBuf> {
-    let meant = |path: &PathBuf| match path.is_symlink() && path.is_file() {
-        true => path.canonicalize().unwrap_or_else(|_| path.clone()),
-        false => path.clone(),
-    };
-    let mut sorted: Vec<PathBuf> = paths.iter().map(meant).collect();
+    let mut sorted: Vec<PathBuf> = paths.iter().map(|path| meant(path)).collect();
     sorted.sort();
     let mut roots: Vec<PathBuf> = Vec::new();
     for path in sorted {

@@ -1,9 +1,14 @@
 //! How far a run is, for those who look.
 
 use crate::backup::tally::Tally;
+use crate::error::Error;
 use crate::tree::Ino;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How often it is looked whether a stream that is being written has ended.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub struct Progress {
@@ -13,6 +18,14 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// For a moment. Fails if the run is to stop.
+    pub fn wait_for_stream(&self) -> Result<(), Error> {
+        self.say("waiting for a stream that is being written".into());
+        self.tally.go_on()?;
+        std::thread::sleep(LOOK_EVERY);
+        Ok(())
+    }
+
     pub fn say(&self, doing: String) {
         *self.doing.lock() = doing;
     }

@@ -1,5 +1,6 @@
 //! From a repository's files to copies on the peers and a manifest in the log.
 
+use super::progress::bytes;
 use crate::backup::Context;
 use crate::backup::catalogue::{NotRecorded, Recorded};
 use crate::backup::engine::{ArchivedFiles, Follower};
@@ -22,6 +23,8 @@ pub struct Recording {
     pub node: String,
     pub started: Timestamp,
     pub repository: Arc<Repository>,
+    /// For its manifest.
+    pub warning: Option<String>,
     began: Instant,
     placement: Placement,
     replication: Replication,
@@ -57,6 +60,12 @@ pub fn sentence(error: &Error) -> String {
         Error::Backup(why) | Error::Locked(why) => why.clone(),
         other => other.to_string(),
     }
+}
+
+/// A warning if so many bytes are much fewer than there were `before`, in `last`.
+pub fn shrunk(size: u64, before: u64, last: &str) -> Option<String> {
+    let (now, then) = (bytes(size), bytes(before));
+    (size < before / 2).then(|| format!("{now} are less than half of the {then} that {last} has"))
 }
 
 /// What the engine has stored, or why it cannot.
@@ -99,6 +108,7 @@ impl Recording {
             node: node.to_owned(),
             started,
             repository,
+            warning: None,
             began: Instant::now(),
             placement,
             replication,
@@ -168,7 +178,7 @@ impl Recording {
             kind,
             state: if flaw.is_some() { State::Suspect } else { State::Complete },
             reason: flaw,
-            warning: None,
+            warning: self.warning,
             expanded: None,
             bytes: archived.bytes,
             sha256: tree,

@@ -15,12 +15,12 @@ use super::job::{Done, Job, named};
 use super::matrix::Row;
 use super::orders::{self, Answer, CANCEL, DRILL, Order, Orders, PRUNE};
 use super::owned::{Owned, Running, answer};
-use super::page::{self, View};
+use super::page;
+use super::pasts::{self, ABORTED};
 use super::progress::Progress;
-use super::streams;
 use super::watch::Watched;
+use crate::backup::Context;
 use crate::backup::strategy::{Fault, Task};
-use crate::backup::{Context, keys};
 use crate::cluster::streams::StreamDone;
 use crate::error::Error;
 use crate::tree::Ino;
@@ -58,6 +58,11 @@ pub enum Message {
         result: Result<String, Error>,
     },
     Drilled(Drilled),
+    /// A stream that was written here has left no snapshot: the text of [`ABORTED`].
+    Aborted {
+        node: String,
+        text: String,
+    },
     /// Somebody on this host writes a strategy, with this fault or without one.
     Checked {
         path: String,
@@ -85,6 +90,8 @@ pub struct Scheduler {
     few: alarms::Few,
     /// Who has what, as of the last look.
     rows: Vec<Row>,
+    /// What of [`Message::Aborted`] the tree does not have yet, by node.
+    aborted: BTreeMap<String, String>,
 }
 
 impl Scheduler {
@@ -109,6 +116,7 @@ impl Scheduler {
             next: None,
             few: alarms::Few::default(),
             rows: Vec::new(),
+            aborted: BTreeMap::new(),
         }
     }
 
@@ -167,6 +175,7 @@ impl Scheduler {
             Message::Ended { node, done } => self.ended(&node, &done),
             Message::Pruned { node, result } => self.pruned(&node, result),
             Message::Drilled(drilled) => self.drilled(&drilled),
+            Message::Aborted { node, text } => drop(self.aborted.insert(node, text)),
             Message::Checked { path, fault, done } => {
                 if let Some(fault) = &fault {
                     log::warn!("{path}, {fault}");
@@ -226,13 +235,13 @@ impl Scheduler {
         let directories = [Ino::BACKUP, Ino::BACKUP_NODE, Ino::BACKUP_STRATEGY, Ino::BACKUP_ORDERS];
         let mut seen = BTreeSet::from(directories);
         for node in nodes {
-            let files =
-                ["host", "strategy"].map(|name| tree.lookup(node.directory, name.as_bytes()));
+            let files = ["host", "strategy", ABORTED]
+                .map(|name| tree.lookup(node.directory, name.as_bytes()));
             seen.extend(files.into_iter().flatten());
         }
         drop(tree);
         let mine = nodes.iter().filter(|node| self.is_mine(node));
-        seen.extend(mine.flat_map(|node| streams::seen(&self.board, node)));
+        seen.extend(mine.flat_map(|node| pasts::seen(&self.board, node)));
         for directory in directories {
             seen.extend(self.board.list(directory).into_iter().map(|(ino, _)| ino));
         }
@@ -289,23 +298,7 @@ impl Scheduler {
         self.show_plan(node);
         self.asked_to_drill(node, &named_tasks, &drills);
         self.drill_if_due(node, &named_tasks, written, &now);
-        let Some(owned) = self.owned.get_mut(&node.name) else { return };
-        let due: Vec<_> = tasks.iter().map(|task| due(owned, task)).collect();
-        let streams = streams::past(&*self.context.catalogue, &node.name, &tasks);
-        self.next = due.iter().flatten().chain(&self.next).min().cloned();
-        let view = View {
-            host: &self.me,
-            key: keys::note(&self.context, &node.name, &named_tasks),
-            copies: self.rows.iter().find(|row| row.node == node.name).map(Row::states),
-            tasks: &tasks,
-            faults: &faults,
-            history: &owned.history.clone(),
-            streams: streams.as_ref(),
-            alarms: &alarms::of(&board, &node.name),
-            due: &due,
-            running: owned.running.as_ref().map(|running| running.progress.describe()),
-        };
-        owned.show(&board, node, &view);
+        self.show_status(node, &named_tasks, &faults, &due);
     }
 
     fn begin(&mut self, node: &Node, tasks: Vec<Task>, asked: String, orders: Vec<Ino>) {

@@ -8,7 +8,7 @@ use super::recording::sentence;
 use crate::backup::Context;
 use crate::backup::restore::Target;
 use crate::backup::tally::Tally;
-use crate::backup::verify::{Wanted, verify};
+use crate::backup::verify::verify_each;
 use crate::error::Error;
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub fn run(context: &Arc<Context>, board: &Board, target: &Target) -> io::Result
     let tally = Arc::<Tally>::default();
     let say = || format!("{} entries, {} read", tally.entries(), bytes(tally.read()));
     let (shared, meant, counts) = (context.clone(), target.clone(), tally.clone());
-    let read = move || verify(&shared, &meant, &Wanted::default(), &counts);
+    let read = move || verify_each(&shared, &meant, &counts);
     let result = attend(board, &node, VERIFY, &say, read).and_then(|result| result);
     let text = page::verified(&context.peers.me().name, &result);
     board.put(node.directory, VERIFY, text.as_bytes()).map_err(failed)?;

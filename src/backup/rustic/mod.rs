@@ -29,8 +29,7 @@ mod writer;
 
 use super::credentials::{Credentials, KeyFile};
 use super::engine::{
-    Archived, ArchivedFiles, Browsed, Covered, Engine, Follower, Foreign, Label, Leaner, Selection,
-    Stored,
+    Archived, ArchivedFiles, Browsed, Engine, Follower, Foreign, Label, Leaner, Selection, Stored,
 };
 use super::files::{FileId, FileKind};
 use super::ledger::Key;
@@ -130,7 +129,7 @@ impl Engine for RusticEngine {
         repository: &Arc<Repository>,
         snapshots: &[FileId],
         without: &BTreeSet<FileId>,
-    ) -> Result<Option<Covered>, Error> {
+    ) -> Result<Option<BTreeSet<FileId>>, Error> {
         usage::covers(repository, snapshots, without)
     }
 

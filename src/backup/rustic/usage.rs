@@ -6,7 +6,7 @@
 use super::browse::Snapshot;
 use super::index::{self, Blob, COMPRESSED, blob};
 use super::{file_id, repack, seal};
-use crate::backup::engine::{Browsed, Covered, Follower, Leaner};
+use crate::backup::engine::{Browsed, Follower, Leaner};
 use crate::backup::entry::{Entry, Found};
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::backup::manifest::Packs;
@@ -61,7 +61,7 @@ pub fn covers(
     repository: &Arc<Repository>,
     snapshots: &[FileId],
     without: &BTreeSet<FileId>,
-) -> Result<Option<Covered>, Error> {
+) -> Result<Option<BTreeSet<FileId>>, Error> {
     let indexes = indexes(repository)?;
     let mut used = used(repository, snapshots)?;
     let (gone, rest): (Vec<_>, Vec<_>) =
@@ -79,8 +79,7 @@ pub fn covers(
     let named = |of: &[(&FileId, &IndexFile)]| -> BTreeSet<FileId> {
         packs(of).map(|pack| file_id(&pack.id)).collect()
     };
-    let stays = named(&rest);
-    Ok(Some(Covered { goes: named(&gone).difference(&stays).copied().collect(), stays }))
+    Ok(Some(&named(&gone) - &named(&rest)))
 }
 
 fn packs<'a>(of: &[(&'a FileId, &'a IndexFile)]) -> impl Iterator<Item = &'a IndexPack> {

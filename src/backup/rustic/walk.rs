@@ -78,6 +78,10 @@ impl Walk {
                 own,
                 devices: Mutex::default(),
             };
+            let below = selection.named.iter().filter(|it| it.starts_with(root) && *it != root);
+            for path in below {
+                passed.hides(root, path).into_iter().for_each(|why| tally.missed(path, why));
+            }
             let mut walker = WalkBuilder::new(root);
             walker.standard_filters(false).follow_links(false).sort_by_file_name(OsStr::cmp);
             walker.filter_entry(move |entry| !passed.covers(entry));
@@ -153,22 +157,41 @@ struct Passed {
 }
 
 impl Passed {
+    /// Why the walk from `root` does not come to a path below it, if so.
+    fn hides(&self, root: &Path, path: &Path) -> Option<String> {
+        path.ancestors().take_while(|step| *step != root).find_map(|step| {
+            let what = match fs::symlink_metadata(step) {
+                Err(error) => return Some(error.to_string()),
+                Ok(found) if found.is_symlink() => "kept as a link",
+                Ok(found)
+                    if self
+                        .is_passed(&root.join(step.strip_prefix(root).ok()?), found.is_dir()) =>
+                {
+                    "left out"
+                }
+                Ok(_) => return None,
+            };
+            Some(format!("{} is {what}: name this in a line of its own", step.display()))
+        })
+    }
+
     fn covers(&self, entry: &DirEntry) -> bool {
-        if entry.depth() == 0 {
-            return false;
-        }
         let is_directory = entry.file_type().is_some_and(|kind| kind.is_dir());
-        if self.patterns.matched(entry.path(), is_directory).is_ignore() {
+        entry.depth() > 0 && self.is_passed(entry.path(), is_directory)
+    }
+
+    fn is_passed(&self, path: &Path, is_directory: bool) -> bool {
+        if self.patterns.matched(path, is_directory).is_ignore() {
             return true;
         }
-        let Some(found) = is_directory.then(|| entry.metadata().ok()).flatten() else {
+        let Some(found) = is_directory.then(|| fs::symlink_metadata(path).ok()).flatten() else {
             return false;
         };
         if self.own == Some((found.dev(), found.ino())) {
             return true;
         }
         let mut devices = self.devices.lock();
-        *devices.entry(found.dev()).or_insert_with(|| is_made_up(entry.path()))
+        *devices.entry(found.dev()).or_insert_with(|| is_made_up(path))
     }
 }
 

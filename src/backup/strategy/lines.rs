@@ -1,6 +1,7 @@
 //! From text to strategies, with the line of each fault.
 
 use super::{KEYS, Kind, STREAM, Strategy};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Why a text is none, and where.
@@ -27,6 +28,11 @@ pub struct Task {
 }
 
 impl Task {
+    /// What a line `stream` says.
+    pub fn of_streams() -> Task {
+        Task { line: 0, name: STREAM.into(), strategy: Strategy::called(STREAM) }
+    }
+
     /// Whether it only says what is kept of the streams that somebody writes.
     pub fn is_of_streams(&self) -> bool {
         self.strategy.command.is_none() && self.strategy.paths.is_empty()
@@ -61,7 +67,15 @@ pub fn tasks(text: &[u8], find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Vec<Result<
         Ok(text) => text,
         Err(fault) => return vec![Err(fault)],
     };
-    meaningful(text).map(|(number, line)| task(number, line, find)).collect()
+    let mut lines = BTreeMap::new();
+    let mut alone = |task: Task| match *lines.entry(task.id()).or_insert(task.line) {
+        first if first == task.line || task.is_of_streams() => Ok(task),
+        first => {
+            let why = format!("line {first} backs up the same by this strategy: make another one");
+            Err(Fault { line: task.line, why })
+        }
+    };
+    meaningful(text).map(|(number, line)| alone(task(number, line, find)?)).collect()
 }
 
 fn task(number: usize, line: &str, find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Result<Task, Fault> {
@@ -183,7 +197,7 @@ mod tests {
     #[test]
     fn a_fault_names_its_line_and_spoils_no_other() {
         let told = |line: &str| {
-            let text = format!("nightly\n{line}\nnightly");
+            let text = format!("nightly\n{line}\nnightly path=/other");
             let tasks = tasks(text.as_bytes(), &find);
             assert!(tasks[0].is_ok() && tasks[2].is_ok());
             let fault = tasks[1].as_ref().unwrap_err();

@@ -88,6 +88,8 @@ pub enum KeyOwner {
 
 /// The strategy that backs nothing up: it looks after what others write into `backup`.
 pub const STREAM: &str = "stream";
+/// The same for what stock restics store.
+pub const RESTIC: &str = "restic";
 
 /// What is read of the paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

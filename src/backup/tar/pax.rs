@@ -72,7 +72,7 @@ impl Records {
     pub fn attributes(&self) -> Vec<(String, Vec<u8>)> {
         let named = self.values.iter().filter_map(|(key, value)| {
             let name = key.strip_prefix(ATTRIBUTE)?;
-            Some((name.to_owned(), value.clone()))
+            Some((name.replace("%3D", "=").replace("%25", "%"), value.clone()))
         });
         let label = self.get(LABEL).map(|label| ("security.selinux".to_owned(), label.to_vec()));
         named.chain(label).collect()

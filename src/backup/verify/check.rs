@@ -1,10 +1,13 @@
 //! A command of the operator's that reads a stream and tells whether it is any good.
 
-use crate::backup::shell::shell;
+use crate::backup::shell::{end, kill, shell, until_ready};
+use crate::backup::tally::Tally;
 use crate::cluster::streams::fate;
 use crate::error::Error;
+use rustix::event::PollFlags;
 use std::io::Write;
 use std::process::{Child, ChildStdin, Stdio};
+use std::time::Duration;
 
 pub struct Check {
     command: String,
@@ -21,20 +24,22 @@ impl Check {
         Ok(Check { command: command.to_owned(), input: child.stdin.take(), child })
     }
 
-    pub fn read(&mut self, data: &[u8]) {
-        if self.input.as_mut().is_some_and(|input| input.write_all(data).is_err()) {
-            self.input = None;
+    /// Gives it more, unless it has had enough, or `tally` is stopped meanwhile.
+    pub fn read(&mut self, data: &[u8], tally: &Tally) {
+        // A pipe that is ready takes so much without waiting.
+        for piece in data.chunks(libc::PIPE_BUF) {
+            self.input.take_if(|input| {
+                until_ready(input, PollFlags::OUT, tally).is_err()
+                    || input.write_all(piece).is_err()
+            });
         }
     }
 
-    /// Why it is no good, if so.
-    pub fn end(mut self) -> Option<String> {
+    /// Why it is no good, if so. Fails if `tally` is stopped.
+    pub fn end(mut self, tally: &Tally) -> Result<Option<String>, Error> {
         drop(self.input.take());
-        match self.child.wait() {
-            Ok(status) if status.success() => None,
-            Ok(status) => Some(format!("`{}` {}", self.command, fate(status))),
-            Err(error) => Some(format!("`{}` cannot be waited for: {error}", self.command)),
-        }
+        let status = end(&mut self.child, tally, Duration::ZERO)?;
+        Ok((!status.success()).then(|| format!("`{}` {}", self.command, fate(status))))
     }
 }
 
@@ -42,8 +47,7 @@ impl Drop for Check {
     /// If the stream broke off, so does the command.
     fn drop(&mut self) {
         if let Ok(None) = self.child.try_wait() {
-            let _ = self.child.kill();
-            let _ = self.child.wait();
+            kill(&mut self.child);
         }
     }
 }

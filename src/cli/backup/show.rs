@@ -33,7 +33,8 @@ pub fn status(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, E
 
 fn is_well(status: &str) -> bool {
     let state = status.lines().find_map(|line| line.strip_prefix("state = "));
-    state.is_some_and(|state| WELL.iter().any(|well| state.starts_with(well)))
+    !status.contains("\nalarm = ")
+        && state.is_some_and(|state| WELL.iter().any(|well| state.starts_with(well)))
 }
 
 /// What a node's `status` cannot say itself.
@@ -152,6 +153,9 @@ pub fn verify(daemon: &Daemon, target: &str, json: bool) -> Result<bool, Error> 
     }
     report.lost.iter().for_each(|lost| crate::cli::complain(format!("lost: {lost}")));
     let Report { snapshot, entries, bytes: read, state, .. } = &report;
+    for other in &report.others {
+        print(format!("{other}: all of it can be read\n").as_bytes())?;
+    }
     let all = if is_whole { "all of it can be read" } else { "not all of it can be read" };
     let said =
         format!("{snapshot}: {all}; {entries} entries, {}; {}\n", bytes(*read), state.name());

@@ -85,7 +85,7 @@ impl Mount {
         self: &Arc<Self>,
         caller: Caller,
         ino: Ino,
-        asked: AskedAttributes,
+        mut asked: AskedAttributes,
         fh: Option<u64>,
         reply: ReplyAttr,
     ) {
@@ -97,6 +97,12 @@ impl Mount {
         };
         if current.kind == Kind::Stream && asked.size.is_some() {
             return self.resize_stream(ino, asked.size.unwrap_or(0), fh, reply);
+        }
+        let writes = |it: &Handle| (it.ino, it.opener) == (ino, caller.pid) && it.is_writable();
+        if current.kind == Kind::Stream && self.handles.any(writes) {
+            // `cp -p` means its copy, and would open all earlier snapshots.
+            asked.mode = asked.mode.map(|mode| mode & current.mode);
+            (asked.uid, asked.gid) = (None, None);
         }
         if let Some(size) = asked.size.filter(|_| self.is_delivered(&current)) {
             return self.resize_spooled(caller, current, size, reply);

@@ -155,9 +155,12 @@ impl Mount {
             }
             Part::Stream => {
                 let size = shown.described.stream.unwrap_or_default();
-                let owner = shown.stream.map(|stream| self.view.shown(stream));
+                // The mode of a directory `backup` says nothing of who may read what was in it.
+                let owner = shown.stream.filter(|it| it.kind == Kind::Stream);
+                let owner = owner.map(|stream| self.view.shown(stream));
+                let private = (0o400, geteuid().as_raw(), getegid().as_raw());
                 let (mode, uid, gid) =
-                    owner.map_or((0o400, 0, 0), |it| (it.mode & 0o444, it.uid, it.gid));
+                    owner.map_or(private, |it| (it.mode & 0o444, it.uid, it.gid));
                 attr::file_attr(&Attributes { mode, uid, gid, size, stored: size, ..of })
             }
             Part::Latest => {

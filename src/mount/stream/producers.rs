@@ -22,6 +22,7 @@ const FAULTS_MAX: usize = 5;
 const AT_CLOSE: Duration = Duration::from_secs(1);
 /// Who fails later than that after a close has failed at something else.
 const AFTER_CLOSE: Duration = Duration::from_secs(5);
+const TARS: [&str; 3] = ["tar", "gtar", "bsdtar"];
 /// A shell's word for a child that died of SIGPIPE.
 const SIGPIPE_CODE: i32 = 128 + libc::SIGPIPE;
 
@@ -58,6 +59,12 @@ impl Producers {
         });
         self.trace(process);
         self.hold(process, None, by_output);
+        // `tar czf` has a compressor write for it, which a shell may have started.
+        for above in processes::with_ancestors(process).skip(1).take(3) {
+            if processes::name(above).is_some_and(|name| TARS.contains(&&*name)) {
+                self.hold(above, None, false);
+            }
+        }
     }
 
     /// Finds who feeds this process, and who feeds those.
@@ -122,7 +129,13 @@ impl Producers {
             !(producer.pipe.is_some_and(can_go_on) || is_shell())
         });
         let deadline = Instant::now() + AT_CLOSE;
-        for producer in self.living.iter().filter(|it| Some(it.held.id) != closer) {
+        let waits_for_closer = |it: &Producer| {
+            let mut above = closer.into_iter().flat_map(processes::with_ancestors);
+            it.pipe.is_none() && above.any(|id| id == it.held.id)
+        };
+        for producer in
+            self.living.iter().filter(|it| Some(it.held.id) != closer && !waits_for_closer(it))
+        {
             let left = deadline.saturating_duration_since(Instant::now());
             producer.held.fate_within(left);
         }

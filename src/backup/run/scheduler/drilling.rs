@@ -5,9 +5,9 @@ use crate::backup::run::board::Node;
 use crate::backup::run::drills::{self, Drilled};
 use crate::backup::run::orders::{Answer, CANCEL, Order};
 use crate::backup::run::owned::answer;
-use crate::backup::run::page;
 use crate::backup::run::recording::sentence;
-use crate::backup::strategy::{STREAM, Task};
+use crate::backup::run::{page, pasts};
+use crate::backup::strategy::Task;
 use crate::backup::verify::Wanted;
 use crate::tree::Ino;
 use jiff::{Timestamp, Zoned};
@@ -21,14 +21,14 @@ impl Scheduler {
         now: &Zoned,
     ) {
         let Some(owned) = self.owned.get(&node.name) else { return };
-        let due = drills::due(&node.name, tasks, &owned.history, written, now);
+        let due = drills::due(&self.context, &node.name, tasks, &owned.history, written, now);
         if let Some(task) = due.filter(|_| owned.drilling.is_none()) {
             let wanted = drills::wanted(task, &owned.history, now.timestamp());
-            self.begin_drill(node, task.id(), wanted);
+            self.begin_drill(node, task.clone(), wanted);
         }
     }
 
-    /// All of the newest complete snapshot is read, and given to the command that looks at it.
+    /// Each task's newest complete snapshot is read, and given to the command that looks at it.
     pub(super) fn asked_to_drill(&mut self, node: &Node, tasks: &[Task], asked: &[(Ino, Order)]) {
         for (ino, order) in asked {
             let Some(owned) = self.owned.get_mut(&node.name) else { return };
@@ -39,14 +39,19 @@ impl Scheduler {
                     answer(&self.board, &[*ino], &Answer { errno: 0, why: String::new() });
                 }
                 _ if is_known => {}
-                ("yes", Some(_)) => owned.drill_orders.push(*ino),
-                ("yes", None) => {
+                ("yes", drilling) => {
+                    let is_idle = drilling.is_none();
                     owned.drill_orders.push(*ino);
-                    let task = tasks.iter().find(|task| task.strategy.check.is_some());
-                    let task = task.or(tasks.first());
-                    let check = task.and_then(|task| task.strategy.check.clone());
-                    let id = task.map_or_else(|| STREAM.to_owned(), Task::id);
-                    self.begin_drill(node, id, Wanted { sample: None, check });
+                    owned.undrilled = pasts::with_streams(tasks);
+                    let has_any =
+                        |it: &Task| drills::newest(&self.context, &node.name, it).is_some();
+                    // With nothing to read, that is what is said.
+                    if owned.undrilled.iter().any(has_any) {
+                        owned.undrilled.retain(has_any);
+                    }
+                    if is_idle {
+                        self.drill_next(node);
+                    }
                 }
                 (what, _) => {
                     let why = match what {
@@ -59,7 +64,16 @@ impl Scheduler {
         }
     }
 
-    fn begin_drill(&mut self, node: &Node, task: String, wanted: Wanted) {
+    /// False if all that was asked for is done.
+    fn drill_next(&mut self, node: &Node) -> bool {
+        let next = self.owned.get_mut(&node.name).and_then(|owned| owned.undrilled.pop());
+        let Some(task) = next else { return false };
+        let check = task.strategy.check.clone();
+        self.begin_drill(node, task, Wanted { sample: None, check });
+        true
+    }
+
+    fn begin_drill(&mut self, node: &Node, task: Task, wanted: Wanted) {
         let Some(owned) = self.owned.get_mut(&node.name) else { return };
         let tell = self.tell.clone();
         let tell = move |drilled| drop(tell.send(Message::Drilled(drilled)));
@@ -83,6 +97,11 @@ impl Scheduler {
             Ok(report) => report.problem().map_or((0, String::new()), |why| (libc::EIO, why)),
             Err(error) => (error.errno(), sentence(error)),
         };
+        if errno == 0 && self.board.node(&drilled.node).is_some_and(|it| self.drill_next(&it)) {
+            return;
+        }
+        let Some(owned) = self.owned.get_mut(&drilled.node) else { return };
+        owned.undrilled.clear();
         let orders = std::mem::take(&mut owned.drill_orders);
         answer(&self.board, &orders, &Answer { errno, why });
     }

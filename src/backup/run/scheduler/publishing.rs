@@ -1,12 +1,54 @@
-//! What this replica tells everybody of all nodes' copies, and of what is wrong with them.
+//! What this replica tells everybody: all nodes' copies, what is wrong, and how its own stand.
 
 use super::Scheduler;
+use crate::backup::keys;
 use crate::backup::run::board::Node;
+use crate::backup::run::history::Past;
+use crate::backup::run::owned::Owned;
+use crate::backup::run::page::View;
+use crate::backup::run::pasts::{ABORTED, Pasts, with_streams};
 use crate::backup::run::{alarms, matrix};
+use crate::backup::strategy::{Fault, Task};
+use jiff::Zoned;
 use jiff::tz::TimeZone;
 
 impl Scheduler {
+    /// Writes the `status` of a node of this replica's.
+    pub(super) fn show_status(
+        &mut self,
+        node: &Node,
+        tasks: &[Task],
+        faults: &[Fault],
+        due: &dyn Fn(&Owned, &Task) -> Option<Zoned>,
+    ) {
+        let Some(owned) = self.owned.get_mut(&node.name) else { return };
+        let (board, history) = (&self.board, &owned.history.clone());
+        let pasts = Pasts { board, catalogue: &*self.context.catalogue, node, history };
+        let shown = |task: &Task| {
+            let past = pasts.of(task);
+            let is_shown = !task.is_of_streams() || past != Past::default();
+            is_shown.then(|| (task.id(), past, due(owned, task)))
+        };
+        let shown: Vec<_> = with_streams(tasks).iter().filter_map(shown).collect();
+        self.next = shown.iter().flat_map(|(.., due)| due).chain(&self.next).min().cloned();
+        let view = View {
+            host: &self.me,
+            key: keys::note(&self.context, &node.name, tasks),
+            copies: self.rows.iter().find(|row| row.node == node.name),
+            tasks: &shown,
+            faults,
+            history,
+            alarms: &alarms::of(board, &node.name),
+            running: owned.running.as_ref().map(|running| running.progress.describe()),
+        };
+        owned.show(board, node, &view);
+    }
+
     pub(super) fn publish(&mut self, nodes: &[Node]) {
+        self.aborted.retain(|node, text| {
+            let put = |node: Node| self.board.put(node.directory, ABORTED, text.as_bytes());
+            self.board.node(node).is_some_and(|node| put(node).is_err())
+        });
         let all = self.context.overview.all();
         let rows = matrix::rows(&self.board, &all);
         self.context.overview.count(rows.iter().map(|row| (&*row.node, row.there())));

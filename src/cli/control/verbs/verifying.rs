@@ -31,8 +31,8 @@ pub enum Verifying {
 pub fn verify(asked: &Asked<'_>) -> Result<(Value, Rest), String> {
     let Place { target, .. } = asked.arguments()?;
     let target = target.parse::<Target>()?;
-    let (_, manifest) = target.choose(&catalogue(asked)).map_err(told)?;
-    let whole = target.path.is_none().then_some(manifest.bytes);
+    let chosen = target.choose_each(&catalogue(asked)).map_err(told)?;
+    let whole = target.path.is_none().then(|| chosen.iter().map(|(_, it)| it.bytes).sum::<u64>());
     let verify = asked.backup.verifier(target);
     Ok((value(whole)?, Box::new(move |to| follow(verify, to))))
 }
