@@ -12,9 +12,6 @@ pub const RESTORE: &str = "restore";
 /// And the one that the mount carries out itself: what it has in a directory `backup` is stored.
 pub const COMMIT: &str = "commit";
 
-/// Why a stream is aborted that was opened and closed, and no more: that is no failure.
-pub const UNUSED: &str = "nothing was written";
-
 /// The outcome of one step, told on a thread of the store's.
 pub type StreamDone<T> = Box<dyn FnOnce(io::Result<T>) + Send>;
 

@@ -72,3 +72,21 @@ fn what_a_failed_leader_leaves_is_ended_while_its_daemon_stands_still() {
     daemon.signal(libc::SIGCONT);
     ended(&mut elect);
 }
+
+/// J2.
+#[test]
+fn a_job_ends_with_its_keeper_whose_close_waits_for_the_daemon() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(3, STEADY);
+    let guest = Guest::start(&cluster, "web7", &["-o", "direct_io"]);
+    let (job, path) = (Stubborn::new(), guest.path("f").display().to_string());
+    let mut guard = keepfs(&cluster, &["lock", &path, "bash", "-c", &job.script]);
+    job.wait_for_all();
+    guest.signal(libc::SIGSTOP);
+    send(keepfs::mount::proc::children(guard.id())[0], libc::SIGKILL);
+    eventually("nothing of it runs", Duration::from_secs(20), || job.count() == 0);
+    guest.signal(libc::SIGCONT);
+    assert_eq!(ended(&mut guard).code(), Some(76));
+}

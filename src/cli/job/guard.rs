@@ -26,6 +26,9 @@ use std::time::{Duration, Instant};
 const SIGNALS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 /// Between two looks at what has to end.
 const PAUSE: Duration = Duration::from_millis(20);
+/// Between two looks at the keeper. Killed, it may not get to close its socket: the close of the
+/// lock can wait for a daemon that stands still.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// To find out whether the lock is free: a free one is had however short the patience is.
 pub const ASKING: Duration = Duration::from_secs(5);
 /// For a keeper to leave the queue. It cannot while the daemon stands still.
@@ -138,7 +141,9 @@ impl Watch {
         loop {
             let left = self.deadline.filter(|_| granted.is_none());
             let left = left.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            let (signalled, spoken) = self.wait(left);
+            // Before the wait, in which its last word is heard if it had one.
+            let is_dying = processes::is_dying(self.keeper.as_raw_nonzero().get() as u32);
+            let (signalled, spoken) = self.wait(left.or(granted.map(|_| LOOK_EVERY)));
             if signalled && let Some((signal, from_terminal)) = self.signals.next() {
                 if granted.is_none() {
                     self.dismiss_keeper();
@@ -166,6 +171,8 @@ impl Watch {
                     Some(word) => return self.told(word, granted),
                     None => return Some(self.end_all()),
                 }
+            } else if is_dying && granted.is_some() {
+                return Some(self.end_all());
             } else if left.is_some_and(|left| left.is_zero()) {
                 self.dismiss_keeper();
                 return Some(self.timed_out(is_queued));

@@ -79,6 +79,11 @@ pub fn is_alive(id: u32) -> bool {
     Status::read(id).is_some_and(|status| status.is_alive())
 }
 
+/// Whether it runs no more, though it may yet wait for a filesystem to hear of its closes.
+pub fn is_dying(id: u32) -> bool {
+    Status::read(id).is_some_and(|status| !status.has_memory())
+}
+
 /// What a thread is doing, by the letter of its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {

@@ -2,7 +2,7 @@
 
 use super::holders::Suspects;
 use super::producers::Producers;
-use crate::cluster::streams::{Kept, StreamDone, StreamSink, StreamStore, UNUSED};
+use crate::cluster::streams::{Kept, StreamDone, StreamSink, StreamStore};
 use crate::mount::proc::processes;
 use crate::tree::Ino;
 use parking_lot::Mutex;
@@ -210,7 +210,7 @@ impl Writer {
             let empty = state.length == 0;
             drop(state);
             if empty {
-                sink.abort(UNUSED);
+                sink.abort("nothing was written");
                 return writer.ended(Ok(()));
             }
             sink.finish(Box::new(move |result| {
