@@ -106,6 +106,22 @@ fn t12_a_barrier_lets_all_in_together() {
     assert_eq!(inside(&hosts), 3, "the next wait for each other");
 }
 
+/// **T12** ... also under a name that they have passed with.
+#[test]
+fn t12_a_barrier_holds_in_each_round() {
+    let Some(hosts) = hosts("t12-rounds") else { return };
+    directory(&hosts, "start", &[("role", "barrier"), ("slots", "2")]);
+    let (a, b) = (hosts.a.display(), hosts.b.display());
+    for name in ["$BASHPID", "shared"] {
+        let passed = super::support::shell::sh(&format!(
+            "rounds() {{ for n in 1 2 3 4; do
+                 sleep $2; echo $n; echo $BASHPID > $1/start/{name}; done; }}
+             rounds {a} 0 & rounds {b} 0.2; wait"
+        ));
+        assert_eq!(passed.replace('\n', ""), "11223344", "{name}");
+    }
+}
+
 /// **R1** An entry of an `ephemeral` directory goes with the session of the host that made it.
 #[test]
 fn r1_an_entry_goes_with_its_host() {

@@ -20,7 +20,8 @@ use crate::mount::proc::watch::ProcessWatch;
 use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
 use crate::tree::{
-    Attributes, Command, Create, Ino, LockView, Name, NewNode, Refusal, SessionId, TicketInfo, Zxid,
+    Attributes, Command, Create, Ino, LockView, Name, NewNode, Refusal, Role, SessionId,
+    TicketInfo, Zxid,
 };
 use arrivals::Arrivals;
 use flocks::{Flock, Flocks, Place};
@@ -130,7 +131,20 @@ impl Mount {
         if flags & libc::O_ACCMODE == libc::O_RDONLY {
             return self.open_ticket_to_read(caller.pid, (attributes, ticket), flags, reply);
         }
-        if !self.is_own(&ticket, ino, caller.pid) {
+        let is_own = self.is_own(&ticket, ino, caller.pid);
+        // Who comes to a barrier again has left it, and waits for the others to do so.
+        let comes_again = is_own
+            && ticket.token.is_some()
+            && !self.tickets.arrivals.expects(ino, caller.pid)
+            && self
+                .cluster
+                .tree()
+                .attributes(ticket.ino)
+                .is_some_and(|it| it.role == Role::Barrier);
+        if comes_again {
+            self.drop_ticket(ticket.session, ticket.ino, ino);
+        }
+        if !is_own || comes_again {
             let name = ticket.ticket.map(|(name, _)| name).unwrap_or_default();
             let asked = Asked { caller, directory: ticket.ino, name, mode, flags };
             return self.take_place(asked, reply);
