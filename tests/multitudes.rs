@@ -165,3 +165,20 @@ fn a_clone_of_a_host_takes_no_lock_from_it() {
     assert_eq!(tried, "75");
     held.set_len(1).unwrap();
 }
+
+#[test]
+fn a_host_that_has_just_booted_keeps_its_cache() {
+    if !can_mount() || !support::can_make_namespaces() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let (dir, token) = (cluster.dir.path().display(), support::guest::token(&cluster, 0));
+    let kept = cluster.sh(&format!(
+        "cd {dir}; unshare --time --fork --boottime=-$(cut -d. -f1 /proc/uptime) \
+             {} mount --state state --cache cache {token} booted > booted.log 2>&1 &
+         until test -d booted/lock; do sleep 0.1; done
+         timeout 15 sh -c 'until ls cache | grep .; do sleep 0.1; done'; umount -l booted; wait",
+        support::KEEPFS
+    ));
+    assert_ne!(kept, "");
+}

@@ -391,3 +391,6 @@ impl Replica {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! Many clients of one replica.
+
+use super::*;
+
+#[test]
+fn sessions_that_began_one_by_one_are_kept_alive_together() {
+    const INTERVAL: u64 = 1000;
+    let mut hub = Hub::default();
+    for now in 0..INTERVAL {
+        let mut client = Client::new(b"a"[..].into(), b""[..].into(), 8 * INTERVAL, now);
+        let Some(Need::Open { nonce }) = client.need(now) else { panic!("it has none") };
+        assert!(client.opened(SessionId(now + 1), nonce));
+        hub.insert(ClientId(now), client);
+        hub.keep_alive(now);
+    }
+    let messages = (INTERVAL..2 * INTERVAL).map(|now| hub.keep_alive(now));
+    let messages: Vec<_> = messages.filter(|sessions| !sessions.is_empty()).collect();
+    assert_eq!(BTreeSet::from_iter(messages.concat()).len(), hub.clients.len());
+    assert!(messages.len() <= 2, "{} messages", messages.len());
+}
