@@ -116,6 +116,9 @@ pub struct Run {
     pub missing: u64,
     /// The first of them.
     pub missed: Vec<Missed>,
+    /// Of its paths, the directories that are empty, and were so before.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub empty: Vec<String>,
 }
 
 impl Run {

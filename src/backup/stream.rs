@@ -22,7 +22,7 @@ use super::replicate::{Copy, Queue, Replication};
 use super::repository::Repository;
 use super::run;
 use super::strategy::Form;
-use crate::cluster::streams::{Kept, UNUSED};
+use crate::cluster::streams::Kept;
 use crate::error::Error;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use jiff::Timestamp;
@@ -93,7 +93,6 @@ impl Stream {
                 let why = witness.lock().flaw.take().unwrap_or_else(|| run::sentence(&error));
                 // The run of a command tells of it by itself.
                 if let Some(tell) = context.aborted.get()
-                    && why != UNUSED
                     && !matches!(self.origin, Origin::Command(_))
                 {
                     tell(&self.host, &why);

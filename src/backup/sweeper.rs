@@ -192,8 +192,7 @@ impl Sweeper {
     /// What streams left behind that were broken off. One that goes on after all gives it again.
     fn remove_unnamed(&self, host: &str, repository: &Repository) -> Result<(), Error> {
         let (Context { engine, config, .. }, store) = (&*self.context, &repository.store);
-        if repository.key().is_err() || store.is_bare() || self.context.active.lock().contains(host)
-        {
+        if repository.key().is_err() || store.is_bare() || store.is_written() {
             return Ok(());
         }
         let is_full = room::check(store.root(), SCARCE).is_err();

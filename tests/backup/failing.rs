@@ -159,6 +159,10 @@ impl Engine for GivesUp {
         RusticEngine.archive(repository, stream, label, follower)
     }
 
+    fn packs(&self, of: &Repository, index: FileId) -> Result<Arc<[FileId]>, Error> {
+        RusticEngine.packs(of, index)
+    }
+
     fn open(&self, of: &Arc<Repository>, snapshot: FileId) -> Result<Box<dyn Stored>, Error> {
         if self.0.swap(false, Ordering::Relaxed) {
             panic!("a blob of the index is not there");

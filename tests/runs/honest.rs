@@ -24,9 +24,10 @@ fn a_stream_that_leaves_nothing_is_a_failure_until_the_next_good_one() {
     for (failure, told) in [
         ("sh -c 'exit 3' > $a$n/backup", "status 3"),
         ("(sleep 1; exit 4) | cat > $a$n/backup", "exit code 4"),
+        ("cat /nowhere > $a$n/backup", "nothing was written"),
         ("tar czf $a$n/backup $s /nowhere", "is suspect: tar"),
     ] {
-        runs.sh("echo good > $a$n/backup; echo full > $a$n/run; : > $a$n/backup; sleep 1");
+        runs.sh("echo good > $a$n/backup; echo full > $a$n/run; sleep 1");
         is_well(&runs);
         runs.sh(&format!("{failure} || :"));
         is_told(&runs, told);
@@ -52,6 +53,8 @@ fn a_loss_in_any_series_is_found_and_so_is_a_strategy_that_is_gone() {
     is_told(&runs, "a=damaged");
     runs.fails("$k backup verify web --at $a", "not all of it can be read");
     is_told(&runs, "last good = never");
+    runs.fails("$k backup verify web --at $a", "not all of it can be read");
+    runs.fails("echo yes > $a$n/drill", "Input/output error");
 }
 
 /// B11, B19.
@@ -59,7 +62,7 @@ fn a_loss_in_any_series_is_found_and_so_is_a_strategy_that_is_gone() {
 fn a_path_that_is_hidden_or_emptied_fails_its_run_and_costs_no_snapshot() {
     let Some(runs) = alone() else { return };
     let run = "$k backup run web --at $a";
-    runs.sh("mkdir -p $s.disk/db; ln -s $s.disk $s/link");
+    runs.sh("mkdir -p $s.disk/db; ln -s $s.disk $s/link; ln -s sub $s/current");
     for (more, why) in [
         ("path=$s/link/db", "is kept as a link"),
         ("path=$s/sub/two exclude=sub", "is left out"),
@@ -67,12 +70,14 @@ fn a_path_that_is_hidden_or_emptied_fails_its_run_and_costs_no_snapshot() {
     ] {
         runs.fails(&format!("echo full path=$s {more} > $a$n/strategy; {run}"), why);
     }
-    runs.sh(&format!("echo full path=$s path=$s/sub > $a$n/strategy; {run} && {run}"));
-    runs.fails("echo full path=$s path=$s/sub exclude=x >> $a$n/strategy", "Invalid argument");
-    runs.sh(&format!("echo full path=$s/sub keep='last\\ 1' > $a$n/strategy; {run}"));
-    runs.fails(&format!("rm $s/sub/two; {run}"), "no byte is left");
+    runs.sh(&format!("echo full path=$s path=$s/current > $a$n/strategy; {run} && {run}"));
+    runs.fails("echo full path=$s path=$s/current exclude=x >> $a$n/strategy", "Invalid argument");
+    runs.sh(&format!(
+        "echo full path=$s/sub path=$s/one path=$s.disk/db keep='last\\ 1' > $a$n/strategy; {run}"
+    ));
+    runs.fails(&format!("rm $s/sub/two; {run}"), "nothing is left");
     runs.sh("echo yes > $a$n/prune; ! grep goes $a$n/prune");
-    runs.fails(run, "no byte is left");
+    runs.fails(run, "nothing is left");
 }
 
 /// B10, B17.

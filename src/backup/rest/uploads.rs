@@ -170,6 +170,7 @@ fn record(node: &str, mut recording: Recording, foreign: Foreign) -> Result<(), 
         read: files.archived.bytes,
         missing: 0,
         missed: Vec::new(),
+        empty: Vec::new(),
     };
     recording.started = started;
     let kind = if parent.is_some() { Kind::Increment } else { Kind::Full };

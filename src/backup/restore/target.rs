@@ -61,15 +61,15 @@ impl Target {
         meant.is_none_or(|meant| name.starts_with(meant) || name.ends_with(&format!("-{meant}")))
     }
 
-    /// What [`Target::choose`] gives, and then the newest whole one that is meant of each other
-    /// series: a node may back up several things.
+    /// What [`Target::choose`] gives, and then the newest that is meant of each other series,
+    /// whole if any is: a node may back up several things.
     pub fn choose_each(&self, catalogue: &dyn Catalogue) -> Result<Vec<(String, Manifest)>, Error> {
         let mut chosen = vec![self.choose(catalogue)?];
         let mut series = BTreeSet::from([chosen[0].1.series()]);
-        chosen.extend(newest_first(catalogue, &self.node)?.filter(|(name, manifest)| {
-            let is_meant = self.path.is_none() && self.names(name);
-            is_meant && manifest.is_whole() && series.insert(manifest.series())
-        }));
+        let all = newest_first(catalogue, &self.node)?;
+        let meant = all.filter(|(name, _)| self.path.is_none() && self.names(name));
+        let (whole, rest): (Vec<_>, Vec<_>) = meant.partition(|(_, it)| it.is_whole());
+        chosen.extend(whole.into_iter().chain(rest).filter(|(_, it)| series.insert(it.series())));
         Ok(chosen)
     }
 

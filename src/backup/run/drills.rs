@@ -5,7 +5,7 @@ use super::history::{Drill, History, time};
 use super::recording::sentence;
 use crate::backup::Context;
 use crate::backup::catalogue::newest_first;
-use crate::backup::manifest::timestamp;
+use crate::backup::manifest::{Manifest, State, timestamp};
 use crate::backup::restore::Target;
 use crate::backup::strategy::{Strategy, Task};
 use crate::backup::tally::Tally;
@@ -65,10 +65,13 @@ pub fn run(
     verify(context, &Target::whole(node, &snapshot), wanted, tally)
 }
 
-/// What a drill of this task reads.
+/// What a drill of this task reads; if none is whole, one that may have healed.
 pub fn newest(context: &Context, node: &str, task: &Task) -> Option<String> {
-    let mut all = newest_first(&*context.catalogue, node).ok()?;
-    all.find(|(_, manifest)| manifest.is_whole() && manifest.is_of(task)).map(|(name, _)| name)
+    let find = |is_it: fn(&Manifest) -> bool| {
+        let mut all = newest_first(&*context.catalogue, node).ok()?;
+        all.find(|(_, manifest)| is_it(manifest) && manifest.is_of(task)).map(|(name, _)| name)
+    };
+    find(Manifest::is_whole).or_else(|| find(|it| it.state == State::Bad))
 }
 
 impl Drill {

@@ -68,6 +68,9 @@ pub struct Base {
     /// Bytes of all files of the last run, and how many of them an increment had to read.
     pub size: u64,
     pub read: u64,
+    /// The paths in which the last run expected something.
+    #[serde(default)]
+    pub filled: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -93,8 +96,6 @@ pub struct Chosen {
     pub kind: manifest::Kind,
     pub reason: String,
     pub parent: Option<FileId>,
-    /// Bytes of all files of the run before.
-    pub size: u64,
 }
 
 impl Base {
@@ -104,14 +105,12 @@ impl Base {
             kind: manifest::Kind::Full,
             reason: reason.to_owned(),
             parent: None,
-            size: self.size,
         };
         let Some(parent) = self.parent else { return full("there is no snapshot before it") };
         let increment = |reason: &str| Chosen {
             kind: manifest::Kind::Increment,
             reason: reason.to_owned(),
             parent: Some(parent),
-            size: self.size,
         };
         let full_age = self.full.as_deref().and_then(time).map(|full| now.duration_since(full));
         match wish {
@@ -206,14 +205,12 @@ impl History {
         if is_good {
             past.good = Some(Good::of(outcome.name.clone(), manifest, timestamp(began)));
         }
-        // One without a byte is nothing to compare the next with.
-        let Some(run) = manifest.run.as_ref().filter(|_| is_good || manifest.bytes > 0) else {
-            return;
-        };
+        let Some(run) = &manifest.run else { return };
         let base = self.subjects.entry(task.strategy.subject()).or_default();
         if is_good && manifest.kind == manifest::Kind::Full {
             base.full = Some(timestamp(began));
         }
+        base.filled = run.paths.iter().filter(|it| !run.empty.contains(it)).cloned().collect();
         let read = if manifest.kind == manifest::Kind::Full { 0 } else { run.read };
         (base.parent, base.size, base.read) = (Some(manifest.snapshot), manifest.bytes, read);
     }

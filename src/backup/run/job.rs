@@ -109,8 +109,7 @@ impl Job {
         }
         let _claim = Claim::take(&self.context, &node.name, progress)?;
         let base = self.history.subjects.get(&strategy.subject()).cloned().unwrap_or_default();
-        let chosen = base.choose(strategy.kind, Timestamp::now());
-        paths::run(&self.context, &node.name, &task.name, strategy, &chosen, progress)
+        paths::run(&self.context, &node.name, &task.name, strategy, &base, progress)
     }
 }
 

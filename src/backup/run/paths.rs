@@ -1,6 +1,6 @@
 //! A task of paths: from files of this host to a snapshot in the log.
 
-use super::history::Chosen;
+use super::history::Base;
 use super::progress::Progress;
 use super::recording::{Outcome, Recording, shrunk};
 use crate::backup::Context;
@@ -23,10 +23,11 @@ pub fn run(
     node: &str,
     name: &str,
     strategy: &Strategy,
-    chosen: &Chosen,
+    base: &Base,
     progress: &Progress,
 ) -> Result<Outcome, Error> {
     let started = Timestamp::now();
+    let chosen = base.choose(strategy.kind, started);
     let mut recording = Recording::begin(context, node, started)?;
     progress.say(format!("reading ({})", chosen.reason));
     // One that is gone is none: then every file is read.
@@ -44,10 +45,13 @@ pub fn run(
     let files = read(context, &recording, &label, selection, progress)
         .inspect_err(|error| recording.take_back(error))?;
     let tally = &progress.tally;
-    recording.warning = shrunk(files.archived.bytes, chosen.size, "the one before");
-    if files.archived.bytes == 0 && chosen.size > 0 {
-        let why = "no byte is left: is its disk mounted? If that is right, write a file there";
-        tally.missed(&strategy.paths[0], why);
+    recording.warning = shrunk(files.archived.bytes, base.size, "the one before");
+    let lossy = |path: &PathBuf| path.to_string_lossy().into_owned();
+    let is_empty = |path: &&PathBuf| path.read_dir().is_ok_and(|mut it| it.next().is_none());
+    let mut empty: Vec<_> = strategy.paths.iter().filter(is_empty).map(lossy).collect();
+    for path in empty.extract_if(.., |path| base.filled.contains(path)) {
+        let why = "nothing is left: is its disk mounted? If that is right, touch a file there";
+        tally.missed(path.as_ref(), why);
     }
     let missing = tally.missing();
     if tally.entries() == 0 {
@@ -55,7 +59,6 @@ pub fn run(
         return Err(Error::Backup(why.unwrap_or_else(|| "there is nothing to back up".into())));
     }
     progress.say("copying to the other replicas".into());
-    let lossy = |path: &PathBuf| path.to_string_lossy().into_owned();
     let named =
         missing.named.iter().map(|(path, why)| Missed { path: lossy(path), why: why.clone() });
     let run = Run {
@@ -67,6 +70,7 @@ pub fn run(
         read: tally.read(),
         missing: missing.files,
         missed: named.collect(),
+        empty,
     };
     recording.finish(files, chosen.kind, run, strategy.copies)
 }

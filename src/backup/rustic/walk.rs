@@ -159,20 +159,27 @@ struct Passed {
 impl Passed {
     /// Why the walk from `root` does not come to a path below it, if so.
     fn hides(&self, root: &Path, path: &Path) -> Option<String> {
-        path.ancestors().take_while(|step| *step != root).find_map(|step| {
-            let what = match fs::symlink_metadata(step) {
-                Err(error) => return Some(error.to_string()),
-                Ok(found) if found.is_symlink() => "kept as a link",
-                Ok(found)
-                    if self
-                        .is_passed(&root.join(step.strip_prefix(root).ok()?), found.is_dir()) =>
-                {
-                    "left out"
-                }
-                Ok(_) => return None,
-            };
-            Some(format!("{} is {what}: name this in a line of its own", step.display()))
-        })
+        // Links may lead to another place below the root.
+        let real = root.canonicalize().ok().zip(path.canonicalize().ok());
+        let real = real.and_then(|(top, real)| Some(root.join(real.strip_prefix(top).ok()?)));
+        real.as_deref().unwrap_or(path).ancestors().take_while(|step| *step != root).find_map(
+            |step| {
+                let what = match fs::symlink_metadata(step) {
+                    Err(error) => return Some(error.to_string()),
+                    Ok(found) if found.is_symlink() => "kept as a link",
+                    Ok(found)
+                        if self.is_passed(
+                            &root.join(step.strip_prefix(root).ok()?),
+                            found.is_dir(),
+                        ) =>
+                    {
+                        "left out"
+                    }
+                    Ok(_) => return None,
+                };
+                Some(format!("{} is {what}: name this in a line of its own", step.display()))
+            },
+        )
     }
 
     fn covers(&self, entry: &DirEntry) -> bool {

@@ -75,6 +75,10 @@ impl Store {
         }
     }
 
+    pub fn is_written(&self) -> bool {
+        self.place.writers.load(Ordering::Acquire) > 0
+    }
+
     pub fn has_written(&self) {
         self.place.writers.fetch_sub(1, Ordering::AcqRel);
     }

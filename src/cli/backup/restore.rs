@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 /// Get files back, as they were: owners, modes, times, links, attributes and holes.
 ///
 /// TARGET is NODE[@SNAPSHOT][:PATH]. Without SNAPSHOT it is the newest complete one that has PATH;
-/// the beginning of its name is enough, a date for example. Without PATH it is everything. Any
+/// the beginning of its name is enough, a date for example. Without PATH it is all of that one
+/// snapshot: each line of a node's `strategy` has its own, as `keepfs backup list` shows. Any
 /// replica gives it, also if the node's own host is gone.
 ///
 /// Nothing is overwritten: DEST is a new or an empty directory, or a new file. What is damaged here

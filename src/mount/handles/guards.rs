@@ -15,9 +15,9 @@ pub(super) struct Guard {
 impl Handles {
     /// A lock of this session is held through this handle; `process` took it.
     pub fn hold(&self, fh: u64, session: SessionId, process: u32) {
-        self.note_barrier();
         let mut table = self.table.lock();
         let Some(handle) = table.handles.get(&fh).cloned() else { return };
+        [process, handle.opener].into_iter().for_each(|by| table.note_barrier(by));
         handle.locked_in.store(session.0, Ordering::Release);
         if let Some(open) = table.open.get_mut(&handle.ino) {
             open.guards.retain(|guard| guard.fh != fh);

@@ -9,7 +9,7 @@ pub mod reply;
 use crate::tree::{Ino, Name, SessionId};
 use guards::Guard;
 use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -28,8 +28,8 @@ struct Table {
     open: HashMap<Ino, OpenInode>,
     /// Orphans this session has let go of: they may vanish at any moment, so nobody opens them.
     released: HashSet<Ino>,
-    /// When somebody here last got a lock, or called `fsync`.
-    barrier: Option<Instant>,
+    /// See [`Handles::note_barrier`]; the last one first.
+    barriers: VecDeque<(u32, Instant)>,
 }
 
 #[derive(Default)]
@@ -51,6 +51,8 @@ struct Fresh {
     since: Instant,
 }
 
+/// Of so many threads it is remembered when they last passed a barrier.
+const BARRIERS_MAX: usize = 128;
 /// How long the kernel may take from the answer to OPEN to the SETATTR of the same `open`. One that
 /// takes longer is carried out at once.
 const FRESH: Duration = Duration::from_secs(1);
@@ -101,12 +103,15 @@ impl Handles {
         self.table.lock().handles.values().any(|handle| which(handle))
     }
 
-    pub fn note_barrier(&self) {
-        self.table.lock().barrier = Some(Instant::now());
+    /// This thread or process has got a lock, or calls `fsync`.
+    pub fn note_barrier(&self, by: u32) {
+        self.table.lock().note_barrier(by);
     }
 
-    pub fn has_passed_barrier(&self, since: Instant) -> bool {
-        self.table.lock().barrier >= Some(since)
+    /// Who has, of the last ones.
+    pub fn barriers_since(&self, since: Instant) -> Vec<u32> {
+        let table = self.table.lock();
+        table.barriers.iter().take_while(|(_, at)| *at >= since).map(|(by, _)| *by).collect()
     }
 
     /// Removes a handle. What it returns is an orphan that lost its last one: it is to be
@@ -260,6 +265,12 @@ impl Handles {
 }
 
 impl Table {
+    fn note_barrier(&mut self, by: u32) {
+        self.barriers.retain(|(other, _)| *other != by);
+        self.barriers.push_front((by, Instant::now()));
+        self.barriers.truncate(BARRIERS_MAX);
+    }
+
     /// Moves the truncating handles of an inode from one session to another: `None` is none.
     fn bind_truncators(&self, ino: Ino, from: Option<SessionId>, to: Option<SessionId>) {
         let [from, to] = [from, to].map(|session| session.map_or(0, |session| session.0));

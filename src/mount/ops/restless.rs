@@ -5,6 +5,7 @@
 
 use crate::mount::Mount;
 use crate::mount::handles::Handle;
+use crate::mount::proc::processes::process_of;
 use crate::tree::{Attributes, Refusal};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
@@ -54,7 +55,8 @@ impl Mount {
     /// Whether a reader may know of a change since then: by a lock or `fsync`, or as its writer.
     fn expects_news(&self, reader: &Handle, since: Instant) -> bool {
         let is_own = |it: &Handle| (it.ino, it.opener) == (reader.ino, reader.opener);
-        self.handles.has_passed_barrier(since)
+        let process = process_of(reader.opener);
+        self.handles.barriers_since(since).into_iter().any(|by| process_of(by) == process)
             || self.handles.any(|it| is_own(it) && it.is_writable())
     }
 }

@@ -52,7 +52,7 @@ impl Mount {
                 false => open(&*store, &name),
             };
             match opened {
-                Ok(stream) => mount.answer_opened(stream, attributes, flags, reply),
+                Ok(stream) => mount.answer_opened(caller, stream, attributes, flags, reply),
                 Err(error) => reply.error(errno_of(&error)),
             }
         });
@@ -249,13 +249,15 @@ impl Mount {
 
     fn answer_opened(
         &self,
+        caller: Caller,
         stream: OpenStream,
         attributes: Attributes,
         flags: i32,
         reply: OpenReply,
     ) {
         let kind = HandleKind::Stream(stream);
-        let handle = Handle::new(attributes.ino, flags, self.cluster.session(), kind);
+        let mut handle = Handle::new(attributes.ino, flags, self.cluster.session(), kind);
+        handle.opener = caller.pid;
         let Some(handle) = self.handles.open(handle) else { return reply.error(Errno::ESTALE) };
         if reply.is_create() {
             self.memory.inodes.looked_up(attributes.ino);

@@ -23,7 +23,7 @@ impl Mount {
     }
 
     fn pass_barrier(self: &Arc<Self>, by: Caller, reply: ReplyEmpty) {
-        self.handles.note_barrier();
+        self.handles.note_barrier(by.pid);
         self.pass(by, move |mount, answer| match answer {
             Ok(_) => {
                 let zxid = mount.cluster.tree().zxid();
