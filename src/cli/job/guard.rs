@@ -11,7 +11,7 @@ use super::talk::{GO_ON, Word};
 use super::wanted::Wanted;
 use crate::cli::complain;
 use crate::error::Error;
-use crate::mount::proc::processes;
+use crate::mount::proc::{self, processes};
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{ForkResult, fork};
@@ -142,7 +142,7 @@ impl Watch {
             let left = self.deadline.filter(|_| granted.is_none());
             let left = left.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             // Before the wait, in which its last word is heard if it had one.
-            let is_dying = processes::is_dying(self.keeper.as_raw_nonzero().get() as u32);
+            let is_dying = self.is_keeper_dying();
             let (signalled, spoken) = self.wait(left.or(granted.map(|_| LOOK_EVERY)));
             if signalled && let Some((signal, from_terminal)) = self.signals.next() {
                 if granted.is_none() {
@@ -178,6 +178,12 @@ impl Watch {
                 return Some(self.timed_out(is_queued));
             }
         }
+    }
+
+    /// A `/proc` of another pid namespace would speak of somebody else.
+    fn is_keeper_dying(&self) -> bool {
+        processes::is_dying(self.keeper.as_raw_nonzero().get() as u32)
+            && proc::this_thread() == std::process::id()
     }
 
     /// Only the cluster can say that somebody else has it. A ticket queues without asking first.

@@ -37,15 +37,16 @@ impl Mount {
         offset: u64,
         size: usize,
     ) -> Result<Vec<u8>, Refusal> {
-        let mut whole = handle.read_whole.lock();
-        if let Some((had, at)) = whole.take()
-            && (offset == had.len() as u64 && at.elapsed() < MOMENT)
-            && self.cluster.tree().read(handle.ino, 0, had.len())? != had
-            && !self.expects_news(handle, at)
-        {
+        let (mut whole, tree) = (handle.read_whole.lock(), self.cluster.tree());
+        let data = tree.read(handle.ino, offset, size)?;
+        let replaced = whole.take().filter(|(had, at)| {
+            (offset == had.len() as u64 && at.elapsed() < MOMENT)
+                && tree.read(handle.ino, 0, had.len()).is_ok_and(|now| now != *had)
+        });
+        drop(tree);
+        if replaced.is_some_and(|(_, at)| !self.expects_news(handle, at)) {
             return Ok(Vec::new());
         }
-        let data = self.cluster.tree().read(handle.ino, offset, size)?;
         if offset == 0 && data.len() < size {
             *whole = Some((data.clone(), Instant::now()));
         }
