@@ -182,3 +182,24 @@ fn a_host_that_has_just_booted_keeps_its_cache() {
     ));
     assert_ne!(kept, "");
 }
+
+/// F9: with every kind of session there is: mounts, backups, and a job without a mount.
+#[test]
+fn what_is_removed_is_freed_whoever_is_there() {
+    if !can_mount() {
+        return;
+    }
+    let (cluster, soon) = (Cluster::start(2), Duration::from_secs(30));
+    let _guest = Guest::start(&cluster, "web7", &[]);
+    let (dir, token) = (cluster.dir.path().display(), support::guest::token(&cluster, 0));
+    let mut job = cluster.background(&format!(
+        "{} lock --cluster {token} --state {dir}/state /held -c 'touch {dir}/runs; exec sleep 100'",
+        support::KEEPFS
+    ));
+    eventually("it runs", soon, || cluster.dir.path().join("runs").exists());
+    cluster.sh("touch $a/{1..20}; rm $b/{1..20} $b/held");
+    eventually("only the locked one is kept", soon, || {
+        cluster.sh("grep '^keepfs_tree_orphans' $a/.keepfs/metrics").ends_with(" 1")
+    });
+    assert!(job.is_running());
+}

@@ -46,6 +46,11 @@ pub trait Audience: Send + Sync {
         false
     }
 
+    /// Whether files may be open there: then it lets go of those without a name by itself.
+    fn opens_files(&self) -> bool {
+        false
+    }
+
     /// The tree stands at `zxid` now.
     fn applied(&self, _zxid: Zxid) {}
 

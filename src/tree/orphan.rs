@@ -1,13 +1,30 @@
 //! Inodes without a name that a mount may still have open.
 
 use super::edit::Edit;
-use super::{Change, Ino, Refusal, Reply, SessionId};
+use super::locks::{Owner, Span};
+use super::{Change, Command, Ino, LockMode, Refusal, Reply, SessionId, Tree};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Orphan {
     /// How many sessions have not released it: which, is in `Tree::open`.
     pub open_in: u32,
+}
+
+/// So many entries let go at a time.
+const RELEASES_MAX: usize = 32;
+
+impl Tree {
+    /// What a client without a mount has to propose now and then. It has no file open, but may have
+    /// locked one.
+    pub fn releases(&self, session: SessionId) -> Vec<Command> {
+        let nobody = Owner { session: SessionId::NONE, owner: 0 };
+        let all = Span { start: 0, end: u64::MAX };
+        let mut free = self.unreleased(session);
+        free.retain(|ino| self.lock_conflict(*ino, nobody, all, LockMode::Exclusive).is_none());
+        let pieces = free.chunks(WORK_IN_ONE_ENTRY_MAX).take(RELEASES_MAX);
+        pieces.map(|inodes| Command::Release { inodes: inodes.to_vec() }).collect()
+    }
 }
 
 impl Edit<'_> {

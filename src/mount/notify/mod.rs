@@ -112,6 +112,10 @@ impl Audience for Shown {
             && !files.iter().any(holds)
     }
 
+    fn opens_files(&self) -> bool {
+        true
+    }
+
     fn applied(&self, zxid: Zxid) {
         self.0.upgrade().inspect(|mount| mount.showing.pledged.applied(zxid));
     }

@@ -2,9 +2,7 @@
 //! every session has let go of it.
 
 use super::Driver;
-use crate::limits::WORK_IN_ONE_ENTRY_MAX;
-use crate::replica::{Input, Moment};
-use crate::tree::{Command, Ino, SessionId};
+use crate::replica::{ClientId, Input, Moment};
 use std::time::{Duration, Instant};
 
 /// How often. Nobody waits for it.
@@ -16,19 +14,16 @@ impl Driver {
             return;
         }
         self.let_go_at = Instant::now() + LET_GO_EVERY;
-        let mut kept: Vec<(SessionId, Vec<Ino>)> = Vec::new();
-        let tree = self.shared.tree.read();
-        for client in self.seats.keys().filter(|client| !self.listeners.contains_key(client)) {
-            if let Some(session) = self.replica.session(*client) {
-                kept.push((session, tree.unreleased(session)));
+        let is_idle =
+            |client: &&ClientId| !self.listeners.get(client).is_some_and(|it| it.opens_files());
+        let idle = self.seats.keys().filter(is_idle);
+        let sessions: Vec<_> = idle.filter_map(|client| self.replica.session(*client)).collect();
+        for session in sessions {
+            let releases = self.shared.tree.read().releases(session);
+            for command in releases {
+                let id = self.remember(Box::new(|_| {}));
+                self.replica.step(now, Input::Submit { id, session, command });
             }
-        }
-        drop(tree);
-        for (session, mut inodes) in kept.into_iter().filter(|(_, inodes)| !inodes.is_empty()) {
-            inodes.truncate(WORK_IN_ONE_ENTRY_MAX);
-            let id = self.remember(Box::new(|_| {}));
-            let command = Command::Release { inodes };
-            self.replica.step(now, Input::Submit { id, session, command });
         }
     }
 }

@@ -18,6 +18,12 @@ pub(super) struct Listener {
     audience: Option<Arc<dyn Audience>>,
 }
 
+impl Listener {
+    pub(super) fn opens_files(&self) -> bool {
+        self.audience.as_ref().is_some_and(|audience| audience.opens_files())
+    }
+}
+
 /// All of them, and for how long they pledge something.
 pub(super) struct Mounts<'a>(pub &'a BTreeMap<ClientId, Listener>, pub Duration);
 

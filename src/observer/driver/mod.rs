@@ -136,6 +136,7 @@ impl Driver {
             }
             if Instant::now() >= self.next_tick {
                 self.tick();
+                self.let_go_of_orphans();
             }
             if self.shared.config.guest == Guest::RelaxedMount {
                 self.deliver_shown();

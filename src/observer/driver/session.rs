@@ -3,7 +3,7 @@
 //! It is believed on the way from one replica to another too, up to the deadline that it had: the
 //! leader ends it no earlier, and nobody else proposes in it.
 
-use super::{Driver, Line};
+use super::{Driver, Guest, Line};
 use crate::cluster::{Event, Failure, clock};
 use crate::session::{Undelivered, void_claim};
 use crate::tree::{Command, Refusal, Reply, SessionId, Tree};
@@ -27,6 +27,16 @@ impl Driver {
         self.shared.belief.end();
         self.held.iter_mut().for_each(|held| void_claim(&mut held.answer));
         self.notify(Event::SessionLost(session));
+    }
+
+    /// What has lost its last name is kept until every session has let go of it.
+    pub(super) fn let_go_of_orphans(&mut self) {
+        let is_idle = self.shared.config.guest == Guest::Process && !self.client.is_busy();
+        let Some(session) = self.client.session().filter(|_| is_idle) else { return };
+        let releases = self.shared.tree.read().releases(session);
+        for command in releases {
+            self.submit(session, command, Box::new(|_| {}), clock::now());
+        }
     }
 
     pub(super) fn extend_belief(&mut self) {
