@@ -198,6 +198,8 @@ fn only_the_node_itself_gets_in() {
 fn restic_relies_on_nothing_that_is_lost() {
     let (world, login) = serving();
     let files = files();
+    // More than a pack and its last blob, wherever this repository's chance cuts it.
+    fs::write(files.path().join("more"), bytes(977, 16 << 20)).unwrap();
     let path = files.path().to_str().unwrap();
     let Some(_) = succeeds(&login, &["backup", path]) else { return };
     world.settle();
@@ -217,7 +219,7 @@ fn restic_relies_on_nothing_that_is_lost() {
     });
     succeeds(&login, &["backup", "--force", path]);
     let report = verify(&world, 1);
-    assert_eq!((report.lost, report.bytes), (Vec::<String>::new(), (40 << 20) + 5));
+    assert_eq!((report.lost, report.bytes), (Vec::<String>::new(), (56 << 20) + 5));
 }
 
 /// What opens the files of `web1`: whoever has its password has that, too.
