@@ -206,14 +206,18 @@ fn m5_what_the_cluster_knows() {
 /// **M6** `statfs` tells the true limits of bytes and inodes, and what is left.
 #[test]
 fn m6_space() {
-    let Some(hosts) = hosts("m6") else { return };
-    let before = keepfs::volume::statvfs(&hosts.a).unwrap();
+    if !super::support::can_mount() {
+        return;
+    }
+    // Of its own: other tests write, and remove.
+    let cluster = super::Mounted::start(2);
+    let space = || keepfs::volume::statvfs(&cluster.root(0)).unwrap();
+    let before = space();
     assert_eq!(before.f_blocks * before.f_frsize, 1 << 30);
     assert_eq!((before.f_files, before.f_namemax), (1 << 20, 255));
-    fs::write(hosts.b.join("f"), vec![1; 1 << 20]).unwrap();
-    let after = keepfs::volume::statvfs(&hosts.a).unwrap();
-    let taken = (before.f_bfree as i64 - after.f_bfree as i64) * after.f_frsize as i64;
-    // Other tests write, and remove, at the same time: a little either way.
-    assert!((1 << 19..1 << 22).contains(&taken), "{taken}");
-    assert!(after.f_ffree < after.f_files);
+    fs::write(cluster.root(1).join("f"), vec![1; 1 << 20]).unwrap();
+    let is_counted = || (before.f_bfree - space().f_bfree) * before.f_frsize / (1 << 20) == 1;
+    let may_lag = Duration::from_secs(if cluster.client(0).is_observer() { 10 } else { 0 });
+    super::support::eventually("it is counted", may_lag, is_counted);
+    assert_eq!(space().f_ffree, before.f_ffree - 1);
 }
