@@ -38,7 +38,7 @@ reader = os.open('f', os.O_RDONLY); fcntl.lockf(reader, fcntl.LOCK_SH); os.close
 for n in range(3000): fcntl.fcntl(file, fcntl.F_SETLK, lock(WRITE, n, 1))
 print('byte by byte:', seen()); os.close(reader); print(seen())
 mine, other = fresh(), fresh()
-for n in range(20):
+for n in range(300):
     fcntl.fcntl(mine, OFD_SETLK, lock(WRITE, 0, 0))
     before = told(fcntl.fcntl(other, OFD_GETLK, lock(WRITE, 0, 0))); os.close(mine)
     after = told(fcntl.fcntl(other, OFD_GETLK, lock(WRITE, 0, 0))); mine = fresh()

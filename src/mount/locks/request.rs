@@ -58,8 +58,13 @@ impl Mount {
                 drop(holders);
                 let command = Command::Lock(Lock { ino, owner, start, end, mode, wait, who });
                 mount.submit(caller, Some(session), command, move |mount, answer| {
-                    mount.lock_answered(request, answer, reply);
+                    if answer.as_ref().is_err_and(|failure| failure.may_take_effect()) {
+                        mount.undo_request(request);
+                    }
+                    // Before the caller knows: its `close` is not to wait for the turn, unseen by
+                    // whoever asks next.
                     drop(turn);
+                    mount.lock_answered(request, answer, reply);
                 });
             });
         });
@@ -84,12 +89,7 @@ impl Mount {
             }
             Ok(Reply::Queued { waiter, .. }) => self.wait_for_range(request, waiter, reply),
             Ok(_) => reply.error(Errno::EIO),
-            Err(failure) => {
-                if failure.may_take_effect() {
-                    self.undo_request(request);
-                }
-                reply.error(errno::of_failure(failure));
-            }
+            Err(failure) => reply.error(errno::of_failure(failure)),
         }
     }
 
