@@ -39,6 +39,9 @@ pub struct Drill {
     pub past: Past,
     /// When the last one began that read all of a snapshot, and all was well.
     pub whole: Option<String>,
+    /// It read a stream that no line of `strategy` speaks of, so it is not forgotten with one.
+    #[serde(default)]
+    pub without_line: bool,
 }
 
 /// Of one task. Times are RFC 3339, UTC.
@@ -217,7 +220,7 @@ impl History {
 
     /// Forgets what the node has no task for any more.
     pub fn keep(&mut self, tasks: &[Task]) {
-        self.drills.retain(|id, _| tasks.iter().any(|task| task.id() == *id));
+        self.drills.retain(|id, it| it.without_line || tasks.iter().any(|task| task.id() == *id));
         self.tasks.retain(|id, _| tasks.iter().any(|task| task.id() == *id));
         self.subjects.retain(|of, _| tasks.iter().any(|task| task.strategy.subject() == *of));
     }

@@ -111,6 +111,7 @@ impl Owned {
     ) {
         let drill = self.history.drills.entry(task.id()).or_default();
         (drill.past.began, drill.past.ended) = (Some(timestamp(Timestamp::now())), None);
+        drill.without_line = task == Task::of_streams();
         self.unwritten.insert(".history", self.history.to_json());
         let tally = Arc::<Tally>::default();
         self.drilling = Some(Arc::clone(&tally));

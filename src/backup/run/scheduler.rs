@@ -257,7 +257,7 @@ impl Scheduler {
         let board = self.board.clone();
         let owned = self.owned.entry(node.name.clone()).or_insert_with(|| Owned::of(&board, node));
         if faults.is_empty() && owned.running.is_none() {
-            owned.history.keep(&pasts::with_streams(&named_tasks));
+            owned.history.keep(&named_tasks);
         }
         owned.write(&board, node);
         let now = Zoned::now();
