@@ -52,7 +52,8 @@ enum Role {
     Locks,
     /// Entries are tickets of those who wait for each other.
     Barrier,
-    /// Who moves an entry out has claimed it: if he dies with it, it comes back.
+    /// Who moves an entry out has claimed it: if he dies with it, it comes back. If there is a
+    /// directory `.claimed` in it, to read a file moves it there.
     Queue,
 }
 

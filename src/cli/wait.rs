@@ -5,6 +5,7 @@ use super::site::Site;
 use super::watch::{self, Found, Seen, Sight, is_out_of_sight};
 use super::{complain, lock};
 use crate::error::Error;
+use crate::node::CLAIMED;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -53,7 +54,7 @@ struct Wanted {
     /// Until this is its content; newlines at its end do not count.
     #[arg(long, value_name = "TEXT")]
     content: Option<OsString>,
-    /// Until this directory has so many entries, or more.
+    /// Until this directory has so many entries, or more; a queue's `.claimed` is none.
     #[arg(long, value_name = "N")]
     entries: Option<usize>,
 }
@@ -115,7 +116,9 @@ impl Wanted {
         let Some(place) = place else { return Ok(false) };
         let asked = match (&self.content, self.entries) {
             (Some(text), _) => sight.read(place).map(|content| is_text(&content, text)),
-            (_, Some(entries)) => sight.names(place).map(|names| names.len() >= entries),
+            (_, Some(entries)) => sight
+                .names(place)
+                .map(|names| names.iter().filter(|name| *name != CLAIMED).count() >= entries),
             _ => Ok(true),
         };
         match asked {

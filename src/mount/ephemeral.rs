@@ -136,7 +136,7 @@ impl Mount {
         is_it.then_some((ino, owner))
     }
 
-    fn end_ephemeral(&self, session: SessionId, ino: Ino, unrenewed: bool) {
+    pub(super) fn end_ephemeral(&self, session: SessionId, ino: Ino, unrenewed: bool) {
         let command = Command::EndEphemeral { ino, unrenewed };
         self.waiting.releases.release(session, (ino, 0), command, Box::new(|| ()));
     }

@@ -35,7 +35,7 @@ mod tokens;
 
 pub use crate::cluster::{Answer, Awaited, Cluster, Done, Event, Failure, MemberStatus, Status};
 pub use crate::peers::identity::token::PREFIX as TOKEN_PREFIX;
-pub use crate::tree::{Member, Program, ReplicaId, TOKEN_LIFE_MAX, TokenTerms, TokenView};
+pub use crate::tree::{CLAIMED, Member, Program, ReplicaId, TOKEN_LIFE_MAX, TokenTerms, TokenView};
 pub use address::check_own as check_reachable;
 pub use clients::NodeClient;
 pub use identify::members_of as founders;

@@ -6,6 +6,9 @@ use super::name_key::Cookie;
 use super::rename::{End, Found};
 use super::{Change, Ino, Name, Refusal, Reply, Role, SessionId, Terms, Time, Tree};
 
+/// In a queue, the directory to which its files are moved by being opened.
+pub const CLAIMED: &str = ".claimed";
+
 /// An entry that stays no longer than its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leased {
@@ -99,10 +102,26 @@ impl Tree {
     /// On which terms something comes to `to`, moved there from `from` if it is not new. What is
     /// claimed belongs to the process that does it.
     pub fn terms_of_new(&self, from: Option<Ino>, to: Ino) -> Terms {
-        let role = |ino| Some(self.inodes.get(ino)?.directory()?.state.role);
+        let role = |ino| self.role(ino);
         let is_claim = from.and_then(role) == Some(Role::Queue) && role(to) != Some(Role::Queue);
         let terms = self.terms(to).unwrap_or_default();
         Terms { bound: terms.bound || is_claim, ..terms }
+    }
+
+    /// The directory [`CLAIMED`], if this is a queue that has one.
+    pub fn claims_of(&self, queue: Ino) -> Option<Ino> {
+        let claimed =
+            (self.role(queue)? == Role::Queue).then(|| self.lookup(queue, CLAIMED.as_bytes()));
+        claimed?.ok().filter(|it| self.role(*it) == Some(Role::Plain))
+    }
+
+    /// Whether this is the directory [`CLAIMED`] of a queue.
+    pub fn takes_claims(&self, directory: Ino) -> bool {
+        self.parent(directory).and_then(|queue| self.claims_of(queue)) == Some(directory)
+    }
+
+    fn role(&self, directory: Ino) -> Option<Role> {
+        Some(self.inodes.get(directory)?.directory()?.state.role)
     }
 
     /// The entries of a session that have a lease.

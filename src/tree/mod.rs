@@ -56,7 +56,7 @@ mod work;
 pub use bounds::TreeLimits;
 pub use command::*;
 pub use credentials::{TOKEN_LIFE_MAX, TOKEN_USES_MAX, TOKENS_MAX, TokenTerms, TokenView};
-pub use ephemeral::Leased;
+pub use ephemeral::{CLAIMED, Leased};
 pub use fence::FENCE_XATTR;
 pub use ids::*;
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};

@@ -208,3 +208,56 @@ fn r4_a_claim_comes_back_when_its_process_ends() {
     assert_eq!(fs::read_to_string(hosts.a.join("jobs/1")).unwrap(), "work");
     assert_eq!(listed(&hosts, "done"), ["3"]);
 }
+
+/// **R5** If a queue has a directory `.claimed`, to open one of its files for reading moves it
+/// there, and so claims it.
+#[test]
+fn r5_who_opens_an_entry_has_claimed_it() {
+    let Some(hosts) = hosts("r5") else { return };
+    directory(&hosts, "jobs", &[("role", "queue")]);
+    let (a, job) = (hosts.a.display(), hosts.b.join("jobs/1"));
+    fs::write(&job, "work").unwrap();
+    assert_eq!(fs::read(&job).unwrap(), b"work", "as yet anybody may look");
+    directory(&hosts, "jobs/.claimed", &[]);
+    let worker = background(&format!("exec 3< {a}/jobs/1; sleep 1000"));
+    until_listed(&hosts, "jobs/.claimed", &["1"]);
+    assert_eq!(system::errno(fs::read(&job)), libc::ENOENT);
+    assert_eq!(fs::read(hosts.b.join("jobs/.claimed/1")).unwrap(), b"work");
+    worker.kill();
+    until_listed(&hosts, "jobs", &[".claimed", "1"]);
+    assert_eq!(fs::read(&job).unwrap(), b"work");
+    fs::write(&job, "more").unwrap();
+    assert_eq!(system::errno(fs::read(&job)), libc::EBUSY);
+}
+
+/// R5: also of what is moved in just then, and put elsewhere at once.
+#[test]
+fn r5_of_all_who_open_an_entry_one_succeeds() {
+    let Some(hosts) = hosts("r5-race") else { return };
+    directory(&hosts, "jobs", &[("role", "queue")]);
+    ["jobs/.claimed", "done"].into_iter().for_each(|name| directory(&hosts, name, &[]));
+    let work = |host: &Path| {
+        let is_mine = |job: &u32| {
+            let (done, began) = (host.join(format!("done/{job}")), std::time::Instant::now());
+            while !done.exists() && began.elapsed() < SOON {
+                match fs::File::open(host.join(format!("jobs/{job}"))) {
+                    Ok(_) => {
+                        fs::rename(host.join(format!("jobs/.claimed/{job}")), done).unwrap();
+                        return true;
+                    }
+                    Err(error) => assert_eq!(error.raw_os_error(), Some(libc::ENOENT)),
+                }
+            }
+            false
+        };
+        (0..100).filter(is_mine).count()
+    };
+    std::thread::scope(|scope| {
+        let workers = [&hosts.a, &hosts.a, &hosts.b].map(|host| scope.spawn(|| work(host)));
+        for job in 0..100 {
+            fs::write(hosts.a.join("new"), "work").unwrap();
+            fs::rename(hosts.a.join("new"), hosts.a.join(format!("jobs/{job}"))).unwrap();
+        }
+        assert_eq!(workers.map(|it| it.join().unwrap()).iter().sum::<usize>(), 100);
+    });
+}

@@ -8,6 +8,7 @@ pub mod inodes;
 pub mod mapped;
 pub mod removed;
 pub mod retries;
+pub mod walks;
 
 use crate::tree::Ino;
 use fuser::INodeNo;
@@ -45,6 +46,7 @@ pub struct Memory {
     pub directories: directories::Directories,
     pub removed: removed::Removed,
     pub retries: retries::Retries,
+    pub walks: walks::Walks,
 }
 
 impl Memory {
@@ -56,6 +58,7 @@ impl Memory {
             directories: Default::default(),
             removed: Default::default(),
             retries: Default::default(),
+            walks: Default::default(),
         }
     }
 }

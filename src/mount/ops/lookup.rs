@@ -45,6 +45,7 @@ impl Mount {
             }
             Ok(ino) => {
                 let attributes = tree.attributes(ino);
+                self.memory.walks.found(&tree, caller.pid, (parent, name), ino);
                 if ttl == TTL_NONE && tree.ticket(ino).is_some() {
                     self.ticket_shown(caller, parent, name, ino);
                 }
@@ -102,8 +103,9 @@ impl Mount {
         {
             return TTL_NONE;
         }
+        // Also in a queue: what is moved onto the name brings its own time along.
         self.memory.inodes.gives_name(directory, name);
-        TTL
+        if tree.claims_of(directory).is_some() { TTL_NONE } else { TTL }
     }
 
     /// Ends an operation that tells the kernel of an inode under a name: counts the lookup.

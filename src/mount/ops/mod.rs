@@ -2,6 +2,7 @@
 
 mod archived;
 mod attributes;
+mod claim;
 mod control;
 mod create;
 mod list;

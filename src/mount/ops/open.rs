@@ -5,6 +5,7 @@ use crate::mount::handles::orphans;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
+use crate::mount::kernel::walks::Opening;
 use crate::mount::locks::dotlocks;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, answer_empty};
@@ -30,8 +31,9 @@ impl Mount {
         let attributes = tree.attributes(ino);
         let ticket = tree.ticket(ino);
         let is_kept = tree.is_kept(ino);
-        drop(tree);
         let writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
+        let opening = (!writable).then(|| self.memory.walks.opening(&tree, caller.pid, ino));
+        drop(tree);
         let writes_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
         // Now, and not at a write or at the close: those who truncate first would not notice.
         if is_kept && (writable || flags & libc::O_TRUNC != 0) {
@@ -39,6 +41,13 @@ impl Mount {
         }
         if is_nobody && !self.cluster.tree().opens_for_nobody(ino, !writes_only, writable) {
             return reply.error(Errno::EACCES);
+        }
+        match (opening, attributes) {
+            (Some(Opening::Fails(errno)), _) => return reply.error(errno),
+            (Some(Opening::Claim(claim)), Some(file)) => {
+                return self.open_claiming(caller, (file, claim), flags, reply);
+            }
+            _ => {}
         }
         if let (Some(ticket), Some(attributes)) = (ticket, attributes) {
             return self.open_ticket(caller, (attributes, ticket), flags, reply);
@@ -64,12 +73,22 @@ impl Mount {
         if writes_only || !self.handles.truncation_waits_of(ino, caller.pid) {
             return self.open_file(caller, &attributes, flags, reply);
         }
-        // `sort f > f`: to who has emptied it, it is empty.
-        self.settle_truncation(caller, ino, self.cluster.session(), move |mount, settled| {
+        self.open_emptied(caller, attributes, flags, reply);
+    }
+
+    /// `sort f > f`: to who has emptied it, it is empty.
+    fn open_emptied(
+        self: &Arc<Self>,
+        caller: Caller,
+        file: Attributes,
+        flags: i32,
+        reply: ReplyOpen,
+    ) {
+        self.settle_truncation(caller, file.ino, self.cluster.session(), move |mount, settled| {
             match settled {
                 Ok(_) => {
                     let (shown, zxid) = (Arc::clone(mount), mount.cluster.tree().zxid());
-                    let open = move || shown.open_file(caller, &attributes, flags, reply);
+                    let open = move || shown.open_file(caller, &file, flags, reply);
                     mount.showing.visible.after(zxid, Box::new(open));
                 }
                 Err(failure) => reply.error(errno::of_failure(failure)),
@@ -79,7 +98,13 @@ impl Mount {
 
     /// Enters the handle before asking whether the inode is still there: from then on this session
     /// keeps it, even unlinked.
-    fn open_file(&self, caller: Caller, file: &Attributes, flags: i32, reply: ReplyOpen) {
+    pub(super) fn open_file(
+        &self,
+        caller: Caller,
+        file: &Attributes,
+        flags: i32,
+        reply: ReplyOpen,
+    ) {
         let (ino, mut fopen) = (file.ino, self.fopen_flags(file.ino, flags));
         if flags & libc::O_ACCMODE == libc::O_RDONLY && self.is_restless(file) {
             fopen |= FopenFlags::FOPEN_DIRECT_IO;
