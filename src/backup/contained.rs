@@ -7,6 +7,7 @@ use super::engine::{
 };
 use super::entry::Found;
 use super::files::{FileId, FileKind};
+use super::ledger::Key;
 use super::repository::Repository;
 use super::tally::Tally;
 use crate::error::Error;
@@ -99,6 +100,15 @@ impl Engine for Contained {
         without: &BTreeSet<FileId>,
     ) -> Result<Option<BTreeSet<FileId>>, Error> {
         contained(|| self.0.covers(repository, snapshots, without))
+    }
+
+    fn lacks(
+        &self,
+        repository: &Arc<Repository>,
+        snapshots: &[FileId],
+        files: &BTreeSet<Key>,
+    ) -> Result<Vec<u64>, Error> {
+        contained(|| self.0.lacks(repository, snapshots, files))
     }
 
     fn packs(&self, repository: &Repository, index: FileId) -> Result<Arc<[FileId]>, Error> {

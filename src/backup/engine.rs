@@ -213,6 +213,17 @@ pub trait Engine: Send + Sync {
         Err(Error::Backup("this format gives no space back".into()))
     }
 
+    /// Of how many pieces of each snapshot there is no copy among `files`, which are here or at
+    /// peers. Reads directories, and no content.
+    fn lacks(
+        &self,
+        _repository: &Arc<Repository>,
+        _snapshots: &[FileId],
+        _files: &BTreeSet<Key>,
+    ) -> Result<Vec<u64>, Error> {
+        Err(Error::Backup("this format has no indexes".into()))
+    }
+
     /// The packs that an index names, which is here or at a peer.
     fn packs(&self, _repository: &Repository, _index: FileId) -> Result<Arc<[FileId]>, Error> {
         Err(Error::Backup("this format has no indexes".into()))

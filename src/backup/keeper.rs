@@ -306,9 +306,7 @@ impl Keeper {
         }
         self.gather(repository, Some(of.snapshot))?;
         let mut files = repository.store.missing(&[FileKind::Pack, FileKind::Index]);
-        for kind in FileKind::ALL {
-            files.extend(repository.store.list(kind)?.iter().map(|file| (kind, file.id)));
-        }
+        files.extend(repository.store.files()?);
         let Receipt { at, verified } = repository.vouch(&files)?;
         let holder = Holder { replica: replica.clone(), at, verified };
         let join = |manifest: &mut Manifest| {

@@ -179,6 +179,12 @@ impl Ledger {
         self.removed.lock().contains_key(key)
     }
 
+    /// What was removed no longer ago than this, and has not come back.
+    pub fn removed_within(&self, time: Duration) -> BTreeSet<Key> {
+        let (removed, oldest) = (self.removed.lock(), now().saturating_sub(time.as_secs()));
+        removed.iter().filter(|(_, at)| **at > oldest).map(|(key, _)| *key).collect()
+    }
+
     /// All replicas were asked, and none has these.
     pub fn lose(&self, files: impl Iterator<Item = Key>) {
         *self.lost.lock() = files.collect();

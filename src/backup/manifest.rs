@@ -1,7 +1,8 @@
 //! The manifest of a snapshot: the content of the znode `/backup/node/NAME/snapshots/SNAPSHOT`.
 
-use super::files::{FileId, RepositoryFile};
+use super::files::{FileId, FileKind, RepositoryFile};
 use super::strategy::{RESTIC, STREAM, Task};
+use crate::cluster::snapshots::directory_name;
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +98,9 @@ pub struct Pruned {
     pub indexes: Vec<RepositoryFile>,
     /// The packs that go.
     pub goes: Packs,
+    /// Packs and indexes that a host with the key has removed: see `tombstones.rs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<(FileKind, FileId)>,
 }
 
 /// How a snapshot of paths came about.
@@ -188,6 +192,16 @@ pub enum Kind {
     Full,
     /// Files that looked as in the snapshot before were not read again; restores alone too.
     Increment,
+}
+
+impl Kind {
+    /// What operators call it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Full => "full",
+            Kind::Increment => "increment",
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -326,6 +340,11 @@ impl Manifest {
     /// The znode's name: when it was finished, and the start of its id.
     pub fn name(&self) -> String {
         format!("{}-{}", self.finished.replace(':', "-"), self.snapshot.short())
+    }
+
+    /// What it is called in a mount.
+    pub fn directory_name(&self) -> String {
+        directory_name(&self.name(), self.kind.name())
     }
 }
 

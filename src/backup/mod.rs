@@ -47,6 +47,7 @@ mod intake;
 mod keeper;
 mod keys;
 pub mod ledger;
+mod losses;
 pub mod manifest;
 mod metrics;
 mod mirror;
@@ -80,6 +81,7 @@ mod tail;
 pub mod tally;
 mod tar;
 mod texts;
+mod tombstones;
 mod vault;
 pub mod verify;
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 /// So long the log says what was pruned, for replicas that are away. One that is away for longer
 /// has it once more, until the next prune.
-const REMEMBERED: Duration = Duration::from_secs(100 * 24 * 3600);
+pub const REMEMBERED: Duration = Duration::from_secs(100 * 24 * 3600);
 
 /// What one prune did.
 #[derive(Debug, Default)]
@@ -182,6 +182,7 @@ fn slim(
         replaced: leaner.replaced.clone(),
         indexes: leaner.indexes.clone(),
         goes: leaner.goes,
+        removed: Vec::new(),
     };
     catalogue.record_pruned(node, &pruned)?;
     // Whoever writes here next shall know.

@@ -6,19 +6,18 @@
 
 use super::beside::{self, Kept};
 use super::catalogue::{Catalogue, InTree, NotRecorded, Recognised, Recorded};
-use super::files::FileId;
-use super::ledger::Key;
-use super::manifest::{Manifest, Verified, timestamp};
+use super::files::{FileId, RepositoryFile};
+use super::manifest::Manifest;
 use super::peers::{Name, Peer};
-use super::receipt::Inventory;
+use super::repository::Repository;
 use super::run::sentence;
 use super::{Backup, Context};
 use crate::cluster::snapshots::time_of;
 use crate::error::Error;
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
+use std::sync::Arc;
 
 /// What is, or would be, done with one manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,8 +48,8 @@ pub struct Found {
     node: String,
     is_new: bool,
     recognised: Recognised,
-    /// What replicas have of it.
-    files: BTreeSet<Key>,
+    /// The snapshots of which parts are at no replica that answers, and how many.
+    lost: BTreeMap<FileId, u64>,
 }
 
 /// What was found, and who could not be asked.
@@ -72,7 +71,7 @@ impl Plan {
 }
 
 impl Backup {
-    /// Looks for manifests here and at all peers. Changes nothing.
+    /// Looks for manifests here and at all peers. Changes nothing in the tree.
     pub fn find_manifests(&self, catalogue: &InTree) -> Result<Plan, Error> {
         // Who the peers are, and what the tree has, as everybody knows it by now.
         catalogue.now()?;
@@ -203,12 +202,26 @@ impl Context {
         };
         taken.insert(node.clone());
         let repository = self.repositories.with(&node, recognised.credentials.clone())?;
-        let inventories = repository.inventories().into_iter().flatten();
-        let mut files: BTreeSet<Key> =
-            inventories.flat_map(|it| it.files().copied().collect::<Vec<_>>()).collect();
-        let here = Inventory::read(Inventory::of(&repository.store)?.as_bytes());
-        files.extend(here.map_err(Error::file("list", repository.store.root()))?.files());
-        Ok(Found { node, is_new, recognised, files })
+        let lost = self.lost_of(&repository, &recognised)?;
+        Ok(Found { node, is_new, recognised, lost })
+    }
+
+    /// See [`Found::lost`]. Without the key, only the files count that a manifest names.
+    fn lost_of(
+        &self,
+        repository: &Arc<Repository>,
+        recognised: &Recognised,
+    ) -> Result<BTreeMap<FileId, u64>, Error> {
+        let mut files = repository.store.files()?;
+        repository.inventories().into_iter().flatten().for_each(|it| files.extend(it.files()));
+        let manifests = recognised.manifests.values();
+        let snapshots: Vec<_> = manifests.clone().map(|it| it.snapshot).collect();
+        let lost = self.engine.lacks(repository, &snapshots, &files).unwrap_or_else(|error| {
+            log::warn!("backup: snapshots are taken at their manifests' word: {error}");
+            let is_lost = |file: &&RepositoryFile| !files.contains(&(file.kind, file.id));
+            manifests.map(|it| it.files.iter().filter(is_lost).count() as u64).collect()
+        });
+        Ok(snapshots.into_iter().zip(lost).filter(|(_, lost)| *lost > 0).collect())
     }
 
     fn add(
@@ -226,13 +239,8 @@ impl Context {
             return step(found, name, Fate::Known, None);
         }
         let mut manifest = Manifest { rebuilt: true, ..manifest.clone() };
-        let lost =
-            manifest.files.iter().filter(|file| !found.files.contains(&(file.kind, file.id)));
-        let lost = lost.count() as u64;
-        if lost > 0 {
-            let (at, replica) = (timestamp(Timestamp::now()), self.peers.me().name);
-            let verified = Verified { at, replica, lost, before: None };
-            manifest.note(verified, "as files that no replica has");
+        if let Some(lost) = found.lost.get(&manifest.snapshot) {
+            self.note_loss(&mut manifest, *lost);
         }
         let why = manifest.complaint();
         if !acts {

@@ -4,7 +4,6 @@
 //! A receipt is given for files that are here, durable, and were read back from the disk and right:
 //! when they came, or since, within the time that a proof holds. What is doubtful is read for it.
 
-use super::files::FileKind;
 use super::ledger::{Key, now};
 use super::manifest::timestamp;
 use super::store::Store;
@@ -115,12 +114,7 @@ pub struct Inventory(BTreeSet<Key>);
 impl Inventory {
     /// Of what is here.
     pub fn of(store: &Store) -> Result<String, Error> {
-        let mut text = String::new();
-        for kind in FileKind::ALL {
-            let files: Vec<_> = store.list(kind)?.iter().map(|file| (kind, file.id)).collect();
-            text.push_str(&question(&files));
-        }
-        Ok(text)
+        Ok(question(&Vec::from_iter(store.files()?)))
     }
 
     pub fn read(text: impl Read) -> io::Result<Inventory> {
@@ -155,7 +149,7 @@ fn files(text: impl Read) -> io::Result<BTreeSet<Key>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::files::FileId;
+    use crate::backup::files::{FileId, FileKind};
     use std::sync::Arc;
 
     const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);

@@ -204,17 +204,18 @@ impl Repository {
 
     /// What each peer has of this repository, or why that is not known.
     pub fn inventories(&self) -> Vec<Result<Inventory, Error>> {
-        let name = Name::Inventory { repository: self.id() };
-        let ask = |peer: Peer| {
-            let answer = self.peers.fetch(peer.id, &name);
-            let inventory = match answer {
-                // It has heard of no stream yet, or lost all of them.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Inventory::default()),
-                other => other.and_then(|(_, data)| Inventory::read(data)),
-            };
-            inventory.map_err(Error::network("ask for its backup files", &peer.name))
+        self.peers.others().iter().map(|peer| self.inventory(peer)).collect()
+    }
+
+    /// What one of them has.
+    pub fn inventory(&self, peer: &Peer) -> Result<Inventory, Error> {
+        let inventory = match self.peers.fetch(peer.id, &Name::Inventory { repository: self.id() })
+        {
+            // It has heard of no stream yet, or lost all of them.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Inventory::default()),
+            other => other.and_then(|(_, data)| Inventory::read(data)),
         };
-        self.peers.others().into_iter().map(ask).collect()
+        inventory.map_err(Error::network("ask for its backup files", &peer.name))
     }
 
     /// The files that the bucket has; none if there is none.

@@ -6,10 +6,9 @@
 //!    without a complete one.
 //! 3. Indexes and packs go when all snapshots whose files are here can be read without them, as far
 //!    as they can be read at all; also those of which the log has not heard yet.
-//!
 //! 4. Key files go that the log has others for. Those it does not know stay.
 //!
-//! A host without a repository's key cannot look at that, so indexes and packs stay there.
+//! A host without a repository's key cannot look at the third, and goes by `tombstones.rs`.
 //!
 //! A writer relies on receipts for files that are here. So while files are removed, none is given,
 //! and a snapshot that came since it was looked stops it.
@@ -18,13 +17,17 @@ use super::Context;
 use super::catalogue::newest_first;
 use super::credentials::KeyOf;
 use super::files::{FileId, FileKind};
+use super::ledger::Key;
+use super::losses::Doubts;
 use super::manifest::Manifest;
 use super::prune::is_named;
 use super::repository::Repository;
+use super::store::Holding;
+use super::tombstones;
 use crate::error::Error;
 use crate::room;
 use crossbeam_channel::RecvTimeoutError;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +45,8 @@ pub struct Sweeper {
     context: Arc<Context>,
     /// What went wrong in the last round, so that the log hears of it once.
     troubles: BTreeSet<String>,
+    /// What the manifests of each repository were last judged by.
+    judged: BTreeMap<FileId, Doubts>,
 }
 
 /// What the log wants to go, of what is here.
@@ -54,11 +59,13 @@ struct Unwanted {
     indexes: BTreeSet<FileId>,
     /// Key files that open nothing any more.
     keys: BTreeSet<FileId>,
+    /// Without the key: what a host that has it has removed.
+    buried: BTreeSet<Key>,
 }
 
 impl Sweeper {
     pub fn new(context: Arc<Context>) -> Sweeper {
-        Sweeper { context, troubles: BTreeSet::new() }
+        Sweeper { context, troubles: BTreeSet::new(), judged: BTreeMap::new() }
     }
 
     /// Until the backup stops.
@@ -69,6 +76,9 @@ impl Sweeper {
             let mut troubles = BTreeSet::new();
             // Without the tree there is nothing to go by; the keeper tells of that.
             for host in self.context.catalogue.hosts().unwrap_or_default() {
+                if let Err(error) = self.judge(&host) {
+                    troubles.insert(format!("backup of {host}: losses are not known: {error}"));
+                }
                 if let Err(error) = self.sweep(&host) {
                     troubles.insert(format!("backup of {host}: nothing is removed: {error}"));
                 }
@@ -80,37 +90,59 @@ impl Sweeper {
         }
     }
 
+    /// What counts as complete decides what may go.
+    fn judge(&mut self, host: &str) -> Result<(), Error> {
+        let context = &*self.context;
+        let repository = context.repositories.of_host(host, &*context.catalogue)?;
+        let Some(repository) = repository.filter(|it| has_all(it)) else { return Ok(()) };
+        let doubts = Doubts::of(context, host, &repository)?;
+        if self.judged.get(&repository.id()) != Some(&doubts) {
+            doubts.judge(context, host, &repository)?;
+            self.judged.insert(repository.id(), doubts);
+        }
+        Ok(())
+    }
+
     fn sweep(&self, host: &str) -> Result<(), Error> {
         let Context { catalogue, repositories, .. } = &*self.context;
         let Some(repository) = repositories.of_host(host, &**catalogue)? else { return Ok(()) };
         let tidied = self.remove_unnamed(host, &repository);
-        self.remove_unwanted(host, &repository).and(tidied)
+        self.remove_unwanted(host, &repository).and(tidied)?;
+        match repository.credentials.are_hosts() && has_all(&repository) {
+            true => tombstones::publish(&self.context, host, &repository),
+            false => Ok(()),
+        }
     }
 
     fn remove_unwanted(&self, host: &str, repository: &Repository) -> Result<(), Error> {
         let Context { catalogue, repositories, config, .. } = &*self.context;
-        let Unwanted { snapshots, soon, indexes, keys } = self.unwanted(host, repository)?;
-        let all = snapshots.iter().chain(&soon).chain(&indexes).chain(&keys).copied().collect();
-        let due = repository.store.going().due(&all, config.grace);
-        if [&snapshots, &indexes, &keys].iter().all(|some| due.is_disjoint(some)) {
+        let Unwanted { snapshots, soon, indexes, keys, buried } =
+            self.unwanted(host, repository)?;
+        let files = snapshots.into_iter().chain(indexes).chain(keys);
+        let files: BTreeSet<_> = files.chain(buried.into_iter().map(|(_, id)| id)).collect();
+        let due = repository.store.going().due(&(&files | &soon), config.grace);
+        if due.is_disjoint(&files) {
             return Ok(());
         }
         // What was taken back meanwhile, or is needed anew, may not have been heard of here.
         catalogue.now()?;
         let Some(repository) = repositories.of_host(host, &**catalogue)? else { return Ok(()) };
-        let Unwanted { snapshots, indexes, keys, .. } = self.unwanted(host, &repository)?;
+        let Unwanted { snapshots, indexes, keys, mut buried, .. } =
+            self.unwanted(host, &repository)?;
+        buried.retain(|(_, id)| due.contains(id));
         for key in keys.intersection(&due) {
             log::info!("backup of {host}: removing key file {}", key.short());
             repository.store.remove_key(*key)?;
         }
         let snapshots: Vec<_> = snapshots.intersection(&due).collect();
-        if !snapshots.is_empty() && !self.has_complete(host)? {
+        if snapshots.len() + buried.len() > 0 && !self.has_complete(host)? {
             return Err(Error::Backup("no complete snapshot would be left".into()));
         }
         for snapshot in snapshots {
             log::info!("backup of {host}: removing snapshot {}", snapshot.short());
             repository.store.remove(FileKind::Snapshot, *snapshot)?;
         }
+        tombstones::carry_out(&self.context, host, &repository, &buried)?;
         let indexes: BTreeSet<_> = indexes.intersection(&due).copied().collect();
         if indexes.is_empty() { Ok(()) } else { self.remove(host, &repository, &indexes) }
     }
@@ -133,6 +165,9 @@ impl Sweeper {
         let condemned = store.going().condemned();
         if repository.key().is_ok() {
             unwanted.indexes.extend(here.filter(|id| condemned.contains(id)));
+        } else if store.holding() == Holding::Stays {
+            unwanted.buried = tombstones::listed(&self.context, host)?;
+            unwanted.buried.retain(|(kind, id)| store.has(*kind, *id));
         }
         let ended = repository.credentials.others.iter().filter(|file| file.of == KeyOf::Ended);
         let here = store.keys()?;
@@ -233,6 +268,11 @@ impl Sweeper {
         Ok(files.all(|index| here.contains(&index.id) || condemned.contains(&index.id))
             && store.missing(&[FileKind::Index]).is_empty())
     }
+}
+
+/// Whether this host has the key, and is to hold a copy.
+fn has_all(repository: &Repository) -> bool {
+    repository.key().is_ok() && repository.store.holding() == Holding::Stays
 }
 
 /// All whose files are here, recorded or not.

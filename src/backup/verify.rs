@@ -41,7 +41,7 @@ pub struct Report {
 pub struct Wanted {
     /// Only a sixteenth of all pieces; the number chooses which.
     pub sample: Option<u8>,
-    /// For the shell: reads a stream, and fails if that is no good.
+    /// For the shell: fails if the snapshot is no good.
     pub check: Option<String>,
 }
 
@@ -88,9 +88,8 @@ pub(super) fn verify(
     let sample = wanted.sample.filter(|_| opened.manifest.bytes > SMALL);
     let levels = sample.map_or(Levels::All, Levels::Sample);
     let is_stream = target.path.is_none() && opened.manifest.is_one_file();
-    let check = wanted.check.as_deref().filter(|_| is_stream);
-    let check =
-        check.map(|check| Check::start(&target.node, &opened.snapshot, check)).transpose()?;
+    let start = |check| Check::start(&target.node, &opened, check, is_stream);
+    let check = wanted.check.as_deref().map(start).transpose()?;
     let (digest, complaint) = read(&opened, levels, check, tally)?;
     let missing = tally.missing();
     let mut lost: Vec<String> =
@@ -124,8 +123,7 @@ pub(super) fn verify(
         let manifest = context.catalogue.amend(&target.node, &report.snapshot, &note)?;
         (report.state, report.reason) = (manifest.state, manifest.reason);
     }
-    let unchecked = wanted.check.is_some() && !is_stream;
-    match complaint.or(unchecked.then(|| "`check` reads a stream, and these are files".into())) {
+    match complaint {
         Some(complaint) if report.lost.is_empty() => Err(Error::Backup(complaint)),
         _ => Ok(report),
     }

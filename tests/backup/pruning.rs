@@ -3,7 +3,7 @@
 
 use crate::world::{World, bytes, eventually, put, wait};
 use keepfs::backup::catalogue::{Catalogue, NotRecorded};
-use keepfs::backup::files::FileId;
+use keepfs::backup::files::{FileId, FileKind};
 use keepfs::backup::manifest::{Note, Packs, Pruned};
 use keepfs::cluster::streams::StreamStore;
 use keepfs::error::Error;
@@ -83,6 +83,51 @@ fn what_no_rule_keeps_leaves_every_disk() {
     all_is_well(&world, &content(4));
 }
 
+/// B20, B30
+#[test]
+fn those_without_the_key_give_space_back_too() {
+    let world = World::with_grace(AT_ONCE);
+    world.catalogue.own_keys.store(true, std::sync::atomic::Ordering::Relaxed);
+    (1..4).for_each(|number| world.write(0, &content(number)).unwrap());
+    let before = size(&world, 0);
+    prune(&world, 0, ONE);
+    for replica in 0..3 {
+        eventually("its files have gone", || size(&world, replica) < before * 6 / 10);
+    }
+    // The owner still has what somebody says that it has removed.
+    let mut lie = world.catalogue.pruned("web1").unwrap().pop().unwrap();
+    let id = |pack: &PathBuf| pack.file_name().unwrap().to_str().unwrap().parse().unwrap();
+    lie.removed = world.files(0, "data").iter().map(|pack| (FileKind::Pack, id(pack))).collect();
+    world.catalogue.record_pruned("web1", &lie).unwrap();
+    std::thread::sleep(Duration::from_secs(1));
+    for replica in 1..3 {
+        eventually("the same is left", || size(&world, replica) == size(&world, 0));
+    }
+}
+
+/// B17
+#[test]
+fn what_needs_a_lost_file_is_bad_without_being_read_until_that_is_back() {
+    for kind in ["data", "index", "snapshots"] {
+        let world = World::with_grace(AT_ONCE);
+        world.write(0, &bytes(1, 1 << 20)).unwrap();
+        world.settle();
+        let files = (0..3).flat_map(|replica| world.files(replica, kind));
+        let files: Vec<_> = files.map(|file| (std::fs::read(&file).unwrap(), file)).collect();
+        world.write(0, &bytes(2, 1 << 20)).unwrap();
+        let whole = || Vec::from_iter(world.manifests().iter().map(|it| it.is_complete()));
+        eventually(&format!("only the first lacks {kind}"), || {
+            files.iter().for_each(|(_, file)| _ = std::fs::remove_file(file));
+            whole() == [false, true]
+        });
+        for (content, file) in &files {
+            std::fs::write(world.repository(0).join("back"), content).unwrap();
+            std::fs::rename(world.repository(0).join("back"), file).unwrap();
+        }
+        eventually(&format!("it has {kind} again"), || whole() == [true, true]);
+    }
+}
+
 /// B19
 #[test]
 fn what_goes_can_be_had_back_within_the_grace() {
@@ -109,7 +154,7 @@ fn nobody_makes_the_replicas_forget_what_there_is() {
     world.write(0, &content(1)).unwrap();
     world.write(0, &content(2)).unwrap();
     let manifest = world.manifests().pop().unwrap();
-    let indexes = world.files(0, "index");
+    let (indexes, packs) = (world.files(0, "index"), world.files(0, "data"));
     let name = |path: &std::path::PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
     let lie = Pruned {
         version: 1,
@@ -118,6 +163,7 @@ fn nobody_makes_the_replicas_forget_what_there_is() {
         replaced: indexes.iter().map(|index| name(index).parse::<FileId>().unwrap()).collect(),
         indexes: Vec::new(),
         goes: Packs::default(),
+        removed: packs.iter().map(|pack| (FileKind::Pack, name(pack).parse().unwrap())).collect(),
     };
     world.catalogue.record_pruned("web1", &lie).unwrap();
     std::thread::sleep(Duration::from_secs(1));

@@ -48,6 +48,11 @@ fn manifests(replica: &Replica) -> Vec<Manifest> {
     json.map(|json| Manifest::from_json(&json).unwrap()).collect()
 }
 
+fn found(root: &Path) -> Vec<Replica> {
+    let members = free_addresses();
+    (0..3).map(|n| start(root, &members, n)).collect()
+}
+
 fn move_disk(replica: &str, old: &Path, new: &Path) {
     let place = |root: &Path| root.join(replica).join("backup/repository");
     fs::remove_dir(place(new)).unwrap();
@@ -58,10 +63,6 @@ fn move_disk(replica: &str, old: &Path, new: &Path) {
 #[test]
 fn those_of_one_second_come_back_in_their_order() {
     let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let found = |root: &Path| -> Vec<Replica> {
-        let members = free_addresses();
-        (0..3).map(|n| start(root, &members, n)).collect()
-    };
     let replicas = found(old.path());
     register(&replicas[0].node, "web1");
     (1..=12).for_each(|number| write(&replicas[0], &[number]));
@@ -73,6 +74,24 @@ fn those_of_one_second_come_back_in_their_order() {
     rebuild(&replicas[0], true);
     assert_eq!(replicas[0].catalogue().snapshots("web1").unwrap(), names);
     assert_eq!(read(&replicas[0]), [12]);
+}
+
+/// B24
+#[test]
+fn a_snapshot_whose_packs_are_nowhere_comes_back_bad() {
+    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let replicas = found(old.path());
+    register(&replicas[0].node, "web1");
+    [bytes(72, 3 << 20), bytes(73, 100)].iter().for_each(|content| write(&replicas[0], content));
+    eventually("they lie beside the packs", || beside(old.path(), "a").len() == 2);
+    drop(replicas);
+    let mut find = std::process::Command::new("find");
+    find.arg(old.path().join("a/backup")).args(["-size", "+100k", "-delete"]).status().unwrap();
+    let replicas = found(new.path());
+    move_disk("a", old.path(), new.path());
+    rebuild(&replicas[1], true);
+    let states: Vec<_> = manifests(&replicas[1]).iter().map(|it| it.state).collect();
+    assert_eq!(states, [State::Bad, State::Complete]);
 }
 
 /// B24

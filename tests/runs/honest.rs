@@ -117,3 +117,16 @@ fn a_restore_onto_a_full_disk_leaves_no_part_of_a_file() {
         "mount -t tmpfs -o size=1M small $s; ! $k backup restore web $s/f --at $a && ls $s";
     assert_eq!(runs.sh(&format!("unshare -m sh -c \"{restore}\"")), "");
 }
+
+/// B17.
+#[test]
+fn the_check_of_files_finds_them_in_the_mount() {
+    let Some(runs) = alone() else { return };
+    let check = |it: &str| runs.sh(&format!(r#"echo "full path=$s check='{it}'" > $a$n/strategy"#));
+    check(r"grep -q good $a/\$KEEPFS_FILES$s/f");
+    runs.sh("echo good > $s/f; echo full > $a$n/run; echo yes > $a$n/drill");
+    runs.sh("echo evil > $s/f; echo full > $a$n/run");
+    runs.fails("echo yes > $a$n/drill", "Input/output error");
+    check("cat");
+    runs.fails("echo yes > $a$n/drill", "Input/output error");
+}

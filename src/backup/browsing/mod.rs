@@ -10,11 +10,11 @@ mod pieces;
 use super::engine::{Browsed, FILES};
 use super::entry::{Entry, Found};
 use super::files::FileId;
-use super::manifest::{Kind, Manifest};
+use super::manifest::Manifest;
 use super::source::{INDEX_AGE, Opening, Source};
 use super::{Backup, Context};
 use crate::cluster::snapshots::{
-    Described, DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, directory_name,
+    Described, DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore,
 };
 use crate::cluster::streams::StreamSource;
 use crate::error::Error;
@@ -224,13 +224,9 @@ fn top(manifest: &Manifest, browsed: &dyn Browsed) -> Result<Found, Error> {
 /// See [`SnapshotStore::describe`].
 pub(super) fn describe(manifest: &[u8]) -> Option<Described> {
     let manifest = Manifest::from_json(manifest).ok()?;
-    let kind = match manifest.kind {
-        Kind::Full => "full",
-        Kind::Increment => "increment",
-    };
     let is_stream = manifest.is_stream();
     Some(Described {
-        name: directory_name(&manifest.name(), kind),
+        name: manifest.directory_name(),
         is_complete: manifest.is_whole(),
         stream: is_stream.then_some(manifest.bytes),
         has_files: !is_stream || manifest.expanded.is_some(),

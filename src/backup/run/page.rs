@@ -5,7 +5,6 @@ use super::job::Done;
 use super::matrix::Row;
 use super::progress::bytes;
 use super::recording::sentence;
-use crate::backup::manifest::Kind;
 use crate::backup::restore::Restored;
 use crate::backup::strategy::Fault;
 use crate::backup::verify::Report;
@@ -107,7 +106,7 @@ pub fn report(asked: &str, done: &[Done]) -> String {
             Ok(outcome) => {
                 let manifest = &outcome.manifest;
                 line(&mut text, "snapshot", &outcome.name);
-                let kind = if manifest.kind == Kind::Full { "full" } else { "increment" };
+                let kind = manifest.kind.name();
                 let run = manifest.run.as_ref();
                 let reason = run.map(|run| format!(" ({})", run.reason)).unwrap_or_default();
                 line(&mut text, "kind", format!("{kind}{reason}"));

@@ -51,7 +51,8 @@ impl Snapshot {
         })
     }
 
-    fn open_once(repository: &Arc<Repository>, snapshot: FileId) -> Result<Snapshot, Error> {
+    /// Also if its root is nowhere.
+    pub fn open_once(repository: &Arc<Repository>, snapshot: FileId) -> Result<Snapshot, Error> {
         follow(repository)?;
         let rustic = open(RepositoryFiles::new(repository.clone()))?
             .to_indexed()

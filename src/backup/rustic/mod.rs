@@ -133,6 +133,15 @@ impl Engine for RusticEngine {
         usage::covers(repository, snapshots, without)
     }
 
+    fn lacks(
+        &self,
+        repository: &Arc<Repository>,
+        snapshots: &[FileId],
+        files: &BTreeSet<(FileKind, FileId)>,
+    ) -> Result<Vec<u64>, Error> {
+        usage::lacks(repository, snapshots, files)
+    }
+
     fn packs(&self, repository: &Repository, index: FileId) -> Result<Arc<[FileId]>, Error> {
         index::packs(repository, index)
     }

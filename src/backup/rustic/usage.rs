@@ -9,6 +9,7 @@ use super::{file_id, repack, seal};
 use crate::backup::engine::{Browsed, Follower, Leaner};
 use crate::backup::entry::{Entry, Found};
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
+use crate::backup::ledger::Key;
 use crate::backup::manifest::Packs;
 use crate::backup::repository::Repository;
 use crate::error::Error;
@@ -22,9 +23,18 @@ const ZSTD_LEVEL: i32 = 3;
 
 /// All that makes up some snapshots.
 fn used(repository: &Arc<Repository>, snapshots: &[FileId]) -> Result<HashSet<Blob>, Error> {
-    let mut used = HashSet::new();
-    let Some((first, _)) = snapshots.split_first() else { return Ok(used) };
+    let Some(first) = snapshots.first() else { return Ok(HashSet::new()) };
     let opened = Snapshot::open(repository, *first)?;
+    reached(&opened, snapshots, &|tree| opened.is_lost(tree))
+}
+
+/// [`used`], but for what is in directories that are lost.
+fn reached(
+    opened: &Snapshot,
+    snapshots: &[FileId],
+    is_lost: &dyn Fn(FileId) -> bool,
+) -> Result<HashSet<Blob>, Error> {
+    let mut used = HashSet::new();
     let mut waiting = opened.roots(snapshots)?;
     while let Some(tree) = waiting.pop() {
         if !used.insert((true, tree)) {
@@ -33,7 +43,7 @@ fn used(repository: &Arc<Repository>, snapshots: &[FileId]) -> Result<HashSet<Bl
         let directory = Found { entry: Entry::root(), links: 1, pieces: vec![tree] };
         let entries = match opened.list(&directory) {
             // What was in it cannot be had back by anybody.
-            Err(_) if opened.is_lost(tree) => continue,
+            Err(_) if is_lost(tree) => continue,
             other => other?,
         };
         for found in entries {
@@ -44,6 +54,35 @@ fn used(repository: &Arc<Repository>, snapshots: &[FileId]) -> Result<HashSet<Bl
         }
     }
     Ok(used)
+}
+
+/// See [`crate::backup::engine::Engine::lacks`].
+pub fn lacks(
+    repository: &Arc<Repository>,
+    snapshots: &[FileId],
+    files: &BTreeSet<Key>,
+) -> Result<Vec<u64>, Error> {
+    let mut there = HashSet::new();
+    for (_, index) in files.iter().filter(|(kind, _)| *kind == FileKind::Index) {
+        let is_there = |pack: &&IndexPack| files.contains(&(FileKind::Pack, file_id(&pack.id)));
+        there
+            .extend(index::read(repository, *index)?.packs.iter().filter(is_there).flat_map(blobs));
+    }
+    let has_file = |id: &FileId| files.contains(&(FileKind::Snapshot, *id));
+    let with_file: Vec<_> = snapshots.iter().copied().filter(has_file).collect();
+    let Some(first) = with_file.first() else { return Ok(vec![1; snapshots.len()]) };
+    let opened = Snapshot::open_once(repository, *first)?;
+    let lacking = |of: &[FileId]| -> Result<u64, Error> {
+        let used = reached(&opened, of, &|tree| !there.contains(&(true, tree)))?;
+        Ok(used.difference(&there).count() as u64)
+    };
+    // Together, a directory that they share is read once.
+    let any = lacking(&with_file)? > 0;
+    let of_one = |id: &FileId| match has_file(id) {
+        true if any => lacking(&[*id]),
+        has_file => Ok(u64::from(!has_file)),
+    };
+    snapshots.iter().map(of_one).collect()
 }
 
 /// The index files that are here.

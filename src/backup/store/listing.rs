@@ -2,12 +2,22 @@
 
 use super::{Present, Store};
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
+use crate::backup::ledger::Key;
 use crate::error::Error;
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
 use std::io;
 
 impl Store {
+    /// All that are here, doubtful ones included.
+    pub fn files(&self) -> Result<BTreeSet<Key>, Error> {
+        let mut files = BTreeSet::new();
+        for kind in FileKind::ALL {
+            files.extend(self.list(kind)?.iter().map(|file| (kind, file.id)));
+        }
+        Ok(files)
+    }
+
     /// All files of one kind; snapshots with those not recorded yet.
     pub fn list(&self, kind: FileKind) -> Result<Vec<RepositoryFile>, Error> {
         Ok(self.survey(kind)?.into_iter().map(|held| held.file).collect())

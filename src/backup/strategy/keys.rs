@@ -101,7 +101,7 @@ pub const KEYS: &[Key] = &[
     Key {
         name: "check",
         example: "pg_restore -l > /dev/null",
-        meaning: "a command that reads all of a stream in each drill, and fails if it is no good",
+        meaning: "fails a drill if the stream that it reads, or MOUNT/$KEEPFS_FILES, is no good",
         repeats: false,
     },
     Key {

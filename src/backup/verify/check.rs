@@ -1,10 +1,13 @@
-//! A command of the operator's that reads a stream and tells whether it is any good.
+//! A command of the operator's that tells whether a snapshot is any good.
 
+use crate::backup::engine::FILES;
+use crate::backup::restore::Opened;
 use crate::backup::shell::{end, kill, shell, until_ready};
 use crate::backup::tally::Tally;
 use crate::cluster::streams::fate;
 use crate::error::Error;
 use rustix::event::PollFlags;
+use std::fs::File;
 use std::io::Write;
 use std::process::{Child, ChildStdin, Stdio};
 use std::time::Duration;
@@ -17,9 +20,17 @@ pub struct Check {
 }
 
 impl Check {
-    pub fn start(node: &str, snapshot: &str, command: &str) -> Result<Check, Error> {
+    /// A stream is its input. Files it finds in a mount: then its input is a directory, so that a
+    /// command for streams fails, and does not find an empty one good.
+    pub fn start(node: &str, of: &Opened, command: &str, is_stream: bool) -> Result<Check, Error> {
+        let input = match is_stream {
+            true => Stdio::piped(),
+            false => File::open("/").map_err(Error::file("run", command))?.into(),
+        };
         let mut shell = shell(node, command);
-        shell.env("KEEPFS_SNAPSHOT", snapshot).stdin(Stdio::piped()).stdout(Stdio::null());
+        let directory = of.manifest.directory_name();
+        shell.env("KEEPFS_FILES", format!("backup/node/{node}/snapshots/{directory}/{FILES}"));
+        shell.env("KEEPFS_SNAPSHOT", &of.snapshot).stdin(input).stdout(Stdio::null());
         let mut child = shell.spawn().map_err(Error::file("run", command))?;
         Ok(Check { command: command.to_owned(), input: child.stdin.take(), child })
     }

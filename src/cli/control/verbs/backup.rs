@@ -2,7 +2,7 @@
 
 use super::{Asked, Rest, value};
 use crate::backup::catalogue::{Catalogue, InTree};
-use crate::backup::manifest::{Kind, Manifest};
+use crate::backup::manifest::Manifest;
 use crate::backup::restore::{Levels, Target};
 use crate::backup::run::standing;
 use crate::cluster::streams::{StreamStore, wait};
@@ -126,7 +126,7 @@ fn row(catalogue: &InTree, node: &str, snapshot: String) -> SnapshotRow {
         }
     };
     row.state = manifest.state.name().into();
-    row.kind = if manifest.kind == Kind::Full { "full" } else { "increment" }.into();
+    row.kind = manifest.kind.name().into();
     (row.finished, row.bytes, row.added) =
         (manifest.finished, manifest.bytes, manifest.packs.bytes);
     row.problem = manifest.reason.or(manifest.warning);
