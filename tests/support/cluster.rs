@@ -91,6 +91,12 @@ impl Cluster {
         let all: Vec<usize> = (0..cluster.replicas.len()).collect();
         cluster.run(&all);
         cluster.wait_ready();
+        // A new cluster begins at the first level.
+        for replica in cluster.replicas.iter().filter(|_| program == Path::new(KEEPFS)) {
+            eventually("the level has risen", Duration::from_secs(60), || {
+                replica.status().is_some_and(|status| status["level"] == keepfs::tree::LEVEL)
+            });
+        }
         if OBSERVED {
             let observers =
                 cluster.replicas.iter().map(|it| it.observer(guest::token(&cluster, 0)));

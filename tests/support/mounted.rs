@@ -6,7 +6,7 @@ use keepfs::mount::{Mount, MountConfig, MountHandle};
 use keepfs::node::{Node, NodeConfig, Program, Start, TokenTerms};
 use keepfs::observer::{Guest, Observer, ObserverConfig};
 use keepfs::peers::redeem_mount;
-use keepfs::tree::TreeLimits;
+use keepfs::tree::{LEVEL, TreeLimits};
 use parking_lot::Mutex;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -58,6 +58,9 @@ impl Mounted {
         for at in 0..count {
             eventually("the mount takes a change", Duration::from_secs(30), || {
                 fs::write(mounted.root(at).join(format!("ready-{at}")), "").is_ok()
+            });
+            eventually("the level has risen", Duration::from_secs(30), || {
+                mounted.client(at).tree().level() == LEVEL
             });
         }
         watch(mounted.directory.path());
