@@ -3,6 +3,7 @@
 use super::mounts;
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;
+use crate::node::CLAIMED;
 use clap::ValueEnum;
 use rustix::fs::XattrFlags;
 use std::ffi::CStr;
@@ -104,6 +105,12 @@ pub fn make_lock(directory: &Path, slots: u32) -> Result<(), Error> {
 /// Whether names in the directory are tickets.
 pub fn has_tickets(directory: &Path) -> bool {
     mounts::xattr(directory, SLOTS).is_ok()
+}
+
+/// Whether to open a file in the directory claims it.
+pub fn has_claims(directory: &Path) -> bool {
+    mounts::xattr(directory, ROLE).is_ok_and(|role| role == name_of(Role::Queue))
+        && directory.join(CLAIMED).is_dir()
 }
 
 fn name_of(value: impl ValueEnum) -> String {

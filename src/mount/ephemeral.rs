@@ -7,7 +7,7 @@
 use super::proc::author::author;
 use super::{Caller, Mount};
 use crate::cluster::{Answer, Done};
-use crate::tree::{Command, Ino, Leased, Name, Reply, SessionId, Terms, Time};
+use crate::tree::{Change, Command, Ino, Leased, Name, Reply, SessionId, Terms, Time, Zxid};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -17,15 +17,32 @@ use std::time::{Duration, Instant};
 /// Between two looks at what has a lease.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Whether a thread looks at leases: while there is any.
+/// Keys of the process watch from here on are no inodes' numbers, which are those of tickets.
+const FIRST_KEY: u64 = 1 << 63;
+
+/// What a mount looks after.
 #[derive(Default)]
-pub struct Leases(Mutex<bool>);
+pub struct Ephemerals {
+    /// Whether a thread looks at leases: while there is any.
+    tended: Mutex<bool>,
+    bound: Mutex<Bound>,
+}
+
+/// A directory and a name in it.
+type Entry = (Ino, Name);
+
+/// The entries that go with a process: their keys in the process watch, and where the tree stood
+/// when they were seen. What a process has moved on is not its own any more, whoever has it next.
+#[derive(Default)]
+struct Bound {
+    entries: HashMap<Entry, (u64, Zxid)>,
+    keys: u64,
+}
 
 /// What a command is to bring about that may go before its session.
 #[derive(Clone)]
 pub(super) struct Coming {
-    directory: Ino,
-    name: Name,
+    entry: Entry,
     /// What it moves there; `None`: it is new.
     moved: Option<Ino>,
     pub terms: Terms,
@@ -64,7 +81,7 @@ impl Mount {
             Command::Link { ino, .. } => Some(*ino),
             _ => from.and_then(|(from, name)| tree.lookup(from, name).ok()),
         };
-        Some(Coming { directory, name: name.clone(), moved, terms })
+        Some(Coming { entry: (directory, name.clone()), moved, terms })
     }
 
     /// Hands an answer on once what came by it is watched, while `by` still waits. An answer that
@@ -86,7 +103,7 @@ impl Mount {
             match session {
                 _ if answer.is_ok() => mount.watch(&coming, coming.which(&answer), process),
                 Some(session) => {
-                    let (key, later) = ((coming.directory, 0), Arc::clone(&mount));
+                    let (key, later) = ((coming.entry.0, 0), Arc::clone(&mount));
                     let known = move || later.watch(&coming, coming.moved, process);
                     mount.waiting.releases.when_settled(session, key, Box::new(known));
                 }
@@ -100,49 +117,82 @@ impl Mount {
     pub(super) fn undo_coming(&self, coming: &Coming, late: &Answer) {
         if late.is_ok()
             && coming.terms.bound
-            && let Some((ino, session)) = self.came(coming, coming.which(late))
+            && let Some((ino, session, _)) = self.came(coming, coming.which(late))
         {
-            self.end_ephemeral(session, ino, false);
+            self.end_entry(session, coming.entry.clone(), ino);
         }
     }
 
     /// `made`: what it must be; something else may have that name by now.
     fn watch(self: &Arc<Self>, coming: &Coming, made: Option<Ino>, process: Option<u32>) {
-        let Some((ino, session)) = self.came(coming, made) else { return };
+        // Before the tree is looked at: whatever takes the name away after that finds it here.
+        let mut bound = self.ephemerals.bound.lock();
+        let Some((ino, session, seen)) = self.came(coming, made) else { return };
         if coming.terms.lease > 0 {
             self.tend_leases();
         }
         if !coming.terms.bound {
             return;
         }
-        let mount = Arc::downgrade(self);
+        bound.keys += 1;
+        let (key, watch) = (FIRST_KEY + bound.keys, &self.tickets.watch);
+        if let Some((former, _)) = bound.entries.insert(coming.entry.clone(), (key, seen)) {
+            watch.forget(former);
+        }
+        let (mount, entry) = (Arc::downgrade(self), coming.entry.clone());
         let ended = move || {
             if let Some(mount) = mount.upgrade() {
-                mount.end_ephemeral(session, ino, false);
+                mount.process_ended(session, (entry, key), ino);
             }
         };
-        let watch = &self.tickets.watch;
-        let watched = process.is_some_and(|id| watch.watch(ino.0, id, Box::new(ended)).is_ok());
+        let watched = process.is_some_and(|id| watch.watch(key, id, Box::new(ended)).is_ok());
+        drop(bound);
         if !watched {
-            self.end_ephemeral(session, ino, false);
+            self.process_ended(session, (coming.entry.clone(), key), ino);
         }
     }
 
-    fn came(&self, coming: &Coming, made: Option<Ino>) -> Option<(Ino, SessionId)> {
+    /// The inode, whose it is, and where the tree stands.
+    fn came(&self, coming: &Coming, made: Option<Ino>) -> Option<(Ino, SessionId, Zxid)> {
         let tree = self.cluster.tree();
-        let ino = tree.lookup(coming.directory, &coming.name).ok()?;
-        let owner = tree.attributes(ino)?.owner;
-        let is_it = made.is_none_or(|made| made == ino) && owner != SessionId::NONE;
-        is_it.then_some((ino, owner))
+        let (ino, owner) = tree.owned(coming.entry.0, &coming.entry.1)?;
+        made.is_none_or(|made| made == ino).then_some((ino, owner, tree.zxid()))
     }
 
-    pub(super) fn end_ephemeral(&self, session: SessionId, ino: Ino, unrenewed: bool) {
-        let command = Command::EndEphemeral { ino, unrenewed };
+    /// The entry goes, if it is still the one that was watched under this key.
+    fn process_ended(self: &Arc<Self>, session: SessionId, (entry, key): (Entry, u64), ino: Ino) {
+        let (mount, zxid) = (Arc::clone(self), self.cluster.tree().zxid());
+        let end = move || {
+            let mut bound = mount.ephemerals.bound.lock();
+            if bound.entries.get(&entry).is_some_and(|(now, _)| *now == key) {
+                bound.entries.remove(&entry);
+                drop(bound);
+                mount.end_entry(session, entry, ino);
+            }
+        };
+        self.showing.visible.after(zxid, Box::new(end));
+    }
+
+    /// A name that goes, or means something else from `zxid` on, goes with no process any more.
+    pub(super) fn unbind(&self, change: &Change, zxid: Zxid) {
+        let (Change::Removed { parent, name, .. } | Change::Replaced { parent, name, .. }) = change
+        else {
+            return;
+        };
+        let (entries, entry) = (&mut self.ephemerals.bound.lock().entries, (*parent, name.clone()));
+        if let Some(&(key, _)) = entries.get(&entry).filter(|(_, seen)| *seen < zxid) {
+            entries.remove(&entry);
+            self.tickets.watch.forget(key);
+        }
+    }
+
+    fn end_entry(&self, session: SessionId, (parent, name): Entry, ino: Ino) {
+        let command = self.cluster.tree().lowered(Command::EndEntry { parent, name, ino });
         self.waiting.releases.release(session, (ino, 0), command, Box::new(|| ()));
     }
 
     fn tend_leases(self: &Arc<Self>) {
-        let mut tended = self.leases.0.lock();
+        let mut tended = self.ephemerals.tended.lock();
         if *tended {
             return;
         }
@@ -157,7 +207,7 @@ impl Mount {
     /// Asks for the end of what has not been renewed. False: nothing has a lease.
     fn look_at_leases(&self, renewals: &mut Renewals) -> bool {
         let Some(session) = self.cluster.session() else { return true };
-        let mut tended = self.leases.0.lock();
+        let mut tended = self.ephemerals.tended.lock();
         let leased = self.cluster.tree().leased(session);
         *tended = !leased.is_empty();
         drop(tended);
@@ -168,7 +218,8 @@ impl Mount {
             if at != renewed {
                 (*at, *since) = (*renewed, now);
             } else if since.elapsed() >= Duration::from_secs((*lease).into()) {
-                self.end_ephemeral(session, *ino, true);
+                let command = Command::EndEphemeral { ino: *ino, unrenewed: true };
+                self.waiting.releases.release(session, (*ino, 0), command, Box::new(|| ()));
             }
         }
         !leased.is_empty()

@@ -18,8 +18,6 @@ pub struct View {
     pub spooled: Spool,
     /// See [`Options::direct_io`].
     pub direct_io: bool,
-    /// As it was mounted.
-    pub read_only: bool,
     uid: Option<u32>,
     gid: Option<u32>,
     umask: Option<u32>,
@@ -31,7 +29,6 @@ impl View {
             root,
             spooled: Spool::default(),
             direct_io: options.direct_io,
-            read_only: options.read_only,
             uid: options.uid,
             gid: options.gid,
             umask: options.umask,

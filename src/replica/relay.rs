@@ -111,6 +111,7 @@ fn is_for_mounts(command: &Command) -> bool {
         | Command::LeaveQueue { .. }
         | Command::JoinQueue { .. }
         | Command::DropTicket { .. }
+        | Command::EndEntry { .. }
         | Command::EndEphemeral { .. }
         | Command::AsOwner { .. }
         | Command::DropSetId { .. }

@@ -116,6 +116,7 @@ impl Edit<'_> {
                 self.set_limits(*file_bytes, *tree_bytes, *inodes)
             }
             Command::BreakLock { ino } => self.break_lock(*ino),
+            Command::EndEntry { parent, name, ino } => self.end_named(*parent, name, *ino),
             Command::EndEphemeral { ino, unrenewed } => self.end_ephemeral(*ino, *unrenewed),
             Command::AsOwner { users, deed } => self.do_as_owner(users, deed),
             Command::DropSetId { ino, bits } => self.drop_set_id(*ino, *bits),

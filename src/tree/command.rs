@@ -7,6 +7,7 @@ use super::level::{Level, Program};
 use super::member::Member;
 use super::name_key::NameKey;
 use super::owners::Deed;
+use super::rename::RenameHow;
 use super::time::Time;
 use bincode::{Decode, Encode};
 use std::ops::Range;
@@ -246,6 +247,12 @@ pub enum Command {
         ino: Ino,
         waiter: u64,
     },
+    /// [`Command::EndEphemeral`] for a process, if this name still means `ino`: it may have others.
+    EndEntry {
+        parent: Ino,
+        name: Name,
+        ino: Ino,
+    },
 }
 
 /// A new znode with its first name.
@@ -349,13 +356,6 @@ impl TimeOrStamp {
             TimeOrStamp::Stamp => Time::of(stamp),
         }
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum RenameHow {
-    Replace,
-    NoReplace,
-    Exchange,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

@@ -147,6 +147,7 @@ impl Edit<'_> {
         }
         self.check_users(ino)?;
         self.check_place(inode, parent, name)?;
+        self.check_one_claim(ino, None, parent)?;
         if directory.state.role == Role::Ephemeral {
             self.live_session()?;
         }

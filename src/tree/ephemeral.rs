@@ -27,7 +27,8 @@ impl Edit<'_> {
     /// `NotFound` if the session has no such entry, `WouldBlock` if the lease is not over.
     pub fn end_ephemeral(&mut self, ino: Ino, unrenewed: bool) -> Result<Reply, Refusal> {
         let session = self.live_session()?;
-        let (parent, cookie) = self.tree.owned_entry(ino, session).ok_or(Refusal::NotFound)?;
+        let own = self.tree.owned_entries(ino).find(|(_, owner)| *owner == session);
+        let ((parent, cookie), _) = own.ok_or(Refusal::NotFound)?;
         if unrenewed {
             let lease = self.tree.terms(parent).map_or(0, |terms| terms.lease);
             let end = self.inode(ino)?.ctime.seconds().saturating_add(lease.into());
@@ -37,6 +38,36 @@ impl Edit<'_> {
         }
         self.end_entry(parent, cookie);
         Ok(Reply::Done)
+    }
+
+    /// The process is over with which this name of `ino` goes.
+    ///
+    /// # Errors
+    /// `NotFound` if the session has no such entry.
+    pub fn end_named(&mut self, parent: Ino, name: &[u8], ino: Ino) -> Result<Reply, Refusal> {
+        if self.tree.owned(parent, name) != Some((ino, self.live_session()?)) {
+            return Err(Refusal::NotFound);
+        }
+        self.end_entry(parent, self.entry(parent, name)?.0);
+        Ok(Reply::Done)
+    }
+
+    /// The inode remembers where a claim goes back to, so no second name of it may go with a
+    /// session meanwhile. It is to get a name in `to`, instead of the entry `from` if there is one.
+    ///
+    /// # Errors
+    /// `Busy`, from level 2 on.
+    pub fn check_one_claim(
+        &self,
+        ino: Ino,
+        from: Option<(Ino, Cookie)>,
+        to: Ino,
+    ) -> Result<(), Refusal> {
+        let is_claimed = self.inode(ino)?.rare.as_ref().is_some_and(|rare| rare.claimed.is_some());
+        let matters = from.is_some_and(|(from, _)| self.tree.is_claim(from, to))
+            || is_claimed && self.tree.role(to) == Some(Role::Ephemeral);
+        let has_another = || self.tree.owned_entries(ino).any(|(entry, _)| Some(entry) != from);
+        if matters && self.tree.level() >= 2 && has_another() { Err(Refusal::Busy) } else { Ok(()) }
     }
 
     /// Removes an entry whose session, process or lease is over, whatever it is; a claim goes back.
@@ -55,8 +86,7 @@ impl Edit<'_> {
     /// What was moved out of a `queue` belongs to the session that did it, until it is removed or
     /// moved on.
     pub fn claim(&mut self, from: &End, to: &End, moved: Ino) {
-        let role = |ino| self.directory(ino).map(|directory| directory.state.role);
-        if role(from.parent) != Ok(Role::Queue) || role(to.parent) == Ok(Role::Queue) {
+        if !self.tree.is_claim(from.parent, to.parent) {
             return;
         }
         let Ok((cookie, _)) = self.entry(to.parent, &to.name) else { return };
@@ -102,10 +132,14 @@ impl Tree {
     /// On which terms something comes to `to`, moved there from `from` if it is not new. What is
     /// claimed belongs to the process that does it.
     pub fn terms_of_new(&self, from: Option<Ino>, to: Ino) -> Terms {
-        let role = |ino| self.role(ino);
-        let is_claim = from.and_then(role) == Some(Role::Queue) && role(to) != Some(Role::Queue);
+        let is_claim = from.is_some_and(|from| self.is_claim(from, to));
         let terms = self.terms(to).unwrap_or_default();
         Terms { bound: terms.bound || is_claim, ..terms }
+    }
+
+    /// Whether a move between these directories is one.
+    fn is_claim(&self, from: Ino, to: Ino) -> bool {
+        self.role(from) == Some(Role::Queue) && self.role(to) != Some(Role::Queue)
     }
 
     /// The directory [`CLAIMED`], if this is a queue that has one.
@@ -137,18 +171,24 @@ impl Tree {
         leased.collect()
     }
 
-    /// Where an inode has an entry that goes with this session.
-    fn owned_entry(&self, ino: Ino, session: SessionId) -> Option<(Ino, Cookie)> {
-        let homes = self.inodes.get(ino)?.homes();
-        homes.filter_map(|home| Some((home.parent()?, home.cookies()))).find_map(
-            |(parent, (first, end))| {
-                let directory = self.inodes.get(parent)?.directory()?;
-                let mut near = directory.owners.from(first).take_while(|(cookie, _)| *cookie < end);
-                let is_it = |cookie| directory.entries.get(cookie).is_some_and(|it| it.ino == ino);
-                let (cookie, _) =
-                    near.find(|(cookie, owner)| **owner == session && is_it(*cookie))?;
-                Some((parent, cookie))
-            },
-        )
+    /// What a name means, and the session that it goes with, if it does.
+    pub fn owned(&self, parent: Ino, name: &[u8]) -> Option<(Ino, SessionId)> {
+        let directory = self.inodes.get(parent)?.directory()?;
+        let (cookie, ino) = directory.entries.find(name)?;
+        Some((ino, *directory.owners.get(cookie)?))
+    }
+
+    /// Where an inode has entries that go with a session, and with which.
+    fn owned_entries(&self, ino: Ino) -> impl Iterator<Item = ((Ino, Cookie), SessionId)> {
+        let homes = self.inodes.get(ino).into_iter().flat_map(|inode| inode.homes());
+        let near = homes.filter_map(move |home| {
+            let (parent, (first, end)) = (home.parent()?, home.cookies());
+            let directory = self.inodes.get(parent)?.directory()?;
+            let near = directory.owners.from(first).take_while(move |(cookie, _)| *cookie < end);
+            let is_it = move |cookie| directory.entries.get(cookie).is_some_and(|it| it.ino == ino);
+            let its = near.filter(move |(cookie, _)| is_it(*cookie));
+            Some(its.map(move |(cookie, owner)| ((parent, cookie), *owner)))
+        });
+        near.flatten()
     }
 }

@@ -71,6 +71,7 @@ impl Edit<'_> {
             | Command::BreakLock { .. }
             | Command::SetLimits { .. }
             | Command::AsOwner { .. }
+            | Command::EndEntry { .. }
             | Command::EndEphemeral { .. } => return Ok(()),
         };
         match changed.into_iter().flatten().all(|ino| self.tree.admits(ino, self.session)) {

@@ -6,7 +6,9 @@
 //! nothing of a higher level is written before that entry.
 
 use super::edit::Edit;
-use super::{Change, Command, Place, Refusal, ReplicaId, Reply, SetAttributes, Tree, Write};
+use super::{
+    Change, Command, Place, Refusal, RenameHow, ReplicaId, Reply, SetAttributes, Tree, Write,
+};
 use bincode::{Decode, Encode};
 
 /// A feature level; the first byte of every entry of the log is that of its command.
@@ -77,6 +79,8 @@ impl Command {
             Command::Write(Write { place: Place::Truncated { .. }, .. })
             | Command::AsOwner { .. }
             | Command::DropSetId { .. }
+            | Command::Rename { how: RenameHow::Claim(_), .. }
+            | Command::EndEntry { .. }
             | Command::LeaveQueue { .. } => 2,
             Command::OpenSession { .. }
             | Command::MoveSession { .. }
@@ -144,6 +148,7 @@ impl Tree {
                 Command::SetAttributes { ino, set: SetAttributes { mode, ..Default::default() } }
             }
             Command::LeaveQueue { ino, waiter } => Command::CancelWait { ino, waiter },
+            Command::EndEntry { ino, .. } => Command::EndEphemeral { ino, unrenewed: false },
             other => other,
         }
     }

@@ -64,6 +64,7 @@ pub use member::{Member, check_address, check_location, check_name};
 pub use name_key::NameKey;
 pub use outcome::*;
 pub use owners::Deed;
+pub use rename::RenameHow;
 pub use squash::{NOBODY, OBSERVER_PREFIX, SQUASH_XATTR};
 pub use time::Time;
 pub use view::*;

@@ -3,7 +3,8 @@
 use super::command::LockOwner;
 use super::ids::{Ino, Name, SessionId, Stamp, Zxid};
 use super::level::Level;
-use super::{Command, Proposal};
+use super::owners::Deed;
+use super::{Command, Proposal, RenameHow};
 use bincode::{Decode, Encode};
 
 /// All that one entry did.
@@ -297,7 +298,12 @@ impl Proposal {
     /// The session whose mount's kernel asked for this, and so knows of it.
     pub fn origin(&self) -> SessionId {
         match self.command {
-            Command::EndEphemeral { .. } => SessionId::NONE,
+            Command::EndEphemeral { .. }
+            | Command::EndEntry { .. }
+            | Command::Rename { how: RenameHow::Claim(_), .. }
+            | Command::AsOwner { deed: Deed::Rename { how: RenameHow::Claim(_), .. }, .. } => {
+                SessionId::NONE
+            }
             _ => self.session,
         }
     }

@@ -65,7 +65,7 @@ impl Edit<'_> {
                 takes(*parent, name)
             }
             Deed::Rename { from, name, to, new_name, how } => {
-                takes(*from, name) && (*how == RenameHow::NoReplace || takes(*to, new_name))
+                takes(*from, name) && (how.takes_nothing() || takes(*to, new_name))
             }
             Deed::SetAttributes { ino, .. } => owns(*ino),
         };

@@ -4,8 +4,26 @@ use super::edit::{Edit, INODE};
 use super::inode::{Body, Inode};
 use super::name::{check_name, check_new_name};
 use super::name_key::Cookie;
-use super::{Change, Ino, Name, Refusal, RenameHow, Reply, Role};
+use super::{Change, Ino, Name, Refusal, Reply, Role};
 use crate::limits::DEPTH_MAX;
+use bincode::{Decode, Encode};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum RenameHow {
+    Replace,
+    NoReplace,
+    Exchange,
+    /// `NoReplace`, if it is this inode that is moved: the claim of an `open`, of which no kernel
+    /// knows.
+    Claim(Ino),
+}
+
+impl RenameHow {
+    /// Whether the new name must be free.
+    pub fn takes_nothing(self) -> bool {
+        matches!(self, RenameHow::NoReplace | RenameHow::Claim(_))
+    }
+}
 
 /// One end of a rename.
 #[derive(Clone)]
@@ -37,16 +55,19 @@ impl Edit<'_> {
         let to = End { parent: to, name: new_name.clone() };
         self.check_directories(&from, &to)?;
         let moved = self.found(&from)?.ok_or(Refusal::NotFound)?;
+        if matches!(how, RenameHow::Claim(meant) if meant != moved.ino) {
+            return Err(Refusal::NotFound);
+        }
         let target = self.found(&to)?;
-        self.check_moved(moved, &to)?;
+        self.check_moved(&from, moved, &to)?;
         if how == RenameHow::Exchange {
             let other = target.ok_or(Refusal::NotFound)?;
-            self.check_moved(other, &from)?;
+            self.check_moved(&to, other, &from)?;
             self.exchange(&from, moved, &to, other);
             return Ok(Reply::Done);
         }
         if let Some(target) = target {
-            if how == RenameHow::NoReplace {
+            if how.takes_nothing() {
                 return Err(Refusal::AlreadyExists);
             }
             if target.ino == moved.ino {
@@ -87,7 +108,7 @@ impl Edit<'_> {
     }
 
     /// Whether what was found may go to `to`.
-    fn check_moved(&self, moved: Found, to: &End) -> Result<(), Refusal> {
+    fn check_moved(&self, from: &End, moved: Found, to: &End) -> Result<(), Refusal> {
         if moved.ino.is_built_in() {
             return Err(Refusal::Busy);
         }
@@ -98,6 +119,7 @@ impl Edit<'_> {
             self.check_registered(moved.ino, to.parent)?;
         }
         self.check_users(moved.ino)?;
+        self.check_one_claim(moved.ino, Some((from.parent, moved.cookie)), to.parent)?;
         let inode = self.inode(moved.ino)?;
         if matches!(inode.body, Body::Stream(_)) {
             return Err(Refusal::NotPermitted);

@@ -249,6 +249,11 @@ impl Story {
         let (name, new_name) = (b"job"[..].into(), b"claimed"[..].into());
         let how = RenameHow::Replace;
         self.say(session, Command::Rename { from: queue, name, to: Ino::ROOT, new_name, how });
+        self.say(session, make(queue, "opened", NewNode::File));
+        let (ino, to) = (self.ino(queue, "opened"), Ino::ROOT);
+        let (name, how) = (|| b"opened"[..].into(), RenameHow::Claim(ino));
+        self.say(session, Command::Rename { from: queue, name: name(), to, new_name: name(), how });
+        self.say(session, Command::EndEntry { parent: to, name: name(), ino });
     }
 
     fn lock_files(&mut self, a: SessionId, b: SessionId) {

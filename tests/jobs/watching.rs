@@ -50,6 +50,31 @@ fn who_waits_goes_on_when_another_host_has_made_it_so() {
     assert_eq!(code(&["wait", "/never"]), Some(77), "that is no mount");
 }
 
+/// W7, R5: no kernel knows that an `open` has moved a file, nor does the daemon keep a descriptor
+/// for a job that is done.
+#[test]
+fn a_claim_is_heard_of_on_its_own_host_and_leaves_nothing() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(3, STEADY);
+    cluster.sh(&format!("mkdir -p $a/q/.claimed $a/done; {KEEPFS} role $a/q queue; touch $a/q/0"));
+    let refused = ended(&mut keepfs(&cluster, &["lock", "$a/q/0", "true"]));
+    assert_eq!(refused.code(), Some(77), "it would claim the job, and lock a new one");
+    let mut waiting = keepfs(&cluster, &["wait", "$a/q/0", "--gone", "--timeout", "50"]);
+    eventually("it watches", SOON, || is_watching(&waiting));
+    let at = |path: String| cluster.path(0, &path);
+    std::fs::read(at("q/0".into())).unwrap();
+    assert_eq!(ended(&mut waiting).code(), Some(0));
+    for job in 1..=100 {
+        std::fs::write(at(format!("q/{job}")), "").unwrap();
+        std::fs::read(at(format!("q/{job}"))).unwrap();
+        std::fs::rename(at(format!("q/.claimed/{job}")), at(format!("done/{job}"))).unwrap();
+    }
+    let descriptors = format!("/proc/{}/fd", cluster.replicas[0].pid());
+    eventually("few are open", SOON, || std::fs::read_dir(&descriptors).unwrap().count() < 100);
+}
+
 fn said(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 //! ends. What only the tree decides, such as when a lease is over, is in `tests/scripts/tree/`.
 
 use super::support::mounted::Mounted;
-use super::support::shell::{Background, background};
+use super::support::shell::{Background, background, sh};
 use super::support::{can_mount, eventually, send, system};
 use super::{Hosts, hosts};
 use std::fs;
@@ -209,8 +209,8 @@ fn r4_a_claim_comes_back_when_its_process_ends() {
     assert_eq!(listed(&hosts, "done"), ["3"]);
 }
 
-/// **R5** If a queue has a directory `.claimed`, to open one of its files for reading moves it
-/// there, and so claims it.
+/// **R5** If a queue has a directory `.claimed`, to open one of its files for reading only moves
+/// it there, and so claims it.
 #[test]
 fn r5_who_opens_an_entry_has_claimed_it() {
     let Some(hosts) = hosts("r5") else { return };
@@ -219,6 +219,7 @@ fn r5_who_opens_an_entry_has_claimed_it() {
     fs::write(&job, "work").unwrap();
     assert_eq!(fs::read(&job).unwrap(), b"work", "as yet anybody may look");
     directory(&hosts, "jobs/.claimed", &[]);
+    assert_eq!(sh(&format!("dd if={a}/jobs/1 iflag=noatime status=none; ls {a}/jobs")), "work1");
     let worker = background(&format!("exec 3< {a}/jobs/1; sleep 1000"));
     until_listed(&hosts, "jobs/.claimed", &["1"]);
     assert_eq!(system::errno(fs::read(&job)), libc::ENOENT);
@@ -260,4 +261,54 @@ fn r5_of_all_who_open_an_entry_one_succeeds() {
         }
         assert_eq!(workers.map(|it| it.join().unwrap()).iter().sum::<usize>(), 100);
     });
+}
+
+/// R4: what was moved on is not its former claimer's, whose end may come at any moment after.
+#[test]
+fn r4_the_end_of_a_former_claimer_ends_nothing() {
+    let Some(hosts) = hosts("r4-former") else { return };
+    directory(&hosts, "jobs", &[("role", "queue")]);
+    directory(&hosts, "kept", &[("role", "ephemeral")]);
+    directory(&hosts, "busy", &[]);
+    let a = hosts.a.display();
+    let moves = |job: &str, to: &str| {
+        fs::write(hosts.a.join("jobs").join(job), "work").unwrap();
+        let moves = format!("mv {a}/jobs/{job} {a}/busy/{job}; mv {a}/busy/{job} {a}/{to}/{job}");
+        sh(&format!("{moves}; true"));
+    };
+    moves("on", "kept");
+    for job in 10..30 {
+        moves(&job.to_string(), "jobs");
+        let (from, to) = (format!("jobs/{job}"), format!("busy/{job}"));
+        fs::rename(hosts.a.join(from), hosts.a.join(to)).unwrap();
+    }
+    // When this one is back, all that ended before has been dealt with.
+    fs::write(hosts.a.join("jobs/last"), "work").unwrap();
+    sh(&format!("mv {a}/jobs/last {a}/busy; true"));
+    until_listed(&hosts, "jobs", &["last"]);
+    assert_eq!(listed(&hosts, "kept"), ["on"]);
+    assert_eq!(listed(&hosts, "busy").len(), 20);
+}
+
+/// R2, R4: each name of a file goes with its own process, and one is claimed at a time.
+#[test]
+fn r4_a_file_may_have_several_names() {
+    let Some(hosts) = hosts("r4-links") else { return };
+    directory(&hosts, "jobs", &[("role", "queue")]);
+    directory(&hosts, "alive", &[("role", "ephemeral"), ("bind", "process")]);
+    let (a, at) = (hosts.a.display(), |name: &str| hosts.b.join(name));
+    sh(&format!("cd {a}; touch address jobs/1; ln jobs/1 jobs/2"));
+    let begin = |what: &str| background(&format!("cd {a}; {what}; sleep 1000"));
+    let first = begin("ln address alive/1; mv jobs/1 mine");
+    until_listed(&hosts, "jobs", &["2"]);
+    let second = begin("ln address alive/2");
+    until_listed(&hosts, "alive", &["1", "2"]);
+    assert_eq!(system::errno(fs::rename(at("jobs/2"), at("other"))), libc::EBUSY);
+    assert_eq!(system::errno(fs::hard_link(at("mine"), at("alive/3"))), libc::EBUSY);
+    first.kill();
+    until_listed(&hosts, "alive", &["2"]);
+    until_listed(&hosts, "jobs", &["1", "2"]);
+    second.kill();
+    until_listed(&hosts, "alive", &[]);
+    fs::rename(at("jobs/2"), at("other")).unwrap();
 }

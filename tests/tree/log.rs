@@ -134,6 +134,10 @@ impl Log {
                 let wait = dice.roll(4) > 0;
                 Command::JoinQueue { directory, name, ticket, create, wait }
             }
+            37 if dice.roll(4) == 0 => {
+                let Create { parent, name, .. } = self.create(dice);
+                Command::EndEntry { parent, name, ino: self.ino(dice) }
+            }
             37 if dice.roll(2) == 0 => {
                 Command::EndEphemeral { ino: self.ino(dice), unrenewed: dice.roll(3) == 0 }
             }

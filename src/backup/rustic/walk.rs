@@ -280,10 +280,13 @@ impl Opening {
     /// `None` if it cannot be read, which is told of.
     pub fn open(self) -> Option<Watched> {
         // Should a pipe be in its place by now, nobody waits for the other end.
-        let opened = OpenOptions::new()
-            .read(true)
-            .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY)
-            .open(&self.path);
+        let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY;
+        let open = |flags| OpenOptions::new().read(true).custom_flags(flags).open(&self.path);
+        // Without a trace, which is for owners only; in a queue of ours, without a claim.
+        let opened = open(flags | libc::O_NOATIME).or_else(|error| match error.raw_os_error() {
+            Some(libc::EPERM) => open(flags),
+            _ => Err(error),
+        });
         match opened {
             Ok(file) => {
                 let left = self.stamp.size;

@@ -81,6 +81,12 @@ impl Lockable {
                 path.display()
             )));
         }
+        if path.parent().is_some_and(role::has_claims) {
+            return Err(Error::Other(format!(
+                "{} is in a queue, where to open a file claims it; lock a file elsewhere",
+                path.display()
+            )));
+        }
         let file = File::options().read(true).custom_flags(libc::O_CREAT).mode(mode).open(&path);
         let file = file.map_err(Error::file("open", &path))?;
         Ok(Lockable { path, door: Door::Mounted { mount, file: Arc::new(file), is_ticket } })

@@ -157,14 +157,21 @@ fn news(mount: &Mount, session: Option<SessionId>, batch: &Batch) -> Vec<replay:
 impl Mount {
     /// Gives those who wait what a batch has for them, `session` being the mount's own.
     fn hand_out(&self, session: Option<SessionId>, batch: &Batch) {
-        let changes = batch.applied.iter().flat_map(|applied| &applied.changes);
-        changes.for_each(|change| self.hand_out_one(session, change));
+        for applied in &batch.applied {
+            for change in &applied.changes {
+                self.unbind(change, applied.zxid);
+                self.hand_out_one(session, change);
+            }
+        }
     }
 
     fn hand_out_one(&self, own: Option<SessionId>, change: &Change) {
         match change {
             Change::Orphaned { ino } => {
                 self.ticket_gone(*ino);
+                if self.cluster.tree().attributes(*ino).is_some_and(|it| it.kind == Kind::Fifo) {
+                    self.memory.removed.add(*ino);
+                }
                 if !self.handles.keeps(*ino) {
                     self.let_go(*ino);
                 }

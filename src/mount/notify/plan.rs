@@ -54,8 +54,8 @@ impl Plan {
     }
 
     /// A change the kernel asked for itself, so that its caches follow of their own accord, but for
-    /// what this daemon did behind its back: tickets, claims, numbered names, snapshots, and pages
-    /// that a reader brought in while a write was on its way.
+    /// what this daemon did behind its back: tickets, names in queues, numbered names, snapshots,
+    /// and pages that a reader brought in while a write was on its way.
     pub fn add_own(&mut self, change: &Change, knowledge: &Knowledge<'_>) {
         match change {
             Change::Attributes { ino } => {
@@ -83,9 +83,6 @@ impl Plan {
                 if !names_are_kept(knowledge.tree, *parent)
                     || knowledge.tree.claims_of(*parent).is_some() =>
             {
-                self.add_foreign(change, knowledge);
-            }
-            Change::Added { parent, .. } if knowledge.tree.takes_claims(*parent) => {
                 self.add_foreign(change, knowledge);
             }
             _ => {}

@@ -3,7 +3,7 @@
 use crate::cluster::Failure;
 use crate::mount::kernel::errno;
 use crate::mount::kernel::walks::Claim;
-use crate::mount::proc::powers::Powers;
+use crate::mount::proc::{mounts, powers::Powers};
 use crate::mount::{Caller, Mount};
 use crate::tree::{Attributes, Command, Refusal, RenameHow};
 use fuser::{Errno, ReplyOpen};
@@ -18,35 +18,35 @@ impl Mount {
         flags: i32,
         reply: ReplyOpen,
     ) {
+        // So do backups read, which do no jobs.
+        if flags & libc::O_NOATIME != 0 {
+            return self.open_file(caller, &file, flags, reply);
+        }
         if let Err(errno) = self.may_claim(caller, &file, &claim) {
             return reply.error(errno);
         }
         let Claim { queue: from, name, claimed: to } = claim;
-        let (new_name, how) = (name.clone(), RenameHow::NoReplace);
-        let command = Command::Rename { from, name: name.clone(), to, new_name, how };
-        self.submit(caller, self.cluster.session(), command, move |mount, answer| {
-            let tree = mount.cluster.tree();
-            let moved = tree.lookup(to, &name).ok().and_then(|ino| tree.attributes(ino));
-            drop(tree);
-            match (answer, moved) {
-                (Ok(_), Some(it)) if it.ino == file.ino => {
-                    mount.open_file(caller, &it, flags, reply)
-                }
-                // Another one had its name by then, and goes back.
-                (Ok(_), other) => {
-                    let ours = other.filter(|it| Some(it.owner) == mount.cluster.session());
-                    ours.inspect(|it| mount.end_ephemeral(it.owner, it.ino, false));
-                    reply.error(Errno::ENOENT);
-                }
-                (Err(Failure::Refused(Refusal::AlreadyExists)), _) => reply.error(Errno::EBUSY),
-                (Err(failure), _) => reply.error(errno::of_name_failure(failure)),
-            }
+        let how = RenameHow::Claim(file.ino);
+        let command = Command::Rename { from, name: name.clone(), to, new_name: name, how };
+        self.in_session(caller, self.cluster.session(), move |mount, session| {
+            let session = match session {
+                Ok(session) => session,
+                Err(failure) => return reply.error(errno::of_failure(failure)),
+            };
+            mount.submit(caller, Some(session), command, move |mount, answer| match answer {
+                Ok(_) => mount.when_certain(caller, session, move |mount, is_ours| match is_ours {
+                    true => mount.open_file(caller, &file, flags, reply),
+                    false => reply.error(Errno::EIO),
+                }),
+                Err(Failure::Refused(Refusal::AlreadyExists)) => reply.error(Errno::EBUSY),
+                Err(failure) => reply.error(errno::of_name_failure(failure)),
+            });
         });
     }
 
     /// What the kernel would have checked of a `rename`.
     fn may_claim(&self, caller: Caller, file: &Attributes, claim: &Claim) -> Result<(), Errno> {
-        if self.view.read_only {
+        if self.link.device.get().is_some_and(|device| mounts::is_read_only(device)) {
             return Err(Errno::EROFS);
         }
         let Powers { users, groups, .. } = Powers::of(caller.pid, caller.uid, caller.gid);

@@ -46,7 +46,7 @@ impl Mount {
         };
         let goes = match how {
             RenameHow::Replace => self.directory_at(to, new_name),
-            RenameHow::NoReplace | RenameHow::Exchange => None,
+            RenameHow::NoReplace | RenameHow::Exchange | RenameHow::Claim(_) => None,
         };
         let (name, new_name) = (name.into(), new_name.into());
         let command = Command::Rename { from, name, to, new_name, how };

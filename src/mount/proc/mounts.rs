@@ -22,6 +22,8 @@ pub struct Mounted {
     pub point: PathBuf,
     pub kind: String,
     pub source: String,
+    /// Its filesystem is, wherever that is mounted.
+    pub read_only: bool,
 }
 
 /// Everything mounted in this mount namespace, in the order it was mounted.
@@ -63,6 +65,11 @@ pub fn is_trigger(path: &Path) -> bool {
     around(path).is_some_and(|mounted| mounted.kind == "autofs")
 }
 
+/// Whether the filesystem `device` (`MAJOR:MINOR`) is so now: nobody tells it of a remount.
+pub fn is_read_only(device: &str) -> bool {
+    all().iter().any(|mounted| mounted.device == device && mounted.read_only)
+}
+
 /// What of the filesystem `device` (`MAJOR:MINOR`) has something else mounted on it, as paths from
 /// its own root. The kernel takes such a mount away when it is to forget the name below it.
 pub fn covered(device: &str) -> Vec<PathBuf> {
@@ -89,7 +96,8 @@ fn parse(line: &[u8]) -> Option<Mounted> {
     let mut fields = fields.skip_while(|field| *field != b"-").skip(1);
     let kind = String::from_utf8_lossy(fields.next()?).into_owned();
     let source = unescape(fields.next()?).to_string_lossy().into_owned();
-    Some(Mounted { id, parent, device, root, point, kind, source })
+    let read_only = fields.next().is_some_and(|options| options.starts_with(b"ro"));
+    Some(Mounted { id, parent, device, root, point, kind, source, read_only })
 }
 
 /// Blanks, tabs, newlines and backslashes come as `\` and three octal digits.
