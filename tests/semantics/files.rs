@@ -69,6 +69,21 @@ fn f2_replacing_a_file_is_one_step() {
     });
 }
 
+/// F2: who has written does not carry out, by his `close`, the `O_TRUNC` of the next one.
+#[test]
+fn f2_two_writers_of_one_host_show_no_empty_file() {
+    let Some(hosts) = hosts("f2-two") else { return };
+    let (here, there) = (hosts.a.join("f"), hosts.b.join("f"));
+    fs::write(&here, "old").unwrap();
+    let mut first = File::create(&here).unwrap();
+    first.write_all(b"first").unwrap();
+    let mut second = File::create(&here).unwrap();
+    drop(first);
+    assert_eq!(fs::read(&there).unwrap(), b"first");
+    second.write_all(b"two").unwrap();
+    assert_eq!(fs::read(&there).unwrap(), b"two");
+}
+
 /// **F3** A file opened with `O_TRUNC` and closed without a write is empty on every host when
 /// `close` returns (`: > f`).
 #[test]

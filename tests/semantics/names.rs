@@ -170,6 +170,18 @@ fn n5_other_kinds() {
     assert_eq!(sh(&format!("echo through > {0} & cat {0}", fifo.display())), "through");
 }
 
+/// N5, F9: the kernel opens a fifo without a word, and asks for its attributes all the same.
+#[test]
+fn n5_a_fifo_that_is_open_outlives_its_name() {
+    let Some(hosts) = hosts("n5-fifo") else { return };
+    let (a, b) = (hosts.a.display(), hosts.b.display());
+    let script = format!(
+        "mkfifo {a}/p {a}/q; exec 3<>{a}/p 4<>{a}/q; rm {a}/p {b}/q; sleep 2
+         echo one | cat >&3; echo two | cat >&4; head -n 1 <&3; head -n 1 <&4"
+    );
+    assert_eq!(sh(&script), "one\ntwo");
+}
+
 /// **N6** A listing that goes on while names come and go shows every name that was there all along,
 /// once.
 #[test]

@@ -35,7 +35,7 @@ pub struct Handle {
     pub read_whole: Mutex<Option<(Vec<u8>, Instant)>>,
     /// Something was asked through it since it was opened.
     pub(super) used: AtomicBool,
-    /// `open` asked to truncate.
+    /// `open` asked to truncate, and no other has since that was done.
     pub(super) truncates: AtomicBool,
     /// The session of the lock that is held through it; 0: none is.
     pub(super) locked_in: AtomicU64,

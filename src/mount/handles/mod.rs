@@ -156,10 +156,14 @@ impl Handles {
         let of_it = |fresh: &Fresh| fresh.handle.opener == opener && fresh.is_fresh();
         let Some(at) = open.fresh.iter().position(of_it) else { return false };
         let handle = open.fresh.swap_remove(at).handle;
+        if open.truncation.replace(truncation).is_none() && open.writers > 1 {
+            // Theirs are done: this one is not for their `close` to carry out.
+            let earlier = table.handles.values().filter(|other| other.ino == ino);
+            earlier.for_each(|other| other.truncates.store(false, Ordering::Release));
+        }
         handle.truncates.store(true, Ordering::Release);
         let session = truncation.session.map_or(0, |session| session.0);
         handle.truncates_in.store(session, Ordering::Release);
-        open.truncation = Some(truncation);
         true
     }
 
@@ -196,6 +200,12 @@ impl Handles {
 
     pub fn truncation_waits(&self, ino: Ino) -> bool {
         self.table.lock().open.get(&ino).is_some_and(|open| open.truncation.is_some())
+    }
+
+    /// Whether a truncation waits that this handle was opened with.
+    pub fn truncation_waits_in(&self, handle: &Handle) -> bool {
+        let table = self.table.lock();
+        handle.truncates() && table.open.get(&handle.ino).is_some_and(|it| it.truncation.is_some())
     }
 
     /// Whether a truncation waits that this thread has asked for.

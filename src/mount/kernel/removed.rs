@@ -1,5 +1,6 @@
-//! Directories that are removed through this mount and may be somebody's working directory: their
-//! inodes are kept until the kernel forgets them, as those of open files are.
+//! What may be in use here without an OPEN: directories that are removed through this mount, and
+//! fifos, whoever removes them. Their inodes are kept until the kernel forgets them, as those of
+//! open files are.
 
 use crate::tree::Ino;
 use parking_lot::Mutex;
@@ -7,21 +8,21 @@ use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub struct Removed {
-    directories: Mutex<BTreeSet<Ino>>,
+    inodes: Mutex<BTreeSet<Ino>>,
 }
 
 impl Removed {
-    /// Before the removal is submitted: what follows from it may come before its answer.
-    pub fn add(&self, directory: Ino) {
-        self.directories.lock().insert(directory);
+    /// Before its removal is heard of, which may be before that is answered.
+    pub fn add(&self, ino: Ino) {
+        self.inodes.lock().insert(ino);
     }
 
-    pub fn contains(&self, directory: Ino) -> bool {
-        self.directories.lock().contains(&directory)
+    pub fn contains(&self, ino: Ino) -> bool {
+        self.inodes.lock().contains(&ino)
     }
 
     /// It was not removed, or the kernel has forgotten it. Whether it was here.
-    pub fn take(&self, directory: Ino) -> bool {
-        self.directories.lock().remove(&directory)
+    pub fn take(&self, ino: Ino) -> bool {
+        self.inodes.lock().remove(&ino)
     }
 }

@@ -270,7 +270,7 @@ impl Mount {
         // Nobody waits for this answer; the truncation is carried out all the same.
         reply.ok();
         let session = self.cluster.session();
-        if !handle.truncates() || handle.is_lost(session) {
+        if !self.handles.truncation_waits_in(&handle) || handle.is_lost(session) {
             return self.close(fh);
         }
         self.settle_truncation(Caller::NOBODY, handle.ino, session, move |mount, result| {
@@ -308,6 +308,7 @@ impl Mount {
         if self.memory.removed.contains(orphan) && self.memory.inodes.is_known(orphan) {
             return;
         }
+        self.memory.removed.take(orphan);
         self.orphans.let_go(orphan, self.memory.inodes.answered_within(orphan, orphans::SHOWN));
     }
 }

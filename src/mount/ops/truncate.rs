@@ -139,7 +139,7 @@ impl Mount {
 
     /// Whether a FLUSH of this handle may be the `close` that carries out its truncation.
     pub(super) fn may_close_truncated(&self, caller: Caller, handle: &Handle) -> bool {
-        handle.truncates() && self.handles.truncation_waits(handle.ino) && caller.pid != 0
+        self.handles.truncation_waits_in(handle) && caller.pid != 0
     }
 
     /// Whether a FLUSH by this thread, which is not answered yet, is of the last copy that is to
