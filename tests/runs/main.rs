@@ -8,6 +8,7 @@ mod honest;
 mod ordeals;
 #[path = "../support/mod.rs"]
 mod support;
+mod told;
 mod world;
 
 use support::{can_mount, eventually, has_programs};
