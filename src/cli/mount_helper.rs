@@ -2,7 +2,7 @@
 //! mount units. It is this program by another name.
 
 use super::control::Daemon;
-use super::{guest, mounts};
+use super::{guest, mounted, mounts};
 use crate::error::Error;
 use crate::mount::options::{Options, split_source};
 use crate::mount::proc;
@@ -98,6 +98,8 @@ fn have_mounted(args: &Args, point: &Path, text: &str) -> Result<(), Error> {
         options.refuse_others().map_err(Error::Configuration)?;
     }
     if options.remount {
+        let subtree = subtree.map(|path| format!(",subtree={path}")).unwrap_or_default();
+        refuse_lasting(point, &format!("{text}{subtree}"), &options.others)?;
         return if args.fake { Ok(()) } else { remount(point, &options) };
     }
     if let Some(mut arguments) = guest {
@@ -122,6 +124,29 @@ fn explain(source: &str, error: &Error) -> Error {
         "no daemon of this host is called {source}: {error}. `keepfs serve` or keepfs.service starts \
          one; a host that is no replica mounts HOST:PORT, or a token"
     ))
+}
+
+/// Refuses a remount by which more would change than can. mount(8) hands on all that fstab and the
+/// table of mounts say, so what is so already may be named; and so may what is `ignored`.
+fn refuse_lasting(point: &Path, text: &str, ignored: &[String]) -> Result<(), Error> {
+    if !mounts::is_mounted(point) {
+        return Ok(());
+    }
+    let lasting = |text: &str| text.parse().map(|options: Options| options.lasting());
+    let changed = |now: &str| -> Result<Vec<String>, String> {
+        let (now, wanted) = (lasting(now)?, lasting(&format!("{now},{text}"))?);
+        Ok(wanted.difference(&now).filter(|it| !ignored.contains(it)).cloned().collect())
+    };
+    let changed = match mounts::options(point) {
+        Ok(now) => changed(&now).map_err(Error::Configuration)?,
+        // Flags change without the daemon. `allow_other` comes from the table of mounts.
+        Err(_) if changed("allow_other").is_ok_and(|it| it.is_empty()) => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    if changed.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Configuration(format!("{}: {}", changed.join(","), mounted::only_flags(point))))
 }
 
 /// `mount -o remount,ro`: the kernel's flags alone can change.

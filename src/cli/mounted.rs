@@ -50,20 +50,7 @@ impl Mounts {
         self.sweep();
         let mut served = self.served.lock();
         if let Some((_, now)) = &mut served.own {
-            let flags =
-                Options { read_only: now.read_only, no_exec: now.no_exec, ..options.clone() };
-            if flags != *now {
-                return Err(Error::Configuration(format!(
-                    "mount_options: only ro and noexec can change while it is mounted; `umount {}` \
-                     first",
-                    point.display()
-                )));
-            }
-            if options != *now {
-                change_flags(point, &options).map_err(Error::file("remount", point))?;
-                *now = options;
-            }
-            return Ok(());
+            return follow_flags(point, now, options);
         }
         let mount = self.start(Arc::new(self.node.clone()), point, options.clone())?;
         served.own = Some((mount, options));
@@ -161,12 +148,38 @@ pub fn how_to_mount(point: &Path, options: Options, inotify: bool) -> MountConfi
     how
 }
 
+/// Has what is mounted at `point`, as `now` says, be as `wanted`, if only its flags differ.
+pub fn follow_flags(point: &Path, now: &mut Options, wanted: Options) -> Result<(), Error> {
+    if wanted.lasting() != now.lasting() || wanted.source != now.source {
+        return Err(Error::Configuration(format!("mount_options: {}", only_flags(point))));
+    }
+    if wanted != *now {
+        change_flags(point, &wanted).map_err(Error::file("remount", point))?;
+        *now = wanted;
+    }
+    Ok(())
+}
+
+/// Why other options of a mount do not change, and what to do.
+pub fn only_flags(point: &Path) -> String {
+    format!("only ro and noexec can change while it is mounted; `umount {}` first", point.display())
+}
+
 /// What the settings say of how to mount.
 pub fn options(config: &Config) -> Result<Options, Error> {
-    let refuse = |problem| Error::Configuration(format!("mount_options: {problem}"));
-    let text = config.mount_options.as_deref().unwrap_or_default();
+    options_with(config, &[], &[])
+}
+
+/// The same, and after that what is `given` besides. The caller knows what the `own` ones mean.
+pub fn options_with(config: &Config, given: &[String], own: &[&str]) -> Result<Options, Error> {
+    let setting = if config.mount_options.is_some() { "mount_options: " } else { "" };
+    let refuse = |problem| Error::Configuration(format!("{setting}{problem}"));
+    let text = Vec::from_iter(config.mount_options.iter().chain(given).cloned()).join(",");
     let mut options: Options = text.parse().map_err(refuse)?;
+    let own = options.others.extract_if(.., |option| own.contains(&option.as_str())).collect();
     options.refuse_others().map_err(refuse)?;
-    options.allow_other = options.allow_other.or(config.allow_other);
-    Ok(options)
+    if options.remount {
+        return Err(refuse("remount is for mount(8): `mount -o remount,ro DIR`".into()));
+    }
+    Ok(Options { others: own, allow_other: options.allow_other.or(config.allow_other), ..options })
 }

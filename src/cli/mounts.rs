@@ -128,9 +128,16 @@ pub fn answered<T: Send + 'static>(
 
 /// A short text xattr, such as those keepfs makes up.
 pub fn xattr(path: &Path, name: &CStr) -> io::Result<String> {
-    let mut value = [0u8; 256];
+    let mut value = [0u8; 8192];
     let length = rustix::fs::getxattr(path, name, &mut value)?;
     Ok(String::from_utf8_lossy(&value[..length]).into_owned())
+}
+
+/// The options that last of the mount that `path` is in, with commas between them.
+pub fn options(path: &Path) -> Result<String, Error> {
+    let asked = path.to_owned();
+    let said = answered(path, move || xattr(&asked, c"user.keepfs.options"))?;
+    said.map_err(Error::file("ask for the mount options of", path))
 }
 
 fn explain(mount: &Path, error: io::Error) -> Error {

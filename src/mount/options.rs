@@ -1,6 +1,7 @@
 //! [`Options`]: what `-o` says of a mount, as mount(8), `/etc/fstab` and the flags of `keepfs` take
 //! it.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -88,6 +89,21 @@ impl Options {
                  umask=, subtree=, noinotify and direct_io"
             )),
         }
+    }
+
+    /// Those that stay as they are while it is mounted, each as it can be written.
+    pub fn lasting(&self) -> BTreeSet<String> {
+        let known = [
+            Some(if self.no_inotify { "noinotify" } else { "inotify" }.to_owned()),
+            self.direct_io.then(|| "direct_io".to_owned()),
+            self.allow_other
+                .map(|all| if all { "allow_other" } else { "noallow_other" }.to_owned()),
+            self.uid.map(|uid| format!("uid={uid}")),
+            self.gid.map(|gid| format!("gid={gid}")),
+            self.umask.map(|umask| format!("umask={umask:03o}")),
+            Some(format!("subtree={}", self.subtree.as_deref().unwrap_or("/"))),
+        ];
+        known.into_iter().flatten().chain(self.others.iter().cloned()).collect()
     }
 
     fn take(&mut self, option: &str) -> Result<(), String> {

@@ -18,6 +18,8 @@ pub struct View {
     pub spooled: Spool,
     /// See [`Options::direct_io`].
     pub direct_io: bool,
+    /// [`Options::lasting`], with commas between them.
+    pub options: String,
     uid: Option<u32>,
     gid: Option<u32>,
     umask: Option<u32>,
@@ -29,6 +31,7 @@ impl View {
             root,
             spooled: Spool::default(),
             direct_io: options.direct_io,
+            options: Vec::from_iter(options.lasting()).join(","),
             uid: options.uid,
             gid: options.gid,
             umask: options.umask,

@@ -145,6 +145,7 @@ impl Mount {
                 let path = tree.fence(ino).ok_or(Errno::ENODATA)?;
                 return self.view.inner(path.to_vec(), &tree).ok_or(Errno::EXDEV);
             }
+            b"options" => return Ok(self.view.options.clone().into_bytes()),
             b"created" => self.handles.created_name(ino).or_else(|| tree.last_created(ino)),
             _ => virtual_value(&tree, &attributes, virtual_name)
                 .map(|value| value.into_bytes().into()),

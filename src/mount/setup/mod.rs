@@ -65,7 +65,9 @@ pub(super) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<Mo
     let failed = |source: io::Error| explain(&mountpoint, &source);
     let root = subtree::find(&*cluster, config.options.subtree.as_deref())
         .map_err(|problem| Error::Mount { path: mountpoint.clone(), problem })?;
-    let view = View::new(root, &config.options);
+    let everyone = config.options.allow_other.unwrap_or(as_root);
+    let (allow_other, no_inotify) = (Some(everyone), config.replayer.is_none());
+    let view = View::new(root, &Options { allow_other, no_inotify, ..config.options.clone() });
     let mount = Arc::new(Mount::new(cluster, view, &config).map_err(failed)?);
     let events = mount.cluster.subscribe(Some(Arc::new(Shown(Arc::downgrade(&mount)))));
     let (tell, told) = bounded::<()>(0);
@@ -79,7 +81,6 @@ pub(super) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<Mo
         let (uid, gid) = user();
         adopt::start(mount.cluster.clone(), uid, gid).map_err(failed)?;
     }
-    let everyone = config.options.allow_other.unwrap_or(as_root);
     let device = attach::attach(&mountpoint, everyone, &config.options).map_err(failed)?;
     if let Some(mounted) = mounts::at(&mountpoint).filter(|mounted| mounted.kind == mounts::TYPE) {
         let _ = mount.link.device.set(mounted.device);
