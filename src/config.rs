@@ -149,7 +149,7 @@ pub const DEFAULT_FILE: &str = "/etc/keepfs.toml";
 
 /// Variables named like settings that are none: what keepfs tells the commands it runs, and what
 /// its other verbs read.
-const OTHER_VARIABLES: [&str; 6] = ["CONFIG", "TOKEN", "LOCK", "NODE", "EVENT", "PATH"];
+const OTHER_VARIABLES: [&str; 7] = ["CONFIG", "CLUSTER", "TOKEN", "LOCK", "NODE", "EVENT", "PATH"];
 
 /// Variables that look like settings and are none: mistyped, mostly.
 pub fn strangers(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {

@@ -10,6 +10,7 @@ use super::{check, logging, signals};
 use crate::backup::peers::{Peer, Replicas};
 use crate::backup::rest::Place;
 use crate::backup::{Backup, BackupConfig, run};
+use crate::config::Config;
 use crate::disk::{DataDirectory, private};
 use crate::error::Error;
 use crate::mount::{MountHandle, Roll};
@@ -19,7 +20,6 @@ use crossbeam_channel::{Receiver, select};
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit,
 };
-use signal_hook::consts::SIGHUP;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,13 +33,10 @@ const DESCRIPTORS: u64 = 16_384;
 /// Runs one replica until it is asked to stop (`Ok`) or cannot go on. `announce` runs once it is
 /// mounted.
 pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error> {
-    logging::start(&settings.now.log);
-    check::strangers().for_each(|warning| log::warn!("{warning}"));
+    begin(&settings.now);
     mounted::options(&settings.now)?;
     check::places(&settings.now)?;
-    panics::end_the_process();
     let mut memory = Memory::new();
-    leave_no_core();
     allow_descriptors();
     let stop = signals::stop_requests()?;
     let outcome = run_once(&mut settings, &stop, &mut memory, &announce);
@@ -51,6 +48,14 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
         }
         other => other.map_err(|(error, _)| error),
     }
+}
+
+/// What each daemon does first, with a vote or without.
+pub fn begin(config: &Config) {
+    logging::start(&config.log);
+    check::strangers().for_each(|warning| log::warn!("{warning}"));
+    panics::end_the_process();
+    leave_no_core();
 }
 
 /// An error comes with whether the replica was a founder that had founded nothing yet.
@@ -104,7 +109,7 @@ fn serve(
         manager.ready();
         let outcome = watch(node, &mounts, settings, stop, |node| {
             memory.look(node);
-            manager.look(node);
+            manager.look(node, node.silent_for());
         });
         manager.stopping();
         if outcome.is_ok() {
@@ -137,7 +142,7 @@ fn watch(
         logging::know_members(node.members());
         select! {
             recv(stop) -> signal => match signal.unwrap_or_default() {
-                SIGHUP if settings.again.is_some() => settings.reload(mounts),
+                signal if settings.are_meant_by(signal) => settings.reload(|new| mounts.follow(new)),
                 signal => {
                     log::info!("signal {signal}: stopping");
                     return Ok(());
@@ -160,7 +165,7 @@ fn watch(
 
 /// The process's memory holds the cluster's secret and everybody's files: no core dump, and no
 /// other process of the same user may look into it (root may).
-pub fn leave_no_core() {
+fn leave_no_core() {
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
 }
 

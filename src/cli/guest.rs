@@ -65,6 +65,8 @@ pub fn mount(cluster: &str, source: &str, point: &Path, arguments: &[String]) ->
     // SAFETY: between fork and exec; one system call, which allocates nothing and takes no lock.
     unsafe { command.pre_exec(|| rustix::process::setsid().map(drop).map_err(Into::into)) };
     command.stdin(Stdio::null()).stdout(Stdio::piped()).current_dir("/");
+    // It is not the service that runs mount(8), and must not say that this is ready, or stops.
+    command.env_remove("NOTIFY_SOCKET");
     // In the journal it is read where mount(8) was run; elsewhere nobody would hold the other end.
     let log = (!logging::is_journal()).then(|| state.join("log"));
     if let Some(path) = &log {

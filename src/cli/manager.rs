@@ -4,7 +4,6 @@
 //! as many lines as this, of which we would use a third.
 
 use crate::cluster::{Cluster, Status};
-use crate::node::Node;
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
@@ -49,20 +48,20 @@ impl Manager {
         self.tell("STOPPING=1\nSTATUS=lets go of its mounts and its session");
     }
 
-    /// To be called several times a second. The watchdog is kept quiet only by a replica whose own
-    /// thread goes on.
-    pub fn look(&mut self, node: &Node) {
+    /// To be called several times a second. The watchdog is kept quiet only while the thread that
+    /// writes the tree goes on: it has been `silent` for so long.
+    pub fn look(&mut self, cluster: &dyn Cluster, silent: Duration) {
         if self.socket.is_none() {
             return;
         }
         let patience = self.watchdog.unwrap_or(Duration::MAX);
-        if self.alive_at.elapsed() > patience / 4 && node.silent_for() < patience / 4 {
+        if self.alive_at.elapsed() > patience / 4 && silent < patience / 4 {
             self.tell("WATCHDOG=1");
             self.alive_at = Instant::now();
         }
         if self.status_at.is_none_or(|at| at.elapsed() > STATUS_EVERY) {
             self.status_at = Some(Instant::now());
-            let status = summary(&node.status());
+            let status = summary(&cluster.status());
             if status != self.status {
                 self.tell(&format!("STATUS={status}"));
                 self.status = status;
@@ -96,6 +95,7 @@ fn summary(status: &Status) -> String {
     let leader = status.leader.as_deref().unwrap_or("nobody");
     let all = status.members.len();
     match (&status.reason, status.quorum) {
+        (_, true) if status.is_of_observer() => format!("{leader} leads; {}", status.role),
         (_, true) => format!("{leader} leads; {reachable} of {all} replicas in touch"),
         (Some(reason), false) => format!("no changes are possible: {}", reason.replace('\n', " ")),
         (None, false) => "no changes are possible".to_owned(),

@@ -1,7 +1,9 @@
 //! `keepfs mount`: the tree on a host that is no replica.
 
+use super::manager::Manager;
+use super::reload::Settings;
 use super::site::observing;
-use super::{daemon, logging, mounted, mounts, signals};
+use super::{daemon, mounted, mounts, signals};
 use crate::backup::remote::Remote;
 use crate::config::{self, Config, Flags};
 use crate::error::Error;
@@ -10,7 +12,6 @@ use crate::mount::{Mount, MountConfig, MountHandle, Roll};
 use crate::node::TOKEN_PREFIX;
 use crate::observer::state::{State, no_certificate};
 use crate::observer::{Guest, Observer, ObserverConfig};
-use crate::panics;
 use crossbeam_channel::{Receiver, select};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,6 +24,7 @@ use std::time::Duration;
 /// cluster, and locks are the same ones. The host has no vote and stores nothing but a certificate.
 /// A token of `keepfs token --role mount` lets it in, and is good for as long as it is not revoked:
 /// the same command mounts again after a reboot. SIGTERM, Ctrl-C and `umount` end it.
+/// Without a terminal, SIGHUP has it read its settings again.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -58,7 +60,7 @@ pub struct Args {
     #[arg(long, value_name = "HOST:PORT")]
     feed: Option<String>,
     /// `relaxed`: no other host's change waits until it shows here; and `ro`, `uid=`, `gid=`,
-    /// `umask=`, `subtree=/DIR` and others, as in /etc/fstab.
+    /// `umask=`, `subtree=/DIR` and others, as in /etc/fstab; after the setting `mount_options`.
     #[arg(short = 'o', value_name = "OPTION,...")]
     options: Vec<String>,
     /// What the table of mounts shows.
@@ -71,15 +73,19 @@ pub struct Args {
 
 /// How often it is asked whether the tree is here, and whether all is well.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The mount option by which no other host waits for this one.
+const RELAXED: &str = "relaxed";
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let flags = Flags::default().set("name", args.name.as_ref());
-    let config = Config::of_process(args.config.as_deref(), flags)?;
-    logging::start(&config.log);
-    panics::end_the_process();
-    daemon::leave_no_core();
+    let flags = || Flags::default().set("name", args.name.as_ref());
+    let read = || Config::of_process(args.config.as_deref(), flags());
+    let mut settings = Settings::of_service(&read)?;
+    let config = &settings.now;
+    daemon::begin(config);
+    warn_of_unused(config);
     let stop = signals::stop_requests()?;
-    let (options, relaxed) = options(args, &config)?;
+    let options = options(args, config)?;
+    let relaxed = options.others.iter().any(|option| option == RELAXED);
     let mount = mounts::make(&args.dir)?;
     let state = match &args.state {
         Some(state) => state.clone(),
@@ -92,7 +98,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let state = State::open(&state)?;
     let roll = Roll::within(state.path());
     roll.wait_for_all();
-    let observer = Observer::start(follow(args, &config, &state, relaxed)?)?;
+    let observer = Observer::start(follow(args, config, &state, relaxed)?)?;
     let mut how = mounted::how_to_mount(&mount, options, config.inotify);
     let caller = observer.clone();
     let dial = Arc::new(move |service: &str| caller.call(service));
@@ -101,19 +107,46 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     how.snapshots = Some(backups);
     how.roll = Some(roll);
     how.spool = Some(state.path().join("spool"));
-    let outcome = serve(how, &state, &observer, &stop);
+    let mut now = how.options.clone();
+    let follow = |new: &Config| mounted::follow_flags(&mount, &mut now, self::options(args, new)?);
+    let outcome = serve(how, &state, &observer, &stop, &mut settings, follow);
     observer.stop();
     outcome.map(|()| ExitCode::SUCCESS)
 }
 
-/// How to mount, and whether no other host waits for it.
-fn options(args: &Args, config: &Config) -> Result<(Options, bool), Error> {
-    let mut options: Options = args.options.join(",").parse().map_err(Error::Configuration)?;
-    let relaxed = options.others.extract_if(.., |option| option == "relaxed").count() > 0;
-    options.refuse_others().map_err(Error::Configuration)?;
-    options.allow_other = options.allow_other.or(config.allow_other);
+/// Names the settings that only a replica has a use for.
+fn warn_of_unused(config: &Config) {
+    let used = Config {
+        name: config.name.clone(),
+        mount_options: config.mount_options.clone(),
+        allow_other: config.allow_other,
+        inotify: config.inotify,
+        op_timeout: config.op_timeout,
+        session_timeout: config.session_timeout,
+        visibility_timeout: config.visibility_timeout,
+        // The other times are checked against these two.
+        election_timeout: config.election_timeout,
+        heartbeat: config.heartbeat,
+        log: config.log.clone(),
+        ..Config::default()
+    };
+    for name in used.differences(config) {
+        log::warn!("{name} is a setting of replicas, and means nothing to `keepfs mount`");
+    }
+}
+
+/// How to mount. Its `others` are the options that only such a host has, as mount(8) takes them.
+fn options(args: &Args, config: &Config) -> Result<Options, Error> {
+    let mut options = mounted::options_with(config, &args.options, &[RELAXED])?;
     options.source = options.source.or_else(|| args.source.clone());
-    Ok((options, relaxed))
+    let own = [
+        args.name.as_ref().map(|name| format!("name={name}")),
+        args.state.as_ref().map(|state| format!("state={}", state.display())),
+        args.cache.as_ref().map(|cache| format!("cache={}", cache.display())),
+        args.feed.as_ref().map(|feed| format!("feed={feed}")),
+    ];
+    options.others.extend(own.into_iter().flatten());
+    Ok(options)
 }
 
 /// Who this host is to the cluster, and where that is.
@@ -137,34 +170,49 @@ fn follow(
     Ok(ObserverConfig { cache: args.cache.clone(), feeds: args.feed.clone(), ..known })
 }
 
-/// Until a signal, or the end of the mount.
+/// Until a signal, or the end of the mount. `follow` has that be as new settings say.
 fn serve(
     how: MountConfig,
     state: &State,
     observer: &Observer,
     stop: &Receiver<i32>,
+    settings: &mut Settings<'_>,
+    mut follow: impl FnMut(&Config) -> Result<(), Error>,
 ) -> Result<(), Error> {
+    let mut is_reload_due = false;
     while !observer.wait_until_ready(LOOK_EVERY)? {
-        if stop.try_recv().is_ok() {
-            return Ok(());
+        match stop.try_recv() {
+            Ok(signal) if settings.are_meant_by(signal) => is_reload_due = true,
+            Ok(_) => return Ok(()),
+            Err(_) => {}
         }
     }
     let mounted = Mount::start(Arc::new(observer.clone()), how)?;
     super::say(format_args!("{} is mounted. Ctrl-C unmounts it.", mounted.mountpoint().display()));
     super::say("ready");
+    let mut manager = Manager::of_process();
+    manager.ready();
     let mut kept = Vec::new();
     loop {
+        if std::mem::take(&mut is_reload_due) {
+            settings.reload(&mut follow);
+        }
         select! {
-            recv(stop) -> signal => {
-                log::info!("signal {}: stopping", signal.unwrap_or_default());
-                mounted.unmount();
-                return Ok(());
-            }
+            recv(stop) -> signal => match signal.unwrap_or_default() {
+                signal if settings.are_meant_by(signal) => is_reload_due = true,
+                signal => {
+                    log::info!("signal {signal}: stopping");
+                    manager.stopping();
+                    mounted.unmount();
+                    return Ok(());
+                }
+            },
             recv(mounted.ended()) -> _ => {
                 log::info!("unmounted from outside: stopping");
+                manager.stopping();
                 return Ok(());
             }
-            default(LOOK_EVERY) => {}
+            default(LOOK_EVERY) => manager.look(observer, observer.silent_for()),
         }
         if let Err(error) = observer.check() {
             // A script must not go on in the bare directory below as if nothing had happened.

@@ -1,9 +1,10 @@
 //! SIGHUP: a daemon takes its settings as they are now, as far as that can be while it runs.
 
 use super::logging;
-use super::mounted::Mounts;
 use crate::config::Config;
 use crate::error::Error;
+use signal_hook::consts::SIGHUP;
+use std::fs::File;
 
 /// The settings a daemon runs with, and where they come from.
 pub struct Settings<'a> {
@@ -12,17 +13,29 @@ pub struct Settings<'a> {
     pub again: Option<&'a dyn Fn() -> Result<Config, Error>>,
 }
 
-impl Settings<'_> {
-    /// What to log, how the mount's flags are, and whether there is a mount, follow the settings.
-    /// What does not is named; settings that are wrong change nothing.
-    pub fn reload(&mut self, mounts: &Mounts) {
+impl<'a> Settings<'a> {
+    /// Those that `read` gives, now and at each SIGHUP. But whoever closes the terminal of a daemon
+    /// means to stop it.
+    pub fn of_service(read: &'a dyn Fn() -> Result<Config, Error>) -> Result<Settings<'a>, Error> {
+        let has_terminal = File::open("/dev/tty").is_ok();
+        Ok(Settings { now: read()?, again: (!has_terminal).then_some(read) })
+    }
+
+    /// Whether this signal asks for [`Settings::reload`]; any other stops the daemon.
+    pub fn are_meant_by(&self, signal: i32) -> bool {
+        signal == SIGHUP && self.again.is_some()
+    }
+
+    /// What to log follows the settings, and so do the mounts, by `follow`. What does not is named;
+    /// settings that are wrong change nothing.
+    pub fn reload(&mut self, follow: impl FnOnce(&Config) -> Result<(), Error>) {
         let Some(again) = self.again else { return };
         let new = match again() {
             Ok(new) => new,
             Err(error) => return log::error!("the settings stay as they were: {error}"),
         };
         logging::start(&new.log);
-        if let Err(error) = mounts.follow(&new) {
+        if let Err(error) = follow(&new) {
             log::error!("{error}");
         }
         let can = Config {
@@ -34,7 +47,7 @@ impl Settings<'_> {
         match later.is_empty() {
             true => log::info!("the settings have been read again"),
             false => log::warn!(
-                "the settings have been read again; to change {}, start this replica again",
+                "the settings have been read again; to change {}, start keepfs again",
                 later.join(", ")
             ),
         }

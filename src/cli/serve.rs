@@ -4,7 +4,6 @@ use super::reload::Settings;
 use super::{check, daemon};
 use crate::config::{Config, Flags};
 use crate::error::Error;
-use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -70,16 +69,12 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let read = || Config::of_daemon(args.config.as_deref(), args.flags());
-    let now = read()?;
+    let settings = Settings::of_service(&read)?;
     if args.check {
-        return check::run(&now);
+        return check::run(&settings.now);
     }
-    let name = now.name();
-    // Whoever closes the terminal of a daemon means to stop it.
-    let has_terminal = File::open("/dev/tty").is_ok();
-    let again: Option<&dyn Fn() -> Result<Config, Error>> =
-        if has_terminal { None } else { Some(&read) };
-    daemon::run(Settings { now, again }, || log::info!("replica {name} is up"))?;
+    let name = settings.now.name();
+    daemon::run(settings, || log::info!("replica {name} is up"))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -19,7 +19,7 @@ mod status;
 mod tier;
 
 use crate::cluster::feed::Reader;
-use crate::cluster::{Audience, Awaited, Cluster, Done, Status};
+use crate::cluster::{Audience, Awaited, Cluster, Done, Status, clock};
 use crate::error::Error;
 use crate::panics;
 use crate::peers::bulk;
@@ -144,6 +144,12 @@ impl Observer {
     /// Why it stopped by itself, once it has: its program is too old for the cluster, say.
     pub fn check(&self) -> Result<(), Error> {
         self.running.shared.check()
+    }
+
+    /// Since the observer's own thread was last heard of; it says so several times a second.
+    pub fn silent_for(&self) -> Duration {
+        let ticked_at = self.running.shared.ticked_at.load(Ordering::Relaxed);
+        Duration::from_nanos(clock::now().saturating_sub(ticked_at))
     }
 
     /// Where replicas are, as far as is known: to begin with next time.

@@ -37,6 +37,8 @@ pub struct Shared {
     pub has_followed: AtomicBool,
     /// Of entries that came from another observer.
     pub fed_bytes: AtomicU64,
+    /// When the driver last looked at what waits for time: by the clock of deadlines.
+    pub ticked_at: AtomicU64,
     ready: Mutex<bool>,
     is_ready: Condvar,
     /// What keeps it from following anyone, in a sentence.
@@ -124,6 +126,7 @@ impl Shared {
             seen: Mutex::default(),
             has_followed: AtomicBool::new(false),
             fed_bytes: AtomicU64::new(0),
+            ticked_at: AtomicU64::new(0),
             ready: Mutex::new(false),
             is_ready: Condvar::new(),
             trouble: Mutex::default(),

@@ -308,6 +308,7 @@ impl Driver {
     fn tick(&mut self) {
         self.next_tick = Instant::now() + TICK;
         let (now, limit) = (clock::now(), self.shared.config.op_timeout.as_nanos() as u64);
+        self.shared.ticked_at.store(now, Ordering::Relaxed);
         let hopeless = self.is_hopeless(now);
         let leader_known = self.line.is_some() && self.standing.leader.is_some();
         for (id, failure) in self.client.expire(now, limit, leader_known, hopeless) {
