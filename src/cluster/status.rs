@@ -15,6 +15,9 @@ pub struct Status {
     pub pid: u32,
     /// The data directory, absolute.
     pub data: PathBuf,
+    /// The file with the cluster's key, absolute; a host without a vote has none.
+    #[serde(default)]
+    pub key: Option<PathBuf>,
     /// Whether it is mounted: a replica without a mount votes, and serves nobody on its host.
     pub mounted: bool,
     /// Hexadecimal.

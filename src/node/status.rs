@@ -27,6 +27,10 @@ pub fn gather(shared: &Shared, seat: &Seat) -> Status {
         id: shared.id.0,
         pid: std::process::id(),
         data: shared.data.clone(),
+        key: match &shared.config.key {
+            Some(key) => std::path::absolute(key).ok(),
+            None => Some(shared.data.join(super::KEY_FILE)),
+        },
         mounted: shared.mounted.load(Ordering::Relaxed) > 0,
         cluster: cluster.map(|cluster| format!("{cluster:032x}")),
         level,

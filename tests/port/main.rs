@@ -175,6 +175,7 @@ impl Cluster for Alone {
             id: 1,
             pid: std::process::id(),
             data: "/nowhere".into(),
+            key: None,
             mounted: true,
             cluster: None,
             level: self.tree().level(),

@@ -69,12 +69,16 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
 
 fn examine_replica(at: &Path, status: &Status) -> Vec<Finding> {
     let mut findings = vec![quorum(at, status)];
+    findings.extend(addresses(at, &status.members));
     if status.is_of_observer() {
+        findings.extend(status.members.iter().filter_map(|member| out_of_reach(at, member)));
+        findings.extend(wide("state directory", &status.data, "this host's certificate"));
         return findings;
     }
     findings.extend(status.members.iter().flat_map(|member| examine_member(at, member)));
-    findings.extend(addresses(at, &status.members));
-    findings.extend(disk(&status.data));
+    findings.extend(status.key.iter().filter_map(|key| wide("key", key, "the cluster's key")));
+    findings.extend(wide("data directory", &status.data, "the key and all files"));
+    findings.extend(disk(&status.data, |file| fdatasync(file).is_ok()));
     findings
 }
 
@@ -103,10 +107,7 @@ fn examine_member(at: &Path, member: &MemberStatus) -> Vec<Finding> {
             true => {
                 "something listens there: it may hang, or have another key; see its log".to_owned()
             }
-            false => format!(
-                "nobody answers there: start it, or look at the network between; if it is lost, \
-                 `keepfs member replace {name}`"
-            ),
+            false => bring_back(name),
         };
         findings.push(Finding::new("member", at, State::Wrong, says).or(remedy));
     }
@@ -120,6 +121,21 @@ fn examine_member(at: &Path, member: &MemberStatus) -> Vec<Finding> {
         findings.push(Finding::new("clock", at, State::Warning, says).or(remedy));
     }
     findings
+}
+
+/// A host without a vote hears one member only: the others are dialled.
+fn out_of_reach(at: &Path, member: &MemberStatus) -> Option<Finding> {
+    let MemberStatus { name, address, reachable, .. } = member;
+    let says = format!("{name} ({address}) cannot be reached from this host");
+    let finding = Finding::new("member", at, State::Wrong, says).or(bring_back(name));
+    (!reachable && !answers(address)).then_some(finding)
+}
+
+fn bring_back(name: &str) -> String {
+    format!(
+        "nobody answers there: start it, or look at the network between; if it is lost, \
+         `keepfs member replace {name}`"
+    )
 }
 
 /// Addresses that members cannot be reached at.
@@ -157,16 +173,17 @@ fn answers(address: &str) -> bool {
     found.into_iter().any(|address| TcpStream::connect_timeout(&address, DIAL).is_ok())
 }
 
-/// The data directory, as far as this user may look.
-fn disk(data: &Path) -> Vec<Finding> {
+/// What `holds` a secret, if it is not for its owner alone; as far as this user may look.
+fn wide(about: &'static str, path: &Path, holds: &str) -> Option<Finding> {
+    let mode = fs::metadata(path).ok()?.permissions().mode() & 0o777;
+    let says = format!("its mode is {mode:o}: others may get at {holds}");
+    let remedy = format!("chmod {:o} {}", mode & 0o700, path.display());
+    (mode & 0o077 != 0).then(|| Finding::new(about, path, State::Wrong, says).or(remedy))
+}
+
+/// The disk of the data directory, as far as this user may look. `sync` says whether it has.
+fn disk(data: &Path, sync: fn(&File) -> bool) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let Ok(metadata) = fs::metadata(data) else { return findings };
-    let mode = metadata.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
-        let says = format!("its mode is {mode:o}: others may read the key and all files");
-        let remedy = format!("chmod 700 {}", data.display());
-        findings.push(Finding::new("data directory", data, State::Wrong, says).or(remedy));
-    }
     if let Ok(room) = statvfs(data) {
         let (free, all) = (room.f_bavail * room.f_frsize, room.f_blocks * room.f_frsize);
         if free < RESERVE_BYTES.min(all / RESERVE_SHARE) {
@@ -176,7 +193,7 @@ fn disk(data: &Path) -> Vec<Finding> {
             findings.push(Finding::new("disk", data, State::Wrong, says).or(remedy));
         }
     }
-    if let Some(took) = sync_time(data) {
+    if let Some(took) = sync_time(data, sync) {
         let says = format!("an fdatasync takes {:.1} ms", took.as_secs_f64() * 1000.0);
         findings.push(match took > SLOW_SYNC {
             true => Finding::new("disk", data, State::Warning, says).or(
@@ -189,15 +206,14 @@ fn disk(data: &Path) -> Vec<Finding> {
 }
 
 /// The median of some, of a file that has no name. `None`: not possible there, or not allowed.
-fn sync_time(data: &Path) -> Option<Duration> {
+fn sync_time(data: &Path, sync: fn(&File) -> bool) -> Option<Duration> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mut file = File::from(openat(CWD, data, flags, Mode::RUSR | Mode::WUSR).ok()?);
     let mut times = Vec::new();
     for _ in 0..9 {
-        let begin = Instant::now();
         file.write_all(&[0; 4096]).ok()?;
-        fdatasync(&file).ok()?;
-        times.push(begin.elapsed());
+        let begin = Instant::now();
+        times.push(sync(&file).then(|| begin.elapsed())?);
     }
     times.sort_unstable();
     times.get(times.len() / 2).copied()
@@ -253,6 +269,21 @@ mod tests {
         };
         let members: Vec<MemberStatus> = at.iter().enumerate().map(member).collect();
         addresses(Path::new("/keep"), &members).into_iter().map(|found| found.says).collect()
+    }
+
+    #[test]
+    fn a_slow_disk_is_warned_of_and_a_quick_one_is_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = |sync| {
+            let found = disk(dir.path(), sync).into_iter().find(|it| it.says.contains("fdatasync"));
+            found.map(|found| found.state)
+        };
+        let slow = |_: &File| {
+            std::thread::sleep(Duration::from_millis(25));
+            true
+        };
+        assert_eq!(state(slow as fn(&File) -> bool), Some(State::Warning));
+        assert_eq!(state(|_| true), Some(State::Ok));
     }
 
     #[test]

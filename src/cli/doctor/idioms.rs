@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// A filesystem that takes longer for one idiom hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long an event may take.
+/// How long an event may take, or a new name to show in another mount.
 const EVENT: Duration = Duration::from_secs(10);
 /// How long it takes as a rule to get a place in the queue of a lock.
 const QUEUES: Duration = Duration::from_millis(25);
@@ -79,13 +79,17 @@ const IDIOMS: [Idiom; 6] = [
         name: "inotify",
         holds: inotify_tells,
         means: "watchers hear of changes",
-        cluster: "other hosts' too, unless it is turned off here",
+        cluster: "other hosts' too",
         nfs: (State::Wrong, "of this host's only"),
     },
 ];
 
 /// Tries all of them below `dir`, and between it and the same directory in an `other` mount.
 pub fn examine(dir: &Path, other: Option<&Path>, kind: &Kind) -> Vec<Finding> {
+    if let Some(meaning) = &kind.meaning {
+        let says = format!("nothing is tried there: {meaning}");
+        return vec![Finding::new("directory", dir, State::Warning, says).or("name a plain one")];
+    }
     let name = format!(".keepfs-doctor-{}", std::process::id());
     let scratch = [dir, other.unwrap_or(dir)].map(|dir| dir.join(&name));
     if let Err(error) = fs::create_dir(&scratch[0]) {
@@ -94,18 +98,22 @@ pub fn examine(dir: &Path, other: Option<&Path>, kind: &Kind) -> Vec<Finding> {
         let says = format!("cannot make a directory there to try things in: {error}");
         return vec![Finding::new("directory", dir, state, says)];
     }
-    let mut findings: Vec<Finding> = Vec::new();
-    for idiom in &IDIOMS {
-        findings.push(judge(
-            idiom,
-            attempt(idiom.holds, scratch.clone()),
-            (dir, other),
-            kind.reach,
-        ));
+    let mut findings = Vec::new();
+    if comes_true(|| Ok(scratch[1].exists())).is_ok_and(|is_there| is_there) {
+        let tried = |idiom: &Idiom| attempt(idiom.holds, scratch.clone());
+        findings.extend(IDIOMS.iter().map(|idiom| judge(idiom, tried(idiom), (dir, other), kind)));
+        findings.push(fairness(attempt(writer_is_not_passed, scratch.clone()), dir));
+        findings.push(errors_of_writes(dir, kind.reach));
+    } else {
+        let says =
+            format!("what is made there does not show in {}", other.unwrap_or(dir).display());
+        let remedy = "name the same directory in two mounts of one filesystem";
+        findings.push(Finding::new("directory", dir, State::Wrong, says).or(remedy));
     }
-    findings.push(fairness(attempt(writer_is_not_passed, scratch.clone()), dir));
-    findings.push(errors_of_writes(dir, kind.reach));
-    let _ = fs::remove_dir_all(&scratch[0]);
+    if let Err(error) = fs::remove_dir_all(&scratch[0]) {
+        let says = format!("{name}, in which things were tried, is left: {error}");
+        findings.push(Finding::new("directory", dir, State::Warning, says).or("remove it"));
+    }
     findings
 }
 
@@ -120,7 +128,7 @@ fn judge(
     idiom: &Idiom,
     tried: io::Result<bool>,
     (dir, other): (&Path, Option<&Path>),
-    reach: Reach,
+    kind: &Kind,
 ) -> Finding {
     let say = |state, says| Finding::new(idiom.name, dir, state, says);
     match tried {
@@ -133,7 +141,10 @@ fn judge(
         }
         Ok(false) => say(State::Wrong, format!("not even on this host: {}", idiom.means)),
         Ok(true) => {
-            let (state, between) = match reach {
+            let (state, between) = match kind.reach {
+                Reach::Cluster if kind.is_deaf && idiom.name == "inotify" => {
+                    (State::Warning, "of this mount's only, by noinotify or `inotify = false`")
+                }
                 Reach::Cluster => (State::Ok, idiom.cluster),
                 Reach::Host => (State::Ok, "no other host sees it"),
                 Reach::Nfs => idiom.nfs,
@@ -232,13 +243,19 @@ fn one_creates(dirs: &Sides) -> io::Result<bool> {
     let dirs = dirs.clone();
     let names = || (0..ROUNDS).flat_map(|round| [(round, 'd'), (round, 'f')]);
     let create = move |number: u8| {
-        let creates = |(round, kind): &(usize, char)| {
+        let mut created = Vec::new();
+        for (round, kind) in names() {
             let path = dirs[usize::from(number % 2)].join(format!("{kind}{round}"));
-            if *kind == 'f' { File::create_new(path).is_ok() } else { fs::create_dir(path).is_ok() }
-        };
-        names().filter(creates).collect::<Vec<_>>()
+            match if kind == 'f' { File::create_new(path).map(drop) } else { fs::create_dir(path) }
+            {
+                Ok(()) => created.push((round, kind)),
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(created)
     };
-    let mut created = at_once(3, create)?.concat();
+    let mut created = at_once(3, create)?.into_iter().collect::<io::Result<Vec<_>>>()?.concat();
     created.sort_unstable();
     Ok(created.into_iter().eq(names()))
 }
@@ -290,9 +307,14 @@ fn inotify_tells(dirs: &Sides) -> io::Result<bool> {
     let inotify = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
     inotify::add_watch(&inotify, &dirs[1], WatchFlags::CREATE)?;
     File::create(dirs[0].join("watched"))?;
+    comes_true(|| has_told(&inotify))
+}
+
+/// Whether it does within [`EVENT`].
+fn comes_true(holds: impl Fn() -> io::Result<bool>) -> io::Result<bool> {
     let begin = Instant::now();
     while begin.elapsed() < EVENT {
-        if has_told(&inotify)? {
+        if holds()? {
             return Ok(true);
         }
         thread::sleep(Duration::from_millis(5));

@@ -1,6 +1,8 @@
 //! What is known of filesystems that cannot be tried from one host.
 
+use crate::cli::mounts::{options, xattr};
 use crate::error::Error;
+use crate::mount::options::Options;
 use crate::mount::proc::mounts;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +12,10 @@ pub struct Kind {
     pub name: String,
     pub mount: PathBuf,
     pub reach: Reach,
+    /// A keepfs in which `inotify` does not tell of other hosts.
+    pub is_deaf: bool,
+    /// Why a name that is made in the directory would be more than a name, if it would.
+    pub meaning: Option<String>,
 }
 
 /// Whom a filesystem joins, and how well.
@@ -35,7 +41,25 @@ const LOCAL: [&str; 14] = [
 pub fn of(dir: &Path) -> Result<Kind, Error> {
     let found = mounts::around(dir);
     let found = found.ok_or_else(|| Error::Other(format!("{}: not mounted", dir.display())))?;
-    Ok(Kind { reach: reach(&found.kind), name: found.kind, mount: found.point })
+    let reach = reach(&found.kind);
+    let how = (reach == Reach::Cluster).then(|| options(dir).ok()?.parse::<Options>().ok());
+    let how = how.flatten();
+    let is_deaf = how.as_ref().is_some_and(|how| how.no_inotify);
+    let meaning = how.and_then(|how| {
+        let bound = found.root.strip_prefix("/").ok()?;
+        let below = dir.strip_prefix(&found.point).ok()?;
+        meaning(dir, &Path::new(how.subtree.as_deref().unwrap_or("/")).join(bound).join(below))
+    });
+    Ok(Kind { reach, is_deaf, meaning, name: found.kind, mount: found.point })
+}
+
+/// Of a directory of a keepfs, which is at `in_tree`.
+fn meaning(dir: &Path, in_tree: &Path) -> Option<String> {
+    match xattr(dir, c"user.keepfs.role") {
+        Ok(role) if role != "plain" => Some(format!("it has the role {role}")),
+        _ if in_tree.starts_with("/backup") => Some("it belongs to the backups".into()),
+        _ => xattr(dir, c"user.keepfs.fence").ok().map(|lock| format!("it is fenced by {lock}")),
+    }
 }
 
 fn reach(name: &str) -> Reach {

@@ -16,7 +16,8 @@ use std::process::ExitCode;
 ///
 /// With DIR, in any filesystem: tries the idioms that programs use to agree (locks, exclusive
 /// creation, atomic replacement, appending, inotify) in a directory of its own inside DIR, which it
-/// removes afterwards, and says which of them also hold between hosts. Without DIR, or if DIR is in
+/// removes afterwards, and says which of them also hold between hosts. Not in a directory with a
+/// role or a fence, nor in /backup: a name is more than a name there. Without DIR, or if DIR is in
 /// a keepfs mount: looks at the keepfs of this host, its members, disk, clock and settings.
 ///
 /// Exits with 0 if nothing is wrong, with 1 otherwise; warnings are no faults.
