@@ -47,7 +47,12 @@ fn m7_limits_are_told_and_can_be_raised() {
         "File too large",
     );
     told("--file-size");
-    cluster.sh(&format!("{limits} --file-size 4MiB; truncate -s 2M $b/t/f; truncate -s 5 $a/t/f"));
+    cluster.sh(&format!("{limits} --file-size 4MiB; truncate -s 3M $b/t/f"));
+    // What is over a limit that was lowered may be changed and cut; it grows no more.
+    cluster.sh(&format!("{limits} --file-size 1MiB; truncate -s 2M $a/t/f"));
+    cluster.sh("echo | dd of=$a/t/f bs=1 seek=1500000 conv=notrunc; fallocate -l 2M $a/t/f");
+    refuses(&cluster, "echo >> $a/t/f", "File too large");
+    cluster.sh(&format!("{limits} --file-size 4MiB; truncate -s 5 $a/t/f"));
 
     cluster.sh(&format!("{limits} --inodes 1000; touch $a/t/n{{1..900}}"));
     let used = |column: &str| {

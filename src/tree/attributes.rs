@@ -17,7 +17,7 @@ impl Edit<'_> {
         let inode = self.inode(ino)?;
         let resized = match (set.size, &inode.body) {
             (Some(size), Body::File(content)) => {
-                self.check_size(0, size)?;
+                self.check_growth(content.size(), 0, size)?;
                 let growth = Content::growth_to(size).saturating_sub(content.stored());
                 self.check_space(0, growth)?;
                 Some((content.size(), size))

@@ -12,7 +12,7 @@ impl Edit<'_> {
         let (offset, left) = self.landing(write, content)?;
         let replace = left.is_some();
         let length = write.data.len() as u64;
-        let end = self.check_size(offset, length)?;
+        let end = self.check_growth(left.as_ref().map_or(size, Content::size), offset, length)?;
         let written = Reply::Written { offset, length: write.data.len() as u32 };
         if length == 0 && !replace {
             return Ok(written);
@@ -125,7 +125,7 @@ impl Edit<'_> {
         };
         let end = match how {
             AllocateHow::PunchHole => offset.saturating_add(length),
-            _ => self.check_size(offset, length)?,
+            _ => self.check_growth(size, offset, length)?,
         };
         let new_size = if grows { size.max(end) } else { size };
         self.check_space(0, Content::growth_to(new_size).saturating_sub(content.stored()))?;
@@ -163,6 +163,15 @@ impl Edit<'_> {
             Body::File(content) => Ok(content),
             Body::Directory(_) => Err(Refusal::IsADirectory),
             _ => Err(Refusal::Invalid),
+        }
+    }
+
+    /// [`Edit::check_size`] for a file that has this `size`. From level 2 on, one that is over a
+    /// limit which was lowered may be changed as far as it reaches.
+    pub fn check_growth(&self, size: u64, offset: u64, length: u64) -> Result<u64, Refusal> {
+        match offset.checked_add(length) {
+            Some(end) if end <= size && self.tree.level >= 2 => Ok(end),
+            _ => self.check_size(offset, length),
         }
     }
 

@@ -204,9 +204,11 @@ impl Edit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tree::{Member, Proposal, SessionId};
+    use crate::tree::{Create, Ino, Member, NewNode, Proposal, SQUASH_XATTR, SessionId, XattrHow};
 
-    fn apply(tree: &mut Tree, command: Command) -> Result<Reply, Refusal> {
+    type Answer = Result<Reply, Refusal>;
+
+    fn apply(tree: &mut Tree, command: Command) -> Answer {
         let (session, sequence, acknowledged) = (SessionId::NONE, 0, 0);
         let proposal = Proposal { session, sequence, acknowledged, command };
         tree.apply(tree.zxid() + 1, 0, &proposal).reply
@@ -248,6 +250,68 @@ mod tests {
         assert_eq!((tree.level_of_all(), tree.program(ReplicaId(2))), (3, None));
         apply(&mut tree, members(&[1, 9])).unwrap();
         assert_eq!((tree.level_of_all(), tree.level()), (1, 2));
+    }
+
+    /// A session of the client with this name, and what its commands come to.
+    fn client(tree: &mut Tree, name: &str) -> impl Fn(&mut Tree, Command) -> Answer + use<> {
+        let (host, client, replica) = (b"h"[..].into(), name.as_bytes().into(), ReplicaId(1));
+        let open =
+            Command::OpenSession { host, client, replica, nonce: 1, timeout_ms: 9000, seen: 0 };
+        let Ok(Reply::Session { session }) = apply(tree, open) else { panic!("no session") };
+        let said = std::cell::Cell::new(0);
+        move |tree, command| {
+            let acknowledged = said.replace(said.get() + 1);
+            let proposal = Proposal { session, sequence: said.get(), acknowledged, command };
+            tree.apply(tree.zxid() + 1, 0, &proposal).reply
+        }
+    }
+
+    /// One of user 7 and group 0.
+    fn made(tree: &mut Tree, name: &str, node: NewNode) -> Ino {
+        let (parent, mode, uid, gid, ticket, wait) = (Ino::ROOT, 0o2755, 7, 0, None, false);
+        let say = client(tree, name);
+        let create =
+            Create { parent, name: name.as_bytes().into(), node, mode, uid, gid, ticket, wait };
+        let Ok(Reply::Created { ino, .. }) = say(tree, Command::Create(create)) else { panic!() };
+        ino
+    }
+
+    #[test]
+    fn a_file_over_a_lowered_limit_can_be_cut_from_the_second_level_on() {
+        for (level, cut) in [(1, Err(Refusal::FileTooBig)), (2, Ok(Reply::Done))] {
+            let mut tree = Tree { level, ..Tree::new() };
+            let (ino, say) = (made(&mut tree, "f", NewNode::File), client(&mut tree, ""));
+            let resize = |size| {
+                let set = SetAttributes { size: Some(size), ..Default::default() };
+                Command::SetAttributes { ino, set }
+            };
+            say(&mut tree, resize(9000)).unwrap();
+            tree.limits.file_bytes = 4096;
+            assert_eq!(say(&mut tree, resize(9001)), Err(Refusal::FileTooBig));
+            assert_eq!(say(&mut tree, resize(8000)), cut);
+        }
+    }
+
+    #[test]
+    fn under_root_squash_group_0_can_be_kept_from_the_second_level_on_and_never_be_given() {
+        for (level, kept) in [(1, Err(Refusal::Squashed)), (2, Ok(Reply::Done))] {
+            let mut tree = Tree { level, ..Tree::new() };
+            let file = made(&mut tree, "f", NewNode::File);
+            let directory = made(&mut tree, "d", NewNode::Directory);
+            let (name, value, how) = (SQUASH_XATTR.into(), b"1"[..].into(), XattrHow::Set);
+            let squash = Command::SetXattr { ino: Ino::ROOT, name, value, how };
+            client(&mut tree, "")(&mut tree, squash).unwrap();
+            let guest = client(&mut tree, "mount-1");
+            let mut set = |ino, gid, mode| {
+                let set = SetAttributes { gid, mode, ..Default::default() };
+                guest(&mut tree, Command::SetAttributes { ino, set })
+            };
+            assert_eq!(set(file, Some(0), None), kept);
+            assert_eq!(set(directory, Some(0), Some(0o2775)), kept);
+            assert_eq!(set(file, None, Some(0o2775)), Err(Refusal::Squashed));
+            assert_eq!(set(file, Some(7), None), Ok(Reply::Done));
+            assert_eq!(set(file, Some(0), None), Err(Refusal::Squashed));
+        }
     }
 
     #[test]

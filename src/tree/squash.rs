@@ -8,7 +8,9 @@
 //! token would be as good as the key.
 
 use super::edit::Edit;
-use super::{Attributes, Command, Create, Ino, Refusal, Reply, TimeOrStamp, Tree, Write};
+use super::{
+    Attributes, Command, Create, Ino, Kind, Refusal, Reply, SetAttributes, TimeOrStamp, Tree, Write,
+};
 
 /// User and group that root becomes.
 pub const NOBODY: u32 = 65_534;
@@ -144,6 +146,16 @@ impl Tree {
         self.lets(Who::AnyUser, ino, if writes { WRITE } else { READ })
     }
 
+    /// The group that an inode is given, and whether it is given the set-group-id bit. From level 2
+    /// on, an owner may name the group that it has, and a directory's bit: `cp -a` does.
+    fn changes_of_group(&self, ino: Ino, set: &SetAttributes) -> (Option<u32>, bool) {
+        let has_bit = |mode: u32| mode & libc::S_ISGID != 0;
+        let now = self.attributes(ino).filter(|_| self.level >= 2);
+        let keeps_bit = now.is_some_and(|it| it.kind == Kind::Directory && has_bit(it.mode));
+        let gid = set.gid.filter(|gid| now.is_none_or(|it| it.gid != *gid));
+        (gid, set.mode.is_some_and(has_bit) && !keeps_bit)
+    }
+
     fn permit(&self, who: Who, command: &Command) -> Result<(), Refusal> {
         let writes = |ino: &Ino| self.lets(who, *ino, WRITE);
         let owns = |ino: &Ino| self.attributes(*ino).is_none_or(|it| who.is(it.uid));
@@ -178,8 +190,8 @@ impl Tree {
             Command::Store(stored) => writes(&stored.ino),
             Command::Allocate { ino, .. } | Command::DropSetId { ino, .. } => writes(ino),
             Command::SetAttributes { ino, set } => {
-                let stays_his = set.uid.iter().chain(&set.gid).all(|id| who.is(*id));
-                let sets_group_id = set.mode.is_some_and(|mode| mode & libc::S_ISGID != 0);
+                let (set_gid, sets_group_id) = self.changes_of_group(*ino, set);
+                let stays_his = set.uid.iter().chain(&set_gid).all(|id| who.is(*id));
                 let dates = [set.atime, set.mtime]
                     .iter()
                     .any(|it| matches!(it, Some(TimeOrStamp::Time(_))));
