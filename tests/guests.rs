@@ -190,6 +190,9 @@ fn mount_of_util_linux_mounts_here_too() {
     assert_eq!(sh(&again), "v1");
     let shown = sh(&format!("grep -cF \"{source} $m fuse.keepfs ro,\" /proc/mounts"));
     assert_eq!(shown, "1", "`mount -a` finds what is mounted");
+    sh(&format!("$mount {source} $m -o remount,rw,name=web8,state=$state; touch $m/f"));
+    let lasting = fails(&format!("$mount {source} $m -o remount,relaxed"));
+    assert!(lasting.contains("relaxed: only ro and noexec"), "{lasting}");
     let beside = fails("$mount $replica $m.other -o name=web8,state=$state");
     assert!(beside.contains("uses it"), "{beside}");
     sh("for n in $(seq 10); do umount $m; $mount $replica $m -o name=web8,state=$state; done");
@@ -252,7 +255,7 @@ fn a_user_mounts_without_root() {
 /// P4.
 #[test]
 fn root_of_a_host_without_a_vote_can_be_made_nobody() {
-    if !can_mount() || !has_programs(&["setfattr"]) {
+    if !can_mount() || !has_programs(&["setfattr", "setpriv"]) {
         return;
     }
     let cluster = Cluster::start(1);
@@ -285,6 +288,13 @@ fn root_of_a_host_without_a_vote_can_be_made_nobody() {
     let once = format!("{} once job --per day --at . -- true", support::KEEPFS);
     let ran = there(&format!("mkdir lock/own; echo hi > lock/own/ticket; {once}; cd $a; {once}"));
     assert_eq!(ran.code, Some(0), "{ran:?}");
+    cluster.sh("mkdir -m 2777 $a/shared");
+    for gid in [7, 0] {
+        let copy = format!("mkdir d{gid} && echo > d{gid}/f && cp -a d{gid} e{gid}");
+        let user = format!("setpriv --reuid 7 --regid {gid} --clear-groups");
+        let ran = there(&format!("cd shared; {user} sh -c '{copy}'"));
+        assert_eq!(ran.code, Some(0), "what has group 0 keeps it: {ran:?}");
+    }
     cluster.sh("echo 2 > $a/conf; setfattr -x user.keepfs.root_squash $a");
     assert_eq!(there("echo 3 > conf").code, Some(0));
 }

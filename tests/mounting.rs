@@ -151,6 +151,14 @@ fn p2_options_are_those_of_one_mount() {
     drop(watcher);
     hosts.sh("$mount $source $m -o remount,rw; $m/run; echo y > $m/new; cat $b/new");
 
+    for lasting in ["uid=5", "gid=5", "umask=077", "subtree=/d", "noinotify", "noallow_other"] {
+        let said = hosts.fails(&format!("$mount $source $n -o remount,ro,{lasting}"));
+        assert!(said.contains(&format!("{lasting}: only ro and noexec")), "{said}");
+    }
+    // As mount(8) hands on what fstab says.
+    hosts.sh("$n/run; $mount $source $n -o remount,noexec,uid=1234,umask=27,allow_other");
+    assert!(hosts.fails("$n/run").contains("Permission denied"));
+
     assert_eq!(hosts.sh("stat -c '%u %g %a' $n $n/run $n/d"), "1234 77 750\n".repeat(3).trim_end());
     assert_eq!(hosts.sh("stat -c '%u %g %a' $a/run"), "0 0 4700", "the others see what is kept");
     let as_user = "setpriv --reuid 1234 --regid 77 --clear-groups";
@@ -314,6 +322,13 @@ fn doctor_and_status_judge_the_mount_that_a_path_leads_to() {
     says("$mount $source $n -o ro", "doctor $n", "Read-only");
     let deaf = "umount $n; $mount $source $n -o noinotify";
     says(deaf, "doctor $b $n || true", "not between both: watchers");
+    says("", "doctor $n", "of this mount's only");
+    says("mkdir $a/one $a/two", "doctor $a/one $a/two || true", "does not show in");
+    for role in ["sequential", "lock", "locks", "barrier", "queue", "ephemeral"] {
+        let before = format!("mkdir $a/{role}.d; {KEEPFS} role $a/{role}.d {role}");
+        says(&before, &format!("doctor $a/{role}.d; rmdir $a/{role}.d"), "nothing is tried");
+    }
+    says("", "doctor $a/backup/node; rmdir $a/one", "it belongs to the backups");
     hosts.cluster.replicas[0].signal(libc::SIGSTOP);
     let said = hosts.fails(&format!("{KEEPFS} status $a/never/seen"));
     hosts.cluster.replicas[0].signal(libc::SIGCONT);

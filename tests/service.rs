@@ -101,6 +101,28 @@ fn fails(ran: &Ran, expected: &str) {
     assert!(ran.code == Some(1) && ran.err.contains(expected), "{expected}: {ran:#?}");
 }
 
+/// Listens at `socket`; what it returns waits until something has been said there.
+fn manager(socket: &Path) -> impl FnMut(&str) + use<> {
+    let manager = UnixDatagram::bind(socket).unwrap();
+    let (tell, told) = std::sync::mpsc::channel();
+    // All the time: a daemon waits for a manager whose queue is full.
+    std::thread::spawn(move || {
+        let mut said = [0; 4096];
+        while let Ok(length) = manager.recv(&mut said) {
+            let _ = tell.send(String::from_utf8_lossy(&said[..length]).into_owned());
+        }
+    });
+    let mut heard = String::new();
+    move |wanted| {
+        let start = Instant::now();
+        while !heard.contains(wanted) {
+            heard += &told.recv_timeout(SOON).expect(wanted);
+            heard.push('\n');
+            assert!(start.elapsed() < SOON, "{wanted} was not said, but {heard}");
+        }
+    }
+}
+
 #[test]
 fn a_service_manager_is_told_what_it_waits_for() {
     if !can_mount() || !has_programs(&["setsid"]) {
@@ -108,25 +130,54 @@ fn a_service_manager_is_told_what_it_waits_for() {
     }
     let mut daemon = Daemon::new();
     let socket = daemon.path("notify");
-    let manager = UnixDatagram::bind(&socket).unwrap();
-    manager.set_read_timeout(Some(SOON)).unwrap();
-    let mut heard = String::new();
-    let mut hear = |wanted: &str| {
-        let start = Instant::now();
-        while !heard.contains(wanted) {
-            let mut said = [0; 4096];
-            let length = manager.recv(&mut said).expect(wanted);
-            heard += &String::from_utf8_lossy(&said[..length]);
-            heard.push('\n');
-            assert!(start.elapsed() < SOON, "{wanted} was not said, but {heard}");
-        }
-    };
+    let mut hear = manager(&socket);
     let socket = socket.display().to_string();
     daemon.start(&[("NOTIFY_SOCKET", &socket), ("WATCHDOG_USEC", "2000000")]);
     hear("READY=1");
     hear("WATCHDOG=1");
     hear("STATUS=solo leads; 1 of 1");
     daemon.stop();
+    hear("STOPPING=1");
+}
+
+#[test]
+fn a_host_without_a_vote_is_a_service_too_and_heeds_its_settings() {
+    if !can_mount() || !has_programs(&["setsid"]) {
+        return;
+    }
+    let cluster = support::cluster::Cluster::start(1);
+    cluster.sh("mkdir $a/app; echo in > $a/app/f");
+    // Its directory, and its end, are those of any daemon.
+    let mut guest = Daemon::new();
+    let (file, socket, mount) = (guest.path("keepfs.toml"), guest.path("notify"), guest.path("m"));
+    let mut hear = manager(&socket);
+    fs::write(&file, "mount_options = 'ro,subtree=/app'\nlocation = 'paris'").unwrap();
+    let mut command = Command::new("setsid");
+    command.args([KEEPFS, "mount", "-onoexec", &support::guest::token(&cluster, 0)]).arg(&mount);
+    command.arg("--state").arg(guest.path("state")).arg("--config").arg(&file);
+    command.env("NOTIFY_SOCKET", &socket).env("WATCHDOG_USEC", "2000000");
+    command.envs([("KEEPFS_MUONT", "m"), ("KEEPFS_CLUSTER", "c:1")]).stdout(Stdio::null());
+    let process = command.stderr(File::create(guest.path("log")).unwrap()).spawn().unwrap();
+    fs::write(guest.path("data/pid"), process.id().to_string()).unwrap();
+    guest.process = Some(process);
+    ["READY=1", "WATCHDOG=1", "STATUS=a leads; observer of a"].into_iter().for_each(&mut hear);
+    guest.logs("KEEPFS_MUONT is no setting");
+    guest.logs("location is a setting of replicas");
+    assert!(!guest.log().contains("KEEPFS_CLUSTER"), "{}", guest.log());
+
+    let write = || try_sh(&format!("cd {}; cat f; touch new", quoted(&mount)), SOON);
+    let ran = write();
+    assert!(ran.out == "in\n" && ran.err.contains("Read-only"), "{ran:?}");
+    let reload = |options: &str| {
+        fs::write(&file, format!("mount_options = '{options}'")).unwrap();
+        guest.signal(libc::SIGHUP);
+    };
+    reload("subtree=/app");
+    eventually("it takes changes", SOON, || write().code == Some(0));
+    sh(&format!("grep -F ' {} ' /proc/mounts | grep noexec", mount.display()));
+    reload("subtree=/lock");
+    guest.logs("only ro and noexec can change");
+    guest.stop();
     hear("STOPPING=1");
 }
 
@@ -144,6 +195,7 @@ fn settings_are_looked_at_before_anything_is_founded() {
     fails(&check(&format!("--data {}/d", quoted(&daemon.path("m")))), "inside the mount");
     fails(&check("--key /nowhere/key"), "/nowhere/key");
     fails(&check("-o huge"), "\"huge\" is not known");
+    fails(&check("-o remount"), "remount is for mount(8)");
     fails(&check("--advertise 0.0.0.0:1"), "others cannot reach");
     let wrong = format!("KEEPFS_OP_TIMEOUT=5 {serve} --check");
     fails(&try_sh(&wrong, SOON), "KEEPFS_OP_TIMEOUT=5: \"5\" is not a duration");
@@ -264,7 +316,18 @@ fn the_doctor_finds_what_is_wrong_on_a_host_and_nothing_else() {
     let guest = support::guest::Guest::start(&cluster, "g", &[]);
     cluster.sh(&format!("{KEEPFS} doctor {}", guest.mount.display()));
 
+    let doctor = format!("{KEEPFS} doctor {}/lock", guest.mount.display());
+    let says = |cluster: &support::cluster::Cluster, script: &str, wrong: &str| {
+        eventually(wrong, SOON, || {
+            let ran = cluster.try_sh(script, SOON);
+            ran.code == Some(1) && ran.out.contains(wrong)
+        });
+    };
+    says(&cluster, &format!("chmod 755 $a/../g.state; {doctor}"), "this host's certificate");
+    cluster.sh("chmod 700 $a/../g.state; chmod 644 $a/../data/b/key");
+    says(&cluster, &format!("{KEEPFS} doctor $b/lock"), "chmod 600");
     cluster.replicas[2].stop();
+    says(&cluster, &doctor, "`keepfs member replace c`");
     cluster.replicas[2].program = cluster.dir.path().join("ahead");
     cluster.sh(&format!(
         r#"cd $a/..; printf '%s\n' '#!/bin/sh' "export LD_PRELOAD='$(faketime -m now printenv LD_PRELOAD)'" \
