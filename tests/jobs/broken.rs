@@ -56,6 +56,35 @@ fn the_shell_has_a_lock_that_flock_took_for_it() {
     assert!(own[0]["command"].as_str().unwrap().starts_with("flock "), "{own}");
 }
 
+/// L5.
+#[test]
+fn each_grant_is_listed_with_its_user_its_time_and_a_greater_token() {
+    if !can_mount() || !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let cluster = shared();
+    cluster.sh("touch $a/l5grants; chmod 666 $a/l5grants");
+    let mut last = 0;
+    for (mount, uid) in [("a", 0), ("b", 7), ("a", 8)] {
+        // Times of files are the cluster's too.
+        let script = format!(
+            r#"now() {{ touch $c/l5clock; stat -c %.9Y $c/l5clock | tr -d .; }}
+            exec 9<>${mount}/l5grants; now; setpriv --reuid={uid} flock 9; now
+            getfattr --only-values -n user.keepfs.token $c/l5grants; echo
+            $k locks --json $c/l5grants"#
+        );
+        let said = play(&cluster, &script);
+        let said: Vec<&str> = said.splitn(4, '\n').collect();
+        let [before, after, token] = [0, 1, 2].map(|line| said[line].parse::<u64>().unwrap());
+        let rows: serde_json::Value = serde_json::from_str(said[3]).unwrap();
+        let number = |name: &str| rows[0][name].as_u64().unwrap();
+        assert!(token > last, "{token} after {last}");
+        assert_eq!((number("token"), number("uid")), (token, uid), "{rows}");
+        assert!((before..=after).contains(&number("since")), "{before} to {after}: {rows}");
+        last = token;
+    }
+}
+
 /// J11.
 #[test]
 fn each_holder_has_its_own_token_and_hears_when_that_is_broken() {

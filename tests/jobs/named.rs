@@ -148,6 +148,24 @@ fn hosts_that_start_a_job_at_the_turn_of_a_period_run_it_once() {
     assert_eq!(play(&shared(), script), "ran");
 }
 
+/// J7. In a time zone in which it is half past noon, so that no period turns meanwhile.
+#[test]
+fn hours_and_weeks_begin_where_the_calendar_has_it() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"now=$(date +%s); ahead=$(((45000 - now % 86400 + 86400) % 86400 / 60))
+        export TZ=$(printf LOC-%d:%02d $((ahead / 60)) $((ahead % 60))); wall=$((now + ahead * 60))
+        hour=$((now - wall % 3600)); week=$((now - (wall + 3 * 86400) % (7 * 86400)))
+        ran_at() { date -ud @$1 '+started=%FT%TZ host=b ended=%FT%TZ code=0' > $b/once/$per; }
+        for per in hour week; do
+            $k once $per --per $per --at $a echo $per; $k once $per --per $per --at $b echo again
+            ran_at ${!per}; $k once $per --per $per --at $a echo again
+            ran_at $((${!per} - 1)); $k once $per --per $per --at $a echo next
+        done"#;
+    assert_eq!(play(&shared(), script), "hour\nnext\nweek\nnext");
+}
+
 /// J7.
 #[test]
 fn who_waits_into_the_next_period_leaves_that_to_who_is_started_in_it() {

@@ -24,10 +24,12 @@ fn who_waits_goes_on_when_another_host_has_made_it_so() {
         let waiting = [&["wait", "$a/w7/x/y", "--timeout", "50"], arguments].concat();
         keepfs(&cluster, &waiting)
     };
-    let steps: [(&[&str], &str); 5] = [
+    let steps: [(&[&str], &str); 7] = [
         (&[], "mkdir -p $b/w7/x; touch $b/w7/x/y"),
         (&["--content", "done"], "echo going >$b/w7/x/y; echo done >$b/w7/x/y"),
         (&["--gone"], "mv $b/w7/x $b/w7/z"),
+        (&["--exists"], "mv $b/w7/z $b/w7/x"),
+        (&["--gone"], "rm -r $b/w7/x"),
         (&["--content", "new"], "mkdir $b/w7/v2; echo new >$b/w7/v2/y; ln -s v2 $b/w7/x"),
         (&["--entries", "2"], "rm $b/w7/x/y; mkdir $b/w7/x/y; touch $b/w7/x/y/{1,2}"),
     ];
