@@ -50,7 +50,11 @@ impl Filesystem for Adapter {
         self.0.forget(self.node(ino), lookups);
     }
     fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
-        self.0.getattr(caller(req), self.node(ino), fh.map(u64::from), reply);
+        let ino = self.node(ino);
+        if self.0.is_replayed_gone(req.pid(), ino) {
+            return self.0.replayed_attributes(ino, reply);
+        }
+        self.0.getattr(caller(req), ino, fh.map(u64::from), reply);
     }
     fn setattr(
         &self,

@@ -77,6 +77,13 @@ impl View {
         [Ino::ROOT, ino].contains(&self.root) || tree.above(ino).any(|at| at == self.root)
     }
 
+    /// Whether this directory lies in what is mounted, or did when it was removed.
+    pub fn had(&self, directory: Ino, tree: &Tree) -> bool {
+        let next = |at: &Ino| tree.parent(*at).filter(|parent| parent != at);
+        self.root == Ino::ROOT
+            || std::iter::successors(Some(directory), next).any(|at| at == self.root)
+    }
+
     /// Whether a directory was moved out of what is mounted, with whoever stands in it.
     pub fn has_lost(&self, directory: Ino, tree: &Tree) -> bool {
         !self.has(directory, tree) && tree.attributes(directory).is_some_and(|it| it.links > 0)

@@ -11,7 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// The process that tells a replica's kernel of others' changes.
-fn helper(of: &Replica) -> Option<u32> {
+pub fn helper(of: &Replica) -> Option<u32> {
     let parent = format!("PPid:\t{}", of.pid());
     let mut processes = fs::read_dir("/proc").unwrap().filter_map(|entry| {
         let id = entry.ok()?.file_name().to_str()?.parse().ok()?;

@@ -1,6 +1,7 @@
 //! W: what `inotify` on one host tells of another one's changes, with real watchers on real mounts.
 
 mod faults;
+mod late;
 mod odd;
 #[path = "../support/mod.rs"]
 mod support;

@@ -146,7 +146,7 @@ fn news(mount: &Mount, session: Option<SessionId>, batch: &Batch) -> Vec<replay:
         // Nobody watches what the kernel does not hold.
         let is_known =
             |event: &replay::Event| event.concerns().any(|it| mount.memory.inodes.is_known(it));
-        let within = |at: &replay::Place| mount.view.has(at.0, &tree);
+        let within = |at: &replay::Place| mount.view.had(at.0, &tree);
         let events = replay::events(applied, &tree).into_iter();
         let events = events.filter_map(|event| event.as_far_as(within)).filter(is_known);
         heard.extend(events.map(if is_own { replay::Heard::Own } else { replay::Heard::Foreign }));

@@ -4,13 +4,14 @@
 
 use super::actions::{Action, GREETING, Path};
 use super::event::{Event, Place};
-use super::scene::Shown;
+use super::scene::{Shown, detour};
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::view::View;
 use crate::mount::{Caller, Mount, control};
-use crate::tree::{Ino, Tree};
+use crate::tree::{Ino, Kind, Tree};
 use fuser::{
-    Errno, FileAttr, FileHandle, FopenFlags, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyOpen,
+    Errno, FileAttr, FileHandle, FileType, FopenFlags, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry,
+    ReplyOpen,
 };
 use std::sync::Arc;
 
@@ -65,11 +66,27 @@ impl Mount {
     /// SETATTR: the attributes are what they are.
     pub fn replayed_attributes(&self, ino: Ino, reply: ReplyAttr) {
         let _in_order = self.reply_in_order();
-        let attributes = self.cluster.tree().attributes(ino);
-        match attributes {
-            Some(attributes) => reply.attr(&TTL_NONE, &self.view.attr(&attributes)),
+        let shown = self.replay.scene(|scene| scene.shown(ino)).flatten();
+        let tree = self.cluster.tree();
+        let attr = match shown {
+            Some(shown) => Some(attr_of(shown, &self.view, &tree)),
+            None => tree.attributes(ino).map(|attributes| linked(self.view.attr(&attributes))),
+        };
+        drop(tree);
+        match attr {
+            Some(attr) => reply.attr(&TTL_NONE, &attr),
             None => reply.error(Errno::ESTALE),
         }
+    }
+
+    /// Whether a GETATTR is the helper's, of what it has come to and the tree has no path to.
+    pub fn is_replayed_gone(&self, thread: u32, ino: Ino) -> bool {
+        if !self.is_replayed(thread) {
+            return false;
+        }
+        let is_shown = self.replay.scene(|scene| scene.shown(ino)).flatten().is_some();
+        let tree = self.cluster.tree();
+        (is_shown || tree.attributes(ino).is_some()) && is_gone(ino, &tree)
     }
 
     /// OPEN: no handle is made of it, and no FLUSH follows.
@@ -90,12 +107,17 @@ impl Mount {
         reply.entry_with_ttls(&TTL_NONE, &TTL_NONE, &attr, GENERATION);
     }
 
-    /// What the helper is to do for this event, by paths as they are now. `None`: it has none any
-    /// more.
-    pub(super) fn action(&self, event: &Event) -> Option<Action> {
+    /// What the helper is to do for this event, by paths as they are now, and which of its
+    /// directories have none. `None`: it lies outside of what is mounted.
+    pub(super) fn action(&self, event: &Event) -> Option<(Action, Vec<Ino>)> {
         let tree = self.cluster.tree();
-        let path = |(directory, name): &Place| path(&self.view, &tree, *directory, name);
-        Some(match event {
+        let directories = event.places().map(|(directory, _)| *directory);
+        let gone: Vec<Ino> = directories.filter(|it| is_gone(*it, &tree)).collect();
+        let path = |(directory, name): &Place| match gone.contains(directory) {
+            true => Some(path_in_gone(&self.view, *directory, name)),
+            false => path(&self.view, &tree, *directory, name),
+        };
+        let action = match event {
             Event::Made { at, kind, .. } => Action::Make { at: path(at)?, kind: (*kind).into() },
             Event::Removed { at, kind, .. } => {
                 Action::Remove { at: path(at)?, kind: (*kind).into() }
@@ -106,7 +128,8 @@ impl Mount {
             Event::Written { at, .. } => Action::Write { at: path(at)? },
             Event::Closed { at, .. } => Action::Close { at: path(at)? },
             Event::Touched { at, .. } => Action::Touch { at: path(at)? },
-        })
+        };
+        Some((action, gone))
     }
 
     /// What tells the kernel where a directory is, if it holds it.
@@ -124,6 +147,10 @@ impl Mount {
         for (directory, name) in event.places() {
             let _ = kernel.forget_name(*directory, name);
         }
+        // In the middle of a rename, the kernel fetches no directory from elsewhere.
+        if let Event::Moved { ino, kind: Kind::Directory, .. } = event {
+            let _ = kernel.forget_name(control::DIRECTORY, &detour(*ino));
+        }
     }
 }
 
@@ -137,17 +164,39 @@ fn path(view: &View, tree: &Tree, directory: Ino, name: &[u8]) -> Option<Path> {
     Some(Path { directory: below_root.into(), name: name.into() })
 }
 
+fn path_in_gone(view: &View, directory: Ino, name: &[u8]) -> Path {
+    let way = [b".keepfs/", &*detour(directory)].concat();
+    Path {
+        directory: if directory == view.root { [].into() } else { way.into() },
+        name: name.into(),
+    }
+}
+
+/// Whether it was removed, or a directory above it.
+fn is_gone(ino: Ino, tree: &Tree) -> bool {
+    let top = tree.above(ino).last().unwrap_or(ino);
+    top != Ino::ROOT && tree.attributes(top).is_none_or(|attributes| attributes.links == 0)
+}
+
 fn attr_of(shown: Shown, view: &View, tree: &Tree) -> FileAttr {
     let known = tree.attributes(shown.ino).map(|attributes| view.attr(&attributes));
     let mut attr = known.unwrap_or(FileAttr {
         ino: INodeNo(shown.ino.0),
         kind: attr::file_type(shown.kind),
-        perm: 0o600,
+        // Whose it was is not known, and the helper may be anybody.
+        perm: 0o777,
         ..attr::absent()
     });
     if shown.is_removed {
         // The kernel takes one off.
         attr.nlink += 1;
     }
-    attr
+    linked(attr)
+}
+
+/// The kernel ends the watches of a directory that it finds without links, and those are still to
+/// hear what became of the names in it.
+fn linked(attr: FileAttr) -> FileAttr {
+    let least = u32::from(attr.kind == FileType::Directory);
+    FileAttr { nlink: attr.nlink.max(least), ..attr }
 }

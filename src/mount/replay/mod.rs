@@ -11,7 +11,8 @@
 //! 2. [`pending`] keeps events in order until it is known whether anybody watches, which
 //!    [`watchers`] finds out: the processes of this host are looked at when something changed, and
 //!    no more than a fiftieth of the time.
-//! 3. [`helper`] runs the process; [`actions`] is what it does, and [`root`] where.
+//! 3. [`telling`] hands one event at a time to the process, which [`helper`] runs; [`actions`] is
+//!    what it does, and [`root`] where.
 //! 4. [`answers`] shows it the tree as it was before the change, as far as that is in question: a
 //!    name that is to appear is not there yet, one that is to go still is.
 //!
@@ -26,6 +27,7 @@ mod pending;
 mod root;
 mod scene;
 mod stage;
+mod telling;
 mod watchers;
 
 pub use event::{Event, Place, events};
@@ -35,10 +37,9 @@ pub use stage::Replay;
 use crate::mount::Mount;
 use crate::mount::proc::covers::Covers;
 use crate::mount::proc::mounts;
-use crate::tree::{Ino, Kind, Zxid};
+use crate::tree::{Ino, Kind};
 use actions::Action;
 use crossbeam_channel::{Receiver, bounded};
-use event::Meaning;
 use helper::Helper;
 use moved::Moved;
 use pending::{Numbered, Pending};
@@ -52,23 +53,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 use watchers::Watchers;
 
-/// Attempts at an event while its names go on changing, or the kernel believes to know
-/// better.
-const ATTEMPTS: u32 = 100;
-/// Each attempt is made so much later than the one before: a directory on the way may be locked for
-/// as long as a change takes. Together two seconds.
-const PAUSE_GROWS: Duration = Duration::from_micros(400);
-/// The notifier is never far behind; should it be, an event may be left out.
-const NOTIFIER_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a new file may stay empty before it counts as closed: whoever makes one mostly writes
 /// to it, and only then closes it.
 const EMPTY: Duration = Duration::from_millis(50);
 /// For how long events gather at most where nobody is known to watch.
 const GATHERS: Duration = Duration::from_millis(50);
-/// After the last event, the helper lets go of the mount.
-const REST: Duration = Duration::from_secs(1);
-/// After a helper that could not be started, none for this long.
-const PAUSE: Duration = Duration::from_secs(5);
 /// Helpers that may end over one event.
 const DEATHS_MAX: u32 = 3;
 
@@ -272,115 +261,5 @@ impl Replayer {
         if !self.watchers.is_looking() {
             self.pending.drop_unwatched();
         }
-    }
-
-    /// False: there is no helper.
-    fn replay(&mut self, event: &Numbered) -> bool {
-        for attempt in 0..ATTEMPTS {
-            thread::sleep(PAUSE_GROWS * attempt);
-            let Some((event, names)) = self.as_of_now(event) else { return true };
-            let Some(action) = self.mount.action(&event) else { return true };
-            let Some(scene) = self.scene(&event, &action) else { return true };
-            match self.perform(Scene { names_now: names, ..scene }, &action) {
-                // One of the names has changed since.
-                Some(libc::EAGAIN) => {}
-                // The kernel was told of a name, or its absence, since the notifier took it back.
-                Some(libc::ENOENT | libc::EEXIST | libc::ESTALE) if event.is_of_names() => {
-                    self.mount.forget_places(&event);
-                }
-                Some(0) => return true,
-                None => return false,
-                Some(errno) => {
-                    let error = io::Error::from_raw_os_error(errno);
-                    log::debug!("no inotify event for {event:?}: {error}");
-                    return true;
-                }
-            }
-        }
-        true
-    }
-
-    /// To show the kernel how a name was would take away what others have mounted at or below it:
-    /// above such a mount, only what needs no showing is told.
-    fn scene(&mut self, event: &Event, action: &Action) -> Option<Scene> {
-        let mut paths = action.paths().map(actions::Path::from_root);
-        let Some(path) = paths.find(|path| self.covers.touch(path)) else {
-            return Some(event.scene());
-        };
-        (!event.is_of_names() && !self.covers.paths().contains(&path)).then(Scene::default)
-    }
-
-    /// What is to be told of an event, and what its names mean. Where that is something else by
-    /// now, another event says so; or this host has changed it, whose kernel has told of it.
-    fn as_of_now(&mut self, (number, event): &Numbered) -> Option<(Event, Vec<Meaning>)> {
-        let tree = self.mount.cluster.tree();
-        let zxid = tree.zxid();
-        let mean = |(at, _): &Meaning| (at.clone(), tree.lookup(at.0, &at.1).ok());
-        let (outcome, names) = (event.outcome(), event.outcome().iter().map(mean).collect());
-        drop(tree);
-        if names == outcome {
-            return Some((event.clone(), names));
-        }
-        self.catch_up(zxid);
-        let holds = |place: &Place| {
-            let is_true =
-                names.iter().zip(&outcome).any(|(now, then)| now == then && now.0 == *place);
-            is_true || self.pending.is_followed(*number, place)
-        };
-        let left = event.as_far_as(holds)?;
-        let is_left = |(at, _): &Meaning| left.outcome().iter().any(|(place, _)| place == at);
-        Some((left.clone(), names.into_iter().filter(is_left).collect()))
-    }
-
-    /// Hears everything up to `zxid`.
-    fn catch_up(&mut self, zxid: Zxid) {
-        let (tell, told) = bounded(1);
-        let then = move || {
-            let _ = tell.send(());
-        };
-        self.mount.showing.visible.after(zxid, Box::new(then));
-        let _ = told.recv_timeout(NOTIFIER_PATIENCE);
-        let mut heard = Vec::new();
-        self.mount.replay.take(&mut heard, Some(Instant::now()));
-        self.moved.hear(&heard);
-        self.pending.hear(heard, self.watchers.known());
-    }
-
-    /// The errno it ended with; `None`: there is no helper.
-    fn perform(&mut self, scene: Scene, action: &Action) -> Option<i32> {
-        if self.helper.is_none() {
-            self.start_helper();
-        }
-        let helper = self.helper.as_mut()?;
-        self.helper_rests_at = Some(Instant::now() + REST);
-        self.mount.replay.set(Some(scene));
-        let done = helper.perform(action);
-        self.mount.replay.set(None);
-        match done {
-            Ok(errno) => {
-                self.deaths = 0;
-                Some(errno)
-            }
-            Err(error) => {
-                if self.mount.replay.is_open() {
-                    log::warn!("the helper for inotify events ended, another one follows: {error}");
-                }
-                self.deaths += 1;
-                self.helper = None;
-                None
-            }
-        }
-    }
-
-    fn start_helper(&mut self) {
-        let is_first_failure = self.not_before.is_none();
-        match Helper::start(&self.mount, &self.program, &self.mountpoint, self.device) {
-            Ok(helper) => self.helper = Some(helper),
-            Err(error) if is_first_failure && self.mount.replay.is_open() => {
-                log::warn!("inotify tells only of this host's changes, until it can: {error}");
-            }
-            Err(_) => {}
-        }
-        self.not_before = self.helper.is_none().then(|| Instant::now() + PAUSE);
     }
 }

@@ -1,5 +1,6 @@
 //! What the helper is shown instead of the tree.
 
+use crate::mount::control;
 use crate::tree::{Ino, Kind, Name, Tree};
 
 /// The names in question as they were before the change; everything else is as in the tree.
@@ -7,6 +8,8 @@ use crate::tree::{Ino, Kind, Name, Tree};
 pub struct Scene {
     /// `None`: the name means nothing.
     pub names: Vec<((Ino, Name), Option<Shown>)>,
+    /// Directories of those names that have no path any more: see [`detour`].
+    pub gone: Vec<Ino>,
     /// What the helper makes.
     pub made: Option<Shown>,
     /// What names meant in the tree when it was decided to tell of them.
@@ -30,7 +33,26 @@ impl Scene {
 
     /// What `name` in `parent` means here; `None`: the tree knows.
     pub fn lookup(&self, parent: Ino, name: &[u8]) -> Option<Option<Shown>> {
+        if parent == control::DIRECTORY {
+            return self.gone().find(|gone| *detour(gone.ino) == *name).map(Some);
+        }
         let is_it = |(at, _): &&((Ino, Name), _)| at.0 == parent && *at.1 == *name;
         self.names.iter().find(is_it).map(|(_, shown)| *shown)
     }
+
+    /// How an inode is shown, if it is.
+    pub fn shown(&self, ino: Ino) -> Option<Shown> {
+        let named = self.names.iter().filter_map(|(_, shown)| *shown);
+        self.gone().chain(named).find(|shown| shown.ino == ino)
+    }
+
+    fn gone(&self) -> impl Iterator<Item = Shown> {
+        self.gone.iter().map(|ino| Shown { ino: *ino, kind: Kind::Directory, is_removed: true })
+    }
+}
+
+/// The name in `.keepfs` by which the helper, and nobody else, comes to a directory that was
+/// removed. Watchers hold inodes, so any way there will do.
+pub fn detour(directory: Ino) -> Name {
+    format!("removed-{}", directory.0).as_bytes().into()
 }

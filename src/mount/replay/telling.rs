@@ -1,0 +1,142 @@
+//! How one event is told: what is still true of it, what the helper is shown, how often it tries.
+
+use super::Replayer;
+use super::actions::{self, Action};
+use super::event::{Event, Meaning, Place};
+use super::helper::Helper;
+use super::pending::Numbered;
+use super::scene::Scene;
+use crate::tree::Zxid;
+use crossbeam_channel::bounded;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+/// Attempts at an event while its names go on changing, or the kernel believes to know
+/// better.
+const ATTEMPTS: u32 = 100;
+/// Attempts where it is likelier that there is nobody to tell.
+const FEW_ATTEMPTS: u32 = 3;
+/// Each attempt is made so much later than the one before: a directory on the way may be locked for
+/// as long as a change takes. Together two seconds.
+const PAUSE_GROWS: Duration = Duration::from_micros(400);
+/// The notifier is never far behind; should it be, an event may be left out.
+const NOTIFIER_PATIENCE: Duration = Duration::from_secs(30);
+/// After the last event, the helper lets go of the mount.
+const REST: Duration = Duration::from_secs(1);
+/// After a helper that could not be started, none for this long.
+const PAUSE: Duration = Duration::from_secs(5);
+
+impl Replayer {
+    /// False: there is no helper.
+    pub(super) fn replay(&mut self, event: &Numbered) -> bool {
+        for attempt in 0..ATTEMPTS {
+            thread::sleep(PAUSE_GROWS * attempt);
+            let Some((event, names)) = self.as_of_now(event) else { return true };
+            let Some((action, gone)) = self.mount.action(&event) else { return true };
+            let Some(scene) = self.scene(&event, &action) else { return true };
+            // One that this host has removed is dead for its kernel, and stays so.
+            let may_be_dead = !gone.is_empty() && attempt >= FEW_ATTEMPTS;
+            match self.perform(Scene { names_now: names, gone, ..scene }, &action) {
+                Some(libc::ENOENT) if may_be_dead => return true,
+                // One of the names has changed since.
+                Some(libc::EAGAIN) => {}
+                // The kernel was told of a name, or its absence, since the notifier took it back.
+                Some(libc::ENOENT | libc::EEXIST | libc::ESTALE) if event.is_of_names() => {
+                    self.mount.forget_places(&event);
+                }
+                Some(0) => return true,
+                None => return false,
+                Some(errno) => {
+                    let error = io::Error::from_raw_os_error(errno);
+                    log::debug!("no inotify event for {event:?}: {error}");
+                    return true;
+                }
+            }
+        }
+        true
+    }
+
+    /// To show the kernel how a name was would take away what others have mounted at or below it:
+    /// above such a mount, only what needs no showing is told.
+    fn scene(&mut self, event: &Event, action: &Action) -> Option<Scene> {
+        let mut paths = action.paths().map(actions::Path::from_root);
+        let Some(path) = paths.find(|path| self.covers.touch(path)) else {
+            return Some(event.scene());
+        };
+        (!event.is_of_names() && !self.covers.paths().contains(&path)).then(Scene::default)
+    }
+
+    /// What is to be told of an event, and what its names mean. Where that is something else by
+    /// now, another event says so; or this host has changed it, whose kernel has told of it.
+    fn as_of_now(&mut self, (number, event): &Numbered) -> Option<(Event, Vec<Meaning>)> {
+        let tree = self.mount.cluster.tree();
+        let zxid = tree.zxid();
+        let mean = |(at, _): &Meaning| (at.clone(), tree.lookup(at.0, &at.1).ok());
+        let (outcome, names) = (event.outcome(), event.outcome().iter().map(mean).collect());
+        drop(tree);
+        if names == outcome {
+            return Some((event.clone(), names));
+        }
+        self.catch_up(zxid);
+        let holds = |place: &Place| {
+            let is_true =
+                names.iter().zip(&outcome).any(|(now, then)| now == then && now.0 == *place);
+            is_true || self.pending.is_followed(*number, place)
+        };
+        let left = event.as_far_as(holds)?;
+        let is_left = |(at, _): &Meaning| left.outcome().iter().any(|(place, _)| place == at);
+        Some((left.clone(), names.into_iter().filter(is_left).collect()))
+    }
+
+    /// Hears everything up to `zxid`.
+    fn catch_up(&mut self, zxid: Zxid) {
+        let (tell, told) = bounded(1);
+        let then = move || {
+            let _ = tell.send(());
+        };
+        self.mount.showing.visible.after(zxid, Box::new(then));
+        let _ = told.recv_timeout(NOTIFIER_PATIENCE);
+        let mut heard = Vec::new();
+        self.mount.replay.take(&mut heard, Some(Instant::now()));
+        self.moved.hear(&heard);
+        self.pending.hear(heard, self.watchers.known());
+    }
+
+    /// The errno it ended with; `None`: there is no helper.
+    pub(super) fn perform(&mut self, scene: Scene, action: &Action) -> Option<i32> {
+        if self.helper.is_none() {
+            self.start_helper();
+        }
+        let helper = self.helper.as_mut()?;
+        self.helper_rests_at = Some(Instant::now() + REST);
+        self.mount.replay.set(Some(scene));
+        let done = helper.perform(action);
+        self.mount.replay.set(None);
+        match done {
+            Ok(errno) => {
+                self.deaths = 0;
+                Some(errno)
+            }
+            Err(error) => {
+                if self.mount.replay.is_open() {
+                    log::warn!("the helper for inotify events ended, another one follows: {error}");
+                }
+                self.deaths += 1;
+                self.helper = None;
+                None
+            }
+        }
+    }
+
+    fn start_helper(&mut self) {
+        let is_first_failure = self.not_before.is_none();
+        match Helper::start(&self.mount, &self.program, &self.mountpoint, self.device) {
+            Ok(helper) => self.helper = Some(helper),
+            Err(error) if is_first_failure && self.mount.replay.is_open() => {
+                log::warn!("inotify tells only of this host's changes, until it can: {error}");
+            }
+            Err(_) => {}
+        }
+        self.not_before = self.helper.is_none().then(|| Instant::now() + PAUSE);
+    }
+}

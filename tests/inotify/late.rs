@@ -1,0 +1,48 @@
+//! What is told when the tree has long moved on.
+
+use crate::faults::helper;
+use crate::shared;
+use crate::support::cluster::{Cluster, PATIENT};
+use crate::support::{can_mount, send};
+use crate::watcher::Watcher;
+use std::fs;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+/// Does something while the second host tells next to nothing. `watcher` watches `there` on it.
+fn untold(cluster: &Cluster, watcher: &mut Watcher, there: &Path, act: impl Fn() + Sync) {
+    fs::create_dir(there.join("begin")).unwrap();
+    watcher.hears(&["CREATE,ISDIR begin"]);
+    let helper = helper(&cluster.replicas[1]).expect("somebody watches");
+    send(helper, libc::SIGSTOP);
+    thread::scope(|scope| {
+        let acting = scope.spawn(&act);
+        // Its daemon wakes it each second.
+        while !acting.is_finished() {
+            send(helper, libc::SIGSTOP);
+            thread::sleep(Duration::from_millis(1));
+        }
+    });
+    send(helper, libc::SIGCONT);
+}
+
+/// **W1** Also where the directories around it are gone by the time it is told.
+#[test]
+fn w1_a_tree_that_is_removed_is_heard_to_go() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(2, PATIENT);
+    let (there, here) = shared(&cluster, "w");
+    cluster.sh("mkdir -p $a/w/top/sub; cd $a/w/top/sub; echo | tee f > saved");
+    let mut file = Watcher::new(&[&here.join("top/sub/f")]);
+    let mut directory = Watcher::new(&[&here.join("top/sub")]);
+    let mut above = Watcher::new(&[&here]);
+    untold(&cluster, &mut above, &there, || {
+        cluster.sh("cd $a/w; mkdir first; mv top/sub/saved .; rm -r top");
+    });
+    file.hears(&["DELETE_SELF"]);
+    directory.hears(&["MOVED_FROM saved", "DELETE f", "DELETE_SELF"]);
+    above.hears(&["MOVED_TO saved", "DELETE,ISDIR top"]);
+}
