@@ -189,7 +189,7 @@ impl Filesystem for Adapter {
         if self.0.is_replayed(req.pid()) {
             return self.0.replayed_open(reply);
         }
-        self.0.open(caller(req), self.node(ino), flags.0, reply);
+        self.0.open_in_turn(caller(req), self.node(ino), flags.0, reply);
     }
     fn read(
         &self,

@@ -1,7 +1,7 @@
 //! What is not told the usual way, or not to the usual listener.
 
 use super::shared;
-use super::support::cluster::Cluster;
+use super::support::cluster::{Cluster, PATIENT};
 use super::support::{KEEPFS, can_make_namespaces, can_mount, eventually};
 use super::watcher::{WITHIN, Watcher};
 use std::fs;
@@ -81,3 +81,34 @@ fn a_daemon_whose_program_was_replaced_serves_and_tells_on() {
     fs::write(there.join("f"), "news").unwrap();
     watcher.hears(&["CLOSE_WRITE f"]);
 }
+
+/// **W3** No program fails to start because a write to it is being told.
+#[test]
+fn w3_a_watcher_keeps_no_program_from_starting() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(2, PATIENT);
+    let (_, here) = shared(&cluster, "w");
+    let mut watcher = Watcher::new(&[&here]);
+    cluster.sh("cd $a/w; echo '#!/bin/true' > run; chmod +x run; mkdir begin");
+    watcher.hears(&["CREATE,ISDIR begin"]);
+    // In a process of its own: a child of this one may inherit what another thread writes.
+    let ran = cluster.try_sh(&format!("python3 -c '{STARTS}' $a/w $b/w"), 4 * WITHIN);
+    assert_eq!((ran.code, ran.out.trim()), (Some(0), "[]"));
+
+    cluster.sh("cd $a/w; install run idle; mkdir end");
+    watcher.hears(&["CREATE,ISDIR end"]);
+    cluster.sh("echo >> $a/w/idle");
+    watcher.hears(&["MODIFY idle", "CLOSE_WRITE idle"]);
+}
+
+/// Writes a script there, in place or by rename, and runs it here. Prints when it was busy.
+const STARTS: &str = r##"import errno, os, sys
+there, here = sys.argv[1:]; failed = []
+for name in ["run", "new"] * 150:
+    f = os.open(f"{there}/{name}", os.O_WRONLY | os.O_CREAT, 0o755); os.write(f, b"#!/bin/true\n"); os.close(f)
+    os.rename(f"{there}/{name}", f"{there}/run")
+    try: os.waitpid(os.posix_spawn(f"{here}/run", ["run"], {}), 0)
+    except OSError as error: failed += [name] * (error.errno == errno.ETXTBSY)
+print(failed)"##;

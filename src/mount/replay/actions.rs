@@ -3,13 +3,14 @@
 
 use super::Device;
 use super::root::Root;
+use crate::mount::proc;
 use crate::tree::Kind;
 use bincode::config::standard;
 use bincode::{Decode, Encode};
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, RenameFlags, ResolveFlags, StatxFlags, Timespec, Timestamps,
-    UTIME_NOW, UTIME_OMIT, futimens, mkdirat, mknodat, openat, openat2, renameat_with, statx,
-    symlinkat, unlinkat, utimensat,
+    AtFlags, CWD, FileType, Mode, OFlags, RenameFlags, ResolveFlags, StatxFlags, Timespec,
+    Timestamps, UTIME_NOW, UTIME_OMIT, futimens, mkdirat, mknodat, openat, openat2, renameat_with,
+    statx, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
 use rustix::process::{
@@ -17,7 +18,7 @@ use rustix::process::{
 };
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
@@ -42,12 +43,19 @@ pub enum Action {
         to: Path,
         exchange: bool,
     },
+    /// Opens it for writing if it is this inode, and modifies it.
     Write {
+        at: Path,
+        ino: u64,
+    },
+    /// Modifies it without opening it.
+    Modify {
         at: Path,
     },
     /// Opens it for writing, which it was before, and no more.
     Close {
         at: Path,
+        ino: u64,
     },
     Touch {
         at: Path,
@@ -68,8 +76,9 @@ impl Action {
             Action::Move { from, to, .. } => [Some(from), Some(to)],
             Action::Make { at, .. }
             | Action::Remove { at, .. }
-            | Action::Write { at }
-            | Action::Close { at }
+            | Action::Write { at, .. }
+            | Action::Modify { at }
+            | Action::Close { at, .. }
             | Action::Find { at }
             | Action::Touch { at } => [Some(at), None],
         };
@@ -199,9 +208,10 @@ fn perform(root: &OwnedFd, action: &Action) -> rustix::io::Result<()> {
             let (source, target) = (open(root, &from.directory)?, open(root, &to.directory)?);
             renameat_with(source, &*from.name, target, &*to.name, flags)
         }
-        Action::Write { at } => write(&open(root, &at.directory)?, &at.name),
-        Action::Close { at } => {
-            openat(open(root, &at.directory)?, &*at.name, WRITING, Mode::empty()).map(drop)
+        Action::Write { at, ino } => write(&open(root, &at.directory)?, &at.name, *ino),
+        Action::Modify { at } => modify(&open(root, &at.directory)?, &at.name),
+        Action::Close { at, ino } => {
+            open_for_writing(&open(root, &at.directory)?, &at.name, *ino).map(drop)
         }
         Action::Find { at } => open(&open(root, &at.directory)?, &at.name).map(drop),
         Action::Touch { at } => {
@@ -220,21 +230,35 @@ fn open(root: &OwnedFd, directory: &[u8]) -> rustix::io::Result<OwnedFd> {
     openat2(root, path, flags, Mode::empty(), resolve)
 }
 
-const WRITING: OFlags =
-    OFlags::WRONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+/// The kernel may know the name to mean a newer file, which somebody may be about to execute.
+fn open_for_writing(directory: &OwnedFd, name: &[u8], ino: u64) -> rustix::io::Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = openat(directory, name, flags, Mode::empty())?;
+    let found = statx(&file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::INO)?;
+    if found.stx_ino != ino {
+        return Err(Errno::XDEV);
+    }
+    let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    openat(CWD, proc::own_descriptor_path(file.as_raw_fd()), flags, Mode::empty())
+}
 
-/// Sets the time of modification, which the kernel tells as one, and closes what was opened for
-/// writing. A program that runs cannot be opened so, nor a file under a lease, whose holder is
-/// asked to give it up; they are told of all the same.
-fn write(directory: &OwnedFd, name: &[u8]) -> rustix::io::Result<()> {
-    let times = Timestamps { last_access: time(UTIME_OMIT), last_modification: time(0) };
-    match openat(directory, name, WRITING, Mode::empty()) {
-        Ok(file) => futimens(&file, &times),
-        Err(Errno::TXTBSY | Errno::AGAIN) => {
-            utimensat(directory, name, &times, AtFlags::SYMLINK_NOFOLLOW)
-        }
+/// Modifies a file, and closes what was opened for writing. A program that runs cannot be opened
+/// so, nor a file under a lease, whose holder is asked to give it up; both are still told of.
+fn write(directory: &OwnedFd, name: &[u8], ino: u64) -> rustix::io::Result<()> {
+    match open_for_writing(directory, name, ino) {
+        Ok(file) => futimens(&file, &modified()),
+        Err(Errno::TXTBSY | Errno::AGAIN) => modify(directory, name),
         Err(errno) => Err(errno),
     }
+}
+
+fn modify(directory: &OwnedFd, name: &[u8]) -> rustix::io::Result<()> {
+    utimensat(directory, name, &modified(), AtFlags::SYMLINK_NOFOLLOW)
+}
+
+/// The time of modification alone, which the kernel tells as one.
+fn modified() -> Timestamps {
+    Timestamps { last_access: time(UTIME_OMIT), last_modification: time(0) }
 }
 
 fn time(nanos: i64) -> Timespec {

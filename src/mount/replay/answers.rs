@@ -125,8 +125,8 @@ impl Mount {
             Event::Moved { from, to, exchanged, .. } => {
                 Action::Move { from: path(from)?, to: path(to)?, exchange: *exchanged }
             }
-            Event::Written { at, .. } => Action::Write { at: path(at)? },
-            Event::Closed { at, .. } => Action::Close { at: path(at)? },
+            Event::Written { at, ino, .. } => Action::Write { at: path(at)?, ino: ino.0 },
+            Event::Closed { at, ino } => Action::Close { at: path(at)?, ino: ino.0 },
             Event::Touched { at, .. } => Action::Touch { at: path(at)? },
         };
         Some((action, gone))

@@ -16,7 +16,8 @@
 //! 4. [`answers`] shows it the tree as it was before the change, as far as that is in question: a
 //!    name that is to appear is not there yet, one that is to go still is.
 //!
-//! Whatever goes wrong here costs an event, and nobody waits: not a reply, not an unmount.
+//! Whatever goes wrong here costs an event, and nobody waits: not a reply, not an unmount. Only
+//! who executes a file at the moment when a write to it is told does ([`starts`]).
 
 pub mod actions;
 mod answers;
@@ -27,6 +28,7 @@ mod pending;
 mod root;
 mod scene;
 mod stage;
+mod starts;
 mod telling;
 mod watchers;
 

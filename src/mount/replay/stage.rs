@@ -2,6 +2,7 @@
 
 use super::pending::Heard;
 use super::scene::Scene;
+use super::starts::Starts;
 use crate::mailbox::{Mailbox, Taken};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
@@ -25,6 +26,7 @@ pub struct Replay {
     is_known: AtomicBool,
     process: Mutex<Option<Child>>,
     scene: Mutex<Option<Scene>>,
+    pub(super) starts: Starts,
 }
 
 impl Replay {

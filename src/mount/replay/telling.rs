@@ -6,8 +6,9 @@ use super::event::{Event, Meaning, Place};
 use super::helper::Helper;
 use super::pending::Numbered;
 use super::scene::Scene;
-use crate::tree::Zxid;
+use crate::tree::{Ino, Zxid};
 use crossbeam_channel::bounded;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
@@ -16,6 +17,8 @@ use std::{io, thread};
 const ATTEMPTS: u32 = 100;
 /// Attempts where it is likelier that there is nobody to tell.
 const FEW_ATTEMPTS: u32 = 3;
+/// Attempts at a file that is being executed: a script is so only until its interpreter starts.
+const ATTEMPTS_AT_PROGRAMS: u32 = 10;
 /// Each attempt is made so much later than the one before: a directory on the way may be locked for
 /// as long as a change takes. Together two seconds.
 const PAUSE_GROWS: Duration = Duration::from_micros(400);
@@ -36,9 +39,10 @@ impl Replayer {
             let Some(scene) = self.scene(&event, &action) else { return true };
             // One that this host has removed is dead for its kernel, and stays so.
             let may_be_dead = !gone.is_empty() && attempt >= FEW_ATTEMPTS;
-            match self.perform(Scene { names_now: names, gone, ..scene }, &action) {
+            match self.perform_in_turn(Scene { names_now: names, gone, ..scene }, &action, attempt)
+            {
                 Some(libc::ENOENT) if may_be_dead => return true,
-                // One of the names has changed since.
+                // One of the names has changed since, or the file is being executed.
                 Some(libc::EAGAIN) => {}
                 // The kernel was told of a name, or its absence, since the notifier took it back.
                 Some(libc::ENOENT | libc::EEXIST | libc::ESTALE) if event.is_of_names() => {
@@ -100,6 +104,23 @@ impl Replayer {
         self.mount.replay.take(&mut heard, Some(Instant::now()));
         self.moved.hear(&heard);
         self.pending.hear(heard, self.watchers.known());
+    }
+
+    /// [`Replayer::perform`], so that no program fails to start for it.
+    fn perform_in_turn(&mut self, scene: Scene, action: &Action, attempt: u32) -> Option<i32> {
+        let (Action::Write { at, ino } | Action::Close { at, ino }) = action else {
+            return self.perform(scene, action);
+        };
+        if self.helper.is_none() {
+            self.start_helper();
+            self.helper.as_ref()?;
+        }
+        Arc::clone(&self.mount).between_starts(Ino(*ino), |runs| match action {
+            _ if !runs => self.perform(scene, action),
+            _ if attempt < ATTEMPTS_AT_PROGRAMS => Some(libc::EAGAIN),
+            Action::Write { .. } => self.perform(scene, &Action::Modify { at: at.clone() }),
+            _ => Some(libc::ETXTBSY),
+        })
     }
 
     /// The errno it ended with; `None`: there is no helper.
