@@ -5,6 +5,7 @@ use crate::shared;
 use crate::support::cluster::{Cluster, PATIENT};
 use crate::support::{can_mount, send};
 use crate::watcher::Watcher;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::thread;
@@ -45,4 +46,28 @@ fn w1_a_tree_that_is_removed_is_heard_to_go() {
     file.hears(&["DELETE_SELF"]);
     directory.hears(&["MOVED_FROM saved", "DELETE f", "DELETE_SELF"]);
     above.hears(&["MOVED_TO saved", "DELETE,ISDIR top"]);
+}
+
+/// **W1** A write is heard under the name that the file had then.
+#[test]
+fn w1_nothing_is_heard_of_a_name_before_it_is_there() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(2, PATIENT);
+    let (there, here) = shared(&cluster, "w");
+    let mut watcher = Watcher::new(&[&here]);
+    untold(&cluster, &mut watcher, &there, || {
+        for number in 0..100 {
+            let [new, half, job] =
+                ["new", "half", "job"].map(|it| there.join(format!("{number}.{it}")));
+            fs::write(&new, if number % 10 == 0 { "" } else { "x" }).unwrap();
+            fs::rename(&new, &half).unwrap();
+            fs::rename(&half, &job).unwrap();
+        }
+    });
+    let heard = watcher.everything_until("MOVED_TO 99.job");
+    let closed = heard.iter().filter_map(|it| it.what.strip_prefix("CLOSE_WRITE "));
+    let wanted: BTreeSet<_> = (0..100).map(|number| format!("{number}.new")).collect();
+    assert_eq!(closed.map(str::to_owned).collect::<BTreeSet<_>>(), wanted);
 }

@@ -105,7 +105,8 @@ impl Watcher {
         names
     }
 
-    fn everything_until(&mut self, last: &str) -> Vec<Heard> {
+    /// Waits for `last`, and returns all that was heard until then.
+    pub fn everything_until(&mut self, last: &str) -> Vec<Heard> {
         let deadline = Instant::now() + WITHIN;
         loop {
             self.listen();

@@ -259,7 +259,10 @@ impl Event {
                 let names = vec![(from.clone(), moved), (to.clone(), other)];
                 Scene { names, ..Scene::default() }
             }
-            Event::Closed { .. } => Scene::default(),
+            Event::Closed { at, ino } => {
+                let names = vec![(at.clone(), shown(*ino, Kind::File, false))];
+                Scene { names, ..Scene::default() }
+            }
             Event::Written { at, ino, kind } | Event::Touched { at, ino, kind } => {
                 let names = vec![(at.clone(), shown(*ino, *kind, false))];
                 Scene { names, ..Scene::default() }

@@ -25,6 +25,7 @@ mod event;
 mod helper;
 mod moved;
 mod pending;
+mod renames;
 mod root;
 mod scene;
 mod stage;
@@ -44,7 +45,7 @@ use actions::Action;
 use crossbeam_channel::{Receiver, bounded};
 use helper::Helper;
 use moved::Moved;
-use pending::{Numbered, Pending};
+use pending::{Numbered, Pending, UNHEARD};
 use scene::Scene;
 use std::collections::VecDeque;
 use std::io;
@@ -71,6 +72,8 @@ struct Replayer {
     mountpoint: PathBuf,
     device: Device,
     pending: Pending,
+    /// Events up to this number have their names from a tree of which everything was heard.
+    caught_up: u64,
     /// New files that nobody has written to yet, and when they are told to be closed all the same.
     empty: VecDeque<(Instant, Ino)>,
     moved: Moved,
@@ -121,6 +124,7 @@ pub fn start(
         mountpoint,
         device,
         pending: Pending::default(),
+        caught_up: 0,
         empty: VecDeque::new(),
         moved: Moved::default(),
         watchers: Watchers::new(device),
@@ -213,7 +217,7 @@ impl Replayer {
         if self.rests_until().is_some_and(|until| Instant::now() < until) {
             return None;
         }
-        self.pending.next().or_else(|| Some((u64::MAX, self.take_empty()?)))
+        self.pending.next().or_else(|| Some((UNHEARD, self.take_empty()?)))
     }
 
     /// There was no helper for this event. One that several died of is given up.

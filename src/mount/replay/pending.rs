@@ -1,6 +1,7 @@
 //! Events in their order, until it is known whether anybody watches.
 
 use super::event::{Event, Place};
+use super::renames::Renames;
 use super::watchers::Watched;
 use crate::tree::Ino;
 use std::collections::{HashMap, VecDeque};
@@ -21,6 +22,9 @@ pub enum Heard {
 /// Numbers grow as events are heard.
 pub type Numbered = (u64, Event);
 
+/// The number of an event that was made up here, when nothing else was to be told.
+pub const UNHEARD: u64 = u64::MAX;
+
 /// What is told of an inode under one of its names.
 type State = (Place, Ino, Discriminant<Event>);
 
@@ -39,6 +43,7 @@ pub struct Pending {
     heard: u64,
     /// The names that all of them are about.
     places: HashMap<Place, usize>,
+    renames: Renames,
     /// Names that this host has changed, and when that was heard: what came before is not true.
     overruled: HashMap<Place, u64>,
 }
@@ -61,16 +66,16 @@ impl Pending {
     }
 
     fn add(&mut self, (number, event): Numbered, watched: &Watched) {
-        self.remember(&event);
+        self.remember(number, &event);
         let waits = event.concerns().any(|ino| self.unsure_inodes.contains_key(&ino));
         if !waits && watched.concerns(&event) {
             return self.add_ready((number, event));
         }
         self.add_unsure((number, event));
         if self.unsure.len() > EVENTS_MAX
-            && let Some((_, lost)) = self.take_unsure()
+            && let Some((number, lost)) = self.take_unsure()
         {
-            self.forget(&lost);
+            self.forget(number, &lost);
         }
     }
 
@@ -78,7 +83,7 @@ impl Pending {
     /// over: by now it would show the same.
     pub fn next(&mut self) -> Option<Numbered> {
         while let Some((number, event)) = self.ready.pop_front() {
-            self.forget(&event);
+            self.forget(number, &event);
             let Some(state) = state_of(&event) else { return Some((number, event)) };
             if self.newest.get(&state) == Some(&number) {
                 self.newest.remove(&state);
@@ -90,7 +95,7 @@ impl Pending {
 
     /// What [`Pending::next`] gave, and nobody could tell.
     pub fn put_back(&mut self, (number, event): Numbered) {
-        self.remember(&event);
+        self.remember(number, &event);
         if let Some(state) = state_of(&event) {
             self.newest.entry(state).or_insert(number);
         }
@@ -102,6 +107,18 @@ impl Pending {
     pub fn is_followed(&self, number: u64, place: &Place) -> bool {
         let is_overruled = self.overruled.get(place).is_some_and(|overruled| *overruled > number);
         self.places.contains_key(place) && !is_overruled
+    }
+
+    /// The number of the last thing that was heard.
+    pub fn heard(&self) -> u64 {
+        self.heard
+    }
+
+    /// An event under the name that its file had then, as far as what came after it was heard.
+    pub fn as_named_then(&self, (number, event): &Numbered) -> Numbered {
+        let mut event = event.clone();
+        self.renames.put_right(if *number == UNHEARD { 0 } else { *number }, &mut event);
+        (*number, event)
     }
 
     /// Nothing waits here; what this host does need not be heard.
@@ -130,7 +147,8 @@ impl Pending {
     pub fn admit(&mut self, watched: &Watched) {
         let asked = self.asked;
         for place in 0..self.unsure.len() {
-            let Some(event) = self.take_unsure() else { return };
+            let Some(mut event) = self.take_unsure() else { return };
+            self.renames.put_right(event.0, &mut event.1);
             if watched.concerns(&event.1) {
                 self.add_ready(event);
                 continue;
@@ -143,8 +161,8 @@ impl Pending {
     /// The look is over: nobody watches what it was to decide and did not.
     pub fn drop_unwatched(&mut self) {
         for _ in 0..self.asked {
-            if let Some((_, event)) = self.take_unsure() {
-                self.forget(&event);
+            if let Some((number, event)) = self.take_unsure() {
+                self.forget(number, &event);
             }
         }
     }
@@ -176,19 +194,21 @@ impl Pending {
         }
         self.ready.push_back((number, event));
         if self.ready.len() > EVENTS_MAX
-            && let Some((_, lost)) = self.ready.pop_front()
+            && let Some((number, lost)) = self.ready.pop_front()
         {
-            self.forget(&lost);
+            self.forget(number, &lost);
         }
     }
 
-    fn remember(&mut self, event: &Event) {
+    fn remember(&mut self, number: u64, event: &Event) {
+        self.renames.remember(number, event);
         for place in event.places().filter(|_| event.is_of_names()) {
             *self.places.entry(place.clone()).or_default() += 1;
         }
     }
 
-    fn forget(&mut self, event: &Event) {
+    fn forget(&mut self, number: u64, event: &Event) {
+        self.renames.forget(number, event);
         for place in event.places().filter(|_| event.is_of_names()) {
             if let Some(count) = self.places.get_mut(place) {
                 *count -= 1;

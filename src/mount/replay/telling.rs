@@ -4,7 +4,7 @@ use super::Replayer;
 use super::actions::{self, Action};
 use super::event::{Event, Meaning, Place};
 use super::helper::Helper;
-use super::pending::Numbered;
+use super::pending::{Numbered, UNHEARD};
 use super::scene::Scene;
 use crate::tree::{Ino, Zxid};
 use crossbeam_channel::bounded;
@@ -32,6 +32,26 @@ const PAUSE: Duration = Duration::from_secs(5);
 impl Replayer {
     /// False: there is no helper.
     pub(super) fn replay(&mut self, event: &Numbered) -> bool {
+        if let Some(closed) = self.closed_before(&event.1) {
+            self.tell(&(UNHEARD, closed));
+        }
+        if !event.1.is_of_names() && event.0 > self.caught_up {
+            self.caught_up = self.pending.heard();
+            let zxid = self.mount.cluster.tree().zxid();
+            self.catch_up(zxid);
+        }
+        self.tell(&self.pending.as_named_then(event))
+    }
+
+    /// A new file that is renamed while it is empty was closed under its old name.
+    fn closed_before(&mut self, event: &Event) -> Option<Event> {
+        let Event::Moved { from, ino, .. } = event else { return None };
+        self.empty.remove(self.empty.iter().rposition(|(_, new)| new == ino)?);
+        let closed = Event::closed(*ino, &self.mount.cluster.tree());
+        closed.map(|_| Event::Closed { at: from.clone(), ino: *ino })
+    }
+
+    fn tell(&mut self, event: &Numbered) -> bool {
         for attempt in 0..ATTEMPTS {
             thread::sleep(PAUSE_GROWS * attempt);
             let Some((event, names)) = self.as_of_now(event) else { return true };
@@ -39,6 +59,7 @@ impl Replayer {
             let Some(scene) = self.scene(&event, &action) else { return true };
             // One that this host has removed is dead for its kernel, and stays so.
             let may_be_dead = !gone.is_empty() && attempt >= FEW_ATTEMPTS;
+            let may_forget = !scene.names.is_empty() && attempt < FEW_ATTEMPTS;
             match self.perform_in_turn(Scene { names_now: names, gone, ..scene }, &action, attempt)
             {
                 Some(libc::ENOENT) if may_be_dead => return true,
@@ -48,6 +69,8 @@ impl Replayer {
                 Some(libc::ENOENT | libc::EEXIST | libc::ESTALE) if event.is_of_names() => {
                     self.mount.forget_places(&event);
                 }
+                // Somebody has asked for a name that the file has no more.
+                Some(libc::ENOENT) if may_forget => self.mount.forget_places(&event),
                 Some(0) => return true,
                 None => return false,
                 Some(errno) => {
