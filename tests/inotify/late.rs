@@ -6,7 +6,8 @@ use crate::support::cluster::{Cluster, PATIENT};
 use crate::support::{can_mount, send};
 use crate::watcher::Watcher;
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -70,4 +71,23 @@ fn w1_nothing_is_heard_of_a_name_before_it_is_there() {
     let closed = heard.iter().filter_map(|it| it.what.strip_prefix("CLOSE_WRITE "));
     let wanted: BTreeSet<_> = (0..100).map(|number| format!("{number}.new")).collect();
     assert_eq!(closed.map(str::to_owned).collect::<BTreeSet<_>>(), wanted);
+}
+
+/// **W4** However much comes after it, a change is told.
+#[test]
+fn w4_a_burst_drowns_nothing() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(2, PATIENT);
+    let (there, here) = shared(&cluster, "w");
+    // Each write is an event under each name.
+    cluster.sh("cd $a/w; echo > quiet; echo > loud; for i in {2..64}; do ln loud $i; done");
+    let mut watcher = Watcher::new(&[&here]);
+    untold(&cluster, &mut watcher, &there, || {
+        cluster.sh("cd $a/w; mkdir first-{1..200}; echo > quiet; mkdir second");
+        let loud = File::options().write(true).open(there.join("loud")).unwrap();
+        (0..1_100).for_each(|_| loud.write_all_at(b"x", 0).unwrap());
+    });
+    watcher.hears(&["CLOSE_WRITE quiet", "CREATE,ISDIR second", "CLOSE_WRITE loud"]);
 }

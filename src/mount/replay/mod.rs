@@ -147,9 +147,9 @@ impl Replayer {
     fn run(mut self) {
         let mount = Arc::clone(&self.mount);
         let mut heard = Vec::new();
+        self.pending.fit(mount.cluster.tree().usage().inodes);
         while mount.replay.take(&mut heard, self.gather()) {
-            self.moved.hear(&heard);
-            self.pending.hear(heard.drain(..), self.watchers.known());
+            self.hear(&mut heard);
             // One at a time, for what comes meanwhile may make the next one superfluous.
             match self.next() {
                 Some(event) if self.replay(&event) => self.remember_empty(&event.1),
@@ -164,6 +164,14 @@ impl Replayer {
                 mount.replay.rest();
             }
         }
+    }
+
+    fn hear(&mut self, heard: &mut Vec<Heard>) {
+        if !heard.is_empty() {
+            self.pending.fit(self.mount.cluster.tree().usage().inodes);
+        }
+        self.moved.hear(heard);
+        self.pending.hear(heard.drain(..), self.watchers.known());
     }
 
     /// While it is not known whether anybody watches, and not the time to look, what is heard can

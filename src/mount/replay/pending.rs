@@ -4,11 +4,13 @@ use super::event::{Event, Place};
 use super::renames::Renames;
 use super::watchers::Watched;
 use crate::tree::Ino;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::mem::{Discriminant, discriminant};
 
-/// Events kept at most, of each kind; beyond, the oldest are lost, as in the kernel's own queues.
-const EVENTS_MAX: usize = 16_384;
+/// Events kept at most in each queue, where the tree is empty.
+const EVENTS_MAX: usize = 65_536;
+/// And so many more for each inode: it is made, written, touched and renamed.
+const EVENTS_PER_INODE: usize = 4;
 
 /// What the notifier tells.
 #[derive(Debug)]
@@ -46,9 +48,22 @@ pub struct Pending {
     renames: Renames,
     /// Names that this host has changed, and when that was heard: what came before is not true.
     overruled: HashMap<Place, u64>,
+    /// The most that the tree was seen to have.
+    inodes: usize,
+    /// Events were lost since nothing waited, and the log says so.
+    has_lost: bool,
 }
 
 impl Pending {
+    /// Makes room for all that may happen at once to a tree of so many inodes.
+    pub fn fit(&mut self, inodes: u64) {
+        self.inodes = self.inodes.max(inodes as usize);
+    }
+
+    fn room(&self) -> usize {
+        EVENTS_MAX + EVENTS_PER_INODE * self.inodes
+    }
+
     pub fn hear(&mut self, heard: impl IntoIterator<Item = Heard>, watched: &Watched) {
         for heard in heard {
             self.heard += 1;
@@ -60,7 +75,7 @@ impl Pending {
                 }
             }
         }
-        if self.overruled.len() > EVENTS_MAX {
+        if self.overruled.len() > self.room() {
             self.overruled.retain(|place, _| self.places.contains_key(place));
         }
     }
@@ -72,10 +87,8 @@ impl Pending {
             return self.add_ready((number, event));
         }
         self.add_unsure((number, event));
-        if self.unsure.len() > EVENTS_MAX
-            && let Some((number, lost)) = self.take_unsure()
-        {
-            self.forget(number, &lost);
+        if self.unsure.len() > self.room() {
+            self.thin_unsure();
         }
     }
 
@@ -126,6 +139,7 @@ impl Pending {
         let is_empty = self.ready.is_empty() && self.unsure.is_empty();
         if is_empty {
             self.overruled.clear();
+            self.has_lost = false;
         }
         is_empty
     }
@@ -193,10 +207,53 @@ impl Pending {
             self.newest.insert(state, number);
         }
         self.ready.push_back((number, event));
-        if self.ready.len() > EVENTS_MAX
-            && let Some((number, lost)) = self.ready.pop_front()
+        if self.ready.len() > self.room() {
+            self.thin_ready();
+        }
+    }
+
+    /// Drops what [`Pending::next`] would pass over, and if that makes little room, the oldest.
+    fn thin_ready(&mut self) {
+        let newest = &self.newest;
+        let is_newest = |number: &u64, state| newest.get(&state) == Some(number);
+        self.ready.retain(|(number, event)| state_of(event).is_none_or(|it| is_newest(number, it)));
+        while self.is_crowded(self.ready.len()) && self.next().is_some() {
+            self.log_loss();
+        }
+    }
+
+    /// The same of those that nobody is known to watch.
+    fn thin_unsure(&mut self) {
+        let mut seen = HashSet::new();
+        let mut is_newest = |event| state_of(event).is_none_or(|state| seen.insert(state));
+        let kept: Vec<bool> = self.unsure.iter().rev().map(|(_, event)| is_newest(event)).collect();
+        let asked = kept.iter().rev().take(self.asked).filter(|is_kept| **is_kept).count();
+        for is_kept in kept.into_iter().rev() {
+            if let Some(event) = self.take_unsure().filter(|_| is_kept) {
+                self.add_unsure(event);
+            }
+        }
+        self.asked = asked;
+        while self.is_crowded(self.unsure.len())
+            && let Some((number, lost)) = self.take_unsure()
         {
             self.forget(number, &lost);
+            self.log_loss();
+        }
+    }
+
+    /// A quarter is kept free, so that a queue is seldom gone through.
+    fn is_crowded(&self, events: usize) -> bool {
+        events > self.room() / 4 * 3
+    }
+
+    fn log_loss(&mut self) {
+        if !std::mem::replace(&mut self.has_lost, true) {
+            log::warn!(
+                "other hosts change names faster than inotify can tell: of {} events that wait, \
+                 the oldest are lost",
+                self.room()
+            );
         }
     }
 

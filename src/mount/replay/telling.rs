@@ -125,8 +125,7 @@ impl Replayer {
         let _ = told.recv_timeout(NOTIFIER_PATIENCE);
         let mut heard = Vec::new();
         self.mount.replay.take(&mut heard, Some(Instant::now()));
-        self.moved.hear(&heard);
-        self.pending.hear(heard, self.watchers.known());
+        self.hear(&mut heard);
     }
 
     /// [`Replayer::perform`], so that no program fails to start for it.
