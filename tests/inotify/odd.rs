@@ -112,3 +112,19 @@ for name in ["run", "new"] * 150:
     try: os.waitpid(os.posix_spawn(f"{here}/run", ["run"], {}), 0)
     except OSError as error: failed += [name] * (error.errno == errno.ETXTBSY)
 print(failed)"##;
+
+/// **W1** A truncation is a write, also where it changes no byte.
+#[test]
+fn w1_an_empty_file_that_is_emptied_is_heard_as_written() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let (_, here) = shared(&cluster, "w");
+    cluster.sh("cd $a/w; : > flag; echo > same");
+    let mut watcher = Watcher::new(&[&here]);
+    cluster.sh("mkdir $a/w/begin");
+    watcher.hears(&["CREATE,ISDIR begin"]);
+    cluster.sh("cd $a/w; : > flag; truncate -s 1 same");
+    watcher.hears(&["MODIFY flag", "CLOSE_WRITE flag", "MODIFY same", "CLOSE_WRITE same"]);
+}

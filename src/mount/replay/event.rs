@@ -1,7 +1,7 @@
 //! What a watcher would have seen of a change, had it been made on this host.
 
 use super::scene::{Scene, Shown};
-use crate::tree::{Applied, Change, Ino, Kind, Name, Tree};
+use crate::tree::{Applied, Change, Ino, Kind, Name, Tree, Zxid};
 use std::collections::BTreeSet;
 
 /// Of the names of one file, so many hear of its changes.
@@ -55,7 +55,7 @@ pub enum Event {
 /// What an entry of the log did, as events in their order. `tree` stands at that entry or later;
 /// what lost its last name is still in it, for this host has not let go of it.
 pub fn events(applied: &Applied, tree: &Tree) -> Vec<Event> {
-    let entry = Entry::new(&applied.changes);
+    let entry = Entry::new(applied);
     let events =
         |change| entry.of_names(change, tree).into_iter().chain(entry.of_inode(change, tree));
     applied.changes.iter().flat_map(events).collect()
@@ -63,6 +63,7 @@ pub fn events(applied: &Applied, tree: &Tree) -> Vec<Event> {
 
 /// The changes of one entry, and which of them only follow from others.
 struct Entry<'a> {
+    zxid: Zxid,
     changes: &'a [Change],
     /// Where a rename began or ended.
     moved: BTreeSet<(Ino, &'a Name)>,
@@ -71,7 +72,8 @@ struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    fn new(changes: &'a [Change]) -> Entry<'a> {
+    fn new(applied: &'a Applied) -> Entry<'a> {
+        let (zxid, changes) = (applied.zxid, &applied.changes);
         let (mut moved, mut follow) = (BTreeSet::new(), BTreeSet::new());
         for change in changes {
             match change {
@@ -87,7 +89,7 @@ impl<'a> Entry<'a> {
                 _ => {}
             }
         }
-        Entry { changes, moved, follow }
+        Entry { zxid, changes, moved, follow }
     }
 
     fn of_names(&self, change: &Change, tree: &Tree) -> Option<Event> {
@@ -116,12 +118,22 @@ impl<'a> Entry<'a> {
             }
             Change::Attributes { ino } if !self.follow.contains(&ino) => {
                 let kind = kind(ino, tree);
+                if self.has_written(ino, tree) {
+                    return places(ino, tree).map(|at| Event::Written { at, ino, kind }).collect();
+                }
                 let touched = places(ino, tree).map(|at| Event::Touched { at, ino, kind });
                 let closed = places(ino, tree).filter(|_| is_by_touch(ino, tree));
                 touched.chain(closed.map(|at| Event::Closed { at, ino })).collect()
             }
             _ => Vec::new(),
         }
+    }
+
+    /// A truncation or an allocation that leaves all bytes as they are is a write all the same. If
+    /// the tree has a later one, that is told.
+    fn has_written(&self, ino: Ino, tree: &Tree) -> bool {
+        let file = tree.attributes(ino).filter(|it| it.kind == Kind::File);
+        file.is_some_and(|it| it.mzxid == self.zxid && it.czxid != self.zxid)
     }
 
     /// An exchange comes as two moves, of which the first tells all.
