@@ -1,10 +1,12 @@
 //! What is not told the usual way, or not to the usual listener.
 
+use super::faults::helper;
 use super::shared;
 use super::support::cluster::{Cluster, PATIENT};
-use super::support::{KEEPFS, can_make_namespaces, can_mount, eventually};
+use super::support::{KEEPFS, can_make_namespaces, can_mount, detach, eventually, send};
 use super::watcher::{WITHIN, Watcher};
 use std::fs;
+use std::path::PathBuf;
 
 /// **W1** Under each name of a file, of a `touch`, under a lease, and above a mount.
 #[test]
@@ -127,4 +129,36 @@ fn w1_an_empty_file_that_is_emptied_is_heard_as_written() {
     watcher.hears(&["CREATE,ISDIR begin"]);
     cluster.sh("cd $a/w; : > flag; truncate -s 1 same");
     watcher.hears(&["MODIFY flag", "CLOSE_WRITE flag", "MODIFY same", "CLOSE_WRITE same"]);
+}
+
+/// **W1** Through whatever is left of a mount.
+#[test]
+fn w1_a_bound_directory_is_heard_when_the_first_mount_is_gone() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let (there, _) = shared(&cluster, "volume");
+    cluster.sh("mkdir -p $b/../old/bound; mount --bind $b/volume $b/../old/bound");
+    let [old, new] = ["old", "new"].map(|name| cluster.dir.path().join(name));
+    let _bound = [Bound(old.join("bound")), Bound(new.join("bound"))];
+    let mut watcher = Watcher::new(&[&old.join("bound")]);
+    cluster.sh("umount -l $b");
+    fs::write(there.join("f"), "x").unwrap();
+    watcher.hears(&["CREATE f", "CLOSE_WRITE f"]);
+
+    fs::rename(&old, &new).unwrap();
+    // The next helper has no copy of the mount.
+    send(helper(&cluster.replicas[1]).expect("somebody watches"), libc::SIGKILL);
+    fs::write(there.join("g"), "x").unwrap();
+    watcher.hears(&["CREATE g", "CLOSE_WRITE g"]);
+}
+
+/// Unmounted when dropped.
+struct Bound(PathBuf);
+
+impl Drop for Bound {
+    fn drop(&mut self) {
+        detach(&self.0);
+    }
 }

@@ -3,17 +3,19 @@
 //!
 //! The copy keeps the filesystem alive, so it goes when something is unmounted, and when there is
 //! nothing more to do.
+//!
+//! Any mount of the filesystem will do, wherever it is by now: the first one may be gone while a
+//! directory of it is still bound elsewhere.
 
 use super::Device;
-use crate::mount::proc;
+use crate::mount::proc::{self, mounts, mounts::Mounted};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, openat, statx};
 use rustix::io::{Errno, retry_on_intr};
-use std::ffi::CString;
+use rustix::process::{chdir, fchdir};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 pub struct Root<'a> {
@@ -21,13 +23,16 @@ pub struct Root<'a> {
     device: Device,
     /// Says when something has been mounted or unmounted.
     table: File,
+    /// The mount that was found last, since the table changed.
+    found: Option<Mounted>,
     /// Kept, for to make one and to give it back takes as long as an action.
     copy: Option<OwnedFd>,
 }
 
 impl Root<'_> {
     pub fn new(mountpoint: &Path, device: Device) -> io::Result<Root<'_>> {
-        Ok(Root { mountpoint, device, table: proc::own_mount_table_changes()?, copy: None })
+        let table = proc::own_mount_table_changes()?;
+        Ok(Root { mountpoint, device, table, found: None, copy: None })
     }
 
     /// Returns when there is something to read.
@@ -38,6 +43,7 @@ impl Root<'_> {
             retry_on_intr(|| poll(&mut asked, None))?;
             let [has_action, has_changed] = asked.map(|asked| !asked.revents().is_empty());
             if has_changed {
+                self.found = None;
                 self.leave();
             }
             if has_action {
@@ -51,41 +57,79 @@ impl Root<'_> {
         self.copy = None;
     }
 
-    /// Does something in the mount's root, if it is still the same filesystem.
+    /// Does something in the filesystem's root, if that is still mounted.
     pub fn within<T>(
         &mut self,
         act: impl FnOnce(&OwnedFd) -> rustix::io::Result<T>,
     ) -> rustix::io::Result<T> {
-        if self.copy.is_none() {
-            self.copy = copy_of_mount(self.mountpoint).inspect(make_writable).ok();
+        if let Some(copy) = &self.copy {
+            return act(copy);
         }
-        match &self.copy {
-            Some(copy) => self.checked(copy).and_then(act),
-            // Who may not make a copy works in the mount that is there.
-            None => {
-                let flags = OFlags::PATH | OFlags::CLOEXEC;
-                let root = openat(CWD, self.mountpoint, flags, Mode::empty())?;
-                self.checked(&root).and_then(act)
+        let (mount, is_whole) = self.find().ok_or(Errno::XDEV)?;
+        match copy_of_mount(&mount).inspect(make_writable) {
+            Ok(copy) => {
+                drop(mount);
+                act(self.copy.insert(if is_whole { copy } else { root_by_handle(&copy)? }))
             }
+            // Who may not make a copy works in the mount that is there.
+            Err(_) if is_whole => act(&mount),
+            Err(_) => Err(Errno::XDEV),
         }
     }
 
-    fn checked<'a>(&self, root: &'a OwnedFd) -> rustix::io::Result<&'a OwnedFd> {
-        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-        let found = statx(root, "", flags, StatxFlags::TYPE)?;
-        let is_it =
-            (found.stx_dev_major, found.stx_dev_minor) == (self.device.major, self.device.minor);
-        if is_it { Ok(root) } else { Err(Errno::XDEV) }
+    /// A mount of the filesystem, and whether it shows all of it.
+    fn find(&mut self) -> Option<(OwnedFd, bool)> {
+        let is_whole = |mounted: &Mounted| mounted.root == Path::new("/");
+        let open = |mounted: Mounted| Some((self.device.at(&mounted.point)?, mounted));
+        let (mount, mounted) = self.found.take().and_then(open).or_else(|| {
+            let device = format!("{}:{}", self.device.major, self.device.minor);
+            let mut table = mounts::all();
+            table.retain(|mounted| mounted.device == device);
+            table.sort_by_key(|mounted| (!is_whole(mounted), mounted.point != self.mountpoint));
+            table.into_iter().find_map(open)
+        })?;
+        Some((mount, is_whole(self.found.insert(mounted))))
     }
 }
 
+impl Device {
+    /// The directory at this path, if it is of this filesystem.
+    fn at(self, path: &Path) -> Option<OwnedFd> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let opened = openat(CWD, path, flags, Mode::empty()).ok()?;
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let found = statx(&opened, "", flags, StatxFlags::TYPE).ok()?;
+        ((found.stx_dev_major, found.stx_dev_minor) == (self.major, self.minor)).then_some(opened)
+    }
+}
+
+/// `open_by_handle_at(2)`: the root of a FUSE filesystem, through a mount of a part of it.
+fn root_by_handle(part: &OwnedFd) -> rustix::io::Result<OwnedFd> {
+    // `struct file_handle`: its length, `FILEID_INO64_GEN`, node 1 in two halves, generation 0.
+    let handle: [u32; 5] = [12, 0x81, 0, 1, 0];
+    // The call takes no `O_PATH` descriptor, and watchers would hear of any other.
+    fchdir(part)?;
+    let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
+    // SAFETY: the handle is as long as it says, and outlives the call.
+    let opened = unsafe {
+        libc::syscall(libc::SYS_open_by_handle_at, libc::AT_FDCWD, handle.as_ptr(), flags)
+    };
+    let root = descriptor(opened);
+    chdir("/")?;
+    root.map_err(|_| Errno::XDEV)
+}
+
 /// `open_tree(2)`. (rustix has it behind a feature that `nix` makes up for everywhere else.)
-fn copy_of_mount(mountpoint: &Path) -> io::Result<OwnedFd> {
-    let path = CString::new(mountpoint.as_os_str().as_bytes())?;
-    let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | libc::AT_NO_AUTOMOUNT as u32;
+fn copy_of_mount(mount: &OwnedFd) -> io::Result<OwnedFd> {
+    let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | libc::AT_EMPTY_PATH as u32;
     // SAFETY: the path ends in NUL and outlives the call.
-    let opened =
-        unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) };
+    descriptor(unsafe {
+        libc::syscall(libc::SYS_open_tree, mount.as_raw_fd(), c"".as_ptr(), flags)
+    })
+}
+
+/// What a system call that opens something has just returned.
+fn descriptor(opened: libc::c_long) -> io::Result<OwnedFd> {
     match RawFd::try_from(opened) {
         // SAFETY: the kernel has just made it for us, and nobody else knows its number.
         Ok(descriptor) if descriptor >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }),
