@@ -1,4 +1,5 @@
 //! The programs that people watch with. Each copies `f` to `$out/f` when it hears of a change.
+//! `cp` fails if the file is replaced under it; then another event follows.
 
 use super::support::cluster::Cluster;
 use super::support::{can_mount, eventually, has_programs};
@@ -8,13 +9,13 @@ use std::time::Duration;
 const TOOLS: [(&str, &str); 6] = [
     (
         "inotifywait",
-        "inotifywait -qmr -e close_write,moved_to . | while read -r _; do cp f $out; done",
+        "inotifywait -qmr -e close_write,moved_to . | while read -r _; do cp f $out || :; done",
     ),
     ("tail", "tail -F f > $out/f"),
     ("entr", "echo f | entr -n -a cp f $out"),
     (
         "fswatch",
-        "fswatch -l 0.1 --event Updated --event MovedTo . | while read -r _; do cp f $out; done",
+        "fswatch -l 0.1 --event Updated --event MovedTo . | while read -r _; do cp f $out || :; done",
     ),
     (
         "lsyncd",
