@@ -3,8 +3,8 @@
 use crate::faults::helper;
 use crate::shared;
 use crate::support::cluster::{Cluster, PATIENT};
-use crate::support::{can_mount, send};
-use crate::watcher::Watcher;
+use crate::support::{can_mount, eventually, send};
+use crate::watcher::{WITHIN, Watcher};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -90,4 +90,34 @@ fn w4_a_burst_drowns_nothing() {
         (0..1_100).for_each(|_| loud.write_all_at(b"x", 0).unwrap());
     });
     watcher.hears(&["CLOSE_WRITE quiet", "CREATE,ISDIR second", "CLOSE_WRITE loud"]);
+}
+
+/// **W4** What was made and written is told also by a host that takes the tree as a whole.
+#[test]
+fn w4_what_a_snapshot_jumps_over_is_heard() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(3, PATIENT);
+    let leader = cluster.leader(0);
+    let away = (leader + 1) % 3;
+    let [there, here] = [leader, away].map(|index| cluster.path(index, "w"));
+    fs::create_dir(&there).unwrap();
+    fs::write(there.join("old"), "1").unwrap();
+    eventually("it is there", WITHIN, || here.join("old").exists());
+    let (mut directory, mut file) = (Watcher::new(&[&here]), Watcher::new(&[&here.join("old")]));
+    let ballast = File::create(cluster.path(leader, "ballast")).unwrap();
+    let fill = |mebibytes| {
+        (0..mebibytes).for_each(|_| ballast.write_all_at(&vec![1; 1 << 20], 0).unwrap());
+    };
+
+    cluster.replicas[away].signal(libc::SIGSTOP);
+    // More than is on its way to who stands still, and then so much that the log is cut.
+    fill(40);
+    fs::write(there.join("old"), "2").unwrap();
+    fs::write(there.join("new"), "3").unwrap();
+    fill(40);
+    cluster.replicas[away].signal(libc::SIGCONT);
+    directory.hears(&["CLOSE_WRITE old", "CREATE new", "CLOSE_WRITE new"]);
+    file.hears(&["MODIFY"]);
 }

@@ -228,6 +228,8 @@ impl Notifier {
         drop(self.mount.showing.replying.write());
         if batch.reset {
             self.forget_everything();
+            let skipped = self.mount.showing.visible.reached() + 1..=batch.last;
+            self.mount.replay.hear(replay::missed(&self.mount, skipped));
         } else {
             let plan = plan(&self.mount, self.session, &batch.applied);
             self.forget(plan);

@@ -30,6 +30,10 @@ impl Visible {
         then();
     }
 
+    pub fn reached(&self) -> Zxid {
+        self.state.lock().reached
+    }
+
     /// The kernel will be told nothing more: nobody shall wait for it.
     pub fn close(&self) {
         self.reach(Zxid::MAX - 1);

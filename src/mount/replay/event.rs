@@ -171,7 +171,7 @@ fn kind(ino: Ino, tree: &Tree) -> Kind {
 }
 
 /// The root is `.` in itself.
-fn places(ino: Ino, tree: &Tree) -> impl Iterator<Item = Place> {
+pub fn places(ino: Ino, tree: &Tree) -> impl Iterator<Item = Place> {
     let root = (ino == Ino::ROOT).then_some((ino, &b"."[..]));
     let places = root.into_iter().chain(tree.places(ino)).take(NAMES_MAX);
     places.map(|(parent, name)| (parent, name.into()))

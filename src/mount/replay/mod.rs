@@ -23,6 +23,7 @@ pub mod actions;
 mod answers;
 mod event;
 mod helper;
+mod missed;
 mod moved;
 mod pending;
 mod renames;
@@ -34,6 +35,7 @@ mod telling;
 mod watchers;
 
 pub use event::{Event, Place, events};
+pub use missed::missed;
 pub use pending::Heard;
 pub use stage::Replay;
 
