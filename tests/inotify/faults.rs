@@ -1,11 +1,11 @@
 //! What must not keep anybody from hearing how things are in the end, and what a watcher must not
 //! keep from happening.
 
-use crate::support::cluster::{Cluster, Replica};
-use crate::support::dice::Dice;
-use crate::support::{can_mount, eventually, has_programs, send};
-use crate::watcher::{WITHIN, Watcher};
-use crate::{names, shared};
+use super::support::cluster::{Cluster, Replica};
+use super::support::dice::Dice;
+use super::support::{can_mount, eventually, has_programs, send};
+use super::watcher::{WITHIN, Watcher};
+use super::{names, shared};
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! What is told when the tree has long moved on.
 
-use crate::faults::helper;
-use crate::shared;
-use crate::support::cluster::{Cluster, PATIENT};
-use crate::support::{can_mount, eventually, send};
-use crate::watcher::{WITHIN, Watcher};
+use super::faults::helper;
+use super::shared;
+use super::support::cluster::{Cluster, PATIENT};
+use super::support::{can_mount, eventually, send};
+use super::watcher::{WITHIN, Watcher};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

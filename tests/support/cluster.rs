@@ -30,7 +30,7 @@ pub const OP_TIMEOUT: Duration = Duration::from_secs(3);
 /// In these test programs each of [`Cluster::replicas`] is a host without a vote instead.
 const OBSERVED: bool = matches!(
     env!("CARGO_CRATE_NAME").as_bytes(),
-    b"observed_locks" | b"observed_tickets" | b"observed_fencing"
+    b"observed_locks" | b"observed_tickets" | b"observed_fencing" | b"observed_inotify"
 );
 
 pub struct Cluster {
