@@ -27,8 +27,7 @@ impl Covers {
     /// What is covered now, as paths from the filesystem's root. Costs a microsecond if nothing has
     /// been mounted since it was last asked.
     pub fn paths(&mut self) -> &[PathBuf] {
-        let mut asked = [PollFd::new(&self.table, PollFlags::PRI)];
-        let has_changed = poll(&mut asked, Some(&NOW)) != Ok(0);
+        let has_changed = has_changed(&self.table);
         let known = self.known.take().filter(|_| !has_changed);
         let read = || self.device.as_deref().map(mounts::covered).unwrap_or_default();
         self.known.insert(known.unwrap_or_else(read))
@@ -38,4 +37,9 @@ impl Covers {
     pub fn touch(&mut self, path: &Path) -> bool {
         self.paths().iter().any(|covered| covered.starts_with(path))
     }
+}
+
+/// Whether something was mounted or unmounted since this open table was last asked.
+pub fn has_changed(table: &File) -> bool {
+    poll(&mut [PollFd::new(table, PollFlags::PRI)], Some(&NOW)) != Ok(0)
 }

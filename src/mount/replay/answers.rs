@@ -37,7 +37,15 @@ impl Mount {
             return reply.error(Errno::ENOENT);
         }
         let now = self.cluster.tree().lookup(parent, name).ok();
-        match self.replay.scene(|scene| scene.lookup(parent, name)).flatten() {
+        let shown = self.replay.scene(|scene| scene.lookup(parent, name)).flatten();
+        if shown.is_some_and(|shown| shown.map(|it| it.ino) != now)
+            && self.replay.scene(|scene| scene.minds_mounts) == Some(true)
+            && self.replay.have_mounts_changed()
+        {
+            // After any other error the kernel drops the name, and what is mounted on it.
+            return reply.error(Errno::ENOMEM);
+        }
+        match shown {
             Some(Some(shown)) if now != Some(shown.ino) => self.show(shown, reply),
             Some(Some(_)) => self.lookup(caller, parent, name, reply),
             Some(None) => reply.error(Errno::ENOENT),

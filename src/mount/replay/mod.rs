@@ -41,7 +41,7 @@ pub use stage::Replay;
 
 use crate::mount::Mount;
 use crate::mount::proc::covers::Covers;
-use crate::mount::proc::mounts;
+use crate::mount::proc::{self, mounts};
 use crate::tree::{Ino, Kind};
 use actions::Action;
 use crossbeam_channel::{Receiver, bounded};
@@ -120,6 +120,7 @@ pub fn start(
         mount.replay.close();
         return Ok(None);
     };
+    let _ = mount.replay.mounts.set(proc::own_mount_table_changes()?);
     let replayer = Replayer {
         mount: Arc::clone(mount),
         program,

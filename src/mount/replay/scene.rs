@@ -10,6 +10,8 @@ pub struct Scene {
     pub names: Vec<((Ino, Name), Option<Shown>)>,
     /// Directories of those names that have no path any more: see [`detour`].
     pub gone: Vec<Ino>,
+    /// It holds only as long as nothing is mounted or unmounted.
+    pub minds_mounts: bool,
     /// What the helper makes.
     pub made: Option<Shown>,
     /// What names meant in the tree when it was decided to tell of them.

@@ -4,9 +4,12 @@ use super::pending::Heard;
 use super::scene::Scene;
 use super::starts::Starts;
 use crate::mailbox::{Mailbox, Taken};
+use crate::mount::proc::covers;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
+use std::fs::File;
 use std::process::Child;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Instant;
 
@@ -27,6 +30,8 @@ pub struct Replay {
     process: Mutex<Option<Child>>,
     scene: Mutex<Option<Scene>>,
     pub(super) starts: Starts,
+    /// Says when something has been mounted or unmounted.
+    pub(super) mounts: OnceLock<File>,
 }
 
 impl Replay {
@@ -124,6 +129,11 @@ impl Replay {
         if let Some(mut process) = entered.take() {
             let _ = process.wait();
         }
+    }
+
+    /// Whether something may have been mounted since this was last asked.
+    pub(super) fn have_mounts_changed(&self) -> bool {
+        self.mounts.get().is_some_and(covers::has_changed)
     }
 
     pub(super) fn set(&self, scene: Option<Scene>) {

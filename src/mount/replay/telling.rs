@@ -56,15 +56,22 @@ impl Replayer {
             thread::sleep(PAUSE_GROWS * attempt);
             let Some((event, names)) = self.as_of_now(event) else { return true };
             let Some((action, gone)) = self.mount.action(&event) else { return true };
+            // What is mounted from here on, `scene` may not have seen.
+            self.mount.replay.have_mounts_changed();
+            let minds_mounts = attempt < ATTEMPTS / 2;
             let Some(scene) = self.scene(&event, &action) else { return true };
             // One that this host has removed is dead for its kernel, and stays so.
             let may_be_dead = !gone.is_empty() && attempt >= FEW_ATTEMPTS;
             let may_forget = !scene.names.is_empty() && attempt < FEW_ATTEMPTS;
-            match self.perform_in_turn(Scene { names_now: names, gone, ..scene }, &action, attempt)
-            {
+            let scene = Scene { names_now: names, gone, minds_mounts, ..scene };
+            match self.perform_in_turn(scene, &action, attempt) {
                 Some(libc::ENOENT) if may_be_dead => return true,
                 // One of the names has changed since, or the file is being executed.
                 Some(libc::EAGAIN) => {}
+                // Something was mounted since, perhaps on one of the names.
+                Some(libc::ENOMEM) => {}
+                Some(libc::ENOENT | libc::EEXIST | libc::ESTALE)
+                    if minds_mounts && self.mount.replay.have_mounts_changed() => {}
                 // The kernel was told of a name, or its absence, since the notifier took it back.
                 Some(libc::ENOENT | libc::EEXIST | libc::ESTALE) if event.is_of_names() => {
                     self.mount.forget_places(&event);
