@@ -52,7 +52,7 @@ fn w4_in_the_end_a_watcher_knows_what_is_there() {
     let mut watcher = Watcher::new(&[&here]);
     let burst =
         "cd $a/w4; for i in {1..1000}; do echo $i > $i; done; rm *7; echo last > 1; mv 2 end";
-    cluster.sh(burst);
+    assert_eq!(cluster.try_sh(burst, 4 * WITHIN).code, Some(0));
     let mut known = watcher.names_until("MOVED_TO end", Default::default());
     assert_eq!(known, names(&here));
     assert_eq!(fs::read_to_string(here.join("1")).unwrap(), "last\n");
