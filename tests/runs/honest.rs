@@ -57,6 +57,17 @@ fn a_loss_in_any_series_is_found_and_so_is_a_strategy_that_is_gone() {
     runs.fails("echo yes > $a$n/drill", "Input/output error");
 }
 
+/// B33.
+#[test]
+fn a_drill_with_nothing_to_read_fails_and_is_not_remembered() {
+    let Some(runs) = alone() else { return };
+    runs.sh("echo full path=$s > $a$n/strategy");
+    runs.fails("echo yes > $a$n/drill", "Input/output error");
+    runs.sh("echo full > $a$n/run");
+    runs.until("grep 'last good = 2' $a$n/status");
+    is_well(&runs);
+}
+
 /// B11, B19.
 #[test]
 fn a_path_that_is_hidden_or_emptied_fails_its_run_and_costs_no_snapshot() {

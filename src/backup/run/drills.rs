@@ -21,6 +21,8 @@ pub struct Drilled {
     pub node: String,
     /// [`Task::id`]
     pub task: String,
+    /// There was something to read: else it says nothing of the backups, and is not remembered.
+    pub counts: bool,
     pub began: Timestamp,
     pub wanted: Wanted,
     pub result: Result<Report, Error>,

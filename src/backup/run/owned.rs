@@ -109,10 +109,13 @@ impl Owned {
         wanted: Wanted,
         tell: impl FnOnce(Drilled) + Send + 'static,
     ) {
-        let drill = self.history.drills.entry(task.id()).or_default();
-        (drill.past.began, drill.past.ended) = (Some(timestamp(Timestamp::now())), None);
-        drill.without_line = task == Task::of_streams();
-        self.unwritten.insert(".history", self.history.to_json());
+        let counts = drills::newest(context, &node.name, &task).is_some();
+        if counts {
+            let drill = self.history.drills.entry(task.id()).or_default();
+            (drill.past.began, drill.past.ended) = (Some(timestamp(Timestamp::now())), None);
+            drill.without_line = task == Task::of_streams();
+            self.unwritten.insert(".history", self.history.to_json());
+        }
         let tally = Arc::<Tally>::default();
         self.drilling = Some(Arc::clone(&tally));
         let context = Arc::clone(context);
@@ -120,7 +123,7 @@ impl Owned {
         let run = move || {
             let began = Timestamp::now();
             let result = drills::run(&context, &node, &task, &wanted, &tally);
-            tell(Drilled { node, task: task.id(), began, wanted, result });
+            tell(Drilled { node, task: task.id(), counts, began, wanted, result });
         };
         if let Err(error) = crate::backup::spawn("backup drill", run) {
             log::error!("{error}");
@@ -129,8 +132,11 @@ impl Owned {
     }
 
     pub fn drilled(&mut self, drilled: &Drilled) {
-        let Drilled { node, task, began, wanted, result } = drilled;
+        let Drilled { node, task, counts, began, wanted, result } = drilled;
         self.drilling = None;
+        if !counts {
+            return;
+        }
         let drill = self.history.drills.entry(task.clone()).or_default();
         drill.end(*began, wanted, result);
         match &drill.past.failed {
