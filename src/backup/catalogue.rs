@@ -5,6 +5,7 @@ mod access;
 mod anew;
 mod errors;
 mod prunes;
+mod shown;
 mod terms;
 
 pub use access::Access;
@@ -20,7 +21,7 @@ use crate::cluster::snapshots::in_order;
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
 use crate::peers::bulk::Bulk;
-use crate::tree::{Command, Ino, Name, Refusal, Time, Tree, Zxid};
+use crate::tree::{Command, Ino, Refusal, Time, Tree, Zxid};
 use errors::{at, failed, refused};
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -47,8 +48,8 @@ pub trait Catalogue: Access + Send + Sync {
     fn manifest(&self, host: &str, snapshot: &str) -> Result<Vec<u8>, Error>;
     /// Records a snapshot: from then on `backup` reads as it.
     fn record(&self, host: &str, snapshot: Recorded) -> Result<(), NotRecorded>;
-    /// Changes the manifest of a recorded snapshot, and `backup` if that read as it and it is no
-    /// longer complete. Calls `change` again when somebody else was faster. The manifest as it is
+    /// Changes the manifest of a recorded snapshot, and `backup` if another stream is the newest
+    /// whole one then. Calls `change` again when somebody else was faster. The manifest as it is
     /// from then on.
     fn amend(
         &self,
@@ -56,6 +57,10 @@ pub trait Catalogue: Access + Send + Sync {
         snapshot: &str,
         change: &dyn Fn(&mut Manifest),
     ) -> Result<Manifest, Error>;
+    /// Lets `backup` read as the newest whole stream, where amends have met, or one broke off.
+    fn show_newest(&self, _host: &str) -> Result<(), Error> {
+        Ok(())
+    }
     /// The cluster's time, once all is here that was committed anywhere by now.
     fn now(&self) -> Result<Timestamp, Error>;
     /// When the log took a snapshot, by the cluster's time.
@@ -146,19 +151,6 @@ impl InTree {
             name if name == snapshot => Ok(manifest),
             name => Err(Error::Backup(format!("{snapshot} is forged: it is the manifest {name}"))),
         }
-    }
-
-    /// The manifests of streams, the newest first. One that cannot be read is none to show.
-    fn streams(&self, host: &str) -> Result<impl Iterator<Item = Manifest>, Error> {
-        let names = self.snapshots(host)?;
-        let read = move |name: String| Manifest::from_json(&self.manifest(host, &name).ok()?).ok();
-        Ok(names.into_iter().rev().filter_map(read).filter(Manifest::is_stream))
-    }
-
-    /// The newest stream that is whole, but for one, and its size.
-    fn newest_complete(&self, host: &str, but: &str) -> Result<Option<(Name, u64)>, Error> {
-        let found = self.streams(host)?.find(|it| it.is_whole() && it.name() != but);
-        Ok(found.map(|it| (it.name().into_bytes().into(), it.bytes)))
     }
 }
 
@@ -270,17 +262,22 @@ impl Catalogue for InTree {
                 seen,
                 manifest: self.vault.sign(&new.to_json())?.into(),
                 shows: match new.is_stream() && !new.is_whole() {
-                    true => self.newest_complete(host, snapshot)?,
+                    true => self.newest_whole(host, snapshot)?,
                     false => None,
                 },
             };
             let session = self.cluster.wait_for_session().map_err(|f| failed(what, f))?;
             match self.cluster.submit_and_wait(session, command) {
-                Ok(_) => return Ok(new),
+                Ok(_) if new.is_whole() == old.is_whole() => return Ok(new),
+                Ok(_) => return self.move_shown(host).map(|()| new),
                 Err(Failure::Refused(Refusal::AlreadyExists)) => {}
                 Err(failure) => return Err(failed(what, failure)),
             }
         }
+    }
+
+    fn show_newest(&self, host: &str) -> Result<(), Error> {
+        self.move_shown(host)
     }
 
     fn now(&self) -> Result<Timestamp, Error> {

@@ -76,6 +76,10 @@ impl Sweeper {
             let mut troubles = BTreeSet::new();
             // Without the tree there is nothing to go by; the keeper tells of that.
             for host in self.context.catalogue.hosts().unwrap_or_default() {
+                if let Err(error) = self.context.catalogue.show_newest(&host) {
+                    troubles
+                        .insert(format!("backup of {host}: it may read as an old one: {error}"));
+                }
                 if let Err(error) = self.judge(&host) {
                     troubles.insert(format!("backup of {host}: losses are not known: {error}"));
                 }

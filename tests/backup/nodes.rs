@@ -4,7 +4,7 @@ use crate::key;
 use crate::world::{bytes, eventually, put, wait};
 use keepfs::backup::catalogue::Catalogue;
 use keepfs::backup::catalogue::InTree;
-use keepfs::backup::manifest::Manifest;
+use keepfs::backup::manifest::{Manifest, Verified};
 use keepfs::backup::peers::{Peer, Replicas};
 use keepfs::backup::{Backup, BackupConfig};
 use keepfs::cluster::Cluster as _;
@@ -146,6 +146,29 @@ fn three_nodes_keep_a_stream_and_one_that_was_away_gets_it() {
     eventually("the second snapshot at c", || std::fs::read_dir(&snapshots).unwrap().count() == 2);
     replicas.drain(..2);
     assert!(read(&replicas[0]) == second);
+}
+
+/// B15, B17
+#[test]
+fn backup_reads_as_the_newest_whole_stream_in_whichever_order_they_heal() {
+    let directory = tempfile::tempdir().unwrap();
+    let members = free_addresses();
+    let replicas: Vec<_> = (0..3).map(|n| start(directory.path(), &members, n)).collect();
+    register(&replicas[0].node, "web1");
+    (0..3).for_each(|number| write(&replicas[0], &vec![number; 1 + number as usize]));
+    let catalogue = replicas[0].catalogue();
+    let names = catalogue.snapshots("web1").unwrap();
+    let note = |number: usize, lost: u64| {
+        let verified = Verified { at: String::new(), replica: "a".into(), lost, before: None };
+        catalogue.amend("web1", &names[number], &|it| it.note(verified.clone(), "x")).unwrap();
+    };
+    for (order, shown) in [([2, 1, 0], [2, 2, 2]), ([1, 0, 2], [1, 1, 2])] {
+        (0..3).rev().for_each(|number| note(number, 1));
+        for (healed, shown) in order.into_iter().zip(shown) {
+            note(healed, 0);
+            assert_eq!(read(&replicas[0]), vec![shown; 1 + shown as usize], "after {healed}");
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,57 @@
+//! Which snapshot a host's `backup` reads as: the newest stream that is whole.
+
+use super::errors::failed;
+use super::{Catalogue, InTree, STREAM, directory, find};
+use crate::backup::manifest::Manifest;
+use crate::cluster::Failure;
+use crate::error::Error;
+use crate::tree::{Command, Name, Refusal};
+
+impl InTree {
+    /// The manifests of streams, the newest first. One that cannot be read is none to show.
+    pub(super) fn streams(&self, host: &str) -> Result<impl Iterator<Item = Manifest>, Error> {
+        let names = self.snapshots(host)?;
+        let read = move |name: String| Manifest::from_json(&self.manifest(host, &name).ok()?).ok();
+        Ok(names.into_iter().rev().filter_map(read).filter(Manifest::is_stream))
+    }
+
+    /// The newest stream that is whole, but for one, and its size.
+    pub(super) fn newest_whole(&self, host: &str, but: &str) -> Result<Option<(Name, u64)>, Error> {
+        let found = self.streams(host)?.find(|it| it.is_whole() && it.name() != but);
+        Ok(found.map(|it| (it.name().into_bytes().into(), it.bytes)))
+    }
+
+    /// The log moves `backup` only away from a manifest that is amended. So the one that it shows
+    /// is amended to what it is: that does nothing if a later stream has come meanwhile.
+    pub(super) fn move_shown(&self, host: &str) -> Result<(), Error> {
+        let what = "let `backup` read as the newest in";
+        let mut is_caught_up = false;
+        loop {
+            let tree = self.cluster.tree();
+            let ino = directory(&tree, host)?;
+            let stream = tree.lookup(ino, STREAM.as_bytes()).ok();
+            let Some(name) = stream.and_then(|it| tree.stream_latest(it)) else { return Ok(()) };
+            let shown = String::from_utf8_lossy(&name).into_owned();
+            let (seen, manifest) = find(&tree, host, &shown)?;
+            drop(tree);
+            self.check(&shown, &manifest)?;
+            let shows = self.newest_whole(host, "")?;
+            if shows.as_ref().is_none_or(|(newest, _)| *newest == name) {
+                return Ok(());
+            }
+            // Who is behind would name one that has gone.
+            if !std::mem::replace(&mut is_caught_up, true) {
+                self.now()?;
+                continue;
+            }
+            let manifest = manifest.into();
+            let command = Command::AmendSnapshot { host: ino, name, seen, manifest, shows };
+            let session = self.cluster.wait_for_session().map_err(|f| failed(what, f))?;
+            match self.cluster.submit_and_wait(session, command) {
+                // The other one may have become bad meanwhile.
+                Ok(_) | Err(Failure::Refused(Refusal::AlreadyExists | Refusal::NotFound)) => {}
+                Err(failure) => return Err(failed(what, failure)),
+            }
+        }
+    }
+}
