@@ -169,8 +169,8 @@ impl Sweeper {
         let condemned = store.going().condemned();
         if repository.key().is_ok() {
             unwanted.indexes.extend(here.filter(|id| condemned.contains(id)));
-        } else if store.holding() == Holding::Stays {
-            unwanted.buried = tombstones::listed(&self.context, host)?;
+        } else if store.holding() != Holding::Elsewhere {
+            unwanted.buried = tombstones::listed(&self.context, host, None)?;
             unwanted.buried.retain(|(kind, id)| store.has(*kind, *id));
         }
         let ended = repository.credentials.others.iter().filter(|file| file.of == KeyOf::Ended);

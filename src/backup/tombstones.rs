@@ -2,37 +2,58 @@
 //!
 //! They cannot see what a snapshot needs. So a host with the key says through the log which files
 //! it has removed, once it has seen that all snapshots are whole without them; and the others do
-//! the same, each after a grace of its own.
+//! the same, each after a grace of its own. That holds for the snapshots there were: once one is
+//! rebuilt, it has to be said again.
 
 use super::Context;
 use super::catalogue::newest_first;
 use super::files::FileKind;
 use super::ledger::Key;
 use super::manifest::{Note, Packs, Pruned, State, timestamp};
+use super::peers::Peer;
 use super::prune::REMEMBERED;
 use super::repository::Repository;
 use crate::error::Error;
+use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// In one record, which is a znode: 100 bytes each.
 const FILES_MAX: usize = 500;
 
-/// All that the log says was removed.
-pub fn listed(context: &Context, host: &str) -> Result<BTreeSet<Key>, Error> {
-    let removed = context.catalogue.pruned(host)?.into_iter().flat_map(|pruned| pruned.removed);
-    Ok(removed.filter(|(kind, _)| *kind != FileKind::Snapshot).collect())
+/// When the log last took a snapshot that was rebuilt.
+fn last_rebuilt(context: &Context, host: &str) -> Result<Option<Timestamp>, Error> {
+    let catalogue = &*context.catalogue;
+    let mut rebuilt = newest_first(catalogue, host)?.filter(|(_, it)| it.rebuilt);
+    rebuilt.try_fold(None, |last, (name, _)| Ok(last.max(Some(catalogue.recorded(host, &name)?))))
 }
 
-/// With the key: tells the log what it has not heard of.
+/// Whether who said so knew of what was `rebuilt` then.
+fn holds(done: &Note, rebuilt: Option<Timestamp>) -> bool {
+    done.at.parse().ok() > rebuilt
+}
+
+/// All that the log says was removed, `by` this replica or any, as far as that holds.
+pub fn listed(context: &Context, host: &str, by: Option<&str>) -> Result<BTreeSet<Key>, Error> {
+    let mut records = context.catalogue.pruned(host)?;
+    records.retain(|it| !it.removed.is_empty() && by.is_none_or(|by| it.done.by == by));
+    let rebuilt = if records.is_empty() { None } else { last_rebuilt(context, host)? };
+    let records = records.into_iter().filter(|it| holds(&it.done, rebuilt));
+    Ok(records.flat_map(|it| it.removed).filter(|(kind, _)| *kind != FileKind::Snapshot).collect())
+}
+
+/// With the key: tells the log what it has not heard of from here. Who else said it may be lost.
 pub fn publish(context: &Context, host: &str, repository: &Arc<Repository>) -> Result<(), Error> {
-    let (catalogue, store) = (&*context.catalogue, &repository.store);
-    let removed = &store.ledger().removed_within(REMEMBERED) - &listed(context, host)?;
+    let (catalogue, store, by) = (&*context.catalogue, &repository.store, context.peers.me().name);
+    let removed = &store.ledger().removed_within(REMEMBERED) - &listed(context, host, Some(&by))?;
     let removed = Vec::from_iter(removed.into_iter().filter(|it| it.0 != FileKind::Snapshot));
     if removed.is_empty() {
         return Ok(());
     }
-    let done = Note { at: timestamp(catalogue.now()?), by: context.peers.me().name };
+    let done = Note { at: timestamp(catalogue.now()?), by };
+    if !holds(&done, last_rebuilt(context, host)?) {
+        return Ok(());
+    }
     let sound = newest_first(catalogue, host)?.filter(|(_, it)| it.state != State::Bad);
     let sound: Vec<_> = sound.map(|(_, it)| it.snapshot).collect();
     if context.engine.lacks(repository, &sound, &store.files()?)?.iter().any(|lost| *lost > 0) {
@@ -60,25 +81,37 @@ pub fn carry_out(
     repository: &Repository,
     due: &BTreeSet<Key>,
 ) -> Result<(), Error> {
-    let (records, store) = (context.catalogue.pruned(host)?, &repository.store);
-    for peer in context.peers.others() {
-        let said = records.iter().filter(|it| it.done.by == peer.name).flat_map(|it| &it.removed);
-        let mut goes: BTreeSet<_> = said.filter(|file| due.contains(file)).collect();
-        if goes.is_empty() {
-            continue;
-        }
-        let there = repository.inventory(&peer)?;
-        let mut sound = newest_first(&*context.catalogue, host)?.filter(|(_, it)| it.is_whole());
-        if !sound.all(|(_, it)| there.has(&(FileKind::Snapshot, it.snapshot))) {
-            return Err(Error::Backup(format!("{} has not all snapshots", peer.name)));
-        }
-        goes.retain(|file| !there.has(file));
-        let instead = there.files().filter(|(kind, _)| *kind != FileKind::Snapshot);
-        repository.vouch(&Vec::from_iter(instead.copied()))?;
-        log::info!("backup of {host}: removing {} files, as {} has", goes.len(), peer.name);
-        let _alone = store.going().receipts.write();
-        // An index names nothing that is not there.
-        goes.into_iter().rev().try_for_each(|(kind, id)| store.remove(*kind, *id))?;
+    let peers = context.peers.others().into_iter().filter(|_| !due.is_empty());
+    // One that is lost keeps no other's word waiting.
+    let outcomes: Vec<_> = peers.map(|it| follow(context, host, repository, due, &it)).collect();
+    outcomes.into_iter().collect()
+}
+
+fn follow(
+    context: &Context,
+    host: &str,
+    repository: &Repository,
+    due: &BTreeSet<Key>,
+    peer: &Peer,
+) -> Result<(), Error> {
+    let said = || listed(context, host, Some(&peer.name));
+    let (mut goes, store) = (&said()? & due, &repository.store);
+    if goes.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let there = repository.inventory(peer)?;
+    let mut sound = newest_first(&*context.catalogue, host)?.filter(|(_, it)| it.is_whole());
+    if !sound.all(|(_, it)| there.has(&(FileKind::Snapshot, it.snapshot))) {
+        return Err(Error::Backup(format!("{} has not all snapshots", peer.name)));
+    }
+    goes.retain(|file| !there.has(file));
+    let instead = there.files().filter(|(kind, _)| *kind != FileKind::Snapshot);
+    repository.vouch(&Vec::from_iter(instead.copied()))?;
+    // That may have taken long.
+    context.catalogue.now()?;
+    let goes = &goes & &said()?;
+    log::info!("backup of {host}: removing {} files, as {} has", goes.len(), peer.name);
+    let _alone = store.going().receipts.write();
+    // An index names nothing that is not there.
+    goes.into_iter().rev().try_for_each(|(kind, id)| store.remove(kind, id))
 }

@@ -1,5 +1,6 @@
 //! More replicas than copies: where these are, and that none goes before others have it.
 
+use crate::pruning::{ONE, prune};
 use crate::world::{World, bytes, eventually};
 use std::collections::BTreeSet;
 use std::fs;
@@ -95,6 +96,26 @@ fn a_copy_goes_also_without_the_key() {
     world.want(2);
     eventually("two hold it", || occupied(&world).len() == 2 && holders(&world).len() == 2);
     assert!(world.read(0).unwrap() == content);
+}
+
+/// B20, B23, B30
+#[test]
+fn a_copy_without_the_key_goes_also_if_a_prune_is_not_over_there() {
+    let world = World::of_five(5, AT_ONCE);
+    world.catalogue.own_keys.store(true, Ordering::Relaxed);
+    for number in 1..3 {
+        world.write(0, &bytes(number, 1 << 20)).unwrap();
+    }
+    eventually("all hold it", || {
+        holders(&world).len() == 5 && world.manifests().iter().all(|it| it.is_complete())
+    });
+    world.network.down.lock().unwrap().insert("e");
+    prune(&world, 0, ONE);
+    world.want(1);
+    eventually("those go that are there", || occupied(&world) == BTreeSet::from([0, 4]));
+    world.network.down.lock().unwrap().clear();
+    eventually("one holds it", || occupied(&world) == BTreeSet::from([0]));
+    assert!(world.read(0).unwrap() == bytes(2, 1 << 20));
 }
 
 /// B23

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const AT_ONCE: Duration = Duration::from_millis(1);
+pub const AT_ONCE: Duration = Duration::from_millis(1);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
-const ONE: &[u8] = b"auto keep='last 1'";
+pub const ONE: &[u8] = b"auto keep='last 1'";
 
 /// What streams share, and what each has for itself.
 fn content(number: u64) -> Vec<u8> {
@@ -27,7 +27,7 @@ fn size(world: &World, replica: usize) -> u64 {
 }
 
 /// Prunes until nothing is left to do, as the runs of later days would.
-fn prune(world: &World, replica: usize, rules: &[u8]) {
+pub fn prune(world: &World, replica: usize, rules: &[u8]) {
     world.settle();
     eventually("all that goes has gone", || {
         let outcome = world.replicas[replica].backup.prune("web1", rules).unwrap();
@@ -308,7 +308,7 @@ fn what_cannot_be_read_lets_no_older_one_go() {
     assert_eq!(complete, [true, false]);
 }
 
-fn lose_large_packs(world: &World, replica: usize) {
+pub fn lose_large_packs(world: &World, replica: usize) {
     for pack in world.files(replica, "data") {
         if pack.metadata().unwrap().len() > 64 << 10 {
             std::fs::remove_file(pack).unwrap();
