@@ -6,7 +6,7 @@ use super::engine::{
     Archived, ArchivedFiles, Browsed, Engine, Follower, Foreign, Label, Leaner, Selection, Stored,
 };
 use super::entry::Found;
-use super::files::{FileId, FileKind};
+use super::files::{FileId, FileKind, RepositoryFile};
 use super::ledger::Key;
 use super::repository::Repository;
 use super::tally::Tally;
@@ -91,6 +91,17 @@ impl Engine for Contained {
         follower: Option<Arc<dyn Follower>>,
     ) -> Result<Leaner, Error> {
         contained(|| self.0.slim(repository, snapshots, condemned, follower))
+    }
+
+    fn revive(
+        &self,
+        repository: &Arc<Repository>,
+        snapshots: &[FileId],
+        going: &BTreeSet<FileId>,
+        files: &BTreeSet<Key>,
+        follower: Arc<dyn Follower>,
+    ) -> Result<Vec<RepositoryFile>, Error> {
+        contained(|| self.0.revive(repository, snapshots, going, files, follower))
     }
 
     fn covers(

@@ -202,8 +202,21 @@ pub trait Engine: Send + Sync {
         Err(Error::Backup("this format gives no space back".into()))
     }
 
+    /// Writes indexes for the packs that `snapshots` need and only indexes name that are `going`;
+    /// of `files`, which are here or at peers.
+    fn revive(
+        &self,
+        _repository: &Arc<Repository>,
+        _snapshots: &[FileId],
+        _going: &BTreeSet<FileId>,
+        _files: &BTreeSet<Key>,
+        _follower: Arc<dyn Follower>,
+    ) -> Result<Vec<RepositoryFile>, Error> {
+        Err(Error::Backup("this format gives no space back".into()))
+    }
+
     /// The packs that would go with these indexes; `None` if `snapshots` could not be read so well
-    /// then, by the files that are here.
+    /// then, by the files that are here. Reads all that is to take the place of something.
     fn covers(
         &self,
         _repository: &Arc<Repository>,
@@ -214,7 +227,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// Of how many pieces of each snapshot there is no copy among `files`, which are here or at
-    /// peers. Reads directories, and no content.
+    /// peers, nor in what is left of a damaged pack here. Reads that, and directories.
     fn lacks(
         &self,
         _repository: &Arc<Repository>,

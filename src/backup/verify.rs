@@ -90,12 +90,13 @@ pub(super) fn verify(
     let is_stream = target.path.is_none() && opened.manifest.is_one_file();
     let start = |check| Check::start(&target.node, &opened, check, is_stream);
     let check = wanted.check.as_deref().map(start).transpose()?;
-    let (digest, complaint) = read(&opened, levels, check, tally)?;
+    let is_whole = target.path.is_none() && sample.is_none();
+    let digest = (is_stream && is_whole).then(Sha256::new);
+    let (digest, complaint) = read(&opened, levels, digest, check, tally)?;
     let missing = tally.missing();
     let mut lost: Vec<String> =
         missing.named.iter().map(|(path, why)| format!("{}: {why}", path.display())).collect();
-    let is_whole = target.path.is_none() && sample.is_none();
-    if is_stream && is_whole && lost.is_empty() && digest != opened.manifest.sha256 {
+    if lost.is_empty() && digest.is_some_and(|digest| digest != opened.manifest.sha256) {
         lost.push("its bytes are others than were written".into());
     }
     let count = missing.files.max(lost.len() as u64);
@@ -129,14 +130,15 @@ pub(super) fn verify(
     }
 }
 
-/// The digest of all bytes, and what the command says that reads them too.
+/// The digest of all bytes, if one is given, and what the command says that reads them too.
 fn read(
     opened: &Opened,
     levels: Levels,
+    mut digest: Option<Sha256>,
     mut check: Option<Check>,
     tally: &Tally,
-) -> Result<(FileId, Option<String>), Error> {
-    let (mut digest, mut path) = (Sha256::new(), PathBuf::new());
+) -> Result<(Option<FileId>, Option<String>), Error> {
+    let mut path = PathBuf::new();
     let told = opened.tell(levels, &mut |frame| {
         if tally.is_stopped() {
             return Err(io::ErrorKind::Interrupted.into());
@@ -147,7 +149,7 @@ fn read(
                 tally.found(entry.size);
             }
             Frame::Data(data) => {
-                digest.update(data);
+                digest.iter_mut().for_each(|digest| digest.update(data));
                 check.iter_mut().for_each(|check| check.read(data, tally));
                 tally.has_read(data.len() as u64);
             }
@@ -159,7 +161,7 @@ fn read(
     tally.go_on()?;
     told.map_err(Error::file("read", &opened.snapshot))?;
     let complaint = check.map(|check| check.end(tally)).transpose()?;
-    Ok((FileId(digest.finalize().into()), complaint.flatten()))
+    Ok((digest.map(|digest| FileId(digest.finalize().into())), complaint.flatten()))
 }
 
 /// Nobody can say that something is lost while a peer is silent.

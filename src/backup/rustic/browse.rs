@@ -3,16 +3,19 @@
 //! `rustic_core` can restore by itself, but the first blob that is damaged ends that in a panic. So
 //! each piece is read here, healed from peers if it has to be, and an error is about it alone.
 
+use super::doubles::Doubles;
 use super::files::RepositoryFiles;
-use super::{failed, file_id, open, rustic_id};
+use super::index::{self, Blob};
+use super::{failed, file_id, open, pack, rustic_id};
 use crate::backup::copies::{follow, gather};
 use crate::backup::engine::Browsed;
 use crate::backup::entry::{Entry, EntryKind, Found};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
+use bytes::Bytes;
 use parking_lot::Mutex;
-use rustic_core::repofile::{BlobType, Node, NodeType};
+use rustic_core::repofile::{BlobType, Node, NodeType, Tree};
 use rustic_core::{
     BlobId, DataId, IndexedFullStatus, PackedId, Repository as Rustic, RusticResult, TreeId,
 };
@@ -32,6 +35,8 @@ pub struct Snapshot {
     root: FileId,
     /// Packs that no peer has as they should be.
     damaged: Mutex<BTreeSet<FileId>>,
+    files: RepositoryFiles,
+    doubles: Doubles,
 }
 
 impl Snapshot {
@@ -62,7 +67,9 @@ impl Snapshot {
             .map_err(|error| failed("open a snapshot", *error))?;
         let found = found.first().ok_or_else(|| Error::Backup("no snapshot came".into()))?;
         let root = file_id(&found.tree);
-        Ok(Snapshot { rustic, repository: repository.clone(), root, damaged: Mutex::default() })
+        let (repository, files) = (repository.clone(), RepositoryFiles::new(repository.clone()));
+        let (damaged, doubles) = (Mutex::default(), Doubles::default());
+        Ok(Snapshot { rustic, repository, root, damaged, files, doubles })
     }
 
     /// The root directories of these snapshots, of the same repository.
@@ -81,6 +88,12 @@ impl Snapshot {
             // The index that named it is.
             Err(_) => lost.iter().any(|(kind, _)| *kind == FileKind::Index),
         }
+    }
+
+    /// What was `read` of a blob, if that has its name; else what another place has.
+    fn checked(&self, blob: Blob, read: Result<Bytes, Error>) -> Result<Vec<u8>, Error> {
+        let read = read.and_then(|bytes| pack::check(blob.1, &bytes).map(|()| Vec::from(bytes)));
+        read.or_else(|error| self.doubles.read(&self.files, blob).ok_or(error))
     }
 
     /// Reads a blob, once more if its pack was damaged here and a peer has it. If none has, the
@@ -125,15 +138,15 @@ impl Browsed for Snapshot {
 
     fn list(&self, directory: &Found) -> Result<Vec<Found>, Error> {
         let Some(id) = directory.pieces.first() else { return Ok(Vec::new()) };
-        let id = TreeId::from(rustic_id(*id));
-        let tree = self.read("read a directory", &id, || self.rustic.get_tree(&id))?;
+        let read = || self.rustic.cat_blob(BlobType::Tree, &id.to_string());
+        let read = self.read("read a directory", &TreeId::from(rustic_id(*id)), read);
+        let tree: Tree = index::parse(&self.checked((true, *id), read)?)?;
         Ok(tree.nodes.iter().map(found).collect())
     }
 
     fn piece(&self, id: FileId) -> Result<Vec<u8>, Error> {
-        let id = rustic_id(id);
-        let read = || self.rustic.get_blob_cached(&BlobId::from(id), BlobType::Data);
-        self.read("read a file", &DataId::from(id), read).map(Vec::from)
+        let read = || self.rustic.get_blob_cached(&BlobId::from(rustic_id(id)), BlobType::Data);
+        self.checked((false, id), self.read("read a file", &DataId::from(rustic_id(id)), read))
     }
 
     fn length(&self, id: FileId) -> u64 {

@@ -60,10 +60,7 @@ fn check_pack(repository: &Repository, pack: &IndexPack) -> Result<(), Error> {
         if !is_possible {
             return Err(untrue(pack));
         }
-        let bytes = pack::read(repository, file_id(&pack.id), found)?;
-        if FileId::of(&bytes) != file_id(&found.id) {
-            return Err(untrue(pack));
-        }
+        pack::read(repository, file_id(&pack.id), found)?;
         end = u64::from(place.offset) + u64::from(place.length);
     }
     // Nobody has looked whether there is such a pack.

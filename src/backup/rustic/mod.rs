@@ -10,6 +10,7 @@
 mod browse;
 mod claims;
 mod cutter;
+mod doubles;
 mod files;
 mod foreign;
 mod index;
@@ -31,7 +32,7 @@ use super::credentials::{Credentials, KeyFile};
 use super::engine::{
     Archived, ArchivedFiles, Browsed, Engine, Follower, Foreign, Label, Leaner, Selection, Stored,
 };
-use super::files::{FileId, FileKind};
+use super::files::{FileId, FileKind, RepositoryFile};
 use super::ledger::Key;
 use super::repository::Repository;
 use super::tally::Tally;
@@ -122,6 +123,17 @@ impl Engine for RusticEngine {
         follower: Option<Arc<dyn Follower>>,
     ) -> Result<Leaner, Error> {
         usage::slim(repository, snapshots, condemned, follower.as_deref())
+    }
+
+    fn revive(
+        &self,
+        repository: &Arc<Repository>,
+        snapshots: &[FileId],
+        going: &BTreeSet<FileId>,
+        files: &BTreeSet<Key>,
+        follower: Arc<dyn Follower>,
+    ) -> Result<Vec<RepositoryFile>, Error> {
+        usage::revive(repository, snapshots, going, files, &*follower)
     }
 
     fn covers(

@@ -1,7 +1,7 @@
 //! A pack being written. Its layout is drawn in `seal.rs`.
 
 use super::index::Blob;
-use super::{rustic_id, seal};
+use super::{file_id, rustic_id, seal};
 use crate::backup::engine::Follower;
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::backup::repository::Repository;
@@ -136,8 +136,44 @@ pub fn read(repository: &Repository, pack: FileId, found: &IndexBlob) -> Result<
     Ok(bytes)
 }
 
-/// Makes `bytes` what a blob was before it was compressed, if it was.
+/// Whether a blob is where an index says, if that pack is here. Asks no peer.
+pub fn is_right(repository: &Repository, pack: FileId, found: &IndexBlob) -> Option<bool> {
+    let (store, place) = (&repository.store, found.location);
+    let sealed = store.read_at(FileKind::Pack, pack, place.offset.into(), place.length as usize);
+    let is_right = sealed.and_then(|sealed| unseal(repository, &sealed, found)).is_ok();
+    store.has(FileKind::Pack, pack).then_some(is_right)
+}
+
+/// Whether a blob can be had from what is left here of a damaged pack.
+pub fn is_left(repository: &Repository, pack: FileId, found: &IndexBlob) -> bool {
+    let place = found.location;
+    let sealed = repository.store.salvage_at(pack, place.offset.into(), place.length as usize);
+    sealed.and_then(|sealed| unseal(repository, &sealed, found)).is_ok()
+}
+
+/// The bytes of a sealed blob; see [`unpack`].
+pub fn unseal(repository: &Repository, sealed: &[u8], found: &IndexBlob) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    unpack(&seal::open(repository.key()?, sealed)?, found, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// An error unless the bytes have this name: a seal says only that somebody had the key.
+pub fn check(id: FileId, bytes: &[u8]) -> Result<(), Error> {
+    match FileId::of(bytes) == id {
+        true => Ok(()),
+        false => Err(Error::Backup(format!("what an index says of blob {id} is not so"))),
+    }
+}
+
+/// Makes `bytes` what a blob was before it was compressed, if it was; an error if they are others
+/// than its name says.
 pub fn unpack(stored: &[u8], found: &IndexBlob, bytes: &mut Vec<u8>) -> Result<(), Error> {
+    decompress(stored, found, bytes)?;
+    check(file_id(&found.id), bytes)
+}
+
+fn decompress(stored: &[u8], found: &IndexBlob, bytes: &mut Vec<u8>) -> Result<(), Error> {
     bytes.clear();
     let Some(length) = found.location.uncompressed_length else {
         bytes.extend_from_slice(stored);
@@ -159,7 +195,7 @@ fn header_entry(found: &IndexBlob) -> Vec<u8> {
     let place = found.location;
     let is_tree = u8::from(found.tpe == BlobType::Tree);
     let length = place.length.to_le_bytes();
-    let id = super::file_id(&found.id).0;
+    let id = file_id(&found.id).0;
     match place.uncompressed_length {
         None => [&[is_tree][..], &length, &id].concat(),
         Some(plain) => [&[2 | is_tree][..], &length, &plain.get().to_le_bytes(), &id].concat(),

@@ -1,6 +1,7 @@
 //! A stream as it is read back. In memory are the places of its own blobs, and the last of them;
 //! and the memory stays: to get new pages for each blob costs as much as to unpack it.
 
+use super::doubles::Doubles;
 use super::files::RepositoryFiles;
 use super::index;
 use super::{STREAM_PATH, file_id, pack, seal};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 /// A snapshot's stream.
 pub struct Stream {
     files: RepositoryFiles,
-    repository: Arc<Repository>,
+    doubles: Doubles,
     blobs: Vec<Blob>,
     /// Bytes.
     size: u64,
@@ -62,15 +63,9 @@ impl Stream {
         let snapshot: SnapshotFile = index::parse(&seal::open(key, &sealed)?)?;
         let tree = (true, file_id(&snapshot.tree));
         let (pack, found) = files.places(&[tree])?[0];
-        let read = || -> Result<Tree, Error> {
-            let mut last = Last::default();
-            files.read(pack, &found, &mut last)?;
-            index::parse(&last.bytes)
-        };
-        let tree = read().or_else(|_| {
-            repository.heal([(FileKind::Pack, pack)]);
-            read()
-        })?;
+        let (doubles, mut last) = (Doubles::default(), Last::default());
+        files.read_anywhere(pack, &found, &doubles, &mut last)?;
+        let tree: Tree = index::parse(&last.bytes)?;
         let node = tree.nodes.into_iter().find(|node| node.name == STREAM_PATH[1..]);
         let node = node.ok_or_else(|| Error::Backup("it is no snapshot of a stream".into()))?;
         let ids: Vec<_> = node.content.iter().flatten().map(|id| (false, file_id(id))).collect();
@@ -81,8 +76,7 @@ impl Stream {
             Blob { start, pack, found }
         });
         let blobs = blobs.collect();
-        let (repository, last) = (repository.clone(), Mutex::default());
-        Ok(Stream { files, repository, blobs, size, last })
+        Ok(Stream { files, doubles, blobs, size, last: Mutex::default() })
     }
 
     /// Has a blob be the last one.
@@ -92,12 +86,11 @@ impl Stream {
         }
         last.number = None;
         let Blob { pack, found, .. } = &self.blobs[number];
-        self.files.read(*pack, found, last).or_else(|_| {
-            self.repository.heal([(FileKind::Pack, *pack)]);
-            // If nobody has that pack, another one may have the blob.
-            let (pack, found) = self.files.places(&[index::blob(found)])?[0];
-            self.files.read(pack, &found, last)
-        })?;
+        self.files.read_anywhere(*pack, found, &self.doubles, last)?;
+        // What follows it has its place by that.
+        if last.bytes.len() != found.location.data_length() as usize {
+            return Err(Error::Backup("a blob is not as long as its index says".into()));
+        }
         last.number = Some(number);
         Ok(())
     }
@@ -128,6 +121,24 @@ impl Stored for Stream {
 }
 
 impl RepositoryFiles {
+    /// [`RepositoryFiles::read`], from a peer or another pack if it has to be.
+    fn read_anywhere(
+        &self,
+        pack: FileId,
+        found: &IndexBlob,
+        doubles: &Doubles,
+        last: &mut Last,
+    ) -> Result<(), Error> {
+        let blob = index::blob(found);
+        let read = self.read(pack, found, last).or_else(|_| {
+            self.repository().heal([(FileKind::Pack, pack)]);
+            // If nobody has that pack, another one may have the blob.
+            let (pack, found) = self.places(&[blob])?[0];
+            self.read(pack, &found, last)
+        });
+        read.or_else(|error| doubles.read(self, blob).map(|it| last.bytes = it).ok_or(error))
+    }
+
     /// Makes `last.bytes` those of a blob.
     fn read(&self, pack: FileId, found: &IndexBlob, last: &mut Last) -> Result<(), Error> {
         let place = found.location;

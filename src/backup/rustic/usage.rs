@@ -5,7 +5,7 @@
 
 use super::browse::Snapshot;
 use super::index::{self, Blob, COMPRESSED, blob};
-use super::{file_id, repack, seal};
+use super::{doubles, file_id, pack, repack, seal};
 use crate::backup::engine::{Browsed, Follower, Leaner};
 use crate::backup::entry::{Entry, Found};
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
@@ -13,7 +13,7 @@ use crate::backup::ledger::Key;
 use crate::backup::manifest::Packs;
 use crate::backup::repository::Repository;
 use crate::error::Error;
-use rustic_core::repofile::{IndexFile, IndexPack};
+use rustic_core::repofile::{IndexBlob, IndexFile, IndexPack};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -64,9 +64,12 @@ pub fn lacks(
 ) -> Result<Vec<u64>, Error> {
     let mut there = HashSet::new();
     for (_, index) in files.iter().filter(|(kind, _)| *kind == FileKind::Index) {
-        let is_there = |pack: &&IndexPack| files.contains(&(FileKind::Pack, file_id(&pack.id)));
-        there
-            .extend(index::read(repository, *index)?.packs.iter().filter(is_there).flat_map(blobs));
+        for pack in index::read(repository, *index)?.packs {
+            let id = file_id(&pack.id);
+            let is_there = files.contains(&(FileKind::Pack, id));
+            let left = pack.blobs.iter().filter(|it| is_there || pack::is_left(repository, id, it));
+            there.extend(left.map(blob));
+        }
     }
     let has_file = |id: &FileId| files.contains(&(FileKind::Snapshot, *id));
     let with_file: Vec<_> = snapshots.iter().copied().filter(has_file).collect();
@@ -83,6 +86,32 @@ pub fn lacks(
         has_file => Ok(u64::from(!has_file)),
     };
     snapshots.iter().map(of_one).collect()
+}
+
+/// See [`crate::backup::engine::Engine::revive`].
+pub fn revive(
+    repository: &Arc<Repository>,
+    snapshots: &[FileId],
+    going: &BTreeSet<FileId>,
+    files: &BTreeSet<Key>,
+    follower: &dyn Follower,
+) -> Result<Vec<RepositoryFile>, Error> {
+    let Some(first) = snapshots.first() else { return Ok(Vec::new()) };
+    let (mut old, mut shown) = (Vec::new(), HashSet::new());
+    for (_, index) in files.iter().filter(|(kind, _)| *kind == FileKind::Index) {
+        let mut packs = index::read(repository, *index)?.packs;
+        packs.retain(|pack| files.contains(&(FileKind::Pack, file_id(&pack.id))));
+        match going.contains(index) {
+            true => old.extend(packs),
+            false => shown.extend(packs.iter().flat_map(blobs)),
+        }
+    }
+    let trees: HashSet<Blob> = old.iter().flat_map(blobs).filter(|(is_tree, _)| *is_tree).collect();
+    let is_lost = |tree| !shown.contains(&(true, tree)) && !trees.contains(&(true, tree));
+    let used = reached(&Snapshot::open_once(repository, *first)?, snapshots, &is_lost)?;
+    let mut needed = Needed { uncovered: &used - &shown, packs: BTreeMap::new() };
+    needed.add(old.iter());
+    store(repository, needed.packs.into_values().cloned().collect(), follower)
 }
 
 /// The index files that are here.
@@ -102,23 +131,40 @@ pub fn covers(
     without: &BTreeSet<FileId>,
 ) -> Result<Option<BTreeSet<FileId>>, Error> {
     let indexes = indexes(repository)?;
-    let mut used = used(repository, snapshots)?;
+    let used = used(repository, snapshots)?;
     let (gone, rest): (Vec<_>, Vec<_>) =
         indexes.iter().partition(|(index, _)| without.contains(index));
     let is_here = |pack: &&IndexPack| repository.store.has(FileKind::Pack, file_id(&pack.id));
-    for pack in packs(&rest).filter(is_here) {
-        for blob in blobs(pack) {
-            used.remove(&blob);
+    // What is not in these packs loses nothing by them.
+    let mut moved = HashMap::<Blob, (Vec<Place>, Vec<Place>)>::new();
+    for place in packs(&gone).filter(is_here).flat_map(places) {
+        if used.contains(&blob(place.1)) {
+            moved.entry(blob(place.1)).or_default().0.push(place);
         }
     }
-    // What is left and not in these packs either is lost anyway.
-    if packs(&gone).filter(is_here).flat_map(blobs).any(|blob| used.contains(&blob)) {
+    for place in packs(&rest).filter(is_here).flat_map(places) {
+        moved.entry(blob(place.1)).and_modify(|(_, to)| to.push(place));
+    }
+    // An index may lie: only what stays in its place is not read.
+    let is_right = |(id, found): &Place| pack::is_right(repository, *id, found) == Some(true);
+    let is_kept = |(from, to): &(Vec<Place>, Vec<Place>)| {
+        from.iter().all(|place| to.contains(place)) || to.iter().any(is_right)
+    };
+    if moved.values().any(|(_, to)| to.is_empty()) || !moved.values().all(is_kept) {
         return Ok(None);
     }
     let named = |of: &[(&FileId, &IndexFile)]| -> BTreeSet<FileId> {
         packs(of).map(|pack| file_id(&pack.id)).collect()
     };
     Ok(Some(&named(&gone) - &named(&rest)))
+}
+
+/// A pack, and where a blob is in it.
+type Place<'a> = (FileId, &'a IndexBlob);
+
+fn places(pack: &IndexPack) -> impl Iterator<Item = Place<'_>> {
+    let id = file_id(&pack.id);
+    pack.blobs.iter().map(move |found| (id, found))
 }
 
 fn packs<'a>(of: &[(&'a FileId, &'a IndexFile)]) -> impl Iterator<Item = &'a IndexPack> {
@@ -138,18 +184,23 @@ pub fn slim(
         repository.store.list(FileKind::Pack)?.iter().map(|pack| (pack.id, pack.size)).collect();
     let (old, shown): (Vec<_>, Vec<_>) =
         indexes.iter().partition(|(index, _)| condemned.contains(index));
+    let untrue = doubles::untrue(repository, &shown, &used);
+    let (untrue, shown): (Vec<_>, Vec<_>) =
+        shown.into_iter().partition(|(index, _)| untrue.contains(index));
     let is_here = |pack: &&IndexPack| sizes.contains_key(&file_id(&pack.id));
     let mut needed = Needed { uncovered: used.clone(), packs: BTreeMap::new() };
     needed.add(packs(&shown).filter(is_here));
     // What a snapshot needs again that was to go.
     needed.add(packs(&old).filter(is_here));
+    needed.add(packs(&untrue).filter(is_here));
     // A blob that is nowhere here stays where it is said to be: its pack may come back.
-    needed.add(packs(&shown).chain(packs(&old)).filter(|pack| !is_here(pack)));
+    needed.add(packs(&shown).chain(packs(&old)).chain(packs(&untrue)).filter(|it| !is_here(it)));
     let mut needed = needed.packs;
     let repacked = repack::repack(repository, &mut needed, &used, &sizes, follower)?;
     let is_needed = |pack: &IndexPack| needed.contains_key(&file_id(&pack.id));
-    let (stay, replaced): (Vec<_>, Vec<_>) =
+    let (stay, mut replaced): (Vec<_>, Vec<_>) =
         shown.into_iter().partition(|(_, index)| index.packs.iter().all(is_needed));
+    replaced.extend(untrue);
     let named: BTreeSet<FileId> = packs(&stay).map(|pack| file_id(&pack.id)).collect();
     let anew = needed.iter().filter(|(id, _)| !named.contains(id)).map(|(_, pack)| (*pack).clone());
     let anew: Vec<IndexPack> = anew.chain(repacked.packs).collect();
