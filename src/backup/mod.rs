@@ -67,6 +67,7 @@ pub mod repository;
 pub mod rest;
 pub mod restore;
 mod retention;
+mod revival;
 pub mod run;
 mod rustic;
 mod serve;

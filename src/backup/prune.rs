@@ -237,7 +237,8 @@ pub fn is_named(snapshot: FileId, names: &[String]) -> bool {
     names.iter().any(|name| name.ends_with(&short))
 }
 
-struct ToPeers(Arc<Queue>);
+/// Has what is stored copied.
+pub struct ToPeers(pub Arc<Queue>);
 
 impl Follower for ToPeers {
     fn stored(&self, file: RepositoryFile) {

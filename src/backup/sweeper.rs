@@ -18,10 +18,11 @@ use super::catalogue::newest_first;
 use super::credentials::KeyOf;
 use super::files::{FileId, FileKind};
 use super::ledger::Key;
-use super::losses::Doubts;
+use super::losses::Losses;
 use super::manifest::Manifest;
 use super::prune::is_named;
 use super::repository::Repository;
+use super::revival::Revival;
 use super::store::Holding;
 use super::tombstones;
 use crate::error::Error;
@@ -45,8 +46,8 @@ pub struct Sweeper {
     context: Arc<Context>,
     /// What went wrong in the last round, so that the log hears of it once.
     troubles: BTreeSet<String>,
-    /// What the manifests of each repository were last judged by.
-    judged: BTreeMap<FileId, Doubts>,
+    /// What was found of each repository.
+    judged: BTreeMap<FileId, (Revival, Losses)>,
 }
 
 /// What the log wants to go, of what is here.
@@ -99,12 +100,9 @@ impl Sweeper {
         let context = &*self.context;
         let repository = context.repositories.of_host(host, &*context.catalogue)?;
         let Some(repository) = repository.filter(|it| has_all(it)) else { return Ok(()) };
-        let doubts = Doubts::of(context, host, &repository)?;
-        if self.judged.get(&repository.id()) != Some(&doubts) {
-            doubts.judge(context, host, &repository)?;
-            self.judged.insert(repository.id(), doubts);
-        }
-        Ok(())
+        let (revival, losses) = self.judged.entry(repository.id()).or_default();
+        let revived = revival.look(context, host, &repository);
+        losses.judge(context, host, &repository).and(revived)
     }
 
     fn sweep(&self, host: &str) -> Result<(), Error> {

@@ -6,6 +6,7 @@ mod faults;
 #[path = "../support/key.rs"]
 mod key;
 mod keys;
+mod lying;
 mod network;
 mod nodes;
 mod placed;
@@ -13,6 +14,7 @@ mod pruning;
 mod rebuilt;
 mod rest;
 mod restic;
+mod returning;
 mod world;
 
 use keepfs::backup::catalogue::Catalogue;

@@ -45,7 +45,7 @@ fn succeeds(login: &Login, arguments: &[&str]) -> Option<String> {
 }
 
 /// Reads the newest snapshot back at a replica.
-fn verify(world: &World, replica: usize) -> Report {
+pub fn verify(world: &World, replica: usize) -> Report {
     let verify = world.replicas[replica].backup.verifier("web1".parse().unwrap());
     verify(&Tally::default()).unwrap()
 }
@@ -223,12 +223,12 @@ fn restic_relies_on_nothing_that_is_lost() {
 }
 
 /// What opens the files of `web1`: whoever has its password has that, too.
-fn master_key(world: &World) -> Vec<u8> {
+pub fn master_key(world: &World) -> Vec<u8> {
     let json = world.catalogue.credentials("web1").unwrap().unwrap();
     Credentials::from_json(&json).unwrap().master_key
 }
 
-fn seal(key: &[u8], plain: &[u8]) -> Vec<u8> {
+pub fn seal(key: &[u8], plain: &[u8]) -> Vec<u8> {
     let (nonce, mut content) = ([7_u8; 16], plain.to_vec());
     let tag = Aes256CtrPoly1305Aes::new(Key::from_slice(key))
         .encrypt_in_place_detached(Nonce::from_slice(&nonce), &[], &mut content)
@@ -237,7 +237,7 @@ fn seal(key: &[u8], plain: &[u8]) -> Vec<u8> {
 }
 
 /// The JSON of an index or a snapshot.
-fn unseal(key: &[u8], sealed: &[u8]) -> Value {
+pub fn unseal(key: &[u8], sealed: &[u8]) -> Value {
     let (nonce, rest) = sealed.split_at(16);
     let (content, tag) = rest.split_at(rest.len() - 16);
     let mut plain = content.to_vec();
