@@ -46,6 +46,9 @@ pub trait Audience: Send + Sync {
         false
     }
 
+    /// Nothing is owed beyond `zxid`, whatever was pledged.
+    fn reduce_pledge(&self, _zxid: Zxid) {}
+
     /// Whether files may be open there: then it lets go of those without a name by itself.
     fn opens_files(&self) -> bool {
         false

@@ -11,7 +11,7 @@ use super::observing::{self, Standing, Update};
 use super::redemption::{Denial, Grant, Granted, Joiner, Redeem};
 use super::replica;
 use crate::replica::PeerMessage;
-use crate::tree::{Command, LEVEL, Level, Member, Proposal, ReplicaId, SessionId};
+use crate::tree::{Command, Ino, LEVEL, Level, Member, Proposal, ReplicaId, SessionId};
 use bincode::error::{AllowedEnumVariants, DecodeError};
 use bincode::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -97,6 +97,9 @@ fn messages() -> Vec<PeerMessage> {
         PeerMessage::Log { process: 1 << 63, term: 2, log_term: 1, index: 9 },
         PeerMessage::LeaderLost { term: 2, log_term: 1, index: 9 },
         PeerMessage::Pledge { term: 2, zxid: 9 },
+        PeerMessage::Stand { term: 2, zxid: 9, file: Ino(16) },
+        PeerMessage::Recall { term: 2, zxid: 9 },
+        PeerMessage::Discharge { term: 2, zxid: 9, end: 300, filler: vec![0; 3] },
     ]
 }
 

@@ -7,7 +7,7 @@
 use super::speaker::Speaker;
 use super::{Shared, socket};
 use crate::bell::Bell;
-use crate::replica::PeerMessage;
+use crate::replica::{Doze, PeerMessage, WAKING_BYTES};
 use crate::tree::ReplicaId;
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -48,7 +48,7 @@ struct Loan {
     /// Nothing was read since it was lent: something may have come before.
     fresh: bool,
     /// See [`Connections::doze`].
-    dozes: bool,
+    dozes: Option<Doze>,
     /// Why the reader has given it up.
     error: Option<io::Error>,
 }
@@ -62,21 +62,26 @@ pub struct IntakeReader {
 }
 
 impl Loan {
-    fn doze(&mut self, dozes: bool) {
+    fn doze(&mut self, dozes: Option<Doze>) {
         let Some(speaker) = self.speaker.as_ref().filter(|_| self.dozes != dozes) else { return };
-        if socket::set_low_water(speaker.stream(), if dozes { SHORT_WORD } else { 1 }).is_ok() {
+        let bytes = match dozes {
+            None => 1,
+            Some(Doze::Light) => SHORT_WORD,
+            Some(Doze::Deep) => WAKING_BYTES as i32,
+        };
+        if socket::set_low_water(speaker.stream(), bytes).is_ok() {
             self.dozes = dozes;
         }
     }
 }
 
 impl Connections {
-    /// One short word of this replica's, and of no other, waits in the kernel until more comes.
-    pub fn doze(&self, at: Option<ReplicaId>) {
+    /// What this replica says, and no other, waits in the kernel until there is enough of it.
+    pub fn doze(&self, at: Option<(ReplicaId, Doze)>) {
         for lent in self.0.iter() {
             let mut loan = lent.speaker.lock();
-            let dozes = loan.speaker.as_ref().is_some_and(|speaker| Some(speaker.id()) == at);
-            loan.doze(dozes);
+            let speaker = loan.speaker.as_ref().map(Speaker::id);
+            loan.doze(at.filter(|(id, _)| Some(*id) == speaker).map(|(_, doze)| doze));
         }
     }
 }
@@ -95,7 +100,7 @@ impl Intake {
     /// error if the reader found it, and else with what is left to read.
     pub fn lend(&self, speaker: Speaker) -> io::Result<Speaker> {
         let stream = Arc::clone(speaker.stream());
-        let loan = Loan { speaker: Some(speaker), fresh: true, dozes: false, error: None };
+        let loan = Loan { speaker: Some(speaker), fresh: true, dozes: None, error: None };
         let lent = Arc::new(Lent { stream, speaker: Mutex::new(loan) });
         let is_open = {
             let mut state = self.state.lock();
@@ -111,7 +116,7 @@ impl Intake {
             waited?;
         }
         let mut loan = lent.speaker.lock();
-        loan.doze(false);
+        loan.doze(None);
         match loan.error.take() {
             Some(error) => Err(error),
             None => Ok(loan.speaker.take().expect("only its lender takes it back")),
@@ -160,8 +165,8 @@ impl IntakeReader {
         let mut all = Vec::new();
         for (lent, has_come) in lent.iter().zip(has_come) {
             let mut loan = lent.speaker.lock();
-            let fresh = std::mem::take(&mut loan.fresh);
-            let Some(speaker) = loan.speaker.as_mut().filter(|_| has_come || fresh) else {
+            let may_have = std::mem::take(&mut loan.fresh) || loan.dozes == Some(Doze::Deep);
+            let Some(speaker) = loan.speaker.as_mut().filter(|_| has_come || may_have) else {
                 continue;
             };
             let mut said = Vec::new();

@@ -18,6 +18,22 @@ use raft::eraftpb::{Entry, Message, MessageType};
 const BEHIND_MAX: u64 = 32;
 /// The context of an append that need not be written at once.
 const SPARED: &[u8] = &[1];
+/// The same in a run of writes to one file: its pledge may stand ([`super::standing`]).
+const INVITED: &[u8] = &[2];
+
+/// How much of what its leader says a follower sleeps through.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doze {
+    /// The word of one commit.
+    Light,
+    /// Less than [`super::WAKING_BYTES`].
+    Deep,
+}
+
+/// Whether it is an append whose pledge may stand.
+pub(super) fn invites(message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgAppend && message.context == INVITED
+}
 
 #[derive(Default)]
 pub(super) struct Leisure {
@@ -26,6 +42,8 @@ pub(super) struct Leisure {
     until: u64,
     /// The most urgent of what raft has heard since its last Ready.
     heard: Urgency,
+    /// The last entries came with [`INVITED`].
+    is_invited: bool,
     /// Committed, and not handed out.
     unapplied: Vec<Entry>,
 }
@@ -40,8 +58,9 @@ enum Urgency {
 }
 
 impl Leisure {
-    pub(super) fn pledged(&mut self, now: u64, runs: Runs) {
-        self.run = if now < self.until { self.run + 1 } else { 1 };
+    /// `slept`: when the entries have come is not known.
+    pub(super) fn pledged(&mut self, now: u64, runs: Runs, slept: bool) {
+        self.run = if slept || now < self.until { self.run + 1 } else { 1 };
         self.until = now + runs.pause;
     }
 
@@ -51,7 +70,10 @@ impl Leisure {
     }
 
     pub(super) fn hear(&mut self, message: &Message) {
-        let can_wait = message.entries.is_empty() || message.context == SPARED;
+        if !message.entries.is_empty() {
+            self.is_invited = invites(message);
+        }
+        let can_wait = message.entries.is_empty() || message.context == SPARED || self.is_invited;
         self.heard = self.heard.max(match message.get_msg_type() {
             MessageType::MsgAppend if can_wait => Urgency::Nothing,
             MessageType::MsgAppend => Urgency::Disk,
@@ -61,23 +83,36 @@ impl Leisure {
 }
 
 impl Replica {
-    /// Until when this replica is at leisure, if it is.
-    pub(super) fn at_leisure(&self) -> Option<u64> {
-        let (raft, Leisure { run, until, heard, .. }) = (&self.raw.raft, &self.leisure);
-        let last = || raft.raft_log.last_index();
-        let is = *run >= self.config.runs.pledges
-            && self.now.monotonic < *until
-            && *heard < Urgency::Everything
+    /// Whether all that has come is part of a run that goes on.
+    pub(super) fn is_in_run(&self) -> bool {
+        let raft = &self.raw.raft;
+        self.leisure.run >= self.config.runs.pledges
+            && self.now.monotonic < self.leisure.until
             && raft.state == StateRole::Follower
-            && self.has_pledged(last(), ReplicaId(raft.leader_id))
-            && last() < self.applied.0 + BEHIND_MAX;
-        is.then_some(*until)
+            && self.has_pledged(raft.raft_log.last_index(), ReplicaId(raft.leader_id))
     }
 
-    /// The leader, if its next word of a commit need not be heard before [`Replica::wakes_at`].
-    pub fn dozes(&self) -> Option<ReplicaId> {
-        let log = &self.raw.raft.raft_log;
-        self.at_leisure().and(self.leadership.leader).filter(|_| log.committed < log.last_index())
+    /// Whether it is one in which a pledge may stand.
+    pub(super) fn is_invited(&self) -> bool {
+        self.leisure.is_invited && self.is_in_run()
+    }
+
+    /// Until when this replica is at leisure, if it is.
+    pub(super) fn at_leisure(&self) -> Option<u64> {
+        let is = self.is_in_run()
+            && self.leisure.heard < Urgency::Everything
+            && self.raw.raft.raft_log.last_index() < self.applied.0 + BEHIND_MAX;
+        is.then_some(self.leisure.until)
+    }
+
+    /// The leader, if some of what it says need not be heard before [`Replica::wakes_at`].
+    pub fn dozes(&self) -> Option<(ReplicaId, Doze)> {
+        let (log, leader) =
+            (&self.raw.raft.raft_log, self.at_leisure().and(self.leadership.leader)?);
+        match self.standing.until() {
+            Some(_) => self.standing.is_in_force().then_some((leader, Doze::Deep)),
+            None => (log.committed < log.last_index()).then_some((leader, Doze::Light)),
+        }
     }
 
     /// Whether raft's next Ready can wait. Not behind a disk that is busy: it may be stuck.
@@ -122,8 +157,9 @@ impl Replica {
         needed.sort_unstable();
         let besides_leader = raft.prs().iter().filter(|(id, _)| voters.contains(**id)).count() / 2;
         let Some(needed) = needed.get(..besides_leader) else { return };
+        let is_one_file = self.standing.has_run(self.config.runs.pledges, last);
         for append in messages.iter_mut().filter(|it| is_news(it) && !needed.contains(&it.to)) {
-            append.context = SPARED.into();
+            append.context = if is_one_file { INVITED } else { SPARED }.into();
         }
     }
 }

@@ -1,6 +1,6 @@
 //! What replicas say to each other.
 
-use crate::tree::{Incarnation, Level, Member, Proposal, ReplicaId, SessionId, Stamp, Zxid};
+use crate::tree::{Incarnation, Ino, Level, Member, Proposal, ReplicaId, SessionId, Stamp, Zxid};
 use bincode::{Decode, Encode};
 
 /// One message between replicas; bincode in a checked frame (`peers/frame.rs`). Variants keep
@@ -98,13 +98,33 @@ pub enum PeerMessage {
         term: u64,
         zxid: Zxid,
     },
+    /// A pledge that covers the further writes to `file` too, until it is discharged. Only to a
+    /// leader that has invited it.
+    Stand {
+        term: u64,
+        zxid: Zxid,
+        file: Ino,
+    },
+    /// The sender asks to be discharged of this standing pledge.
+    Recall {
+        term: u64,
+        zxid: Zxid,
+    },
+    /// The leader counts on this standing pledge for nothing after `end`. `filler` means nothing:
+    /// it wakes a receiver that waits for many bytes.
+    Discharge {
+        term: u64,
+        zxid: Zxid,
+        end: Zxid,
+        filler: Vec<u8>,
+    },
 }
 
 impl PeerMessage {
     /// About how many bytes it takes, in memory and in a frame.
     pub fn weight(&self) -> usize {
         64 + match self {
-            PeerMessage::Raft(bytes) => bytes.len(),
+            PeerMessage::Raft(bytes) | PeerMessage::Discharge { filler: bytes, .. } => bytes.len(),
             PeerMessage::Forward(proposals) => proposals.iter().map(Proposal::weight).sum(),
             _ => 0,
         }

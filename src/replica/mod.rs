@@ -47,6 +47,7 @@ mod reads;
 mod ready;
 pub mod relay;
 mod sessions;
+mod standing;
 mod start;
 mod status;
 mod step;
@@ -64,8 +65,10 @@ pub use effects::{Effects, Fatal, MembersAnswer, Persist, SessionEvent};
 pub use input::{
     Input, LogBounds, LogReader, Moment, Recovered, ReplicaConfig, Runs, SnapshotMark,
 };
+pub use leisure::Doze;
 pub use message::PeerMessage;
 pub use pledges::Onlookers;
+pub use standing::WAKING_BYTES;
 pub use status::ReplicaStatus;
 
 use crate::error::Error;
@@ -93,6 +96,7 @@ pub struct Replica {
     visibility: visibility::Visibility,
     pledges: pledges::Pledges,
     leisure: leisure::Leisure,
+    standing: standing::Standing,
     membership: membership::Membership,
     levels: levels::Levels,
     /// Whether this replica may have forgotten what it promised.
@@ -137,6 +141,7 @@ impl Replica {
             visibility: visibility::Visibility::new(&config),
             pledges: Default::default(),
             leisure: Default::default(),
+            standing: Default::default(),
             membership: membership::Membership::of(config.id, config.incarnation),
             levels: levels::Levels::default(),
             doubt: doubt::Doubt::new(config.doubtful),

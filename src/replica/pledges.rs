@@ -28,8 +28,12 @@ const WRITES_MAX: usize = 64 << 10;
 pub trait Onlookers {
     /// Whether nobody is shown anything older than `zxid` from now on, for `visibility_timeout` at
     /// least, and no kernel here holds anything of these files. The entries up to `zxid` that are
-    /// not applied yet write to them, and do nothing else.
+    /// not applied yet write to them, and do nothing else. With the largest number there is
+    /// nobody is shown anything, until that is [reduced](Onlookers::reduce).
     fn pledge(&self, zxid: Zxid, files: &[Ino]) -> bool;
+
+    /// Nothing is owed beyond `zxid`, whatever was pledged.
+    fn reduce(&self, _zxid: Zxid) {}
 }
 
 /// Nobody who could pledge anything.
@@ -55,11 +59,12 @@ pub(super) fn acknowledges(message: &Message) -> bool {
 }
 
 impl Replica {
-    /// Asks the mounts here about the entries that have come. Whether they pledge more by that.
-    pub(super) fn pledge(&mut self, onlookers: &dyn Onlookers) -> bool {
+    /// Asks the mounts here about the entries that have come. If they pledge more by that, the file
+    /// that is written last.
+    pub(super) fn pledge(&mut self, onlookers: &dyn Onlookers) -> Option<Ino> {
         let raft = &self.raw.raft;
         if raft.state != StateRole::Follower || raft.leader_id == raft::INVALID_ID {
-            return false;
+            return None;
         }
         if self.pledges.given.0 != raft.term {
             self.pledges.given = (raft.term, 0);
@@ -68,23 +73,30 @@ impl Replica {
         let come = raft.raft_log.unstable_entries();
         let new = &come[come.partition_point(|entry| entry.index <= covered)..];
         let (next, last) = ((raft.term, covered + 1), covered + new.len() as u64);
-        let pledges = new.first().is_some_and(|first| (first.term, first.index) == next)
-            && self.visibility.shown() >= self.applied.0
-            && (self.files_written(new, ReplicaId(raft.leader_id))).is_some_and(|files| {
-                !self.visibility.is_observed(&files) && onlookers.pledge(last, &files)
-            });
-        if pledges {
-            self.pledges.given.1 = last;
-            self.pledges.owed = (last, self.now.monotonic + self.config.visibility_timeout);
-            self.leisure.pledged(self.now.monotonic, self.config.runs);
+        let follows = new.first().is_some_and(|first| (first.term, first.index) == next);
+        if !follows || self.visibility.shown() < self.applied.0 {
+            return None;
         }
-        pledges
+        let files = self.files_written(new, ReplicaId(raft.leader_id))?;
+        if self.visibility.is_observed(&files) || !onlookers.pledge(last, &files) {
+            return None;
+        }
+        self.pledges.given.1 = last;
+        self.pledges.owed = (last, self.now.monotonic + self.config.visibility_timeout);
+        self.leisure.pledged(self.now.monotonic, self.config.runs, self.standing.is_in_force());
+        files.last().copied()
     }
 
     /// The pledge goes ahead of its acknowledgement.
     pub(super) fn send_pledge(&mut self) {
         let (term, zxid) = self.pledges.given;
-        self.send(ReplicaId(self.raw.raft.leader_id), PeerMessage::Pledge { term, zxid });
+        self.tell_leader(PeerMessage::Pledge { term, zxid });
+    }
+
+    pub(super) fn tell_leader(&mut self, message: PeerMessage) {
+        if let Some(leader) = self.leadership.leader.filter(|it| *it != self.config.id) {
+            self.send(leader, message);
+        }
     }
 
     /// The pledge goes with its acknowledgement, which makes those of earlier entries needless.
@@ -132,22 +144,29 @@ impl Replica {
         }
     }
 
-    pub(super) fn hear_pledge(&mut self, from: ReplicaId, term: u64, zxid: Zxid) {
-        if term != self.raw.raft.term || self.raw.raft.state != StateRole::Leader {
-            return;
+    /// Until when it is counted on, if it is.
+    pub(super) fn hear_pledge(&mut self, from: ReplicaId, term: u64, zxid: Zxid) -> Option<u64> {
+        if !self.leads_in(term) {
+            return None;
         }
         let at = self.pledges.asked.partition_point(|(_, last, _)| *last < zxid);
         // Of a batch that was proposed too long ago nothing is left.
-        let batch = self.pledges.asked.get(at).filter(|(first, ..)| *first <= zxid);
-        let Some((.., asked)) = batch else { return };
+        let (.., asked) = self.pledges.asked.get(at).filter(|(first, ..)| *first <= zxid)?;
         let until = asked + self.config.visibility_timeout / 2;
         self.visibility.pledged_there(from, zxid, until);
+        self.rely_on(from);
+        Some(until)
+    }
+
+    pub(super) fn leads_in(&self, term: u64) -> bool {
+        term == self.raw.raft.term && self.raw.raft.state == StateRole::Leader
     }
 
     /// Another leader, or another term.
     pub(super) fn forget_pledges(&mut self) {
         self.visibility.forget_pledges();
         self.pledges.asked.clear();
+        self.standing.forget_followers();
     }
 
     /// The files that entries write to, if they do nothing else, and for nobody but clients of the
@@ -156,19 +175,20 @@ impl Replica {
         if entries.iter().map(|entry| entry.data.len()).sum::<usize>() > WRITES_MAX {
             return None;
         }
-        let file = |entry: &Entry| {
-            let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
-            let decoded = entry::decode(&entry.data, self.config.program.level);
-            let (_, proposal) = decoded.ok().filter(|_| is_normal)?;
-            match proposal.command {
-                Command::Write(write)
-                    if self.sessions.replica(proposal.session) == Some(leader) =>
-                {
-                    Some(write.ino)
-                }
-                _ => None,
+        entries.iter().map(|entry| self.file_written(entry, leader)).collect()
+    }
+
+    /// The same of one entry.
+    pub(super) fn file_written(&self, entry: &Entry, leader: ReplicaId) -> Option<Ino> {
+        if entry.get_entry_type() != EntryType::EntryNormal || entry.data.len() > WRITES_MAX {
+            return None;
+        }
+        let (_, proposal) = entry::decode(&entry.data, self.config.program.level).ok()?;
+        match proposal.command {
+            Command::Write(write) if self.sessions.replica(proposal.session) == Some(leader) => {
+                Some(write.ino)
             }
-        };
-        entries.iter().map(file).collect()
+            _ => None,
+        }
     }
 }

@@ -37,9 +37,10 @@ impl Replica {
         self.hand_over();
         self.begin_reads();
         self.serve();
-        let pledges = self.pledge(onlookers);
+        let pledged = self.pledge(onlookers);
+        let is_untold = pledged.is_some_and(|file| !self.stand(file, onlookers));
         if self.puts_ready_off() {
-            if pledges {
+            if is_untold {
                 self.send_pledge();
             }
         } else if self.outbox.fatal.is_none() && self.fetch_committed() && self.has_demand() {
@@ -47,6 +48,7 @@ impl Replica {
             self.take(ready);
             self.observe_leader();
         }
+        self.review_standing(onlookers);
         self.outbox.wants_snapshot = self.raw.store().take_snapshot_wish();
         self.stopped = self.outbox.fatal.is_some();
         let effects = std::mem::take(&mut self.outbox);
@@ -136,9 +138,12 @@ impl Replica {
         self.persistence.flush_commit = false;
         self.outbox.committed = self.due(ready.take_committed_entries(), mark.is_some());
         let entries = ready.take_entries();
-        match leads {
-            true => self.spare(&mut messages),
-            false => self.enclose_pledge(&mut messages),
+        if leads {
+            self.follow_run(&entries);
+            self.spare(&mut messages);
+            messages = self.let_sleep(messages);
+        } else {
+            self.enclose_pledge(&mut messages);
         }
         self.raw.advance_append_async(ready);
         self.give_to_disk(leads, demand, mark, entries, messages);

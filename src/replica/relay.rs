@@ -31,6 +31,13 @@ struct Look {
     until: u64,
 }
 
+impl Relay {
+    /// Nothing is owed beyond `zxid`.
+    pub(super) fn reduce_looks(&mut self, zxid: Zxid) {
+        self.looks.iter_mut().for_each(|look| look.pledged = look.pledged.min(zxid));
+    }
+}
+
 /// What an observer has to hear besides the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
@@ -202,7 +209,8 @@ impl Replica {
         marks: &[Mark],
     ) {
         let is_noted = self.visibility.interested(client, as_of, marks);
-        let (pledged, until) = self.pledges.owed;
+        let standing = self.standing.until().map(|until| (Zxid::MAX, until));
+        let (pledged, until) = standing.unwrap_or(self.pledges.owed);
         if as_of.is_none() && pledged > self.applied.0 {
             self.leisure.end();
             return self.relay.looks.push(Look { client, id, pledged, until });

@@ -87,7 +87,12 @@ impl Replica {
             PeerMessage::KeepAliveAck { sessions, sent } => self.kept_alive(&sessions, sent),
             PeerMessage::Clock { wall } => self.proposing.clocks.heard(from, wall, now),
             PeerMessage::Visible { zxid } => self.visibility.shown_there(from, zxid),
-            PeerMessage::Pledge { term, zxid } => self.hear_pledge(from, term, zxid),
+            PeerMessage::Pledge { term, zxid } => drop(self.hear_pledge(from, term, zxid)),
+            PeerMessage::Stand { term, zxid, file } => self.hear_stand(from, term, zxid, file),
+            PeerMessage::Recall { term, zxid } => self.hear_recall(from, term, zxid),
+            PeerMessage::Discharge { term, zxid, end, .. } => {
+                self.hear_discharge((term, zxid), end)
+            }
             PeerMessage::Digest { zxid, digest } => self.hear_digest(from, zxid, digest),
             PeerMessage::Join { id, name, address, incarnation, level } => {
                 self.requested(from, id, Wish::Join { name, address, incarnation, level })

@@ -90,6 +90,12 @@ pub fn message(message: &PeerMessage) -> String {
             format!("Log term {term} to {index}/{log_term}")
         }
         PeerMessage::Pledge { term, zxid } => format!("Pledge term {term} up to {zxid}"),
+        PeerMessage::Stand { term, zxid, file } => format!("Stand term {term} {zxid} for {file}"),
+        PeerMessage::Recall { term, zxid } => format!("Recall term {term} {zxid}"),
+        PeerMessage::Discharge { term, zxid, end, filler } => {
+            let wakes = if filler.is_empty() { "" } else { ", which wakes" };
+            format!("Discharge term {term} {zxid} at {end}{wakes}")
+        }
         PeerMessage::LeaderLost { term, log_term, index } => {
             format!("LeaderLost term {term} log {index}/{log_term}")
         }

@@ -14,6 +14,8 @@ pub struct Pledged {
     requests: AtomicU64,
     /// There is something to wait for.
     waits: AtomicBool,
+    /// Where the tree stands.
+    zxid: AtomicU64,
     state: Mutex<State>,
     applied: Condvar,
 }
@@ -24,6 +26,8 @@ struct State {
     pledged: Option<(Zxid, Instant)>,
     /// Requests there were when it was last looked at, and since when.
     idle: Option<(u64, Instant)>,
+    /// Requests that wait.
+    waiting: usize,
 }
 
 impl Pledged {
@@ -35,11 +39,15 @@ impl Pledged {
             return;
         }
         let mut state = self.state.lock();
+        state.waiting += 1;
         while let Some((_, until)) = state.pledged {
-            if self.applied.wait_until(&mut state, until).timed_out() {
+            if Instant::now() < until {
+                self.applied.wait_until(&mut state, until);
+            } else {
                 self.end(&mut state);
             }
         }
+        (state.waiting, state.idle) = (state.waiting - 1, None);
     }
 
     /// Whether nobody has asked for anything lately.
@@ -47,7 +55,9 @@ impl Pledged {
         let (now, requests) = (Instant::now(), self.requests.load(Ordering::SeqCst));
         let mut state = self.state.lock();
         match state.idle {
-            Some((before, since)) if before == requests => now - since >= IDLE,
+            Some((before, since)) if before == requests && state.waiting == 0 => {
+                now - since >= IDLE
+            }
             _ => {
                 state.idle = Some((requests, now));
                 false
@@ -55,10 +65,19 @@ impl Pledged {
         }
     }
 
+    /// What was pledged before holds too.
     pub fn pledge(&self, zxid: Zxid, until: Instant) {
         let mut state = self.state.lock();
-        state.pledged = Some((zxid, until));
+        state.pledged = Some((state.pledged.map_or(zxid, |(before, _)| before.max(zxid)), until));
         self.waits.store(true, Ordering::SeqCst);
+    }
+
+    /// Nothing is owed beyond `zxid`. On the thread that tells what is [applied](Self::applied).
+    pub fn reduce(&self, zxid: Zxid) {
+        if let Some((pledged, _)) = &mut self.state.lock().pledged {
+            *pledged = zxid.min(*pledged);
+        }
+        self.applied(self.zxid.load(Ordering::Relaxed));
     }
 
     /// Whether the tree may be older than what was pledged: what the kernel is told now it must not
@@ -69,6 +88,7 @@ impl Pledged {
 
     /// The tree stands at `zxid`.
     pub fn applied(&self, zxid: Zxid) {
+        self.zxid.store(zxid, Ordering::Relaxed);
         if !self.waits.load(Ordering::SeqCst) {
             return;
         }
@@ -107,6 +127,19 @@ mod tests {
         assert!(!request.is_finished());
         pledged.applied(7);
         request.join().unwrap();
+        assert!(!pledged.is_ahead());
+    }
+
+    #[test]
+    fn a_standing_pledge_ends_where_it_is_reduced_to() {
+        let (pledged, until) = (Pledged::default(), Instant::now() + LONG);
+        pledged.pledge(Zxid::MAX, until);
+        pledged.pledge(7, until);
+        pledged.applied(8);
+        assert!(pledged.is_ahead());
+        pledged.reduce(9);
+        assert!(pledged.is_ahead());
+        pledged.reduce(8);
         assert!(!pledged.is_ahead());
     }
 

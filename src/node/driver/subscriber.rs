@@ -33,6 +33,11 @@ impl Onlookers for Mounts<'_> {
         let pledges = |audience: &Arc<dyn Audience>| audience.pledges(zxid, files, until);
         self.0.values().all(|listener| listener.audience.as_ref().is_some_and(pledges))
     }
+
+    fn reduce(&self, zxid: Zxid) {
+        let audiences = self.0.values().filter_map(|listener| listener.audience.as_ref());
+        audiences.for_each(|audience| audience.reduce_pledge(zxid));
+    }
 }
 
 impl Driver {
