@@ -24,3 +24,16 @@ for me, host in enumerate(['.', sys.argv[1]]):
         os._exit(0)
 print(sorted(os.wait()[1] >> 8 for _ in pipes) == [0, errno.EDEADLK])
 END
+
+# What is held without being open, when another host has removed it and the tree has let go of it.
+python3 - "$B" <<'END'
+import errno, os, sys, time
+os.mkdir('went'); os.mknod('path')
+path, inode = os.open('path', os.O_PATH), os.stat('went').st_ino
+there = os.path.abspath(sys.argv[1]); os.chdir('went')
+os.rmdir(there + '/went'); os.unlink(there + '/path'); time.sleep(2)
+print(os.stat('.').st_ino == inode, os.stat('.').st_nlink, os.listdir('.'), os.fstat(path).st_nlink)
+for attempt in os.mkdir, os.mknod, os.stat:
+    try: attempt('new')
+    except OSError as error: print(errno.errorcode[error.errno])
+END

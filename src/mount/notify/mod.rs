@@ -173,9 +173,8 @@ impl Mount {
         match change {
             Change::Orphaned { ino } => {
                 self.ticket_gone(*ino);
-                if self.cluster.tree().attributes(*ino).is_some_and(|it| it.kind == Kind::Fifo) {
-                    self.memory.removed.add(*ino);
-                }
+                let attributes = self.cluster.tree().attributes(*ino);
+                attributes.into_iter().for_each(|it| self.memory.orphaned(it));
                 if !self.handles.keeps(*ino) {
                     self.let_go(*ino);
                 }

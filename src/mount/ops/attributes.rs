@@ -62,6 +62,7 @@ impl Mount {
         self.handles.asked(ino, caller.pid);
         let _in_order = self.reply_in_order();
         let attributes = self.cluster.tree().attributes(ino);
+        let attributes = attributes.or_else(|| self.memory.removed.last_attributes(ino));
         // ESTALE rather than ENOENT: the kernel then looks the path up anew.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
         let mut attr = self.view.attr(&attributes);

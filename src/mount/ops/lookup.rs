@@ -66,8 +66,11 @@ impl Mount {
                 reply.entry_with_ttls(&TTL_NONE, &ttl, &attr::absent(), GENERATION);
             }
             // The directory is gone. There may be another one of its name, which is found when the
-            // path is looked up again.
-            Err(Refusal::Stale) if self.memory.retries.may_send_back(caller.pid, name) => {
+            // path is looked up again; unless the kernel was told, and so came by no path.
+            Err(Refusal::Stale)
+                if self.memory.removed.last_attributes(parent).is_none()
+                    && self.memory.retries.may_send_back(caller.pid, name) =>
+            {
                 reply.error(Errno::ESTALE);
             }
             Err(Refusal::Stale) => reply.error(Errno::ENOENT),
@@ -154,7 +157,7 @@ impl Mount {
             return self.snapshots.found.forget(ino, lookups);
         }
         self.memory.inodes.forget(ino, lookups);
-        if !self.memory.inodes.is_known(ino) && self.memory.removed.take(ino) {
+        if !self.memory.inodes.is_known(ino) && self.memory.removed.forget(ino) {
             self.let_go(ino);
         }
     }
