@@ -219,6 +219,19 @@ fn p1_nobody_is_carried_out_of_a_subtree() {
 }
 
 #[test]
+fn in_a_subtree_all_that_goes_with_a_directory_is_heard() {
+    if !can_mount() {
+        return;
+    }
+    let hosts = hosts(1);
+    hosts.sh("mkdir -p $a/app/d/e; touch $a/app/d/e/f; $mount $source $m -o subtree=/app");
+    let paths = ["", "d", "d/e"].map(|it| hosts.places[0].join(it));
+    let mut watcher = watcher::Watcher::new(&paths.each_ref().map(|it| it.as_path()));
+    hosts.sh("rm -r $a/app/d");
+    watcher.hears(&["DELETE f", "DELETE,ISDIR e", "DELETE,ISDIR d"]);
+}
+
+#[test]
 fn with_noinotify_only_what_is_done_here_is_heard() {
     if !can_mount() {
         return;
@@ -328,6 +341,8 @@ fn doctor_and_status_judge_the_mount_that_a_path_leads_to() {
         let before = format!("mkdir $a/{role}.d; {KEEPFS} role $a/{role}.d {role}");
         says(&before, &format!("doctor $a/{role}.d; rmdir $a/{role}.d"), "nothing is tried");
     }
+    let fence = "mkdir $a/fenced; touch $a/key; setfattr -n user.keepfs.fence -v /key $a/fenced";
+    says(fence, "doctor $a/fenced", "nothing is tried");
     says("", "doctor $a/backup/node; rmdir $a/one", "it belongs to the backups");
     hosts.cluster.replicas[0].signal(libc::SIGSTOP);
     let said = hosts.fails(&format!("{KEEPFS} status $a/never/seen"));

@@ -54,6 +54,10 @@ pub trait Audience: Send + Sync {
         false
     }
 
+    /// A snapshot takes the place of the tree `before`; the batch that says so follows. Must not
+    /// wait either.
+    fn jumps(&self, _before: &Tree, _after: &Tree) {}
+
     /// The tree stands at `zxid` now.
     fn applied(&self, _zxid: Zxid) {}
 

@@ -2,7 +2,7 @@
 
 use super::faults::helper;
 use super::shared;
-use super::support::cluster::{Cluster, PATIENT};
+use super::support::cluster::{Cluster, PATIENT, quoted};
 use super::support::{can_mount, eventually, send};
 use super::watcher::{WITHIN, Watcher};
 use std::collections::BTreeSet;
@@ -92,7 +92,7 @@ fn w4_a_burst_drowns_nothing() {
     watcher.hears(&["CLOSE_WRITE quiet", "CREATE,ISDIR second", "CLOSE_WRITE loud"]);
 }
 
-/// **W4** What was made and written is told also by a host that takes the tree as a whole.
+/// **W4** What has changed is told also by a host that takes the tree as a whole.
 #[test]
 fn w4_what_a_snapshot_jumps_over_is_heard() {
     if !can_mount() {
@@ -104,7 +104,10 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     let [there, here] = [leader, away].map(|index| cluster.path(index, "w"));
     fs::create_dir(&there).unwrap();
     fs::write(there.join("old"), "1").unwrap();
-    eventually("it is there", WITHIN, || here.join("old").exists());
+    let run = |script: &str| cluster.sh(&format!("cd {}; {script}", quoted(&there)));
+    run("mkdir doomed one two; touch doomed/f doomed/saved log log.1 mode last");
+    eventually("it is there", WITHIN, || here.join("last").exists());
+    let mut doomed = Watcher::new(&[&here.join("doomed")]);
     let (mut directory, mut file) = (Watcher::new(&[&here]), Watcher::new(&[&here.join("old")]));
     let ballast = File::create(cluster.path(leader, "ballast")).unwrap();
     let fill = |mebibytes| {
@@ -113,11 +116,19 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
 
     cluster.replicas[away].signal(libc::SIGSTOP);
     // More than is on its way to who stands still, and then so much that the log is cut.
-    fill(40);
+    (0..600).for_each(|_| ballast.write_all_at(b"x", 0).unwrap());
     fs::write(there.join("old"), "2").unwrap();
     fs::write(there.join("new"), "3").unwrap();
-    fill(40);
+    run("mv doomed/saved .; rm -r doomed last; mv log.1 log.2; mv log log.1; chmod 600 mode
+         mv one three; mv two one; mv three two");
+    let number = |of: usize, name: &str| cluster.replicas[of].status().unwrap()[name].as_u64();
+    let changed = number(leader, "applied");
+    fill(70);
+    eventually("the log is cut", WITHIN, || number(leader, "log_first") > changed);
     cluster.replicas[away].signal(libc::SIGCONT);
-    directory.hears(&["CLOSE_WRITE old", "CREATE new", "CLOSE_WRITE new"]);
+    directory.hears(&["DELETE last", "MOVED_TO saved", "MOVED_TO log.2", "MOVED_TO log.1"]);
+    directory.hears(&["MOVED_TO,ISDIR one", "MOVED_TO,ISDIR two", "DELETE,ISDIR doomed"]);
+    directory.hears(&["CREATE new", "CLOSE_WRITE old", "CLOSE_WRITE new", "ATTRIB mode"]);
+    doomed.hears(&["DELETE f", "MOVED_FROM saved", "DELETE_SELF"]);
     file.hears(&["MODIFY"]);
 }

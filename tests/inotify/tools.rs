@@ -53,3 +53,51 @@ fn watching_programs_follow_a_file_that_another_host_writes_and_replaces() {
         eventually(&format!("{tool} hears of a rename"), soon, || has("replaced"));
     }
 }
+
+/// A server, its settings with `$1` for an answer, and the signal that has it read them again.
+const SERVERS: [(&str, &str, &str); 2] = [
+    (
+        "nginx -p $PWD -c f -e stderr",
+        "daemon off; pid $out.pid; user root; events {} \
+         http { access_log off; server { listen unix:$out; return 200 $1; } }",
+        "HUP",
+    ),
+    (
+        "haproxy -W -f f",
+        "frontend f\n mode http\n timeout client 9s\n bind unix@$out\n \
+         http-request return content-type text/plain string $1",
+        "USR2",
+    ),
+];
+
+/// W1, W2.
+#[test]
+fn servers_are_reloaded_when_another_host_changes_their_settings() {
+    if !can_mount() || !has_programs(&["nginx", "haproxy", "inotifywait", "curl"]) {
+        return;
+    }
+    let (cluster, soon) = (Cluster::start(2), Duration::from_secs(30));
+    for (number, (server, settings, signal)) in SERVERS.into_iter().enumerate() {
+        let out = format!("out={}", cluster.dir.path().join(format!("socket{number}")).display());
+        let set = |how: &str| {
+            cluster.sh(&format!("{out}; cd $a/{number}; say() {{ echo \"{settings}\"; }}; {how}"))
+        };
+        let ask = format!("{out}; curl -s -m 5 --unix-socket $out http://x/");
+        let answers = |word: &str| cluster.try_sh(&ask, soon).out == word;
+        cluster.sh(&format!("mkdir $a/{number}"));
+        set("say first > f");
+        let _runs = cluster.background(&format!(
+            "cd $b/{number}; PATH=$PATH:/usr/sbin; {server} & server=$!
+             inotifywait -qm -e close_write,moved_to --include '/f$' . |
+                 while read -r _; do kill -{signal} $server; done"
+        ));
+        eventually(&format!("{server} runs"), soon, || answers("first"));
+        for (word, how) in [("written", "> f"), ("renamed", "> new; mv new f")] {
+            // A server that is still at its last reload misses a signal.
+            eventually(&format!("{server} has what was {word}"), soon, || {
+                set(&format!("say {word} {how}; sleep 0.3"));
+                answers(word)
+            });
+        }
+    }
+}

@@ -24,10 +24,10 @@ use crate::mount::kernel::{Kernel, Known, Pages};
 use crate::mount::proc::covers::Covers;
 use crate::mount::waiting::waiters::{End, Wait};
 use crate::mount::{Mount, replay};
-use crate::tree::{Applied, Batch, Change, Ino, Kind, SessionId, Zxid};
+use crate::tree::{Applied, Batch, Change, Ino, Kind, SessionId, Tree, Zxid};
 use doubts::Doubts;
 use names::NameForgetter;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use plan::{Knowledge, Plan};
 use pledged::Pledged;
 use std::io::{self, ErrorKind};
@@ -46,6 +46,8 @@ pub struct Showing {
     /// exclusively before it invalidates, so no reply older than a change leaves after the
     /// invalidation of that change.
     pub replying: RwLock<()>,
+    /// The snapshots that the notifier has not heard of yet, as one.
+    jump: Mutex<Option<replay::Jump>>,
 }
 
 /// An inode the kernel was told of this recently may be on its way into its table: the reply wakes
@@ -118,6 +120,13 @@ impl Audience for Shown {
 
     fn opens_files(&self) -> bool {
         true
+    }
+
+    fn jumps(&self, before: &Tree, after: &Tree) {
+        let Some(mount) = self.0.upgrade().filter(|mount| mount.replay.is_open()) else { return };
+        let mut jump = mount.showing.jump.lock();
+        let before = jump.take().map_or_else(|| before.clone(), |earlier| earlier.before);
+        *jump = Some(replay::Jump { before, after: after.clone() });
     }
 
     fn applied(&self, zxid: Zxid) {
@@ -229,10 +238,13 @@ impl Notifier {
 
     fn carry(&mut self, batch: &Batch) {
         drop(self.mount.showing.replying.write());
+        // Let go of last: a tree of a million inodes takes its time.
+        let is_over = |jump: &mut replay::Jump| jump.after.zxid() <= batch.last;
+        let jump = self.mount.showing.jump.lock().take_if(is_over);
         if batch.reset {
             self.forget_everything();
             let skipped = self.mount.showing.visible.reached() + 1..=batch.last;
-            self.mount.replay.hear(replay::missed(&self.mount, skipped));
+            self.mount.replay.hear(replay::missed(&self.mount, skipped, jump.as_ref()));
         } else {
             let plan = plan(&self.mount, self.session, &batch.applied);
             self.forget(plan);

@@ -1,77 +1,48 @@
-//! What can be told of entries that a snapshot jumped over. The tree says of each inode when it was
-//! made and last written; what was removed or renamed has left no trace but in its directory.
+//! What can be told of entries that were jumped over. The tree says of each inode when it was made
+//! and last written. What else has happened is known if the tree from before is: see [`Jump`].
 
-use super::event::{Event, Place, places};
+use super::event::{Event, places};
+use super::jump::{Jump, names};
 use super::pending::Heard;
 use crate::mount::Mount;
 use crate::tree::{Attributes, Ino, Kind, Zxid};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-/// The tree is held for so many names of a directory at a time.
-const NAMES_AT_ONCE: usize = 4096;
-
 /// What became of all that the kernel holds, and of the names in it, in these entries.
-pub fn missed(mount: &Mount, entries: RangeInclusive<Zxid>) -> Vec<Heard> {
+pub fn missed(mount: &Mount, entries: RangeInclusive<Zxid>, jump: Option<&Jump>) -> Vec<Heard> {
     if !mount.replay.is_open() {
         return Vec::new();
     }
-    let mut missed = Missed { mount, entries, events: Vec::new() };
-    let root = mount.view.root;
-    let held = mount.memory.inodes.all().into_iter().filter(|ino| *ino != root);
-    held.chain([root]).for_each(|ino| missed.add_held(ino));
-    missed.events.sort_by_key(|(zxid, _)| *zxid);
-    missed.events.into_iter().map(|(_, event)| Heard::Foreign(event)).collect()
-}
+    let tree = &jump.map_or_else(|| mount.cluster.tree().clone(), |jump| jump.after.clone());
+    let held = mount.memory.inodes.all().into_iter().chain([mount.view.root]);
+    let held: BTreeSet<Ino> = held.collect();
+    let named = held.iter().flat_map(|ino| names(*ino, tree)).map(|(_, ino)| ino);
+    let shown: BTreeSet<Ino> = named.chain(held.iter().copied()).collect();
+    let shown = shown.into_iter().filter(|ino| mount.view.has(*ino, tree));
 
-struct Missed<'a> {
-    mount: &'a Mount,
-    entries: RangeInclusive<Zxid>,
-    events: Vec<(Zxid, Event)>,
-}
-
-impl Missed<'_> {
-    fn add_held(&mut self, ino: Ino) {
-        let mount = self.mount;
-        let tree = mount.cluster.tree();
-        let Some(held) = tree.attributes(ino).filter(|_| mount.view.has(ino, &tree)) else {
-            return;
+    let mut later = Vec::new();
+    for now in shown.filter_map(|ino| tree.attributes(ino)) {
+        let Attributes { ino, kind, czxid, mzxid, pzxid, .. } = now;
+        let is_new = entries.contains(&czxid);
+        let is_written = kind == Kind::File && entries.contains(&mzxid);
+        let is_touched = match jump {
+            Some(jump) => jump.has_touched(&now),
+            None => kind == Kind::Directory && entries.contains(&pzxid),
         };
-        for at in places(ino, &tree) {
-            if held.kind == Kind::Directory && self.entries.contains(&held.pzxid) {
-                self.events.push((held.pzxid, Event::Touched { at, ino, kind: held.kind }));
-            } else if !mount.memory.inodes.is_known(at.0) {
-                self.add_name(at, &held);
+        for at in places(ino, tree) {
+            if is_new && jump.is_none() {
+                later.push((czxid, Event::Made { at: at.clone(), ino, kind }));
+            }
+            if is_written && (!is_new || now.size > 0) {
+                later.push((mzxid, Event::Written { at: at.clone(), ino, kind }));
+            }
+            if is_touched {
+                later.push((Zxid::MAX, Event::Touched { at, ino, kind }));
             }
         }
-        drop(tree);
-        let mut next = (held.kind == Kind::Directory).then_some(0);
-        while let Some(cookie) = next {
-            next = self.add_names(ino, cookie);
-        }
     }
-
-    /// Some of a directory's names after `cookie`; where to go on, if there may be more.
-    fn add_names(&mut self, directory: Ino, mut cookie: u64) -> Option<u64> {
-        let tree = self.mount.cluster.tree();
-        let mut left = NAMES_AT_ONCE;
-        let listed = tree.list(directory, cookie, &mut |entry| {
-            if let Some(named) = tree.attributes(entry.ino) {
-                self.add_name((directory, entry.name.into()), &named);
-            }
-            (cookie, left) = (entry.cookie, left - 1);
-            left > 0
-        });
-        (listed.is_ok() && left == 0).then_some(cookie)
-    }
-
-    fn add_name(&mut self, at: Place, named: &Attributes) {
-        let Attributes { ino, kind, czxid, mzxid, .. } = *named;
-        let is_new = self.entries.contains(&czxid);
-        if is_new {
-            self.events.push((czxid, Event::Made { at: at.clone(), ino, kind }));
-        }
-        if kind == Kind::File && self.entries.contains(&mzxid) && (!is_new || named.size > 0) {
-            self.events.push((mzxid, Event::Written { at, ino, kind }));
-        }
-    }
+    later.sort_by_key(|(zxid, _)| *zxid);
+    let first = jump.map(|jump| jump.names(&held, &mount.view)).unwrap_or_default();
+    first.into_iter().chain(later.into_iter().map(|(_, event)| event)).map(Heard::Foreign).collect()
 }

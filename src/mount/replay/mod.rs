@@ -23,6 +23,7 @@ pub mod actions;
 mod answers;
 mod event;
 mod helper;
+mod jump;
 mod missed;
 mod moved;
 mod pending;
@@ -35,6 +36,7 @@ mod telling;
 mod watchers;
 
 pub use event::{Event, Place, events};
+pub use jump::Jump;
 pub use missed::missed;
 pub use pending::Heard;
 pub use stage::Replay;

@@ -23,6 +23,7 @@ impl Driver {
         let old = std::mem::replace(&mut *tree, new);
         self.replica.restored(&tree);
         self.announce_session();
+        self.audiences().for_each(|audience| audience.jumps(&old, &tree));
         drop(tree);
         // A million inodes are not let go of in a moment.
         let thread = std::thread::Builder::new().name("keepfs-old-tree".into());

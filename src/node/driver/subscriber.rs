@@ -60,6 +60,10 @@ impl Driver {
         let _ = reader.send(new);
     }
 
+    pub(super) fn audiences(&self) -> impl Iterator<Item = &Arc<dyn Audience>> {
+        self.listeners.values().filter_map(|listener| listener.audience.as_ref())
+    }
+
     /// Tells a client's mount what became of its session.
     pub(super) fn notify(&self, client: ClientId, event: Event) {
         if let Some(listener) = self.listeners.get(&client) {

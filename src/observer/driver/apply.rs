@@ -126,6 +126,8 @@ impl Driver {
         }
         let old = std::mem::replace(&mut *tree, new);
         self.look_up(&tree);
+        let audiences = self.listener.iter().filter_map(|mount| mount.audience.as_ref());
+        audiences.for_each(|audience| audience.jumps(&old, &tree));
         drop(tree);
         drop(old);
         self.publish(Batch { last, applied: Vec::new(), reset: true });
