@@ -87,6 +87,18 @@ fn idioms_hold_in_a_local_directory() {
 }
 
 #[test]
+fn an_interrupted_doctor_cleans_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut doctor = Command::new(KEEPFS).arg("doctor").arg(dir.path()).spawn().unwrap();
+    while fs::read_dir(dir.path()).unwrap().count() == 0 {
+        assert_eq!(doctor.try_wait().unwrap(), None, "it was through before it was seen");
+    }
+    send(doctor.id(), libc::SIGTERM);
+    doctor.wait().unwrap();
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn an_interrupted_one_cleans_up() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(KEEPFS);

@@ -24,6 +24,9 @@ const EVENT: Duration = Duration::from_secs(10);
 const QUEUES: Duration = Duration::from_millis(25);
 const ROUNDS: usize = 20;
 
+/// The process is about to end by a signal: what was found since is of no account.
+static IS_STOPPED: AtomicBool = AtomicBool::new(false);
+
 /// One directory, as each of two programs reaches it.
 type Sides = [PathBuf; 2];
 /// True: it holds between them.
@@ -92,6 +95,7 @@ pub fn examine(dir: &Path, other: Option<&Path>, kind: &Kind) -> Vec<Finding> {
     }
     let name = format!(".keepfs-doctor-{}", std::process::id());
     let scratch = [dir, other.unwrap_or(dir)].map(|dir| dir.join(&name));
+    remove_when_stopped(scratch[0].clone());
     if let Err(error) = fs::create_dir(&scratch[0]) {
         let is_meant = statvfs(dir).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
         let state = if is_meant { State::Warning } else { State::Wrong };
@@ -110,6 +114,9 @@ pub fn examine(dir: &Path, other: Option<&Path>, kind: &Kind) -> Vec<Finding> {
         let remedy = "name the same directory in two mounts of one filesystem";
         findings.push(Finding::new("directory", dir, State::Wrong, says).or(remedy));
     }
+    while IS_STOPPED.load(Ordering::SeqCst) {
+        thread::park();
+    }
     if let Err(error) = fs::remove_dir_all(&scratch[0]) {
         let says = format!("{name}, in which things were tried, is left: {error}");
         findings.push(Finding::new("directory", dir, State::Warning, says).or("remove it"));
@@ -117,10 +124,30 @@ pub fn examine(dir: &Path, other: Option<&Path>, kind: &Kind) -> Vec<Finding> {
     findings
 }
 
+/// Ctrl-C leaves nothing behind; a second one does not wait for that.
+fn remove_when_stopped(scratch: PathBuf) {
+    let Ok(stops) = crate::cli::signals::stop_requests() else { return };
+    let end = |signal| drop(signal_hook::low_level::emulate_default_handler(signal));
+    let remove = move || {
+        let Ok(signal) = stops.recv() else { return };
+        IS_STOPPED.store(true, Ordering::SeqCst);
+        let _ = named().spawn(move || stops.recv().map(end));
+        // Under another name nothing more is made in it.
+        let last = scratch.with_extension("gone");
+        let _ = fs::rename(&scratch, &last).and_then(|()| fs::remove_dir_all(&last));
+        end(signal);
+    };
+    let _ = named().spawn(remove);
+}
+
+fn named() -> thread::Builder {
+    thread::Builder::new().name("doctor".into())
+}
+
 /// On a thread of its own, for it may hang.
 fn attempt(holds: Try, scratch: Sides) -> io::Result<bool> {
     let (tell, told) = crossbeam_channel::bounded(1);
-    thread::Builder::new().name("doctor".into()).spawn(move || drop(tell.send(holds(&scratch))))?;
+    named().spawn(move || drop(tell.send(holds(&scratch))))?;
     told.recv_timeout(PATIENCE).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
