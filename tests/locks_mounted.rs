@@ -171,6 +171,13 @@ for _ in range(100):
     time.sleep(0.05)
 else:
     raise AssertionError('the reader is closed')
+# So does the close of a reader that the kernel does not tell of.
+os.unlink(a); os.mknod(a)
+fr, fa, fb = os.open(a, os.O_RDONLY), os.open(a, os.O_RDWR), os.open(b, os.O_RDWR)
+fcntl.lockf(fa, fcntl.LOCK_EX)
+assert pid_holding(fb, 0, 10) == 7
+os.close(fr)
+assert any(pid_holding(fb, 0, 10) == 0 or time.sleep(0.05) for _ in range(100)), 'unheard'
 "#;
 
 /// L6: byte ranges, shared and exclusive, given back piece by piece and by closing.

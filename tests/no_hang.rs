@@ -3,9 +3,11 @@
 
 mod support;
 
+use std::io::Write;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use support::cluster::{Cluster, OP_TIMEOUT, PATIENT, quoted};
+use support::guest::Guest;
 use support::network::Network;
 use support::{can_make_namespaces, can_mount, eventually, has_programs, shell};
 
@@ -50,7 +52,7 @@ const READS: &str =
 /// What others on the host do, whom all this does not concern.
 const ELSEWHERE: &str = "ps axww; df || true; cat /proc/*/cmdline > /dev/null || true";
 
-/// Runs every change again and again in the mount of one replica, until it fails; then a file says
+/// Runs every change again and again in one mount, until it fails; then a file says
 /// how long the failed one took, in milliseconds, and what it said.
 struct Walk {
     _running: Vec<shell::Background>,
@@ -58,8 +60,8 @@ struct Walk {
 }
 
 impl Walk {
-    fn start(cluster: &Cluster, replica: usize) -> Walk {
-        let mount = quoted(&cluster.replicas[replica].mount);
+    fn start(cluster: &Cluster, mount: &Path) -> Walk {
+        let mount = quoted(mount);
         cluster.sh(&format!("m={mount}; mkdir $m/read; echo there > $m/read/f"));
         let outcome = |number| cluster.dir.path().join(format!("outcome{number}"));
         let outcomes: Vec<_> = (0..CHANGES.len()).map(outcome).collect();
@@ -106,8 +108,8 @@ fn nobody_waits(cluster: &Cluster) {
     assert_eq!(ran.code, Some(0), "{ran:#?}");
 }
 
-fn reads_answer(cluster: &Cluster, replica: usize) {
-    let mount = quoted(&cluster.replicas[replica].mount);
+fn reads_answer(cluster: &Cluster, mount: &Path) {
+    let mount = quoted(mount);
     let ran = cluster.try_sh(&format!("m={mount}; {READS}"), SOON);
     assert_eq!(ran.code, Some(0), "{ran:#?}");
 }
@@ -120,18 +122,79 @@ fn when_the_others_are_killed_reads_answer_and_every_change_ends() {
         return;
     }
     let mut cluster = Cluster::start(3);
-    let walk = Walk::start(&cluster, 0);
+    let walk = Walk::start(&cluster, &cluster.replicas[0].mount);
     cluster.replicas[1].kill();
     cluster.replicas[2].kill();
-    reads_answer(&cluster, 0);
+    reads_answer(&cluster, &cluster.replicas[0].mount);
     // Behind the kernel's locks, for as long as the changes that hold them.
     let beside = cluster.try_sh("ls -l $a/d* || true", OP_TIMEOUT * 2 + LATE);
     assert_eq!(beside.code, Some(0), "{beside:#?}");
     nobody_waits(&cluster);
     walk.ends(OP_TIMEOUT * 2, &NO_QUORUM);
-    reads_answer(&cluster, 0);
+    reads_answer(&cluster, &cluster.replicas[0].mount);
     let ran = cluster.try_sh("umount -l $a; sync", SOON);
     assert_eq!(ran.code, Some(0), "{ran:#?}");
+}
+
+/// Its replicas stand still, so no connection of it ends.
+#[test]
+fn on_a_host_without_a_vote_reads_answer_and_every_change_ends() {
+    if !can_mount() || !has_programs(&["flock", "fallocate", "ps"]) {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let guest = Guest::start(&cluster, "g", &[]);
+    let walk = Walk::start(&cluster, &guest.mount);
+    cluster.sh("umount -l $a");
+    cluster.replicas[0].signal(libc::SIGSTOP);
+    reads_answer(&cluster, &guest.mount);
+    nobody_waits(&cluster);
+    walk.ends(OP_TIMEOUT * 4, &NO_QUORUM);
+    reads_answer(&cluster, &guest.mount);
+    cluster.replicas[0].signal(libc::SIGCONT);
+}
+
+/// **C4** Stores into a mapping that cannot be written back hold up no reader.
+#[test]
+fn c4_a_file_with_stores_is_read_without_a_quorum() {
+    if !can_mount() || !has_programs(&["python3"]) {
+        return;
+    }
+    let mut cluster = Cluster::start_with(2, PATIENT);
+    let stored = cluster.dir.path().join("stored");
+    let _stores = cluster.background(&format!(
+        "echo old > $a/f; python3 -Sc 'import mmap,os,sys,time
+m=mmap.mmap(0,4);m[:3]=b\"new\";os.mknod(sys.argv[1]);time.sleep(60)' {} <> $a/f",
+        quoted(&stored)
+    ));
+    eventually("it has stored", SOON, || stored.exists());
+    cluster.replicas[1].kill();
+    let ran = cluster.try_sh("cat $a/f", SOON);
+    assert_eq!((ran.code, &*ran.out), (Some(0), "new\n"), "{ran:#?}");
+    cluster.replicas[0].kill();
+}
+
+/// **C1** A run of writes is shown by the hosts that slept through it, whatever becomes of the
+/// leader when it has answered the last one.
+#[test]
+fn c1_a_run_of_writes_is_shown_when_its_leader_stands_still() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(3, PATIENT);
+    let leader = cluster.leader(0);
+    for name in ["one", "two", "three"] {
+        let mut file = std::fs::File::create(cluster.path(leader, name)).unwrap();
+        let (begun, mut length) = (Instant::now(), 0);
+        while begun.elapsed() < Duration::from_millis(400) {
+            length += file.write(b"x").unwrap();
+        }
+        cluster.replicas[leader].signal(libc::SIGSTOP);
+        let others = (0..3).filter(|other| *other != leader);
+        let seen: Vec<_> = others.map(|other| std::fs::read(cluster.path(other, name))).collect();
+        cluster.replicas[leader].signal(libc::SIGCONT);
+        seen.into_iter().for_each(|seen| assert_eq!(seen.unwrap().len(), length));
+    }
 }
 
 #[test]
@@ -143,9 +206,9 @@ fn when_the_network_is_cut_in_the_middle_every_change_ends() {
     let cluster = Cluster::at(network.addresses());
     // The leader itself is cut off: the worst of it, for it believes to lead for a while.
     let cut = cluster.leader(0);
-    let walk = Walk::start(&cluster, cut);
+    let walk = Walk::start(&cluster, &cluster.replicas[cut].mount);
     network.cut(cut);
-    reads_answer(&cluster, cut);
+    reads_answer(&cluster, &cluster.replicas[cut].mount);
     nobody_waits(&cluster);
     walk.ends(OP_TIMEOUT * 2, &NO_QUORUM);
     network.heal(cut);
@@ -164,9 +227,9 @@ fn when_the_leader_is_paused_the_others_go_on() {
     let cluster = Cluster::start(3);
     let leader = cluster.leader(0);
     let other = (leader + 1) % 3;
-    let walk = Walk::start(&cluster, other);
+    let walk = Walk::start(&cluster, &cluster.replicas[other].mount);
     cluster.replicas[leader].signal(libc::SIGSTOP);
-    reads_answer(&cluster, other);
+    reads_answer(&cluster, &cluster.replicas[other].mount);
     let mount = quoted(&cluster.replicas[other].mount);
     for change in CHANGES {
         let script = format!(
@@ -189,7 +252,7 @@ fn when_the_daemon_is_killed_everybody_hears_at_once() {
         return;
     }
     let mut cluster = Cluster::start(1);
-    let walk = Walk::start(&cluster, 0);
+    let walk = Walk::start(&cluster, &cluster.replicas[0].mount);
     cluster.replicas[0].kill();
     walk.ends(Duration::ZERO, &["not connected", "connection abort"]);
     let ran = cluster
@@ -216,7 +279,7 @@ fn e6_whoever_waits_for_the_cluster_can_be_killed() {
         waiting.push((change, cluster.background(&format!("{names}; {change}"))));
     }
     std::thread::sleep(Duration::from_secs(2));
-    let killed = std::time::Instant::now();
+    let killed = Instant::now();
     // Some see at once that there is none.
     let waits = waiting.iter_mut().map(|(_, process)| process.is_running());
     assert!(waits.filter(|waits| *waits).count() > CHANGES.len() / 2);

@@ -1,7 +1,7 @@
 # needs: bash python3
 # fcntl(2): what a process holds is merged, told from the first byte on, and gone with any `close`.
 python3 - <<'END'
-import fcntl, os, struct
+import fcntl, os, struct, subprocess
 READ, WRITE, FREE = fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK
 OFD_GETLK, OFD_SETLK = 36, 37
 def lock(kind, start, length): return struct.pack('hhqqi4x', kind, os.SEEK_SET, start, length, 0)
@@ -37,6 +37,20 @@ fcntl.lockf(file, fcntl.LOCK_EX); os.close(os.dup(file)); print('a copy closed:'
 reader = os.open('f', os.O_RDONLY); fcntl.lockf(reader, fcntl.LOCK_SH); os.close(os.open('f', os.O_RDONLY)); print('readers alone:', seen())
 for n in range(3000): fcntl.fcntl(file, fcntl.F_SETLK, lock(WRITE, n, 1))
 print('byte by byte:', seen()); os.close(reader); print(seen())
+os.close(file)
+def early():
+    "A reader of a file that nobody has locked, or open for writing."
+    os.unlink('f'); os.mknod('f'); return os.open('f', os.O_RDONLY)
+for n in range(20):
+    reader = early(); file = fresh(); fcntl.lockf(file, fcntl.LOCK_EX); before = seen(); os.close(reader); after = seen()
+    fcntl.lockf(file, fcntl.LOCK_EX, 5); print('an early reader closed:', before, after, seen()); os.close(file)
+reader = early(); file = fresh(); fcntl.lockf(file, fcntl.LOCK_EX); os.close(reader); fcntl.lockf(file, fcntl.LOCK_EX, 5)
+print('and locked again at once:', seen()); os.close(file)
+reader = early(); copy = os.dup(reader); file = fresh(); fcntl.lockf(file, fcntl.LOCK_EX); os.close(copy); print('its copy closed:', seen())
+fcntl.lockf(file, fcntl.LOCK_EX); print(seen()); os.close(reader); print(seen()); os.close(file)
+reader = early(); child = subprocess.Popen(['sleep', '60'], stdin=reader); os.close(reader); file = fresh(); fcntl.lockf(file, fcntl.LOCK_EX)
+child.kill(); child.wait(); print("another's closed:", seen()); os.close(file)
+reader = early(); file = fresh(); fcntl.fcntl(file, OFD_SETLK, lock(WRITE, 0, 0)); os.close(reader); print('not of the process:', seen()[:3]); os.close(file)
 mine, other = fresh(), fresh()
 for n in range(300):
     fcntl.fcntl(mine, OFD_SETLK, lock(WRITE, 0, 0))

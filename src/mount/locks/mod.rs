@@ -6,6 +6,7 @@
 
 pub mod dotlocks;
 mod holders;
+mod readers;
 mod request;
 mod roll;
 mod tenure;
@@ -35,6 +36,7 @@ pub struct Locks {
     pub holders: Mutex<holders::Holders>,
     jobs: Mutex<tenure::Jobs>,
     dotlocks: Mutex<dotlocks::Dotlocks>,
+    readers: readers::Readers,
     roll: Option<Roll>,
 }
 
@@ -106,6 +108,10 @@ impl Mount {
         if is_of_snapshot(range.ino) {
             return reply.locked(range.start, range.end, libc::F_UNLCK, 0);
         }
+        self.after_readers(None, range, move |mount| mount.tell_conflict(range, typ, reply));
+    }
+
+    fn tell_conflict(self: &Arc<Self>, range: Range, typ: i32, reply: ReplyLock) {
         let session = self.cluster.session();
         let owner = Owner { session: session.unwrap_or(SessionId::NONE), owner: range.owner };
         let span = range.span();
@@ -121,7 +127,7 @@ impl Mount {
         if Some(view.session) == session && self.waiting.releases.owes(key) {
             let mount = Arc::clone(self);
             let given_back = move |result: Result<(), Failure>| match result {
-                Ok(()) => mount.getlk(range, typ, reply),
+                Ok(()) => mount.tell_conflict(range, typ, reply),
                 Err(_) => answer_conflict(&view, session, reply),
             };
             return self.waiting.releases.after(key, Box::new(given_back));
@@ -156,10 +162,11 @@ impl Mount {
         if !self.may_lock(caller, range.ino) {
             return reply.error(Errno::EPERM);
         }
-        self.in_turn(caller, range.key(), move |mount, turn| match turn {
+        let ask = move |mount: &Arc<Mount>, turn| match turn {
             Ok(turn) => mount.lock(turn, caller, range, (mode, sleep), reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
-        });
+        };
+        self.after_readers(Some(caller), range, move |it| it.in_turn(caller, range.key(), ask));
     }
 
     /// The lock of a sticky file is not for those who may only read it.
@@ -194,7 +201,8 @@ impl Mount {
 
     /// RELEASE: the last descriptor of an open file went, and with it its `flock`. Handles that
     /// need no FLUSH give back their `fcntl` locks here too. Does not wait.
-    pub fn unlock_at_release(self: &Arc<Self>, fh: u64) {
+    pub fn unlock_at_release(self: &Arc<Self>, ino: Ino, fh: u64) {
+        self.release_readers(ino, fh);
         let keys = self.locks.holders.lock().through(fh);
         for (_, key) in keys {
             let mount = Arc::clone(self);

@@ -163,6 +163,8 @@ impl Mount {
 
     /// Readers use the kernel's cache, which the notifier keeps right, and need no FLUSH, unless
     /// the file is written or locked on this host: then a `fcntl` lock may go with their `close`.
+    /// Not where it is merely mapped, for a FLUSH waits for all stores. The locks of those who
+    /// close unheard are seen to by `locks/readers.rs`.
     ///
     /// Writers do direct I/O: a cached write keeps its page locked until it is answered, and the
     /// notifier, which has to invalidate what another host wrote there, would wait for it, while
@@ -173,7 +175,7 @@ impl Mount {
         match flags & libc::O_ACCMODE {
             libc::O_RDONLY
                 if self.view.direct_io
-                    || self.handles.is_written(ino)
+                    || self.handles.is_written(ino) && !self.memory.mapped.is_mapped(ino)
                     || self.locks.holders.lock().any(ino) =>
             {
                 keep
@@ -256,7 +258,7 @@ impl Mount {
 
     pub fn release(self: &Arc<Self>, fh: u64, reply: ReplyEmpty) {
         let Some(handle) = self.handles.get(fh) else { return reply.error(Errno::EBADF) };
-        self.unlock_at_release(fh);
+        self.unlock_at_release(handle.ino, fh);
         self.flock_released(fh);
         match &handle.kind {
             HandleKind::Stream(stream) => self.release_stream(stream),

@@ -3,7 +3,8 @@
 //! A process that closes a file of ours in `execve` holds its exec lock until we have answered, and
 //! what the kernel guards by that lock (`stat io maps environ wchan stack auxv`, and the links `exe
 //! cwd root fd/N ns/*`) waits for it, unkillably. Nothing of that kind is read here, but for
-//! [`stat_of_exiting`], which says why it may be. `tests/tidy/` keeps everyone else away.
+//! [`stat_of_exiting`] and [`system_call_may_wait`], which say why they may be.
+//! `tests/tidy/` keeps everyone else away.
 //!
 //! Ids are of the daemon's pid namespace, as the kernel puts them into requests. Where a process is
 //! meant, any of its threads will do.
@@ -11,6 +12,7 @@
 pub mod author;
 pub mod covers;
 pub mod exits;
+pub mod lockers;
 pub mod mounts;
 pub mod pipes;
 pub mod powers;
@@ -121,6 +123,15 @@ impl Descriptor {
     pub fn info(&self) -> Option<String> {
         fs::read_to_string(format!("/proc/{}/fdinfo/{}", self.process, self.number)).ok()
     }
+
+    pub fn number(&self) -> Option<RawFd> {
+        self.number.parse().ok()
+    }
+}
+
+/// `fdinfo` of one descriptor; `NotFound` if there is none of this number, or no such process.
+pub fn descriptor(id: u32, number: RawFd) -> io::Result<String> {
+    fs::read_to_string(format!("/proc/{id}/fdinfo/{number}"))
 }
 
 /// The descriptors of a process by number, the lowest first. `PermissionDenied` where the daemon
@@ -138,6 +149,12 @@ pub fn descriptors(id: u32) -> io::Result<impl Iterator<Item = Descriptor>> {
 /// Its arguments, NUL after each; empty for a kernel thread or a process that is gone.
 pub fn command_line_may_wait(id: u32) -> Vec<u8> {
     fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default()
+}
+
+/// `syscall` of a thread that waits for an answer of ours, and not in `execve`: its call and the
+/// arguments, or `running`. No other thread of its process gets the exec lock before it has ended.
+pub fn system_call_may_wait(id: u32) -> Option<String> {
+    fs::read_to_string(format!("/proc/{id}/syscall")).ok()
 }
 
 /// `stat` of a thread that is exiting: one that its `status` shows without memory, and that waits

@@ -1,0 +1,92 @@
+//! The descriptors by which a thread that asks for a lock reads the same file. All of it may wait.
+
+use super::processes::{self, field};
+use std::io::ErrorKind;
+use std::os::fd::RawFd;
+use std::time::Duration;
+
+/// So many of a process's descriptors are looked at, the lowest.
+const DESCRIPTORS_MAX: usize = 256;
+/// A thread that has sent a request is asleep after so many pauses, or is not asked.
+const PAUSES: u32 = 200;
+const PAUSE: Duration = Duration::from_micros(50);
+
+/// The ids of a mount and of an inode in it.
+type File = (u64, u64);
+
+/// A descriptor for reading only.
+#[derive(Clone)]
+pub struct Reader {
+    thread: u32,
+    number: RawFd,
+    file: File,
+}
+
+impl Reader {
+    /// Those of a thread that waits in `fcntl` for a lock of its process, of that file. None if it
+    /// waits for another kind, or that cannot be told.
+    pub fn all_of(thread: u32) -> Vec<Reader> {
+        let file_at = |number| file_of(&super::descriptor(thread, number).ok()?);
+        let Some(file) = locked_descriptor(thread).and_then(file_at) else { return Vec::new() };
+        let all = super::descriptors(thread).into_iter().flatten().take(DESCRIPTORS_MAX);
+        let readers = all.filter(|it| it.info().is_some_and(|info| reads(&info, file)));
+        readers.filter_map(|it| Some(Reader { thread, number: it.number()?, file })).collect()
+    }
+
+    /// `None`: there is no telling any more. The other threads of one that has ended may have it.
+    pub fn is_open(&self) -> Option<bool> {
+        let is_open = match super::descriptor(self.thread, self.number) {
+            Ok(info) => file_of(&info) == Some(self.file),
+            Err(error) if error.kind() == ErrorKind::NotFound => false,
+            Err(_) => return None,
+        };
+        let lives = || !processes::is_dying(self.thread) && processes::is_alive(self.thread);
+        (is_open || lives()).then_some(is_open)
+    }
+}
+
+fn locked_descriptor(thread: u32) -> Option<RawFd> {
+    for _ in 0..PAUSES {
+        match super::system_call_may_wait(thread)?.trim_end() {
+            "running" => std::thread::sleep(PAUSE),
+            call => return parse_lock(call),
+        }
+    }
+    None
+}
+
+/// The first argument of a call that is `F_SETLK` or `F_SETLKW`.
+fn parse_lock(call: &str) -> Option<RawFd> {
+    let mut words = call.split(' ');
+    let number: libc::c_long = words.next()?.parse().ok()?;
+    let mut argument = || Some(u64::from_str_radix(words.next()?.get(2..)?, 16).ok()? as i32);
+    let (descriptor, command) = (argument()?, argument()?);
+    let locks = number == libc::SYS_fcntl && [libc::F_SETLK, libc::F_SETLKW].contains(&command);
+    locks.then_some(descriptor)
+}
+
+fn file_of(info: &str) -> Option<File> {
+    Some((field(info, "mnt_id:")?.parse().ok()?, field(info, "ino:")?.parse().ok()?))
+}
+
+/// To close one with `O_PATH` ends no lock.
+fn reads(info: &str, file: File) -> bool {
+    let flags = field(info, "flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
+    let only_reads = |flags| flags & (libc::O_ACCMODE | libc::O_PATH) == libc::O_RDONLY;
+    file_of(info) == Some(file) && flags.is_some_and(only_reads)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lock_of_a_process_is_taken_for_one() {
+        let call = |number, command| parse_lock(&format!("{number} 0x1a {command:#x} 0x7ffd 0x0"));
+        assert_eq!(call(libc::SYS_fcntl, libc::F_SETLK), Some(26));
+        assert_eq!(call(libc::SYS_fcntl, libc::F_SETLKW), Some(26));
+        assert_eq!(call(libc::SYS_fcntl, libc::F_OFD_SETLK), None);
+        assert_eq!(call(libc::SYS_flock, libc::LOCK_EX | libc::LOCK_NB), None);
+        assert_eq!(parse_lock("-1 0x7ffd 0x7f00"), None);
+    }
+}
