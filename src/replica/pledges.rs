@@ -82,8 +82,10 @@ impl Replica {
             return None;
         }
         self.pledges.given.1 = last;
-        self.pledges.owed = (last, self.now.monotonic + self.config.visibility_timeout);
-        self.leisure.pledged(self.now.monotonic, self.config.runs, self.standing.is_in_force());
+        let (now, (owed, until)) = (self.now.monotonic, self.pledges.owed);
+        let owed = if now < until { owed.max(last) } else { last };
+        self.pledges.owed = (owed, now + self.config.visibility_timeout);
+        self.leisure.pledged(now, self.config.runs, self.standing.is_in_force());
         files.last().copied()
     }
 
