@@ -105,10 +105,13 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     fs::create_dir(&there).unwrap();
     fs::write(there.join("old"), "1").unwrap();
     let run = |script: &str| cluster.sh(&format!("cd {}; {script}", quoted(&there)));
-    run("mkdir doomed one two; touch doomed/f doomed/saved log log.1 mode last");
-    eventually("it is there", WITHIN, || here.join("last").exists());
+    run("mkdir doomed one two; touch doomed/f doomed/saved log log.1 mode last
+         mkdir there heir nest; touch heir/f");
+    eventually("it is there", WITHIN, || here.join("heir/f").exists());
     let mut doomed = Watcher::new(&[&here.join("doomed")]);
     let (mut directory, mut file) = (Watcher::new(&[&here]), Watcher::new(&[&here.join("old")]));
+    let (mut heir, _held) = (Watcher::new(&[&here.join("heir")]), File::open(here.join("heir")));
+    let mut nest = Watcher::new(&[&here]);
     let ballast = File::create(cluster.path(leader, "ballast")).unwrap();
     let fill = |mebibytes| {
         (0..mebibytes).for_each(|_| ballast.write_all_at(&vec![1; 1 << 20], 0).unwrap());
@@ -120,7 +123,8 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     fs::write(there.join("old"), "2").unwrap();
     fs::write(there.join("new"), "3").unwrap();
     run("mv doomed/saved .; rm -r doomed last; mv log.1 log.2; mv log log.1; chmod 600 mode
-         mv one three; mv two one; mv three two");
+         mv one three; mv two one; mv three two
+         mv -T heir there; rm there/f; mv nest egg; mkdir nest; mv egg nest/egg");
     let number = |of: usize, name: &str| cluster.replicas[of].status().unwrap()[name].as_u64();
     let changed = number(leader, "applied");
     fill(70);
@@ -131,4 +135,7 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     directory.hears(&["CREATE new", "CLOSE_WRITE old", "CLOSE_WRITE new", "ATTRIB mode"]);
     doomed.hears(&["DELETE f", "MOVED_FROM saved", "DELETE_SELF"]);
     file.hears(&["MODIFY"]);
+    nest.hears(&["DELETE,ISDIR nest", "CREATE,ISDIR nest"]);
+    fs::write(here.join("there/lives"), "").unwrap();
+    heir.hears(&["DELETE f", "MOVE_SELF", "CREATE lives"]);
 }

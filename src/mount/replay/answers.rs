@@ -64,10 +64,13 @@ impl Mount {
 
     /// UNLINK, RMDIR, RENAME.
     pub fn replayed_change(&self, reply: ReplyEmpty) {
-        match self.replay.scene(|_| ()) {
-            Some(()) if !self.is_scene_current() => reply.error(Errno::EAGAIN),
-            Some(()) => reply.ok(),
-            None => reply.error(Errno::ESTALE),
+        let tree = self.cluster.tree();
+        let judged = self.replay.scene(|scene| (scene.is_current(&tree), scene.was_seen(&tree)));
+        drop(tree);
+        match judged {
+            Some((false, _)) => reply.error(Errno::EAGAIN),
+            Some((true, true)) => reply.ok(),
+            Some((true, false)) | None => reply.error(Errno::ESTALE),
         }
     }
 

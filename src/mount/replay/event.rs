@@ -212,6 +212,26 @@ impl Event {
         }
     }
 
+    /// A move cannot be shown if the way to one of its directories leads through one of its own
+    /// names by now.
+    pub fn is_entangled(&self, tree: &Tree) -> bool {
+        let named: Vec<Ino> = self.places().flat_map(|at| tree.lookup(at.0, &at.1)).collect();
+        let mut ways = self.places().flat_map(|at| tree.above(at.0).chain([at.0]));
+        matches!(self, Event::Moved { .. }) && ways.any(|directory| named.contains(&directory))
+    }
+
+    /// A move as names that go and come; nothing of anything else.
+    pub fn halves(&self) -> Vec<Event> {
+        let Event::Moved { from, to, ino, kind, other, exchanged } = self.clone() else {
+            return Vec::new();
+        };
+        let left = match other.filter(|_| exchanged) {
+            Some((ino, kind)) => Event::Made { at: from, ino, kind },
+            None => Event::Removed { at: from, ino, kind },
+        };
+        vec![left, Event::Made { at: to, ino, kind }]
+    }
+
     /// Of a file that is there and has still no data.
     pub fn closed(ino: Ino, tree: &Tree) -> Option<Event> {
         let is_empty = tree.attributes(ino).is_some_and(|attributes| attributes.size == 0);

@@ -16,6 +16,8 @@ pub struct Scene {
     pub made: Option<Shown>,
     /// What names meant in the tree when it was decided to tell of them.
     pub names_now: Vec<((Ino, Name), Option<Ino>)>,
+    /// The names that the kernel has asked for since.
+    pub asked: Vec<(Ino, Name)>,
 }
 
 /// An inode, which may be no more.
@@ -27,19 +29,39 @@ pub struct Shown {
     pub is_removed: bool,
 }
 
+/// Below the first inode that is made, and none of those that are there from the start.
+const STAND_IN: Ino = Ino(Ino::FIRST_FREE.0 - 1);
+
 impl Scene {
+    /// The same names, of an inode that there never is: the kernel leaves the true one where it is.
+    pub fn with_stand_in(mut self) -> Scene {
+        let named = self.names.iter_mut().filter_map(|(_, shown)| shown.as_mut());
+        named.chain(&mut self.made).for_each(|shown| shown.ino = STAND_IN);
+        self
+    }
+
     /// To be asked while the kernel lets nobody of this host change these names.
     pub fn is_current(&self, tree: &Tree) -> bool {
         self.names_now.iter().all(|(at, ino)| tree.lookup(at.0, &at.1).ok() == *ino)
     }
 
+    /// Whether the kernel was shown each name that means something else by now. Else it goes by one
+    /// that it remembers, and would take what lives for removed.
+    pub fn was_seen(&self, tree: &Tree) -> bool {
+        self.names.iter().all(|(at, shown)| {
+            self.asked.contains(at) || tree.lookup(at.0, &at.1).ok() == shown.map(|it| it.ino)
+        })
+    }
+
     /// What `name` in `parent` means here; `None`: the tree knows.
-    pub fn lookup(&self, parent: Ino, name: &[u8]) -> Option<Option<Shown>> {
+    pub fn lookup(&mut self, parent: Ino, name: &[u8]) -> Option<Option<Shown>> {
         if parent == control::DIRECTORY {
             return self.gone().find(|gone| *detour(gone.ino) == *name).map(Some);
         }
         let is_it = |(at, _): &&((Ino, Name), _)| at.0 == parent && *at.1 == *name;
-        self.names.iter().find(is_it).map(|(_, shown)| *shown)
+        let (at, shown) = self.names.iter().find(is_it)?;
+        self.asked.push(at.clone());
+        Some(*shown)
     }
 
     /// How an inode is shown, if it is.

@@ -140,7 +140,7 @@ impl Replay {
         *self.scene.lock() = scene;
     }
 
-    pub(super) fn scene<T>(&self, ask: impl FnOnce(&Scene) -> T) -> Option<T> {
-        self.scene.lock().as_ref().map(ask)
+    pub(super) fn scene<T>(&self, ask: impl FnOnce(&mut Scene) -> T) -> Option<T> {
+        self.scene.lock().as_mut().map(ask)
     }
 }

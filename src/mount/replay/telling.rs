@@ -6,7 +6,7 @@ use super::event::{Event, Meaning, Place};
 use super::helper::Helper;
 use super::pending::{Numbered, UNHEARD};
 use super::scene::Scene;
-use crate::tree::{Ino, Zxid};
+use crate::tree::{Ino, Kind, Zxid};
 use crossbeam_channel::bounded;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,6 +28,15 @@ const NOTIFIER_PATIENCE: Duration = Duration::from_secs(30);
 const REST: Duration = Duration::from_secs(1);
 /// After a helper that could not be started, none for this long.
 const PAUSE: Duration = Duration::from_secs(5);
+
+/// What came of an event.
+#[derive(PartialEq)]
+enum Told {
+    /// Or there was nothing to tell.
+    Done,
+    Refused,
+    NoHelper,
+}
 
 impl Replayer {
     /// False: there is no helper.
@@ -51,21 +60,37 @@ impl Replayer {
         closed.map(|_| Event::Closed { at: from.clone(), ino: *ino })
     }
 
+    /// A move that the kernel does not take as one is told in halves.
     fn tell(&mut self, event: &Numbered) -> bool {
+        let is_entangled = event.1.is_entangled(&self.mount.cluster.tree());
+        let told = if is_entangled { Told::Refused } else { self.attempt(event, false) };
+        match told {
+            Told::Refused => {
+                let mut halves = event.1.halves().into_iter();
+                halves.all(|half| self.attempt(&(event.0, half), true) != Told::NoHelper)
+            }
+            told => told == Told::Done,
+        }
+    }
+
+    /// `stand_in`: see [`Scene::with_stand_in`].
+    fn attempt(&mut self, event: &Numbered, stand_in: bool) -> Told {
         for attempt in 0..ATTEMPTS {
             thread::sleep(PAUSE_GROWS * attempt);
-            let Some((event, names)) = self.as_of_now(event) else { return true };
-            let Some((action, gone)) = self.mount.action(&event) else { return true };
+            let Some((event, names)) = self.as_of_now(event) else { return Told::Done };
+            let Some((action, gone)) = self.mount.action(&event) else { return Told::Done };
             // What is mounted from here on, `scene` may not have seen.
             self.mount.replay.have_mounts_changed();
             let minds_mounts = attempt < ATTEMPTS / 2;
-            let Some(scene) = self.scene(&event, &action) else { return true };
+            let Some(scene) = self.scene(&event, &action) else { return Told::Done };
+            let stand_in = stand_in || self.would_kill(&event);
+            let scene = if stand_in { scene.with_stand_in() } else { scene };
             // One that this host has removed is dead for its kernel, and stays so.
             let may_be_dead = !gone.is_empty() && attempt >= FEW_ATTEMPTS;
             let may_forget = !scene.names.is_empty() && attempt < FEW_ATTEMPTS;
             let scene = Scene { names_now: names, gone, minds_mounts, ..scene };
             match self.perform_in_turn(scene, &action, attempt) {
-                Some(libc::ENOENT) if may_be_dead => return true,
+                Some(libc::ENOENT) if may_be_dead => return Told::Done,
                 // One of the names has changed since, or the file is being executed.
                 Some(libc::EAGAIN) => {}
                 // Something was mounted since, perhaps on one of the names.
@@ -78,16 +103,24 @@ impl Replayer {
                 }
                 // Somebody has asked for a name that the file has no more.
                 Some(libc::ENOENT) if may_forget => self.mount.forget_places(&event),
-                Some(0) => return true,
-                None => return false,
+                Some(0) => return Told::Done,
+                None => return Told::NoHelper,
                 Some(errno) => {
                     let error = io::Error::from_raw_os_error(errno);
                     log::debug!("no inotify event for {event:?}: {error}");
-                    return true;
+                    return Told::Refused;
                 }
             }
         }
-        true
+        Told::Refused
+    }
+
+    /// The kernel lets nobody work in a directory that it has seen removed, and what is left of a
+    /// move may be the removal of one that lives.
+    fn would_kill(&self, event: &Event) -> bool {
+        let Event::Removed { ino, kind: Kind::Directory, .. } = *event else { return false };
+        let tree = self.mount.cluster.tree();
+        tree.path(ino).is_some() && self.mount.view.has(ino, &tree)
     }
 
     /// To show the kernel how a name was would take away what others have mounted at or below it:
