@@ -1,7 +1,7 @@
 # needs: bash python3
 # fcntl(2): what a process holds is merged, told from the first byte on, and gone with any `close`.
 python3 - <<'END'
-import fcntl, os, struct, subprocess
+import concurrent.futures, fcntl, os, struct, subprocess, time
 READ, WRITE, FREE = fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK
 OFD_GETLK, OFD_SETLK = 36, 37
 def lock(kind, start, length): return struct.pack('hhqqi4x', kind, os.SEEK_SET, start, length, 0)
@@ -51,6 +51,16 @@ fcntl.lockf(file, fcntl.LOCK_EX); print(seen()); os.close(reader); print(seen())
 reader = early(); child = subprocess.Popen(['sleep', '60'], stdin=reader); os.close(reader); file = fresh(); fcntl.lockf(file, fcntl.LOCK_EX)
 child.kill(); child.wait(); print("another's closed:", seen()); os.close(file)
 reader = early(); file = fresh(); fcntl.fcntl(file, OFD_SETLK, lock(WRITE, 0, 0)); os.close(reader); print('not of the process:', seen()[:3]); os.close(file)
+reader = early(); copy = os.dup(reader); fcntl.lockf(reader, fcntl.LOCK_SH); os.close(copy); print('alone, its copy closed:', seen())
+fcntl.lockf(reader, fcntl.LOCK_SH); fcntl.lockf(reader, fcntl.LOCK_UN); second = os.open('f', os.O_RDONLY)
+fcntl.lockf(reader, fcntl.LOCK_SH); os.close(second); print('a second one closed:', seen()); os.close(reader)
+reader = early(); file = fresh(); fcntl.lockf(file, fcntl.LOCK_EX); os.close(reader); path = os.open('f', os.O_PATH)
+fcntl.lockf(file, fcntl.LOCK_EX); os.close(path); print('a path closed:', seen()); os.close(file)
+reader = early(); child = subprocess.Popen(['sleep', '60'], stdin=reader); file, holder = fresh(), fresh()
+fcntl.fcntl(holder, OFD_SETLK, lock(WRITE, 0, 0)); waiter = concurrent.futures.ThreadPoolExecutor(1)
+granted = waiter.submit(fcntl.lockf, file, fcntl.LOCK_EX); time.sleep(0.5); os.close(reader)
+fcntl.fcntl(holder, OFD_SETLK, lock(FREE, 0, 0)); granted.result(); print('closed before the grant:', seen())
+child.kill(); child.wait(); os.close(file); os.close(holder)
 mine, other = fresh(), fresh()
 for n in range(300):
     fcntl.fcntl(mine, OFD_SETLK, lock(WRITE, 0, 0))

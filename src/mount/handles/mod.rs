@@ -227,12 +227,9 @@ impl Handles {
         self.table.lock().open.get(&ino).is_some_and(|open| open.writers > 0)
     }
 
-    /// Whether the file of this handle is open for reading only by another one.
-    pub fn has_readers_besides(&self, fh: u64) -> bool {
-        let table = self.table.lock();
-        let Some(handle) = table.handles.get(&fh) else { return false };
-        let readers = table.open.get(&handle.ino).map_or(0, |open| open.handles - open.writers);
-        readers > usize::from(!handle.is_writable())
+    /// Whether it is open here for reading only.
+    pub fn is_read(&self, ino: Ino) -> bool {
+        self.table.lock().open.get(&ino).is_some_and(|open| open.handles > open.writers)
     }
 
     /// The threads that have opened the same inode another time as this handle was opened.

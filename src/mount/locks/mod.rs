@@ -108,7 +108,7 @@ impl Mount {
         if is_of_snapshot(range.ino) {
             return reply.locked(range.start, range.end, libc::F_UNLCK, 0);
         }
-        self.after_readers(None, range, move |mount| mount.tell_conflict(range, typ, reply));
+        self.after_readers(range.ino, move |mount| mount.tell_conflict(range, typ, reply));
     }
 
     fn tell_conflict(self: &Arc<Self>, range: Range, typ: i32, reply: ReplyLock) {
@@ -166,7 +166,7 @@ impl Mount {
             Ok(turn) => mount.lock(turn, caller, range, (mode, sleep), reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
         };
-        self.after_readers(Some(caller), range, move |it| it.in_turn(caller, range.key(), ask));
+        self.after_readers(range.ino, move |mount| mount.in_turn(caller, range.key(), ask));
     }
 
     /// The lock of a sticky file is not for those who may only read it.

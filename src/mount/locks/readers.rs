@@ -1,7 +1,9 @@
 //! To close any descriptor of a file ends a process's `fcntl` locks there, but the kernel does not
-//! tell of most readers' (`Mount::fopen_flags`). So who takes such a lock is looked at, if the file
-//! has readers: it has closed one of its descriptors when that is there no more. That is asked
+//! tell of most readers' (`Mount::fopen_flags`). So who is granted such a lock is looked at, if the
+//! file has readers: it has closed one of its descriptors when that is there no more. That is asked
 //! when an open file of the inode ends, and before each request about its locks.
+//!
+//! In any doubt the locks stay.
 
 use super::Range;
 use crate::cluster::releases::Key;
@@ -12,100 +14,124 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Beyond so many owners that were looked at, all are looked at again.
-const SEEN_MAX: usize = 16_384;
+/// An owner's descriptors for reading, as of its last grant.
+pub(super) type Watch = Arc<[Reader]>;
 
 #[derive(Default)]
 pub(super) struct Readers {
     state: Mutex<State>,
-    /// Held from finding a descriptor closed until its locks are on their way back: no later lock
-    /// goes with them.
+    /// Held while the locks of a closed descriptor are sent back: no later lock goes with them.
     turn: Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Who was looked at, by the handle that it asked through.
-    seen: BTreeSet<(u64, LockOwner)>,
-    /// Never an empty list.
-    watched: BTreeMap<Key, Vec<Reader>>,
+    watched: BTreeMap<Key, Watch>,
+    /// Handles, with the owner that is the open file itself (`flock`, `F_OFD_SETLK`).
+    own: BTreeSet<(u64, LockOwner)>,
+    /// Inodes that a thread reviews unasked, and whether it has to once more.
+    reviewed: BTreeMap<Ino, bool>,
 }
 
 impl Readers {
-    fn of(&self, ino: Ino) -> Vec<(Key, Vec<Reader>)> {
-        let state = self.state.lock();
-        let watched = state.watched.range((ino, 0)..=(ino, LockOwner::MAX));
-        watched.map(|(key, readers)| (*key, readers.clone())).collect()
-    }
-
-    fn watch(&self, key: Key, readers: Vec<Reader>) {
-        let watched = &mut self.state.lock().watched;
-        match readers.is_empty() {
-            true => watched.remove(&key),
-            false => watched.insert(key, readers),
-        };
-    }
-
-    fn is_new(&self, range: &Range) -> bool {
-        let seen = &mut self.state.lock().seen;
-        if seen.len() >= SEEN_MAX {
-            seen.clear();
+    /// Of an owner that holds something.
+    pub(super) fn watch(&self, key: Key, watch: Watch) {
+        if !watch.is_empty() {
+            self.state.lock().watched.insert(key, watch);
         }
-        seen.insert((range.fh, range.owner))
+    }
+
+    /// What an owner has closed so far takes nothing that it is granted later.
+    pub(super) fn unwatch(&self, key: Key) {
+        self.state.lock().watched.remove(&key);
+    }
+
+    fn is_current(&self, key: Key, watch: &Watch) -> bool {
+        self.state.lock().watched.get(&key).is_some_and(|now| Arc::ptr_eq(now, watch))
+    }
+
+    /// Whether the thread that reviews this inode has to once more; else it is through.
+    fn goes_on(&self, ino: Ino) -> bool {
+        let reviewed = &mut self.state.lock().reviewed;
+        let again = reviewed.remove(&ino) == Some(true);
+        reviewed.extend(again.then_some((ino, false)));
+        again
     }
 }
 
 impl Mount {
-    /// Goes on with a request about `range` when what closed readers have ended is on its way back.
-    /// `locker`: who asks for a lock by it.
+    /// Looks at who is about to be granted `range`, if that can matter.
+    pub(super) fn with_readers(
+        self: &Arc<Self>,
+        locker: Caller,
+        range: Range,
+        then: impl FnOnce(&Arc<Mount>, Watch) + Send + 'static,
+    ) {
+        let is_own = || self.locks.readers.state.lock().own.contains(&(range.fh, range.owner));
+        if !self.handles.is_read(range.ino) || is_own() {
+            return then(self, Watch::default());
+        }
+        let mount = Arc::clone(self);
+        self.waiting.aside.run(move || {
+            let found = Reader::all_of(locker.pid);
+            if found.is_none() {
+                mount.locks.readers.state.lock().own.insert((range.fh, range.owner));
+            }
+            then(&mount, found.unwrap_or_default().into());
+        });
+    }
+
+    /// Goes on when the locks of this file that closed readers have ended are on their way back.
     pub(super) fn after_readers(
         self: &Arc<Self>,
-        locker: Option<Caller>,
-        range: Range,
+        ino: Ino,
         then: impl FnOnce(&Arc<Mount>) + Send + 'static,
     ) {
-        let readers = &self.locks.readers;
-        let has_others = || self.handles.has_readers_besides(range.fh);
-        let locker = locker.filter(|_| has_others() && readers.is_new(&range));
-        if locker.is_none() && readers.of(range.ino).is_empty() {
+        if self.watches_of(ino).is_empty() {
             return then(self);
         }
         let mount = Arc::clone(self);
         self.waiting.aside.run(move || {
-            mount.review_readers(range.ino);
-            let found = locker.map(|locker| Reader::all_of(locker.pid)).unwrap_or_default();
-            if !found.is_empty() {
-                let _turn = mount.locks.readers.turn.lock();
-                mount.locks.readers.watch(range.key(), found);
-            }
+            mount.review_readers(ino);
             then(&mount);
         });
     }
 
-    /// An open file has ended.
+    /// An open file has ended. However many do, one thread looks.
     pub(super) fn release_readers(self: &Arc<Self>, ino: Ino, fh: u64) {
-        let seen = (fh, 0)..=(fh, LockOwner::MAX);
-        self.locks.readers.state.lock().seen.extract_if(seen, |_| true).for_each(drop);
-        if !self.locks.readers.of(ino).is_empty() {
+        let is_watched = !self.watches_of(ino).is_empty();
+        let mut state = self.locks.readers.state.lock();
+        state.own.extract_if((fh, 0)..=(fh, LockOwner::MAX), |_| true).for_each(drop);
+        if is_watched && state.reviewed.insert(ino, true).is_none() {
+            drop(state);
             let mount = Arc::clone(self);
-            self.waiting.aside.run(move || mount.review_readers(ino));
+            self.waiting.aside.run(move || {
+                while mount.locks.readers.goes_on(ino) {
+                    mount.review_readers(ino);
+                }
+            });
         }
+    }
+
+    /// Those whose owners hold nothing any more are forgotten.
+    fn watches_of(&self, ino: Ino) -> Vec<(Key, Watch)> {
+        let (watched, keys) =
+            (&mut self.locks.readers.state.lock().watched, (ino, 0)..=(ino, LockOwner::MAX));
+        let is_over = |key: &Key, _: &mut Watch| self.locks.holders.lock().session(*key).is_none();
+        watched.extract_if(keys.clone(), is_over).for_each(drop);
+        watched.range(keys).map(|(key, watch)| (*key, Arc::clone(watch))).collect()
     }
 
     /// May wait.
     fn review_readers(self: &Arc<Self>, ino: Ino) {
         let readers = &self.locks.readers;
-        if readers.of(ino).is_empty() {
-            return;
-        }
-        let _turn = readers.turn.lock();
-        for (key, watched) in readers.of(ino) {
-            let found: Vec<_> = watched.into_iter().map(|it| (it.is_open(), it)).collect();
-            if found.iter().any(|(is_open, _)| *is_open == Some(false)) {
-                self.unlock_at_flush(Caller::NOBODY, ino, key.1, || ());
+        for (key, watch) in self.watches_of(ino) {
+            if watch.iter().any(Reader::is_closed) {
+                let _turn = readers.turn.lock();
+                if readers.is_current(key, &watch) {
+                    self.unlock_at_flush(Caller::NOBODY, ino, key.1, || ());
+                }
             }
-            let open = found.into_iter().filter(|(is_open, _)| *is_open == Some(true));
-            readers.watch(key, open.map(|(_, reader)| reader).collect());
         }
     }
 }

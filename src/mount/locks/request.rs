@@ -4,6 +4,7 @@
 //! neither can be taken back by itself. They go when the owner unlocks or closes.
 
 use super::Range;
+use super::readers::Watch;
 use crate::cluster::Answer;
 use crate::cluster::releases::Turn;
 use crate::mount::kernel::errno;
@@ -94,13 +95,20 @@ impl Mount {
     }
 
     fn answer_granted(self: &Arc<Self>, request: Request, reply: ReplyEmpty) {
+        let granted = move |mount: &Arc<Mount>, watch| mount.hand_over(request, watch, reply);
+        self.with_readers(request.caller, request.range, granted);
+    }
+
+    fn hand_over(self: &Arc<Self>, request: Request, watch: Watch, reply: ReplyEmpty) {
         let Request { caller, process, range, session, .. } = request;
         self.when_certain(caller, session, move |mount, believed| {
             if !believed {
                 mount.withdraw(request, None);
                 return reply.error(Errno::EIO);
             }
+            mount.locks.readers.unwatch(range.key());
             mount.locks.holders.lock().add(session, range.key(), range.fh);
+            mount.locks.readers.watch(range.key(), watch);
             mount.handles.hold(range.fh, session, process);
             reply.ok();
         });
@@ -108,6 +116,7 @@ impl Mount {
 
     fn wait_for_range(self: &Arc<Self>, request: Request, waiter: Zxid, reply: ReplyEmpty) {
         let (mount, ino) = (Arc::clone(self), request.range.ino);
+        self.locks.readers.unwatch(request.range.key());
         let on_end = move |end| match end {
             End::Granted(_) => mount.answer_granted(request, reply),
             End::Interrupted | End::TimedOut => {

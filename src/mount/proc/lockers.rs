@@ -1,5 +1,6 @@
 //! The descriptors by which a thread that asks for a lock reads the same file. All of it may wait.
 
+use super::Process;
 use super::processes::{self, field};
 use std::io::ErrorKind;
 use std::os::fd::RawFd;
@@ -15,33 +16,31 @@ const PAUSE: Duration = Duration::from_micros(50);
 type File = (u64, u64);
 
 /// A descriptor for reading only.
-#[derive(Clone)]
 pub struct Reader {
-    thread: u32,
+    thread: Process,
     number: RawFd,
     file: File,
 }
 
 impl Reader {
-    /// Those of a thread that waits in `fcntl` for a lock of its process, of that file. None if it
+    /// Those of a thread that waits in `fcntl` for a lock of its process, of that file. `None`: it
     /// waits for another kind, or that cannot be told.
-    pub fn all_of(thread: u32) -> Vec<Reader> {
-        let file_at = |number| file_of(&super::descriptor(thread, number).ok()?);
-        let Some(file) = locked_descriptor(thread).and_then(file_at) else { return Vec::new() };
-        let all = super::descriptors(thread).into_iter().flatten().take(DESCRIPTORS_MAX);
+    pub fn all_of(id: u32) -> Option<Vec<Reader>> {
+        let thread = Process::of(id)?;
+        let file = file_of(&super::descriptor(id, locked_descriptor(id)?).ok()?)?;
+        let all = super::descriptors(id).ok()?.take(DESCRIPTORS_MAX);
         let readers = all.filter(|it| it.info().is_some_and(|info| reads(&info, file)));
-        readers.filter_map(|it| Some(Reader { thread, number: it.number()?, file })).collect()
+        Some(readers.filter_map(|it| Some(Reader { thread, number: it.number()?, file })).collect())
     }
 
-    /// `None`: there is no telling any more. The other threads of one that has ended may have it.
-    pub fn is_open(&self) -> Option<bool> {
-        let is_open = match super::descriptor(self.thread, self.number) {
-            Ok(info) => file_of(&info) == Some(self.file),
-            Err(error) if error.kind() == ErrorKind::NotFound => false,
-            Err(_) => return None,
+    /// Whether that is certain. The other threads of one that has ended may have it still.
+    pub fn is_closed(&self) -> bool {
+        let id = self.thread.id;
+        let is_gone = match super::descriptor(id, self.number) {
+            Ok(info) => !reads(&info, self.file),
+            Err(error) => error.kind() == ErrorKind::NotFound,
         };
-        let lives = || !processes::is_dying(self.thread) && processes::is_alive(self.thread);
-        (is_open || lives()).then_some(is_open)
+        is_gone && !processes::is_dying(id) && Process::of(id) == Some(self.thread)
     }
 }
 

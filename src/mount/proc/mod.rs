@@ -89,6 +89,14 @@ pub struct Process {
     mark: u64,
 }
 
+impl Process {
+    /// The process or thread that has this number now.
+    pub fn of(id: u32) -> Option<Process> {
+        use std::os::unix::fs::MetadataExt;
+        Some(Process { id, mark: fs::metadata(format!("/proc/{id}")).ok()?.ino() })
+    }
+}
+
 /// Every process, in no order.
 pub fn all_processes() -> impl Iterator<Item = Process> {
     use std::os::unix::fs::DirEntryExt;
