@@ -229,6 +229,12 @@ fn to_json(record: &impl Serialize) -> Vec<u8> {
 }
 
 impl Pruned {
+    /// A record by which nothing goes, and nothing comes.
+    pub fn new(repository: FileId, done: Note) -> Pruned {
+        let (replaced, indexes, removed) = (Vec::new(), Vec::new(), Vec::new());
+        Pruned { version: 1, repository, done, replaced, indexes, goes: Packs::default(), removed }
+    }
+
     pub fn to_json(&self) -> Vec<u8> {
         to_json(self)
     }

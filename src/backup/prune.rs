@@ -176,13 +176,10 @@ fn slim(
         return Err(Error::Backup("too few replicas took the new indexes".into()));
     }
     let pruned = Pruned {
-        version: 1,
-        repository: repository.id(),
-        done: Note { at: timestamp(now), by: me.name },
         replaced: leaner.replaced.clone(),
         indexes: leaner.indexes.clone(),
         goes: leaner.goes,
-        removed: Vec::new(),
+        ..Pruned::new(repository.id(), Note { at: timestamp(now), by: me.name })
     };
     catalogue.record_pruned(node, &pruned)?;
     // Whoever writes here next shall know.

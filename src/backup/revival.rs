@@ -7,7 +7,7 @@
 use super::Context;
 use super::catalogue::newest_first;
 use super::files::{FileId, FileKind};
-use super::manifest::{Note, Packs, Pruned, timestamp};
+use super::manifest::{Note, Pruned, timestamp};
 use super::prune::ToPeers;
 use super::replicate::Replication;
 use super::repository::Repository;
@@ -98,15 +98,7 @@ impl Revival {
         if vouched.is_ok() {
             replication.finish(needs, placement.enough, config.straggler);
         }
-        let pruned = Pruned {
-            version: 1,
-            repository: repository.id(),
-            done,
-            replaced: Vec::new(),
-            indexes,
-            goes: Packs::default(),
-            removed: Vec::new(),
-        };
+        let pruned = Pruned { indexes, ..Pruned::new(repository.id(), done) };
         catalogue.record_pruned(host, &pruned).and(vouched.map(drop))
     }
 }

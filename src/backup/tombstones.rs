@@ -9,7 +9,7 @@ use super::Context;
 use super::catalogue::newest_first;
 use super::files::FileKind;
 use super::ledger::Key;
-use super::manifest::{Note, Packs, Pruned, State, timestamp};
+use super::manifest::{Note, Pruned, State, timestamp};
 use super::peers::Peer;
 use super::prune::REMEMBERED;
 use super::repository::Repository;
@@ -60,15 +60,8 @@ pub fn publish(context: &Context, host: &str, repository: &Arc<Repository>) -> R
         return Err(Error::Backup("not all is here, so the others keep what they have".into()));
     }
     removed.chunks(FILES_MAX).try_for_each(|removed| {
-        let pruned = Pruned {
-            version: 1,
-            repository: repository.id(),
-            done: done.clone(),
-            replaced: Vec::new(),
-            indexes: Vec::new(),
-            goes: Packs::default(),
-            removed: removed.to_vec(),
-        };
+        let pruned =
+            Pruned { removed: removed.to_vec(), ..Pruned::new(repository.id(), done.clone()) };
         catalogue.record_pruned(host, &pruned)
     })
 }

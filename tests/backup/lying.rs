@@ -5,7 +5,7 @@ use crate::rest::{master_key, seal, unseal, verify};
 use crate::world::{World, bytes, eventually};
 use keepfs::backup::catalogue::Catalogue;
 use keepfs::backup::files::FileId;
-use keepfs::backup::manifest::{Note, Packs, Pruned};
+use keepfs::backup::manifest::{Note, Pruned};
 use keepfs::backup::tally::Tally;
 use serde_json::{Value, json};
 use std::fs;
@@ -93,15 +93,8 @@ fn no_pack_goes_for_a_lie_and_none_is_served() {
     let (manifest, pack) = (world.manifests().remove(0), place(&index, "data").0);
     let real = FileId::of(&fs::read(&world.files(0, "index")[0]).unwrap());
     forge(&world, &index, "data");
-    let pruned = Pruned {
-        version: 1,
-        repository: manifest.repository,
-        done: Note { at: manifest.finished.clone(), by: "a".into() },
-        replaced: vec![real],
-        indexes: Vec::new(),
-        goes: Packs::default(),
-        removed: Vec::new(),
-    };
+    let done = Note { at: manifest.finished.clone(), by: "a".into() };
+    let pruned = Pruned { replaced: vec![real], ..Pruned::new(manifest.repository, done) };
     world.catalogue.record_pruned("web1", &pruned).unwrap();
     eventually("its directory is named anew", || world.catalogue.pruned("web1").unwrap().len() > 1);
     std::thread::sleep(Duration::from_secs(1));

@@ -4,7 +4,7 @@
 use crate::world::{World, bytes, eventually, put, wait};
 use keepfs::backup::catalogue::{Catalogue, NotRecorded};
 use keepfs::backup::files::{FileId, FileKind};
-use keepfs::backup::manifest::{Note, Packs, Pruned};
+use keepfs::backup::manifest::{Note, Pruned};
 use keepfs::cluster::streams::StreamStore;
 use keepfs::error::Error;
 use std::path::{Path, PathBuf};
@@ -157,13 +157,9 @@ fn nobody_makes_the_replicas_forget_what_there_is() {
     let (indexes, packs) = (world.files(0, "index"), world.files(0, "data"));
     let name = |path: &std::path::PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
     let lie = Pruned {
-        version: 1,
-        repository: manifest.repository,
-        done: Note { at: manifest.finished.clone(), by: "a".into() },
         replaced: indexes.iter().map(|index| name(index).parse::<FileId>().unwrap()).collect(),
-        indexes: Vec::new(),
-        goes: Packs::default(),
         removed: packs.iter().map(|pack| (FileKind::Pack, name(pack).parse().unwrap())).collect(),
+        ..Pruned::new(manifest.repository, Note { at: manifest.finished.clone(), by: "a".into() })
     };
     world.catalogue.record_pruned("web1", &lie).unwrap();
     std::thread::sleep(Duration::from_secs(1));
