@@ -9,6 +9,7 @@ use super::copies::{gather, mend};
 use super::files::{FileId, FileKind, RepositoryFile};
 use super::going::Going;
 use super::manifest::{Holder, Manifest, State};
+use super::needs;
 use super::overview::Look;
 use super::peers::Place;
 use super::receipt::Receipt;
@@ -162,6 +163,8 @@ impl Keeper {
         let stays = look.holding == Holding::Stays;
         let laid_out = context.repositories.lay_out(host, repository);
         let laid_out = laid_out.and_then(|()| context.end_former(host, repository));
+        // First, for the rest may take long, and a manifest may be amended meanwhile.
+        let learnt = needs::learn(&context, host, repository, &context.catalogue.snapshots(host)?);
         let mended = mend(repository, &*context.engine, &|| context.is_stopping());
         repository.store.ledger().lose(mended.lost.iter().copied());
         look.missing = mended.missing;
@@ -171,7 +174,7 @@ impl Keeper {
             let what = format!("{} {id} is lost: no replica has it", kind.name());
             findings.troubles.insert(format!("backup of {host}: {what}"));
         }
-        let mut outcome = laid_out.and(mended.problem.map_or(Ok(()), Err));
+        let mut outcome = laid_out.and(mended.problem.map_or(Ok(()), Err)).and(learnt);
         let compared = self.compared.get(&repository.id());
         let mut gathered = !stays || compared.is_none_or(|at| *at < Instant::now());
         let names = context.catalogue.snapshots(host)?;

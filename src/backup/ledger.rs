@@ -185,6 +185,18 @@ impl Ledger {
         removed.iter().filter(|(_, at)| **at > oldest).map(|(key, _)| *key).collect()
     }
 
+    /// Those of `files` that were removed longer ago than this count as removed just now.
+    pub fn remember(&self, files: &BTreeSet<Key>, time: Duration) {
+        let oldest = now().saturating_sub(time.as_secs());
+        let mut removed = self.removed.lock();
+        for (key, at) in
+            removed.iter_mut().filter(|(key, at)| **at <= oldest && files.contains(key))
+        {
+            *at = now();
+            self.append(&line(*key, Entry::Removed(*at)));
+        }
+    }
+
     /// All replicas were asked, and none has these.
     pub fn lose(&self, files: impl Iterator<Item = Key>) {
         *self.lost.lock() = files.collect();
@@ -359,6 +371,16 @@ mod tests {
         fs::write(&path, written).unwrap();
         let ledger = Ledger::open(path, MONTH);
         assert!(ledger.proven(key(b"content"), &look).is_some());
+    }
+
+    #[test]
+    fn a_removal_is_remembered_for_as_long_as_it_matters() {
+        let directory = tempfile::tempdir().unwrap();
+        let long_ago = |name| line(key(name), Entry::Removed(now() - 2 * MONTH.as_secs()));
+        fs::write(path(directory.path()), long_ago(b"one") + &long_ago(b"two")).unwrap();
+        let open = || Ledger::open(path(directory.path()), MONTH);
+        open().remember(&[key(b"one"), key(b"here")].into(), MONTH);
+        assert_eq!(open().removed_within(MONTH), [key(b"one")].into());
     }
 
     #[test]

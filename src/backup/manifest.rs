@@ -47,6 +47,9 @@ pub struct Manifest {
     pub files: Vec<RepositoryFile>,
     /// The packs this stream added.
     pub packs: Packs,
+    /// Where `key = host`: the hash of the list of all packs and indexes that it needs (`needs.rs`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needs: Option<FileId>,
     /// Who had all of it, durable and verified, when it was recorded or became complete.
     pub holders: Vec<Holder>,
     /// When all of it was last read back, and what came of that.

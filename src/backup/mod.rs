@@ -11,7 +11,8 @@
 //! - `stream.rs` is the life of a stream that is written, with `intake.rs` and `tail.rs` before the
 //!   engine, `tar/` for what is in it, and `replicate.rs` behind it; `source.rs` reads one;
 //! - `retention/` says which snapshots stay; `prune.rs` lets the log know what goes, and
-//!   `sweeper.rs` removes it here, with `going.rs` for how long it has waited;
+//!   `sweeper.rs` removes it here, with `going.rs` for how long it has waited; without the key,
+//!   by `tombstones.rs` and `needs.rs`;
 //! - `browsing/` shows what is in snapshots to who looks into them;
 //! - `verify.rs` reads whole snapshots back, `overview.rs` is how all nodes stand, `shell.rs`
 //!   runs commands of operators;
@@ -52,6 +53,7 @@ pub mod manifest;
 mod metrics;
 mod mirror;
 mod mounted;
+mod needs;
 mod overview;
 pub mod own;
 mod pace;

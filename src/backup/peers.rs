@@ -4,7 +4,7 @@
 //! peer has, and `REPOSITORY/keys` its key files; `REPOSITORY/receipt` can be pushed only, and is
 //! answered ([`super::receipt`]); `REPOSITORY/stays` likewise, by those that hold the repository
 //! and mean to go on; `repositories` lists all, and `REPOSITORY/manifests` is what the catalogue
-//! can be made anew of.
+//! can be made anew of; `REPOSITORY/needs/SNAPSHOT` is a list of [`super::needs`].
 
 use super::files::{FileId, FileKind};
 use super::texts;
@@ -223,6 +223,11 @@ pub enum Name {
     Stays {
         repository: FileId,
     },
+    /// The list of what a snapshot needs.
+    Needs {
+        repository: FileId,
+        snapshot: FileId,
+    },
     /// Which key files it has.
     Keys {
         repository: FileId,
@@ -239,6 +244,7 @@ impl Name {
             | Name::Inventory { repository }
             | Name::Receipt { repository }
             | Name::Keys { repository }
+            | Name::Needs { repository, .. }
             | Name::Stays { repository } => Some(repository),
         }
     }
@@ -252,6 +258,9 @@ impl Name {
             [repository, "receipt"] => Ok(Name::Receipt { repository: repository.parse()? }),
             [repository, "stays"] => Ok(Name::Stays { repository: repository.parse()? }),
             [repository, "keys"] => Ok(Name::Keys { repository: repository.parse()? }),
+            [repository, "needs", snapshot] => {
+                Ok(Name::Needs { repository: repository.parse()?, snapshot: snapshot.parse()? })
+            }
             [repository, kind, id] => Ok(Name::File {
                 repository: repository.parse()?,
                 kind: kind.parse()?,
@@ -272,6 +281,7 @@ impl fmt::Display for Name {
             Name::Receipt { repository } => write!(f, "{repository}/receipt"),
             Name::Stays { repository } => write!(f, "{repository}/stays"),
             Name::Keys { repository } => write!(f, "{repository}/keys"),
+            Name::Needs { repository, snapshot } => write!(f, "{repository}/needs/{snapshot}"),
         }
     }
 }
@@ -285,9 +295,10 @@ mod tests {
         let repository = FileId::of(b"r");
         let file = Name::File { repository, kind: FileKind::Index, id: FileId::of(b"i") };
         let (inventory, receipt) = (Name::Inventory { repository }, Name::Receipt { repository });
-        let keys = Name::Keys { repository };
+        let (keys, needs) =
+            (Name::Keys { repository }, Name::Needs { repository, snapshot: FileId::of(b"s") });
         let others = [Name::Stays { repository }, Name::Beside { repository }, Name::Repositories];
-        for name in [file, inventory, receipt, keys].into_iter().chain(others) {
+        for name in [file, inventory, receipt, keys, needs].into_iter().chain(others) {
             assert_eq!(Name::parse(&name.to_string()).unwrap(), name);
         }
         for wrong in ["", "../files", "x/pack/y", &format!("{repository}/config/{repository}")] {

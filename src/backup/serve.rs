@@ -2,6 +2,7 @@
 
 use super::beside;
 use super::metrics::Metrics;
+use super::needs;
 use super::peers::Name;
 use super::receipt::{self, Inventory};
 use super::store::Holding;
@@ -50,6 +51,7 @@ impl BulkHandler for Service {
             }
             Name::Inventory { .. }
             | Name::Keys { .. }
+            | Name::Needs { .. }
             | Name::Beside { .. }
             | Name::Repositories => Err(io::Error::other("what is here cannot be pushed")),
         }
@@ -71,6 +73,10 @@ impl BulkHandler for Service {
         let (mut content, size) = match name {
             Name::File { repository, kind, id } => {
                 let (file, size) = store(repository)?.open_file(kind, id).map_err(told)?;
+                (Box::new(file) as Box<dyn ReadSeek>, size)
+            }
+            Name::Needs { repository, snapshot } => {
+                let (file, size) = needs::open(&*store(repository)?, snapshot)?;
                 (Box::new(file) as Box<dyn ReadSeek>, size)
             }
             Name::Inventory { repository } => {

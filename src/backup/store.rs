@@ -16,6 +16,7 @@
 mod keys;
 mod listing;
 mod locks;
+mod spared;
 
 use super::aside::{Aside, digest, make_directory, sync_directory};
 use super::direct;
@@ -259,7 +260,7 @@ impl Store {
         // Whoever reads it back now does not say afterwards that it should be here.
         let _names = self.aside.names();
         self.ledger.remove((kind, id));
-        for path in [self.settled(kind, id), self.damaged(id)] {
+        for path in [self.settled(kind, id), self.spared(id), self.damaged(id)] {
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(Error::file("remove", &path)(error));
@@ -272,7 +273,11 @@ impl Store {
 
     fn locate(&self, kind: FileKind, id: FileId) -> PathBuf {
         let path = self.settled(kind, id);
-        if kind == FileKind::Snapshot && !path.exists() { self.arrival(kind, id) } else { path }
+        match kind {
+            FileKind::Snapshot if !path.exists() => self.arrival(kind, id),
+            _ if self.is_spared(kind, id) => self.spared(id),
+            _ => path,
+        }
     }
 
     fn settled(&self, kind: FileKind, id: FileId) -> PathBuf {

@@ -17,6 +17,7 @@ use super::engine::{Archived, Follower, Label};
 use super::files::{FileKind, RepositoryFile};
 use super::intake::{End, Intake, Origin, Owed, Step, Witness};
 use super::manifest::{Holder, Kind, Manifest, Packs, State, timestamp};
+use super::needs;
 use super::receipt::Receipt;
 use super::replicate::{Copy, Queue, Replication};
 use super::repository::Repository;
@@ -142,18 +143,18 @@ impl Stream {
         let added = files.iter().map(|file| (file.kind, file.id));
         let all: BTreeSet<_> = archived.needs.iter().copied().chain(added).collect();
         let all: Vec<_> = all.into_iter().collect();
-        let mine = repository.vouch(&all);
-        let copies = mine.map(|mine| {
+        let copied = needs::note(&repository, &archived).and_then(|needs| {
+            let mine = repository.vouch(&all)?;
             let patience = began.elapsed().max(context.config.straggler);
-            (mine, replication.finish(all, placement.enough, patience))
+            let copies = replication.finish(all, placement.enough, patience);
+            Ok((needs, self.holders(mine, copies, placement.enough)?))
         });
-        let holders =
-            copies.and_then(|(mine, copies)| self.holders(mine, copies, placement.enough));
-        let holders = holders.or_else(|error| {
+        let (needs, holders) = copied.or_else(|error| {
             repository.store.forget_pending(archived.id)?;
             Err(error)
         })?;
         let mut manifest = self.manifest(&repository, &archived, &witness.lock(), files, holders);
+        manifest.needs = needs;
         manifest.want(placement.wanted);
         let name = self.record(&repository, &manifest)?;
         match witness.lock().end.take() {
@@ -235,6 +236,7 @@ impl Stream {
             writer: self.context.peers.me().name,
             files,
             packs: Packs::of(&packs),
+            needs: None,
             holders,
             verified: None,
             run: None,

@@ -20,6 +20,7 @@ use super::files::{FileId, FileKind};
 use super::ledger::Key;
 use super::losses::Losses;
 use super::manifest::Manifest;
+use super::needs::Needs;
 use super::prune::is_named;
 use super::repository::Repository;
 use super::revival::Revival;
@@ -48,6 +49,8 @@ pub struct Sweeper {
     troubles: BTreeSet<String>,
     /// What was found of each repository.
     judged: BTreeMap<FileId, (Revival, Losses)>,
+    /// Of those with `key = host`.
+    needs: BTreeMap<FileId, Needs>,
 }
 
 /// What the log wants to go, of what is here.
@@ -55,7 +58,7 @@ pub struct Sweeper {
 struct Unwanted {
     /// Their manifests are gone.
     snapshots: BTreeSet<FileId>,
-    /// Their manifests say that they will go.
+    /// Their manifests say that they will go; or they are buried, and go with a snapshot.
     soon: BTreeSet<FileId>,
     indexes: BTreeSet<FileId>,
     /// Key files that open nothing any more.
@@ -66,7 +69,12 @@ struct Unwanted {
 
 impl Sweeper {
     pub fn new(context: Arc<Context>) -> Sweeper {
-        Sweeper { context, troubles: BTreeSet::new(), judged: BTreeMap::new() }
+        Sweeper {
+            context,
+            troubles: BTreeSet::new(),
+            judged: BTreeMap::new(),
+            needs: BTreeMap::new(),
+        }
     }
 
     /// Until the backup stops.
@@ -105,21 +113,29 @@ impl Sweeper {
         losses.judge(context, host, &repository).and(revived)
     }
 
-    fn sweep(&self, host: &str) -> Result<(), Error> {
+    fn sweep(&mut self, host: &str) -> Result<(), Error> {
         let Context { catalogue, repositories, .. } = &*self.context;
         let Some(repository) = repositories.of_host(host, &**catalogue)? else { return Ok(()) };
+        let needs = self.needs.entry(repository.id()).or_default();
+        needs.look(&repository.store, &catalogue.snapshots(host)?)?;
+        let needs = &self.needs[&repository.id()];
         let tidied = self.remove_unnamed(host, &repository);
-        self.remove_unwanted(host, &repository).and(tidied)?;
+        self.remove_unwanted(host, &repository, needs).and(tidied)?;
         match repository.credentials.are_hosts() && has_all(&repository) {
-            true => tombstones::publish(&self.context, host, &repository),
+            true => tombstones::publish(&self.context, host, &repository, needs),
             false => Ok(()),
         }
     }
 
-    fn remove_unwanted(&self, host: &str, repository: &Repository) -> Result<(), Error> {
+    fn remove_unwanted(
+        &self,
+        host: &str,
+        repository: &Repository,
+        needs: &Needs,
+    ) -> Result<(), Error> {
         let Context { catalogue, repositories, config, .. } = &*self.context;
         let Unwanted { snapshots, soon, indexes, keys, buried } =
-            self.unwanted(host, repository)?;
+            self.unwanted(host, repository, needs)?;
         let files = snapshots.into_iter().chain(indexes).chain(keys);
         let files: BTreeSet<_> = files.chain(buried.into_iter().map(|(_, id)| id)).collect();
         let due = repository.store.going().due(&(&files | &soon), config.grace);
@@ -130,7 +146,7 @@ impl Sweeper {
         catalogue.now()?;
         let Some(repository) = repositories.of_host(host, &**catalogue)? else { return Ok(()) };
         let Unwanted { snapshots, indexes, keys, mut buried, .. } =
-            self.unwanted(host, &repository)?;
+            self.unwanted(host, &repository, needs)?;
         buried.retain(|(_, id)| due.contains(id));
         for key in keys.intersection(&due) {
             log::info!("backup of {host}: removing key file {}", key.short());
@@ -144,12 +160,17 @@ impl Sweeper {
             log::info!("backup of {host}: removing snapshot {}", snapshot.short());
             repository.store.remove(FileKind::Snapshot, *snapshot)?;
         }
-        tombstones::carry_out(&self.context, host, &repository, &buried)?;
+        tombstones::carry_out(&self.context, host, &repository, &buried, needs)?;
         let indexes: BTreeSet<_> = indexes.intersection(&due).copied().collect();
         if indexes.is_empty() { Ok(()) } else { self.remove(host, &repository, &indexes) }
     }
 
-    fn unwanted(&self, host: &str, repository: &Repository) -> Result<Unwanted, Error> {
+    fn unwanted(
+        &self,
+        host: &str,
+        repository: &Repository,
+        needs: &Needs,
+    ) -> Result<Unwanted, Error> {
         let (catalogue, store) = (&self.context.catalogue, &repository.store);
         let mut unwanted = Unwanted::default();
         let names = catalogue.snapshots(host)?;
@@ -168,8 +189,14 @@ impl Sweeper {
         if repository.key().is_ok() {
             unwanted.indexes.extend(here.filter(|id| condemned.contains(id)));
         } else if store.holding() != Holding::Elsewhere {
-            unwanted.buried = tombstones::listed(&self.context, host, None)?;
-            unwanted.buried.retain(|(kind, id)| store.has(*kind, *id));
+            let listed = tombstones::listed(&self.context, host)?.into_values().flatten();
+            for (kind, id) in listed.filter(|(kind, id)| store.has(*kind, *id)) {
+                let is_in_place = kind == FileKind::Pack || store.is_spared(kind, id);
+                match is_in_place && needs.files.contains(&(kind, id)) {
+                    true => unwanted.soon.insert(id),
+                    false => unwanted.buried.insert((kind, id)),
+                };
+            }
         }
         let ended = repository.credentials.others.iter().filter(|file| file.of == KeyOf::Ended);
         let here = store.keys()?;

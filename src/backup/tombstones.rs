@@ -4,18 +4,24 @@
 //! it has removed, once it has seen that all snapshots are whole without them; and the others do
 //! the same, each after a grace of its own. That holds for the snapshots there were: once one is
 //! rebuilt, it has to be said again.
+//!
+//! That host may lie. So whatever it says, a file stays for as long as a snapshot does that was made
+//! with it (`needs.rs`): also a pack of which it has copied what is used, for nobody can check the
+//! copy without the key. Later snapshots are made with the copy, and the pack goes with the last
+//! of the earlier ones.
 
 use super::Context;
 use super::catalogue::newest_first;
 use super::files::FileKind;
 use super::ledger::Key;
 use super::manifest::{Note, Pruned, State, timestamp};
+use super::needs::Needs;
 use super::peers::Peer;
 use super::prune::REMEMBERED;
 use super::repository::Repository;
 use crate::error::Error;
 use jiff::Timestamp;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// In one record, which is a znode: 100 bytes each.
@@ -33,19 +39,31 @@ fn holds(done: &Note, rebuilt: Option<Timestamp>) -> bool {
     done.at.parse().ok() > rebuilt
 }
 
-/// All that the log says was removed, `by` this replica or any, as far as that holds.
-pub fn listed(context: &Context, host: &str, by: Option<&str>) -> Result<BTreeSet<Key>, Error> {
+/// All that the log says was removed, as far as that holds, by the replicas that say so.
+pub fn listed(context: &Context, host: &str) -> Result<BTreeMap<String, BTreeSet<Key>>, Error> {
     let mut records = context.catalogue.pruned(host)?;
-    records.retain(|it| !it.removed.is_empty() && by.is_none_or(|by| it.done.by == by));
+    records.retain(|it| !it.removed.is_empty());
     let rebuilt = if records.is_empty() { None } else { last_rebuilt(context, host)? };
-    let records = records.into_iter().filter(|it| holds(&it.done, rebuilt));
-    Ok(records.flat_map(|it| it.removed).filter(|(kind, _)| *kind != FileKind::Snapshot).collect())
+    let mut listed = BTreeMap::<_, BTreeSet<_>>::new();
+    for record in records.into_iter().filter(|it| holds(&it.done, rebuilt)) {
+        let removed = record.removed.into_iter().filter(|(kind, _)| *kind != FileKind::Snapshot);
+        listed.entry(record.done.by).or_default().extend(removed);
+    }
+    Ok(listed)
 }
 
 /// With the key: tells the log what it has not heard of from here. Who else said it may be lost.
-pub fn publish(context: &Context, host: &str, repository: &Arc<Repository>) -> Result<(), Error> {
+pub fn publish(
+    context: &Context,
+    host: &str,
+    repository: &Arc<Repository>,
+    needs: &Needs,
+) -> Result<(), Error> {
     let (catalogue, store, by) = (&*context.catalogue, &repository.store, context.peers.me().name);
-    let removed = &store.ledger().removed_within(REMEMBERED) - &listed(context, host, Some(&by))?;
+    // The others have these still, perhaps for years, and go by the log when that is over.
+    store.ledger().remember(&needs.files, REMEMBERED / 2);
+    let said = listed(context, host)?.remove(&by).unwrap_or_default();
+    let removed = &store.ledger().removed_within(REMEMBERED) - &said;
     let removed = Vec::from_iter(removed.into_iter().filter(|it| it.0 != FileKind::Snapshot));
     if removed.is_empty() {
         return Ok(());
@@ -67,16 +85,24 @@ pub fn publish(context: &Context, host: &str, repository: &Arc<Repository>) -> R
 }
 
 /// Without the key: removes those of `due` that the host which said so still does without, once all
-/// is here that it has instead. So nothing goes while that host is lost.
+/// is here that it has instead. So nothing goes while that host is lost. What `needs` names stays.
 pub fn carry_out(
     context: &Context,
     host: &str,
     repository: &Repository,
     due: &BTreeSet<Key>,
+    needs: &Needs,
 ) -> Result<(), Error> {
-    let peers = context.peers.others().into_iter().filter(|_| !due.is_empty());
+    if due.is_empty() {
+        return Ok(());
+    }
+    let listed = listed(context, host)?;
+    let follow = |peer: Peer| {
+        let goes = listed.get(&peer.name).map(|said| said & due).unwrap_or_default();
+        if goes.is_empty() { Ok(()) } else { follow(context, host, repository, goes, needs, &peer) }
+    };
     // One that is lost keeps no other's word waiting.
-    let outcomes: Vec<_> = peers.map(|it| follow(context, host, repository, due, &it)).collect();
+    let outcomes: Vec<_> = context.peers.others().into_iter().map(follow).collect();
     outcomes.into_iter().collect()
 }
 
@@ -84,16 +110,13 @@ fn follow(
     context: &Context,
     host: &str,
     repository: &Repository,
-    due: &BTreeSet<Key>,
+    mut goes: BTreeSet<Key>,
+    needs: &Needs,
     peer: &Peer,
 ) -> Result<(), Error> {
-    let said = || listed(context, host, Some(&peer.name));
-    let (mut goes, store) = (&said()? & due, &repository.store);
-    if goes.is_empty() {
-        return Ok(());
-    }
+    let (catalogue, store) = (&*context.catalogue, &repository.store);
     let there = repository.inventory(peer)?;
-    let mut sound = newest_first(&*context.catalogue, host)?.filter(|(_, it)| it.is_whole());
+    let mut sound = newest_first(catalogue, host)?.filter(|(_, it)| it.is_whole());
     if !sound.all(|(_, it)| there.has(&(FileKind::Snapshot, it.snapshot))) {
         return Err(Error::Backup(format!("{} has not all snapshots", peer.name)));
     }
@@ -101,10 +124,23 @@ fn follow(
     let instead = there.files().filter(|(kind, _)| *kind != FileKind::Snapshot);
     repository.vouch(&Vec::from_iter(instead.copied()))?;
     // That may have taken long.
-    context.catalogue.now()?;
-    let goes = &goes & &said()?;
-    log::info!("backup of {host}: removing {} files, as {} has", goes.len(), peer.name);
+    catalogue.now()?;
+    let goes = &goes & &listed(context, host)?.remove(&peer.name).unwrap_or_default();
+    let mut snapshots: Vec<_> = newest_first(catalogue, host)?.map(|(_, it)| it.snapshot).collect();
     let _alone = store.going().receipts.write();
+    snapshots.extend(store.snapshots()?);
+    if !snapshots.into_iter().all(|snapshot| needs.knows(snapshot)) {
+        return Err(Error::Backup("it is not known yet what all snapshots need".into()));
+    }
+    let (stay, goes): (Vec<_>, Vec<_>) = goes.into_iter().partition(|it| needs.files.contains(it));
+    for (kind, id) in stay {
+        if kind == FileKind::Index && store.has(kind, id) && !store.is_spared(kind, id) {
+            store.spare(id)?;
+        }
+    }
+    if !goes.is_empty() {
+        log::info!("backup of {host}: removing {} files, as {} has", goes.len(), peer.name);
+    }
     // An index names nothing that is not there.
     goes.into_iter().rev().try_for_each(|(kind, id)| store.remove(kind, id))
 }

@@ -5,6 +5,7 @@ mod failing;
 mod faults;
 #[path = "../support/key.rs"]
 mod key;
+mod keyless;
 mod keys;
 mod lying;
 mod network;

@@ -16,12 +16,12 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 pub const ONE: &[u8] = b"auto keep='last 1'";
 
 /// What streams share, and what each has for itself.
-fn content(number: u64) -> Vec<u8> {
+pub fn content(number: u64) -> Vec<u8> {
     [bytes(100, 4 << 20), bytes(100 + number, 6 << 20)].concat()
 }
 
 /// Bytes of packs at a replica.
-fn size(world: &World, replica: usize) -> u64 {
+pub fn size(world: &World, replica: usize) -> u64 {
     let sizes = world.files(replica, "data").into_iter().filter_map(|file| file.metadata().ok());
     sizes.map(|file| file.len()).sum()
 }
@@ -49,7 +49,7 @@ fn all_is_well(world: &World, content: &[u8]) {
     }
 }
 
-fn restic_finds_nothing(repository: &Path, password: &str) {
+pub fn restic_finds_nothing(repository: &Path, password: &str) {
     let restic = Command::new("restic")
         .args(["--no-cache", "--no-lock", "check", "--read-data", "-r"])
         .arg(repository)
@@ -85,24 +85,22 @@ fn what_no_rule_keeps_leaves_every_disk() {
 
 /// B20, B30
 #[test]
-fn those_without_the_key_give_space_back_too() {
+fn nothing_goes_without_the_key_that_the_host_with_it_still_has() {
     let world = World::with_grace(AT_ONCE);
     world.catalogue.own_keys.store(true, std::sync::atomic::Ordering::Relaxed);
-    (1..4).for_each(|number| world.write(0, &content(number)).unwrap());
-    let before = size(&world, 0);
-    prune(&world, 0, ONE);
-    for replica in 0..3 {
-        eventually("its files have gone", || size(&world, replica) < before * 6 / 10);
-    }
-    // The owner still has what somebody says that it has removed.
-    let mut lie = world.catalogue.pruned("web1").unwrap().pop().unwrap();
+    world.write(0, &bytes(1, 1 << 20)).unwrap();
+    world.settle();
     let id = |pack: &PathBuf| pack.file_name().unwrap().to_str().unwrap().parse().unwrap();
-    lie.removed = world.files(0, "data").iter().map(|pack| (FileKind::Pack, id(pack))).collect();
+    let removed = world.files(0, "data").iter().map(|pack| (FileKind::Pack, id(pack))).collect();
+    world.write(0, &bytes(2, 1 << 20)).unwrap();
+    world.settle();
+    world.catalogue.host("web1", |host| host.snapshots.remove(0)).unwrap();
+    let last = world.manifests().pop().unwrap();
+    let done = Note { at: last.finished, by: "a".into() };
+    let lie = Pruned { removed, ..Pruned::new(last.repository, done) };
     world.catalogue.record_pruned("web1", &lie).unwrap();
     std::thread::sleep(Duration::from_secs(1));
-    for replica in 1..3 {
-        eventually("the same is left", || size(&world, replica) == size(&world, 0));
-    }
+    (1..3).for_each(|replica| assert_eq!(size(&world, replica), size(&world, 0)));
 }
 
 /// B17

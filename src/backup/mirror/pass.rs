@@ -4,8 +4,8 @@
 //!    bucket calls a snapshot can be read there.
 //! 2. An object counts once it was read back, and for as long as `scrub` and as its tag stays.
 //!    `REPOSITORY/bucket` remembers that.
-//! 3. An object goes only when this replica has removed its file, after its own grace: never
-//!    because the file is not here.
+//! 3. An object goes only when this replica has removed or spared its file, after its own grace:
+//!    never because the file is not here.
 
 use crate::backup::bucket::{Bucket, Tag, file_named, object};
 use crate::backup::credentials::KeyOf;
@@ -90,7 +90,9 @@ impl<'a> Pass<'a> {
         let (last, mut names): (Vec<_>, Vec<_>) =
             small_files(store)?.into_iter().partition(|name| beside::parse(name).is_some());
         let files = [store.counted()?, store.list(FileKind::Index)?, store.list(FileKind::Pack)?];
-        names.extend(files.iter().rev().flatten().map(|file| file.kind.path(file.id)));
+        let files =
+            files.iter().rev().flatten().filter(|file| !store.is_spared(file.kind, file.id));
+        names.extend(files.map(|file| file.kind.path(file.id)));
         names.extend(last);
         Ok(names)
     }
@@ -163,8 +165,9 @@ impl<'a> Pass<'a> {
     /// Removes what was removed `here`: snapshots first, packs last.
     fn sweep(&self, here: &[String]) -> Result<(), Error> {
         let Repository { store, credentials, .. } = self.repository;
-        let is_removed =
-            |name: &str| file_named(name).is_some_and(|it| store.ledger().is_removed(&it));
+        let has_gone =
+            |(kind, id)| store.ledger().is_removed(&(kind, id)) || store.is_spared(kind, id);
+        let is_removed = |name: &str| file_named(name).is_some_and(has_gone);
         let versions: BTreeMap<_, _> = here.iter().filter_map(|name| beside::parse(name)).collect();
         let is_outdated = |(manifest, changed): (&str, u64)| match versions.get(manifest) {
             Some(newest) => changed < *newest,

@@ -3,9 +3,11 @@
 use super::progress::bytes;
 use crate::backup::Context;
 use crate::backup::catalogue::{NotRecorded, Recorded};
-use crate::backup::engine::{ArchivedFiles, Follower};
-use crate::backup::files::{FileKind, RepositoryFile};
+use crate::backup::engine::{Archived, ArchivedFiles, Follower};
+use crate::backup::files::{FileId, FileKind, RepositoryFile};
+use crate::backup::ledger::Key;
 use crate::backup::manifest::{Holder, Kind, Manifest, Packs, Run, State, timestamp};
+use crate::backup::needs;
 use crate::backup::placement::Placement;
 use crate::backup::receipt::Receipt;
 use crate::backup::replicate::{Copy, Queue, Replication};
@@ -152,10 +154,7 @@ impl Recording {
         let keys = added.iter().map(|file| (file.kind, file.id));
         let all: BTreeSet<_> = archived.needs.iter().copied().chain(keys).collect();
         let all: Vec<_> = all.into_iter().collect();
-        let mine = repository.vouch(&all).or_else(|error| {
-            repository.store.forget_pending(archived.id)?;
-            Err(error)
-        })?;
+        let (needs, mine) = vouch(repository, &archived, &all)?;
         let copies = self.replication.finish(all, enough.max(wanted), patience);
         let holders = holders(context, &self.node, mine, copies);
         if holders.len() < enough {
@@ -188,6 +187,7 @@ impl Recording {
             writer: context.peers.me().name,
             files,
             packs: Packs::of(&packs),
+            needs,
             holders,
             verified: None,
             run: Some(run),
@@ -202,6 +202,19 @@ impl Recording {
         let name = record(context, &self.node, repository, &manifest)?;
         Ok(Outcome { name, manifest, lacking, sequel: None })
     }
+}
+
+/// [`needs::note`], and this replica's receipt for `all`; without these there is no snapshot.
+fn vouch(
+    repository: &Repository,
+    archived: &Archived,
+    all: &[Key],
+) -> Result<(Option<FileId>, Receipt), Error> {
+    let noted = needs::note(repository, archived);
+    noted.and_then(|needs| Ok((needs, repository.vouch(all)?))).or_else(|error| {
+        repository.store.forget_pending(archived.id)?;
+        Err(error)
+    })
 }
 
 /// Who has it, this replica first.

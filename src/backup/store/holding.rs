@@ -104,7 +104,7 @@ impl Store {
                 if kind == FileKind::Snapshot {
                     self.forget_pending(file.id)?;
                 }
-                let path = self.settled(kind, file.id);
+                let path = self.locate(kind, file.id);
                 gone(fs::remove_file(&path)).map_err(Error::file("remove", &path))?;
             }
         }

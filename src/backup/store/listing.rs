@@ -1,6 +1,6 @@
 //! Which files a repository has on this disk.
 
-use super::{Present, Store};
+use super::{Present, Store, spared};
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::backup::ledger::Key;
 use crate::error::Error;
@@ -27,7 +27,10 @@ impl Store {
     pub fn survey(&self, kind: FileKind) -> Result<Vec<Present>, Error> {
         let mut found = Vec::new();
         match kind {
-            FileKind::Index => self.list_into("index", kind, &mut found)?,
+            FileKind::Index => {
+                self.list_into("index", kind, &mut found)?;
+                self.list_into(spared::DIRECTORY, kind, &mut found)?;
+            }
             FileKind::Snapshot => {
                 // In this order: one that is promoted meanwhile is seen at least once.
                 self.list_into("pending", kind, &mut found)?;
@@ -48,7 +51,7 @@ impl Store {
 
     /// The indexes that are here, without a look at any.
     pub fn indexes(&self) -> Result<BTreeSet<FileId>, Error> {
-        self.ids_in("index")
+        Ok(&self.ids_in("index")? | &self.ids_in(spared::DIRECTORY)?)
     }
 
     /// The snapshots likewise, with those not recorded yet.
@@ -77,7 +80,8 @@ impl Store {
         Ok(found.into_iter().map(|held| held.file).collect())
     }
 
-    pub(super) fn entries(&self, name: &str) -> Result<Vec<fs::DirEntry>, Error> {
+    /// What is in one of its directories; nothing if that is not there.
+    pub fn entries(&self, name: &str) -> Result<Vec<fs::DirEntry>, Error> {
         let directory = self.root.join(name);
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

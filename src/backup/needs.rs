@@ -1,0 +1,156 @@
+//! What each snapshot needs, for those who lack the key to see that (`key = host`).
+//!
+//! Its writer lists the packs and indexes, and the manifest names that list by its hash. Each
+//! replica that holds a copy takes the list as soon as it hears of the snapshot, and never another
+//! one for it. So what a host said when it made a snapshot binds it for as long as that is there,
+//! whatever it says or amends later (`tombstones.rs`).
+//!
+//! A list is `REPOSITORY/needs/SNAPSHOT-HASH`, and reads as a question for a receipt does.
+
+use super::Context;
+use super::engine::Archived;
+use super::files::{FileId, FileKind};
+use super::ledger::Key;
+use super::manifest::Manifest;
+use super::peers::Name;
+use super::prune::is_named;
+use super::receipt::{self, Inventory};
+use super::repository::Repository;
+use super::store::Store;
+use crate::error::Error;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+const DIRECTORY: &str = "needs";
+
+/// What all lists of one repository name.
+#[derive(Default)]
+pub struct Needs {
+    /// Those that were read.
+    lists: Lists,
+    pub files: BTreeSet<Key>,
+}
+
+/// By their snapshots, their hashes.
+type Lists = BTreeMap<FileId, FileId>;
+
+impl Needs {
+    /// Reads the lists if they are others by now. One goes when neither this disk nor the tree has
+    /// its snapshot, and one that is damaged, to be fetched again.
+    pub fn look(&mut self, store: &Store, recorded: &[String]) -> Result<(), Error> {
+        let is_there = |id: FileId| store.has(FileKind::Snapshot, id) || is_named(id, recorded);
+        let (lists, ended): (Lists, Lists) =
+            lists(store)?.into_iter().partition(|(snapshot, _)| is_there(*snapshot));
+        for (snapshot, hash) in ended {
+            let path = path(store, snapshot, hash);
+            fs::remove_file(&path).map_err(Error::file("remove", &path))?;
+        }
+        if lists == self.lists {
+            return Ok(());
+        }
+        *self = Needs::default();
+        for (snapshot, hash) in lists {
+            let path = path(store, snapshot, hash);
+            let text = fs::read(&path).map_err(Error::file("read", &path))?;
+            if FileId::of(&text) != hash {
+                log::error!("backup: {} is damaged", path.display());
+                fs::remove_file(&path).map_err(Error::file("remove", &path))?;
+                continue;
+            }
+            self.files.extend(Inventory::read(&*text).map_err(Error::file("read", &path))?.files());
+            self.lists.insert(snapshot, hash);
+        }
+        Ok(())
+    }
+
+    /// Whether what this snapshot needs is among [`Needs::files`].
+    pub fn knows(&self, snapshot: FileId) -> bool {
+        self.lists.contains_key(&snapshot)
+    }
+}
+
+/// For a snapshot whose file is stored: writes its list, where there are replicas without the key.
+/// The hash is for its manifest.
+pub fn note(repository: &Repository, archived: &Archived) -> Result<Option<FileId>, Error> {
+    let note = || write(&repository.store, archived.id, &archived.needs);
+    repository.credentials.are_hosts().then(note).transpose()
+}
+
+/// Gets the lists that are not here of the `recorded` snapshots.
+pub fn learn(
+    context: &Context,
+    host: &str,
+    repository: &Repository,
+    recorded: &[String],
+) -> Result<(), Error> {
+    if !repository.credentials.are_hosts() {
+        return Ok(());
+    }
+    let known: BTreeSet<_> = lists(&repository.store)?.keys().map(|id| id.short()).collect();
+    let is_known = |name: &String| name.rsplit('-').next().is_some_and(|id| known.contains(id));
+    let learn = |name: &String| {
+        let manifest = Manifest::from_json(&context.catalogue.manifest(host, name)?)?;
+        let files = fetch(context, repository, &manifest)?;
+        write(&repository.store, manifest.snapshot, &files).map(drop)
+    };
+    // One that cannot be had keeps no other waiting.
+    let outcomes: Vec<_> = recorded.iter().filter(|name| !is_known(name)).map(learn).collect();
+    outcomes.into_iter().collect()
+}
+
+/// What a snapshot's list names. If it has none, or nobody has it, that is all there is anywhere.
+fn fetch(context: &Context, repository: &Repository, of: &Manifest) -> Result<Vec<Key>, Error> {
+    let name = Name::Needs { repository: repository.id(), snapshot: of.snapshot };
+    let mut silent = None;
+    for peer in context.peers.others().iter().filter(|_| of.needs.is_some()) {
+        let fetched = context.peers.fetch(peer.id, &name);
+        match fetched.and_then(|(_, text)| Inventory::read(text)) {
+            Ok(list) => {
+                let files = Vec::from_iter(list.files().copied());
+                if of.needs == Some(FileId::of(receipt::question(&files).as_bytes())) {
+                    return Ok(files);
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => silent = Some(Error::network("ask for a list", &peer.name)(error)),
+        }
+    }
+    silent.map_or(Ok(()), Err)?;
+    let mut files = repository.store.files()?;
+    for inventory in repository.inventories() {
+        files.extend(inventory?.files());
+    }
+    Ok(files.into_iter().filter(|(kind, _)| *kind != FileKind::Snapshot).collect())
+}
+
+/// A snapshot's list for a peer, and its length.
+pub fn open(store: &Store, snapshot: FileId) -> io::Result<(File, u64)> {
+    let hash = lists(store).map_err(io::Error::other)?.remove(&snapshot);
+    let hash = hash.ok_or_else(|| io::Error::from_raw_os_error(libc::ENOENT))?;
+    let file = File::open(path(store, snapshot, hash))?;
+    let length = file.metadata()?.len();
+    Ok((file, length))
+}
+
+/// `files` are in order, each once; the list's hash.
+fn write(store: &Store, snapshot: FileId, files: &[Key]) -> Result<FileId, Error> {
+    let text = receipt::question(files);
+    let hash = FileId::of(text.as_bytes());
+    let write = &mut |file: &mut File| file.write_all(text.as_bytes());
+    store.aside().put(&path(store, snapshot, hash), Some(hash), write).map(|_| hash)
+}
+
+fn lists(store: &Store) -> Result<Lists, Error> {
+    let parsed = |entry: &fs::DirEntry| {
+        let name = entry.file_name();
+        let (snapshot, hash) = name.to_str()?.split_once('-')?;
+        Some((snapshot.parse().ok()?, hash.parse().ok()?))
+    };
+    Ok(store.entries(DIRECTORY)?.iter().filter_map(parsed).collect())
+}
+
+fn path(store: &Store, snapshot: FileId, hash: FileId) -> PathBuf {
+    store.root().join(DIRECTORY).join(format!("{snapshot}-{hash}"))
+}
