@@ -62,6 +62,11 @@ impl Going {
         }
     }
 
+    /// All that has begun to wait, also in an earlier process.
+    pub fn waiting(&self) -> BTreeSet<FileId> {
+        self.waits.lock().waited.keys().copied().collect()
+    }
+
     /// Those of `going`, all that shall go now, that have waited for as long as `grace`.
     pub fn due(&self, going: &BTreeSet<FileId>, grace: Duration) -> BTreeSet<FileId> {
         let mut waits = self.waits.lock();

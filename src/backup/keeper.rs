@@ -61,14 +61,16 @@ struct Findings {
 impl Keeper {
     /// `root` is `DATA/backup`.
     pub fn new(context: Arc<Context>, root: &Path) -> Keeper {
+        let waits = Going::open(root.join("waits"));
         Keeper {
             context,
             kept: BTreeMap::new(),
             compared: BTreeMap::new(),
             troubles: BTreeSet::new(),
             places: Vec::new(),
-            waits: Going::open(root.join("waits")),
-            leaving: BTreeSet::new(),
+            // Until the first round has looked, what waited goes on to.
+            leaving: waits.waiting(),
+            waits,
             due: BTreeSet::new(),
         }
     }

@@ -22,6 +22,7 @@ use super::losses::Losses;
 use super::manifest::Manifest;
 use super::needs::Needs;
 use super::prune::is_named;
+use super::recall::recall;
 use super::repository::Repository;
 use super::revival::Revival;
 use super::store::Holding;
@@ -49,7 +50,7 @@ pub struct Sweeper {
     troubles: BTreeSet<String>,
     /// What was found of each repository.
     judged: BTreeMap<FileId, (Revival, Losses)>,
-    /// Of those with `key = host`.
+    /// Of each repository; without `key = host` there are none.
     needs: BTreeMap<FileId, Needs>,
 }
 
@@ -85,21 +86,46 @@ impl Sweeper {
             let mut troubles = BTreeSet::new();
             // Without the tree there is nothing to go by; the keeper tells of that.
             for host in self.context.catalogue.hosts().unwrap_or_default() {
-                if let Err(error) = self.context.catalogue.show_newest(&host) {
-                    troubles
-                        .insert(format!("backup of {host}: it may read as an old one: {error}"));
-                }
-                if let Err(error) = self.judge(&host) {
-                    troubles.insert(format!("backup of {host}: losses are not known: {error}"));
-                }
-                if let Err(error) = self.sweep(&host) {
-                    troubles.insert(format!("backup of {host}: nothing is removed: {error}"));
-                }
+                self.look_after(&host, &mut troubles);
             }
             for trouble in troubles.difference(&self.troubles) {
                 log::warn!("{trouble}");
             }
             self.troubles = troubles;
+        }
+    }
+
+    fn look_after(&mut self, host: &str, troubles: &mut BTreeSet<String>) {
+        let mut note = |what: &str, outcome: Result<(), Error>| {
+            troubles
+                .extend(outcome.err().map(|error| format!("backup of {host}: {what}: {error}")));
+        };
+        // A host that has gone meanwhile has none.
+        let manifests = newest_first(&*self.context.catalogue, host).into_iter().flatten();
+        let manifests: Vec<_> = manifests.map(|(_, manifest)| manifest).collect();
+        note("it may read as an old one", self.show_newest(host, &manifests));
+        note("losses are not known", self.judge(host));
+        note("nothing is removed", self.sweep(host));
+        note("what can be had back is not all here", self.recall(host, &manifests));
+    }
+
+    /// Has `backup` moved if it reads as another than the newest whole stream of these.
+    fn show_newest(&self, host: &str, newest_first: &[Manifest]) -> Result<(), Error> {
+        let catalogue = &self.context.catalogue;
+        match newest_first.iter().find(|it| it.is_stream() && it.is_whole()) {
+            Some(newest) if catalogue.latest(host)? != Some(newest.name()) => {
+                catalogue.show_newest(host)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn recall(&self, host: &str, manifests: &[Manifest]) -> Result<(), Error> {
+        let context = &*self.context;
+        let repository = context.repositories.of_host(host, &*context.catalogue)?;
+        match repository.and_then(|it| Some((self.needs.get(&it.id())?, it))) {
+            Some((needs, repository)) => recall(context, host, &repository, manifests, needs),
+            None => Ok(()),
         }
     }
 

@@ -118,6 +118,51 @@ fn a_copy_without_the_key_goes_also_if_a_prune_is_not_over_there() {
     assert!(world.read(0).unwrap() == bytes(2, 1 << 20));
 }
 
+/// B23: with a prune each day, something always waits to be removed.
+#[test]
+fn a_copy_goes_while_something_waits_to_be_removed_and_its_time_outlives_a_restart() {
+    let mut world = World::of_five(5, WEEK);
+    for number in 1..3 {
+        world.write(0, &bytes(number, 1 << 20)).unwrap();
+    }
+    eventually("all hold it", || {
+        holders(&world).len() == 5 && world.manifests().iter().all(|it| it.is_complete())
+    });
+    world.settle();
+    assert_eq!(world.replicas[0].backup.prune("web1", ONE).unwrap().going, 1);
+    world.want(2);
+    let waited = format!("{} {}\n", world.manifests()[0].repository, WEEK.as_secs());
+    for replica in 1..5 {
+        world.replicas[replica].backup.stop();
+        let root = world.repository(replica).ancestors().nth(2).unwrap().to_owned();
+        fs::write(root.join("waits"), &waited).unwrap();
+        world.restart(replica);
+    }
+    eventually("two hold it", || occupied(&world).len() == 2);
+    assert_eq!(holders(&world), occupied(&world));
+}
+
+/// B20, B23, B30: the host with the key has not all that the others keep for a snapshot.
+#[test]
+fn a_copy_without_the_key_hands_on_what_a_snapshot_was_made_with() {
+    let world = World::of_five(5, AT_ONCE);
+    world.catalogue.own_keys.store(true, Ordering::Relaxed);
+    // So many small packs are copied into one.
+    (0..9).for_each(|number| world.write(0, &bytes(number, 1000)).unwrap());
+    eventually("all hold it", || {
+        holders(&world).len() == 5 && world.manifests().iter().all(|it| it.is_complete())
+    });
+    prune(&world, 0, b"auto keep='last 9'");
+    let spared = |replica| world.files(replica, "spared").len();
+    eventually("only the others have them", || {
+        world.files(0, "data").len() == 2 && (1..5).all(|replica| spared(replica) == 9)
+    });
+    world.want(2);
+    eventually("two hold it", || occupied(&world).len() == 2);
+    let second = *occupied(&world).last().unwrap();
+    assert_eq!((spared(second), world.files(second, "data").len()), (9, 2 + 18));
+}
+
 /// B23
 #[test]
 fn one_that_is_lost_is_replaced_and_welcome_when_it_is_back() {

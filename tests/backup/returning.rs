@@ -69,6 +69,25 @@ fn what_is_held_after_a_prune_outlives_the_loss_of_one_disk_after_the_other() {
     }
 }
 
+/// B9, B20
+#[test]
+fn what_can_still_be_had_back_is_healed() {
+    for is_own in [false, true] {
+        let world = World::with_grace(LONG);
+        world.catalogue.own_keys.store(is_own, Ordering::Relaxed);
+        let (mut files, _) = (write(&world, 1), write(&world, 2));
+        assert_eq!(world.replicas[0].backup.prune("web1", ONE).unwrap().going, 1);
+        let replaced = world.catalogue.pruned("web1").unwrap()[0].replaced[0];
+        files.push(format!("index/{replaced}").into());
+        for replica in 0..2 {
+            files
+                .iter()
+                .for_each(|it| fs::remove_file(world.repository(replica).join(it)).unwrap());
+        }
+        eventually("it is healed", || (0..2).all(|at| here(&world, at, &files) == files.len()));
+    }
+}
+
 /// A repository with `key = host` whose first snapshot has left `a` and `b`, and whose packs `c`
 /// still has, for it is down; that one's manifest, file and packs.
 fn pruned_without_c() -> (World, Manifest, Vec<u8>, Vec<PathBuf>) {

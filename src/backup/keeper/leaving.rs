@@ -3,16 +3,21 @@
 //! A copy goes only when as many others as there shall be copies say that they have all of it, read
 //! back, and that they mean to stay. One that is about to leave itself does not say so: whoever
 //! changes his mind waits for a grace first. So two that ask each other both stay.
+//!
+//! That goes for what waits to be removed, too, for it may be wanted back: the others wait as well.
 
 use crate::backup::Context;
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::backup::ledger::Key;
+use crate::backup::peers::Peer;
 use crate::backup::placement::Placement;
 use crate::backup::prune::is_named;
 use crate::backup::repository::Repository;
 use crate::backup::store::Holding;
 use crate::backup::sweeper::UNNAMED;
+use crate::backup::tombstones;
 use crate::error::Error;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What this replica is to a repository that is held by this placement.
@@ -50,7 +55,16 @@ pub fn leave(context: &Context, node: &str, repository: &Arc<Repository>) -> Res
     }
     let seen = store.list(FileKind::Snapshot)?;
     let Some(files) = needed(context, node, repository)? else { return Ok(false) };
-    let stays = |peer: &&_| match repository.stays_at(peer, &files) {
+    // A host with the key does without what others keep for want of it. It excuses only itself.
+    let removed = match repository.key() {
+        Ok(_) => BTreeMap::new(),
+        Err(_) => tombstones::listed(context, node)?,
+    };
+    let files_of = |peer: &Peer| {
+        let is_asked = |file: &&Key| removed.get(&peer.name).is_none_or(|it| !it.contains(file));
+        Vec::from_iter(files.iter().filter(is_asked).copied())
+    };
+    let stays = |peer: &&Peer| match repository.stays_at(peer, &files_of(peer)) {
         Ok(stays) => stays,
         Err(error) => {
             log::debug!("backup of {node}: its copy stays here: {error}");
@@ -92,15 +106,14 @@ fn leave_now(
     store.leave().map(|()| true)
 }
 
-/// What others must have of what is here; `None` while something waits to be removed, for it may
-/// still be wanted back.
+/// What others must have of what is here; `None` while a snapshot is here that the tree has not.
 fn needed(
     context: &Context,
     node: &str,
     repository: &Repository,
 ) -> Result<Option<Vec<Key>>, Error> {
     let store = &repository.store;
-    let (names, condemned) = (context.catalogue.snapshots(node)?, store.going().condemned());
+    let names = context.catalogue.snapshots(node)?;
     let mut files: Vec<Key> = Vec::new();
     for snapshot in store.list(FileKind::Snapshot)? {
         if !is_named(snapshot.id, &names) {
@@ -114,9 +127,6 @@ fn needed(
         files.extend(store.list(FileKind::Pack)?.iter().map(|pack| (pack.kind, pack.id)));
     }
     for index in store.list(FileKind::Index)? {
-        if condemned.contains(&index.id) {
-            return Ok(None);
-        }
         files.push((FileKind::Index, index.id));
         if !has_key {
             continue;

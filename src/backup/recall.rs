@@ -1,0 +1,64 @@
+//! Files that the log has let go of, and a snapshot still needs: one that is `going` can be had back
+//! for a grace, and without the key, each keeps what it was made with (`needs.rs`).
+//!
+//! The keeper does not miss these, for nothing is lost if nobody has them. They are fetched here, on
+//! the thread that removes files: so nothing comes back that has just gone.
+
+use super::Context;
+use super::files::FileKind;
+use super::ledger::Key;
+use super::manifest::Manifest;
+use super::needs::Needs;
+use super::repository::Repository;
+use super::store::Holding;
+use crate::error::Error;
+
+/// Gets those of them that peers have, and this holder has not. `manifests` are all of the host's.
+pub fn recall(
+    context: &Context,
+    host: &str,
+    repository: &Repository,
+    manifests: &[Manifest],
+    needs: &Needs,
+) -> Result<(), Error> {
+    let store = &repository.store;
+    if store.holding() != Holding::Stays {
+        return Ok(());
+    }
+    if repository.key().is_err() {
+        return fetch(context, repository, needs.files.iter().copied());
+    }
+    let marked = manifests.iter().filter_map(|it| Some(&it.going.as_ref()?.at));
+    let Some(first) = marked.min() else { return Ok(()) };
+    // An earlier prune has kept all that these need.
+    let prunes = context.catalogue.pruned(host)?.into_iter().filter(|it| it.done.at >= *first);
+    let indexes: Vec<_> = prunes.flat_map(|it| it.replaced).collect();
+    let stays = |file: &Key| !store.ledger().is_removed(file);
+    fetch(context, repository, indexes.iter().map(|id| (FileKind::Index, *id)).filter(stays))?;
+    let mut packs = Vec::new();
+    for index in indexes.into_iter().filter(|id| store.has(FileKind::Index, *id)) {
+        let named = context.engine.packs(repository, index)?;
+        packs.extend(named.iter().map(|id| (FileKind::Pack, *id)).filter(stays));
+    }
+    fetch(context, repository, packs.into_iter())
+}
+
+fn fetch(
+    context: &Context,
+    repository: &Repository,
+    files: impl Iterator<Item = Key>,
+) -> Result<(), Error> {
+    let is_absent = |(kind, id): &Key| !repository.store.has(*kind, *id);
+    let absent: Vec<_> = files.filter(is_absent).collect();
+    if absent.is_empty() {
+        return Ok(());
+    }
+    let inventories: Vec<_> = repository.inventories().into_iter().flatten().collect();
+    let is_there = |file: &Key| inventories.iter().any(|it| it.has(file));
+    // The keeper may bring some meanwhile.
+    let files = absent.into_iter().filter(is_there).filter(is_absent);
+    let files = files.take_while(|_| !context.is_stopping());
+    // One that does not come keeps no other away.
+    let outcomes: Vec<_> = files.map(|(kind, id)| repository.fetch(kind, id)).collect();
+    outcomes.into_iter().collect()
+}
