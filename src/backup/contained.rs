@@ -65,6 +65,10 @@ impl Engine for Contained {
         contained(|| self.0.check(repository, kind, content))
     }
 
+    fn is_true(&self, repository: &Repository, index: FileId) -> Result<bool, Error> {
+        contained(|| self.0.is_true(repository, index))
+    }
+
     fn look_at(
         &self,
         repository: &Arc<Repository>,

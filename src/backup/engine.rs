@@ -163,6 +163,12 @@ pub trait Engine: Send + Sync {
         Err(Error::Backup("no other program knows this format".into()))
     }
 
+    /// Whether all is so that an index says of the packs that are here. Reads those of which this
+    /// replica has not seen that yet.
+    fn is_true(&self, _repository: &Repository, _index: FileId) -> Result<bool, Error> {
+        Err(Error::Backup("this format has no indexes".into()))
+    }
+
     /// Looks at a snapshot that another program wrote, `content` by the name `id`, and is in the
     /// repository with all its files: what it is of, and what it needs.
     ///

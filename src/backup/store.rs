@@ -13,6 +13,7 @@
 //! 5. What counts is deleted by `sweeper.rs` alone. Besides, there go files aside, `pending/`
 //!    snapshots, and a damaged file once there is a good one in its place.
 
+mod checked;
 mod keys;
 mod listing;
 mod locks;
@@ -42,6 +43,7 @@ pub struct Store {
     aside: Aside,
     ledger: Ledger,
     going: Going,
+    checked: checked::Checked,
     place: Place,
     metrics: Arc<Metrics>,
 }
@@ -62,7 +64,8 @@ impl Store {
         let ledger = Ledger::open(ledger::path(root), trust);
         let going = Going::open(root.join("going"));
         let place = Place::of(root);
-        Ok(Store { root: root.to_owned(), aside, ledger, going, place, metrics })
+        let checked = checked::Checked::default();
+        Ok(Store { root: root.to_owned(), aside, ledger, going, checked, place, metrics })
     }
 
     pub fn aside(&self) -> &Aside {

@@ -1,7 +1,7 @@
 //! Whoever has the key and a replica's disk adds files there that say what is not so.
 
 use crate::pruning::{AT_ONCE, prune};
-use crate::rest::{master_key, seal, unseal, verify};
+use crate::rest::{master_key, run, seal, serving, unseal, verify};
 use crate::world::{World, bytes, eventually};
 use keepfs::backup::catalogue::Catalogue;
 use keepfs::backup::files::FileId;
@@ -33,7 +33,7 @@ fn place<'a>(index: &'a Value, kind: &str) -> (String, &'a Value) {
 }
 
 /// Gives each replica a pack with other bytes for a blob, and its index; their names come early.
-fn forge(world: &World, index: &Value, kind: &str) -> [String; 2] {
+fn forge(world: &World, blob: &Value, kind: &str) -> [String; 2] {
     let key = master_key(world);
     let early = |plain: &[u8]| {
         let mut plain = plain.to_vec();
@@ -46,8 +46,7 @@ fn forge(world: &World, index: &Value, kind: &str) -> [String; 2] {
     };
     let empty = r#"{"nodes":[]}"#;
     let (pack, content) = early((empty.to_owned() + &" ".repeat(LENGTH - empty.len())).as_bytes());
-    let blob =
-        json!({"id": place(index, kind).1, "type": kind, "offset": 0, "length": content.len()});
+    let blob = json!({"id": blob, "type": kind, "offset": 0, "length": content.len()});
     let lie = json!({"packs": [{"id": pack.to_string(), "blobs": [blob]}]});
     let (index, lie) = early(format!("{lie}{:32}", "").as_bytes());
     let names = [format!("data/00/{pack}"), format!("index/{index}")];
@@ -77,7 +76,7 @@ fn is_read(world: &World) {
 fn a_prune_takes_the_lie_away() {
     for kind in ["data", "tree"] {
         let (world, index) = written();
-        let forged = forge(&world, &index, kind);
+        let forged = forge(&world, place(&index, kind).1, kind);
         is_read(&world);
         prune(&world, 0, b"auto keep='last 5'");
         eventually("the lie has gone", || forged.iter().all(|name| copies(&world, name) == 0));
@@ -92,7 +91,7 @@ fn no_pack_goes_for_a_lie_and_none_is_served() {
     let (world, index) = written();
     let (manifest, pack) = (world.manifests().remove(0), place(&index, "data").0);
     let real = FileId::of(&fs::read(&world.files(0, "index")[0]).unwrap());
-    forge(&world, &index, "data");
+    forge(&world, place(&index, "data").1, "data");
     let done = Note { at: manifest.finished.clone(), by: "a".into() };
     let pruned = Pruned { replaced: vec![real], ..Pruned::new(manifest.repository, done) };
     world.catalogue.record_pruned("web1", &pruned).unwrap();
@@ -106,4 +105,37 @@ fn no_pack_goes_for_a_lie_and_none_is_served() {
     let verify = world.replicas[0].backup.verifier("web1:/backup".parse().unwrap());
     let error = verify(&Tally::default()).unwrap_err().to_string();
     assert!(error.contains("not all of it can be read"), "{error}");
+}
+
+/// Bytes that nobody has stored, of which an index says that a pack has them which `a` has read back.
+fn said_to_be_there(world: &World) -> Vec<u8> {
+    let content = bytes(2, LENGTH);
+    let [pack, _] = forge(world, &json!(FileId::of(&content)), "data");
+    let proof = format!("pack {} {} ", &pack["data/00/".len()..], LENGTH + 32);
+    let proofs = || fs::read_to_string(world.repository(0).join("proofs")).unwrap();
+    eventually("it is read back", || proofs().contains(&proof));
+    content
+}
+
+/// B8
+#[test]
+fn a_stream_shares_nothing_on_an_indexs_word() {
+    let (world, _) = written();
+    let content = said_to_be_there(&world);
+    world.write(0, &content).unwrap();
+    (0..3).for_each(|replica| assert!(world.read(replica).unwrap() == content, "at {replica}"));
+}
+
+/// B8, B31
+#[test]
+fn restic_is_shown_no_index_that_lies() {
+    let (world, login) = serving();
+    world.write(0, &bytes(1, LENGTH)).unwrap();
+    world.settle();
+    let files = tempfile::tempdir().unwrap();
+    fs::write(files.path().join("file"), said_to_be_there(&world)).unwrap();
+    let backup = || run(&login, &["backup", files.path().to_str().unwrap()]);
+    let Some(first) = backup() else { return };
+    assert!(first.status.success(), "{first:?}");
+    assert_eq!(verify(&world, 1).lost, [""; 0]);
 }

@@ -22,7 +22,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 /// A world whose first replica serves stock restics, and how `web1` gets there.
-fn serving() -> (World, Login) {
+pub fn serving() -> (World, Login) {
     let world = World::new();
     let backup = &world.replicas[0].backup;
     assert!(backup.restic("web1").is_err(), "it listens to nobody yet");
@@ -32,7 +32,7 @@ fn serving() -> (World, Login) {
 }
 
 /// `None` if there is no restic here.
-fn run(login: &Login, arguments: &[&str]) -> Option<Output> {
+pub fn run(login: &Login, arguments: &[&str]) -> Option<Output> {
     restic::run(Path::new(&login.repository), &login.password, arguments)
 }
 

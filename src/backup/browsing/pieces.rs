@@ -66,6 +66,14 @@ impl Stored for Pieces {
             let lost = || Error::Backup(format!("nobody has what is at byte {at}"));
             let (start, id) = *self.pieces.get(next).ok_or_else(lost)?;
             let piece = self.piece(id)?;
+            // What follows has its place by what an index said.
+            if self
+                .pieces
+                .get(next + 1)
+                .is_some_and(|(then, _)| start + piece.len() as u64 != *then)
+            {
+                return Err(Error::Backup(format!("piece {id} is not as long as its index says")));
+            }
             let from = (at - start) as usize;
             let part = piece.get(from..).filter(|part| !part.is_empty()).ok_or_else(lost)?;
             bytes.extend_from_slice(&part[..part.len().min((end - at) as usize)]);
@@ -80,7 +88,8 @@ mod tests {
     use super::*;
     use crate::backup::entry::{Entry, Found};
 
-    /// Pieces of 1, 2 and 3 bytes, and one that nobody has.
+    /// Pieces of 1, 2 and 3 bytes, and one that nobody has. An id begins with the length, and what
+    /// is said of it.
     struct Three;
 
     impl Browsed for Three {
@@ -104,7 +113,7 @@ mod tests {
         }
 
         fn length(&self, FileId(id): FileId) -> u64 {
-            id[0].into()
+            id[1].into()
         }
     }
 
@@ -119,6 +128,10 @@ mod tests {
                 assert_eq!(file.read_at(from as u64, length).unwrap(), whole[from..end]);
             }
         }
+        let mut ids = [3, 2].map(|length| FileId([length; 32]));
+        ids[0].0[1] = 1;
+        let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, 5);
+        assert!(file.read_at(0, 5).is_err(), "the first is said to be shorter than it is");
         let ids = [2, 0, 1].map(|length| FileId([length; 32]));
         let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, 6);
         assert_eq!(file.read_at(0, 2).unwrap(), [2, 2]);

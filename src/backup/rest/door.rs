@@ -153,14 +153,16 @@ impl Door {
         })
     }
 
-    /// Those on which something new may rely: that do not go, and name only what is here.
+    /// Those on which something new may rely: that do not go, name only what is here, and do not lie.
     fn whole_indexes(&self, repository: &Repository) -> Result<Vec<RepositoryFile>, Error> {
         let condemned = repository.store.going().condemned();
         let mut indexes = repository.store.list(FileKind::Index)?;
         indexes.retain(|index| {
             let is_here = |pack: &FileId| repository.store.has(FileKind::Pack, *pack);
             let packs = self.context.engine.packs(repository, index.id);
-            !condemned.contains(&index.id) && packs.is_ok_and(|packs| packs.iter().all(is_here))
+            !condemned.contains(&index.id)
+                && packs.is_ok_and(|packs| packs.iter().all(is_here))
+                && self.context.engine.is_true(repository, index.id).unwrap_or(false)
         });
         Ok(indexes)
     }

@@ -151,7 +151,8 @@ impl Browsed for Snapshot {
 
     fn length(&self, id: FileId) -> u64 {
         let entry = self.rustic.get_index_entry(&DataId::from(rustic_id(id)));
-        entry.map_or(0, |entry| entry.data_length().into())
+        let said = entry.map_or(0, |entry| entry.data_length());
+        self.doubles.length(&self.files, (false, id), said).map_or(0, u64::from)
     }
 }
 

@@ -1,27 +1,22 @@
-//! What another program says of what it gave. It has the key, and may be in other hands, so it is
-//! believed only once it was looked at: reads go where an index says, and whatever an index says is
-//! there as well may go elsewhere.
+//! What indexes say of packs. Whoever has the key can write one, and a pack with a header that
+//! agrees, and may be in other hands. So nothing new relies on an index before this replica has read
+//! and hashed what it says is there, once; and what another program gives is looked at before it has
+//! its name.
 
 use super::index;
 use super::{file_id, pack, seal};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
-use parking_lot::Mutex;
 use rustic_core::repofile::{IndexFile, IndexPack, SnapshotFile};
+use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 /// The largest blob, bytes: a directory of half a million files. Of a file, restic takes 8 MiB.
-const BLOB_MAX: u32 = 256 << 20;
+pub const BLOB_MAX: u32 = 256 << 20;
 /// What sealing adds, bytes.
-const SEAL: u32 = 32;
-/// Of packs that were looked at, so many are remembered: who asks again, for the answer took too
-/// long, goes on where that was.
-const KNOWN_MAX: usize = 100_000;
-
-/// What was said of packs, and is so.
-static KNOWN: Mutex<BTreeSet<FileId>> = Mutex::new(BTreeSet::new());
+pub const SEAL: u32 = 32;
 
 /// See [`crate::backup::engine::Engine::check`].
 pub fn check(repository: &Repository, kind: FileKind, content: &[u8]) -> Result<(), Error> {
@@ -41,11 +36,34 @@ pub fn check(repository: &Repository, kind: FileKind, content: &[u8]) -> Result<
     }
 }
 
-/// Reads all that is said to be in a pack, one blob at a time, and no byte twice.
+/// See [`crate::backup::engine::Engine::is_true`].
+pub fn is_true(repository: &Repository, index: FileId) -> Result<bool, Error> {
+    let index = index::read_lately(repository, index)?;
+    let is_here = |pack: &&IndexPack| repository.store.has(FileKind::Pack, file_id(&pack.id));
+    Ok(index.packs.iter().filter(is_here).all(|pack| holds(repository, pack)))
+}
+
+/// Whether [`check_pack`] finds nothing.
+pub fn holds(repository: &Repository, pack: &IndexPack) -> bool {
+    let checked = check_pack(repository, pack);
+    checked.inspect_err(|error| log::error!("backup: nothing new relies on it: {error}")).is_ok()
+}
+
+/// A hash of all that is said of a pack.
+pub fn of(pack: &IndexPack) -> FileId {
+    let mut hash = Sha256::new_with_prefix(file_id(&pack.id).0);
+    for found in &pack.blobs {
+        hash.update(found.location.offset.to_le_bytes());
+        hash.update(pack::header_entry(found));
+    }
+    FileId(hash.finalize().into())
+}
+
+/// Reads all that is said to be in a pack, one blob at a time, and no byte twice; unless that was
+/// done before, also for one who asks again because the answer took too long.
 fn check_pack(repository: &Repository, pack: &IndexPack) -> Result<(), Error> {
-    let said = serde_json::to_vec(&(repository.id(), pack)).expect("an index is plain data");
-    let said = FileId::of(&said);
-    if KNOWN.lock().contains(&said) {
+    let claim = of(pack);
+    if repository.store.is_checked(claim) {
         return Ok(());
     }
     let mut blobs = pack.blobs.clone();
@@ -67,11 +85,7 @@ fn check_pack(repository: &Repository, pack: &IndexPack) -> Result<(), Error> {
     if blobs.is_empty() {
         return Err(untrue(pack));
     }
-    let mut known = KNOWN.lock();
-    if known.len() >= KNOWN_MAX {
-        known.clear();
-    }
-    known.insert(said);
+    repository.store.has_checked(file_id(&pack.id), claim);
     Ok(())
 }
 

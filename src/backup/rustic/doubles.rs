@@ -1,6 +1,7 @@
 //! Blobs that indexes name in several places. Whoever has the key can write an index that lies, so
 //! one of these places may have other bytes, and another the right ones.
 
+use super::claims::SEAL;
 use super::files::RepositoryFiles;
 use super::index::{self, Blob, blob};
 use super::{file_id, pack};
@@ -8,12 +9,13 @@ use crate::backup::files::FileId;
 use crate::backup::repository::Repository;
 use rustic_core::repofile::{IndexBlob, IndexFile};
 use std::collections::{HashMap, HashSet};
+use std::num::NonZeroU32;
 use std::sync::OnceLock;
 
 /// Blobs with their packs, and their places there.
 type Places = HashMap<Blob, Vec<(FileId, IndexBlob)>>;
 
-/// Of one reader; looked for when the first blob cannot be read.
+/// Of one reader; looked for when the first blob cannot be read, or a length is asked for.
 #[derive(Default)]
 pub struct Doubles(OnceLock<Places>);
 
@@ -27,6 +29,22 @@ impl Doubles {
             pack::unseal(repository, &sealed, found).ok()
         })
     }
+
+    /// How long a blob is, of which an index has `said` so. Where another one differs, the blob is
+    /// read; `None` if it cannot be.
+    pub fn length(&self, files: &RepositoryFiles, wanted: Blob, said: u32) -> Option<u32> {
+        let places = self.0.get_or_init(|| of_all(files.repository())).get(&wanted);
+        match places.into_iter().flatten().all(|(_, found)| length(found) == said) {
+            true => Some(said),
+            false => self.read(files, wanted).map(|bytes| bytes.len() as u32),
+        }
+    }
+}
+
+/// How many bytes a blob has, as an index says.
+pub fn length(found: &IndexBlob) -> u32 {
+    let place = found.location;
+    place.uncompressed_length.map_or(place.length.saturating_sub(SEAL), NonZeroU32::get)
 }
 
 /// What cannot be read is left out.

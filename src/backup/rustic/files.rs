@@ -3,7 +3,7 @@
 //! pack nobody has comes from another pack that has it.
 
 use super::index::{self, Elsewhere};
-use super::{file_id, rustic_id, seal};
+use super::{claims, file_id, rustic_id, seal};
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::backup::repository::Repository;
 use crate::error::Error;
@@ -34,7 +34,7 @@ impl RepositoryFiles {
     }
 
     /// To look at what another program wrote: as if no index named what is not here, for the blobs
-    /// of a lost pack may be in another one by now.
+    /// of a lost pack may be in another one by now; and without indexes that lie.
     pub fn here(repository: Arc<Repository>) -> Result<RepositoryFiles, Error> {
         let packs = repository.store.list(FileKind::Pack)?;
         let shown = Some(packs.iter().map(|pack| pack.id).collect());
@@ -48,7 +48,11 @@ impl RepositoryFiles {
     fn indexes(&self) -> Result<Vec<RepositoryFile>, Error> {
         match &self.shown {
             None => index::all(&self.repository),
-            Some(_) => self.repository.store.list(FileKind::Index),
+            Some(_) => {
+                let mut indexes = self.repository.store.list(FileKind::Index)?;
+                indexes.retain(|it| claims::is_true(&self.repository, it.id).unwrap_or(false));
+                Ok(indexes)
+            }
         }
     }
 }

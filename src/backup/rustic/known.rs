@@ -1,11 +1,10 @@
 //! What a repository has and a new snapshot may rely on: the blobs in packs that are proven to be
-//! here. All else is stored again.
+//! here, and to have what an index says (`claims.rs`). All else is stored again.
 
 use super::index::{self, Blob};
-use super::{file_id, rustic_id};
+use super::{claims, file_id, rustic_id};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
-use crate::backup::store::Store;
 use crate::error::Error;
 use rustic_core::Id;
 use rustic_core::repofile::{BlobType, IndexBlob, IndexFile};
@@ -14,24 +13,36 @@ use std::sync::Arc;
 
 /// The blobs, and which packs are relied on. Some 40 bytes for one of a file.
 pub struct Known {
-    store: Arc<Store>,
-    /// With whether each is proven, once one of its blobs was wanted: then it is relied on.
-    packs: Vec<(Id, Option<bool>)>,
+    repository: Arc<Repository>,
+    packs: Vec<Named>,
     /// Blobs of files and the numbers of their packs, sorted.
     data: Vec<(Id, u32)>,
     trees: BTreeMap<(Id, u32), IndexBlob>,
 }
 
+/// A pack, as one index names it.
+struct Named {
+    pack: FileId,
+    index: FileId,
+    /// See [`claims::of`].
+    claim: FileId,
+    /// Whether it is sound, once one of its blobs was wanted: then it is relied on.
+    is_sound: Option<bool>,
+}
+
 impl Known {
     /// What the indexes here name, but for those that go.
-    pub fn of(repository: &Repository) -> Result<Known, Error> {
-        let store = repository.store.clone();
-        let condemned = store.going().condemned();
-        let mut known =
-            Known { store, packs: Vec::new(), data: Vec::new(), trees: BTreeMap::new() };
+    pub fn of(repository: &Arc<Repository>) -> Result<Known, Error> {
+        let condemned = repository.store.going().condemned();
+        let mut known = Known {
+            repository: repository.clone(),
+            packs: Vec::new(),
+            data: Vec::new(),
+            trees: BTreeMap::new(),
+        };
         for id in index::ids(repository)?.into_iter().filter(|id| !condemned.contains(id)) {
             match index::read_lately(repository, id) {
-                Ok(index) => known.add(&index),
+                Ok(index) => known.add(id, &index),
                 Err(error) => {
                     log::error!("backup: the blobs of index {id} cannot be found: {error}")
                 }
@@ -41,10 +52,11 @@ impl Known {
         Ok(known)
     }
 
-    fn add(&mut self, index: &IndexFile) {
+    fn add(&mut self, id: FileId, index: &IndexFile) {
         for pack in &index.packs {
             let number = self.packs.len() as u32;
-            self.packs.push((*pack.id, None));
+            let claim = claims::of(pack);
+            self.packs.push(Named { pack: file_id(&pack.id), index: id, claim, is_sound: None });
             for found in &pack.blobs {
                 match found.tpe {
                     BlobType::Data => self.data.push((*found.id, number)),
@@ -58,8 +70,9 @@ impl Known {
     pub fn rely_on(&mut self, (is_tree, id): Blob) -> bool {
         let id = rustic_id(id);
         let mut holds = |number: &u32| {
-            let (pack, proven) = &mut self.packs[*number as usize];
-            *proven.get_or_insert_with(|| is_proven(&self.store, pack))
+            let named = &mut self.packs[*number as usize];
+            let is_sound = named.is_sound.unwrap_or_else(|| named.look(&self.repository));
+            *named.is_sound.insert(is_sound)
         };
         if is_tree {
             return self.trees.range((id, 0)..=(id, u32::MAX)).any(|((_, pack), _)| holds(pack));
@@ -68,22 +81,34 @@ impl Known {
         from.iter().take_while(|(other, _)| *other == id).any(|(_, pack)| holds(pack))
     }
 
-    /// Where a directory is.
+    /// Where a directory is said to be.
     pub fn tree(&self, id: FileId) -> Option<(FileId, IndexBlob)> {
         let id = rustic_id(id);
         self.trees.range((id, 0)..=(id, u32::MAX)).find_map(|((_, number), found)| {
-            let (pack, proven) = &self.packs[*number as usize];
-            proven.unwrap_or_else(|| is_proven(&self.store, pack)).then(|| (file_id(pack), *found))
+            let named = &self.packs[*number as usize];
+            let is_there = named.is_sound.unwrap_or_else(|| named.is_proven(&self.repository));
+            is_there.then_some((named.pack, *found))
         })
     }
 
     /// The packs of all blobs that were found.
     pub fn relied_on(&self) -> BTreeSet<FileId> {
-        let packs = self.packs.iter().filter(|(_, proven)| *proven == Some(true));
-        packs.map(|(pack, _)| file_id(pack)).collect()
+        self.packs.iter().filter(|it| it.is_sound == Some(true)).map(|it| it.pack).collect()
     }
 }
 
-fn is_proven(store: &Store, pack: &Id) -> bool {
-    store.proven(FileKind::Pack, file_id(pack)).is_some()
+impl Named {
+    fn is_proven(&self, repository: &Repository) -> bool {
+        repository.store.proven(FileKind::Pack, self.pack).is_some()
+    }
+
+    /// Whether it is sound. Reads the pack if another replica wrote it, the first time.
+    fn look(&self, repository: &Repository) -> bool {
+        let check = || {
+            let Ok(index) = index::read_lately(repository, self.index) else { return false };
+            let named = index.packs.iter().filter(|it| file_id(&it.id) == self.pack);
+            named.filter(|it| claims::of(it) == self.claim).any(|it| claims::holds(repository, it))
+        };
+        self.is_proven(repository) && (repository.store.is_checked(self.claim) || check())
+    }
 }

@@ -98,6 +98,10 @@ impl Engine for RusticEngine {
         claims::check(repository, kind, content)
     }
 
+    fn is_true(&self, repository: &Repository, index: FileId) -> Result<bool, Error> {
+        claims::is_true(repository, index)
+    }
+
     fn look_at(
         &self,
         repository: &Arc<Repository>,

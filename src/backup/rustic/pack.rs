@@ -1,5 +1,6 @@
 //! A pack being written. Its layout is drawn in `seal.rs`.
 
+use super::claims::BLOB_MAX;
 use super::index::Blob;
 use super::{file_id, rustic_id, seal};
 use crate::backup::engine::Follower;
@@ -180,6 +181,9 @@ fn decompress(stored: &[u8], found: &IndexBlob, bytes: &mut Vec<u8>) -> Result<(
         return Ok(());
     };
     let length = length.get() as usize;
+    if length > BLOB_MAX as usize {
+        return Err(Error::Backup("no blob is as long as an index says".into()));
+    }
     bytes.reserve_exact(length);
     Decompressor::new()
         .and_then(|mut unpacker| unpacker.decompress_to_buffer(stored, bytes))
@@ -191,7 +195,7 @@ fn decompress(stored: &[u8], found: &IndexBlob, bytes: &mut Vec<u8>) -> Result<(
 }
 
 /// `KIND | u32 LE sealed length | u32 LE length, if compressed | SHA-256`
-fn header_entry(found: &IndexBlob) -> Vec<u8> {
+pub fn header_entry(found: &IndexBlob) -> Vec<u8> {
     let place = found.location;
     let is_tree = u8::from(found.tpe == BlobType::Tree);
     let length = place.length.to_le_bytes();

@@ -2,6 +2,7 @@
 //! has one pack of each kind under way: nothing is handed on but the blob itself, and there are
 //! only as many threads as there is work for.
 
+use super::claims;
 use super::index::Blob;
 use super::pack::Pack;
 use super::usage;
@@ -234,6 +235,7 @@ impl Common {
         let Some((index, file)) = stored.inspect_err(|error| self.lose(error))? else {
             return Ok(());
         };
+        self.repository.store.has_checked(file.id, claims::of(&index));
         let mut outcome = self.outcome.lock();
         outcome.stored.push((file.kind, file.id));
         outcome.unnamed.push(index);

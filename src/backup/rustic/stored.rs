@@ -1,7 +1,8 @@
 //! A stream as it is read back. In memory are the places of its own blobs, and the last of them;
 //! and the memory stays: to get new pages for each blob costs as much as to unpack it.
 
-use super::doubles::Doubles;
+use super::claims::BLOB_MAX;
+use super::doubles::{self, Doubles};
 use super::files::RepositoryFiles;
 use super::index;
 use super::{STREAM_PATH, file_id, pack, seal};
@@ -39,8 +40,18 @@ struct Last {
 struct Blob {
     /// Where it begins in the stream.
     start: u64,
+    length: u32,
     pack: FileId,
     found: IndexBlob,
+}
+
+/// Where an index has a blob.
+#[derive(Clone, Copy)]
+struct Place {
+    pack: FileId,
+    found: IndexBlob,
+    /// Another one gives it another length.
+    is_disputed: bool,
 }
 
 impl Stream {
@@ -62,20 +73,22 @@ impl Stream {
         let key = repository.key()?;
         let snapshot: SnapshotFile = index::parse(&seal::open(key, &sealed)?)?;
         let tree = (true, file_id(&snapshot.tree));
-        let (pack, found) = files.places(&[tree])?[0];
+        let Place { pack, found, .. } = files.places(&[tree])?[0];
         let (doubles, mut last) = (Doubles::default(), Last::default());
         files.read_anywhere(pack, &found, &doubles, &mut last)?;
         let tree: Tree = index::parse(&last.bytes)?;
         let node = tree.nodes.into_iter().find(|node| node.name == STREAM_PATH[1..]);
         let node = node.ok_or_else(|| Error::Backup("it is no snapshot of a stream".into()))?;
         let ids: Vec<_> = node.content.iter().flatten().map(|id| (false, file_id(id))).collect();
-        let mut size = 0;
-        let blobs = files.places(&ids)?.into_iter().map(|(pack, found)| {
-            let start = size;
-            size += u64::from(found.location.data_length());
-            Blob { start, pack, found }
-        });
-        let blobs = blobs.collect();
+        let (mut size, mut blobs) = (0, Vec::with_capacity(ids.len()));
+        for (blob, Place { pack, found, is_disputed }) in ids.iter().zip(files.places(&ids)?) {
+            let said = doubles::length(&found);
+            let length = if is_disputed { doubles.length(&files, *blob, said) } else { Some(said) };
+            let unknown = || Error::Backup(format!("nobody knows how long blob {} is", blob.1));
+            let length = length.ok_or_else(unknown)?;
+            blobs.push(Blob { start: size, length, pack, found });
+            size += u64::from(length);
+        }
         Ok(Stream { files, doubles, blobs, size, last: Mutex::default() })
     }
 
@@ -85,10 +98,10 @@ impl Stream {
             return Ok(());
         }
         last.number = None;
-        let Blob { pack, found, .. } = &self.blobs[number];
+        let Blob { pack, found, length, .. } = &self.blobs[number];
         self.files.read_anywhere(*pack, found, &self.doubles, last)?;
         // What follows it has its place by that.
-        if last.bytes.len() != found.location.data_length() as usize {
+        if last.bytes.len() != *length as usize {
             return Err(Error::Backup("a blob is not as long as its index says".into()));
         }
         last.number = Some(number);
@@ -133,7 +146,7 @@ impl RepositoryFiles {
         let read = self.read(pack, found, last).or_else(|_| {
             self.repository().heal([(FileKind::Pack, pack)]);
             // If nobody has that pack, another one may have the blob.
-            let (pack, found) = self.places(&[blob])?[0];
+            let Place { pack, found, .. } = self.places(&[blob])?[0];
             self.read(pack, &found, last)
         });
         read.or_else(|error| doubles.read(self, blob).map(|it| last.bytes = it).ok_or(error))
@@ -143,6 +156,9 @@ impl RepositoryFiles {
     fn read(&self, pack: FileId, found: &IndexBlob, last: &mut Last) -> Result<(), Error> {
         let place = found.location;
         let Last { sealed, bytes, .. } = last;
+        if place.length > BLOB_MAX {
+            return Err(Error::Backup("no blob is as long as an index says".into()));
+        }
         sealed.resize(place.length as usize, 0);
         let store = &self.repository().store;
         if store.read_pack(pack, place.offset.into(), sealed).is_err() {
@@ -154,27 +170,24 @@ impl RepositoryFiles {
 
     /// The packs of these blobs, and their places there; an error if an index of one is missing. Of
     /// several packs it is one that is known to be here and right, if there is one.
-    fn places(&self, blobs: &[index::Blob]) -> Result<Vec<(FileId, IndexBlob)>, Error> {
+    fn places(&self, blobs: &[index::Blob]) -> Result<Vec<Place>, Error> {
         let packs = self.repository().store.survey(FileKind::Pack)?.into_iter();
         let proven = packs.filter(|held| held.proven.is_some()).map(|held| held.file.id);
         let proven: HashSet<FileId> = proven.collect();
-        let mut places: HashMap<index::Blob, Option<(FileId, IndexBlob)>> =
+        let mut places: HashMap<index::Blob, Option<Place>> =
             blobs.iter().map(|blob| (*blob, None)).collect();
-        let mut left = places.len();
         for file in index::all(self.repository())? {
-            if left == 0 {
-                break;
-            }
             let Ok(index) = index::read_lately(self.repository(), file.id) else { continue };
             for pack in &index.packs {
                 let id = file_id(&pack.id);
                 let is_proven = proven.contains(&id);
                 for found in &pack.blobs {
                     let Some(place) = places.get_mut(&index::blob(found)) else { continue };
-                    let is_settled = place.is_some_and(|(of, _)| proven.contains(&of));
-                    if place.is_none() || is_proven && !is_settled {
-                        *place = Some((id, *found));
-                        left -= usize::from(is_proven);
+                    let here = Place { pack: id, found: *found, is_disputed: false };
+                    let place = place.get_or_insert(here);
+                    place.is_disputed |= doubles::length(found) != doubles::length(&place.found);
+                    if is_proven && !proven.contains(&place.pack) {
+                        (place.pack, place.found) = (id, *found);
                     }
                 }
             }

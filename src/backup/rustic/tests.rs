@@ -132,3 +132,46 @@ fn an_archive_is_shown_as_far_as_there_is_room_and_kept_as_a_whole() {
         assert!(stream.read_at(0, archive.len()).unwrap() == archive, "{what}");
     }
 }
+
+/// B9: lies that leave the sum of all lengths as it is.
+#[test]
+fn an_index_that_lies_about_lengths_moves_no_byte() {
+    let (_directory, _, repository) = start();
+    let mut state = 0_u64;
+    let byte = |_| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 58) as u8
+    };
+    // Three blobs at least.
+    let content: Vec<u8> = (0..17 << 20).map(byte).collect();
+    let id = write(&repository, &content, false).id;
+    let browse = || RusticEngine.browse(&repository, id).unwrap();
+    let pieces = browse().list(&browse().root()).unwrap().remove(0).pieces;
+    let lengths: Vec<_> = pieces.iter().map(|piece| browse().length(*piece)).collect();
+    let real = repository.store.indexes().unwrap().pop_first().unwrap();
+    let mut packs = index::read(&repository, real).unwrap().packs;
+    for found in packs.iter_mut().flat_map(|pack| &mut pack.blobs) {
+        let by = match pieces.iter().position(|piece| *piece == file_id(&found.id)) {
+            Some(0) => -1,
+            Some(2) => 1,
+            _ => continue,
+        };
+        let length = found.location.data_length().checked_add_signed(by);
+        found.location.uncompressed_length = length.and_then(std::num::NonZeroU32::new);
+    }
+    // Whichever is asked first or last, it is a lie.
+    let mut lies = BTreeSet::new();
+    while lies.len() < 8 || lies.first() > Some(&real) || lies.last() < Some(&real) {
+        let lie = usage::store(&repository, packs.clone(), &Nobody).unwrap()[0].id;
+        lies.insert(lie);
+    }
+    let stream = RusticEngine.open(&repository, id).unwrap();
+    let second = lengths[0] as usize + 10;
+    assert_eq!(stream.read_at(second as u64, 10).unwrap(), content[second..][..10]);
+    assert!(stream.read_at(0, content.len()).unwrap() == content);
+    let browsed = browse();
+    for (piece, length) in pieces.iter().zip(lengths) {
+        assert_eq!(browsed.length(*piece), length);
+        assert_eq!(browsed.piece(*piece).unwrap().len() as u64, length);
+    }
+}
