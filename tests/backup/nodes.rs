@@ -38,6 +38,16 @@ pub fn free_addresses() -> Vec<(String, String)> {
 }
 
 pub fn start(root: &Path, members: &[(String, String)], number: usize) -> Replica {
+    start_with(root, members, number, Duration::from_secs(30))
+}
+
+/// One that waits so long for a quorum.
+fn start_with(
+    root: &Path,
+    members: &[(String, String)],
+    number: usize,
+    timeout: Duration,
+) -> Replica {
     let (name, listen) = members[number].clone();
     let data = root.join(&name);
     std::fs::create_dir_all(&data).unwrap();
@@ -49,8 +59,8 @@ pub fn start(root: &Path, members: &[(String, String)], number: usize) -> Replic
         advertise: None,
         start: Start::Bootstrap(members.to_vec()),
         key: Some(key::give(&root.join(&members[number].0))),
-        op_timeout: Duration::from_secs(30),
-        session_timeout: Duration::from_secs(30),
+        op_timeout: timeout,
+        session_timeout: timeout,
         election_timeout: Duration::from_millis(600),
         heartbeat: Duration::from_millis(60),
         visibility_timeout: Duration::from_millis(200),
@@ -205,4 +215,19 @@ fn the_log_decides_which_first_writer_makes_the_repository() {
     .unwrap();
     let known = ["backup", "host", "prune", "snapshots", "status"];
     assert!(left.iter().all(|name| known.contains(&name.as_str())), "{left:?}");
+}
+
+#[test]
+fn the_last_replica_stops_without_waiting_for_a_quorum() {
+    let directory = tempfile::tempdir().unwrap();
+    let (members, hour) = (free_addresses(), Duration::from_secs(3600));
+    let mut replicas =
+        Vec::from_iter((0..3).map(|n| start_with(directory.path(), &members, n, hour)));
+    register(&replicas[0].node, "web1");
+    replicas.truncate(1);
+    let last = replicas.remove(0);
+    // Why this is refused is to be written into the tree.
+    last.backup.check("/backup/strategy/nightly", b"nonsense", Box::new(drop));
+    let stopping = std::thread::spawn(move || drop(last));
+    eventually("it has stopped", || stopping.is_finished());
 }

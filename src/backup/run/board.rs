@@ -9,13 +9,17 @@ use crate::error::Error;
 use crate::tree::{
     Command, Create, Ino, Kind, NewNode, Place, RenameHow, Reply, TicketInfo, Write,
 };
+use crossbeam_channel::{Receiver, bounded, never, select};
 use jiff::Timestamp;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 const STRATEGIES: &str = "/backup/strategy/";
 /// Beside the strategies: why texts for them were refused, the last for each, a line.
 const ERRORS: &str = ".errors";
+/// How long an answer is waited for by a daemon that stops: the others may have stopped before it.
+const LAST_WORDS: Duration = Duration::from_secs(2);
 
 /// A registered host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,9 +30,19 @@ pub struct Node {
 
 /// The tree, as far as runs write in it.
 #[derive(Clone)]
-pub struct Board(pub Arc<dyn Cluster>);
+pub struct Board(pub Arc<dyn Cluster>, Receiver<()>);
 
 impl Board {
+    /// For who waits for each answer.
+    pub fn new(cluster: Arc<dyn Cluster>) -> Board {
+        Board(cluster, never())
+    }
+
+    /// For a daemon, which is not kept by an answer that does not come once it is `stopping`.
+    pub fn until(cluster: Arc<dyn Cluster>, stopping: Receiver<()>) -> Board {
+        Board(cluster, stopping)
+    }
+
     /// All registered hosts.
     pub fn nodes(&self) -> Vec<Node> {
         self.list(Ino::BACKUP_NODE)
@@ -219,15 +233,27 @@ impl Board {
     }
 
     pub fn submit(&self, command: Command) -> Result<Reply, Error> {
-        let session = self.0.wait_for_session().map_err(failed)?;
-        self.0.submit_and_wait(session, command).map_err(failed)
+        let session = self.wait(|done| self.0.await_session(done))?;
+        self.wait(|done| self.0.submit(session, command, done))
     }
 
     /// Returns when everything is here that was committed anywhere by now.
     pub fn catch_up(&self) -> Result<(), Error> {
-        let (tell, told) = crossbeam_channel::bounded(1);
-        self.0.barrier(Box::new(move |answer| drop(tell.send(answer))));
-        told.recv().unwrap_or(Err(Failure::Stopping)).map(drop).map_err(failed)
+        self.wait(|done| self.0.barrier(done)).map(drop)
+    }
+
+    /// The answer to what is asked.
+    fn wait<T: Send + 'static>(
+        &self,
+        ask: impl FnOnce(Box<dyn FnOnce(Result<T, Failure>) + Send>),
+    ) -> Result<T, Error> {
+        let (tell, told) = bounded(1);
+        ask(Box::new(move |answer| drop(tell.send(answer))));
+        let answer = select! {
+            recv(told) -> answer => answer.ok(),
+            recv(self.1) -> _ => told.recv_timeout(LAST_WORDS).ok(),
+        };
+        answer.unwrap_or(Err(Failure::Stopping)).map_err(failed)
     }
 }
 

@@ -74,7 +74,8 @@ impl Runs {
     /// `cluster`: a client of its own, named [`CLIENT`].
     pub(super) fn start(context: Arc<Context>, cluster: Arc<dyn Cluster>) -> Result<Runs, Error> {
         let (tell, inbox) = unbounded();
-        let (board, watched) = (Board(cluster), Arc::<Watched>::default());
+        let board = Board::until(cluster, context.stopping.clone());
+        let watched = Arc::<Watched>::default();
         let wake = tell.clone();
         let closer =
             watch::start(&board, watched.clone(), move || drop(wake.send(Message::Changed)))?;

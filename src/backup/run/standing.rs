@@ -19,7 +19,7 @@ pub struct Standing {
 
 /// Of all registered hosts, by name.
 pub fn standing(cluster: Arc<dyn Cluster>) -> Vec<Standing> {
-    let board = Board(cluster);
+    let board = Board::new(cluster);
     let of = |node: Node| {
         let host = board.host(&node);
         Standing {
@@ -36,7 +36,7 @@ pub fn standing(cluster: Arc<dyn Cluster>) -> Vec<Standing> {
 
 /// What is wrong in the strategies as they are, and what was refused: `PATH, line N: why`.
 pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
-    let board = Board(cluster);
+    let board = Board::new(cluster);
     let mut faults = BTreeSet::from_iter(board.refusals());
     for (ino, name) in board.list(Ino::BACKUP_STRATEGY) {
         // As in the mount, what editors put beside a file is no strategy.
@@ -55,7 +55,7 @@ pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
 
 /// What a node's `run` says: how the last run went; or another file there.
 pub fn last(cluster: Arc<dyn Cluster>, node: &str, file: &str) -> Option<String> {
-    let board = Board(cluster);
+    let board = Board::new(cluster);
     let node = board.node(node)?;
     Some(text(&board, &node, file))
 }
