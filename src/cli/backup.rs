@@ -186,7 +186,8 @@ fn hold(daemon: &Daemon, meant: &str, release: bool, json: bool) -> Result<bool,
 /// Asks for something that takes as long as it takes. Whether it went well.
 fn order(daemon: &Daemon, verb: &str, node: &str, what: &str, json: bool) -> Result<bool, Error> {
     let arguments = json!({"host": node, "what": what});
-    let (ran, _): (Ran, _) = daemon.ask_and_read(verb, arguments)?;
+    let (ran, _): (Ran, _) =
+        show::meanwhile(daemon, node, || daemon.ask_and_read(verb, arguments))?;
     let text = match json {
         true => format!("{:#}\n", show::page(&ran.text)),
         false => ran.text,

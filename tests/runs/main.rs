@@ -6,6 +6,7 @@ mod bucket;
 mod delivered;
 mod honest;
 mod ordeals;
+mod seen;
 #[path = "../support/mod.rs"]
 mod support;
 mod told;

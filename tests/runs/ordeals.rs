@@ -1,7 +1,6 @@
 //! Runs under what should not happen. Afterwards all that is called complete can be read.
 
-use super::support::cluster::{Cluster, PATIENT};
-use super::support::{can_mount, detach, has_programs, shell};
+use super::support::{can_mount, detach, has_programs};
 use super::world::Runs;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -42,16 +41,7 @@ fn a_clock_jumps_by_years_and_a_parent_is_gone() {
     if !can_mount() || !has_programs(&["faketime"]) {
         return;
     }
-    let offset = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&offset, "+0").unwrap();
-    let clock = [
-        ("LD_PRELOAD", &*shell::sh("faketime -m now printenv LD_PRELOAD").leak()),
-        ("FAKETIME_TIMESTAMP_FILE", offset.path().display().to_string().leak()),
-        ("FAKETIME_CACHE_DURATION", "1"),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-        ("NO_FAKE_STAT", "1"),
-    ];
-    let runs = Runs::on(Cluster::start_with(3, [PATIENT, &clock].concat().leak()));
+    let (runs, offset) = Runs::with_clock(3);
     let run = "date +%N > $s/one; echo increment > $b$n/run; echo yes > $b$n/prune";
     runs.sh(&format!("echo \"increment path=$s keep='last 2'\" > $a$n/strategy; {run}"));
     for jump in ["+3y", "-3y"] {

@@ -1,7 +1,7 @@
 //! A cluster with a registered host, and files to back up.
 
 use super::support::cluster::{Cluster, PATIENT};
-use super::support::shell::Ran;
+use super::support::shell::{self, Ran};
 use super::support::{KEEPFS, eventually};
 use std::time::Duration;
 
@@ -28,6 +28,20 @@ impl Runs {
     /// `$a$n`; `$s` holds files to back up, `$k` is keepfs.
     pub fn start() -> Runs {
         Runs::on(Cluster::start_with(3, PATIENT))
+    }
+
+    /// So many replicas, whose calendars are off by what the file says: `+3y`. Takes `faketime`.
+    pub fn with_clock(replicas: usize) -> (Runs, tempfile::NamedTempFile) {
+        let offset = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&offset, "+0").unwrap();
+        let clock = [
+            ("LD_PRELOAD", &*shell::sh("faketime -m now printenv LD_PRELOAD").leak()),
+            ("FAKETIME_TIMESTAMP_FILE", offset.path().display().to_string().leak()),
+            ("FAKETIME_CACHE_DURATION", "1"),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+            ("NO_FAKE_STAT", "1"),
+        ];
+        (Runs::on(Cluster::start_with(replicas, [PATIENT, &clock].concat().leak())), offset)
     }
 
     pub fn on(cluster: Cluster) -> Runs {

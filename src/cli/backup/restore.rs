@@ -43,11 +43,17 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
         complain(format!("{} is {why}", seen.snapshot));
     }
     let is_stream = seen.manifest.is_one_file();
-    if args.dest == Path::new("-") {
-        return pour(&seen, &mut from);
+    let is_poured = args.dest == Path::new("-");
+    let bar = match is_poured && io::stdout().is_terminal() {
+        true => ProgressBar::hidden(),
+        // How much is below a path is not known.
+        false => bar((!args.target.contains(':')).then_some(seen.manifest.bytes)),
+    };
+    if is_poured {
+        let poured = pour(&seen, &mut from, &bar);
+        bar.finish_and_clear();
+        return poured;
     }
-    // How much is below a path is not known.
-    let bar = bar((!args.target.contains(':')).then_some(seen.manifest.bytes));
     let progress = |more| bar.inc(more);
     let digest = is_stream.then_some(seen.manifest.sha256);
     let how = How { verifies: args.verify, digest, progress: &progress };
@@ -63,7 +69,9 @@ pub fn bar(bytes: Option<u64>) -> ProgressBar {
         Some(_) => "{bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left",
         None => "{spinner} {bytes}, {bytes_per_sec}",
     };
-    bar.with_style(ProgressStyle::with_template(shown).expect("the template is well-formed"))
+    bar.set_style(ProgressStyle::with_template(shown).expect("the template is well-formed"));
+    bar.tick();
+    bar
 }
 
 fn tell(restored: &Restored, seen: &Seen, dest: &Path, json: bool) -> Result<bool, Error> {
@@ -93,7 +101,7 @@ fn tell(restored: &Restored, seen: &Seen, dest: &Path, json: bool) -> Result<boo
 }
 
 /// One file to standard output.
-fn pour(seen: &Seen, from: &mut dyn Read) -> Result<bool, Error> {
+fn pour(seen: &Seen, from: &mut dyn Read, bar: &ProgressBar) -> Result<bool, Error> {
     if seen.is_directory {
         let why = "that is a directory: name a file in it, or restore it into a new directory";
         return Err(Error::Other(why.into()));
@@ -108,6 +116,7 @@ fn pour(seen: &Seen, from: &mut dyn Read) -> Result<bool, Error> {
             Frame::Data(data) => {
                 out.write_all(&data).map_err(Error::file("write", "standard output"))?;
                 written += data.len() as u64;
+                bar.set_position(written);
             }
             Frame::Lost { why, .. } => {
                 return Err(Error::Other(format!(

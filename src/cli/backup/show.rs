@@ -10,14 +10,18 @@ use crate::cli::control::{Daemon, Seen, SnapshotRow, StatusRow, Verifying};
 use crate::cli::print;
 use crate::error::Error;
 use crate::mount::control::table;
+use indicatif::{ProgressBar, ProgressStyle};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Map, Value, json};
 use std::io::{self, BufRead, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Of a `status` that says nothing wrong.
 const WELL: [&str; 3] = ["ok", "idle", "running"];
+/// How often a terminal is told anew what runs.
+const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// Whether all is well.
 pub fn status(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Error> {
@@ -31,10 +35,37 @@ pub fn status(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, E
     Ok(rows.iter().all(|row| problem(row).is_none() && is_well(&row.status)))
 }
 
+/// Does `wait`, and shows a terminal meanwhile what the node's `status` says is running.
+pub fn meanwhile<T>(daemon: &Daemon, node: &str, wait: impl FnOnce() -> T) -> T {
+    let style = ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}");
+    let bar = ProgressBar::no_length().with_style(style.expect("the template is well-formed"));
+    if !bar.is_hidden() {
+        let (bar, daemon, arguments) = (bar.clone(), daemon.clone(), json!({ "host": node }));
+        // Nobody waits for it: an answer may take long.
+        std::thread::spawn(move || {
+            while !bar.is_finished() {
+                let rows = daemon.ask::<Vec<StatusRow>>("backup.status", arguments.clone());
+                let rows = rows.unwrap_or_default();
+                let doing = rows.first().and_then(|row| state(&row.status));
+                let doing = doing.filter(|state| state.starts_with("running"));
+                bar.set_message(doing.unwrap_or("waiting for its host").to_owned());
+                bar.tick();
+                std::thread::sleep(ASK_EVERY);
+            }
+        });
+    }
+    let outcome = wait();
+    bar.finish_and_clear();
+    outcome
+}
+
+fn state(status: &str) -> Option<&str> {
+    status.lines().find_map(|line| line.strip_prefix("state = "))
+}
+
 fn is_well(status: &str) -> bool {
-    let state = status.lines().find_map(|line| line.strip_prefix("state = "));
     !status.contains("\nalarm = ")
-        && state.is_some_and(|state| WELL.iter().any(|well| state.starts_with(well)))
+        && state(status).is_some_and(|state| WELL.iter().any(|well| state.starts_with(well)))
 }
 
 /// What a node's `status` cannot say itself.
