@@ -117,6 +117,7 @@ fn the_release_before_is_replaced_one_host_after_the_other() {
     }
     let mut cluster = cluster_of(&program_of_before());
     let before = level(&cluster, 0);
+    cluster.sh("mkdir $a/backup/node/db; seq 500000 > $a/backup/node/db/backup");
     for index in 0..3 {
         restart(&mut cluster, index, Path::new(KEEPFS));
         assert!(level(&cluster, index) >= before, "a level never falls");
@@ -126,6 +127,11 @@ fn the_release_before_is_replaced_one_host_after_the_other() {
     eventually("the level is what all can", SOON, || {
         (0..3).all(|index| Some(level(&cluster, index)) == can)
     });
+    // Its snapshot is one like any other, and the next one shares its bytes.
+    cluster.sh("cd $c/backup/node/db; seq 500000 | cmp - snapshots/*Z-full-*/stream
+         seq 500000 | cmp - backup; grep -q '\"complete\"' snapshots/latest/manifest
+         seq 500000 > $a/backup/node/db/backup; set -- snapshots/*; test $# = 2
+         test $(jq .packs.bytes snapshots/latest/manifest) -lt 10000");
 }
 
 /// U1, U3: with the last host the level rises, and there is no way back.

@@ -237,3 +237,25 @@ fn refused(of: &Snapshot, error: &Error) -> io::Error {
     log::error!("backup of {}: {} cannot be read: {error}", of.node, of.manifest);
     io::Error::from_raw_os_error(error.errno())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// B21, U4: with no field but those that the first streams had.
+    #[test]
+    fn a_manifest_of_the_first_form_is_a_complete_snapshot_with_a_stream() {
+        let id = FileId::of(b"abc");
+        let manifest = serde_json::json!({
+            "version": 1, "host": "db", "repository": id, "snapshot": id, "kind": "full",
+            "bytes": 3, "sha256": id, "writer": "a",
+            "started": "2026-11-26T01:59:00Z", "finished": "2026-11-26T02:00:00Z",
+            "files": [{"type": "snapshot", "id": id, "size": 300}],
+            "packs": {"count": 2, "bytes": 500},
+            "holders": [{"replica": "a", "at": "2026-11-26T02:00:00Z"}],
+        });
+        let shown = describe(manifest.to_string().as_bytes()).unwrap();
+        assert_eq!(shown.name, "2026-11-26T02-00-00Z-full-ba7816bf");
+        assert_eq!((shown.is_complete, shown.stream, shown.has_files), (true, Some(3), false));
+    }
+}
