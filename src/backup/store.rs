@@ -169,6 +169,17 @@ impl Store {
         })
     }
 
+    /// [`Store::receive`] of a file whose length nobody has said: room is looked for as it comes.
+    pub fn receive_all(
+        &self,
+        kind: FileKind,
+        id: FileId,
+        data: &mut dyn Read,
+    ) -> Result<(), Error> {
+        let mut data = room::Coming::new(data, &self.root);
+        self.put(kind, id, 0, &mut |file| io::copy(&mut data, file).map(drop))
+    }
+
     fn put(
         &self,
         kind: FileKind,

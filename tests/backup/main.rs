@@ -16,6 +16,7 @@ mod rebuilt;
 mod rest;
 mod restic;
 mod returning;
+mod rustic;
 mod world;
 
 use keepfs::backup::catalogue::Catalogue;

@@ -142,7 +142,7 @@ fn restic_removes_and_replaces_nothing() {
 }
 
 /// A connection to where a URL leads, the path there, and the login as a header has it.
-fn connect(login: &Login) -> (TcpStream, String, String) {
+pub fn connect(login: &Login) -> (TcpStream, String, String) {
     let rest = login.repository.strip_prefix("rest:http://").unwrap();
     let (user, rest) = rest.split_once('@').unwrap();
     let (address, root) = rest.split_once('/').unwrap();

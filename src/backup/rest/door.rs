@@ -105,7 +105,7 @@ impl Door {
                 let repository = repository()?;
                 match (method, kind) {
                     ("HEAD" | "GET", kind) => get(request, &repository, &kind, id)?,
-                    ("POST", Kind::Lock) if request.length <= LOCK_MAX => {
+                    ("POST", Kind::Lock) if request.length.is_some_and(|it| it <= LOCK_MAX) => {
                         let mut content = Vec::new();
                         let read = body.read_to_end(&mut content);
                         read.map_err(Error::network("read a lock of", path[0]))?;
@@ -153,7 +153,8 @@ impl Door {
         })
     }
 
-    /// Those on which something new may rely: that do not go, name only what is here, and do not lie.
+    /// Those on which something new may rely: that do not go, name only what is here, and do not
+    /// lie.
     fn whole_indexes(&self, repository: &Repository) -> Result<Vec<RepositoryFile>, Error> {
         let condemned = repository.store.going().condemned();
         let mut indexes = repository.store.list(FileKind::Index)?;

@@ -1,5 +1,5 @@
-//! HTTP/1.1, as much of it as programs of restic's kind speak: requests one after the other, bodies
-//! of a known length.
+//! HTTP/1.1, as much of it as programs of restic's kind speak: requests one after the other, with
+//! bodies as in `body.rs`.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead, Read, Write};
@@ -14,8 +14,8 @@ pub struct Request {
     pub method: String,
     /// Between slashes, decoded. Ends with an empty one if the path ends with a slash.
     pub path: Vec<String>,
-    /// Of its body, bytes.
-    pub length: u64,
+    /// Of its body, bytes; `None` if that comes in chunks.
+    pub length: Option<u64>,
     pub accept: String,
     /// User and password.
     pub login: Option<(String, String)>,
@@ -125,6 +125,7 @@ fn parse(head: &[u8]) -> io::Result<Request> {
             .map(decode)
             .collect::<Option<_>>()
             .ok_or_else(|| wrong("a path that is no text"))?,
+        length: Some(0),
         closes: parsed.version == Some(0),
         ..Request::default()
     };
@@ -135,11 +136,14 @@ fn parse(head: &[u8]) -> io::Result<Request> {
             "content-length" => {
                 let is_number = !value.is_empty() && value.bytes().all(|b| b.is_ascii_digit());
                 let length = value.parse().ok().filter(|_| is_number);
-                request.length = length.ok_or_else(|| wrong("a length that is no number"))?;
+                request.length = Some(length.ok_or_else(|| wrong("a length that is no number"))?);
                 lengths += 1;
             }
-            // Then where the body ends is told in it: two opinions of that are a way to smuggle.
-            "transfer-encoding" => return Err(wrong("say the length of the body in advance")),
+            "transfer-encoding" if value.eq_ignore_ascii_case("chunked") => {
+                request.length = None;
+                lengths += 1;
+            }
+            "transfer-encoding" => return Err(wrong("a body is sent as it is, or in chunks")),
             "accept" => request.accept = value.to_owned(),
             "authorization" => request.login = login(value),
             "range" => request.range = range(value),
@@ -148,6 +152,7 @@ fn parse(head: &[u8]) -> io::Result<Request> {
             _ => {}
         }
     }
+    // Two opinions of where the body ends are a way to smuggle.
     if lengths > 1 { Err(wrong("several lengths")) } else { Ok(request) }
 }
 
@@ -205,7 +210,7 @@ mod tests {
         let mut from = text.as_bytes();
         let first = read(&mut from).unwrap().unwrap();
         assert_eq!(first.path, ["web 1", "data", "ab"]);
-        assert_eq!((first.length, first.range), (3, Some((5, Some(9)))));
+        assert_eq!((first.length, first.range), (Some(3), Some((5, Some(9)))));
         assert_eq!(first.login, Some(("web1".into(), "a:b".into())));
         from = &from[3..];
         let second = read(&mut from).unwrap().unwrap();
@@ -224,7 +229,8 @@ mod tests {
             "GET /%ff HTTP/1.1\r\n\r\n",
             "POST / HTTP/1.1\r\nContent-Length: +5\r\n\r\n",
             "POST / HTTP/1.1\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\n",
-            "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "POST / HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
+            "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n",
             &long,
             &many,
         ] {

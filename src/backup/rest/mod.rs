@@ -5,12 +5,14 @@
 //! backups, and no more. `http.rs` is the protocol below, `door.rs` what may be asked, `uploads.rs`
 //! what becomes of what is given.
 
+mod body;
 mod door;
 mod http;
 mod uploads;
 
 use super::{Backup, Context, spawn};
 use crate::error::Error;
+use body::Body;
 use door::Door;
 use http::Answer;
 use rustls::pki_types::pem::PemObject;
@@ -173,13 +175,10 @@ fn serve(door: &Door, socket: TcpStream, tls: Option<Arc<ServerConfig>>) -> io::
         if request.expects && door.knows(&request) {
             stream.get_mut().write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?;
         }
-        let mut body = (&mut stream).take(request.length);
+        let mut body = Body::new(&mut stream, request.length);
         let answer = door.answer(&request, &mut body);
         // What was not read of it would be taken for the next request.
-        let left = body.limit();
-        let reads = answer.status != 401 && left <= REFUSED_MAX;
-        let is_read = left == 0 || reads && io::copy(&mut body, &mut io::sink())? == left;
-        let closes = request.closes || !is_read || answer.status == 401;
+        let closes = answer.status == 401 || !body.skip(REFUSED_MAX) || request.closes;
         answer.write(stream.get_mut(), request.method == "HEAD", closes)?;
         if closes {
             return Ok(());

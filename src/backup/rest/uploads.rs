@@ -51,30 +51,35 @@ impl Uploads {
         node: &str,
         repository: &Arc<Repository>,
         (kind, id): Key,
-        length: u64,
+        length: Option<u64>,
         body: &mut dyn Read,
     ) -> Result<(), Error> {
         let most = if kind == FileKind::Pack { PACK_MAX } else { SMALL_MAX };
-        if length > most {
+        if let Some(length) = length.filter(|length| *length > most) {
             let kind = kind.name();
             return Err(Error::Backup(format!(
                 "{length} bytes are too many for a file: {kind} {id}"
             )));
         }
-        let store = &repository.store;
+        // A part of a file has not its name.
+        let (store, body) = (&repository.store, &mut body.take(most));
         match kind {
             FileKind::Snapshot if self.is_recorded(node, repository, id)? => return Ok(()),
-            FileKind::Snapshot => return self.snapshot(node, repository, id, length, body),
+            FileKind::Snapshot => return self.snapshot(node, repository, id, body),
             _ if store.proven(kind, id).is_some() => {}
-            FileKind::Pack => store.receive(kind, id, length, body)?,
-            FileKind::Index => drop(self.receive(node, repository, (kind, id), length, body)?),
+            FileKind::Pack => match length {
+                Some(length) => store.receive(kind, id, length, body)?,
+                None => store.receive_all(kind, id, body)?,
+            },
+            FileKind::Index => drop(self.receive(node, repository, (kind, id), body)?),
         }
+        let (_, size) = store.open_file(kind, id)?;
         let mut open = self.open.lock();
         let recording = match open.remove(node) {
             Some((recording, _)) => recording,
             None => Recording::begin(&self.context, node, Timestamp::now())?,
         };
-        recording.follower().stored(RepositoryFile { kind, id, size: length });
+        recording.follower().stored(RepositoryFile { kind, id, size });
         open.insert(node.to_owned(), (recording, Instant::now()));
         Ok(())
     }
@@ -86,7 +91,6 @@ impl Uploads {
         node: &str,
         repository: &Repository,
         (kind, id): Key,
-        length: u64,
         body: &mut dyn Read,
     ) -> Result<Vec<u8>, Error> {
         let mut content = Vec::new();
@@ -94,7 +98,7 @@ impl Uploads {
         let alone = self.alone(node);
         let _alone = alone.lock();
         self.context.engine.check(repository, kind, &content)?;
-        repository.store.receive(kind, id, length, &mut &*content)?;
+        repository.store.receive(kind, id, content.len() as u64, &mut &*content)?;
         Ok(content)
     }
 
@@ -122,12 +126,11 @@ impl Uploads {
         node: &str,
         repository: &Arc<Repository>,
         id: FileId,
-        length: u64,
         body: &mut dyn Read,
     ) -> Result<(), Error> {
         let store = &repository.store;
         let was_here = store.has(FileKind::Snapshot, id);
-        let content = self.receive(node, repository, (FileKind::Snapshot, id), length, body)?;
+        let content = self.receive(node, repository, (FileKind::Snapshot, id), body)?;
         let begun = self.begin(node, repository, content, id);
         // What became of one that was here nobody has heard: the log may have it, and this may be
         // its only file. So it is from here on, and `finish` forgets what the log will never have.
