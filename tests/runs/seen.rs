@@ -98,3 +98,44 @@ fn drills_read_samples_and_all_of_it_once_a_month() {
         assert_eq!(verified.parse::<f64>().unwrap(), if days < 32 { 0.0 } else { 32.0 });
     }
 }
+
+/// B23, B33.
+#[test]
+fn a_copy_too_few_is_an_alarm_which_anybody_reads_without_a_quorum() {
+    if !can_mount() || !has_programs(&["faketime", "setpriv"]) {
+        return;
+    }
+    let (mut runs, offset) = Runs::with_clock(3);
+    let metric = |name: &str, value: u32| {
+        format!(r#"grep -x 'keepfs_backup_{name}{{node="web"}} {value}' $a/.keepfs/metrics"#)
+    };
+    runs.sh("echo one > $a$n/backup");
+    runs.until(&format!("{}; {}", metric("copies_lacking", 0), metric("queued_files", 0)));
+    runs.until("grep -x 'copies = a=ok b=ok c=ok' $b$n/status");
+    runs.until("$k member transfer a --at $a");
+    runs.cluster.replicas[2].stop();
+    runs.sh("echo two > $a$n/backup");
+    runs.until(&metric("copies_lacking", 1));
+    runs.until("grep -x 'copies = a=ok b=ok c=away' $b$n/status");
+    runs.sh("test ! -s $a/backup/alarms");
+    fs::write(&offset, "+11m").unwrap();
+    runs.until("mkdir $a$n.other; rmdir $a$n.other; grep '^alarm = .*copies' $b$n/status");
+    runs.cluster.replicas[0].kill();
+    runs.sh("cd $b$n; setpriv --reuid 65534 --regid 65534 --clear-groups grep '^alarm = ' status");
+}
+
+#[test]
+fn copies_are_sent_no_faster_than_a_strategy_says() {
+    if !can_mount() {
+        return;
+    }
+    let runs = Runs::start();
+    // That would take five minutes.
+    runs.sh("echo stream bandwidth=200KiB/s > $a$n/strategy; head -c 30M /dev/urandom > $s.large");
+    let _writes = runs.cluster.background(&runs.script("cp $s.large $a$n/backup"));
+    runs.until("ls $s/../data/a/backup/node/web/pending/*");
+    runs.sh("sleep 3");
+    assert_eq!(runs.snapshots(), 0);
+    runs.sh("echo stream > $a$n/strategy");
+    runs.until("cmp $s.large $b$n/backup");
+}
