@@ -166,7 +166,8 @@ impl Keeper {
         let laid_out = context.repositories.lay_out(host, repository);
         let laid_out = laid_out.and_then(|()| context.end_former(host, repository));
         // First, for the rest may take long, and a manifest may be amended meanwhile.
-        let learnt = needs::learn(&context, host, repository, &context.catalogue.snapshots(host)?);
+        let names = context.catalogue.snapshots(host)?;
+        let learnt = needs::learn(&context, host, repository, &names);
         let mended = mend(repository, &*context.engine, &|| context.is_stopping());
         repository.store.ledger().lose(mended.lost.iter().copied());
         look.missing = mended.missing;
@@ -179,7 +180,6 @@ impl Keeper {
         let mut outcome = laid_out.and(mended.problem.map_or(Ok(()), Err)).and(learnt);
         let compared = self.compared.get(&repository.id());
         let mut gathered = !stays || compared.is_none_or(|at| *at < Instant::now());
-        let names = context.catalogue.snapshots(host)?;
         // The files of a first snapshot are on their way here: to fetch them brings them twice.
         if gathered && stays && !names.is_empty() {
             let compared = self.gather(repository, None);

@@ -38,7 +38,7 @@ type Lists = BTreeMap<FileId, FileId>;
 
 impl Needs {
     /// Reads the lists if they are others by now. One goes when neither this disk nor the tree has
-    /// its snapshot, and one that is damaged, to be fetched again.
+    /// its snapshot, and one that is damaged: [`learn`] makes another.
     pub fn look(&mut self, store: &Store, recorded: &[String]) -> Result<(), Error> {
         let is_there = |id: FileId| store.has(FileKind::Snapshot, id) || is_named(id, recorded);
         let (lists, ended): (Lists, Lists) =
@@ -92,7 +92,9 @@ pub fn learn(
     let is_known = |name: &String| name.rsplit('-').next().is_some_and(|id| known.contains(id));
     let learn = |name: &String| {
         let manifest = Manifest::from_json(&context.catalogue.manifest(host, name)?)?;
-        let files = fetch(context, repository, &manifest)?;
+        // Of a snapshot that counts here already, the manifest may have been amended since.
+        let listed = manifest.needs.filter(|_| !repository.store.counts(manifest.snapshot));
+        let files = fetch(context, repository, manifest.snapshot, listed)?;
         write(&repository.store, manifest.snapshot, &files).map(drop)
     };
     // One that cannot be had keeps no other waiting.
@@ -100,16 +102,22 @@ pub fn learn(
     outcomes.into_iter().collect()
 }
 
-/// What a snapshot's list names. If it has none, or nobody has it, that is all there is anywhere.
-fn fetch(context: &Context, repository: &Repository, of: &Manifest) -> Result<Vec<Key>, Error> {
-    let name = Name::Needs { repository: repository.id(), snapshot: of.snapshot };
+/// What a snapshot's list of this hash names. Without one, or if nobody has it, that is all there
+/// is anywhere.
+fn fetch(
+    context: &Context,
+    repository: &Repository,
+    snapshot: FileId,
+    hash: Option<FileId>,
+) -> Result<Vec<Key>, Error> {
+    let name = Name::Needs { repository: repository.id(), snapshot };
     let mut silent = None;
-    for peer in context.peers.others().iter().filter(|_| of.needs.is_some()) {
+    for peer in context.peers.others().iter().filter(|_| hash.is_some()) {
         let fetched = context.peers.fetch(peer.id, &name);
         match fetched.and_then(|(_, text)| Inventory::read(text)) {
             Ok(list) => {
                 let files = Vec::from_iter(list.files().copied());
-                if of.needs == Some(FileId::of(receipt::question(&files).as_bytes())) {
+                if hash == Some(FileId::of(receipt::question(&files).as_bytes())) {
                     return Ok(files);
                 }
             }

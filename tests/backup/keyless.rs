@@ -3,12 +3,15 @@
 
 use crate::pruning::{AT_ONCE, ONE, content, prune, restic_finds_nothing, size};
 use crate::world::{World, bytes, eventually};
-use keepfs::backup::catalogue::Catalogue;
+use keepfs::backup::catalogue::{Access, Catalogue};
+use keepfs::backup::credentials::Credentials;
 use keepfs::backup::files::{FileId, FileKind};
-use keepfs::backup::ledger::Key;
+use keepfs::backup::ledger::{self, Key};
 use keepfs::backup::manifest::{Manifest, Note, Pruned};
+use keepfs::backup::own::Own;
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -86,12 +89,8 @@ fn the_host_with_the_key_takes_nothing_from_the_others() {
     world.catalogue.host("web1", |host| host.snapshots.remove(0)).unwrap();
     eventually("one is left", || (0..3).all(|at| world.files(at, "snapshots").len() == 1));
     // Who has a replica can sign what he likes.
-    let needs_nothing = |manifest: &mut Manifest| {
-        let mut json = serde_json::to_value(&*manifest).unwrap();
-        json["needs"] = FileId::of(b"").to_string().into();
-        json["files"] = serde_json::json!([]);
-        *manifest = serde_json::from_value(json).unwrap();
-    };
+    let needs_nothing =
+        |it: &mut Manifest| (it.needs, it.files) = (Some(FileId::of(b"")), Vec::new());
     world.catalogue.amend("web1", &world.manifests()[0].name(), &needs_nothing).unwrap();
     lie(&world);
 
@@ -114,14 +113,54 @@ fn a_snapshot_that_does_not_say_what_it_needs_keeps_all_there_was() {
     world.write(0, &bytes(1, 1 << 20)).unwrap();
     world.laid_out(0);
     let all = files(&world, 0);
-    let says_nothing = |manifest: &mut Manifest| {
-        let mut json = serde_json::to_value(&*manifest).unwrap();
-        json["needs"].take();
-        *manifest = serde_json::from_value(json).unwrap();
-    };
-    world.catalogue.amend("web1", &world.manifests()[0].name(), &says_nothing).unwrap();
+    world.catalogue.amend("web1", &world.manifests()[0].name(), &|it| it.needs = None).unwrap();
     world.network.down.lock().unwrap().clear();
     eventually("c has it", || files(&world, 2) == all && world.files(2, "needs").len() == 1);
     lie(&world);
     assert_eq!(files(&world, 2), all);
+}
+
+/// B20
+#[test]
+fn nothing_is_taken_by_saying_later_that_only_one_host_has_the_key() {
+    let world = World::with_grace(AT_ONCE);
+    world.write(0, &bytes(1, 1 << 20)).unwrap();
+    world.settle();
+    world.replicas[0].backup.stop();
+    let (all, manifest, nothing) = (files(&world, 0), world.manifests().remove(0), FileId::of(b""));
+    let lists = world.repository(0).join("needs");
+    fs::create_dir(&lists).unwrap();
+    fs::write(lists.join(format!("{}-{nothing}", manifest.snapshot)), "").unwrap();
+    world.catalogue.amend("web1", &manifest.name(), &|it| it.needs = Some(nothing)).unwrap();
+    let lock = |credentials: &mut Credentials| {
+        *credentials = Own::of(credentials.clone()).0;
+        Ok(())
+    };
+    world.catalogue.change_credentials("web1", &lock).unwrap();
+    eventually("they have a list", || (1..3).all(|at| world.files(at, "needs").len() == 1));
+    lie(&world);
+    (1..3).for_each(|at| assert_eq!(files(&world, at), all));
+}
+
+/// B9, B30: nothing tells of such damage but the age of the file's proof.
+#[test]
+fn a_bit_that_nobody_touched_is_found_in_time_without_the_key() {
+    let mut world = start();
+    world.write(0, &bytes(1, 1 << 20)).unwrap();
+    world.settle();
+    world.replicas[1].backup.stop();
+    let pack = world.files(1, "data").remove(0);
+    let whole = fs::read(&pack).unwrap();
+    fs::write(&pack, [&[!whole[0]], &whole[1..]].concat()).unwrap();
+    // It was read back 25 days ago, and looked as it does now.
+    let (file, name) = (pack.metadata().unwrap(), pack.file_name().unwrap().display());
+    let changed = file.ctime() * 1_000_000_000 + file.ctime_nsec();
+    let at = ledger::now() - 25 * 24 * 3600;
+    let proof = format!("pack {name} {} {} {changed} {at}", file.len(), file.ino());
+    let proofs = ledger::path(&world.repository(1));
+    let before = fs::read_to_string(&proofs).unwrap();
+    fs::write(proofs, format!("{before}{proof} {:08x}\n", crc32fast::hash(proof.as_bytes())))
+        .unwrap();
+    world.restart(1);
+    eventually("it is healed", || fs::read(&pack).is_ok_and(|now| now == whole));
 }
