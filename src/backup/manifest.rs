@@ -47,7 +47,8 @@ pub struct Manifest {
     pub files: Vec<RepositoryFile>,
     /// The packs this stream added.
     pub packs: Packs,
-    /// Where `key = host`: the hash of the list of all packs and indexes that it needs (`needs.rs`).
+    /// Where `key = host`: the hash of the list of all packs and indexes that it needs
+    /// (`needs.rs`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needs: Option<FileId>,
     /// Who had all of it, durable and verified, when it was recorded or became complete.

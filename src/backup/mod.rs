@@ -12,7 +12,8 @@
 //!   engine, `tar/` for what is in it, and `replicate.rs` behind it; `source.rs` reads one;
 //! - `retention/` says which snapshots stay; `prune.rs` lets the log know what goes, and
 //!   `sweeper.rs` removes it here, with `going.rs` for how long it has waited; without the key,
-//!   by `tombstones.rs` and `needs.rs`; `recall.rs` heals what is to go, for as long as it is needed;
+//!   by `tombstones.rs` and `needs.rs`; `recall.rs` heals what is to go, for as long as it is
+//!   needed;
 //! - `browsing/` shows what is in snapshots to who looks into them;
 //! - `verify.rs` reads whole snapshots back, `overview.rs` is how all nodes stand, `shell.rs`
 //!   runs commands of operators;

@@ -1,8 +1,8 @@
-//! Files that the log has let go of, and a snapshot still needs: one that is `going` can be had back
-//! for a grace, and without the key, each keeps what it was made with (`needs.rs`).
+//! Files that the log has let go of, and a snapshot still needs: one that is `going` can be had
+//! back for a grace, and without the key, each keeps what it was made with (`needs.rs`).
 //!
-//! The keeper does not miss these, for nothing is lost if nobody has them. They are fetched here, on
-//! the thread that removes files: so nothing comes back that has just gone.
+//! The keeper does not miss these, for nothing is lost if nobody has them. They are fetched here,
+//! on the thread that removes files: so nothing comes back that has just gone.
 
 use super::Context;
 use super::files::FileKind;

@@ -5,10 +5,10 @@
 //! the same, each after a grace of its own. That holds for the snapshots there were: once one is
 //! rebuilt, it has to be said again.
 //!
-//! That host may lie. So whatever it says, a file stays for as long as a snapshot does that was made
-//! with it (`needs.rs`): also a pack of which it has copied what is used, for nobody can check the
-//! copy without the key. Later snapshots are made with the copy, and the pack goes with the last
-//! of the earlier ones.
+//! That host may lie. So whatever it says, a file stays for as long as a snapshot does that was
+//! made with it (`needs.rs`): also a pack of which it has copied what is used, for nobody can check
+//! the copy without the key. Later snapshots are made with the copy, and the pack goes with the
+//! last of the earlier ones.
 
 use super::Context;
 use super::catalogue::newest_first;

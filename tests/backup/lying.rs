@@ -107,7 +107,8 @@ fn no_pack_goes_for_a_lie_and_none_is_served() {
     assert!(error.contains("not all of it can be read"), "{error}");
 }
 
-/// Bytes that nobody has stored, of which an index says that a pack has them which `a` has read back.
+/// Bytes that nobody has stored, of which an index says that a pack has them which `a` has read
+/// back.
 fn said_to_be_there(world: &World) -> Vec<u8> {
     let content = bytes(2, LENGTH);
     let [pack, _] = forge(world, &json!(FileId::of(&content)), "data");

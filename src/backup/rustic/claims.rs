@@ -1,10 +1,11 @@
 //! What indexes say of packs. Whoever has the key can write one, and a pack with a header that
-//! agrees, and may be in other hands. So nothing new relies on an index before this replica has read
-//! and hashed what it says is there, once; and what another program gives is looked at before it has
-//! its name.
+//! agrees, and may be in other hands. So nothing new relies on an index before this replica has
+//! read and hashed what it says is there, once; and what another program gives is looked at before
+//! it has its name.
 
 use super::index;
-use super::{file_id, pack, seal};
+use super::pack::{self, BLOB_MAX, SEAL};
+use super::{file_id, seal};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
@@ -12,11 +13,6 @@ use rustic_core::repofile::{IndexFile, IndexPack, SnapshotFile};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
-
-/// The largest blob, bytes: a directory of half a million files. Of a file, restic takes 8 MiB.
-pub const BLOB_MAX: u32 = 256 << 20;
-/// What sealing adds, bytes.
-pub const SEAL: u32 = 32;
 
 /// See [`crate::backup::engine::Engine::check`].
 pub fn check(repository: &Repository, kind: FileKind, content: &[u8]) -> Result<(), Error> {

@@ -1,7 +1,6 @@
 //! Blobs that indexes name in several places. Whoever has the key can write an index that lies, so
 //! one of these places may have other bytes, and another the right ones.
 
-use super::claims::SEAL;
 use super::files::RepositoryFiles;
 use super::index::{self, Blob, blob};
 use super::{file_id, pack};
@@ -44,7 +43,7 @@ impl Doubles {
 /// How many bytes a blob has, as an index says.
 pub fn length(found: &IndexBlob) -> u32 {
     let place = found.location;
-    place.uncompressed_length.map_or(place.length.saturating_sub(SEAL), NonZeroU32::get)
+    place.uncompressed_length.map_or(place.length.saturating_sub(pack::SEAL), NonZeroU32::get)
 }
 
 /// What cannot be read is left out.

@@ -1,6 +1,5 @@
 //! A pack being written. Its layout is drawn in `seal.rs`.
 
-use super::claims::BLOB_MAX;
 use super::index::Blob;
 use super::{file_id, rustic_id, seal};
 use crate::backup::engine::Follower;
@@ -16,6 +15,10 @@ use zstd::bulk::Decompressor;
 
 /// Blobs in one pack, at the most: its header is read as a whole.
 const BLOBS_MAX: usize = 10_000;
+/// The largest blob, bytes: a directory of half a million files. Of a file, restic takes 8 MiB.
+pub const BLOB_MAX: u32 = 256 << 20;
+/// What sealing adds, bytes.
+pub const SEAL: u32 = 32;
 
 /// An entry to be filled in: the crate has no public name for the type of its location.
 static BLANK: LazyLock<IndexBlob> = LazyLock::new(|| {

@@ -1,7 +1,6 @@
 //! A stream as it is read back. In memory are the places of its own blobs, and the last of them;
 //! and the memory stays: to get new pages for each blob costs as much as to unpack it.
 
-use super::claims::BLOB_MAX;
 use super::doubles::{self, Doubles};
 use super::files::RepositoryFiles;
 use super::index;
@@ -156,7 +155,7 @@ impl RepositoryFiles {
     fn read(&self, pack: FileId, found: &IndexBlob, last: &mut Last) -> Result<(), Error> {
         let place = found.location;
         let Last { sealed, bytes, .. } = last;
-        if place.length > BLOB_MAX {
+        if place.length > pack::BLOB_MAX {
             return Err(Error::Backup("no blob is as long as an index says".into()));
         }
         sealed.resize(place.length as usize, 0);

@@ -1,8 +1,8 @@
 //! Indexes that a host with the key has removed, and that stay here for a snapshot which was made
 //! with them (`tombstones.rs`).
 //!
-//! Other packs that they name go, and stock restic takes the first place it finds for a blob. So they
-//! lie in `spared/`, where it does not look; for keepfs they are indexes like all others.
+//! Other packs that they name go, and stock restic takes the first place it finds for a blob. So
+//! they lie in `spared/`, where it does not look; for keepfs they are indexes like all others.
 
 use super::Store;
 use crate::backup::aside::{make_directory, sync_directory};

@@ -41,8 +41,8 @@ pub fn meanwhile<T>(daemon: &Daemon, node: &str, wait: impl FnOnce() -> T) -> T 
     let bar = ProgressBar::no_length().with_style(style.expect("the template is well-formed"));
     if !bar.is_hidden() {
         let (bar, daemon, arguments) = (bar.clone(), daemon.clone(), json!({ "host": node }));
-        // Nobody waits for it: an answer may take long.
-        std::thread::spawn(move || {
+        // Nobody waits for it: an answer may take long. Without it nothing is shown.
+        let _ = std::thread::Builder::new().name("progress".into()).spawn(move || {
             while !bar.is_finished() {
                 let rows = daemon.ask::<Vec<StatusRow>>("backup.status", arguments.clone());
                 let rows = rows.unwrap_or_default();
