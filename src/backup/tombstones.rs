@@ -101,8 +101,14 @@ pub fn carry_out(
         let goes = listed.get(&peer.name).map(|said| said & due).unwrap_or_default();
         if goes.is_empty() { Ok(()) } else { follow(context, host, repository, goes, needs, &peer) }
     };
+    // The copy does not leave meanwhile: what is fetched for this would be left behind.
+    if !context.active.lock().insert(host.to_owned()) {
+        return Ok(());
+    }
+    let peers = context.peers.others().into_iter().filter(|_| !repository.store.is_bare());
     // One that is lost keeps no other's word waiting.
-    let outcomes: Vec<_> = context.peers.others().into_iter().map(follow).collect();
+    let outcomes: Vec<_> = peers.map(follow).collect();
+    context.active.lock().remove(host);
     outcomes.into_iter().collect()
 }
 
