@@ -101,7 +101,9 @@ impl Mount {
     pub(super) fn release_readers(self: &Arc<Self>, ino: Ino, fh: u64) {
         let is_watched = !self.watches_of(ino).is_empty();
         let mut state = self.locks.readers.state.lock();
-        state.own.extract_if((fh, 0)..=(fh, LockOwner::MAX), |_| true).for_each(drop);
+        while let Some(own) = state.own.range((fh, 0)..=(fh, LockOwner::MAX)).next().copied() {
+            state.own.remove(&own);
+        }
         if is_watched && state.reviewed.insert(ino, true).is_none() {
             drop(state);
             let mount = Arc::clone(self);
@@ -115,11 +117,17 @@ impl Mount {
 
     /// Those whose owners hold nothing any more are forgotten.
     fn watches_of(&self, ino: Ino) -> Vec<(Key, Watch)> {
-        let (watched, keys) =
-            (&mut self.locks.readers.state.lock().watched, (ino, 0)..=(ino, LockOwner::MAX));
-        let is_over = |key: &Key, _: &mut Watch| self.locks.holders.lock().session(*key).is_none();
-        watched.extract_if(keys.clone(), is_over).for_each(drop);
-        watched.range(keys).map(|(key, watch)| (*key, Arc::clone(watch))).collect()
+        let watched = &mut self.locks.readers.state.lock().watched;
+        let all = watched.range((ino, 0)..=(ino, LockOwner::MAX));
+        let mut all: Vec<_> = all.map(|(key, watch)| (*key, Arc::clone(watch))).collect();
+        all.retain(|(key, _)| {
+            let holds = self.locks.holders.lock().session(*key).is_some();
+            if !holds {
+                watched.remove(key);
+            }
+            holds
+        });
+        all
     }
 
     /// May wait.
