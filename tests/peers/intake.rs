@@ -2,6 +2,7 @@
 
 use super::{Host, connected, eventually, identity, pair};
 use keepfs::peers::IntakeReader;
+use keepfs::replica::Doze;
 use keepfs::replica::PeerMessage;
 use keepfs::tree::ReplicaId;
 use std::time::{Duration, Instant};
@@ -96,7 +97,7 @@ fn one_short_word_wakes_nobody_who_dozes_and_is_not_lost() {
     connected(&one, &two, 2);
     one.say(2, 1);
     read_until(&reader, 1);
-    reader.lent().doze(Some(ReplicaId(1)));
+    reader.lent().doze(Some((ReplicaId(1), Doze::Light)));
     one.say(2, 2);
     let soon = Instant::now() + Duration::from_millis(100);
     assert!(reader.read(&reader.lent(), Some(soon)).is_empty());
@@ -105,8 +106,25 @@ fn one_short_word_wakes_nobody_who_dozes_and_is_not_lost() {
     one.say(2, 4);
     reader.lent().doze(None);
     assert_eq!(read_until(&reader, 4), [4]);
-    reader.lent().doze(Some(ReplicaId(1)));
+    reader.lent().doze(Some((ReplicaId(1), Doze::Light)));
     drop(reader);
     one.say(2, 5);
     eventually("its own thread hears it", || two.visible() == [5]);
+}
+
+#[test]
+fn who_dozes_deeply_sleeps_through_many_words_and_finds_them() {
+    let (one, two) = pair(identity(1), identity(2));
+    let reader = two.peers.reader();
+    connected(&one, &two, 2);
+    one.say(2, 1);
+    read_until(&reader, 1);
+    // The bell that said it was lent.
+    reader.read(&reader.lent(), None);
+    reader.lent().doze(Some((ReplicaId(1), Doze::Deep)));
+    (2..=9).for_each(|number| one.say(2, number));
+    let until = Instant::now() + Duration::from_millis(300);
+    let heard = reader.read(&reader.lent(), Some(until));
+    assert!(Instant::now() >= until, "it was woken");
+    assert_eq!(heard.iter().map(|(_, said)| said.len()).sum::<usize>(), 8);
 }
