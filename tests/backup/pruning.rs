@@ -49,7 +49,11 @@ fn all_is_well(world: &World, content: &[u8]) {
     }
 }
 
+/// It takes no lock: what it says while the sweeper removes files is asked again.
 pub fn restic_finds_nothing(repository: &Path, password: &str) {
+    let files =
+        || Command::new("ls").args(["-R", "data", "index"]).current_dir(repository).output();
+    let before = files().unwrap();
     let restic = Command::new("restic")
         .args(["--no-cache", "--no-lock", "check", "--read-data", "-r"])
         .arg(repository)
@@ -57,6 +61,9 @@ pub fn restic_finds_nothing(repository: &Path, password: &str) {
         .output();
     let Ok(output) = restic else { return eprintln!("there is no restic here") };
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if !output.status.success() && files().unwrap() != before {
+        return restic_finds_nothing(repository, password);
+    }
     assert!(output.status.success() && said.contains("no errors were found"), "{said}");
 }
 
