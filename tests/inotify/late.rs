@@ -120,15 +120,19 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     cluster.replicas[away].signal(libc::SIGSTOP);
     // More than is on its way to who stands still, and then so much that the log is cut.
     (0..600).for_each(|_| ballast.write_all_at(b"x", 0).unwrap());
+    fill(40);
     fs::write(there.join("old"), "2").unwrap();
     fs::write(there.join("new"), "3").unwrap();
     run("mv doomed/saved .; rm -r doomed last; mv log.1 log.2; mv log log.1; chmod 600 mode
          mv one three; mv two one; mv three two
          mv -T heir there; rm there/f; mv nest egg; mkdir nest; mv egg nest/egg");
-    let number = |of: usize, name: &str| cluster.replicas[of].status().unwrap()[name].as_u64();
+    let number = |of: usize, name: &str| cluster.voter(of).status().unwrap()[name].as_u64();
     let changed = number(leader, "applied");
     fill(70);
-    eventually("the log is cut", WITHIN, || number(leader, "log_first") > changed);
+    eventually("the log is cut", WITHIN, || {
+        let is_stopped = |it: &usize| cluster.voter(*it).pid() == cluster.replicas[away].pid();
+        (0..3).filter(|it| !is_stopped(it)).all(|it| number(it, "log_first") > changed)
+    });
     cluster.replicas[away].signal(libc::SIGCONT);
     directory.hears(&["DELETE last", "MOVED_TO saved", "MOVED_TO log.2", "MOVED_TO log.1"]);
     directory.hears(&["MOVED_TO,ISDIR one", "MOVED_TO,ISDIR two", "DELETE,ISDIR doomed"]);
