@@ -174,7 +174,7 @@ fn look_alikes(thread: u32, handle: &Handle) -> usize {
     let counted = Arc::clone(&alike);
     let count = move |info: String| {
         let field = |name| processes::field(&info, name);
-        let flags = field("flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
+        let flags = search::open_flags(&info);
         let is_alike = field("ino:").is_some_and(|number| number.parse() == Ok(ino.0))
             && field("pos:") == Some("0")
             && flags.is_some_and(|flags| flags & ACCESS == access);

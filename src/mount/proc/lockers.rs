@@ -2,6 +2,7 @@
 
 use super::Process;
 use super::processes::{self, field};
+use super::search::open_flags;
 use std::io::ErrorKind;
 use std::os::fd::RawFd;
 use std::time::Duration;
@@ -30,7 +31,7 @@ impl Reader {
         let file = file_of(&super::descriptor(id, locked_descriptor(id)?).ok()?)?;
         let all = super::descriptors(id).ok()?.take(DESCRIPTORS_MAX);
         let readers = all.filter(|it| it.info().is_some_and(|info| reads(&info, file)));
-        Some(readers.filter_map(|it| Some(Reader { thread, number: it.number()?, file })).collect())
+        Some(readers.map(|it| Reader { thread, number: it.number, file }).collect())
     }
 
     /// Whether that is certain. The other threads of one that has ended may have it still.
@@ -70,9 +71,8 @@ fn file_of(info: &str) -> Option<File> {
 
 /// To close one with `O_PATH` ends no lock.
 fn reads(info: &str, file: File) -> bool {
-    let flags = field(info, "flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
     let only_reads = |flags| flags & (libc::O_ACCMODE | libc::O_PATH) == libc::O_RDONLY;
-    file_of(info) == Some(file) && flags.is_some_and(only_reads)
+    file_of(info) == Some(file) && open_flags(info).is_some_and(only_reads)
 }
 
 #[cfg(test)]

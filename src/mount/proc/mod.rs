@@ -123,17 +123,13 @@ pub fn children(id: u32) -> Vec<u32> {
 /// A descriptor of a process, as it was when they were listed.
 pub struct Descriptor {
     process: u32,
-    number: String,
+    pub number: RawFd,
 }
 
 impl Descriptor {
     /// Its `fdinfo`: position, flags, the ids of mount and inode.
     pub fn info(&self) -> Option<String> {
-        fs::read_to_string(format!("/proc/{}/fdinfo/{}", self.process, self.number)).ok()
-    }
-
-    pub fn number(&self) -> Option<RawFd> {
-        self.number.parse().ok()
+        descriptor(self.process, self.number).ok()
     }
 }
 
@@ -147,7 +143,7 @@ pub fn descriptor(id: u32, number: RawFd) -> io::Result<String> {
 pub fn descriptors(id: u32) -> io::Result<impl Iterator<Item = Descriptor>> {
     let entries = fs::read_dir(format!("/proc/{id}/fdinfo"))?;
     Ok(entries.filter_map(move |entry| {
-        Some(Descriptor { process: id, number: entry.ok()?.file_name().into_string().ok()? })
+        Some(Descriptor { process: id, number: entry.ok()?.file_name().to_str()?.parse().ok()? })
     }))
 }
 

@@ -45,7 +45,7 @@ pub fn any_descriptor(
 pub fn descriptor(process: u32, number: u32) -> Option<String> {
     let found = Arc::<Mutex<Option<String>>>::default();
     let note = Arc::clone(&found);
-    let at = Look::At(process, Descriptor { process, number: number.to_string() });
+    let at = Look::At(process, Descriptor { process, number: number.try_into().ok()? });
     let keep = Box::new(move |(_, info): (u32, Option<String>)| {
         *note.lock() = info;
         true
@@ -54,10 +54,14 @@ pub fn descriptor(process: u32, number: u32) -> Option<String> {
     found.lock().take()
 }
 
+/// The flags of `open` that a descriptor with this `fdinfo` has.
+pub fn open_flags(fdinfo: &str) -> Option<i32> {
+    i32::from_str_radix(field(fdinfo, "flags:")?, 8).ok()
+}
+
 /// Whether a descriptor with this `fdinfo` is open for writing.
 pub fn is_for_writing(fdinfo: &str) -> bool {
-    let flags = field(fdinfo, "flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
-    flags.is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY)
+    open_flags(fdinfo).is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY)
 }
 
 /// What there is to look at in a process.
