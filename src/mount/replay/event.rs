@@ -215,9 +215,12 @@ impl Event {
     /// A move cannot be shown if the way to one of its directories leads through one of its own
     /// names by now.
     pub fn is_entangled(&self, tree: &Tree) -> bool {
+        if !matches!(self, Event::Moved { .. }) {
+            return false;
+        }
         let named: Vec<Ino> = self.places().flat_map(|at| tree.lookup(at.0, &at.1)).collect();
         let mut ways = self.places().flat_map(|at| tree.above(at.0).chain([at.0]));
-        matches!(self, Event::Moved { .. }) && ways.any(|directory| named.contains(&directory))
+        ways.any(|directory| named.contains(&directory))
     }
 
     /// A move as names that go and come; nothing of anything else.
