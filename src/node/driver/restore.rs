@@ -1,6 +1,7 @@
 //! A snapshot takes the tree's place.
 
 use super::Driver;
+use super::subscriber::audiences;
 use crate::replica::Batch;
 use crate::tree::Tree;
 use log::info;
@@ -23,7 +24,7 @@ impl Driver {
         let old = std::mem::replace(&mut *tree, new);
         self.replica.restored(&tree);
         self.announce_session();
-        self.audiences().for_each(|audience| audience.jumps(&old, &tree));
+        audiences(&self.listeners).for_each(|audience| audience.jumps(&old, &tree));
         drop(tree);
         // A million inodes are not let go of in a moment.
         let thread = std::thread::Builder::new().name("keepfs-old-tree".into());

@@ -24,6 +24,12 @@ impl Listener {
     }
 }
 
+pub(super) fn audiences(
+    listeners: &BTreeMap<ClientId, Listener>,
+) -> impl Iterator<Item = &Arc<dyn Audience>> {
+    listeners.values().filter_map(|listener| listener.audience.as_ref())
+}
+
 /// All of them, and for how long they pledge something.
 pub(super) struct Mounts<'a>(pub &'a BTreeMap<ClientId, Listener>, pub Duration);
 
@@ -35,8 +41,7 @@ impl Onlookers for Mounts<'_> {
     }
 
     fn reduce(&self, zxid: Zxid) {
-        let audiences = self.0.values().filter_map(|listener| listener.audience.as_ref());
-        audiences.for_each(|audience| audience.reduce_pledge(zxid));
+        audiences(self.0).for_each(|audience| audience.reduce_pledge(zxid));
     }
 }
 
@@ -58,10 +63,6 @@ impl Driver {
         self.listeners.insert(client, Listener { reader: new.id(), audience });
         self.replica.step(now, Input::Watches { client, watches: true });
         let _ = reader.send(new);
-    }
-
-    pub(super) fn audiences(&self) -> impl Iterator<Item = &Arc<dyn Audience>> {
-        self.listeners.values().filter_map(|listener| listener.audience.as_ref())
     }
 
     /// Tells a client's mount what became of its session.
