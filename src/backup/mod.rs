@@ -9,7 +9,8 @@
 //! - `receipt.rs` is what replicas vouch for, `proof.rs` reads everything back once in a while,
 //!   `copies.rs` gets what is missing, `borrowed.rs` holds what the disk does not take;
 //! - `stream.rs` is the life of a stream that is written, with `intake.rs` and `tail.rs` before the
-//!   engine, `tar/` for what is in it, and `replicate.rs` behind it; `source.rs` reads one;
+//!   engine, `tar/` for what is in it, and `source.rs` to read it;
+//! - `recording.rs` makes a snapshot count, with `replicate.rs` for its copies;
 //! - `retention/` says which snapshots stay; `prune.rs` lets the log know what goes, and
 //!   `sweeper.rs` removes it here, with `going.rs` for how long it has waited; without the key,
 //!   by `tombstones.rs` and `needs.rs`; `recall.rs` heals what is to go, for as long as it is
@@ -65,6 +66,7 @@ mod prune;
 pub mod rebuild;
 mod recall;
 pub mod receipt;
+mod recording;
 pub mod remote;
 mod replicate;
 pub mod repository;

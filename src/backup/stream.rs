@@ -3,35 +3,24 @@
 //! 1. the host's repository is opened, or made;
 //! 2. the engine archives what the writer gives, while packs already go to the peers;
 //! 3. what the engine stored is compared with what the writer gave, by the [`Witness`];
-//! 4. the snapshot file is stored as pending, and this replica and its peers vouch for all it
-//!    needs;
-//! 5. with as many copies as it must have, the manifest goes through the log;
-//! 6. the snapshot counts here; the writer's `close` is answered.
+//! 4. the snapshot is copied and recorded (`recording.rs`); the writer's `close` is answered.
 //!
-//! Whatever fails, no snapshot is recorded, nor left under `snapshots/`; packs that stay are
-//! nobody's. A file that cannot be stored here fails the writer's next write, with its errno.
+//! A file that cannot be stored here fails the writer's next write, with its errno.
 
 use super::Context;
-use super::catalogue::{NotRecorded, Recorded};
-use super::engine::{Archived, Follower, Label};
-use super::files::{FileKind, RepositoryFile};
+use super::engine::{Archived, Label};
 use super::intake::{End, Intake, Origin, Owed, Step, Witness};
-use super::manifest::{Holder, Kind, Manifest, Packs, State, timestamp};
-use super::needs;
-use super::receipt::Receipt;
-use super::replicate::{Copy, Queue, Replication};
-use super::repository::Repository;
+use super::manifest::Manifest;
+use super::recording::{Lost, Recording};
 use super::run;
 use super::strategy::Form;
 use crate::cluster::streams::Kept;
 use crate::error::Error;
-use crossbeam_channel::{Receiver, Sender, bounded, select};
+use crossbeam_channel::{Receiver, bounded, select};
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// A stream being written for `host`.
 pub struct Stream {
@@ -41,25 +30,6 @@ pub struct Stream {
     pub form: Form,
     pub steps: Receiver<Step>,
     pub started: Timestamp,
-}
-
-/// Passes on what the engine stores, and that it cannot.
-struct Progress {
-    added: Mutex<Vec<RepositoryFile>>,
-    to_peers: Arc<Queue>,
-    /// Room for one error: the first counts.
-    lost: Sender<Error>,
-}
-
-impl Follower for Progress {
-    fn stored(&self, file: RepositoryFile) {
-        self.added.lock().push(file);
-        self.to_peers.push(file);
-    }
-
-    fn lost(&self, error: Error) {
-        let _ = self.lost.try_send(error);
-    }
 }
 
 /// All but the writer's answer: what a stream has become.
@@ -80,7 +50,7 @@ impl Stream {
             lost.clone(),
             context.metrics.clone(),
         );
-        let stored = self.store(intake, &witness, tell_lost, &lost);
+        let stored = self.store(intake, &witness, (tell_lost, lost));
         context.active.lock().remove(&self.host);
         context.metrics.ended(stored.is_ok());
         match stored {
@@ -107,148 +77,28 @@ impl Stream {
         }
     }
 
-    fn store(
-        &self,
-        intake: Intake,
-        witness: &Mutex<Witness>,
-        tell_lost: Sender<Error>,
-        lost: &Receiver<Error>,
-    ) -> Result<Stored, Error> {
-        let began = Instant::now();
-        let context = &self.context;
-        let engine = &*context.engine;
-        let repository =
-            context
-                .repositories
-                .of_host_or_new(&self.host, &*context.catalogue, || engine.create())?;
-        let me = context.peers.me();
-        let places = context.places();
-        let placement = context.placement(&self.host, repository.id(), Some(&me), places)?;
-        let replication = Replication::start(&repository, &placement, &me)?;
+    fn store(&self, intake: Intake, witness: &Mutex<Witness>, lost: Lost) -> Result<Stored, Error> {
         let Stream { started, form, .. } = *self;
+        let recording = Recording::telling(&self.context, &self.host, started, lost)?;
         let label = Label { host: self.host.clone(), started, form };
-        let progress = Arc::new(Progress {
-            added: Mutex::default(),
-            to_peers: replication.queue(),
-            lost: tell_lost,
-        });
-        let archived = engine.archive(&repository, Box::new(intake), &label, progress.clone());
-        let archived = judge(archived, &mut witness.lock(), lost)
-            .inspect_err(|error| replication.take_back(error))?;
-        let RepositoryFile { size, .. } = self.keep_pending(&repository, &archived)?;
-        let snapshot = RepositoryFile { kind: FileKind::Snapshot, id: archived.id, size };
-        let mut files = std::mem::take(&mut *progress.added.lock());
-        files.push(snapshot);
-        // With all it added, so that a peer's indexes name nothing that is not there.
-        let added = files.iter().map(|file| (file.kind, file.id));
-        let all: BTreeSet<_> = archived.needs.iter().copied().chain(added).collect();
-        let all: Vec<_> = all.into_iter().collect();
-        let copied = needs::note(&repository, &archived).and_then(|needs| {
-            let mine = repository.vouch(&all)?;
-            let patience = began.elapsed().max(context.config.straggler);
-            let copies = replication.finish(all, placement.enough, patience);
-            Ok((needs, self.holders(mine, copies, placement.enough)?))
-        });
-        let (needs, holders) = copied.or_else(|error| {
-            repository.store.forget_pending(archived.id)?;
-            Err(error)
-        })?;
-        let mut manifest = self.manifest(&repository, &archived, &witness.lock(), files, holders);
-        manifest.needs = needs;
-        manifest.want(placement.wanted);
-        let name = self.record(&repository, &manifest)?;
-        match witness.lock().end.take() {
-            Some(End::Finished(done)) => Ok(Stored { name, manifest, done }),
-            _ => unreachable!("a stream was judged whole without its writer's end"),
-        }
-    }
-
-    fn keep_pending(
-        &self,
-        repository: &Repository,
-        archived: &Archived,
-    ) -> Result<RepositoryFile, Error> {
-        let (kind, id) = (FileKind::Snapshot, archived.id);
-        repository.store.write(kind, id, &[&archived.snapshot])?;
-        Ok(RepositoryFile { kind, id, size: archived.snapshot.len() as u64 })
-    }
-
-    /// Who has it; an error unless these are `enough`.
-    fn holders(
-        &self,
-        mine: Receipt,
-        copies: Vec<Copy>,
-        enough: usize,
-    ) -> Result<Vec<Holder>, Error> {
-        let peers = &self.context.peers;
-        let holder = |replica, Receipt { at, verified }| Holder { replica, at, verified };
-        let mut holders = vec![holder(peers.me().name, mine)];
-        let (mut missing, mut is_full) = (Vec::new(), true);
-        for Copy { peer, receipt } in copies {
-            match receipt {
-                Ok(receipt) => holders.push(holder(peer.name, receipt)),
-                Err(error) => {
-                    log::warn!("backup of {}: {} has no copy yet: {error}", self.host, peer.name);
-                    missing.push(peer.name);
-                    is_full &= error.errno() == libc::ENOSPC;
-                }
+        let (repository, follower) = (&recording.repository, recording.follower());
+        let archived = self.context.engine.archive(repository, Box::new(intake), &label, follower);
+        let archived = judge(archived, &mut witness.lock(), &recording)
+            .inspect_err(|error| recording.take_back(error))?;
+        let digest = witness.lock().digest();
+        let manifest = recording.finish(&archived, digest, None, |it| {
+            let unpacked = archived.unpacked.clone().unwrap_or_default();
+            it.reason = witness.lock().flaw.clone().or(unpacked.flaw);
+            it.warning = self.shrunk(it.bytes).or(unpacked.warning);
+            it.expanded = (unpacked.entries > 0).then_some(unpacked.entries);
+            it.directory = self.origin == Origin::Directory;
+            if let Origin::Command(strategy) = &self.origin {
+                it.strategy = Some(strategy.clone());
             }
-        }
-        if holders.len() < enough && is_full && !missing.is_empty() {
-            let source = io::Error::from_raw_os_error(libc::ENOSPC);
-            return Err(Error::file("copy a backup to", missing.join(", "))(source));
-        }
-        if holders.len() < enough {
-            let source = io::Error::from_raw_os_error(libc::ENOTCONN);
-            return Err(Error::network("copy a backup to", missing.join(", "))(source));
-        }
-        Ok(holders)
-    }
-
-    fn manifest(
-        &self,
-        repository: &Repository,
-        archived: &Archived,
-        witness: &Witness,
-        files: Vec<RepositoryFile>,
-        holders: Vec<Holder>,
-    ) -> Manifest {
-        let (packs, files): (Vec<_>, Vec<_>) =
-            files.into_iter().partition(|file| file.kind == FileKind::Pack);
-        let unpacked = archived.unpacked.clone().unwrap_or_default();
-        let finished = Timestamp::now();
-        let flaw = witness.flaw.clone().or(unpacked.flaw);
-        Manifest {
-            version: 1,
-            host: self.host.clone(),
-            repository: repository.id(),
-            snapshot: archived.id,
-            kind: Kind::Full,
-            state: if flaw.is_some() { State::Suspect } else { State::Complete },
-            reason: flaw,
-            warning: self.shrunk(witness.bytes).or(unpacked.warning),
-            expanded: (unpacked.entries > 0).then_some(unpacked.entries),
-            bytes: witness.bytes,
-            sha256: witness.digest(),
-            started: timestamp(self.started),
-            finished: timestamp(finished),
-            finished_nanos: finished.subsec_nanosecond(),
-            writer: self.context.peers.me().name,
-            files,
-            packs: Packs::of(&packs),
-            needs: None,
-            holders,
-            verified: None,
-            run: None,
-            strategy: match &self.origin {
-                Origin::Command(strategy) => Some(strategy.clone()),
-                Origin::Writer | Origin::Directory => None,
-            },
-            directory: self.origin == Origin::Directory,
-            rebuilt: false,
-            wanted: None,
-            held: None,
-            going: None,
+        })?;
+        match witness.lock().end.take() {
+            Some(End::Finished(done)) => Ok(Stored { name: manifest.name(), manifest, done }),
+            _ => unreachable!("a stream was judged whole without its writer's end"),
         }
     }
 
@@ -259,29 +109,6 @@ impl Stream {
         let json = catalogue.manifest(&self.host, &last).ok()?;
         let before = Manifest::from_json(&json).ok().filter(Manifest::is_whole)?.bytes;
         run::shrunk(size, before, &last)
-    }
-
-    /// Puts the manifest in the log; the name it has there.
-    fn record(&self, repository: &Repository, manifest: &Manifest) -> Result<String, Error> {
-        let name = manifest.name();
-        // What is no good is only shown if there is nothing else.
-        let is_shown = manifest.is_whole() || self.context.catalogue.latest(&self.host)?.is_none();
-        let size = is_shown.then_some(manifest.bytes);
-        let snapshot = Recorded { name: name.clone(), size, manifest: manifest.to_json() };
-        match self.context.catalogue.record(&self.host, snapshot) {
-            Ok(()) => {
-                if let Err(error) = repository.store.promote(manifest.snapshot) {
-                    log::warn!("backup of {}: {error}; the keeper will try again", self.host);
-                }
-                Ok(name)
-            }
-            Err(NotRecorded::Never(error)) => {
-                repository.store.forget_pending(manifest.snapshot)?;
-                Err(error)
-            }
-            // It stays pending: should the log have it after all, it will count.
-            Err(NotRecorded::Unknown(error)) => Err(error),
-        }
     }
 
     fn report(&self, stored: &Stored) {
@@ -325,14 +152,12 @@ impl Stream {
 fn judge(
     archived: Result<Archived, Error>,
     witness: &mut Witness,
-    lost: &Receiver<Error>,
+    recording: &Recording,
 ) -> Result<Archived, Error> {
     if let Some(End::Broken(error)) = witness.end.take_if(|end| matches!(end, End::Broken(_))) {
         return Err(error);
     }
-    if let Ok(error) = lost.try_recv() {
-        return Err(error);
-    }
+    recording.check()?;
     if witness.end.is_none() {
         archived?;
         return Err(Error::Backup("the engine stopped before the end of the stream".into()));

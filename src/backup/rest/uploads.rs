@@ -5,10 +5,10 @@ use crate::backup::Context;
 use crate::backup::engine::Foreign;
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::backup::ledger::Key;
-use crate::backup::manifest::{Kind, Run};
+use crate::backup::manifest::{Kind, Manifest, Run};
 use crate::backup::prune::is_named;
+use crate::backup::recording::Recording;
 use crate::backup::repository::Repository;
-use crate::backup::run::Recording;
 use crate::backup::strategy::RESTIC;
 use crate::error::Error;
 use jiff::Timestamp;
@@ -177,7 +177,8 @@ fn record(node: &str, mut recording: Recording, foreign: Foreign) -> Result<(), 
     };
     recording.started = started;
     let kind = if parent.is_some() { Kind::Increment } else { Kind::Full };
-    let outcome = recording.finish(files, kind, run, None)?;
-    log::info!("backup of {node}: {} came from its restic", outcome.name);
+    let describe = |it: &mut Manifest| (it.kind, it.run) = (kind, Some(run));
+    let manifest = recording.finish(&files.archived, files.tree, None, describe)?;
+    log::info!("backup of {node}: {} came from its restic", manifest.name());
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! A task of a command: what it prints becomes a snapshot, as if it had been written to `backup`,
 //! but here it is known how it ended. And the commands around a run.
 
+use super::outcome::{Outcome, sentence};
 use super::progress::Progress;
-use super::recording::{Outcome, sentence};
 use crate::backup::Context;
 use crate::backup::intake::Origin;
 use crate::backup::manifest::Manifest;

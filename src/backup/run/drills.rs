@@ -2,7 +2,7 @@
 //! what a stream has is given to a command that can tell whether it is any good.
 
 use super::history::{Drill, History, time};
-use super::recording::sentence;
+use super::outcome::sentence;
 use crate::backup::Context;
 use crate::backup::catalogue::newest_first;
 use crate::backup::manifest::{Manifest, State, timestamp};

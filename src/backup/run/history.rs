@@ -1,7 +1,7 @@
 //! What became of a node's runs: `/backup/node/NAME/.history`, JSON, by which the next one is
 //! chosen, also after a restart and on another host.
 
-use super::recording::{Outcome, sentence};
+use super::outcome::{Outcome, sentence};
 use crate::backup::files::FileId;
 use crate::backup::manifest::{self, Manifest, timestamp};
 use crate::backup::strategy::{Kind, Strategy, Task, spread};

@@ -2,8 +2,8 @@
 
 use super::board::{Board, Node};
 use super::history::History;
+use super::outcome::{Outcome, sentence};
 use super::progress::Progress;
-use super::recording::{Outcome, sentence};
 use super::ticket::Ticket;
 use super::{command, paths};
 use crate::backup::Context;

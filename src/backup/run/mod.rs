@@ -2,8 +2,8 @@
 //!
 //! - `scheduler.rs` decides what runs when, of the nodes whose `host` names this replica, each an
 //!   `owned.rs`;
-//! - `job.rs` is one run, under its `ticket.rs`, of `paths.rs` or of a `command.rs`; `recording.rs`
-//!   brings what it stored to the peers and into the log;
+//! - `job.rs` is one run, under its `ticket.rs`, of `paths.rs` or of a `command.rs`; `outcome.rs`
+//!   is what came of it;
 //! - `scheduler/pruning.rs` lets go what the strategies do not keep, `holding.rs` keeps it;
 //! - `verifying.rs` reads snapshots back when somebody asks, `drills.rs` by schedule; `alarms.rs`
 //!   tells what is too old;
@@ -24,12 +24,12 @@ mod holding;
 mod job;
 pub mod matrix;
 mod orders;
+mod outcome;
 mod owned;
 mod page;
 mod pasts;
 mod paths;
 mod progress;
-mod recording;
 mod restoring;
 mod scheduler;
 mod standing;
@@ -46,8 +46,8 @@ use crate::cluster::streams::StreamDone;
 use crate::cluster::{Cluster, feed};
 use crate::error::Error;
 pub use history::age;
+pub(in crate::backup) use outcome::{sentence, shrunk};
 pub use progress::bytes;
-pub(in crate::backup) use recording::{Recording, sentence, shrunk};
 pub use standing::{Standing, faults, last, standing};
 
 use board::Board;

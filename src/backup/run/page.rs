@@ -3,8 +3,8 @@
 use super::history::{Drill, History, Past, age, local, time};
 use super::job::Done;
 use super::matrix::Row;
+use super::outcome::sentence;
 use super::progress::bytes;
-use super::recording::sentence;
 use crate::backup::restore::Restored;
 use crate::backup::strategy::Fault;
 use crate::backup::verify::Report;

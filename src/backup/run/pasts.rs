@@ -3,7 +3,7 @@
 
 use super::board::{Board, Node};
 use super::history::{Good, History, Past, time};
-use super::recording::sentence;
+use super::outcome::sentence;
 use crate::backup::catalogue::{Catalogue, SNAPSHOTS, newest_first};
 use crate::backup::manifest::{Manifest, timestamp};
 use crate::backup::strategy::{RESTIC, STREAM, Task};

@@ -1,12 +1,13 @@
 //! A task of paths: from files of this host to a snapshot in the log.
 
 use super::history::Base;
+use super::outcome::{Outcome, shrunk};
 use super::progress::Progress;
-use super::recording::{Outcome, Recording, shrunk};
 use crate::backup::Context;
 use crate::backup::engine::{ArchivedFiles, Label, Selection};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::manifest::{Missed, Run};
+use crate::backup::recording::Recording;
 use crate::backup::repository::Repository;
 use crate::backup::strategy::Strategy;
 use crate::error::Error;
@@ -28,7 +29,7 @@ pub fn run(
 ) -> Result<Outcome, Error> {
     let started = Timestamp::now();
     let chosen = base.choose(strategy.kind, started);
-    let mut recording = Recording::begin(context, node, started)?;
+    let recording = Recording::begin(context, node, started)?;
     progress.say(format!("reading ({})", chosen.reason));
     // One that is gone is none: then every file is read.
     let is_there = |parent: &FileId| {
@@ -45,7 +46,7 @@ pub fn run(
     let files = read(context, &recording, &label, selection, progress)
         .inspect_err(|error| recording.take_back(error))?;
     let tally = &progress.tally;
-    recording.warning = shrunk(files.archived.bytes, base.size, "the one before");
+    let warning = shrunk(files.archived.bytes, base.size, "the one before");
     let lossy = |path: &PathBuf| path.to_string_lossy().into_owned();
     let is_empty = |path: &&PathBuf| path.read_dir().is_ok_and(|mut it| it.next().is_none());
     let mut empty: Vec<_> = strategy.paths.iter().filter(is_empty).map(lossy).collect();
@@ -72,7 +73,12 @@ pub fn run(
         missed: named.collect(),
         empty,
     };
-    recording.finish(files, chosen.kind, run, strategy.copies)
+    let manifest = recording.finish(&files.archived, files.tree, strategy.copies, |it| {
+        (it.kind, it.warning, it.reason) = (chosen.kind, warning, run.flaw());
+        it.run = Some(run);
+    })?;
+    let lacking = strategy.copies.unwrap_or_default().saturating_sub(manifest.holders.len());
+    Ok(Outcome { name: manifest.name(), manifest, lacking, sequel: None })
 }
 
 /// Reads until nothing changes meanwhile, or it is enough.

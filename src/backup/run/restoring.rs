@@ -3,9 +3,9 @@
 
 use super::attending::attend;
 use super::board::Board;
+use super::outcome::sentence;
 use super::page;
 use super::progress::bytes;
-use super::recording::sentence;
 use crate::backup::Context;
 use crate::backup::restore::{How, Levels, Restored, Target, restore};
 use crate::error::Error;

@@ -2,9 +2,9 @@
 
 use super::attending::attend;
 use super::board::Board;
+use super::outcome::sentence;
 use super::page;
 use super::progress::bytes;
-use super::recording::sentence;
 use crate::backup::Context;
 use crate::backup::restore::Target;
 use crate::backup::tally::Tally;
