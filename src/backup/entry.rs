@@ -56,6 +56,12 @@ impl Entry {
     }
 }
 
+/// Whether something in a directory can be called so. Whoever has a repository's key can write
+/// other names, which lead elsewhere.
+pub fn is_name(name: &[u8]) -> bool {
+    !matches!(name, b"" | b"." | b"..") && !name.iter().any(|byte| matches!(byte, b'/' | 0))
+}
+
 /// An entry where it is stored.
 #[derive(Clone, Debug)]
 pub struct Found {

@@ -3,6 +3,7 @@
 mod adversity;
 mod failing;
 mod faults;
+mod forged;
 #[path = "../support/key.rs"]
 mod key;
 mod keyless;

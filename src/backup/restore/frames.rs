@@ -6,7 +6,7 @@ use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use std::io::{self, ErrorKind, Read, Write};
 
-#[derive(Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Frame {
     /// Everything up to its `End` is in it.
     Entry(Entry),

@@ -6,7 +6,7 @@
 use super::dress::{dress, is_fatal};
 use super::frames::{Frame, receive};
 use super::writing::{Writing, on_disk};
-use crate::backup::entry::{Entry, EntryKind};
+use crate::backup::entry::{Entry, EntryKind, is_name};
 use crate::backup::files::FileId;
 use crate::backup::manifest::Missed;
 use crate::error::Error;
@@ -103,9 +103,7 @@ impl<'a> Place<'a> {
     fn make(first: &Entry, to: &Path, how: &'a How<'a>) -> Result<Place<'a>, Error> {
         let (directory, name) = match first.kind {
             EntryKind::Directory => (to.to_path_buf(), None),
-            EntryKind::File if to.is_dir() => {
-                (to.to_path_buf(), Some(OsStr::from_bytes(&first.name).to_owned()))
-            }
+            EntryKind::File if to.is_dir() => (to.to_path_buf(), Some(step(first).to_owned())),
             EntryKind::File => {
                 let name = to.file_name().map(OsStr::to_owned);
                 let name = name.ok_or_else(|| Error::Backup(format!("{to:?} names no file")))?;
@@ -152,7 +150,7 @@ impl<'a> Place<'a> {
     fn take(&mut self, frame: Frame) -> io::Result<()> {
         match frame {
             Frame::Entry(entry) => {
-                self.path.push(OsStr::from_bytes(&entry.name));
+                self.path.push(step(&entry));
                 let begun = self.begin(entry);
                 let begun = self.or_missing(begun)?.unwrap_or(Open::Passed);
                 self.open.push(begun);
@@ -194,12 +192,7 @@ impl<'a> Place<'a> {
         if matches!(self.open.last(), Some(Open::Passed)) {
             return Ok(Open::Passed);
         }
-        let is_name = !matches!(&entry.name[..], b"" | b"." | b"..")
-            && !entry.name.iter().any(|byte| matches!(byte, b'/' | 0));
-        if !is_name {
-            // Or a forged snapshot would lead out of here.
-            self.path.pop();
-            self.path.push("?");
+        if !is_name(&entry.name) {
             return Err(io::Error::new(ErrorKind::InvalidData, "it has no name a file can have"));
         }
         (self.how.progress)(0);
@@ -330,6 +323,11 @@ impl<'a> Place<'a> {
         let path = self.shown.join(&self.path).to_string_lossy().into_owned();
         self.restored.missing.push(Missed { path, why });
     }
+}
+
+/// What an entry adds to a path: one step down, whatever it is called, for its end takes one back.
+fn step(entry: &Entry) -> &OsStr {
+    OsStr::from_bytes(if is_name(&entry.name) { &entry.name } else { b"?" })
 }
 
 /// Opens a new directory, or one of ours with nothing in it, and lets nobody else in.
