@@ -249,7 +249,7 @@ pub fn unseal(key: &[u8], sealed: &[u8]) -> Value {
 }
 
 /// Gives a file under its name; the status.
-fn give(login: &Login, directory: &str, content: &[u8]) -> u16 {
+pub fn give(login: &Login, directory: &str, content: &[u8]) -> u16 {
     ask(login, "POST", &format!("{directory}/{}", FileId::of(content)), content)
 }
 

@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,10 @@ const PACK_MAX: u64 = 256 << 20;
 /// The largest of the others, bytes. An index has some 3 MB; a snapshot a few hundred bytes, and a
 /// name for each path.
 const SMALL_MAX: u64 = 16 << 20;
+/// What a snapshot says of itself goes into the tree, and onto terminals: so many bytes of its
+/// paths, and so many characters of who made it.
+const PATHS_MAX: usize = 2000;
+const BY_MAX: usize = 200;
 
 /// By node: a snapshot in the making, and when something came for it.
 pub struct Uploads {
@@ -166,8 +171,8 @@ fn record(node: &str, mut recording: Recording, foreign: Foreign) -> Result<(), 
     let Foreign { files, started, paths, by, parent, entries } = foreign;
     let run = Run {
         strategy: RESTIC.to_owned(),
-        paths,
-        reason: by,
+        paths: brief(paths),
+        reason: by.chars().filter(|it| !it.is_control()).take(BY_MAX).collect(),
         parent,
         entries,
         read: files.archived.bytes,
@@ -181,4 +186,18 @@ fn record(node: &str, mut recording: Recording, foreign: Foreign) -> Result<(), 
     let manifest = recording.finish(&files.archived, files.tree, None, describe)?;
     log::info!("backup of {node}: {} came from its restic", manifest.name());
     Ok(())
+}
+
+/// The paths, if they fit into a line. Else the directory that has them all, and a word that tells
+/// them from others: snapshots of other paths do not take each other's place.
+fn brief(paths: Vec<String>) -> Vec<String> {
+    let fits = |text: &str| text.len() <= PATHS_MAX && !text.contains(char::is_control);
+    let all = paths.join(" ");
+    if fits(&all) {
+        return paths;
+    }
+    let above = Path::new(&paths[0]).ancestors().filter_map(Path::to_str).filter(|it| fits(it));
+    let mut above = above.filter(|above| paths.iter().all(|it| Path::new(it).starts_with(above)));
+    let word = format!("({} paths, {:.16})", paths.len(), FileId::of(all.as_bytes()).to_string());
+    vec![above.next().unwrap_or("/").to_owned(), word]
 }

@@ -68,7 +68,9 @@ fn check_pack(repository: &Repository, pack: &IndexPack) -> Result<(), Error> {
     for found in &blobs {
         let place = found.location;
         let unpacked = place.uncompressed_length.map_or(0, NonZeroU32::get);
-        let is_possible = u64::from(place.offset) >= end
+        // `rustic_core` takes all of a pack for what its first blob is.
+        let is_possible = found.tpe == blobs[0].tpe
+            && u64::from(place.offset) >= end
             && (SEAL..=BLOB_MAX).contains(&place.length)
             && unpacked <= BLOB_MAX;
         if !is_possible {

@@ -3,12 +3,14 @@
 use super::files::RepositoryFiles;
 use super::{failed, file_id, needs, open, rustic_id};
 use crate::backup::engine::{Archived, ArchivedFiles, Foreign};
+use crate::backup::entry::is_name;
 use crate::backup::files::FileId;
 use crate::backup::repository::Repository;
 use crate::error::Error;
-use rustic_core::repofile::NodeType;
+use rustic_core::repofile::{Node, NodeType};
 use rustic_core::{DataId, IndexedFullStatus, Repository as Rustic, TreeId};
 use std::collections::{BTreeSet, HashMap};
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
 /// See [`crate::backup::engine::Engine::look_at`].
@@ -103,16 +105,38 @@ impl Walk<'_> {
         self.packs.insert(file_id(&entry.pack));
         let tree = self.rustic.get_tree(&tree).map_err(|error| failed(attempt, *error))?;
         let mut open = Open { tree: id, size: Size::default(), directories: Vec::new() };
+        let mut names = BTreeSet::new();
         for node in &tree.nodes {
+            if !is_possible(node) || !names.insert(node.name()) {
+                return Err(impossible(node));
+            }
             let bytes = if node.node_type == NodeType::File { node.meta.size } else { 0 };
             open.size.add(Size { bytes, entries: 1 });
             open.directories.extend(node.subtree.iter().map(|tree| file_id(tree)));
             for blob in node.content.iter().flatten() {
                 let entry = self.rustic.get_index_entry::<DataId>(blob);
                 let entry = entry.map_err(|error| failed(attempt, *error))?;
+                // Readers take that for a length that nobody knows.
+                if entry.data_length() == 0 {
+                    return Err(impossible(node));
+                }
                 self.packs.insert(file_id(&entry.pack));
             }
         }
         Ok(open)
     }
+}
+
+/// Whether it has a name, and nothing in it but what its kind has. Else it could not be restored,
+/// and no prune could find out what it needs.
+fn is_possible(node: &Node) -> bool {
+    let has_bytes = node.content.as_ref().is_some_and(|content| !content.is_empty());
+    is_name(node.name().as_bytes())
+        && (node.is_file() || !has_bytes)
+        && (node.is_dir() || node.subtree.is_none())
+}
+
+fn impossible(node: &Node) -> Error {
+    let name: String = node.name.chars().take(100).collect();
+    Error::Backup(format!("no directory can have {name:?} as the snapshot has it"))
 }
