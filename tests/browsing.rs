@@ -302,6 +302,7 @@ impl SnapshotStore for Slow {
             size: 0,
             holes: Vec::new(),
             pieces: vec![[1; 32]],
+            lengths: None,
         };
         Ok(Listing::from(vec![directory]))
     }

@@ -70,4 +70,20 @@ pub struct Found {
     pub links: u64,
     /// Of a file, its pieces in order; of a directory, the one that lists it.
     pub pieces: Vec<FileId>,
+    /// Of a file of several pieces that keepfs has stored: see [`hash_of_lengths`].
+    pub lengths: Option<FileId>,
+}
+
+impl Found {
+    /// The directory that this piece lists, without what its own directory says of it.
+    pub fn directory(piece: FileId) -> Found {
+        Found { entry: Entry::root(), links: 1, pieces: vec![piece], lengths: None }
+    }
+}
+
+/// What a directory says of the lengths of a file's pieces. Indexes say what these are, and may
+/// lie; a directory is known by its hash. Where both agree, each piece has its place in the file
+/// before any is read.
+pub fn hash_of_lengths(lengths: impl IntoIterator<Item = u64>) -> FileId {
+    FileId::of(&Vec::from_iter(lengths.into_iter().flat_map(u64::to_le_bytes)))
 }

@@ -121,6 +121,8 @@ pub struct SnapshotEntry {
     pub holes: Vec<(u64, u64)>,
     /// What holds its bytes, in order; of a directory, its own id.
     pub pieces: Vec<[u8; 32]>,
+    /// A hash of how long those are, if the snapshot has one.
+    pub lengths: Option<[u8; 32]>,
 }
 
 /// Reads snapshots of any age. What is damaged or missing here comes from another replica; what

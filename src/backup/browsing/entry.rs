@@ -15,7 +15,7 @@ const ZEROS: usize = 512 << 10;
 static ZERO: LazyLock<FileId> = LazyLock::new(|| FileId::of(&vec![0; ZEROS]));
 
 pub fn shown(browsed: &dyn Browsed, found: Found) -> SnapshotEntry {
-    let Found { entry, links, pieces } = found;
+    let Found { entry, links, pieces, lengths } = found;
     let (kind, device, target) = match entry.kind {
         EntryKind::File => (Kind::File, 0, Vec::new()),
         EntryKind::Directory => (Kind::Directory, 0, Vec::new()),
@@ -49,6 +49,7 @@ pub fn shown(browsed: &dyn Browsed, found: Found) -> SnapshotEntry {
         size,
         holes,
         pieces: pieces.into_iter().map(|FileId(id)| id).collect(),
+        lengths: lengths.map(|FileId(hash)| hash),
     }
 }
 
@@ -58,6 +59,8 @@ fn measure(browsed: &dyn Browsed, pieces: &[FileId], said: u64) -> (u64, Vec<(u6
     let mut at = 0;
     for piece in pieces {
         let end = match browsed.length(*piece) {
+            // Who skips a hole does not find out that an index lies about it.
+            _ if *piece == *ZERO => at + ZEROS as u64,
             // Nobody knows: what is behind it cannot be found.
             0 => return (said.max(at), holes),
             length => at + length,

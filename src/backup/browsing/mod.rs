@@ -8,7 +8,7 @@ mod listings;
 mod pieces;
 
 use super::engine::{Browsed, FILES};
-use super::entry::{Entry, Found};
+use super::entry::Found;
 use super::files::FileId;
 use super::manifest::Manifest;
 use super::source::{INDEX_AGE, Opening, Source};
@@ -153,7 +153,7 @@ impl Browsing {
     ) -> Result<Listing, Error> {
         let listing = self.look(context, of, |manifest, browsed| {
             let directory = match directory {
-                Some(id) => Found { entry: Entry::root(), links: 1, pieces: vec![FileId(*id)] },
+                Some(id) => Found::directory(FileId(*id)),
                 None => top(manifest, &**browsed)?,
             };
             let found = browsed.list(&directory)?;
@@ -186,11 +186,12 @@ impl SnapshotStore for Backup {
         let what = format!("backup of {}: {name:?} in {}", of.node, of.manifest);
         let (context, of, size) = (self.context.clone(), of.clone(), file.size);
         let pieces: Vec<FileId> = file.pieces.iter().map(|id| FileId(*id)).collect();
+        let lengths = file.lengths.map(FileId);
         let open: Opening = Box::new(move || {
             let (_, index) = context.browsing.index(&context, &of, None)?;
             let (shared, of, since) = (context.clone(), of.clone(), Mutex::new(index.since));
             let renew = move || shared.browsing.renew(&shared, &of, &mut since.lock());
-            Ok(Arc::new(Pieces::new(index.browsed, Box::new(renew), &pieces, size)))
+            Ok(Arc::new(Pieces::new(index.browsed, Box::new(renew), &pieces, lengths, size)))
         });
         match Source::start(&self.context, what, size, open) {
             Ok(source) => Ok(Box::new(source)),

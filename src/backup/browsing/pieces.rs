@@ -1,10 +1,12 @@
 //! A file of a snapshot as a row of bytes.
 
 use crate::backup::engine::{Browsed, Stored};
+use crate::backup::entry::hash_of_lengths;
 use crate::backup::files::FileId;
 use crate::error::Error;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Gives a newer index, if there is reason to hope that it knows more.
 pub type Renew = Box<dyn Fn() -> Option<Arc<dyn Browsed>> + Send + Sync>;
@@ -12,28 +14,52 @@ pub type Renew = Box<dyn Fn() -> Option<Arc<dyn Browsed>> + Send + Sync>;
 pub struct Pieces {
     browsed: Mutex<Arc<dyn Browsed>>,
     renew: Renew,
-    /// Where each one begins.
-    pieces: Vec<(u64, FileId)>,
+    /// Where each one begins, and how long it is, as indexes say; 0 if they do not.
+    pieces: Vec<(u64, u64, FileId)>,
+    /// So many from the first on are known to be that long.
+    measured: AtomicUsize,
     size: u64,
     /// The last one that was read: small reads follow each other.
     last: Mutex<Option<(FileId, Arc<Vec<u8>>)>>,
 }
 
 impl Pieces {
-    /// `size`: of all together. Where the length of one is not known, the file cannot be read from
-    /// there on.
-    pub fn new(browsed: Arc<dyn Browsed>, renew: Renew, pieces: &[FileId], size: u64) -> Pieces {
+    /// `size`: of all together; `lengths`: their hash, if the snapshot has one. Where the length of
+    /// one is not known, the file cannot be read behind it.
+    pub fn new(
+        browsed: Arc<dyn Browsed>,
+        renew: Renew,
+        pieces: &[FileId],
+        lengths: Option<FileId>,
+        size: u64,
+    ) -> Pieces {
         let mut at = 0;
         let mut places = Vec::with_capacity(pieces.len());
         for piece in pieces {
-            places.push((at, *piece));
-            match browsed.length(*piece) {
-                0 => break,
-                length => at += length,
+            let length = browsed.length(*piece);
+            places.push((at, length, *piece));
+            if length == 0 {
+                break;
             }
+            at += length;
         }
+        let agree = lengths == Some(hash_of_lengths(places.iter().map(|(_, length, _)| *length)));
+        let measured = AtomicUsize::new(if agree { places.len() } else { 0 });
         let (browsed, last) = (Mutex::new(browsed), Mutex::default());
-        Pieces { browsed, renew, pieces: places, size, last }
+        Pieces { browsed, renew, pieces: places, measured, size, last }
+    }
+
+    /// A piece by its number, if it is as long as indexes say: by that the next one has its place,
+    /// and the file its end.
+    fn measure(&self, number: usize) -> Result<Arc<Vec<u8>>, Error> {
+        let (_, length, id) = self.pieces[number];
+        let piece = self.piece(id)?;
+        if length != 0 && piece.len() as u64 != length {
+            return Err(Error::Backup(format!("piece {id} is not as long as its index says")));
+        }
+        let order = Ordering::Relaxed;
+        let _ = self.measured.compare_exchange(number, number + 1, order, order);
+        Ok(piece)
     }
 
     fn piece(&self, id: FileId) -> Result<Arc<Vec<u8>>, Error> {
@@ -60,20 +86,14 @@ impl Stored for Pieces {
     fn read_at(&self, offset: u64, length: usize) -> Result<Vec<u8>, Error> {
         let end = self.size.min(offset.saturating_add(length as u64));
         let mut bytes = Vec::with_capacity(end.saturating_sub(offset) as usize);
-        let mut next = self.pieces.partition_point(|(at, _)| *at <= offset).saturating_sub(1);
+        let mut next = self.pieces.partition_point(|(at, ..)| *at <= offset).saturating_sub(1);
         while offset + (bytes.len() as u64) < end {
             let at = offset + bytes.len() as u64;
             let lost = || Error::Backup(format!("nobody has what is at byte {at}"));
-            let (start, id) = *self.pieces.get(next).ok_or_else(lost)?;
-            let piece = self.piece(id)?;
-            // What follows has its place by what an index said.
-            if self
-                .pieces
-                .get(next + 1)
-                .is_some_and(|(then, _)| start + piece.len() as u64 != *then)
-            {
-                return Err(Error::Backup(format!("piece {id} is not as long as its index says")));
-            }
+            let (start, ..) = *self.pieces.get(next).ok_or_else(lost)?;
+            let mut before = self.measured.load(Ordering::Relaxed)..next;
+            before.try_for_each(|number| self.measure(number).map(drop))?;
+            let piece = self.measure(next)?;
             let from = (at - start) as usize;
             let part = piece.get(from..).filter(|part| !part.is_empty()).ok_or_else(lost)?;
             bytes.extend_from_slice(&part[..part.len().min((end - at) as usize)]);
@@ -86,7 +106,7 @@ impl Stored for Pieces {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::entry::{Entry, Found};
+    use crate::backup::entry::Found;
 
     /// Pieces of 1, 2 and 3 bytes, and one that nobody has. An id begins with the length, and what
     /// is said of it.
@@ -94,7 +114,7 @@ mod tests {
 
     impl Browsed for Three {
         fn root(&self) -> Found {
-            Found { entry: Entry::root(), links: 1, pieces: Vec::new() }
+            Found::directory(FileId([0; 32]))
         }
 
         fn root_of(&self, _: FileId) -> Result<Found, Error> {
@@ -120,7 +140,7 @@ mod tests {
     #[test]
     fn every_part_is_read_and_nothing_in_place_of_what_is_lost() {
         let ids = [3, 1, 2, 3].map(|length| FileId([length; 32]));
-        let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, 9);
+        let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, None, 9);
         let whole = [3, 3, 3, 1, 2, 2, 3, 3, 3];
         for from in 0..=9 {
             for length in 0..=10 {
@@ -130,13 +150,31 @@ mod tests {
         }
         let mut ids = [3, 2].map(|length| FileId([length; 32]));
         ids[0].0[1] = 1;
-        let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, 5);
+        let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, None, 5);
         assert!(file.read_at(0, 5).is_err(), "the first is said to be shorter than it is");
         let ids = [2, 0, 1].map(|length| FileId([length; 32]));
-        let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, 6);
+        let file = Pieces::new(Arc::new(Three), Box::new(|| None), &ids, None, 6);
         assert_eq!(file.read_at(0, 2).unwrap(), [2, 2]);
         for from in 1..6 {
             assert!(file.read_at(from, 2).is_err(), "{from}");
         }
+    }
+
+    /// B9. Each piece is (how long it is, what is said of that).
+    #[test]
+    fn no_byte_has_its_place_by_an_indexs_word_alone() {
+        let file = |pieces: &[(u8, u8)], lengths| {
+            let id = |(is, said): &(u8, u8)| FileId(std::array::from_fn(|at| [*is, *said][at % 2]));
+            let size = pieces.iter().map(|(_, said)| u64::from(*said)).sum();
+            let ids = Vec::from_iter(pieces.iter().map(id));
+            Pieces::new(Arc::new(Three), Box::new(|| None), &ids, lengths, size)
+        };
+        for lengths in [None, Some(hash_of_lengths([3, 2, 1]))] {
+            assert!(file(&[(3, 2), (2, 2), (1, 2)], lengths).read_at(2, 1).is_err(), "moved");
+            assert!(file(&[(3, 3), (2, 1)], lengths).read_at(0, 9).is_err(), "cut short");
+            assert_eq!(file(&[(3, 3), (2, 2), (1, 1)], lengths).read_at(4, 9).unwrap(), [2, 1]);
+        }
+        let behind = file(&[(0, 3), (2, 2)], Some(hash_of_lengths([3, 2]))).read_at(3, 2);
+        assert_eq!(behind.unwrap(), [2, 2], "nothing before it is read");
     }
 }

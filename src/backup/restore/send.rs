@@ -142,7 +142,6 @@ impl Sender<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::entry::Entry;
     use crate::error::Error;
 
     /// So many directories, each in the one before.
@@ -150,7 +149,7 @@ mod tests {
 
     impl Browsed for Deep {
         fn root(&self) -> Found {
-            Found { entry: Entry::root(), links: self.0, pieces: Vec::new() }
+            Found { links: self.0, ..Found::directory(FileId([0; 32])) }
         }
 
         fn root_of(&self, _snapshot: FileId) -> Result<Found, Error> {

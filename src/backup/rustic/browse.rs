@@ -5,8 +5,8 @@
 
 use super::doubles::Doubles;
 use super::files::RepositoryFiles;
-use super::index::{self, Blob};
-use super::{failed, file_id, open, pack, rustic_id};
+use super::index::Blob;
+use super::{failed, file_id, open, pack, rustic_id, tree};
 use crate::backup::copies::{follow, gather};
 use crate::backup::engine::Browsed;
 use crate::backup::entry::{Entry, EntryKind, Found};
@@ -15,7 +15,7 @@ use crate::backup::repository::Repository;
 use crate::error::Error;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustic_core::repofile::{BlobType, Node, NodeType, Tree};
+use rustic_core::repofile::{BlobType, Node, NodeType};
 use rustic_core::{
     BlobId, DataId, IndexedFullStatus, PackedId, Repository as Rustic, RusticResult, TreeId,
 };
@@ -125,7 +125,7 @@ impl Snapshot {
 
 impl Browsed for Snapshot {
     fn root(&self) -> Found {
-        top(self.root)
+        Found::directory(self.root)
     }
 
     fn root_of(&self, snapshot: FileId) -> Result<Found, Error> {
@@ -133,15 +133,16 @@ impl Browsed for Snapshot {
             self.repository.heal([(FileKind::Snapshot, snapshot)]);
             self.roots(&[snapshot])
         })?;
-        roots.first().copied().map(top).ok_or_else(|| Error::Backup("no snapshot came".into()))
+        let root = roots.first().copied().map(Found::directory);
+        root.ok_or_else(|| Error::Backup("no snapshot came".into()))
     }
 
     fn list(&self, directory: &Found) -> Result<Vec<Found>, Error> {
         let Some(id) = directory.pieces.first() else { return Ok(Vec::new()) };
         let read = || self.rustic.cat_blob(BlobType::Tree, &id.to_string());
         let read = self.read("read a directory", &TreeId::from(rustic_id(*id)), read);
-        let tree: Tree = index::parse(&self.checked((true, *id), read)?)?;
-        Ok(tree.nodes.iter().map(found).collect())
+        let nodes = tree::read(&self.checked((true, *id), read)?)?;
+        Ok(nodes.map(|(node, lengths)| found(&node, lengths)).collect())
     }
 
     fn piece(&self, id: FileId) -> Result<Vec<u8>, Error> {
@@ -156,12 +157,7 @@ impl Browsed for Snapshot {
     }
 }
 
-/// The directory that holds all others.
-fn top(directory: FileId) -> Found {
-    Found { entry: Entry::root(), links: 1, pieces: vec![directory] }
-}
-
-fn found(node: &Node) -> Found {
+fn found(node: &Node, lengths: Option<FileId>) -> Found {
     let meta = &node.meta;
     let kind = match &node.node_type {
         NodeType::File => EntryKind::File,
@@ -195,7 +191,7 @@ fn found(node: &Node) -> Found {
         Some(tree) => vec![file_id(&tree)],
         None => node.content.iter().flatten().map(|id| file_id(id)).collect(),
     };
-    Found { entry, links: meta.links, pieces }
+    Found { entry, links: meta.links, pieces, lengths }
 }
 
 fn mode(kept: u32) -> u32 {

@@ -2,7 +2,7 @@
 //! here, and to have what an index says (`claims.rs`). All else is stored again.
 
 use super::index::{self, Blob};
-use super::{claims, file_id, rustic_id};
+use super::{claims, doubles, file_id, rustic_id};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 pub struct Known {
     repository: Arc<Repository>,
     packs: Vec<Named>,
-    /// Blobs of files and the numbers of their packs, sorted.
-    data: Vec<(Id, u32)>,
+    /// Blobs of files, the numbers of their packs and their lengths, sorted.
+    data: Vec<(Id, u32, u32)>,
     trees: BTreeMap<(Id, u32), IndexBlob>,
 }
 
@@ -59,15 +59,15 @@ impl Known {
             self.packs.push(Named { pack: file_id(&pack.id), index: id, claim, is_sound: None });
             for found in &pack.blobs {
                 match found.tpe {
-                    BlobType::Data => self.data.push((*found.id, number)),
+                    BlobType::Data => self.data.push((*found.id, number, doubles::length(found))),
                     BlobType::Tree => drop(self.trees.insert((*found.id, number), *found)),
                 }
             }
         }
     }
 
-    /// Whether the blob is here; its pack is needed from now on.
-    pub fn rely_on(&mut self, (is_tree, id): Blob) -> bool {
+    /// How long the blob is, if it is here; its pack is needed from now on.
+    pub fn rely_on(&mut self, (is_tree, id): Blob) -> Option<u32> {
         let id = rustic_id(id);
         let mut holds = |number: &u32| {
             let named = &mut self.packs[*number as usize];
@@ -75,10 +75,12 @@ impl Known {
             *named.is_sound.insert(is_sound)
         };
         if is_tree {
-            return self.trees.range((id, 0)..=(id, u32::MAX)).any(|((_, pack), _)| holds(pack));
+            let mut places = self.trees.range((id, 0)..=(id, u32::MAX));
+            return places.find(|((_, pack), _)| holds(pack)).map(|(_, it)| doubles::length(it));
         }
-        let from = &self.data[self.data.partition_point(|(other, _)| *other < id)..];
-        from.iter().take_while(|(other, _)| *other == id).any(|(_, pack)| holds(pack))
+        let from = &self.data[self.data.partition_point(|(other, ..)| *other < id)..];
+        let mut places = from.iter().take_while(|(other, ..)| *other == id);
+        places.find(|(_, pack, _)| holds(pack)).map(|(.., length)| *length)
     }
 
     /// Where a directory is said to be.

@@ -23,6 +23,7 @@ mod paths;
 mod repack;
 mod seal;
 mod stored;
+mod tree;
 mod unpacked;
 mod usage;
 mod walk;

@@ -4,14 +4,15 @@
 use super::doubles::{self, Doubles};
 use super::files::RepositoryFiles;
 use super::index;
-use super::{STREAM_PATH, file_id, pack, seal};
+use super::{STREAM_PATH, file_id, pack, seal, tree};
 use crate::backup::copies::{follow, gather};
 use crate::backup::engine::Stored;
+use crate::backup::entry::hash_of_lengths;
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
 use parking_lot::Mutex;
-use rustic_core::repofile::{IndexBlob, SnapshotFile, Tree};
+use rustic_core::repofile::{IndexBlob, SnapshotFile};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -33,6 +34,8 @@ struct Last {
     bytes: Vec<u8>,
     /// As it is stored.
     sealed: Vec<u8>,
+    /// So many blobs from the first on are known to be as long as indexes say.
+    measured: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -75,9 +78,9 @@ impl Stream {
         let Place { pack, found, .. } = files.places(&[tree])?[0];
         let (doubles, mut last) = (Doubles::default(), Last::default());
         files.read_anywhere(pack, &found, &doubles, &mut last)?;
-        let tree: Tree = index::parse(&last.bytes)?;
-        let node = tree.nodes.into_iter().find(|node| node.name == STREAM_PATH[1..]);
-        let node = node.ok_or_else(|| Error::Backup("it is no snapshot of a stream".into()))?;
+        let node = tree::read(&last.bytes)?.find(|(node, _)| node.name == STREAM_PATH[1..]);
+        let (node, lengths) =
+            node.ok_or_else(|| Error::Backup("it is no snapshot of a stream".into()))?;
         let ids: Vec<_> = node.content.iter().flatten().map(|id| (false, file_id(id))).collect();
         let (mut size, mut blobs) = (0, Vec::with_capacity(ids.len()));
         for (blob, Place { pack, found, is_disputed }) in ids.iter().zip(files.places(&ids)?) {
@@ -88,10 +91,12 @@ impl Stream {
             blobs.push(Blob { start: size, length, pack, found });
             size += u64::from(length);
         }
-        Ok(Stream { files, doubles, blobs, size, last: Mutex::default() })
+        let agree = lengths == Some(hash_of_lengths(blobs.iter().map(|it| it.length.into())));
+        let last = Last { measured: if agree { blobs.len() } else { 0 }, ..Last::default() };
+        Ok(Stream { files, doubles, blobs, size, last: Mutex::new(last) })
     }
 
-    /// Has a blob be the last one.
+    /// Has a blob be the last one; an error unless it is as long as indexes say.
     fn load(&self, last: &mut Last, number: usize) -> Result<(), Error> {
         if last.number == Some(number) {
             return Ok(());
@@ -104,6 +109,7 @@ impl Stream {
             return Err(Error::Backup("a blob is not as long as its index says".into()));
         }
         last.number = Some(number);
+        last.measured += usize::from(last.measured == number);
         Ok(())
     }
 }
@@ -118,6 +124,9 @@ impl Stored for Stream {
         let mut bytes = Vec::with_capacity(end.saturating_sub(offset) as usize);
         let first = self.blobs.partition_point(|blob| blob.start <= offset).saturating_sub(1);
         let mut last = self.last.lock();
+        if offset < end {
+            (last.measured..first).try_for_each(|number| self.load(&mut last, number))?;
+        }
         for number in first..self.blobs.len() {
             let at = offset + bytes.len() as u64;
             if at >= end {

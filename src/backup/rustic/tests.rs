@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::backup::copies::follow;
+use crate::backup::entry::{Found, hash_of_lengths};
 use crate::backup::files::RepositoryFile;
 use crate::backup::peers::{Name, Peer, Peers};
 use crate::backup::repository::Repositories;
@@ -146,9 +147,13 @@ fn an_index_that_lies_about_lengths_moves_no_byte() {
     let content: Vec<u8> = (0..17 << 20).map(byte).collect();
     let id = write(&repository, &content, false).id;
     let browse = || RusticEngine.browse(&repository, id).unwrap();
-    let pieces = browse().list(&browse().root()).unwrap().remove(0).pieces;
+    let Found { pieces, lengths: hash, .. } = browse().list(&browse().root()).unwrap().remove(0);
     let lengths: Vec<_> = pieces.iter().map(|piece| browse().length(*piece)).collect();
+    assert_eq!(hash, Some(hash_of_lengths(lengths.clone())));
     let real = repository.store.indexes().unwrap().pop_first().unwrap();
+    let again = write(&repository, &content, false).id;
+    let again = browse().list(&browse().root_of(again).unwrap()).unwrap().remove(0);
+    assert_eq!(again.lengths, hash, "also of pieces that were there");
     let mut packs = index::read(&repository, real).unwrap().packs;
     for found in packs.iter_mut().flat_map(|pack| &mut pack.blobs) {
         let by = match pieces.iter().position(|piece| *piece == file_id(&found.id)) {
@@ -174,4 +179,7 @@ fn an_index_that_lies_about_lengths_moves_no_byte() {
         assert_eq!(browsed.length(*piece), length);
         assert_eq!(browsed.piece(*piece).unwrap().len() as u64, length);
     }
+    // None but forged ones are left, and they agree.
+    repository.store.remove(FileKind::Index, real).unwrap();
+    assert!(RusticEngine.open(&repository, id).unwrap().read_at(second as u64, 10).is_err());
 }

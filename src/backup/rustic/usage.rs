@@ -7,7 +7,7 @@ use super::browse::Snapshot;
 use super::index::{self, Blob, COMPRESSED, blob};
 use super::{doubles, file_id, pack, repack, seal};
 use crate::backup::engine::{Browsed, Follower, Leaner};
-use crate::backup::entry::{Entry, Found};
+use crate::backup::entry::Found;
 use crate::backup::files::{FileId, FileKind, RepositoryFile};
 use crate::backup::ledger::Key;
 use crate::backup::manifest::Packs;
@@ -40,7 +40,7 @@ fn reached(
         if !used.insert((true, tree)) {
             continue;
         }
-        let directory = Found { entry: Entry::root(), links: 1, pieces: vec![tree] };
+        let directory = Found::directory(tree);
         let entries = match opened.list(&directory) {
             // What was in it cannot be had back by anybody.
             Err(_) if is_lost(tree) => continue,

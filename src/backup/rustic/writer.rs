@@ -6,14 +6,14 @@ use super::index::Blob;
 use super::known::Known;
 use super::pack;
 use super::packer::Packer;
-use super::{failed, file_id, needs, rustic_id, seal};
+use super::{failed, file_id, needs, rustic_id, seal, tree};
 use crate::backup::engine::{Archived, Follower, Label};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
 use rustic_core::repofile::{ConfigFile, SnapshotFile, Tree};
 use rustic_core::{DataId, TreeId};
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ const STEP: usize = 128 << 10;
 pub struct Writer {
     repository: Arc<Repository>,
     known: Known,
-    /// What this snapshot has added.
-    added: HashSet<Blob>,
+    /// What this snapshot has added, and how long that is.
+    added: HashMap<Blob, u32>,
     packer: Packer,
     cutter: Cutter,
     /// Bytes that were read, from the last blob's end: room for the largest and a step.
@@ -61,7 +61,7 @@ impl Writer {
         let cutter = Cutter::of(&config)?;
         Ok(Writer {
             known: Known::of(repository)?,
-            added: HashSet::new(),
+            added: HashMap::new(),
             packer: Packer::new(repository.clone(), follower, level),
             buffer: vec![0; cutter.most() + STEP],
             cutter,
@@ -91,7 +91,7 @@ impl Writer {
                 return Ok((blobs, bytes));
             }
             let id = FileId::of(&self.buffer[..end]);
-            if self.is_new((false, id)) {
+            if self.is_new((false, id), end) {
                 self.packer.add((false, id), &self.buffer[..end])?;
             }
             blobs.push(rustic_id(id).into());
@@ -103,23 +103,17 @@ impl Writer {
 
     /// Stores a directory; its name.
     pub fn store_tree(&mut self, tree: &Tree) -> Result<TreeId, Error> {
-        let serialized = tree.serialize();
-        let (json, id) =
-            serialized.map_err(|error| Error::Backup(format!("cannot write a tree: {error}")))?;
-        let blob = (true, file_id(&id));
-        if self.is_new(blob) {
-            self.packer.add(blob, &json)?;
+        let json = tree::write(tree, |piece| self.length((false, piece)))?;
+        let id = FileId::of(&json);
+        if self.is_new((true, id), json.len()) {
+            self.packer.add((true, id), &json)?;
         }
-        Ok(id)
+        Ok(rustic_id(id).into())
     }
 
     /// Whether all of these are here already; their packs are needed then.
     pub fn has(&mut self, blobs: &[DataId]) -> bool {
-        let known = &mut self.known;
-        blobs
-            .iter()
-            .map(|id| (false, file_id(id)))
-            .all(|it| self.added.contains(&it) || known.rely_on(it))
+        blobs.iter().all(|id| self.length((false, file_id(id))).is_some())
     }
 
     /// A directory that an earlier snapshot has; `None` if it is not to be relied on.
@@ -129,8 +123,13 @@ impl Writer {
         json.ok().and_then(|json| serde_json::from_slice(&json).ok())
     }
 
-    fn is_new(&mut self, blob: Blob) -> bool {
-        !self.known.rely_on(blob) && self.added.insert(blob)
+    /// Of a blob that is here already; its pack is needed then.
+    fn length(&mut self, blob: Blob) -> Option<u32> {
+        self.added.get(&blob).copied().or_else(|| self.known.rely_on(blob))
+    }
+
+    fn is_new(&mut self, blob: Blob, length: usize) -> bool {
+        self.length(blob).is_none() && self.added.insert(blob, length as u32).is_none()
     }
 
     /// Stores what is left but the snapshot file. `bytes` are those that can be read back.

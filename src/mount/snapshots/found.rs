@@ -145,6 +145,7 @@ mod tests {
             size: 0,
             holes: Vec::new(),
             pieces: vec![[7; 32]],
+            lengths: None,
         }
     }
 
