@@ -10,7 +10,8 @@
 //!   `copies.rs` gets what is missing, `borrowed.rs` holds what the disk does not take;
 //! - `stream.rs` is the life of a stream that is written, with `intake.rs` and `tail.rs` before the
 //!   engine, `tar/` for what is in it, and `source.rs` to read it;
-//! - `recording.rs` makes a snapshot count, with `replicate.rs` for its copies;
+//! - `recording.rs` makes a snapshot count, with `replicate.rs` for its copies; `busy.rs` keeps
+//!   writers apart from each other, and from who removes files;
 //! - `retention/` says which snapshots stay; `prune.rs` lets the log know what goes, and
 //!   `sweeper.rs` removes it here, with `going.rs` for how long it has waited; without the key,
 //!   by `tombstones.rs` and `needs.rs`; `recall.rs` heals what is to go, for as long as it is
@@ -37,6 +38,7 @@ pub mod beside;
 mod borrowed;
 pub mod browsing;
 pub mod bucket;
+mod busy;
 pub mod catalogue;
 mod contained;
 mod copies;
@@ -158,8 +160,7 @@ pub(crate) struct Context {
     overview: Overview,
     browsing: browsing::Browsing,
     config: BackupConfig,
-    /// The hosts a stream is being written for.
-    active: Mutex<BTreeSet<String>>,
+    busy: busy::Busy,
     /// The replicas that were away for the grace.
     lost: Mutex<BTreeSet<String>>,
     aborted: OnceLock<Box<OnAbort>>,
@@ -241,7 +242,7 @@ impl Backup {
             overview: Overview::default(),
             browsing: Default::default(),
             config,
-            active: Mutex::default(),
+            busy: Default::default(),
             lost: Mutex::default(),
             aborted: OnceLock::new(),
             stopping,
@@ -273,7 +274,7 @@ impl Backup {
             }
         }
         let deadline = Instant::now() + STOP_PATIENCE;
-        while !self.context.active.lock().is_empty() && Instant::now() < deadline {
+        while self.context.busy.writers() > 0 && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(10));
         }
     }

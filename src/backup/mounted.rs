@@ -28,7 +28,7 @@ impl Context {
         if !context.catalogue.is_registered(name) {
             return Err(io::Error::from_raw_os_error(libc::ENOENT));
         }
-        if !context.active.lock().insert(name.to_owned()) {
+        if !context.busy.write(name) {
             return Err(io::Error::from_raw_os_error(libc::EBUSY));
         }
         let (steps, taken) = unbounded();
@@ -42,7 +42,7 @@ impl Context {
             started,
         };
         if let Err(error) = spawn("backup stream", move || stream.run()) {
-            context.active.lock().remove(name);
+            context.busy.has_written(name);
             return Err(io::Error::from_raw_os_error(error.errno()));
         }
         Ok(Box::new(intake::Sink { steps }))
@@ -124,7 +124,7 @@ impl StreamStore for Backup {
     }
 
     fn metrics(&self) -> String {
-        let active = self.context.active.lock().len();
+        let active = self.context.busy.writers();
         self.context.metrics.render(active) + &self.context.overview.render()
     }
 }

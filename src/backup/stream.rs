@@ -50,8 +50,9 @@ impl Stream {
             lost.clone(),
             context.metrics.clone(),
         );
+        context.busy.wait(&self.host);
         let stored = self.store(intake, &witness, (tell_lost, lost));
-        context.active.lock().remove(&self.host);
+        context.busy.has_written(&self.host);
         context.metrics.ended(stored.is_ok());
         match stored {
             Ok(stored) => {

@@ -249,12 +249,8 @@ impl Sweeper {
             return Ok(());
         };
         // A stream that is written here may have been told of these packs.
-        if !self.context.active.lock().insert(host.to_owned()) {
-            return Ok(());
-        }
-        let removed = self.remove_now(repository, &seen, indexes, &packs);
-        self.context.active.lock().remove(host);
-        if removed? {
+        let Some(_tidying) = self.context.busy.tidy(host) else { return Ok(()) };
+        if self.remove_now(repository, &seen, indexes, &packs)? {
             log::info!("backup of {host}: removed {} packs that nobody needs", packs.len());
         }
         Ok(())

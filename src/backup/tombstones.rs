@@ -102,13 +102,10 @@ pub fn carry_out(
         if goes.is_empty() { Ok(()) } else { follow(context, host, repository, goes, needs, &peer) }
     };
     // The copy does not leave meanwhile: what is fetched for this would be left behind.
-    if !context.active.lock().insert(host.to_owned()) {
-        return Ok(());
-    }
+    let Some(_tidying) = context.busy.tidy(host) else { return Ok(()) };
     let peers = context.peers.others().into_iter().filter(|_| !repository.store.is_bare());
     // One that is lost keeps no other's word waiting.
     let outcomes: Vec<_> = peers.map(follow).collect();
-    context.active.lock().remove(host);
     outcomes.into_iter().collect()
 }
 

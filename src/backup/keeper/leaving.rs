@@ -74,12 +74,8 @@ pub fn leave(context: &Context, node: &str, repository: &Arc<Repository>) -> Res
     if placement.holders().iter().filter(stays).count() < placement.copies {
         return Ok(false);
     }
-    if !context.active.lock().insert(node.to_owned()) {
-        return Ok(false);
-    }
-    let left = leave_now(context, node, repository, &seen);
-    context.active.lock().remove(node);
-    if !left? {
+    let Some(_tidying) = context.busy.tidy(node) else { return Ok(false) };
+    if !leave_now(context, node, repository, &seen)? {
         return Ok(false);
     }
     // What readers left is not worth a word.

@@ -134,16 +134,17 @@ impl<'a> Claim<'a> {
         node: &'a str,
         progress: &Progress,
     ) -> Result<Claim<'a>, Error> {
-        while !context.active.lock().insert(node.to_owned()) {
+        while !context.busy.write(node) {
             progress.wait_for_stream()?;
         }
+        context.busy.wait(node);
         Ok(Claim(context, node))
     }
 }
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        self.0.active.lock().remove(self.1);
+        self.0.busy.has_written(self.1);
     }
 }
 
