@@ -53,18 +53,22 @@ fn all_is_well(world: &World, content: &[u8]) {
 pub fn restic_finds_nothing(repository: &Path, password: &str) {
     let files =
         || Command::new("ls").args(["-R", "data", "index"]).current_dir(repository).output();
-    let before = files().unwrap();
-    let restic = Command::new("restic")
-        .args(["--no-cache", "--no-lock", "check", "--read-data", "-r"])
-        .arg(repository)
-        .env("RESTIC_PASSWORD", password)
-        .output();
-    let Ok(output) = restic else { return eprintln!("there is no restic here") };
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if !output.status.success() && files().unwrap() != before {
-        return restic_finds_nothing(repository, password);
+    for left in (0..10).rev() {
+        let before = files().unwrap();
+        let restic = Command::new("restic")
+            .args(["--no-cache", "--no-lock", "check", "--read-data", "-r"])
+            .arg(repository)
+            .env("RESTIC_PASSWORD", password)
+            .output();
+        let Ok(output) = restic else { return eprintln!("there is no restic here") };
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() || left == 0 || files().unwrap() == before {
+            return assert!(
+                output.status.success() && said.contains("no errors were found"),
+                "{said}"
+            );
+        }
     }
-    assert!(output.status.success() && said.contains("no errors were found"), "{said}");
 }
 
 /// B19, B20
