@@ -81,6 +81,8 @@ fn nothing_is_taken_that_could_not_be_read() {
     let forger = Forger { login, key: master_key(&world) };
     // Our own next snapshot of these bytes would share them, and nobody would find them.
     assert_eq!(forger.pack(&[("tree", "{}"), ("data", "bytes")]), 500);
+    // It would take a hundred times its size in memory.
+    assert_eq!(forger.pack(&[("tree", &format!("[{}0]", "{},".repeat(1_600_000)))]), 500);
     assert_eq!(forger.pack(&[("data", "bytes"), ("data", "")]), 200);
     let (bytes, none, empty) = (FileId::of(b"bytes"), FileId::of(b""), forger.tree(&[]));
     let file = |name| json!({"name": name, "type": "file", "size": 5, "content": [bytes]});

@@ -98,16 +98,16 @@ impl Uploads {
         (kind, id): Key,
         body: &mut dyn Read,
     ) -> Result<Vec<u8>, Error> {
-        let mut content = Vec::new();
-        body.read_to_end(&mut content).map_err(Error::network("read a file of", node))?;
         let alone = self.alone(node);
         let _alone = alone.lock();
+        let mut content = Vec::new();
+        body.read_to_end(&mut content).map_err(Error::network("read a file of", node))?;
         self.context.engine.check(repository, kind, &content)?;
         repository.store.receive(kind, id, content.len() as u64, &mut &*content)?;
         Ok(content)
     }
 
-    /// Held while something of a node's is looked at: that takes memory.
+    /// Held while something of a node's is read or looked at: that takes memory.
     fn alone(&self, node: &str) -> Arc<Mutex<()>> {
         self.looks.lock().entry(node.to_owned()).or_default().clone()
     }

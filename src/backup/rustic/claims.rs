@@ -9,14 +9,17 @@ use super::{file_id, seal};
 use crate::backup::files::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::error::Error;
-use rustic_core::repofile::{IndexFile, IndexPack, SnapshotFile};
+use rustic_core::repofile::{BlobType, IndexFile, IndexPack, SnapshotFile};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 /// See [`crate::backup::engine::Engine::check`].
 pub fn check(repository: &Repository, kind: FileKind, content: &[u8]) -> Result<(), Error> {
-    let open = || seal::open(repository.key()?, content);
+    let open = || {
+        let plain = seal::open(repository.key()?, content)?;
+        index::check_weight(&plain).map(|()| plain)
+    };
     match kind {
         // Of what is in it, an index has to say so first.
         FileKind::Pack => Ok(()),
@@ -76,7 +79,10 @@ fn check_pack(repository: &Repository, pack: &IndexPack) -> Result<(), Error> {
         if !is_possible {
             return Err(untrue(pack));
         }
-        pack::read(repository, file_id(&pack.id), found)?;
+        let bytes = pack::read(repository, file_id(&pack.id), found)?;
+        if found.tpe == BlobType::Tree {
+            index::check_weight(&bytes)?;
+        }
         end = u64::from(place.offset) + u64::from(place.length);
     }
     // Nobody has looked whether there is such a pack.

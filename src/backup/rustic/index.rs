@@ -19,6 +19,8 @@ pub const COMPRESSED: u8 = 2;
 /// What such a file unpacks to at the most, bytes: 400,000 blobs, where an index has some 50,000. A
 /// few KB could be made to unpack to more than there is memory.
 const UNPACKED_MAX: u64 = 64 << 20;
+/// See [`check_weight`]: some 500 MB. A directory of half a million files has 15 million.
+const WEIGHT_MAX: usize = 16 << 20;
 
 /// A blob: whether it is a directory, and its name.
 pub type Blob = (bool, FileId);
@@ -35,11 +37,21 @@ pub fn parse<T: DeserializeOwned>(plain: &[u8]) -> Result<T, Error> {
     let parsed = match plain.split_first() {
         Some((&COMPRESSED, rest)) => {
             let json = unpack(rest).map_err(|error| wrong(&error))?;
+            check_weight(&json)?;
             serde_json::from_slice(&json)
         }
         _ => serde_json::from_slice(plain),
     };
     parsed.map_err(|error| wrong(&error))
+}
+
+/// An error if to parse this would take too much memory. That goes by how many values it has, known
+/// or not, at 32 bytes each, and more for a list or an object: two bytes of JSON make one.
+pub fn check_weight(json: &[u8]) -> Result<(), Error> {
+    let count = |mark| json.iter().filter(|byte| **byte == mark).count();
+    let is_light = json.len() <= WEIGHT_MAX / 10
+        || count(b',') + 4 * count(b'[') + 10 * count(b'{') <= WEIGHT_MAX;
+    is_light.then_some(()).ok_or_else(|| Error::Backup("too much is in it to be read".into()))
 }
 
 fn unpack(packed: &[u8]) -> io::Result<Vec<u8>> {
@@ -265,5 +277,13 @@ mod tests {
         assert!(bomb.len() < 100_000);
         let refused = parse::<IndexFile>(&bomb).unwrap_err().to_string();
         assert!(refused.contains("unpacks to over"), "{refused}");
+    }
+
+    #[test]
+    fn nor_does_what_it_unpacks_to_when_that_is_parsed() {
+        let json = format!("{{\"packs\":[],\"x\":[{}0]}}", "{},".repeat(WEIGHT_MAX / 10));
+        let bomb = [vec![COMPRESSED], zstd::encode_all(json.as_bytes(), 1).unwrap()].concat();
+        let refused = parse::<IndexFile>(&bomb).unwrap_err().to_string();
+        assert!(refused.contains("too much is in it"), "{refused}");
     }
 }
