@@ -245,13 +245,16 @@ fn pairs(pairs: &[(&str, String)]) -> String {
     })
 }
 
+/// Of a column, characters. A longer cell pushes the rest of its own row aside.
+const WIDTH_MAX: usize = 256;
+
 /// Left-aligned columns; the last may hold spaces. Each row is made twice, to be measured and to be
 /// written: there may be very many.
 pub fn table<T>(heading: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
     let mut widths: Vec<usize> = heading.iter().map(|name| name.len()).collect();
     for item in items {
         for (width, cell) in widths.iter_mut().zip(row(item)) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(cell.chars().count().min(WIDTH_MAX));
         }
     }
     let mut text = String::new();
@@ -301,6 +304,14 @@ fn escape(bytes: &[u8], also: impl Fn(char) -> bool) -> String {
 mod tests {
     use super::*;
     use crate::tree::Ino;
+
+    #[test]
+    fn a_cell_of_any_length_is_whole_and_widens_other_rows_little() {
+        let cells = ["x".repeat(70_000), "y".into()];
+        let text = table(&["A", "B"], &cells, |cell| vec![cell.clone(), "z".into()]);
+        let lengths: Vec<_> = text.lines().map(str::len).collect();
+        assert_eq!(lengths, [WIDTH_MAX + 3, 70_003, WIDTH_MAX + 3]);
+    }
 
     fn waiting(name: &[u8], sequence: u64, token: Option<u64>) -> Lock {
         let view = LockView {
