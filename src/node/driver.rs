@@ -1,6 +1,7 @@
 //! The replica's thread: takes all inputs that wait, steps them, and carries out what comes of it.
 //! Everything that arrives while it works is one batch, and so becomes one append and one sync.
 
+mod affinity;
 mod clients;
 mod errands;
 mod farewell;
@@ -24,6 +25,7 @@ use crate::replica::{
     ReplicaStatus, SnapshotMark,
 };
 use crate::tree::{Change, ReplicaId, Tree, Zxid};
+use affinity::Affinity;
 use crossbeam_channel::Sender;
 use farewell::{Farewell, Handover};
 use log::{info, warn};
@@ -54,6 +56,7 @@ pub struct Driver {
     writing: Writing,
     /// The rest of an errand: see `errands.rs`.
     begun: Option<Effects>,
+    affinity: Affinity,
     next_id: u64,
     asked: HashMap<u64, Done>,
     members_asked: HashMap<u64, Sender<MembersAnswer>>,
@@ -84,6 +87,7 @@ impl Driver {
             shift,
             writing: Writing::default(),
             begun: None,
+            affinity: Affinity::default(),
             next_id: 0,
             asked: HashMap::new(),
             members_asked: HashMap::new(),
@@ -104,6 +108,7 @@ impl Driver {
     /// Runs until the node stops or fails, or another thread drives.
     pub fn run(mut self: Box<Self>) -> Over {
         let mut jobs = Vec::new();
+        self.affinity.take_up();
         loop {
             // What is committed is applied before the first tick: the only voter campaigns in it.
             let Some(back) = self.settle() else { return Over::Relieved };
@@ -145,6 +150,7 @@ impl Driver {
         match job {
             Job::Input(input) => self.replica.step(now, input),
             Job::Submit { session, command, done } => {
+                self.affinity.count(self.asked.len());
                 let id = self.remember(done);
                 self.replica.step(now, Input::Submit { id, session, command });
             }

@@ -26,6 +26,10 @@ impl Driver {
         self.handle(now, job);
         let mounts = Mounts(&self.listeners, self.shared.config.visibility_timeout);
         if let Some(mut effects) = self.replica.ready(now, &mounts) {
+            // Where followers write too, the caller waits for them and not for this thread.
+            if effects.send.is_empty() && effects.persist.is_some() {
+                self.affinity.call_over();
+            }
             self.send(std::mem::take(&mut effects.send));
             self.shared.peers.flush();
             self.begun = (!effects.is_empty()).then_some(effects);

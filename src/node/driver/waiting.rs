@@ -20,6 +20,7 @@ impl Driver {
             shift.fall_asleep(self);
             let heard = intake.read(&lent, Some(until));
             self = shift.wake_up();
+            self.affinity.set_free();
             self.finish_errand();
             heard
         } else {
