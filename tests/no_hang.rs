@@ -291,3 +291,55 @@ fn e6_whoever_waits_for_the_cluster_can_be_killed() {
     assert!(killed.elapsed() < LATE * 2, "{:?}", killed.elapsed());
     assert!(Path::new(&cluster.path(0, "d0/f")).exists());
 }
+
+/// An `epoll` tells nothing of itself in `/proc` while it asks a filesystem.
+const BESIDE_A_HUNG_FILESYSTEM: &str = r#"
+import fcntl, os, select, signal, sys, threading, time
+here, hung, daemon = sys.argv[1] + '/f', open(sys.argv[2] + '/f'), int(sys.argv[3])
+os.mknod(here); asks = select.epoll(); reader, file = open(here), open(here, 'r+')
+os.kill(daemon, signal.SIGSTOP); time.sleep(0.1)
+threading.Thread(target=asks.register, args=[hung], daemon=True).start(); time.sleep(0.1)
+for _ in range(100): fcntl.lockf(file, fcntl.LOCK_EX)
+reader.close(); fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+os.kill(daemon, signal.SIGCONT)
+"#;
+
+/// **L6** Neither the grant nor the end of a lock waits for what else its process has open.
+#[test]
+fn l6_another_filesystem_that_hangs_holds_up_no_lock() {
+    if !can_mount() || !has_programs(&["python3"]) {
+        return;
+    }
+    let (cluster, other) = (Cluster::start(1), Cluster::start(1));
+    other.sh("echo > $a/f");
+    let (hung, daemon) = (quoted(&other.path(0, ".")), other.replicas[0].pid());
+    let script = format!("python3 - $a {hung} {daemon} <<'END'{BESIDE_A_HUNG_FILESYSTEM}END");
+    let ran = cluster.try_sh(&script, SOON);
+    other.replicas[0].signal(libc::SIGCONT);
+    assert_eq!(ran.code, Some(0), "{ran:#?}");
+}
+
+/// Says whether its system call was looked at since it last did.
+const LOOKED_AT: &str = r#"
+import ctypes, fcntl, os, select, sys, threading, time
+here, there, libc = sys.argv[1] + '/f', sys.argv[2] + '/f', ctypes.CDLL(None)
+os.mknod(here); looks, IN_OPEN = libc.inotify_init(), 0x20
+libc.inotify_add_watch(looks, b'/proc/%d/syscall' % os.getpid(), IN_OPEN)
+def looked(within): return bool(select.select([looks], [], [], within)[0] and os.read(looks, 4096))
+with open(here) as file: fcntl.flock(file, fcntl.LOCK_EX); print(looked(0))
+holder = open(there); fcntl.flock(holder, fcntl.LOCK_EX)
+def hand_over(): print(looked(5)); time.sleep(0.2); looked(0); holder.close()
+threading.Thread(target=hand_over).start()
+with open(here) as file: fcntl.flock(file, fcntl.LOCK_SH); print(looked(0))
+"#;
+
+/// **L1** An `flock` is handed over without a look at who gets it: that is not needed, or was done
+/// while it waited.
+#[test]
+fn l1_the_grant_of_an_flock_waits_for_no_look_at_its_process() {
+    if !can_mount() || !has_programs(&["python3"]) {
+        return;
+    }
+    let said = Cluster::start(2).sh(&format!("python3 - $a $b <<'END'{LOOKED_AT}END"));
+    assert_eq!(said, "False\nTrue\nFalse");
+}

@@ -1,7 +1,7 @@
 # needs: bash python3
 # fcntl(2): what a process holds is merged, told from the first byte on, and gone with any `close`.
 python3 - <<'END'
-import concurrent.futures, fcntl, os, struct, subprocess, time
+import concurrent.futures, ctypes, fcntl, os, struct, subprocess, time
 READ, WRITE, FREE = fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK
 OFD_GETLK, OFD_SETLK = 36, 37
 def lock(kind, start, length): return struct.pack('hhqqi4x', kind, os.SEEK_SET, start, length, 0)
@@ -61,6 +61,12 @@ fcntl.fcntl(holder, OFD_SETLK, lock(WRITE, 0, 0)); waiter = concurrent.futures.T
 granted = waiter.submit(fcntl.lockf, file, fcntl.LOCK_EX); time.sleep(0.5); os.close(reader)
 fcntl.fcntl(holder, OFD_SETLK, lock(FREE, 0, 0)); granted.result(); print('closed before the grant:', seen())
 child.kill(); child.wait(); os.close(file); os.close(holder)
+reader = early(); file = fresh(); thread = concurrent.futures.ThreadPoolExecutor(1); CLONE_FILES = 0x400
+thread.submit(lambda: (fcntl.lockf(file, fcntl.LOCK_EX), ctypes.CDLL(None).unshare(CLONE_FILES), os.close(reader))).result()
+print("an unshared thread's closed:", seen()); os.close(reader); print(seen()); os.close(file); thread.shutdown()
+reader = early(); file = fresh()
+with concurrent.futures.ThreadPoolExecutor(1) as thread: thread.submit(fcntl.lockf, file, fcntl.LOCK_EX)
+time.sleep(0.1); print('its thread has ended:', seen()); os.close(reader); print(seen()); os.close(file)
 mine, other = fresh(), fresh()
 for n in range(300):
     fcntl.fcntl(mine, OFD_SETLK, lock(WRITE, 0, 0))

@@ -7,11 +7,12 @@
 
 use super::Range;
 use crate::cluster::releases::Key;
-use crate::mount::proc::lockers::Reader;
+use crate::mount::proc::lockers::{self, Reader};
 use crate::mount::{Caller, Mount};
-use crate::tree::{Ino, LockOwner};
+use crate::tree::{Ino, LockMode, LockOwner};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::RawFd;
 use std::sync::Arc;
 
 /// An owner's descriptors for reading, as of its last grant.
@@ -60,25 +61,57 @@ impl Readers {
 }
 
 impl Mount {
+    /// Finds out what kind of lock somebody is to wait for, so that an `flock` is handed over
+    /// without a look at anybody.
+    pub(super) fn before_waiting(
+        self: &Arc<Self>,
+        locker: Caller,
+        (range, mode): (Range, LockMode),
+        then: impl FnOnce(&Arc<Mount>) + Send + 'static,
+    ) {
+        if !range.is_whole() || !self.may_go_with_readers(range, mode) {
+            return then(self);
+        }
+        let mount = Arc::clone(self);
+        self.waiting.aside.run(move || {
+            mount.locked_descriptor(locker, range);
+            then(&mount);
+        });
+    }
+
     /// Looks at who is about to be granted `range`, if that can matter.
     pub(super) fn with_readers(
         self: &Arc<Self>,
         locker: Caller,
-        range: Range,
+        (range, mode): (Range, LockMode),
         then: impl FnOnce(&Arc<Mount>, Watch) + Send + 'static,
     ) {
-        let is_own = || self.locks.readers.state.lock().own.contains(&(range.fh, range.owner));
-        if !self.handles.is_read(range.ino) || is_own() {
+        if !self.may_go_with_readers(range, mode) {
             return then(self, Watch::default());
         }
         let mount = Arc::clone(self);
         self.waiting.aside.run(move || {
-            let found = Reader::all_of(locker.pid);
-            if found.is_none() {
-                mount.locks.readers.state.lock().own.insert((range.fh, range.owner));
-            }
+            let locked = mount.locked_descriptor(locker, range);
+            let found = locked.map(|locked| Reader::all_of(locker.pid, locked));
             then(&mount, found.unwrap_or_default().into());
         });
+    }
+
+    /// No request says that it is `flock`'s, but `fcntl` gives a reader no exclusive lock.
+    fn may_go_with_readers(&self, range: Range, mode: LockMode) -> bool {
+        let writes = || self.handles.get(range.fh).is_some_and(|handle| handle.is_writable());
+        self.handles.is_read(range.ino)
+            && (mode == LockMode::Shared || writes())
+            && !self.locks.readers.state.lock().own.contains(&(range.fh, range.owner))
+    }
+
+    /// `None` is remembered. May wait.
+    fn locked_descriptor(&self, locker: Caller, range: Range) -> Option<RawFd> {
+        let locked = lockers::locked_descriptor(locker.pid);
+        if locked.is_none() {
+            self.locks.readers.state.lock().own.insert((range.fh, range.owner));
+        }
+        locked
     }
 
     /// Goes on when the locks of this file that closed readers have ended are on their way back.
@@ -134,7 +167,7 @@ impl Mount {
     fn review_readers(self: &Arc<Self>, ino: Ino) {
         let readers = &self.locks.readers;
         for (key, watch) in self.watches_of(ino) {
-            if watch.iter().any(Reader::is_closed) {
+            if Reader::any_is_closed(&watch) {
                 let _turn = readers.turn.lock();
                 if readers.is_current(key, &watch) {
                     self.unlock_at_flush(Caller::NOBODY, ino, key.1, || ());

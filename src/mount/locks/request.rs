@@ -23,6 +23,7 @@ struct Request {
     /// The caller's; 0 if that is not known.
     process: u32,
     range: Range,
+    mode: LockMode,
     session: SessionId,
     /// Where the tree stood when it was proposed.
     before: Zxid,
@@ -49,11 +50,12 @@ impl Mount {
                 };
                 let tree = mount.cluster.tree();
                 let converts = tree.has_claim(ino, Owner { session, owner }, range.span());
-                let request = Request { caller, process, range, session, before: tree.zxid() };
+                let before = tree.zxid();
+                let request = Request { caller, process, range, mode, session, before };
                 drop(tree);
                 let (mut holders, key) = (mount.locks.holders.lock(), range.key());
                 match converts {
-                    true => holders.convert(session, key, range.fh, (range.span(), request.before)),
+                    true => holders.convert(session, key, range.fh, (range.span(), before)),
                     false => holders.extend(session, key, range.fh),
                 }
                 drop(holders);
@@ -88,7 +90,11 @@ impl Mount {
                 let grant = move || mount.answer_granted(request, reply);
                 self.showing.visible.after(token, Box::new(grant));
             }
-            Ok(Reply::Queued { waiter, .. }) => self.wait_for_range(request, waiter, reply),
+            Ok(Reply::Queued { waiter, .. }) => {
+                self.locks.readers.unwatch(request.range.key());
+                let wait = move |mount: &Arc<Mount>| mount.wait_for_range(request, waiter, reply);
+                self.before_waiting(request.caller, (request.range, request.mode), wait);
+            }
             Ok(_) => reply.error(Errno::EIO),
             Err(failure) => reply.error(errno::of_failure(failure)),
         }
@@ -96,7 +102,7 @@ impl Mount {
 
     fn answer_granted(self: &Arc<Self>, request: Request, reply: ReplyEmpty) {
         let granted = move |mount: &Arc<Mount>, watch| mount.hand_over(request, watch, reply);
-        self.with_readers(request.caller, request.range, granted);
+        self.with_readers(request.caller, (request.range, request.mode), granted);
     }
 
     fn hand_over(self: &Arc<Self>, request: Request, watch: Watch, reply: ReplyEmpty) {
@@ -116,7 +122,6 @@ impl Mount {
 
     fn wait_for_range(self: &Arc<Self>, request: Request, waiter: Zxid, reply: ReplyEmpty) {
         let (mount, ino) = (Arc::clone(self), request.range.ino);
-        self.locks.readers.unwatch(request.range.key());
         let on_end = move |end| match end {
             End::Granted(_) => mount.answer_granted(request, reply),
             End::Interrupted | End::TimedOut => {

@@ -2,7 +2,8 @@
 
 use super::Process;
 use super::processes::{self, field};
-use super::search::open_flags;
+use super::search::{self, open_flags};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::os::fd::RawFd;
 use std::time::Duration;
@@ -12,40 +13,74 @@ const DESCRIPTORS_MAX: usize = 256;
 /// A thread that has sent a request is asleep after so many pauses, or is not asked.
 const PAUSES: u32 = 200;
 const PAUSE: Duration = Duration::from_micros(50);
+/// How often the threads of a process are listed at most, until there is no new one.
+const ROUNDS: u32 = 8;
 
 /// The ids of a mount and of an inode in it.
 type File = (u64, u64);
 
 /// A descriptor for reading only.
+#[derive(Clone, Copy)]
 pub struct Reader {
-    thread: Process,
+    process: Process,
     number: RawFd,
     file: File,
 }
 
 impl Reader {
-    /// Those of a thread that waits in `fcntl` for a lock of its process, of that file. `None`: it
-    /// waits for another kind, or that cannot be told.
-    pub fn all_of(id: u32) -> Option<Vec<Reader>> {
-        let thread = Process::of(id)?;
-        let file = file_of(&super::descriptor(id, locked_descriptor(id)?).ok()?)?;
-        let all = super::descriptors(id).ok()?.take(DESCRIPTORS_MAX);
-        let readers = all.filter(|it| it.info().is_some_and(|info| reads(&info, file)));
-        Some(readers.map(|it| Reader { thread, number: it.number, file }).collect())
+    /// Those of a thread that are of the same file as its descriptor `locked`.
+    pub fn all_of(thread: u32, locked: RawFd) -> Vec<Reader> {
+        let process = processes::process_of(thread).and_then(Process::of);
+        let (Some(process), Ok(all)) = (process, super::descriptors(thread)) else {
+            return Vec::new();
+        };
+        let numbers = all.take(DESCRIPTORS_MAX).map(|it| it.number).filter(move |it| *it != locked);
+        let items = Box::new(numbers.chain([locked]).map(move |number| (thread, number)));
+        let infos = search::all(items, |(id, at)| Some((at, search::glance(id, at).ok()?)));
+        let file = infos.iter().find(|it| it.0 == locked).and_then(|(_, info)| file_of(info));
+        let Some(file) = file else { return Vec::new() };
+        let readers = infos.iter().filter(|(_, info)| reads(info, file));
+        readers.map(|(number, _)| Reader { process, number: *number, file }).collect()
     }
 
-    /// Whether that is certain. The other threads of one that has ended may have it still.
-    pub fn is_closed(&self) -> bool {
-        let id = self.thread.id;
-        let is_gone = match super::descriptor(id, self.number) {
-            Ok(info) => !reads(&info, self.file),
-            Err(error) => error.kind() == ErrorKind::NotFound,
-        };
-        is_gone && !processes::is_dying(id) && Process::of(id) == Some(self.thread)
+    /// Whether it is certain of one of them.
+    pub fn any_is_closed(readers: &[Reader]) -> bool {
+        let readers = Box::new(Vec::from(readers).into_iter());
+        !search::all(readers, |it| it.is_closed().then_some(())).is_empty()
+    }
+
+    /// A lock belongs to a table of descriptors, which its thread may have left, by ending or by
+    /// `unshare`. So no thread may have the descriptor, nor have begun unseen.
+    fn is_closed(&self) -> bool {
+        let id = self.process.id;
+        let mut seen = BTreeSet::new();
+        let mut is_witnessed = false;
+        for _ in 0..ROUNDS {
+            let mut threads = super::threads(id);
+            threads.retain(|thread| seen.insert(*thread));
+            if threads.is_empty() {
+                return is_witnessed && Process::of(id) == Some(self.process);
+            }
+            for thread in threads {
+                let lacks_it = match search::glance(thread, self.number) {
+                    Ok(info) if reads(&info, self.file) => return false,
+                    Ok(_) => true,
+                    Err(error) => error.kind() == ErrorKind::NotFound,
+                };
+                let runs = !processes::is_dying(thread) && processes::is_alive(thread);
+                if runs && !lacks_it {
+                    return false;
+                }
+                is_witnessed |= runs;
+            }
+        }
+        false
     }
 }
 
-fn locked_descriptor(thread: u32) -> Option<RawFd> {
+/// By which descriptor a thread that waits for an answer asks for a lock of its process. `None`: it
+/// asks for another kind, or that cannot be told.
+pub fn locked_descriptor(thread: u32) -> Option<RawFd> {
     for _ in 0..PAUSES {
         match super::system_call_may_wait(thread)?.trim_end() {
             "running" => std::thread::sleep(PAUSE),

@@ -107,6 +107,12 @@ pub fn all_processes() -> impl Iterator<Item = Process> {
     })
 }
 
+/// The threads of a process, in no order.
+pub fn threads(id: u32) -> Vec<u32> {
+    let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
+    threads.filter_map(|thread| thread.file_name().to_str()?.parse().ok()).collect()
+}
+
 /// What a process has started and not waited for; a kernel may be built without that.
 pub fn children(id: u32) -> Vec<u32> {
     let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();

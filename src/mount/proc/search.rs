@@ -3,18 +3,25 @@
 //! To look at a descriptor holds its file for a moment. If its process closes it just then, the
 //! last step of that `close` is left to who looks, and may take as long as the file's filesystem
 //! likes. So a thread of its own looks, and is left behind if it gets stuck: what it was looking at
-//! is closed by then.
+//! is closed by then. Or it is an `epoll`, which says nothing while it asks such a filesystem.
 
 use super::processes::{self, Progress, field};
 use super::{Descriptor, descriptors};
 use parking_lot::Mutex;
-use std::io::ErrorKind;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a look, a matter of microseconds, may take before its thread is asked after.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The same where to overlook something does little harm, and others wait.
+const GLANCE: Duration = Duration::from_millis(250);
+
+/// The descriptors that [`glance`] is at, by thread and number, and since when.
+static GLANCES: Mutex<BTreeMap<(u32, RawFd), Instant>> = Mutex::new(BTreeMap::new());
 
 /// What is looked through, in order.
 pub type Items<Item> = Box<dyn Iterator<Item = Item> + Send>;
@@ -99,6 +106,29 @@ pub fn any<Item: 'static, Found: 'static>(
     any_within(PATIENCE, items, look, is_it)
 }
 
+/// What `look` finds at the items, but for those that hold it up; nothing if there is no thread to
+/// look. Not for a thread that serves requests.
+pub fn all<Item: 'static, Found: Send + 'static>(
+    items: Items<Item>,
+    look: fn(Item) -> Option<Found>,
+) -> Vec<Found> {
+    let (note, noted) = channel();
+    any_within(GLANCE, items, look, Box::new(move |found| note.send(found).is_err()));
+    noted.try_iter().collect()
+}
+
+/// `fdinfo` for the looks of [`all`], which come again and again: a descriptor that holds one of
+/// them up costs the next ones no time and no thread (`WouldBlock`).
+pub fn glance(id: u32, number: RawFd) -> io::Result<String> {
+    let since = *GLANCES.lock().entry((id, number)).or_insert_with(Instant::now);
+    if since.elapsed() >= GLANCE {
+        return Err(ErrorKind::WouldBlock.into());
+    }
+    let info = super::descriptor(id, number);
+    GLANCES.lock().remove(&(id, number));
+    info
+}
+
 fn any_within<Item: 'static, Found: 'static>(
     patience: Duration,
     items: Items<Item>,
@@ -177,5 +207,6 @@ mod tests {
         assert!(finds(1));
         assert!(finds(5));
         assert!(!finds(3) && !finds(7));
+        assert_eq!(all(Box::new(0..6), see), [0, 1, 4, 5]);
     }
 }
