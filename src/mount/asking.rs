@@ -3,7 +3,7 @@
 use crate::cluster::releases::{Key, Turn};
 use crate::cluster::{Answer, Done, Failure};
 use crate::mount::waiting::owed::{Debt, Leaves, is_ending};
-use crate::mount::{Caller, Mount, answer_empty, kernel};
+use crate::mount::{Caller, Mount};
 use crate::tree::{Command, Ino, Refusal, Reply, SessionId};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -169,19 +169,6 @@ impl Mount {
             }));
         };
         self.cluster.submit(session, command, done);
-    }
-
-    /// [`Mount::submit`] for operations whose answer is no more than success.
-    pub(super) fn submit_for(
-        self: &Arc<Self>,
-        by: Caller,
-        checked: Option<SessionId>,
-        command: Command,
-        reply: fuser::ReplyEmpty,
-    ) {
-        self.submit(by, checked, command, move |_, answer| {
-            answer_empty(reply, answer.map_err(kernel::errno::of_failure));
-        });
     }
 
     /// `then` may show these inodes, which were not to be shown so far: it looks at the tree anew.

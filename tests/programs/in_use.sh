@@ -28,12 +28,19 @@ END
 # What is held without being open, when another host has removed it and the tree has let go of it.
 python3 - "$B" <<'END'
 import errno, os, sys, time
-os.mkdir('went'); os.mknod('path')
+os.mkdir('went'); os.mknod('path'); os.setxattr('went', 'user.old', b'1')
 path, inode = os.open('path', os.O_PATH), os.stat('went').st_ino
 there = os.path.abspath(sys.argv[1]); os.chdir('went')
-os.rmdir(there + '/went'); os.unlink(there + '/path'); time.sleep(2)
+os.rmdir(there + '/went'); os.unlink(there + '/path'); os.chown('.', 7, 8); time.sleep(2)
 print(os.stat('.').st_ino == inode, os.stat('.').st_nlink, os.listdir('.'), os.fstat(path).st_nlink)
 for attempt in os.mkdir, os.mknod, os.stat:
     try: attempt('new')
     except OSError as error: print(errno.errorcode[error.errno])
+for it in '.', os.open('.', os.O_RDONLY), f'/proc/self/fd/{path}':
+    os.chmod(it, 0o710); os.chown(it, -1, 9); os.utime(it, (1, 2)); os.setxattr(it, 'user.new', b'2')
+    now = os.stat(it); print(oct(now.st_mode), now.st_uid, now.st_gid, now.st_mtime, now.st_nlink)
+    print(sorted((name, os.getxattr(it, name)) for name in os.listxattr(it)))
+    for attempt in lambda *it: os.setxattr(*it, b'', os.XATTR_CREATE), os.removexattr, os.removexattr, os.getxattr:
+        try: attempt(it, 'user.new')
+        except OSError as error: print(errno.errorcode[error.errno])
 END

@@ -6,6 +6,7 @@ pub mod directories;
 pub mod errno;
 pub mod inodes;
 pub mod mapped;
+pub mod remains;
 pub mod removed;
 pub mod retries;
 pub mod walks;

@@ -182,11 +182,15 @@ impl Mount {
         match change {
             Change::Orphaned { ino } => {
                 self.ticket_gone(*ino);
-                let attributes = self.cluster.tree().attributes(*ino);
-                attributes.into_iter().for_each(|it| self.memory.orphaned(it));
+                self.memory.orphaned(*ino, &self.cluster.tree());
                 if !self.handles.keeps(*ino) {
                     self.let_go(*ino);
                 }
+            }
+            Change::Attributes { ino } | Change::Data { ino, .. }
+                if self.memory.removed.last_attributes(*ino).is_some() =>
+            {
+                self.memory.keep_remains(*ino, &self.cluster.tree());
             }
             Change::Freed { ino } => self.handles.freed(*ino),
             Change::Granted { session, ino, waiter, token } if Some(*session) == own => {
@@ -243,6 +247,11 @@ impl Notifier {
         let jump = self.mount.showing.jump.lock().take_if(is_over);
         if batch.reset {
             self.forget_everything();
+            if let Some(replay::Jump { before, after }) = &jump {
+                let held = self.mount.memory.inodes.all().into_iter();
+                let gone = held.filter(|ino| after.attributes(*ino).is_none());
+                gone.for_each(|ino| self.mount.memory.keep_remains(ino, before));
+            }
             let skipped = self.mount.showing.visible.reached() + 1..=batch.last;
             self.mount.replay.hear(replay::missed(&self.mount, skipped, jump.as_ref()));
         } else {

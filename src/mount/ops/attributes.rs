@@ -1,13 +1,13 @@
 //! `stat`, `chmod`, `chown`, `truncate`, `utimensat`.
 
-use crate::cluster::Answer;
+use crate::cluster::{Answer, Failure};
 use crate::mount::handles::{Handle, HandleKind, Truncation};
 use crate::mount::kernel::Pages;
 use crate::mount::kernel::attr::{self, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, control};
-use crate::tree::{Attributes, Command, Ino, Kind, SessionId, SetAttributes};
+use crate::tree::{Attributes, Command, Ino, Kind, Refusal, SessionId, SetAttributes};
 use fuser::{Errno, ReplyAttr, TimeOrNow};
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +94,7 @@ impl Mount {
             return reply.error(Errno::EPERM);
         }
         let Some(current) = self.cluster.tree().attributes(ino) else {
-            return reply.error(Errno::ESTALE);
+            return self.set_remains(ino, &asked.to_set(false), reply);
         };
         if current.kind == Kind::Stream && asked.size.is_some() {
             return self.resize_stream(ino, asked.size.unwrap_or(0), fh, reply);
@@ -169,15 +169,17 @@ impl Mount {
         let follows = resizes || dates || set.mode.is_some_and(|mode| mode & SET_ID != 0);
         let truncates = follows && self.handles.truncation_waits(ino);
         let end = set.size.or(truncates.then_some(0));
+        let command = Command::SetAttributes { ino, set: set.clone() };
         let answered = move |mount: &Arc<Mount>, answer: Answer| match answer {
             Ok(_) => {
                 end.into_iter().for_each(|end| mount.memory.mapped.zeroed(ino, end, u64::MAX));
                 mount.answer_attributes(ino, reply);
             }
+            Err(Failure::Refused(Refusal::Stale)) => mount.set_remains(ino, &set, reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
         };
         let submit = move |mount: &Arc<Mount>, ready| match ready {
-            Ok(session) => mount.submit(by, session, Command::SetAttributes { ino, set }, answered),
+            Ok(session) => mount.submit(by, session, command, answered),
             Err(failure) => answered(mount, Err(failure)),
         };
         if truncates {
@@ -187,6 +189,14 @@ impl Mount {
         } else {
             submit(self, Ok(session));
         }
+    }
+
+    /// Of an inode that the tree has no more.
+    fn set_remains(&self, ino: Ino, set: &SetAttributes, reply: ReplyAttr) {
+        if set.size.is_some() || self.memory.removed.remains(ino, |it| it.set(set)).is_none() {
+            return reply.error(Errno::ESTALE);
+        }
+        self.answer_attributes(ino, reply);
     }
 
     /// A stream that is being written can make a hole at its end; what is stored cannot change. The
@@ -223,7 +233,7 @@ impl Mount {
     pub(super) fn answer_attributes(&self, ino: Ino, reply: ReplyAttr) {
         let _in_order = self.reply_in_order();
         let attributes = self.cluster.tree().attributes(ino);
-        match attributes {
+        match attributes.or_else(|| self.memory.removed.last_attributes(ino)) {
             Some(attributes) => reply.attr(&self.attr_ttl(ino), &self.view.attr(&attributes)),
             None => reply.error(Errno::ESTALE),
         }

@@ -1,13 +1,16 @@
 //! Extended attributes: `user.*` is stored, `user.keepfs.*` is made up here, and nothing else
 //! exists.
 
+use crate::cluster::Failure;
 use crate::cluster::snapshots::SnapshotEntry;
 use crate::mount::control::{ControlFile, Text};
 use crate::mount::kernel::errno;
+use crate::mount::kernel::remains::Remains;
 use crate::mount::snapshots::{is_of_snapshot, part};
-use crate::mount::{Caller, Mount};
+use crate::mount::{Caller, Mount, answer_empty};
 use crate::tree::{
-    Attributes, Command, FENCE_XATTR, Ino, Kind, NOBODY, Role, SQUASH_XATTR, Tree, XattrHow,
+    Attributes, Command, FENCE_XATTR, Ino, Kind, NOBODY, Name, Refusal, Role, SQUASH_XATTR,
+    SessionId, Tree, XattrHow,
 };
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
@@ -55,8 +58,10 @@ impl Mount {
             _ => Some(value.to_vec()),
         };
         let Some(value) = value else { return reply.error(Errno::ENOENT) };
-        let command = Command::SetXattr { ino, name: name.into(), value: value.into(), how };
-        self.submit_for(caller, session, command, reply);
+        let name = Name::from(name);
+        let command = Command::SetXattr { ino, name: name.clone(), value: value[..].into(), how };
+        let otherwise = move |it: &mut Remains| it.set_xattr(name, value, how);
+        self.change_xattr(caller, session, (ino, command), otherwise, reply);
     }
 
     pub fn removexattr(self: &Arc<Self>, caller: Caller, ino: Ino, name: &[u8], reply: ReplyEmpty) {
@@ -67,7 +72,39 @@ impl Mount {
         if self.is_unprotected(caller, ino, None, session) {
             return reply.error(Errno::EIO);
         }
-        self.submit_for(caller, session, Command::RemoveXattr { ino, name: name.into() }, reply);
+        let name = Name::from(name);
+        let command = Command::RemoveXattr { ino, name: name.clone() };
+        self.change_xattr(caller, session, (ino, command), move |it| it.remove_xattr(&name), reply);
+    }
+
+    /// `otherwise`: if the tree has the inode no more.
+    fn change_xattr(
+        self: &Arc<Self>,
+        caller: Caller,
+        session: Option<SessionId>,
+        (ino, command): (Ino, Command),
+        otherwise: impl FnOnce(&mut Remains) -> Result<(), Refusal> + Send + 'static,
+        reply: ReplyEmpty,
+    ) {
+        self.submit(caller, session, command, move |mount, answer| match answer {
+            Err(Failure::Refused(Refusal::Stale)) => {
+                answer_empty(reply, mount.or_of_remains(ino, Err(Refusal::Stale), otherwise));
+            }
+            answer => answer_empty(reply, answer.map_err(errno::of_failure)),
+        });
+    }
+
+    fn or_of_remains<T>(
+        &self,
+        ino: Ino,
+        of_tree: Result<T, Refusal>,
+        ask: impl FnOnce(&mut Remains) -> Result<T, Refusal>,
+    ) -> Result<T, Errno> {
+        let answer = match of_tree {
+            Err(Refusal::Stale) => self.memory.removed.remains(ino, ask).unwrap_or(of_tree),
+            _ => of_tree,
+        };
+        answer.map_err(errno::of_refusal)
     }
 
     pub fn getxattr(
@@ -110,7 +147,8 @@ impl Mount {
             return answer(Ok(Vec::new()), size, reply);
         }
         let tree = self.cluster.tree();
-        let names = tree.xattrs(ino).map_err(errno::of_refusal);
+        let remaining = |it: &mut Remains| Ok(it.xattrs.keys().cloned().collect());
+        let names = self.or_of_remains(ino, tree.xattrs(ino), remaining);
         let role = tree.attributes(ino).map_or(Role::Plain, |attributes| attributes.role);
         drop(tree);
         let list = names.map(|names| {
@@ -137,9 +175,10 @@ impl Mount {
         }
         let tree = self.cluster.tree();
         let Some(virtual_name) = name.strip_prefix(VIRTUAL) else {
-            return tree.xattr(ino, name).map_err(errno::of_refusal);
+            return self.or_of_remains(ino, tree.xattr(ino, name), |it| it.xattr(name));
         };
-        let attributes = tree.attributes(ino).ok_or(Errno::ESTALE)?;
+        let attributes = tree.attributes(ino).ok_or(Refusal::Stale);
+        let attributes = self.or_of_remains(ino, attributes, |it| Ok(it.attributes))?;
         let value = match virtual_name {
             b"fence" => {
                 let path = tree.fence(ino).ok_or(Errno::ENODATA)?;

@@ -1,0 +1,64 @@
+//! [`Remains`]: what a removed inode is to who still holds it, when the tree has it no more.
+
+use crate::limits::{XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
+use crate::tree::{Attributes, Ino, Name, Refusal, SetAttributes, Stamp, Time, Tree, XattrHow};
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
+
+/// No name leads here, so what is changed concerns this mount alone.
+pub struct Remains {
+    pub attributes: Attributes,
+    pub xattrs: BTreeMap<Name, Vec<u8>>,
+}
+
+impl Remains {
+    pub fn of(ino: Ino, tree: &Tree) -> Option<Remains> {
+        let attributes = Attributes { links: 0, ..tree.attributes(ino)? };
+        let names = tree.xattrs(ino).ok()?.into_iter();
+        let xattrs = names.filter_map(|name| tree.xattr(ino, &name).ok().map(|it| (name, it)));
+        Some(Remains { attributes, xattrs: xattrs.collect() })
+    }
+
+    /// All but the size, for there are no data.
+    pub fn set(&mut self, set: &SetAttributes) {
+        let now = self.touch();
+        let it = &mut self.attributes;
+        it.mode = set.mode.unwrap_or(it.mode);
+        it.uid = set.uid.unwrap_or(it.uid);
+        it.gid = set.gid.unwrap_or(it.gid);
+        it.atime = set.atime.map_or(it.atime, |time| time.resolve(now));
+        it.mtime = set.mtime.map_or(it.mtime, |time| time.resolve(now));
+    }
+
+    pub fn xattr(&self, name: &[u8]) -> Result<Vec<u8>, Refusal> {
+        self.xattrs.get(name).cloned().ok_or(Refusal::NoXattr)
+    }
+
+    pub fn set_xattr(&mut self, name: Name, value: Vec<u8>, how: XattrHow) -> Result<(), Refusal> {
+        let others = self.xattrs.iter().filter(|(other, _)| **other != name);
+        let all = others.chain([(&name, &value)]).map(|(name, value)| name.len() + value.len());
+        if value.len() > XATTR_VALUE_BYTES_MAX || all.sum::<usize>() > XATTRS_BYTES_MAX {
+            return Err(Refusal::XattrTooBig);
+        }
+        match (how, self.xattrs.contains_key(&name)) {
+            (XattrHow::Create, true) => return Err(Refusal::AlreadyExists),
+            (XattrHow::Replace, false) => return Err(Refusal::NoXattr),
+            _ => self.xattrs.insert(name, value),
+        };
+        self.touch();
+        Ok(())
+    }
+
+    pub fn remove_xattr(&mut self, name: &[u8]) -> Result<(), Refusal> {
+        self.xattrs.remove(name).ok_or(Refusal::NoXattr)?;
+        self.touch();
+        Ok(())
+    }
+
+    /// By this host's clock.
+    fn touch(&mut self) -> Stamp {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as Stamp;
+        self.attributes.ctime = self.attributes.ctime.max(Time::of(now));
+        now
+    }
+}
