@@ -5,9 +5,10 @@ use super::shared;
 use super::support::cluster::{Cluster, PATIENT, quoted};
 use super::support::{can_mount, eventually, send};
 use super::watcher::{WITHIN, Watcher};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -73,6 +74,26 @@ fn w1_nothing_is_heard_of_a_name_before_it_is_there() {
     assert_eq!(closed.map(str::to_owned).collect::<BTreeSet<_>>(), wanted);
 }
 
+/// **W2** Whatever this host has looked at, or holds, by the time it is told.
+#[test]
+fn w2_moves_are_heard_as_such_when_the_kernel_knows_the_new_names() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let (there, here) = shared(&cluster, "w");
+    cluster.sh("cd $a/w; mkdir held into; touch live next");
+    let (mut watcher, _held) = (Watcher::new(&[&here]), File::open(here.join("held")).unwrap());
+    watcher.add(&here.join("into"));
+    untold(&cluster, &mut watcher, &there, || {
+        cluster.sh("cd $a/w; mkdir first; mv held into");
+        let [live, next] = ["live", "next"].map(|name| there.join(name));
+        renameat_with(CWD, next, CWD, live, RenameFlags::EXCHANGE).unwrap();
+        cluster.sh("cd $b/w; stat live next into/held");
+    });
+    watcher.hears(&["MOVED_FROM,ISDIR held", "MOVED_TO,ISDIR held", "MOVED_TO live"]);
+}
+
 /// **W4** However much comes after it, a change is told.
 #[test]
 fn w4_a_burst_drowns_nothing() {
@@ -105,13 +126,16 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     fs::create_dir(&there).unwrap();
     fs::write(there.join("old"), "1").unwrap();
     let run = |script: &str| cluster.sh(&format!("cd {}; {script}", quoted(&there)));
-    run("mkdir doomed one two; touch doomed/f doomed/saved log log.1 mode last
-         mkdir there heir nest; touch heir/f");
+    run("mkdir doomed one two; touch doomed/f doomed/saved log log.1 mode last gone
+         mkdir there heir nest ousted ousted/in; touch heir/f");
     eventually("it is there", WITHIN, || here.join("heir/f").exists());
+    let mut ousted = Watcher::new(&[&here.join("ousted")]);
     let mut doomed = Watcher::new(&[&here.join("doomed")]);
     let (mut directory, mut file) = (Watcher::new(&[&here]), Watcher::new(&[&here.join("old")]));
     let (mut heir, _held) = (Watcher::new(&[&here.join("heir")]), File::open(here.join("heir")));
     let mut nest = Watcher::new(&[&here]);
+    let gone =
+        File::options().read(true).custom_flags(libc::O_PATH).open(here.join("gone")).unwrap();
     let ballast = File::create(cluster.path(leader, "ballast")).unwrap();
     let fill = |mebibytes| {
         (0..mebibytes).for_each(|_| ballast.write_all_at(&vec![1; 1 << 20], 0).unwrap());
@@ -123,9 +147,10 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     fill(40);
     fs::write(there.join("old"), "2").unwrap();
     fs::write(there.join("new"), "3").unwrap();
-    run("mv doomed/saved .; rm -r doomed last; mv log.1 log.2; mv log log.1; chmod 600 mode
+    run("mv doomed/saved .; rm -r doomed gone last; mv log.1 log.2; mv log log.1; chmod 600 mode
          mv one three; mv two one; mv three two
-         mv -T heir there; rm there/f; mv nest egg; mkdir nest; mv egg nest/egg");
+         mv -T heir there; rm there/f; mv nest egg; mkdir nest; mv egg nest/egg
+         mv ousted/in out; mv -T out ousted");
     let number = |of: usize, name: &str| cluster.voter(of).status().unwrap()[name].as_u64();
     let changed = number(leader, "applied");
     fill(70);
@@ -138,6 +163,8 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     directory.hears(&["MOVED_TO,ISDIR one", "MOVED_TO,ISDIR two", "DELETE,ISDIR doomed"]);
     directory.hears(&["CREATE new", "CLOSE_WRITE old", "CLOSE_WRITE new", "ATTRIB mode"]);
     doomed.hears(&["DELETE f", "MOVED_FROM saved", "DELETE_SELF"]);
+    assert_eq!(gone.metadata().unwrap().nlink(), 0);
+    ousted.hears(&["DELETE_SELF"]);
     file.hears(&["MODIFY"]);
     nest.hears(&["DELETE,ISDIR nest", "CREATE,ISDIR nest"]);
     fs::write(here.join("there/lives"), "").unwrap();

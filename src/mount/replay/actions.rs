@@ -206,7 +206,15 @@ fn perform(root: &OwnedFd, action: &Action) -> rustix::io::Result<()> {
         Action::Move { from, to, exchange } => {
             let flags = if *exchange { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
             let (source, target) = (open(root, &from.directory)?, open(root, &to.directory)?);
-            renameat_with(source, &*from.name, target, &*to.name, flags)
+            let rename = || renameat_with(&source, &*from.name, &target, &*to.name, flags);
+            match rename() {
+                // In the middle of a rename, the kernel fetches no directory from elsewhere.
+                Err(Errno::STALE) => {
+                    let _ = (open(&source, &from.name), open(&target, &to.name));
+                    rename()
+                }
+                done => done,
+            }
         }
         Action::Write { at, ino } => write(&open(root, &at.directory)?, &at.name, *ino),
         Action::Modify { at } => modify(&open(root, &at.directory)?, &at.name),

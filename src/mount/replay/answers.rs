@@ -4,7 +4,7 @@
 
 use super::actions::{Action, GREETING, Path};
 use super::event::{Event, Place};
-use super::scene::{Shown, detour};
+use super::scene::{Scene, Shown, detour};
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::view::View;
 use crate::mount::{Caller, Mount, control};
@@ -45,6 +45,10 @@ impl Mount {
             // After any other error the kernel drops the name, and what is mounted on it.
             return reply.error(Errno::ENOMEM);
         }
+        if shown.is_some() && self.is_scene_mistaken() {
+            // The kernel then asks for both names.
+            return reply.error(Errno::ESTALE);
+        }
         match shown {
             Some(Some(shown)) if now != Some(shown.ino) => self.show(shown, reply),
             Some(Some(_)) => self.lookup(caller, parent, name, reply),
@@ -69,7 +73,10 @@ impl Mount {
         drop(tree);
         match judged {
             Some((false, _)) => reply.error(Errno::EAGAIN),
-            Some((true, true)) => reply.ok(),
+            Some((true, true)) => {
+                self.replay.scene(|scene| scene.is_done = true);
+                reply.ok();
+            }
             Some((true, false)) | None => reply.error(Errno::ESTALE),
         }
     }
@@ -111,6 +118,11 @@ impl Mount {
         self.replay.scene(|scene| scene.is_current(&tree)).unwrap_or(false)
     }
 
+    fn is_scene_mistaken(&self) -> bool {
+        let tree = self.cluster.tree();
+        self.replay.scene(|scene| scene.is_mistaken(&tree)).unwrap_or(false)
+    }
+
     fn show(&self, shown: Shown, reply: ReplyEntry) {
         let _in_order = self.reply_in_order();
         let attr = attr_of(shown, &self.view, &self.cluster.tree());
@@ -141,6 +153,15 @@ impl Mount {
             Event::Touched { at, .. } => Action::Touch { at: path(at)? },
         };
         Some((action, gone))
+    }
+
+    /// What tells the kernel that an inode has no name any more, if that is so and it holds it.
+    pub(super) fn ending(&self, ino: Ino, kind: Kind) -> Option<(Scene, Action)> {
+        let is_nameless = self.cluster.tree().attributes(ino).is_none_or(|it| it.links == 0);
+        let at = Path { directory: (*b".keepfs").into(), name: detour(ino)[..].into() };
+        let scene = Event::Removed { at: (control::DIRECTORY, detour(ino)), ino, kind }.scene();
+        let action = Action::Remove { at, kind: kind.into() };
+        (is_nameless && self.memory.inodes.is_known(ino)).then_some((scene, action))
     }
 
     /// What tells the kernel where a directory is, if it holds it.

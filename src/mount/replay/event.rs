@@ -235,6 +235,15 @@ impl Event {
         vec![left, Event::Made { at: to, ino, kind }]
     }
 
+    /// What loses a name by it, and gets none.
+    pub fn victim(&self) -> Option<(Ino, Kind)> {
+        match *self {
+            Event::Removed { ino, kind, .. } => Some((ino, kind)),
+            Event::Moved { other, exchanged: false, .. } => other,
+            _ => None,
+        }
+    }
+
     /// Of a file that is there and has still no data.
     pub fn closed(ino: Ino, tree: &Tree) -> Option<Event> {
         let is_empty = tree.attributes(ino).is_some_and(|attributes| attributes.size == 0);

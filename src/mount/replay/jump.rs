@@ -99,7 +99,10 @@ fn in_turn(mut moves: Vec<Move>) -> Vec<Event> {
             moves[other].from = from.clone();
             (moves[other].what.ino, moves[other].what.kind)
         });
-        events.push(Event::Moved { from, to, ino, kind, other, exchanged: other.is_some() });
+        // To exchange two names of one file changes nothing.
+        if other != Some((ino, kind)) {
+            events.push(Event::Moved { from, to, ino, kind, other, exchanged: other.is_some() });
+        }
     }
     events
 }

@@ -286,3 +286,50 @@ fn state_of(event: &Event) -> Option<State> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::Kind;
+    use std::cell::RefCell;
+
+    thread_local!(static LINES: RefCell<Vec<String>> = RefCell::default());
+
+    struct Lines;
+
+    impl log::Log for Lines {
+        fn enabled(&self, _: &log::Metadata) -> bool {
+            true
+        }
+        fn log(&self, record: &log::Record) {
+            let _ = LINES.try_with(|lines| lines.borrow_mut().push(record.args().to_string()));
+        }
+        fn flush(&self) {}
+    }
+
+    /// **W4**
+    #[test]
+    fn the_log_says_once_for_each_burst_that_the_oldest_are_lost() {
+        log::set_logger(&Lines).expect("no other test has one");
+        log::set_max_level(log::LevelFilter::Warn);
+        let made = |number: usize| {
+            let at = (Ino::ROOT, b"name"[..].into());
+            (number as u64, Event::Made { at, ino: Ino(100), kind: Kind::Fifo })
+        };
+        let mut pending = Pending::default();
+        for is_watched in [true, false] {
+            let add = |pending: &mut Pending, number| match is_watched {
+                true => pending.add_ready(made(number)),
+                false => pending.add(made(number), &Watched::default()),
+            };
+            (0..EVENTS_MAX).for_each(|number| add(&mut pending, number));
+            assert_eq!(LINES.take(), [""; 0]);
+            add(&mut pending, EVENTS_MAX);
+            let lines = LINES.take();
+            assert!(matches!(&lines[..], [it] if it.ends_with("the oldest are lost")), "{lines:?}");
+            let left = if is_watched { &mut pending.ready } else { &mut pending.unsure };
+            assert!(left.drain(..).map(|it| it.0 as usize).eq(16_385..=EVENTS_MAX));
+            assert!(pending.is_empty());
+        }
+    }
+}

@@ -18,6 +18,8 @@ pub struct Scene {
     pub names_now: Vec<((Ino, Name), Option<Ino>)>,
     /// The names that the kernel has asked for since.
     pub asked: Vec<(Ino, Name)>,
+    /// The kernel was told that the removal or the move is done.
+    pub is_done: bool,
 }
 
 /// An inode, which may be no more.
@@ -53,10 +55,20 @@ impl Scene {
         })
     }
 
+    /// Whether the kernel goes by what it remembers of the first name of a move, and that is what
+    /// the second one is shown as: it would take both for one file, and do nothing.
+    pub fn is_mistaken(&self, tree: &Tree) -> bool {
+        let [(from, _), (to, Some(other))] = &self.names[..] else { return false };
+        !self.asked.contains(from)
+            && self.asked.contains(to)
+            && tree.lookup(from.0, &from.1) == Ok(other.ino)
+    }
+
     /// What `name` in `parent` means here; `None`: the tree knows.
     pub fn lookup(&mut self, parent: Ino, name: &[u8]) -> Option<Option<Shown>> {
-        if parent == control::DIRECTORY {
-            return self.gone().find(|gone| *detour(gone.ino) == *name).map(Some);
+        let is_detour = |gone: &Shown| parent == control::DIRECTORY && *detour(gone.ino) == *name;
+        if let Some(gone) = self.gone().find(is_detour) {
+            return Some(Some(gone));
         }
         let is_it = |(at, _): &&((Ino, Name), _)| at.0 == parent && *at.1 == *name;
         let (at, shown) = self.names.iter().find(is_it)?;
@@ -75,8 +87,8 @@ impl Scene {
     }
 }
 
-/// The name in `.keepfs` by which the helper, and nobody else, comes to a directory that was
-/// removed. Watchers hold inodes, so any way there will do.
-pub fn detour(directory: Ino) -> Name {
-    format!("removed-{}", directory.0).as_bytes().into()
+/// The name in `.keepfs` by which the helper, and nobody else, comes to what was removed.
+/// Watchers hold inodes, so any way there will do.
+pub fn detour(ino: Ino) -> Name {
+    format!("removed-{}", ino.0).as_bytes().into()
 }

@@ -32,8 +32,9 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// What came of an event.
 #[derive(PartialEq)]
 enum Told {
-    /// Or there was nothing to tell.
     Done,
+    /// As far as there was something to tell.
+    Partly,
     Refused,
     NoHelper,
 }
@@ -64,25 +65,42 @@ impl Replayer {
     fn tell(&mut self, event: &Numbered) -> bool {
         let is_entangled = event.1.is_entangled(&self.mount.cluster.tree());
         let told = if is_entangled { Told::Refused } else { self.attempt(event, false) };
-        match told {
+        let has_helper = match told {
+            Told::Done => return true,
+            Told::Partly => true,
             Told::Refused => {
                 let mut halves = event.1.halves().into_iter();
                 halves.all(|half| self.attempt(&(event.0, half), true) != Told::NoHelper)
             }
-            told => told == Told::Done,
+            Told::NoHelper => false,
+        };
+        has_helper && event.1.victim().is_none_or(|(ino, kind)| self.tell_end(ino, kind))
+    }
+
+    /// Who watches an inode hears that it is no more, also where its name cannot be shown to go.
+    fn tell_end(&mut self, ino: Ino, kind: Kind) -> bool {
+        let ending = || self.mount.ending(ino, kind).filter(|_| self.watchers.known().has(ino));
+        let Some((scene, action)) = ending() else { return true };
+        for attempt in 0..FEW_ATTEMPTS {
+            thread::sleep(PAUSE_GROWS * attempt);
+            match self.perform(scene.clone(), &action) {
+                Some(libc::ESTALE) => {}
+                errno => return errno.is_some(),
+            }
         }
+        true
     }
 
     /// `stand_in`: see [`Scene::with_stand_in`].
-    fn attempt(&mut self, event: &Numbered, stand_in: bool) -> Told {
+    fn attempt(&mut self, whole: &Numbered, stand_in: bool) -> Told {
         for attempt in 0..ATTEMPTS {
             thread::sleep(PAUSE_GROWS * attempt);
-            let Some((event, names)) = self.as_of_now(event) else { return Told::Done };
-            let Some((action, gone)) = self.mount.action(&event) else { return Told::Done };
+            let Some((event, names)) = self.as_of_now(whole) else { return Told::Partly };
+            let Some((action, gone)) = self.mount.action(&event) else { return Told::Partly };
             // What is mounted from here on, `scene` may not have seen.
             self.mount.replay.have_mounts_changed();
             let minds_mounts = attempt < ATTEMPTS / 2;
-            let Some(scene) = self.scene(&event, &action) else { return Told::Done };
+            let Some(scene) = self.scene(&event, &action) else { return Told::Partly };
             let stand_in = stand_in || self.would_kill(&event);
             let scene = if stand_in { scene.with_stand_in() } else { scene };
             // One that this host has removed is dead for its kernel, and stays so.
@@ -90,7 +108,7 @@ impl Replayer {
             let may_forget = !scene.names.is_empty() && attempt < FEW_ATTEMPTS;
             let scene = Scene { names_now: names, gone, minds_mounts, ..scene };
             match self.perform_in_turn(scene, &action, attempt) {
-                Some(libc::ENOENT) if may_be_dead => return Told::Done,
+                Some(libc::ENOENT) if may_be_dead => return Told::Partly,
                 // One of the names has changed since, or the file is being executed.
                 Some(libc::EAGAIN) => {}
                 // Something was mounted since, perhaps on one of the names.
@@ -103,7 +121,8 @@ impl Replayer {
                 }
                 // Somebody has asked for a name that the file has no more.
                 Some(libc::ENOENT) if may_forget => self.mount.forget_places(&event),
-                Some(0) => return Told::Done,
+                Some(0) if event == whole.1 => return Told::Done,
+                Some(0) => return Told::Partly,
                 None => return Told::NoHelper,
                 Some(errno) => {
                     let error = io::Error::from_raw_os_error(errno);
@@ -194,11 +213,14 @@ impl Replayer {
         self.helper_rests_at = Some(Instant::now() + REST);
         self.mount.replay.set(Some(scene));
         let done = helper.perform(action);
+        // Two names of one file are renamed without a request, and without an event.
+        let is_void = matches!(action, Action::Move { .. })
+            && self.mount.replay.scene(|scene| scene.is_done) != Some(true);
         self.mount.replay.set(None);
         match done {
             Ok(errno) => {
                 self.deaths = 0;
-                Some(errno)
+                Some(if errno == 0 && is_void { libc::ESTALE } else { errno })
             }
             Err(error) => {
                 if self.mount.replay.is_open() {

@@ -139,7 +139,11 @@ impl Watchers {
 
 impl Watched {
     pub fn concerns(&self, event: &Event) -> bool {
-        self.everything || event.concerns().any(|ino| self.inodes.contains(&ino))
+        event.concerns().any(|ino| self.has(ino))
+    }
+
+    pub fn has(&self, ino: Ino) -> bool {
+        self.everything || self.inodes.contains(&ino)
     }
 
     fn includes(&self, other: &Watched) -> bool {
