@@ -30,9 +30,11 @@ python3 - "$B" <<'END'
 import errno, os, sys, time
 os.mkdir('went'); os.mknod('path'); os.setxattr('went', 'user.old', b'1')
 path, inode = os.open('path', os.O_PATH), os.stat('went').st_ino
-there = os.path.abspath(sys.argv[1]); os.chdir('went')
+os.symlink('target', 'link'); link = os.open('link', os.O_PATH | os.O_NOFOLLOW)
+there = os.path.abspath(sys.argv[1]); os.chdir('went'); os.unlink(there + '/link')
 os.rmdir(there + '/went'); os.unlink(there + '/path'); os.chown('.', 7, 8); time.sleep(2)
 print(os.stat('.').st_ino == inode, os.stat('.').st_nlink, os.listdir('.'), os.fstat(path).st_nlink)
+print(os.readlink('', dir_fd=link))
 for attempt in os.mkdir, os.mknod, os.stat:
     try: attempt('new')
     except OSError as error: print(errno.errorcode[error.errno])

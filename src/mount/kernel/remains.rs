@@ -3,12 +3,15 @@
 use crate::limits::{XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
 use crate::tree::{Attributes, Ino, Name, Refusal, SetAttributes, Stamp, Time, Tree, XattrHow};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 /// No name leads here, so what is changed concerns this mount alone.
 pub struct Remains {
     pub attributes: Attributes,
     pub xattrs: BTreeMap<Name, Vec<u8>>,
+    /// Of a symbolic link.
+    pub target: Option<Arc<[u8]>>,
 }
 
 impl Remains {
@@ -16,7 +19,11 @@ impl Remains {
         let attributes = Attributes { links: 0, ..tree.attributes(ino)? };
         let names = tree.xattrs(ino).ok()?.into_iter();
         let xattrs = names.filter_map(|name| tree.xattr(ino, &name).ok().map(|it| (name, it)));
-        Some(Remains { attributes, xattrs: xattrs.collect() })
+        Some(Remains {
+            attributes,
+            xattrs: xattrs.collect(),
+            target: tree.symlink_target(ino).ok(),
+        })
     }
 
     /// All but the size, for there are no data.
@@ -35,6 +42,9 @@ impl Remains {
     }
 
     pub fn set_xattr(&mut self, name: Name, value: Vec<u8>, how: XattrHow) -> Result<(), Refusal> {
+        if *name == *b"user." {
+            return Err(Refusal::Invalid);
+        }
         let others = self.xattrs.iter().filter(|(other, _)| **other != name);
         let all = others.chain([(&name, &value)]).map(|(name, value)| name.len() + value.len());
         if value.len() > XATTR_VALUE_BYTES_MAX || all.sum::<usize>() > XATTRS_BYTES_MAX {

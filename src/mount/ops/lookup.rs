@@ -166,7 +166,9 @@ impl Mount {
         if is_of_snapshot(ino) {
             return self.readlink_archived(caller, ino, reply);
         }
-        match self.cluster.tree().symlink_target(ino) {
+        let target = self.cluster.tree().symlink_target(ino);
+        let last = || self.memory.removed.remains(ino, |it| it.target.clone()).flatten();
+        match target.or_else(|refusal| last().ok_or(refusal)) {
             Ok(target) => reply.data(&target),
             Err(refusal) => reply.error(errno::of_refusal(refusal)),
         }
