@@ -170,3 +170,23 @@ fn w4_what_a_snapshot_jumps_over_is_heard() {
     fs::write(here.join("there/lives"), "").unwrap();
     heir.hears(&["DELETE f", "MOVE_SELF", "CREATE lives"]);
 }
+
+/// **W1** Also while somebody here asks for the same names all the time.
+#[test]
+fn w1_who_polls_a_name_keeps_nobody_from_hearing_of_it() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let (there, here) = shared(&cluster, "w");
+    let mut watcher = Watcher::new(&[&here]);
+    let _polls = cluster.background("cd $b/w; while :; do [ -e old ]; [ -e new ]; done");
+    for _ in 0..10 {
+        File::create(there.join("old")).unwrap();
+        watcher.hears(&["CREATE old"]);
+        fs::rename(there.join("old"), there.join("new")).unwrap();
+        watcher.hears(&["MOVED_FROM old", "MOVED_TO new"]);
+        fs::remove_file(there.join("new")).unwrap();
+        watcher.hears(&["DELETE new"]);
+    }
+}

@@ -63,6 +63,7 @@ impl Mount {
                 if let Some(attr) = made_up.flatten() {
                     return reply.entry(&TTL_NONE, &attr, GENERATION);
                 }
+                let ttl = if self.replay.is_reserved(parent, name) { TTL_NONE } else { ttl };
                 reply.entry_with_ttls(&TTL_NONE, &ttl, &attr::absent(), GENERATION);
             }
             // The directory is gone. There may be another one of its name, which is found when the

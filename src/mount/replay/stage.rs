@@ -1,10 +1,12 @@
 //! What the daemon's threads have in common about replaying.
 
+use super::event::Place;
 use super::pending::Heard;
 use super::scene::Scene;
 use super::starts::Starts;
 use crate::mailbox::{Mailbox, Taken};
 use crate::mount::proc::covers;
+use crate::tree::Ino;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -29,6 +31,8 @@ pub struct Replay {
     is_known: AtomicBool,
     process: Mutex<Option<Child>>,
     scene: Mutex<Option<Scene>>,
+    /// Names that the kernel must ask for when the helper comes to them.
+    reserved: Mutex<Vec<Place>>,
     pub(super) starts: Starts,
     /// Says when something has been mounted or unmounted.
     pub(super) mounts: OnceLock<File>,
@@ -134,6 +138,16 @@ impl Replay {
     /// Whether something may have been mounted since this was last asked.
     pub(super) fn have_mounts_changed(&self) -> bool {
         self.mounts.get().is_some_and(covers::has_changed)
+    }
+
+    /// Whether the kernel is not to remember that there is no such name: who polls it would be
+    /// there before the helper each time.
+    pub fn is_reserved(&self, parent: Ino, name: &[u8]) -> bool {
+        self.reserved.lock().iter().any(|at| at.0 == parent && *at.1 == *name)
+    }
+
+    pub(super) fn reserve(&self, names: Vec<Place>) {
+        *self.reserved.lock() = names;
     }
 
     pub(super) fn set(&self, scene: Option<Scene>) {

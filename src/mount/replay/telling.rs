@@ -50,7 +50,9 @@ impl Replayer {
             let zxid = self.mount.cluster.tree().zxid();
             self.catch_up(zxid);
         }
-        self.tell(&self.pending.as_named_then(event))
+        let has_helper = self.tell(&self.pending.as_named_then(event));
+        self.mount.replay.reserve(Vec::new());
+        has_helper
     }
 
     /// A new file that is renamed while it is empty was closed under its old name.
