@@ -44,7 +44,7 @@ impl Filesystem for Adapter {
         if self.0.is_replayed(req.pid()) {
             return self.0.replayed_lookup(caller(req), self.node(parent), name.as_bytes(), reply);
         }
-        self.0.lookup(caller(req), self.node(parent), name.as_bytes(), reply);
+        self.0.lookup_in_turn(caller(req), self.node(parent), name.as_bytes(), reply);
     }
     fn forget(&self, _: &Request, ino: INodeNo, lookups: u64) {
         self.0.forget(self.node(ino), lookups);

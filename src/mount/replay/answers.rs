@@ -8,20 +8,45 @@ use super::scene::{Scene, Shown, detour};
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::view::View;
 use crate::mount::{Caller, Mount, control};
-use crate::tree::{Ino, Kind, Tree};
+use crate::tree::{Ino, Kind, Name, Tree};
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, FopenFlags, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry,
     ReplyOpen,
 };
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What the helper has open: no handle has this number.
 const HANDLE: FileHandle = FileHandle(u64::MAX);
+/// How long a lookup waits for a move at most: it may hold a lock that the helper needs.
+const CROSSING: Duration = Duration::from_millis(20);
 
 impl Mount {
     /// Whether a request is the helper's, who is only to be told that it is done.
     pub fn is_replayed(&self, thread: u32) -> bool {
         self.replay.is_helper(thread)
+    }
+
+    /// Anybody else's LOOKUP. While the helper moves a directory, the kernel cannot take it to its
+    /// new name for others: it walks their path once more, and then fails with ESTALE. So a walk
+    /// into one of the two parents waits for the move.
+    pub fn lookup_in_turn(
+        self: &Arc<Self>,
+        caller: Caller,
+        parent: Ino,
+        name: &[u8],
+        reply: ReplyEntry,
+    ) {
+        let leads_to = |one: &Ino| self.cluster.tree().lookup(parent, name) == Ok(*one);
+        let crossing = self.replay.scene(|scene| scene.crossing()).flatten();
+        if !crossing.iter().flatten().any(leads_to) {
+            return self.lookup(caller, parent, name, reply);
+        }
+        let (mount, name) = (Arc::clone(self), Name::from(name));
+        self.waiting.aside.run(move || {
+            mount.replay.wait_for_helper(CROSSING);
+            mount.lookup(caller, parent, &name, reply);
+        });
     }
 
     /// A name as it was before the change that is replayed.

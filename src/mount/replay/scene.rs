@@ -64,6 +64,13 @@ impl Scene {
             && tree.lookup(from.0, &from.1) == Ok(other.ino)
     }
 
+    /// The two directories between which a directory moves.
+    pub fn crossing(&self) -> Option<[Ino; 2]> {
+        let [(from, one), (to, other)] = &self.names[..] else { return None };
+        let is_of_directory = one.iter().chain(other).any(|it| it.kind == Kind::Directory);
+        (is_of_directory && from.0 != to.0).then_some([from.0, to.0])
+    }
+
     /// What `name` in `parent` means here; `None`: the tree knows.
     pub fn lookup(&mut self, parent: Ino, name: &[u8]) -> Option<Option<Shown>> {
         let is_detour = |gone: &Shown| parent == control::DIRECTORY && *detour(gone.ino) == *name;

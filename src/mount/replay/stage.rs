@@ -7,13 +7,13 @@ use super::starts::Starts;
 use crate::mailbox::{Mailbox, Taken};
 use crate::mount::proc::covers;
 use crate::tree::Ino;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::process::Child;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Between the notifier, which hears of changes, the replayer's thread, and those that answer the
 /// helper.
@@ -31,6 +31,7 @@ pub struct Replay {
     is_known: AtomicBool,
     process: Mutex<Option<Child>>,
     scene: Mutex<Option<Scene>>,
+    scene_changed: Condvar,
     /// Names that the kernel must ask for when the helper comes to them.
     reserved: Mutex<Vec<Place>>,
     pub(super) starts: Starts,
@@ -152,6 +153,15 @@ impl Replay {
 
     pub(super) fn set(&self, scene: Option<Scene>) {
         *self.scene.lock() = scene;
+        self.scene_changed.notify_all();
+    }
+
+    /// Waits until the helper has done what it does now, or for so long.
+    pub(super) fn wait_for_helper(&self, at_most: Duration) {
+        let mut scene = self.scene.lock();
+        if scene.is_some() {
+            self.scene_changed.wait_for(&mut scene, at_most);
+        }
     }
 
     pub(super) fn scene<T>(&self, ask: impl FnOnce(&mut Scene) -> T) -> Option<T> {
