@@ -186,7 +186,12 @@ fn w1_who_polls_a_name_keeps_nobody_from_hearing_of_it() {
         watcher.hears(&["CREATE old"]);
         fs::rename(there.join("old"), there.join("new")).unwrap();
         watcher.hears(&["MOVED_FROM old", "MOVED_TO new"]);
-        fs::remove_file(there.join("new")).unwrap();
+        File::create(there.join("idle")).unwrap();
+        watcher.hears(&["CREATE idle"]);
+        let [idle, new] = ["idle", "new"].map(|name| there.join(name));
+        renameat_with(CWD, &idle, CWD, &new, RenameFlags::EXCHANGE).unwrap();
+        watcher.hears(&["MOVED_TO new", "MOVED_TO idle"]);
+        [idle, new].iter().for_each(|name| fs::remove_file(name).unwrap());
         watcher.hears(&["DELETE new"]);
     }
 }

@@ -34,6 +34,7 @@ impl Mount {
             return reply.error(Errno::ESTALE);
         }
         let ttl = self.name_ttl(&tree, parent, name);
+        let kept = if self.replay.is_reserved(parent, name) { TTL_NONE } else { ttl };
         let own_ticket = (ttl == TTL_NONE).then(|| self.lookup_ticket(caller, parent, name));
         match own_ticket.flatten().map_or_else(|| tree.lookup(parent, name), Ok) {
             Ok(ino) if !self.cluster.is_followed(ino) => {
@@ -53,7 +54,7 @@ impl Mount {
                 let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
                 self.handles.asked(ino, caller.pid);
                 self.memory.retries.found(caller.pid, name);
-                self.answer_entry(reply, &attributes, ttl);
+                self.answer_entry(reply, &attributes, kept);
             }
             // Inode number zero, unlike ENOENT, lets the kernel remember that there is no such
             // name.
@@ -63,8 +64,7 @@ impl Mount {
                 if let Some(attr) = made_up.flatten() {
                     return reply.entry(&TTL_NONE, &attr, GENERATION);
                 }
-                let ttl = if self.replay.is_reserved(parent, name) { TTL_NONE } else { ttl };
-                reply.entry_with_ttls(&TTL_NONE, &ttl, &attr::absent(), GENERATION);
+                reply.entry_with_ttls(&TTL_NONE, &kept, &attr::absent(), GENERATION);
             }
             // The directory is gone. There may be another one of its name, which is found when the
             // path is looked up again; unless the kernel was told, and so came by no path.

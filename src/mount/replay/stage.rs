@@ -141,7 +141,7 @@ impl Replay {
         self.mounts.get().is_some_and(covers::has_changed)
     }
 
-    /// Whether the kernel is not to remember that there is no such name: who polls it would be
+    /// Whether the kernel is not to remember this name, or its absence: who polls it would be
     /// there before the helper each time.
     pub fn is_reserved(&self, parent: Ino, name: &[u8]) -> bool {
         self.reserved.lock().iter().any(|at| at.0 == parent && *at.1 == *name)

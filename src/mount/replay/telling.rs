@@ -19,6 +19,9 @@ const ATTEMPTS: u32 = 100;
 const FEW_ATTEMPTS: u32 = 3;
 /// Attempts at a file that is being executed: a script is so only until its interpreter starts.
 const ATTEMPTS_AT_PROGRAMS: u32 = 10;
+/// Attempts at a move that the kernel will not take as one, a quarter of a second: its halves can
+/// be told, and later events wait.
+const ATTEMPTS_AT_MOVES: u32 = 35;
 /// Each attempt is made so much later than the one before: a directory on the way may be locked for
 /// as long as a change takes. Together two seconds.
 const PAUSE_GROWS: Duration = Duration::from_micros(400);
@@ -117,6 +120,11 @@ impl Replayer {
                 Some(libc::ENOMEM) => {}
                 Some(libc::ENOENT | libc::EEXIST | libc::ESTALE)
                     if minds_mounts && self.mount.replay.have_mounts_changed() => {}
+                Some(libc::ESTALE)
+                    if attempt >= ATTEMPTS_AT_MOVES && matches!(event, Event::Moved { .. }) =>
+                {
+                    return Told::Refused;
+                }
                 // The kernel was told of a name, or its absence, since the notifier took it back.
                 Some(libc::ENOENT | libc::EEXIST | libc::ESTALE) if event.is_of_names() => {
                     self.mount.forget_places(&event);
