@@ -180,7 +180,7 @@ fn w1_who_polls_a_name_keeps_nobody_from_hearing_of_it() {
     let cluster = Cluster::start(2);
     let (there, here) = shared(&cluster, "w");
     let mut watcher = Watcher::new(&[&here]);
-    let _polls = cluster.background("cd $b/w; while :; do [ -e old ]; [ -e new ]; done");
+    let _polls = cluster.background("cd $b/w; while :; do [ -e old ] || :; [ -e new ] || :; done");
     for _ in 0..10 {
         File::create(there.join("old")).unwrap();
         watcher.hears(&["CREATE old"]);
