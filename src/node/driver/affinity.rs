@@ -2,9 +2,10 @@
 //!
 //! Left to itself the kernel wakes a thread on an idle core. To wake that core takes a third as
 //! long as a quick disk does, while the core of whoever rings is awake, and about to be free.
-//! So the sleeper is confined to it, until it is awake.
+//! So the sleeper is confined to it, until it is awake. Then it has the cores of its process, as
+//! they are by then: `taskset` may have come between.
 
-use rustix::process::Pid;
+use rustix::process::{Pid, getpid};
 use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
 /// So many changes in a row had no other beside them: whoever rings will have nothing else to do.
@@ -14,8 +15,7 @@ const ALONE: u32 = 4;
 #[derive(Default)]
 pub(super) struct Affinity {
     sleeper: Option<Pid>,
-    /// What it was allowed before it was confined.
-    allowed: Option<CpuSet>,
+    is_confined: bool,
     /// Changes in a row that were asked for while no other was.
     alone: u32,
 }
@@ -31,28 +31,31 @@ impl Affinity {
         self.sleeper = Some(gettid());
     }
 
-    /// Before it is woken by this thread. It stays where it is if it is not allowed here.
+    /// Before it is woken by this thread. It stays where it is if the process is not allowed here.
     pub(super) fn call_over(&mut self) {
         let core = sched_getcpu();
-        if self.alone < ALONE || self.allowed.is_some() || core >= CpuSet::MAX_CPU {
+        if self.alone < ALONE || self.is_confined || core >= CpuSet::MAX_CPU {
             return;
         }
         let Some(sleeper) = self.sleeper else { return };
         let mut here = CpuSet::new();
         here.set(core);
-        self.allowed = sched_getaffinity(Some(sleeper))
-            .ok()
-            .filter(|allowed| allowed.is_set(core))
-            .filter(|_| sched_setaffinity(Some(sleeper), &here).is_ok());
+        self.is_confined = of_process().is_some_and(|allowed| allowed.is_set(core))
+            && sched_setaffinity(Some(sleeper), &here).is_ok();
     }
 
     /// By the thread that drives, when it is awake.
     pub(super) fn set_free(&mut self) {
-        if let Some(allowed) = self.allowed.take() {
+        if let Some(allowed) = std::mem::take(&mut self.is_confined).then(of_process).flatten() {
             // It can fail only if all of them were taken away: then the kernel has chosen others.
             let _ = sched_setaffinity(None, &allowed);
         }
     }
+}
+
+/// The cores of the main thread, which is never confined.
+fn of_process() -> Option<CpuSet> {
+    sched_getaffinity(Some(getpid())).ok()
 }
 
 #[cfg(test)]
