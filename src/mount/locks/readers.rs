@@ -166,8 +166,11 @@ impl Mount {
     /// May wait.
     fn review_readers(self: &Arc<Self>, ino: Ino) {
         let readers = &self.locks.readers;
-        for (key, watch) in self.watches_of(ino) {
-            if Reader::any_is_closed(&watch) {
+        let watches = self.watches_of(ino);
+        let all = watches.iter().flat_map(|(key, watch)| watch.iter().map(|it| (*key, *it)));
+        let closed = BTreeSet::from_iter(Reader::closed(all.collect()));
+        for (key, watch) in watches {
+            if closed.contains(&key) {
                 let _turn = readers.turn.lock();
                 if readers.is_current(key, &watch) {
                     self.unlock_at_flush(Caller::NOBODY, ino, key.1, || ());

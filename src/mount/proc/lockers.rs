@@ -43,10 +43,9 @@ impl Reader {
         readers.map(|(number, _)| Reader { process, number: *number, file }).collect()
     }
 
-    /// Whether it is certain of one of them.
-    pub fn any_is_closed(readers: &[Reader]) -> bool {
-        let readers = Box::new(Vec::from(readers).into_iter());
-        !search::all(readers, |it| it.is_closed().then_some(())).is_empty()
+    /// The marks of those that are closed for certain. One thread looks at all of them.
+    pub fn closed<Mark: Send + 'static>(readers: Vec<(Mark, Reader)>) -> Vec<Mark> {
+        search::all(Box::new(readers.into_iter()), |(mark, it)| it.is_closed().then_some(mark))
     }
 
     /// A lock belongs to a table of descriptors, which its thread may have left, by ending or by
