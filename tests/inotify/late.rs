@@ -195,3 +195,34 @@ fn w1_who_polls_a_name_keeps_nobody_from_hearing_of_it() {
         watcher.hears(&["DELETE new"]);
     }
 }
+
+/// **W3** The kernel takes what it remembers of a name along when it is told of a move.
+#[test]
+fn w3_an_exchange_that_is_told_leaves_no_name_wrong() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let (there, here) = shared(&cluster, "w");
+    cluster.sh("cd $a/w; mkdir -p p/old q/new; touch p/old/f q/new/f");
+    let mut watcher = Watcher::new(&[&here.join("p"), &here.join("q")]);
+    File::create(there.join("p/begin")).unwrap();
+    watcher.hears(&["CREATE begin"]);
+    let poll = "cd $b/w; while :; do [ -e p/old/f ] || :; [ -e q/new/f ] || :; done";
+    let _polls = [poll; 2].map(|script| cluster.background(script));
+    let names = ["p/old", "q/new"];
+    let [old, new] = names.map(|name| there.join(name));
+    let mut inodes = [&old, &new].map(|name| fs::metadata(name).unwrap().ino());
+    for round in 0..400 {
+        renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE).unwrap();
+        inodes.reverse();
+        // At every stage of its telling.
+        thread::sleep(Duration::from_millis(round % 12));
+        for (name, ino) in names.iter().zip(inodes) {
+            match fs::metadata(here.join(name)) {
+                Ok(seen) => assert_eq!(seen.ino(), ino, "{name} in round {round}"),
+                Err(error) => assert_eq!(error.raw_os_error(), Some(libc::ESTALE)),
+            }
+        }
+    }
+}

@@ -160,6 +160,7 @@ impl Mount {
             let name = OsStr::from_bytes(entry.name);
             let name_ttl = self.name_ttl(tree, directory, entry.name);
             let ttl = name_ttl.min(self.attr_ttl(entry.ino));
+            let ttl = if self.replay.is_reserved(directory, entry.name) { TTL_NONE } else { ttl };
             let full = self.add(reply, entry.cookie, name, &attributes, ttl);
             if !full {
                 self.memory.inodes.looked_up(entry.ino);

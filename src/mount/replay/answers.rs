@@ -197,11 +197,10 @@ impl Mount {
         Some(Action::Find { at: path(&self.view, &tree, parent, name)? })
     }
 
-    /// Takes the names of an event back from the kernel once more, and reserves them. May wait for
-    /// the locks of their directories.
+    /// Takes the names of an event back from the kernel once more. May wait for the locks of their
+    /// directories.
     pub(super) fn forget_places(&self, event: &Event) {
         let Some(kernel) = self.link.kernel.get() else { return };
-        self.replay.reserve(event.places().cloned().collect());
         for (directory, name) in event.places() {
             let _ = kernel.forget_name(*directory, name);
         }

@@ -48,10 +48,13 @@ impl Scene {
     }
 
     /// Whether the kernel was shown each name that means something else by now. Else it goes by one
-    /// that it remembers, and would take what lives for removed.
+    /// that it remembers, and would take what lives for removed. Of a move it has to be shown
+    /// both: what it remembers under one name, it would remember as long under the other.
     pub fn was_seen(&self, tree: &Tree) -> bool {
+        let is_move = self.names.len() > 1;
         self.names.iter().all(|(at, shown)| {
-            self.asked.contains(at) || tree.lookup(at.0, &at.1).ok() == shown.map(|it| it.ino)
+            let is_true = || tree.lookup(at.0, &at.1).ok() == shown.map(|it| it.ino);
+            self.asked.contains(at) || (!is_move && is_true())
         })
     }
 
@@ -64,11 +67,15 @@ impl Scene {
             && tree.lookup(from.0, &from.1) == Ok(other.ino)
     }
 
+    pub fn moves_directory(&self) -> bool {
+        let [(_, one), (_, other)] = &self.names[..] else { return false };
+        one.iter().chain(other).any(|it| it.kind == Kind::Directory)
+    }
+
     /// The two directories between which a directory moves.
     pub fn crossing(&self) -> Option<[Ino; 2]> {
-        let [(from, one), (to, other)] = &self.names[..] else { return None };
-        let is_of_directory = one.iter().chain(other).any(|it| it.kind == Kind::Directory);
-        (is_of_directory && from.0 != to.0).then_some([from.0, to.0])
+        let [(from, _), (to, _)] = &self.names[..] else { return None };
+        (self.moves_directory() && from.0 != to.0).then_some([from.0, to.0])
     }
 
     /// What `name` in `parent` means here; `None`: the tree knows.

@@ -142,7 +142,7 @@ impl Replay {
     }
 
     /// Whether the kernel is not to remember this name, or its absence: who polls it would be
-    /// there before the helper each time.
+    /// there before the helper each time, and a move would take what is remembered along.
     pub fn is_reserved(&self, parent: Ino, name: &[u8]) -> bool {
         self.reserved.lock().iter().any(|at| at.0 == parent && *at.1 == *name)
     }

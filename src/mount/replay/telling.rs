@@ -111,6 +111,7 @@ impl Replayer {
             // One that this host has removed is dead for its kernel, and stays so.
             let may_be_dead = !gone.is_empty() && attempt >= FEW_ATTEMPTS;
             let may_forget = !scene.names.is_empty() && attempt < FEW_ATTEMPTS;
+            self.reserve(&event, &scene, attempt);
             let scene = Scene { names_now: names, gone, minds_mounts, ..scene };
             match self.perform_in_turn(scene, &action, attempt) {
                 Some(libc::ENOENT) if may_be_dead => return Told::Partly,
@@ -142,6 +143,18 @@ impl Replayer {
             }
         }
         Told::Refused
+    }
+
+    /// Has the kernel remember nothing of the names, where that is in the way.
+    fn reserve(&self, event: &Event, scene: &Scene, attempt: u32) {
+        if event.is_of_names() || attempt > 0 {
+            self.mount.replay.reserve(event.places().cloned().collect());
+        }
+        // A directory that is fetched to its old name is believed there for a moment, if it was
+        // at the new one.
+        if attempt == 0 && scene.moves_directory() {
+            self.mount.forget_places(event);
+        }
     }
 
     /// The kernel lets nobody work in a directory that it has seen removed, and what is left of a
