@@ -157,7 +157,7 @@ impl Mount {
             move |mount, answer| {
                 match answer {
                     Ok(Reply::Created { ino, name }) => {
-                        let created = Created { parent, asked, ino, name, is_new: true };
+                        let created = Created { parent, asked, mode, ino, name, is_new: true };
                         mount.open_created(caller, created, flags, reply);
                     }
                     Ok(_) => reply.error(Errno::EIO),
@@ -194,7 +194,7 @@ impl Mount {
         drop(tree);
         match found {
             Some(ino) if plain => {
-                let created = Created { parent, asked, ino, name: None, is_new: false };
+                let created = Created { parent, asked, mode, ino, name: None, is_new: false };
                 self.open_created(caller, created, flags, reply);
             }
             Some(_) => reply.error(Errno::ESTALE),
@@ -202,6 +202,8 @@ impl Mount {
         }
     }
 
+    /// What another host has removed by now is made once more. After ESTALE the kernel would ask
+    /// for the same, and have used up its second try.
     fn open_created(
         self: &Arc<Self>,
         caller: Caller,
@@ -221,7 +223,12 @@ impl Mount {
         let ttl = self.name_ttl(&tree, created.parent, &created.asked);
         let attributes = tree.attributes(ino);
         drop(tree);
-        let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
+        let Created { parent, asked, mode, name, is_new, .. } = created;
+        let again = move |reply| {
+            drop(in_order);
+            self.create(caller, parent, &asked, mode, flags, reply);
+        };
+        let Some(attributes) = attributes else { return again(reply) };
         if attributes.kind == Kind::Stream {
             return self.open_stream(caller, attributes, flags, OpenReply::Create(reply));
         }
@@ -231,11 +238,11 @@ impl Mount {
         let fopen = self.fopen_flags(ino, flags);
         let mut handle = Handle::new(ino, flags, self.cluster.session(), HandleKind::File);
         self.give_meaning(&mut handle);
-        handle.created = created.name;
+        handle.created = name;
         handle.opener = caller.pid;
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
-        let Some(handle) = self.enter(handle) else { return reply.error(Errno::ESTALE) };
-        if !created.is_new && flags & libc::O_TRUNC != 0 {
+        let Some(handle) = self.enter(handle) else { return again(reply) };
+        if !is_new && flags & libc::O_TRUNC != 0 {
             // The kernel takes the file to be new, and so empty.
             self.truncate_at_open(caller, &handle, &attributes);
         }
@@ -250,6 +257,7 @@ struct Created {
     parent: Ino,
     /// What the kernel takes for the name.
     asked: Name,
+    mode: u32,
     ino: Ino,
     /// The name a `sequential` directory gave instead.
     name: Option<Name>,
