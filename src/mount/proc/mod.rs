@@ -115,9 +115,8 @@ pub fn threads(id: u32) -> Vec<u32> {
 
 /// What a process has started and not waited for; a kernel may be built without that.
 pub fn children(id: u32) -> Vec<u32> {
-    let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
-    let lists =
-        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    let list = |thread| fs::read_to_string(format!("/proc/{id}/task/{thread}/children")).ok();
+    let lists = threads(id).into_iter().filter_map(list);
     lists
         .flat_map(|list| list.split(' ').filter_map(|id| id.parse().ok()).collect::<Vec<_>>())
         .collect()

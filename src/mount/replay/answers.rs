@@ -70,7 +70,7 @@ impl Mount {
             // After any other error the kernel drops the name, and what is mounted on it.
             return reply.error(Errno::ENOMEM);
         }
-        if shown.is_some() && self.is_scene_mistaken() {
+        if shown.is_some() && self.ask_scene(Scene::is_mistaken) {
             // The kernel then asks for both names.
             return reply.error(Errno::ESTALE);
         }
@@ -85,7 +85,7 @@ impl Mount {
     /// MKNOD, MKDIR, SYMLINK.
     pub fn replayed_entry(&self, reply: ReplyEntry) {
         match self.replay.scene(|scene| scene.made).flatten() {
-            Some(_) if !self.is_scene_current() => reply.error(Errno::EAGAIN),
+            Some(_) if !self.ask_scene(Scene::is_current) => reply.error(Errno::EAGAIN),
             Some(made) => self.show(made, reply),
             None => reply.error(Errno::ESTALE),
         }
@@ -138,14 +138,10 @@ impl Mount {
         reply.opened(HANDLE, direct | FopenFlags::FOPEN_NOFLUSH);
     }
 
-    fn is_scene_current(&self) -> bool {
+    /// False if there is none.
+    fn ask_scene(&self, question: fn(&Scene, &Tree) -> bool) -> bool {
         let tree = self.cluster.tree();
-        self.replay.scene(|scene| scene.is_current(&tree)).unwrap_or(false)
-    }
-
-    fn is_scene_mistaken(&self) -> bool {
-        let tree = self.cluster.tree();
-        self.replay.scene(|scene| scene.is_mistaken(&tree)).unwrap_or(false)
+        self.replay.scene(|scene| question(scene, &tree)).unwrap_or(false)
     }
 
     fn show(&self, shown: Shown, reply: ReplyEntry) {
