@@ -12,6 +12,18 @@ use bincode::{BorrowDecode, Decode, Encode};
 use std::fmt;
 use std::sync::Arc;
 
+/// What a [`CowMap`] is sorted by.
+pub trait Key: Ord + Copy {
+    /// Of keys that are given out one after the other: where there is no gap, it tells the place.
+    fn number(self) -> Option<u64> {
+        None
+    }
+}
+
+impl Key for u64 {}
+impl<A: Ord + Copy, B: Ord + Copy> Key for (A, B) {}
+impl<A: Ord + Copy, B: Ord + Copy, C: Ord + Copy> Key for (A, B, C) {}
+
 /// A sorted map of chunks with at most `N` items each.
 #[derive(Clone)]
 pub struct CowMap<K, V, const N: usize> {
@@ -28,7 +40,7 @@ struct Chunk<K, V> {
     items: Arc<Vec<(K, V)>>,
 }
 
-impl<K: Ord + Copy, V: Clone, const N: usize> CowMap<K, V, N> {
+impl<K: Key, V: Clone, const N: usize> CowMap<K, V, N> {
     /// An empty map; it allocates nothing.
     pub fn new() -> Self {
         CowMap { chunks: Vec::new(), len: 0 }
@@ -44,10 +56,10 @@ impl<K: Ord + Copy, V: Clone, const N: usize> CowMap<K, V, N> {
         self.len == 0
     }
 
-    /// The value of `key`: two binary searches, over chunks and in one.
+    /// The value of `key`: a search among the chunks, and one in a chunk.
     pub fn get(&self, key: K) -> Option<&V> {
-        let items = &self.chunks.get(self.chunk_of(key))?.items;
-        items.binary_search_by(|item| item.0.cmp(&key)).ok().map(|at| &items[at].1)
+        let chunk = self.chunks.get(self.chunk_of(key))?;
+        chunk.find(key).ok().map(|at| &chunk.items[at].1)
     }
 
     /// Whether `key` has a value.
@@ -57,10 +69,10 @@ impl<K: Ord + Copy, V: Clone, const N: usize> CowMap<K, V, N> {
 
     /// For writing: copies the chunk if a clone shares it.
     pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
-        let chunk = self.chunk_of(key);
-        let items = &mut self.chunks.get_mut(chunk)?.items;
-        let at = items.binary_search_by(|item| item.0.cmp(&key)).ok()?;
-        Some(&mut Arc::make_mut(items)[at].1)
+        let index = self.chunk_of(key);
+        let chunk = self.chunks.get_mut(index)?;
+        let at = chunk.find(key).ok()?;
+        Some(&mut Arc::make_mut(&mut chunk.items)[at].1)
     }
 
     /// Returns the value it replaces.
@@ -72,7 +84,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> CowMap<K, V, N> {
             self.len = 1;
             return None;
         };
-        let at = match chunk.items.binary_search_by(|item| item.0.cmp(&key)) {
+        let at = match chunk.find(key) {
             Ok(at) => {
                 let old = &mut Arc::make_mut(&mut chunk.items)[at].1;
                 return Some(std::mem::replace(old, value));
@@ -102,9 +114,9 @@ impl<K: Ord + Copy, V: Clone, const N: usize> CowMap<K, V, N> {
     /// Returns the value removed.
     pub fn remove(&mut self, key: K) -> Option<V> {
         let index = self.chunk_of(key);
-        let items = &mut self.chunks.get_mut(index)?.items;
-        let at = items.binary_search_by(|item| item.0.cmp(&key)).ok()?;
-        let items = Arc::make_mut(items);
+        let chunk = self.chunks.get_mut(index)?;
+        let at = chunk.find(key).ok()?;
+        let items = Arc::make_mut(&mut chunk.items);
         let (_, value) = items.remove(at);
         self.len -= 1;
         if items.is_empty() {
@@ -176,10 +188,20 @@ impl<K: Ord + Copy, V: Clone, const N: usize> CowMap<K, V, N> {
     }
 }
 
-impl<K: Ord + Copy, V: Clone> Chunk<K, V> {
+impl<K: Key, V: Clone> Chunk<K, V> {
     /// `items` are sorted and not empty.
     fn of(items: Vec<(K, V)>) -> Self {
         Chunk { low: items[0].0, items: Arc::new(items) }
+    }
+
+    /// Where the key is, or would be. Each step of a search is a miss in the processor's caches,
+    /// so the place that its number tells is looked at first.
+    fn find(&self, key: K) -> Result<usize, usize> {
+        let steps = key.number().zip(self.low.number()).map(|(key, low)| key.wrapping_sub(low));
+        match steps.map(|steps| steps as usize) {
+            Some(at) if self.items.get(at).is_some_and(|item| item.0 == key) => Ok(at),
+            _ => self.items.binary_search_by(|item| item.0.cmp(&key)),
+        }
     }
 
     /// There are less than `N`.
@@ -201,13 +223,13 @@ impl<K: Ord + Copy, V: Clone> Chunk<K, V> {
     }
 }
 
-impl<K: Ord + Copy, V: Clone, const N: usize> Default for CowMap<K, V, N> {
+impl<K: Key, V: Clone, const N: usize> Default for CowMap<K, V, N> {
     fn default() -> Self {
         CowMap::new()
     }
 }
 
-impl<K: Ord + Copy, V: Clone, const N: usize> FromIterator<(K, V)> for CowMap<K, V, N> {
+impl<K: Key, V: Clone, const N: usize> FromIterator<(K, V)> for CowMap<K, V, N> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(items: I) -> Self {
         let mut map = CowMap::new();
         for (key, value) in items {
@@ -217,7 +239,7 @@ impl<K: Ord + Copy, V: Clone, const N: usize> FromIterator<(K, V)> for CowMap<K,
     }
 }
 
-impl<K: Ord + Copy, V: Clone + PartialEq, const N: usize> PartialEq for CowMap<K, V, N> {
+impl<K: Key, V: Clone + PartialEq, const N: usize> PartialEq for CowMap<K, V, N> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
@@ -225,7 +247,7 @@ impl<K: Ord + Copy, V: Clone + PartialEq, const N: usize> PartialEq for CowMap<K
 
 impl<K, V, const N: usize> fmt::Debug for CowMap<K, V, N>
 where
-    K: Ord + Copy + fmt::Debug,
+    K: Key + fmt::Debug,
     V: Clone + fmt::Debug,
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -236,7 +258,7 @@ where
 /// As a `BTreeMap` would be: the number of items, then each.
 impl<K, V, const N: usize> Encode for CowMap<K, V, N>
 where
-    K: Ord + Copy + Encode,
+    K: Key + Encode,
     V: Clone + Encode,
 {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
@@ -250,7 +272,7 @@ where
 
 impl<Context, K, V, const N: usize> Decode<Context> for CowMap<K, V, N>
 where
-    K: Ord + Copy + Decode<Context>,
+    K: Key + Decode<Context>,
     V: Clone + Decode<Context>,
 {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
@@ -265,7 +287,7 @@ where
 
 impl<'de, Context, K, V, const N: usize> BorrowDecode<'de, Context> for CowMap<K, V, N>
 where
-    K: Ord + Copy + Decode<Context>,
+    K: Key + Decode<Context>,
     V: Clone + Decode<Context>,
 {
     fn borrow_decode<D: BorrowDecoder<'de, Context = Context>>(
@@ -280,6 +302,14 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
     use std::collections::BTreeMap;
+
+    impl Key for u16 {
+        fn number(self) -> Option<u64> {
+            Some(self.into())
+        }
+    }
+
+    impl Key for u32 {}
 
     type Small = CowMap<u16, u32, 4>;
 

@@ -12,9 +12,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Changes of batches that everyone has heard and that are kept for who comes back.
-const KEPT: usize = 4096;
-
 /// Where batches are put in.
 pub struct Feed(Arc<Shared>);
 
@@ -29,8 +26,7 @@ struct Ring {
     /// Of all of them, in changes; and of how many there may be.
     weight: usize,
     limit: usize,
-    /// Where the tree stood before the first batch, and stands now.
-    since: Zxid,
+    /// Where the tree stands.
     last: Zxid,
     readers: BTreeMap<u64, Cursor>,
     registered: u64,
@@ -85,7 +81,6 @@ impl Feed {
             first: 0,
             weight: 0,
             limit,
-            since: zxid,
             last: zxid,
             readers: BTreeMap::new(),
             registered: 0,
@@ -97,26 +92,10 @@ impl Feed {
     /// A reader of what comes from now on.
     pub fn read(&self) -> Reader {
         let mut ring = self.0.ring.lock();
-        let next = ring.end();
-        self.register(&mut ring, next)
-    }
-
-    /// A reader of all that comes after `zxid`. `None`: that is not known any more.
-    pub fn read_after(&self, zxid: Zxid) -> Option<Reader> {
-        let mut ring = self.0.ring.lock();
-        if zxid < ring.since || zxid > ring.last {
-            return None;
-        }
-        let heard = ring.batches.partition_point(|batch| batch.last <= zxid);
-        let next = ring.first + heard as u64;
-        Some(self.register(&mut ring, next))
-    }
-
-    fn register(&self, ring: &mut Ring, next: u64) -> Reader {
         ring.registered += 1;
         let (id, filled) = (ring.registered, Arc::<Condvar>::default());
         let cursor = Cursor {
-            next,
+            next: ring.end(),
             missed: false,
             closed: false,
             own: VecDeque::new(),
@@ -142,10 +121,6 @@ impl Feed {
             if let Some(cursor) = cursor.filter(|cursor| cursor.next == place) {
                 cursor.next += 1;
             }
-        }
-        if batch.reset {
-            // What was applied does not lead to where the tree stands now.
-            ring.since = batch.last;
         }
         ring.last = batch.last;
         ring.weight += weight(&batch);
@@ -211,12 +186,12 @@ impl Ring {
     fn trim(&mut self) {
         let heard = self.readers.values().map(|cursor| cursor.next).min().unwrap_or(u64::MAX);
         while let Some(oldest) = self.batches.front() {
-            let is_heard = self.first < heard && self.weight > KEPT;
+            let is_heard = self.first < heard;
             let is_too_much = self.weight > self.limit && self.batches.len() > 1;
             if !is_heard && !is_too_much {
                 break;
             }
-            (self.weight, self.since) = (self.weight - weight(oldest), self.since.max(oldest.last));
+            self.weight -= weight(oldest);
             self.batches.pop_front();
             self.first += 1;
         }

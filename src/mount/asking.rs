@@ -2,34 +2,59 @@
 
 use crate::cluster::releases::{Key, Turn};
 use crate::cluster::{Answer, Done, Failure};
-use crate::mount::waiting::owed::{Debt, Leaves, is_ending};
+use crate::mount::waiting::owed::{Creditor, Debt, Leaves, is_ending};
 use crate::mount::{Caller, Mount};
 use crate::tree::{Command, Ino, Refusal, Reply, SessionId};
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::marker::PhantomData;
+use std::sync::{Arc, Weak};
 
 /// What is to be done with an answer: once, when it comes or when whoever waits for it is killed.
-type Then<T> = Box<dyn FnOnce(&Arc<Mount>, Result<T, Failure>) + Send>;
+struct Then<F, T> {
+    mount: Weak<Mount>,
+    then: Mutex<Option<F>>,
+    given_up: fn(&Mount),
+    answer: PhantomData<fn(T)>,
+}
+
+/// A [`Then`], whatever it does.
+trait Answerable<T>: Send + Sync {
+    fn answer(&self, mount: &Arc<Mount>, answer: Outcome<T>) -> Result<(), Outcome<T>>;
+}
+
+type Outcome<T> = Result<T, Failure>;
+
+impl<F: FnOnce(&Arc<Mount>, Outcome<T>) + Send, T> Answerable<T> for Then<F, T> {
+    fn answer(&self, mount: &Arc<Mount>, answer: Outcome<T>) -> Result<(), Outcome<T>> {
+        let then = self.then.lock().take();
+        let Some(then) = then else { return Err(answer) };
+        then(mount, answer);
+        Ok(())
+    }
+}
+
+impl<F: FnOnce(&Arc<Mount>, Outcome<T>) + Send, T> Creditor for Then<F, T> {
+    fn give_up(&self) {
+        let then = self.then.lock().take();
+        if let (Some(mount), Some(then)) = (self.mount.upgrade(), then) {
+            (self.given_up)(&mount);
+            then(&mount, Err(Failure::Unknown));
+        }
+    }
+}
 
 /// See [`Mount::owe`].
 pub(super) struct Owed<T> {
     mount: Arc<Mount>,
-    then: Arc<Mutex<Option<Then<T>>>>,
+    then: Arc<dyn Answerable<T>>,
     debt: Debt,
 }
 
 impl<T> Owed<T> {
     /// Hands the answer over. `Err`: nobody waits for it any more; here it is back.
-    pub(super) fn answer(self, answer: Result<T, Failure>) -> Result<(), Result<T, Failure>> {
+    pub(super) fn answer(self, answer: Outcome<T>) -> Result<(), Outcome<T>> {
         self.mount.waiting.debts.settle(self.debt);
-        let then = self.then.lock().take();
-        match then {
-            Some(then) => {
-                then(&self.mount, answer);
-                Ok(())
-            }
-            None => Err(answer),
-        }
+        self.then.answer(&self.mount, answer)
     }
 }
 
@@ -53,16 +78,9 @@ impl Mount {
         then: impl FnOnce(&Arc<Mount>, Result<T, Failure>) + Send + 'static,
         given_up: fn(&Mount),
     ) -> Owed<T> {
-        let then: Arc<Mutex<Option<Then<T>>>> = Arc::new(Mutex::new(Some(Box::new(then))));
-        let (mount, waits) = (Arc::downgrade(self), Arc::clone(&then));
-        let give_up = move || {
-            let then = waits.lock().take();
-            if let (Some(mount), Some(then)) = (mount.upgrade(), then) {
-                given_up(&mount);
-                then(&mount, Err(Failure::Unknown));
-            }
-        };
-        let debt = self.waiting.debts.enter(thread, leaves, Box::new(give_up));
+        let (mount, then) = (Arc::downgrade(self), Mutex::new(Some(then)));
+        let then = Arc::new(Then { mount, then, given_up, answer: PhantomData });
+        let debt = self.waiting.debts.enter(thread, leaves, then.clone());
         Owed { mount: Arc::clone(self), then, debt }
     }
 

@@ -28,10 +28,11 @@ use crate::tree::{Change, ReplicaId, Tree, Zxid};
 use affinity::Affinity;
 use crossbeam_channel::Sender;
 use farewell::{Farewell, Handover};
+use foldhash::HashMap;
 use log::{info, warn};
 use place::Placed;
 use raft::eraftpb::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -89,8 +90,8 @@ impl Driver {
             begun: None,
             affinity: Affinity::default(),
             next_id: 0,
-            asked: HashMap::new(),
-            members_asked: HashMap::new(),
+            asked: HashMap::default(),
+            members_asked: HashMap::default(),
             listeners: BTreeMap::new(),
             published: 0,
             trigger,

@@ -15,7 +15,7 @@ impl Replica {
         if !self.founding.knows_tree {
             self.restored(tree);
         }
-        let (before, mut applied) = (self.applied.0, Vec::new());
+        let (before, mut applied) = (self.applied.0, Vec::with_capacity(committed.len()));
         for entry in committed {
             match self.apply_entry(tree, &entry) {
                 Ok(done) => applied.extend(done),

@@ -47,6 +47,7 @@ mod reads;
 mod ready;
 pub mod relay;
 mod sessions;
+mod slabs;
 mod standing;
 mod start;
 mod status;

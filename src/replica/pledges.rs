@@ -16,7 +16,7 @@
 //! the entry is shown there, whatever becomes of the leader's process a moment later.
 
 use super::{PeerMessage, Replica};
-use crate::tree::{Command, Ino, ReplicaId, Zxid, entry};
+use crate::tree::{Ino, ReplicaId, Zxid, entry};
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use std::collections::VecDeque;
@@ -185,12 +185,7 @@ impl Replica {
         if entry.get_entry_type() != EntryType::EntryNormal || entry.data.len() > WRITES_MAX {
             return None;
         }
-        let (_, proposal) = entry::decode(&entry.data, self.config.program.level).ok()?;
-        match proposal.command {
-            Command::Write(write) if self.sessions.replica(proposal.session) == Some(leader) => {
-                Some(write.ino)
-            }
-            _ => None,
-        }
+        let (session, file) = entry::writer_and_file(&entry.data, self.config.program.level)?;
+        (self.sessions.replica(session) == Some(leader)).then_some(file)
     }
 }

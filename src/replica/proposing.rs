@@ -1,6 +1,7 @@
 //! From what waits to be proposed to raft, on the leader, or to the leader.
 
 use super::patience::Patience;
+use super::slabs::Slab;
 use super::work::Work;
 use super::{Answer, Moment, PeerMessage, Replica, clocks};
 use crate::tree::{Command, Proposal, ReplicaId, SessionId, Stamp, entry};
@@ -17,6 +18,7 @@ pub(super) struct Proposing {
     pub own_commands: Vec<Command>,
     pub work: Work,
     pub patience: Patience,
+    slab: Slab,
     /// The newest stamp given or seen.
     pub last_stamp: Stamp,
     pub clocks: clocks::Clocks,
@@ -51,10 +53,10 @@ impl Replica {
             true => (self.admit_forwarded(), self.admit_own()),
             false => (Vec::new(), self.founding_proposal()),
         };
-        let patience = &mut self.proposing.patience;
+        let Proposing { patience, slab, .. } = &mut self.proposing;
         let mut give = |proposal: &Proposal| {
             if !patience.keeps(proposal, now) {
-                entries.push(entry::encode(0, proposal));
+                entries.push(slab.encode(proposal));
             }
         };
         match self.founding.is_done {
@@ -68,7 +70,7 @@ impl Replica {
         }
         // First, for what follows may be to undo it.
         let kept = patience.take(!entries.is_empty(), now, self.config.heartbeat);
-        entries.splice(..0, kept.iter().map(|proposal| entry::encode(0, proposal)));
+        entries.splice(..0, kept.iter().map(|proposal| slab.encode(proposal)));
         if entries.is_empty() {
             return;
         }
@@ -76,7 +78,7 @@ impl Replica {
         let stamped = entries.into_iter().map(|mut data| {
             *last_stamp = clocks::stamp_after(*last_stamp, time);
             entry::stamp(&mut data, *last_stamp);
-            Entry { data: data.into(), ..Entry::default() }
+            Entry { data: data.freeze(), ..Entry::default() }
         });
         let entries: Vec<Entry> = stamped.collect();
         let count = entries.len();

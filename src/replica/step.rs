@@ -4,7 +4,7 @@ use super::guard::{self, Verdict};
 use super::membership::Asker;
 use super::reads::Question;
 use super::wishes::Wish;
-use super::{Input, Moment, PeerMessage, Replica, SnapshotMark};
+use super::{Input, Moment, PeerMessage, Replica, SnapshotMark, slabs};
 use crate::tree::{ReplicaId, SessionId};
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
@@ -74,7 +74,7 @@ impl Replica {
         }
         self.hearing.heard.insert(from, now);
         match message {
-            PeerMessage::Raft(bytes) => self.receive_raft(from, &bytes),
+            PeerMessage::Raft(bytes) => self.receive_raft(from, bytes),
             // Not to be had without its bytes: the driver keeps it until they are here.
             PeerMessage::Snapshot { .. } => {}
             PeerMessage::Forward(proposals) if self.leadership.here => self
@@ -136,8 +136,8 @@ impl Replica {
         }
     }
 
-    fn receive_raft(&mut self, from: ReplicaId, bytes: &[u8]) {
-        let message = match Message::parse_from_bytes(bytes) {
+    fn receive_raft(&mut self, from: ReplicaId, bytes: Vec<u8>) {
+        let message = match slabs::parse(bytes) {
             Ok(message) => message,
             Err(error) => return self.ignore(from, &error.to_string()),
         };

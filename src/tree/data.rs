@@ -47,6 +47,8 @@ impl Edit<'_> {
         // What lay between the old end and the offset reads as zeros now.
         let from = if replace { 0 } else { offset.min(size) };
         let to = if replace { end.max(size) } else { end };
+        // A batch has hundreds of these lists.
+        self.changes.reserve_exact(1);
         self.change(if from < to {
             Change::Data { ino: write.ino, offset: from, length: to - from }
         } else {

@@ -7,10 +7,13 @@
 //!
 //! A program that cannot do the level looks no further: how the rest is written may be new too.
 
-use super::{Level, Newer, Proposal, Stamp};
+use super::{Ino, Level, Newer, Proposal, SessionId, Stamp};
 use crate::limits::PEER_FRAME_BYTES_MAX;
+use bytes::BufMut;
 
 const HEAD: usize = 1 + size_of::<Stamp>();
+/// The number of [`super::Command::Write`].
+const WRITE: u32 = 9;
 
 /// Why bytes are no entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,11 +29,16 @@ pub enum EntryError {
 /// An entry as [`decode`] reads it.
 pub fn encode(stamp: Stamp, proposal: &Proposal) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(64);
-    bytes.push(proposal.command.level());
-    bytes.extend_from_slice(&stamp.to_le_bytes());
-    bincode::encode_into_std_write(proposal, &mut bytes, bincode::config::standard())
-        .expect("a proposal encodes into memory");
+    encode_into(&mut bytes, stamp, proposal);
     bytes
+}
+
+/// [`encode`], after what `bytes` has.
+pub fn encode_into(bytes: &mut impl BufMut, stamp: Stamp, proposal: &Proposal) {
+    bytes.put_u8(proposal.command.level());
+    bytes.put_u64_le(stamp);
+    bincode::encode_into_std_write(proposal, &mut bytes.writer(), bincode::config::standard())
+        .expect("a proposal encodes into memory");
 }
 
 /// Gives what [`encode`] wrote another stamp.
@@ -57,6 +65,17 @@ pub fn decode(bytes: &[u8], can: Level) -> Result<(Stamp, Proposal), EntryError>
     Ok((stamp, proposal))
 }
 
+/// Who writes to which file, if that is what an entry does. The rest is not looked at: [`decode`]
+/// may still refuse it.
+pub fn writer_and_file(bytes: &[u8], can: Level) -> Option<(SessionId, Ino)> {
+    let (head, body) = bytes.split_at_checked(HEAD)?;
+    Newer::check(head[0], can).ok()?;
+    type Beginning = (SessionId, u64, u64, u32, Ino);
+    let decoded = bincode::decode_from_slice::<Beginning, _>(body, bincode::config::standard());
+    let ((session, _, _, command, file), _) = decoded.ok()?;
+    (command == WRITE).then_some((session, file))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,6 +95,16 @@ mod tests {
     #[test]
     fn what_is_encoded_is_decoded() {
         assert_eq!(decode(&encode(123, &proposal()), LEVEL), Ok((123, proposal())));
+    }
+
+    #[test]
+    fn a_write_is_known_by_its_beginning() {
+        let write = encode(123, &proposal());
+        assert_eq!(writer_and_file(&write, LEVEL), Some((SessionId(5), Ino(77))));
+        assert_eq!(writer_and_file(&write[..HEAD + 4], LEVEL), None);
+        assert_eq!(writer_and_file(&[&[LEVEL + 1], &write[1..]].concat(), LEVEL), None);
+        let command = Command::BreakLock { ino: Ino(77) };
+        assert_eq!(writer_and_file(&encode(123, &Proposal { command, ..proposal() }), LEVEL), None);
     }
 
     #[test]

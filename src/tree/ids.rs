@@ -1,5 +1,6 @@
 //! The names of things in the tree.
 
+use crate::cow::Key;
 use bincode::{Decode, Encode};
 use std::fmt;
 
@@ -47,6 +48,12 @@ impl Ino {
     }
 }
 
+impl Key for Ino {
+    fn number(self) -> Option<u64> {
+        Some(self.0)
+    }
+}
+
 impl fmt::Display for Ino {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
@@ -61,6 +68,8 @@ impl SessionId {
     /// No session: for commands of the cluster itself, which are idempotent.
     pub const NONE: SessionId = SessionId(0);
 }
+
+impl Key for SessionId {}
 
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

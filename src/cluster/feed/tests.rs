@@ -3,7 +3,7 @@
 use super::*;
 use crate::tree::{Applied, Change, SessionId};
 
-const LIMIT: usize = 2 * KEPT;
+const LIMIT: usize = 8192;
 
 fn batch(last: Zxid, changes: usize) -> Batch {
     let changes = vec![Change::Members; changes];
@@ -69,16 +69,15 @@ fn what_becomes_of_a_session_is_told_at_its_place_and_never_left_out() {
 }
 
 #[test]
-fn a_reader_comes_back_to_where_it_was() {
-    let feed = Feed::new(10, LIMIT);
-    (11..=2000).for_each(|last| feed.publish(batch(last, 10)));
-    let reader = feed.read_after(1990).expect("it is kept");
-    assert_eq!(heard(&reader), (1991..=2000).map(|last| (last, false)).collect::<Vec<_>>());
-    assert!(feed.read_after(10).is_none(), "that is long gone");
-    assert!(feed.read_after(2001).is_none(), "that has not come");
-    feed.publish(Batch { last: 3000, applied: Vec::new(), reset: true });
-    assert!(feed.read_after(2000).is_none(), "a snapshot took the tree's place");
-    assert!(feed.read_after(3000).is_some());
+fn what_everyone_has_heard_is_not_kept() {
+    let feed = Feed::new(0, LIMIT);
+    let (quick, slow) = (feed.read(), feed.read());
+    let kept = || feed.0.ring.lock().batches.len();
+    feed.publish_past(batch(1, 1), &[quick.id()]);
+    assert_eq!(kept(), 1);
+    assert_eq!(heard(&slow), [(1, false)]);
+    feed.publish_past(batch(2, 1), &[quick.id(), slow.id()]);
+    assert_eq!(kept(), 0);
 }
 
 #[test]

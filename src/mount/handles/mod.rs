@@ -7,9 +7,10 @@ pub mod orphans;
 pub mod reply;
 
 use crate::tree::{Ino, Name, SessionId};
+use foldhash::{HashMap, HashSet};
 use guards::Guard;
 use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

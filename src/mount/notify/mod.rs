@@ -160,9 +160,10 @@ fn news(mount: &Mount, session: Option<SessionId>, batch: &Batch) -> Vec<replay:
         let is_known =
             |event: &replay::Event| event.concerns().any(|it| mount.memory.inodes.is_known(it));
         let within = |at: &replay::Place| mount.view.had(at.0, &tree);
-        let events = replay::events(applied, &tree).into_iter();
-        let events = events.filter_map(|event| event.as_far_as(within)).filter(is_known);
-        heard.extend(events.map(if is_own { replay::Heard::Own } else { replay::Heard::Foreign }));
+        let whose = if is_own { replay::Heard::Own } else { replay::Heard::Foreign };
+        replay::events(applied, &tree, |event| {
+            heard.extend(event.as_far_as(within).filter(is_known).map(whose));
+        });
     }
     heard
 }

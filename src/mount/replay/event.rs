@@ -52,13 +52,23 @@ pub enum Event {
     },
 }
 
-/// What an entry of the log did, as events in their order. `tree` stands at that entry or later;
-/// what lost its last name is still in it, for this host has not let go of it.
-pub fn events(applied: &Applied, tree: &Tree) -> Vec<Event> {
+/// Tells what an entry of the log did, as events in their order. `tree` stands at that entry or
+/// later; what lost its last name is still in it, for this host has not let go of it.
+pub fn events(applied: &Applied, tree: &Tree, mut tell: impl FnMut(Event)) {
+    // The most frequent entry by far.
+    if let [Change::Data { ino, .. }] = applied.changes[..] {
+        return written(ino, tree).for_each(tell);
+    }
     let entry = Entry::new(applied);
-    let events =
-        |change| entry.of_names(change, tree).into_iter().chain(entry.of_inode(change, tree));
-    applied.changes.iter().flat_map(events).collect()
+    for change in &applied.changes {
+        let events = entry.of_names(change, tree).into_iter();
+        events.chain(entry.of_inode(change, tree)).for_each(&mut tell);
+    }
+}
+
+fn written(ino: Ino, tree: &Tree) -> impl Iterator<Item = Event> {
+    let kind = kind(ino, tree);
+    places(ino, tree).map(move |at| Event::Written { at, ino, kind })
 }
 
 /// The changes of one entry, and which of them only follow from others.
@@ -112,15 +122,12 @@ impl<'a> Entry<'a> {
     /// The log does not say under which name an inode was changed: it is told under each.
     fn of_inode(&self, change: &Change, tree: &Tree) -> Vec<Event> {
         match *change {
-            Change::Data { ino, .. } | Change::Stored { ino, .. } => {
-                let kind = kind(ino, tree);
-                places(ino, tree).map(|at| Event::Written { at, ino, kind }).collect()
-            }
+            Change::Data { ino, .. } | Change::Stored { ino, .. } => written(ino, tree).collect(),
             Change::Attributes { ino } if !self.follow.contains(&ino) => {
-                let kind = kind(ino, tree);
                 if self.has_written(ino, tree) {
-                    return places(ino, tree).map(|at| Event::Written { at, ino, kind }).collect();
+                    return written(ino, tree).collect();
                 }
+                let kind = kind(ino, tree);
                 let touched = places(ino, tree).map(|at| Event::Touched { at, ino, kind });
                 let closed = places(ino, tree).filter(|_| is_by_touch(ino, tree));
                 touched.chain(closed.map(|at| Event::Closed { at, ino })).collect()
@@ -198,15 +205,15 @@ impl Event {
     }
 
     /// What is left of it where `holds` is false for some of the places of its outcome.
-    pub fn as_far_as(&self, mut holds: impl FnMut(&Place) -> bool) -> Option<Event> {
+    pub fn as_far_as(self, mut holds: impl FnMut(&Place) -> bool) -> Option<Event> {
         let held: Vec<bool> = self.outcome().iter().map(|(place, _)| holds(place)).collect();
         match (self, &held[..]) {
-            (_, held) if held.iter().all(|holds| *holds) => Some(self.clone()),
+            (whole, held) if held.iter().all(|holds| *holds) => Some(whole),
             (Event::Moved { from, ino, kind, exchanged: false, .. }, [true, false]) => {
-                Some(Event::Removed { at: from.clone(), ino: *ino, kind: *kind })
+                Some(Event::Removed { at: from, ino, kind })
             }
             (Event::Moved { to, ino, kind, .. }, [false, true]) => {
-                Some(Event::Made { at: to.clone(), ino: *ino, kind: *kind })
+                Some(Event::Made { at: to, ino, kind })
             }
             _ => None,
         }

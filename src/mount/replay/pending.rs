@@ -39,7 +39,7 @@ pub struct Pending {
     /// Those of them, from the first, that the look under way will decide.
     asked: usize,
     /// What they concern: later events of the same inodes wait behind them.
-    unsure_inodes: HashMap<Ino, usize>,
+    unsure_inodes: foldhash::HashMap<Ino, usize>,
     /// The newest event that stands for all changes of an inode's data, or of its attributes.
     newest: HashMap<State, u64>,
     heard: u64,
@@ -159,6 +159,9 @@ impl Pending {
 
     /// What is watched becomes ready, in order.
     pub fn admit(&mut self, watched: &Watched) {
+        if watched.is_empty() {
+            return;
+        }
         let asked = self.asked;
         for place in 0..self.unsure.len() {
             let Some(mut event) = self.take_unsure() else { return };

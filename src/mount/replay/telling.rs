@@ -192,7 +192,7 @@ impl Replayer {
                 names.iter().zip(&outcome).any(|(now, then)| now == then && now.0 == *place);
             is_true || self.pending.is_followed(*number, place)
         };
-        let left = event.as_far_as(holds)?;
+        let left = event.clone().as_far_as(holds)?;
         let is_left = |(at, _): &Meaning| left.outcome().iter().any(|(place, _)| place == at);
         Some((left.clone(), names.into_iter().filter(is_left).collect()))
     }

@@ -63,7 +63,7 @@ impl Watchers {
 
     /// Nobody was found who watches anything.
     pub fn know_none(&self) -> bool {
-        self.known == Watched::default()
+        self.known.is_empty()
     }
 
     pub fn is_looking(&self) -> bool {
@@ -93,7 +93,7 @@ impl Watchers {
 
     /// Somebody watched something, and may not do so any more.
     pub fn are_old(&self) -> bool {
-        self.known != Watched::default() && self.began.elapsed() > OLD
+        !self.known.is_empty() && self.began.elapsed() > OLD
     }
 
     pub fn begin(&mut self) {
@@ -124,7 +124,7 @@ impl Watchers {
 
     fn look_at(&mut self, process: Process) -> bool {
         let watched = watched_by(process.id, self.device);
-        if watched == Watched::default() {
+        if watched.is_empty() {
             return false;
         }
         if !self.watching.contains(&process) {
@@ -138,6 +138,10 @@ impl Watchers {
 }
 
 impl Watched {
+    pub fn is_empty(&self) -> bool {
+        !self.everything && self.inodes.is_empty()
+    }
+
     pub fn concerns(&self, event: &Event) -> bool {
         event.concerns().any(|ino| self.has(ino))
     }

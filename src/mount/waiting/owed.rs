@@ -15,8 +15,11 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Answers whoever waits, instead of the cluster. Runs at most once, and must not block.
-type GiveUp = Box<dyn FnOnce() + Send>;
+/// Who waits for an answer.
+pub trait Creditor: Send + Sync {
+    /// Is answered without the cluster. Called at most once, and must not block.
+    fn give_up(&self);
+}
 
 /// Whether a thread shall wait no longer.
 pub type Leaves = fn(u32) -> bool;
@@ -41,7 +44,7 @@ struct Owed {
     leaves: Leaves,
     /// It was there when the thread looked before.
     is_old: bool,
-    give_up: GiveUp,
+    creditor: Arc<dyn Creditor>,
 }
 
 /// Names an entry; nothing, for a thread that cannot be looked at.
@@ -58,14 +61,14 @@ impl Debts {
     }
 
     /// `thread` (in the daemon's pid namespace; 0: it lives outside) waits from now on.
-    pub fn enter(&self, thread: u32, leaves: Leaves, give_up: GiveUp) -> Debt {
+    pub fn enter(&self, thread: u32, leaves: Leaves, creditor: Arc<dyn Creditor>) -> Debt {
         if thread == 0 {
             return Debt(0);
         }
         let mut table = self.table.lock();
         table.entered += 1;
         let number = table.entered;
-        table.owed.insert(number, Owed { thread, leaves, is_old: false, give_up });
+        table.owed.insert(number, Owed { thread, leaves, is_old: false, creditor });
         if std::mem::take(&mut table.is_asleep) {
             self.changed.notify_one();
         }
@@ -106,7 +109,7 @@ impl Debts {
             for (number, ..) in old.into_iter().filter(|(_, thread, leaves)| leaves(*thread)) {
                 let owed = self.table.lock().owed.remove(&number);
                 if let Some(owed) = owed {
-                    (owed.give_up)();
+                    owed.creditor.give_up();
                 }
             }
             thread::sleep(PAUSE);
@@ -127,20 +130,23 @@ pub fn is_killed(thread: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crossbeam_channel::bounded;
+    use crossbeam_channel::{Sender, bounded};
+
+    impl Creditor for Sender<()> {
+        fn give_up(&self) {
+            self.send(()).unwrap();
+        }
+    }
 
     #[test]
     fn who_lives_is_left_alone_and_what_is_settled_is_forgotten() {
         let debts = Debts::start().unwrap();
         let (tell, told) = bounded(2);
-        let give_up = || {
-            let tell = tell.clone();
-            Box::new(move || tell.send(()).unwrap())
-        };
-        let debt = debts.enter(std::process::id(), is_ending, give_up());
+        let creditor = Arc::new(tell);
+        let debt = debts.enter(std::process::id(), is_ending, creditor.clone());
         assert!(told.recv_timeout(PAUSE * 4).is_err());
         debts.settle(debt);
-        assert_eq!(debts.enter(0, is_ending, give_up()), Debt(0));
+        assert_eq!(debts.enter(0, is_ending, creditor), Debt(0));
         assert!(debts.table.lock().owed.is_empty());
         debts.close();
     }
