@@ -210,12 +210,12 @@ fn there_are_so_many_sessions_and_no_more() {
 }
 
 #[test]
-fn a_release_names_so_many_inodes_and_no_more() {
+fn so_many_orphans_are_let_go_of_at_once_and_no_more() {
     let mut world = World { tree: Tree::of_this_level(), sequence: 0, most: 0 };
     let session = world.open("host").unwrap();
-    let release = |count| Command::Release { inodes: vec![Ino(99); count] };
-    assert_eq!(world.ask(session, release(WORK_IN_ONE_ENTRY_MAX)), Ok(Reply::Done));
-    assert_eq!(world.ask(session, release(WORK_IN_ONE_ENTRY_MAX + 1)), Err(Refusal::Invalid));
+    let let_go = |count| Command::LetGo { inodes: vec![Ino(99); count] };
+    assert_eq!(world.ask(session, let_go(WORK_IN_ONE_ENTRY_MAX)), Ok(Reply::Done));
+    assert_eq!(world.ask(session, let_go(WORK_IN_ONE_ENTRY_MAX + 1)), Err(Refusal::Invalid));
 }
 
 /// Somebody links a thousand of the next names into a sequential directory.

@@ -103,9 +103,9 @@ impl Pair {
                 self.expect(Command::SetAttributes { ino: self.inos[&any], set }, expected);
             }
             _ => {
-                self.model.release(other);
+                self.model.let_go(other);
                 let inodes = vec![self.inos[&other]];
-                self.expect(Command::Release { inodes }, Ok(()));
+                self.expect(Command::LetGo { inodes }, Ok(()));
             }
         }
     }

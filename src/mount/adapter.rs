@@ -240,7 +240,7 @@ impl Filesystem for Adapter {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        self.0.release(fh.into(), reply);
+        self.0.last_close(fh.into(), reply);
     }
     fn fsync(&self, req: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         self.0.fsync(caller(req), self.node(ino), reply);

@@ -111,7 +111,7 @@ fn is_for_mounts(command: &Command) -> bool {
         | Command::Store(_)
         | Command::SetXattr { .. }
         | Command::RemoveXattr { .. }
-        | Command::Release { .. }
+        | Command::LetGo { .. }
         | Command::Lock(_)
         | Command::Unlock { .. }
         | Command::CancelWait { .. }

@@ -79,7 +79,7 @@ impl Edit<'_> {
             Command::Store(stored) => self.store(stored),
             Command::SetXattr { ino, name, value, how } => self.set_xattr(*ino, name, value, *how),
             Command::RemoveXattr { ino, name } => self.remove_xattr(*ino, name),
-            Command::Release { inodes } => self.release(inodes),
+            Command::LetGo { inodes } => self.let_go(inodes),
             Command::Lock(lock) => self.lock(lock),
             Command::Unlock { ino, owner, start, end } => self.unlock(*ino, *owner, *start, *end),
             Command::LeaveQueue { ino, waiter } => self.leave_queue(*ino, *waiter),

@@ -108,7 +108,7 @@ pub enum Command {
         name: Name,
     },
     /// This session holds none of these unlinked inodes open (any more).
-    Release {
+    LetGo {
         inodes: Vec<Ino>,
     },
 

@@ -48,7 +48,7 @@ impl Edit<'_> {
             | Command::MoveSession { .. }
             | Command::CloseSession
             | Command::ExpireSessions { .. }
-            | Command::Release { .. }
+            | Command::LetGo { .. }
             | Command::Lock(_)
             | Command::Unlock { .. }
             | Command::CancelWait { .. }

@@ -97,7 +97,7 @@ impl Command {
             | Command::Store(_)
             | Command::SetXattr { .. }
             | Command::RemoveXattr { .. }
-            | Command::Release { .. }
+            | Command::LetGo { .. }
             | Command::Lock(_)
             | Command::Unlock { .. }
             | Command::CancelWait { .. }

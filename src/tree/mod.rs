@@ -96,7 +96,7 @@ pub struct Tree {
     inodes: CowMap<Ino, Inode, 64>,
     next_ino: u64,
     orphans: CowMap<Ino, Orphan, 64>,
-    /// Which sessions have not released which orphans.
+    /// Which sessions have not let go of which orphans.
     open: CowMap<(SessionId, Ino), (), 64>,
     /// Inodes with a fence: see `fence.rs`. They follow from the inodes.
     fenced: CowMap<Ino, (), 64>,

@@ -7,42 +7,42 @@ use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Orphan {
-    /// How many sessions have not released it: which, is in `Tree::open`.
+    /// How many sessions have not let go of it: which, is in `Tree::open`.
     pub open_in: u32,
 }
 
 /// So many entries let go at a time.
-const RELEASES_MAX: usize = 32;
+const ENTRIES_MAX: usize = 32;
 
 impl Tree {
     /// What a client without a mount has to propose now and then. It has no file open, but may have
     /// locked one.
-    pub fn releases(&self, session: SessionId) -> Vec<Command> {
+    pub fn letting_go(&self, session: SessionId) -> Vec<Command> {
         let nobody = Owner { session: SessionId::NONE, owner: 0 };
         let all = Span { start: 0, end: u64::MAX };
-        let mut free = self.unreleased(session);
+        let mut free = self.kept_for(session);
         free.retain(|ino| self.lock_conflict(*ino, nobody, all, LockMode::Exclusive).is_none());
-        let pieces = free.chunks(WORK_IN_ONE_ENTRY_MAX).take(RELEASES_MAX);
-        pieces.map(|inodes| Command::Release { inodes: inodes.to_vec() }).collect()
+        let pieces = free.chunks(WORK_IN_ONE_ENTRY_MAX).take(ENTRIES_MAX);
+        pieces.map(|inodes| Command::LetGo { inodes: inodes.to_vec() }).collect()
     }
 }
 
 impl Edit<'_> {
-    /// The proposing session has none of these open. Inodes that are no orphans are passed over: a
-    /// release may meet the end of another session.
-    pub fn release(&mut self, inodes: &[Ino]) -> Result<Reply, Refusal> {
+    /// The proposing session has none of these open. Inodes that are no orphans are passed over:
+    /// this may meet the end of another session.
+    pub fn let_go(&mut self, inodes: &[Ino]) -> Result<Reply, Refusal> {
         let session = self.live_session()?;
         if inodes.len() > WORK_IN_ONE_ENTRY_MAX {
             return Err(Refusal::Invalid);
         }
         for ino in inodes {
-            self.release_one(*ino, session);
+            self.let_go_of(*ino, session);
         }
         Ok(Reply::Done)
     }
 
     /// One name of the inode is gone; a directory has only one. Without a name it is an orphan
-    /// until every live session has released it.
+    /// until every live session has let go of it.
     pub fn drop_link(&mut self, ino: Ino) {
         let now = self.now();
         let inode = self.inode_of(ino);
@@ -72,19 +72,19 @@ impl Edit<'_> {
         self.tree.orphans.insert(ino, Orphan { open_in: sessions.len() as u32 });
     }
 
-    pub fn release_one(&mut self, ino: Ino, session: SessionId) {
+    pub fn let_go_of(&mut self, ino: Ino, session: SessionId) {
         if self.tree.open.remove((session, ino)).is_none() {
             return;
         }
         if let Some(orphan) = self.tree.orphans.get_mut(ino) {
             orphan.open_in -= 1;
-            self.free_if_released(ino);
+            self.free_if_let_go(ino);
         }
     }
 
-    pub fn free_if_released(&mut self, ino: Ino) {
-        let released = self.tree.orphans.get(ino).is_some_and(|orphan| orphan.open_in == 0);
-        if released && !self.tree.doomed.contains(ino) {
+    pub fn free_if_let_go(&mut self, ino: Ino) {
+        let is_let_go = self.tree.orphans.get(ino).is_some_and(|orphan| orphan.open_in == 0);
+        if is_let_go && !self.tree.doomed.contains(ino) {
             self.tree.orphans.remove(ino);
             self.free(ino);
         }

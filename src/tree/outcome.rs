@@ -179,7 +179,7 @@ pub enum Change {
         new_name: Name,
         ino: Ino,
     },
-    /// The last name of `ino` went. Each session answers with [`super::Command::Release`] once it
+    /// The last name of `ino` went. Each session answers with [`super::Command::LetGo`] once it
     /// has no descriptor on it.
     Orphaned {
         ino: Ino,

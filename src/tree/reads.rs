@@ -290,9 +290,9 @@ impl Tree {
         self.sessions.get(session)?.state.answer(sequence).cloned()
     }
 
-    /// Unlinked inodes this session has not released: after a reset, a mount asks instead of having
-    /// heard [`super::Change::Orphaned`].
-    pub fn unreleased(&self, session: SessionId) -> Vec<Ino> {
+    /// Unlinked inodes this session has not let go of: after a reset, a mount asks instead of
+    /// having heard [`super::Change::Orphaned`].
+    pub fn kept_for(&self, session: SessionId) -> Vec<Ino> {
         let open = self.open.from((session, Ino(0)));
         open.take_while(|((of, _), ())| *of == session).map(|((_, ino), ())| ino).collect()
     }

@@ -13,7 +13,7 @@ impl Proposal {
                 manifest.len()
             }
             Command::KeepSealed { new, .. } => new.len(),
-            Command::Release { inodes } => 8 * inodes.len(),
+            Command::LetGo { inodes } => 8 * inodes.len(),
             Command::AsOwner { users, .. } => 8 * users.len(),
             _ => 0,
         };

@@ -59,7 +59,7 @@ impl Edit<'_> {
         while *work > 0
             && let Some(ino) = self.first_open_in(session)
         {
-            self.release_one(ino, session);
+            self.let_go_of(ino, session);
             *work -= 1;
         }
         if *work > 0 {
@@ -79,7 +79,7 @@ impl Edit<'_> {
         if *work > 0 {
             *work -= 1;
             self.tree.doomed.remove(directory);
-            self.free_if_released(directory);
+            self.free_if_let_go(directory);
         }
     }
 

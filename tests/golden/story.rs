@@ -214,12 +214,12 @@ impl Story {
                 rename("char", root, "other", RenameHow::Replace),
                 unlink("orphan"),
                 unlink("gone").by(vec![0..1, 1000..2000]),
-                Command::Release { inodes: vec![orphan, gone] },
+                Command::LetGo { inodes: vec![orphan, gone] },
                 Command::RemoveDirectory { parent: root, name: b"empty"[..].into() },
                 Command::Probe { level: 1 },
             ],
         );
-        self.say(b, Command::Release { inodes: vec![gone] });
+        self.say(b, Command::LetGo { inodes: vec![gone] });
     }
 
     fn give_roles(&mut self, session: SessionId) {

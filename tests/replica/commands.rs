@@ -129,7 +129,7 @@ fn ask(world: &mut World, line: &str, words: &[&str]) {
         "remove" => Some(remove(words[2])),
         // write ID INODE
         "write" => Some(write(Ino(member()))),
-        "release" => Some(Command::Release { inodes: vec![Ino(99)] }),
+        "let_go" => Some(Command::LetGo { inodes: vec![Ino(99)] }),
         _ => None,
     };
     if let Some(command) = command {

@@ -80,7 +80,7 @@ impl TreeStage {
                 let (session, sequence) = *self.sessions.get(host).ok_or("no such session")?;
                 let acknowledged = sequence + 1;
                 self.sessions.insert(host.into(), (session, acknowledged));
-                let command = Command::Release { inodes: Vec::new() };
+                let command = Command::LetGo { inodes: Vec::new() };
                 let proposal = Proposal { session, sequence: acknowledged, acknowledged, command };
                 let last = self.last.take();
                 let printed = self.apply(proposal);
@@ -252,12 +252,12 @@ fn parse(tree: &Tree, verb: &str, words: &mut Words<'_>) -> Parsed<Command> {
         "setattr" => attributes(tree, words),
         "setxattr" | "rmxattr" | "role" => xattrs(tree, verb, words),
         "lock" | "unlock" | "cancel" | "drop" | "end" => locks(tree, verb, words),
-        "release" => {
+        "let_go" => {
             let mut inodes = Vec::new();
             while let Some(word) = words.next() {
                 inodes.push(find(tree, word)?);
             }
-            Ok(Command::Release { inodes })
+            Ok(Command::LetGo { inodes })
         }
         "snapshot" | "amend" | "forget" | "seal" => backups(tree, verb, words),
         "limits" => limits(words),

@@ -118,7 +118,7 @@ impl Log {
                 Command::SetXattr { ino, name, value, how: XattrHow::Set }
             }
             27 => Command::RemoveXattr { ino: self.ino(dice), name: b"user.some"[..].into() },
-            28 => Command::Release { inodes: (0..dice.roll(self.inodes + 2)).map(Ino).collect() },
+            28 => Command::LetGo { inodes: (0..dice.roll(self.inodes + 2)).map(Ino).collect() },
             29..32 => Command::Lock(self.lock(dice)),
             32 => {
                 let Lock { ino, owner, start, end, .. } = self.lock(dice);

@@ -266,7 +266,7 @@ impl Model {
     }
 
     /// Nobody has it open: it goes, if it has no name.
-    pub fn release(&mut self, number: u64) {
+    pub fn let_go(&mut self, number: u64) {
         if number != Self::ROOT && self.links(number) == 0 {
             self.nodes.remove(&number);
         }

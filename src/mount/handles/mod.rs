@@ -28,7 +28,7 @@ struct Table {
     handles: HashMap<u64, Arc<Handle>>,
     open: HashMap<Ino, OpenInode>,
     /// Orphans this session has let go of: they may vanish at any moment, so nobody opens them.
-    released: HashSet<Ino>,
+    let_go: HashSet<Ino>,
     /// See [`Handles::note_barrier`]; the last one first.
     barriers: VecDeque<(u32, Instant)>,
 }
@@ -80,7 +80,7 @@ impl Handles {
     /// Enters a handle. `None`: this session has already let go of the inode.
     pub fn open(&self, mut handle: Handle) -> Option<Arc<Handle>> {
         let mut table = self.table.lock();
-        if table.released.contains(&handle.ino) {
+        if table.let_go.contains(&handle.ino) {
             return None;
         }
         table.last += 1;
@@ -258,7 +258,7 @@ impl Handles {
                 open.orphan = true;
                 false
             }
-            None => table.released.insert(ino),
+            None => table.let_go.insert(ino),
         }
     }
 
@@ -270,7 +270,7 @@ impl Handles {
 
     /// The inode is no more: its number never comes back.
     pub fn freed(&self, ino: Ino) {
-        self.table.lock().released.remove(&ino);
+        self.table.lock().let_go.remove(&ino);
     }
 
     /// The name under which an open file was created in a `sequential` directory.
@@ -381,6 +381,6 @@ mod tests {
         assert!(handles.orphaned(Ino(20)));
         assert!(handles.open(file(20, 0)).is_none());
         handles.freed(Ino(20));
-        assert!(handles.table.lock().released.is_empty());
+        assert!(handles.table.lock().let_go.is_empty());
     }
 }

@@ -32,7 +32,7 @@ impl Orphans {
         let (queue, queued) = unbounded();
         thread::Builder::new()
             .name("mount-orphans".into())
-            .spawn(move || release_all(&*cluster, &handles, &queued))?;
+            .spawn(move || let_go_of_all(&*cluster, &handles, &queued))?;
         Ok(Orphans { queue })
     }
 
@@ -45,14 +45,14 @@ impl Orphans {
     }
 }
 
-fn release_all(cluster: &dyn Cluster, handles: &Handles, queued: &Receiver<(Instant, Ino)>) {
+fn let_go_of_all(cluster: &dyn Cluster, handles: &Handles, queued: &Receiver<(Instant, Ino)>) {
     let mut waiting = BTreeSet::new();
     while hear(queued, &mut waiting) {
         let inodes = take_due(&mut waiting, Instant::now());
         let is_free =
             |ino: &Ino| cluster.tree().attributes(*ino).is_some() && handles.orphaned(*ino);
         let inodes: Vec<Ino> = inodes.into_iter().filter(is_free).collect();
-        if !inodes.is_empty() && !release(cluster, inodes) {
+        if !inodes.is_empty() && !say_so(cluster, inodes) {
             return;
         }
     }
@@ -86,11 +86,11 @@ fn take_due(waiting: &mut BTreeSet<(Instant, Ino)>, now: Instant) -> Vec<Ino> {
 }
 
 /// False once the node stops.
-fn release(cluster: &dyn Cluster, inodes: Vec<Ino>) -> bool {
+fn say_so(cluster: &dyn Cluster, inodes: Vec<Ino>) -> bool {
     // A session that ends lets go of all of them: without one, nothing is to be said.
     let Some(session) = cluster.session() else { return true };
-    let release = Command::Release { inodes };
-    while let Err(failure) = cluster.submit_and_wait(session, release.clone()) {
+    let command = Command::LetGo { inodes };
+    while let Err(failure) = cluster.submit_and_wait(session, command.clone()) {
         match failure {
             Failure::NoQuorum | Failure::Unknown => thread::sleep(RETRY),
             Failure::SessionLost | Failure::Refused(_) => break,

@@ -201,8 +201,8 @@ impl Mount {
 
     /// RELEASE: the last descriptor of an open file went, and with it its `flock`. Handles that
     /// need no FLUSH give back their `fcntl` locks here too. Does not wait.
-    pub fn unlock_at_release(self: &Arc<Self>, ino: Ino, fh: u64) {
-        self.release_readers(ino, fh);
+    pub fn unlock_at_last_close(self: &Arc<Self>, ino: Ino, fh: u64) {
+        self.reader_closed(ino, fh);
         let keys = self.locks.holders.lock().through(fh);
         for (_, key) in keys {
             let mount = Arc::clone(self);

@@ -131,7 +131,7 @@ impl Mount {
     }
 
     /// An open file has ended. However many do, one thread looks.
-    pub(super) fn release_readers(self: &Arc<Self>, ino: Ino, fh: u64) {
+    pub(super) fn reader_closed(self: &Arc<Self>, ino: Ino, fh: u64) {
         let is_watched = !self.watches_of(ino).is_empty();
         let mut state = self.locks.readers.state.lock();
         while let Some(own) = state.own.range((fh, 0)..=(fh, LockOwner::MAX)).next().copied() {

@@ -355,7 +355,7 @@ impl Notifier {
     /// What lost its last name in the entries that a snapshot jumped over.
     fn look_for_orphans(&self) {
         let Some(session) = self.session else { return };
-        let orphans = self.mount.cluster.tree().unreleased(session);
+        let orphans = self.mount.cluster.tree().kept_for(session);
         for ino in orphans {
             self.mount.hand_out_one(Some(session), &Change::Orphaned { ino });
         }

@@ -256,13 +256,14 @@ impl Mount {
         });
     }
 
-    pub fn release(self: &Arc<Self>, fh: u64, reply: ReplyEmpty) {
+    /// RELEASE: the last descriptor of an open file is gone.
+    pub fn last_close(self: &Arc<Self>, fh: u64, reply: ReplyEmpty) {
         let Some(handle) = self.handles.get(fh) else { return reply.error(Errno::EBADF) };
-        self.unlock_at_release(handle.ino, fh);
-        self.flock_released(fh);
+        self.unlock_at_last_close(handle.ino, fh);
+        self.flock_closed(fh);
         match &handle.kind {
-            HandleKind::Stream(stream) => self.release_stream(stream),
-            HandleKind::Ticket => self.ticket_released(&handle),
+            HandleKind::Stream(stream) => self.stream_closed(stream),
+            HandleKind::Ticket => self.ticket_closed(&handle),
             HandleKind::File
             | HandleKind::Control(_)
             | HandleKind::Orders(_)

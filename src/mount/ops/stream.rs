@@ -217,7 +217,7 @@ impl Mount {
     }
 
     /// RELEASE: the last descriptor is gone. As a rule the stream has ended with a FLUSH.
-    pub fn release_stream(&self, stream: &OpenStream) {
+    pub fn stream_closed(&self, stream: &OpenStream) {
         if let OpenStream::Writing(writer) = stream {
             writer.finish(Box::new(|_| ()));
         }

@@ -52,7 +52,7 @@ impl Mount {
 
     /// RELEASE of a ticket's handle. A ticket that is still empty when the process that had it open
     /// ends goes with it: nothing in it says whom else to wait for.
-    pub fn ticket_released(&self, handle: &Handle) {
+    pub fn ticket_closed(&self, handle: &Handle) {
         let is_bereft = self.tickets.bereft.lock().remove(&handle.fh);
         if !is_bereft || self.tickets.flocks.holder(handle.ino).is_some() {
             return;

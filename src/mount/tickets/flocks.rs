@@ -206,7 +206,7 @@ impl Mount {
     }
 
     /// RELEASE: the last descriptor is gone, and with it the place that was had through it.
-    pub fn flock_released(&self, fh: u64) {
+    pub fn flock_closed(&self, fh: u64) {
         if let Some((directory, place)) = self.tickets.flocks.close(fh) {
             self.drop_ticket(place.session, directory, place.ticket);
         }

@@ -19,8 +19,8 @@ impl Driver {
         let idle = self.seats.keys().filter(is_idle);
         let sessions: Vec<_> = idle.filter_map(|client| self.replica.session(*client)).collect();
         for session in sessions {
-            let releases = self.shared.tree.read().releases(session);
-            for command in releases {
+            let commands = self.shared.tree.read().letting_go(session);
+            for command in commands {
                 let id = self.remember(Box::new(|_| {}));
                 self.replica.step(now, Input::Submit { id, session, command });
             }

@@ -112,8 +112,8 @@ impl Driver {
         let due = |held: &mut Withheld| {
             held.zxid <= shown && held.behind <= here || now >= held.since + patience
         };
-        let released: Vec<Withheld> = self.held.extract_if(.., due).collect();
-        released.into_iter().for_each(|held| self.answer(held.id, held.answer));
+        let answered: Vec<Withheld> = self.held.extract_if(.., due).collect();
+        answered.into_iter().for_each(|held| self.answer(held.id, held.answer));
     }
 
     /// A snapshot takes the tree's place.

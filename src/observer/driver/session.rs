@@ -33,8 +33,8 @@ impl Driver {
     pub(super) fn let_go_of_orphans(&mut self) {
         let is_idle = self.shared.config.guest == Guest::Process && !self.client.is_busy();
         let Some(session) = self.client.session().filter(|_| is_idle) else { return };
-        let releases = self.shared.tree.read().releases(session);
-        for command in releases {
+        let commands = self.shared.tree.read().letting_go(session);
+        for command in commands {
             self.submit(session, command, Box::new(|_| {}), clock::now());
         }
     }
