@@ -59,11 +59,14 @@ impl Error {
     /// The errno it was made of; EIO if of none.
     pub fn errno(&self) -> i32 {
         match self {
-            Error::File { source, .. } | Error::Network { source, .. } => {
-                source.raw_os_error().unwrap_or(libc::EIO)
-            }
+            Error::File { source, .. } | Error::Network { source, .. } => errno_of(source),
             Error::Locked(_) => libc::ENOKEY,
             _ => libc::EIO,
         }
     }
+}
+
+/// The errno that an error was made of; EIO if of none.
+pub fn errno_of(error: &io::Error) -> i32 {
+    error.raw_os_error().unwrap_or(libc::EIO)
 }

@@ -3,7 +3,6 @@
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::mount::proc::mounts;
-use std::ffi::CStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -127,7 +126,7 @@ pub fn answered<T: Send + 'static>(
 }
 
 /// A short text xattr, such as those keepfs makes up.
-pub fn xattr(path: &Path, name: &CStr) -> io::Result<String> {
+pub fn xattr(path: &Path, name: impl rustix::path::Arg) -> io::Result<String> {
     let mut value = [0u8; 8192];
     let length = rustix::fs::getxattr(path, name, &mut value)?;
     Ok(String::from_utf8_lossy(&value[..length]).into_owned())

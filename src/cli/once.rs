@@ -8,6 +8,7 @@ use super::job::status::{LOST, UNAVAILABLE};
 use super::job::{self, Ended, Errand, Leftovers, Lockable, Task, Wanted, now};
 use super::site::Site;
 use super::{complain, lock, mounts, named};
+use crate::client::{ROLE_XATTR, Role};
 use crate::error::Error;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -97,10 +98,11 @@ fn check_place(path: &Path, agent: Option<&Agent>) -> Result<(), Error> {
     let around = path.parent().unwrap_or(path);
     let role = match agent {
         Some(agent) => agent.ask(&Asked::Role { path: around.into() }),
-        None => mounts::xattr(around, c"user.keepfs.role"),
+        None => mounts::xattr(around, ROLE_XATTR),
     };
+    let forgetful = [Role::Lock, Role::Barrier, Role::Ephemeral, Role::Sequential].map(Role::name);
     match role.as_deref() {
-        Ok(role @ ("lock" | "barrier" | "ephemeral" | "sequential")) => Err(Error::Other(format!(
+        Ok(role) if forgetful.contains(&role) => Err(Error::Other(format!(
             "{} has the role {role}, and would forget that the job has run; name a file elsewhere",
             around.display()
         ))),

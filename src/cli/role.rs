@@ -1,12 +1,13 @@
 //! `keepfs role`: what creating a name in a directory means.
 
 use super::mounts;
+use crate::client::{BIND_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;
 use crate::node::CLAIMED;
 use clap::ValueEnum;
+use clap::builder::PossibleValue;
 use rustix::fs::XattrFlags;
-use std::ffi::CStr;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -27,7 +28,8 @@ Examples:
   setfattr -n user.keepfs.role -v ephemeral /keep/services/web       the same as the second")]
 pub struct Args {
     directory: PathBuf,
-    role: Option<Role>,
+    #[arg(value_parser = ROLES.map(|(role, help)| PossibleValue::new(role.name()).help(help)))]
+    role: Option<String>,
     /// lock: how many hold it at once; barrier: how many are let in together.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=SLOTS_MAX.into()))]
     slots: Option<u32>,
@@ -39,24 +41,20 @@ pub struct Args {
     lease: Option<u32>,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum Role {
-    /// An ordinary directory.
-    Plain,
-    /// Entries belong to the session of the host that makes them, and go with it.
-    Ephemeral,
-    /// Names get a ten-digit counter appended.
-    Sequential,
-    /// Entries are tickets in a fair queue.
-    Lock,
-    /// A directory made in it is a lock directory.
-    Locks,
-    /// Entries are tickets of those who wait for each other.
-    Barrier,
-    /// Who moves an entry out has claimed it: if he dies with it, it comes back. If there is a
-    /// directory `.claimed` in it, to read a file moves it there.
-    Queue,
-}
+/// Those that can be given, with their help.
+const ROLES: [(Role, &str); 7] = [
+    (Role::Plain, "An ordinary directory"),
+    (Role::Ephemeral, "Entries belong to the session of the host that makes them, and go with it"),
+    (Role::Sequential, "Names get a ten-digit counter appended"),
+    (Role::Lock, "Entries are tickets in a fair queue"),
+    (Role::Locks, "A directory made in it is a lock directory"),
+    (Role::Barrier, "Entries are tickets of those who wait for each other"),
+    (
+        Role::Queue,
+        "Who moves an entry out has claimed it: if he dies with it, it comes back. If there is a \
+         directory `.claimed` in it, to read a file moves it there",
+    ),
+];
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Bind {
@@ -66,14 +64,9 @@ enum Bind {
     Process,
 }
 
-const ROLE: &CStr = c"user.keepfs.role";
-const SLOTS: &CStr = c"user.keepfs.slots";
 /// With what they are called here, and the value they have if nobody sets them.
-const OPTIONS: [(&CStr, &str, &str); 3] = [
-    (SLOTS, "--slots", "1"),
-    (c"user.keepfs.bind", "--bind", "host"),
-    (c"user.keepfs.lease", "--lease", "0"),
-];
+const OPTIONS: [(&[u8], &str, &str); 3] =
+    [(SLOTS_XATTR, "--slots", "1"), (BIND_XATTR, "--bind", "host"), (LEASE_XATTR, "--lease", "0")];
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let bind = args.bind.map(name_of);
@@ -81,8 +74,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         [args.slots.map(|slots| slots.to_string()), bind, args.lease.map(|it| it.to_string())];
     let options =
         OPTIONS.iter().zip(values).filter_map(|((xattr, ..), value)| Some((*xattr, value?)));
-    let role = args.role.map(|role| (ROLE, name_of(role)));
-    let wanted: Vec<(&CStr, String)> = role.into_iter().chain(options).collect();
+    let role = args.role.clone().map(|role| (ROLE_XATTR, role));
+    let wanted: Vec<(&[u8], String)> = role.into_iter().chain(options).collect();
     match wanted.is_empty() {
         true => show(&args.directory).map(super::say),
         false => wanted.iter().try_for_each(|(xattr, value)| set(&args.directory, xattr, value)),
@@ -97,19 +90,19 @@ pub fn make_lock(directory: &Path, slots: u32) -> Result<(), Error> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         other => other,
     };
-    made.and_then(|()| set(directory, ROLE, "lock"))
-        .and_then(|()| set(directory, SLOTS, &slots.to_string()))
+    made.and_then(|()| set(directory, ROLE_XATTR, Role::Lock.name()))
+        .and_then(|()| set(directory, SLOTS_XATTR, &slots.to_string()))
         .map_err(|error| explain(directory, error))
 }
 
 /// Whether names in the directory are tickets.
 pub fn has_tickets(directory: &Path) -> bool {
-    mounts::xattr(directory, SLOTS).is_ok()
+    mounts::xattr(directory, SLOTS_XATTR).is_ok()
 }
 
 /// Whether to open a file in the directory claims it.
 pub fn has_claims(directory: &Path) -> bool {
-    mounts::xattr(directory, ROLE).is_ok_and(|role| role == name_of(Role::Queue))
+    mounts::xattr(directory, ROLE_XATTR).is_ok_and(|role| role == Role::Queue.name())
         && directory.join(CLAIMED).is_dir()
 }
 
@@ -119,7 +112,7 @@ fn name_of(value: impl ValueEnum) -> String {
 
 /// The role, with the options that are not as they are at first.
 fn show(directory: &Path) -> io::Result<String> {
-    let mut shown = mounts::xattr(directory, ROLE)?;
+    let mut shown = mounts::xattr(directory, ROLE_XATTR)?;
     for (xattr, option, at_first) in OPTIONS {
         if let Ok(value) = mounts::xattr(directory, xattr)
             && value != at_first
@@ -131,7 +124,7 @@ fn show(directory: &Path) -> io::Result<String> {
 }
 
 /// Leaves alone what is so already: that may belong to somebody else.
-fn set(directory: &Path, xattr: &CStr, value: &str) -> io::Result<()> {
+fn set(directory: &Path, xattr: &[u8], value: &str) -> io::Result<()> {
     match mounts::xattr(directory, xattr) {
         Ok(found) if found == value => Ok(()),
         _ => Ok(rustix::fs::setxattr(directory, xattr, value.as_bytes(), XattrFlags::empty())?),

@@ -7,6 +7,7 @@
 mod changes;
 mod locks;
 
+pub use crate::tree::{BIND_XATTR, FENCE_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
 pub use changes::{Changes, News};
 pub use locks::{Locks, Target, Wish};
 
@@ -14,7 +15,7 @@ use crate::cluster::{Answer, Cluster, Failure};
 use crate::random;
 use crate::tree::{
     Attributes, CONTROL_NAME, Command, Create, Ino, Kind, Name, NewNode, Place, Refusal, RenameHow,
-    Reply, Role, SetAttributes, TimeOrStamp, Tree, Write, XattrHow,
+    Reply, SetAttributes, TimeOrStamp, Tree, Write, XattrHow,
 };
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -223,10 +224,10 @@ impl Files {
             self.ask(Command::SetXattr { ino, name, value, how: XattrHow::Set })
         };
         if role != Role::Lock {
-            set(b"user.keepfs.role", Role::Lock.name())?;
+            set(ROLE_XATTR, Role::Lock.name())?;
         }
         if self.cluster.tree().slots(ino) != Some(slots) {
-            set(b"user.keepfs.slots", &slots.to_string())?;
+            set(SLOTS_XATTR, &slots.to_string())?;
         }
         Ok(())
     }

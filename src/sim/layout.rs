@@ -1,6 +1,8 @@
 //! The small tree clients work on, and how it is made and read.
 
-use crate::tree::{Command, Create, Ino, NewNode, SessionId, TicketInfo, Tree, XattrHow};
+use crate::tree::{
+    Command, Create, Ino, NewNode, ROLE_XATTR, SessionId, TicketInfo, Tree, XattrHow,
+};
 
 pub const REGISTERS: usize = 3;
 pub const LOCK_FILES: usize = 4;
@@ -13,7 +15,6 @@ pub const MOVE: [&str; 2] = ["here", "there"];
 pub const QUEUE: &str = "queue";
 /// Made last.
 const READY: &str = "ready";
-const ROLE: &[u8] = b"user.keepfs.role";
 
 pub fn register(index: usize) -> String {
     format!("register{index}")
@@ -41,7 +42,7 @@ pub fn next_step(tree: &Tree) -> Option<Command> {
     for role in [SEQUENTIAL, EPHEMERAL] {
         let ino = find(tree, role)?;
         if tree.attributes(ino).is_some_and(|found| found.role == Default::default()) {
-            let (name, value) = (ROLE.into(), role.as_bytes().into());
+            let (name, value) = (ROLE_XATTR.into(), role.as_bytes().into());
             return Some(Command::SetXattr { ino, name, value, how: XattrHow::Set });
         }
     }

@@ -3,6 +3,7 @@
 use super::content::Content;
 use super::edit::Edit;
 use super::inode::{Body, Inode, Rare};
+use super::set_id::SET_ID;
 use super::{Change, Ino, Name, Refusal, Reply, SetAttributes, XattrHow};
 use crate::limits::{XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
 
@@ -56,7 +57,7 @@ impl Edit<'_> {
         if inode.is_directory() {
             return Err(Refusal::IsADirectory);
         }
-        let mode = Some(inode.mode() & !(bits & (libc::S_ISUID | libc::S_ISGID)));
+        let mode = Some(inode.mode() & !(bits & SET_ID));
         self.set_attributes(ino, &SetAttributes { mode, ..SetAttributes::default() })
     }
 

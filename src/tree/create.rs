@@ -3,8 +3,9 @@
 use super::content::Content;
 use super::directory::Directory;
 use super::edit::Edit;
-use super::inode::{Body, Inode, SET_GID, Stream};
+use super::inode::{Body, Inode, Stream};
 use super::name::{check_name, check_new_name};
+use super::set_id::SET_GID;
 use super::{Create, Ino, Name, NewNode, Refusal, Reply, Role};
 use crate::limits::{LINKS_MAX, SYMLINK_BYTES_MAX};
 use std::sync::Arc;

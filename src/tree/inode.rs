@@ -3,6 +3,7 @@
 use super::content::Content;
 use super::directory::Directory;
 use super::home::Home;
+use super::set_id::set_id_lost;
 use super::version::Version;
 use super::{Attributes, Ino, Kind, Name, NewNode, Role, SessionId, Time, Zxid};
 use bincode::de::Decoder;
@@ -14,9 +15,6 @@ use std::sync::Arc;
 
 /// Permission bits, set-id and sticky.
 pub(super) const MODE_BITS: u32 = 0o7777;
-pub(super) const SET_UID: u32 = 0o4000;
-pub(super) const SET_GID: u32 = 0o2000;
-pub(super) const GROUP_EXEC: u32 = 0o0010;
 
 #[derive(Clone, Encode, Decode)]
 pub(super) struct Inode {
@@ -181,14 +179,9 @@ impl Inode {
         self.mode = (mode & MODE_BITS) as u16;
     }
 
-    /// What an unprivileged writer or a new owner must not keep: set-user-id always, set-group-id
-    /// only with group-execute (without it the bit means something else).
+    /// What a writer without privileges must not keep, even if he is of the group.
     pub fn clear_set_id(&mut self) {
-        let mut mode = self.mode() & !SET_UID;
-        if mode & GROUP_EXEC != 0 {
-            mode &= !SET_GID;
-        }
-        self.set_mode(mode);
+        self.set_mode(self.mode() & !set_id_lost(self.mode(), || true));
     }
 
     /// The data changed: its version and times.

@@ -8,10 +8,14 @@ use super::{Ino, Refusal, Reply, Role, Terms, Tree};
 use crate::limits::SLOTS_MAX;
 use std::ops::RangeInclusive;
 
-const ROLE_XATTR: &[u8] = b"user.keepfs.role";
-const SLOTS_XATTR: &[u8] = b"user.keepfs.slots";
-const BIND_XATTR: &[u8] = b"user.keepfs.bind";
-const LEASE_XATTR: &[u8] = b"user.keepfs.lease";
+/// A directory's [`Role`], by its name.
+pub const ROLE_XATTR: &[u8] = b"user.keepfs.role";
+/// How many hold a `lock` at once, or pass a `barrier` together.
+pub const SLOTS_XATTR: &[u8] = b"user.keepfs.slots";
+/// Whose end ends an `ephemeral` entry: `host` or `process`.
+pub const BIND_XATTR: &[u8] = b"user.keepfs.bind";
+/// Seconds after which an `ephemeral` entry goes that nobody has touched.
+pub const LEASE_XATTR: &[u8] = b"user.keepfs.lease";
 
 /// Longest lease, seconds: a year.
 const LEASE_MAX: u32 = 365 * 24 * 3600;
@@ -26,7 +30,7 @@ impl Edit<'_> {
         value: Option<&[u8]>,
     ) -> Option<Result<Reply, Refusal>> {
         Some(match name {
-            ROLE_XATTR => self.set_role(ino, value.unwrap_or(b"plain")),
+            ROLE_XATTR => self.set_role(ino, value.unwrap_or(Role::Plain.name().as_bytes())),
             FENCE_XATTR => self.set_fence(ino, value.unwrap_or(b"")),
             SQUASH_XATTR => self.set_squash(ino, value.unwrap_or(b"0")),
             SLOTS_XATTR => self.set_slots(ino, value.unwrap_or(b"1")),

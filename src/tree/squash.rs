@@ -8,6 +8,7 @@
 //! token would be as good as the key.
 
 use super::edit::Edit;
+use super::set_id::SET_GID;
 use super::{
     Attributes, Command, Create, Ino, Kind, Refusal, Reply, SetAttributes, TimeOrStamp, Tree, Write,
 };
@@ -149,7 +150,7 @@ impl Tree {
     /// The group that an inode is given, and whether it is given the set-group-id bit. From level 2
     /// on, an owner may name the group that it has, and a directory's bit: `cp -a` does.
     fn changes_of_group(&self, ino: Ino, set: &SetAttributes) -> (Option<u32>, bool) {
-        let has_bit = |mode: u32| mode & libc::S_ISGID != 0;
+        let has_bit = |mode: u32| mode & SET_GID != 0;
         let now = self.attributes(ino).filter(|_| self.level >= 2);
         let keeps_bit = now.is_some_and(|it| it.kind == Kind::Directory && has_bit(it.mode));
         let gid = set.gid.filter(|gid| now.is_none_or(|it| it.gid != *gid));
@@ -167,8 +168,7 @@ impl Tree {
         };
         let is_his_group = |ino: &Ino| self.attributes(*ino).is_none_or(|it| who.is(it.gid));
         let makes = |it: &Create| {
-            let is_plain =
-                it.mode & libc::S_ISGID == 0 || who.is(it.gid) && is_his_group(&it.parent);
+            let is_plain = it.mode & SET_GID == 0 || who.is(it.gid) && is_his_group(&it.parent);
             who.is(it.uid) && writes(&it.parent) && is_plain
         };
         let may = match command {

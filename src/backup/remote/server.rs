@@ -6,6 +6,7 @@ use crate::backup::{Backup, source};
 use crate::cluster::Cluster;
 use crate::cluster::snapshots::{Snapshot, SnapshotStore};
 use crate::cluster::streams::{RESTORE, StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::error::errno_of;
 use crate::peers::bulk::Bulk;
 use crate::peers::call::Call;
 use crossbeam_channel::{RecvTimeoutError, bounded};
@@ -44,7 +45,7 @@ impl Server {
         loop {
             let request = self.call.hear()?;
             let answer = self.admit(&request).and_then(|()| self.carry_out(request));
-            let failed = |why: io::Error| Answer::Failed(why.raw_os_error().unwrap_or(libc::EIO));
+            let failed = |why: io::Error| Answer::Failed(errno_of(&why));
             self.call.say(&answer.unwrap_or_else(failed))?;
         }
     }

@@ -3,7 +3,7 @@
 use super::{Asked, Problem, Question, Reply};
 use crate::cli::site::Site;
 use crate::client::{Files, Locks, Target, Wish};
-use crate::error::Error;
+use crate::error::{Error, errno_of};
 use crate::mount::Tenure;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use nix::unistd::{ForkResult, fork, setsid};
@@ -136,7 +136,7 @@ fn say(to: &Mutex<UnixStream>, id: u64, answer: Result<Value, Problem>) {
 }
 
 fn problem(error: &io::Error) -> Problem {
-    Problem { errno: error.raw_os_error().unwrap_or(libc::EIO), text: None }
+    Problem { errno: errno_of(error), text: None }
 }
 
 impl Server {

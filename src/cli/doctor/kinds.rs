@@ -1,6 +1,7 @@
 //! What is known of filesystems that cannot be tried from one host.
 
 use crate::cli::mounts::{options, xattr};
+use crate::client::{FENCE_XATTR, ROLE_XATTR, Role};
 use crate::error::Error;
 use crate::mount::options::Options;
 use crate::mount::proc::mounts;
@@ -55,10 +56,10 @@ pub fn of(dir: &Path) -> Result<Kind, Error> {
 
 /// Of a directory of a keepfs, which is at `in_tree`.
 fn meaning(dir: &Path, in_tree: &Path) -> Option<String> {
-    match xattr(dir, c"user.keepfs.role") {
-        Ok(role) if role != "plain" => Some(format!("it has the role {role}")),
+    match xattr(dir, ROLE_XATTR) {
+        Ok(role) if role != Role::Plain.name() => Some(format!("it has the role {role}")),
         _ if in_tree.starts_with("/backup") => Some("it belongs to the backups".into()),
-        _ => xattr(dir, c"user.keepfs.fence").ok().map(|lock| format!("it is fenced by {lock}")),
+        _ => xattr(dir, FENCE_XATTR).ok().map(|lock| format!("it is fenced by {lock}")),
     }
 }
 

@@ -1,8 +1,10 @@
-//! The errnos of refusals and failures, as fuser has them.
+//! The errnos of refusals, failures and local errors, as fuser has them.
 
 use crate::cluster::Failure;
+use crate::error::errno_of;
 use crate::tree::Refusal;
 use fuser::Errno;
+use std::io;
 
 pub fn of_refusal(refusal: Refusal) -> Errno {
     Errno::from_i32(refusal.errno())
@@ -15,4 +17,8 @@ pub fn of_name_failure(failure: Failure) -> Errno {
 
 pub fn of_failure(failure: Failure) -> Errno {
     Errno::from_i32(failure.errno())
+}
+
+pub fn of_error(error: &io::Error) -> Errno {
+    Errno::from_i32(errno_of(error))
 }

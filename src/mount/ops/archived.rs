@@ -6,6 +6,7 @@ use crate::cluster::snapshots::{Listing, SnapshotEntry, SnapshotStore};
 use crate::cluster::streams::StreamSource;
 use crate::mount::handles::{Archived, Handle, HandleKind};
 use crate::mount::kernel::attr::{self, BLOCK_BYTES, GENERATION, TTL, TTL_NONE};
+use crate::mount::kernel::errno;
 use crate::mount::snapshots::{Directory, Part, number, part};
 use crate::mount::{Caller, Mount, snapshots};
 use crate::tree::{Ino, Kind, Time};
@@ -16,7 +17,6 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use super::snapshot::Page;
-use super::stream::errno_of;
 
 impl Mount {
     /// Has `ask` done on another thread, and hands what comes of it to `then`. EINTR if the caller
@@ -31,7 +31,7 @@ impl Mount {
             return then(self, Err(Errno::EOPNOTSUPP));
         };
         let told = move |mount: &Arc<Mount>, told: Result<io::Result<T>, _>| match told {
-            Ok(told) => then(mount, told.map_err(|error| errno_of(&error))),
+            Ok(told) => then(mount, told.map_err(|error| errno::of_error(&error))),
             Err(_) => then(mount, Err(Errno::EINTR)),
         };
         let owed = self.owe(caller.pid, told, |_| ());
@@ -246,7 +246,7 @@ impl Mount {
                 }
                 let open = || store.open(&shown.of, entry).map(Arc::<dyn StreamSource>::from);
                 let source = (entry.size > 0).then(open).transpose();
-                let source = source.map_err(|error| errno_of(&error))?;
+                let source = source.map_err(|error| errno::of_error(&error))?;
                 Ok(Archived { source, size: entry.size, holes: entry.holes.clone() })
             });
             opened(mount, file);
@@ -276,7 +276,7 @@ impl Mount {
     ) {
         let read = move |_: &Arc<Mount>, read: Result<io::Result<Vec<u8>>, _>| match read {
             Ok(Ok(bytes)) => reply.data(&bytes),
-            Ok(Err(error)) => reply.error(errno_of(&error)),
+            Ok(Err(error)) => reply.error(errno::of_error(&error)),
             Err(_) => reply.error(Errno::EINTR),
         };
         let owed = self.owe(thread, read, |_| ());

@@ -7,13 +7,12 @@ use crate::mount::kernel::attr::{self, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, control};
-use crate::tree::{Attributes, Command, Ino, Kind, Refusal, SessionId, SetAttributes};
+use crate::tree::{Attributes, Command, Ino, Kind, Refusal, SET_ID, SessionId, SetAttributes};
 use fuser::{Errno, ReplyAttr, TimeOrNow};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::control::is_made_up;
-use super::rights::SET_ID;
 
 /// What SETATTR asks for; `None` stays as it is.
 pub struct AskedAttributes {

@@ -1,11 +1,12 @@
 //! Listings. Directories are never opened as far as this side knows: the kernel keeps listings in
 //! its cache, and the notifier invalidates them.
 
+use crate::cluster::Failure;
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::snapshots::is_of_snapshot;
 use crate::mount::{Caller, Mount, control};
-use crate::tree::{Attributes, Ino, Refusal, Tree};
+use crate::tree::{Attributes, Ino, Tree};
 use fuser::{Errno, FileType, INodeNo, ReplyDirectory, ReplyDirectoryPlus, ReplyOpen};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -74,8 +75,7 @@ impl Mount {
         drop(tree);
         match listed {
             Ok(()) => reply.ok(),
-            Err(Refusal::Stale) => reply.error(Errno::ENOENT),
-            Err(refusal) => reply.error(errno::of_refusal(refusal)),
+            Err(refusal) => reply.error(errno::of_name_failure(Failure::Refused(refusal))),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Names to inodes.
 
+use crate::cluster::Failure;
 use crate::limits::NAME_BYTES_MAX;
 use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
@@ -74,8 +75,7 @@ impl Mount {
             {
                 reply.error(Errno::ESTALE);
             }
-            Err(Refusal::Stale) => reply.error(Errno::ENOENT),
-            Err(refusal) => reply.error(errno::of_refusal(refusal)),
+            Err(refusal) => reply.error(errno::of_name_failure(Failure::Refused(refusal))),
         }
     }
 

@@ -7,7 +7,9 @@
 
 use super::write::Writing;
 use crate::cluster::streams::{COMMIT, ORDERS, RESTORE};
+use crate::error::errno_of;
 use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::kernel::errno;
 use crate::mount::waiting::waiters::{End, Wait, Waiter};
 use crate::mount::{Caller, Mount};
 use crate::tree::{Ino, Tree};
@@ -59,7 +61,7 @@ impl Mount {
             Err(error) => {
                 // Or `close` would carry it out.
                 mount.handles.take_truncation(handle.ino, mount.cluster.session());
-                reply.error(Errno::from_i32(error.raw_os_error().unwrap_or(libc::EIO)));
+                reply.error(errno::of_error(&error));
             }
         };
         streams.check(&path, &text, Box::new(checked));
@@ -121,8 +123,7 @@ impl Mount {
             .enter(wait, Waiter { session: None, thread: caller.pid, deadline, on_end });
         let waiters = Arc::clone(&self.waiting.waiters);
         let done = move |result: io::Result<()>| {
-            let errno =
-                result.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EIO), |()| 0);
+            let errno = result.map_or_else(|error| errno_of(&error), |()| 0);
             let _ = outcome.set(errno);
             waiters.end(wait, End::Done);
         };

@@ -5,10 +5,8 @@
 use crate::cluster::Failure;
 use crate::mount::proc::powers::Powers;
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Command, Ino, Kind, NOBODY, SessionId};
+use crate::tree::{Attributes, Command, Ino, Kind, NOBODY, SessionId, set_id_lost};
 use std::sync::Arc;
-
-pub(super) const SET_ID: u32 = libc::S_ISUID | libc::S_ISGID;
 
 impl Mount {
     fn powers(&self, caller: Caller) -> Powers {
@@ -43,16 +41,13 @@ impl Mount {
         }
     }
 
-    /// The bits that go with a `chown`. Without group-execute, set-group-id stays for the group.
+    /// The bits that go with a `chown`.
     pub(super) fn set_id_at_stake(&self, caller: Caller, file: &Attributes) -> u32 {
-        if file.mode & SET_ID == 0 || file.kind == Kind::Directory {
+        if file.kind == Kind::Directory {
             return 0;
         }
         let is_in_group = |powers: Powers| powers.keeps_set_id || powers.groups.contains(&file.gid);
-        match file.mode & libc::S_IXGRP == 0 && is_in_group(self.powers(caller)) {
-            true => file.mode & libc::S_ISUID,
-            false => file.mode & SET_ID,
-        }
+        set_id_lost(file.mode, || is_in_group(self.powers(caller)))
     }
 
     /// The bits that go when this caller changes the data.

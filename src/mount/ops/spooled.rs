@@ -1,10 +1,10 @@
 //! What the kernel asks of the files of a delivery. All of it waits for a disk or for `/proc`,
 //! and so is done aside.
 
-use super::stream::errno_of;
 use crate::mount::delivery::destination;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind, OpenSpooled};
+use crate::mount::kernel::errno;
 use crate::mount::spool::Spooled;
 use crate::mount::{Caller, Mount, answer_empty};
 use crate::room;
@@ -31,7 +31,7 @@ impl Mount {
         let work = || self.deliveries.with(&spooled).and_then(|it| it.work()).ok_or(Errno::ESTALE);
         let at_work = writes.then(work).transpose()?;
         at_work.iter().for_each(|at_work| at_work.0.involve(by.pid));
-        let file = spooled.open().map_err(|error| errno_of(&error))?;
+        let file = spooled.open().map_err(|error| errno::of_error(&error))?;
         Ok(OpenSpooled { file, spooled, at_work })
     }
 
@@ -74,7 +74,7 @@ impl Mount {
                 vec![0; open.spooled.size().saturating_sub(offset).min(size.into()) as usize];
             match open.file.read_exact_at(&mut bytes, offset) {
                 Ok(()) => reply.data(&bytes),
-                Err(error) => reply.error(errno_of(&error)),
+                Err(error) => reply.error(errno::of_error(&error)),
             }
         });
     }
@@ -94,7 +94,7 @@ impl Mount {
             let room = room.map_err(|error| io::Error::from_raw_os_error(error.errno()));
             if let Err(error) = room.and_then(|()| open.file.write_all_at(&data, offset)) {
                 at_work.0.state.lock().flaw.get_or_insert(format!("a write failed: {error}"));
-                return reply.error(errno_of(&error));
+                return reply.error(errno::of_error(&error));
             }
             open.spooled.size.fetch_max(offset + data.len() as u64, Ordering::AcqRel);
             reply.written(data.len() as u32);
@@ -111,7 +111,7 @@ impl Mount {
         let mount = Arc::clone(self);
         self.waiting.aside.run(move || {
             let resized = mount.reach_spooled(by, file.ino, true).and_then(|open| {
-                open.file.set_len(size).map_err(|error| errno_of(&error))?;
+                open.file.set_len(size).map_err(|error| errno::of_error(&error))?;
                 open.spooled.size.store(size, Ordering::Release);
                 Ok(())
             });
@@ -126,7 +126,7 @@ impl Mount {
     pub(super) fn sync_spooled(&self, spooled: Arc<Spooled>, reply: ReplyEmpty) {
         self.waiting.aside.run(move || {
             let synced = spooled.open().and_then(|file| file.sync_data());
-            answer_empty(reply, synced.map_err(|error| errno_of(&error)));
+            answer_empty(reply, synced.map_err(|error| errno::of_error(&error)));
         });
     }
 }

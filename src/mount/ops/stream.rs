@@ -4,6 +4,7 @@
 use crate::cluster::streams::StreamStore;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::kernel::errno;
 use crate::mount::proc::processes;
 use crate::mount::stream::OpenStream;
 use crate::mount::stream::closing::{self, Verdict};
@@ -53,7 +54,7 @@ impl Mount {
             };
             match opened {
                 Ok(stream) => mount.answer_opened(caller, stream, attributes, flags, reply),
-                Err(error) => reply.error(errno_of(&error)),
+                Err(error) => reply.error(errno::of_error(&error)),
             }
         });
     }
@@ -144,7 +145,7 @@ impl Mount {
         let OpenStream::Writing(writer) = stream else { return reply.error(Errno::EBADF) };
         let written = |result: io::Result<u32>| match result {
             Ok(length) => reply.written(length),
-            Err(error) => reply.error(errno_of(&error)),
+            Err(error) => reply.error(errno::of_error(&error)),
         };
         let data = data.to_vec();
         // As a rule the first thread of a process writes, which has its number.
@@ -173,8 +174,9 @@ impl Mount {
     ) {
         match stream {
             OpenStream::Writing(writer) => {
-                let grown =
-                    move |result: io::Result<()>| then(result.map_err(|error| errno_of(&error)));
+                let grown = move |result: io::Result<()>| {
+                    then(result.map_err(|error| errno::of_error(&error)))
+                };
                 writer.grow(length, Box::new(grown));
             }
             OpenStream::Reading(_) => then(Err(Errno::EINVAL)),
@@ -293,10 +295,6 @@ fn open(store: &dyn StreamStore, name: &str) -> io::Result<OpenStream> {
 fn refuse(host: &str, what: &str, instead: &str) -> Errno {
     log::warn!("backup of {host}: {what} is no way to write a stream: {instead}");
     Errno::EOPNOTSUPP
-}
-
-pub(super) fn errno_of(error: &io::Error) -> Errno {
-    Errno::from_i32(error.raw_os_error().unwrap_or(libc::EIO))
 }
 
 /// Runs what may block. Without a thread, the reply in it is dropped, which answers EIO.

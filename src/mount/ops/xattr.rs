@@ -9,8 +9,8 @@ use crate::mount::kernel::remains::Remains;
 use crate::mount::snapshots::{is_of_snapshot, part};
 use crate::mount::{Caller, Mount, answer_empty};
 use crate::tree::{
-    Attributes, Command, FENCE_XATTR, Ino, Kind, NOBODY, Name, Refusal, Role, SQUASH_XATTR,
-    SessionId, Tree, XattrHow,
+    Attributes, BIND_XATTR, Command, FENCE_XATTR, Ino, Kind, LEASE_XATTR, NOBODY, Name, ROLE_XATTR,
+    Refusal, Role, SLOTS_XATTR, SQUASH_XATTR, SessionId, Tree, XattrHow,
 };
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
@@ -20,15 +20,8 @@ use super::control::is_made_up;
 /// Read-only but for [`SETTABLE`], and not listed: a copy (`cp -a`, `rsync -X`) cannot take them
 /// along.
 const VIRTUAL: &[u8] = b"user.keepfs.";
-const ROLE: &[u8] = b"user.keepfs.role";
-const SETTABLE: [&[u8]; 6] = [
-    ROLE,
-    SQUASH_XATTR,
-    FENCE_XATTR,
-    b"user.keepfs.slots",
-    b"user.keepfs.bind",
-    b"user.keepfs.lease",
-];
+const SETTABLE: [&[u8]; 6] =
+    [ROLE_XATTR, SQUASH_XATTR, FENCE_XATTR, SLOTS_XATTR, BIND_XATTR, LEASE_XATTR];
 
 impl Mount {
     pub fn setxattr(
@@ -153,7 +146,7 @@ impl Mount {
         drop(tree);
         let list = names.map(|names| {
             let mut list = Vec::new();
-            let special = (role != Role::Plain).then_some(ROLE);
+            let special = (role != Role::Plain).then_some(ROLE_XATTR);
             let names = names.iter().map(|name| &name[..]);
             for name in names.filter(|name| *name != SQUASH_XATTR).chain(special) {
                 list.extend_from_slice(name);

@@ -1,6 +1,7 @@
 //! The mount itself, made and taken away apart from the session that serves it: the FUSE library
 //! would unmount whatever is at the path when its session ends, also what others put there.
 
+use crate::error::errno_of;
 use crate::mount::options::Options;
 use crate::mount::proc;
 use crate::mount::proc::mounts::{self, Mounted};
@@ -39,7 +40,7 @@ pub fn attach(mountpoint: &Path, everyone: bool, how: &Options) -> io::Result<Ow
 }
 
 fn attach_directly(mountpoint: &Path, others: &str, how: &Options) -> Result<OwnedFd, Errno> {
-    let errno = |error: io::Error| Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO));
+    let errno = |error: io::Error| Errno::from_raw(errno_of(&error));
     let mountpoint = how.trigger.as_deref().unwrap_or(mountpoint);
     let mode = fs::metadata(mountpoint).map_err(errno)?.permissions().mode();
     let device = OpenOptions::new().read(true).write(true).open(DEVICE).map_err(errno)?;

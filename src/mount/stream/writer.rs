@@ -3,6 +3,7 @@
 use super::holders::Suspects;
 use super::producers::Producers;
 use crate::cluster::streams::{Kept, StreamDone, StreamSink, StreamStore};
+use crate::error::errno_of;
 use crate::mount::proc::processes;
 use crate::tree::Ino;
 use parking_lot::Mutex;
@@ -251,10 +252,6 @@ impl Writer {
         drop(state);
         closing.into_iter().for_each(|then| then(outcome));
     }
-}
-
-fn errno_of(error: &io::Error) -> i32 {
-    error.raw_os_error().unwrap_or(libc::EIO)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::backup::manifest::Manifest;
 use crate::backup::restore::{Levels, Target};
 use crate::backup::run::standing;
 use crate::cluster::streams::{StreamStore, wait};
+use crate::error::errno_of;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::Arc;
@@ -183,7 +184,7 @@ pub fn hold(asked: &Asked<'_>) -> Result<Value, String> {
 fn order(asked: &Asked<'_>, file: &str) -> Result<Value, String> {
     let Order { host, what } = asked.arguments()?;
     let ended = wait(|done| asked.backup.order(&host, file, what.as_bytes(), done));
-    let errno = ended.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EIO), |()| 0);
+    let errno = ended.map_or_else(|error| errno_of(&error), |()| 0);
     if errno == libc::ENOENT {
         return Err(format!("there is no {host} in /backup/node"));
     }
