@@ -134,11 +134,11 @@ impl Replica {
         for (from, proposal) in std::mem::take(&mut self.proposing.forwarded) {
             let origin = Origin {
                 from,
-                name: self.membership.name(from),
+                name: self.roster.membership.name(from),
                 session_of: self.sessions.replica(proposal.session),
                 applied,
                 last,
-                level: self.levels.cluster,
+                level: self.roster.levels.cluster,
             };
             match judge_proposal(&proposal, &origin) {
                 Verdict::Propose if !self.may_move(&proposal.command) => {}

@@ -12,7 +12,7 @@ impl Replica {
     /// [`Replica::ready`] (or later, when other mounts show the change). An entry that cannot be
     /// read stops the replica, with the next Ready.
     pub fn apply(&mut self, tree: &mut Tree, committed: Vec<Entry>) -> Batch {
-        if !self.founding.knows_tree {
+        if !self.roster.founding.knows_tree {
             self.restored(tree);
         }
         let (before, mut applied) = (self.applied.0, Vec::with_capacity(committed.len()));
@@ -47,8 +47,8 @@ impl Replica {
     /// [`super::Effects::restore`].
     pub fn restored(&mut self, tree: &Tree) {
         let now = self.now.monotonic;
-        self.founding.knows_tree = true;
-        self.founding.is_done = tree.cluster().is_some();
+        self.roster.founding.knows_tree = true;
+        self.roster.founding.is_done = tree.cluster().is_some();
         self.proposing.work.learn(tree.has_work());
         self.sessions.read(tree, now);
         self.take_members(tree);
@@ -62,7 +62,7 @@ impl Replica {
         }
         self.proposing.last_stamp = self.proposing.last_stamp.max(tree.stamp());
         self.agreement.digests.restored(tree.zxid(), tree.digest());
-        self.visibility.jumped(tree.zxid());
+        self.showing.visibility.jumped(tree.zxid());
         self.sessions_restored(tree);
     }
 
@@ -83,7 +83,7 @@ impl Replica {
         };
         assert_eq!(tree.zxid(), entry.index, "an applied entry is where the tree stands");
         self.applied = (entry.index, entry.term);
-        self.visibility.applied(entry.index);
+        self.showing.visibility.applied(entry.index);
         if self.agreement.digests.applied(entry.index, tree.digest()) {
             self.say_digest();
         }
@@ -149,7 +149,7 @@ impl Replica {
             match origin == self.config.id {
                 true => self.observe_applied(proposal.session, zxid),
                 false if self.has_pledged(zxid, origin) => {}
-                false => self.visibility.await_shown(zxid, origin, self.now.monotonic),
+                false => self.showing.visibility.await_shown(zxid, origin, self.now.monotonic),
             }
         }
         for change in &changes {
@@ -183,7 +183,7 @@ impl Replica {
     }
 
     fn take_members(&mut self, tree: &Tree) {
-        self.membership.set(tree.members());
+        self.roster.membership.set(tree.members());
         self.take_levels(tree);
         let own = tree.members().iter().find(|member| member.id == self.config.id);
         if let Some(own) = own
@@ -195,7 +195,7 @@ impl Replica {
             ));
         }
         let ids: BTreeSet<ReplicaId> = tree.members().iter().map(|member| member.id).collect();
-        self.visibility.keep_only(&ids);
+        self.showing.visibility.keep_only(&ids);
         self.agreement.digests.keep_only(&ids);
         self.proposing.clocks.keep_only(&ids);
     }

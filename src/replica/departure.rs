@@ -33,12 +33,12 @@ impl Replica {
             Some(leader) => leader == self.config.id && self.successor().is_some(),
             None => true,
         };
-        self.departure.resigning && !self.stopped && hopes
+        self.roster.departure.resigning && !self.stopped && hopes
     }
 
     /// On a leader that is about to stop.
     pub(super) fn resign(&mut self) {
-        if self.departure.resigning && self.leadership.here {
+        if self.roster.departure.resigning && self.leadership.here {
             self.hand_office_over();
         }
     }
@@ -74,7 +74,7 @@ impl Replica {
             other != self.config.id
                 && voters.contains(**id)
                 && self.heard_within(other, limit)
-                && !self.membership.is_leaving(other)
+                && !self.roster.membership.is_leaving(other)
         });
         fit.map(|(id, progress)| (progress.matched, *id)).max().map(|(_, id)| id)
     }
@@ -87,9 +87,9 @@ impl Replica {
             // raft-rs cannot lead without being a member.
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, INVALID_ID);
-            self.departure.removed = Some(self.now.monotonic + RETRY_AFTER);
+            self.roster.departure.removed = Some(self.now.monotonic + RETRY_AFTER);
         } else if self.leadership.here {
-            self.membership.part(id, self.raw.raft.raft_log.last_index() + 1);
+            self.roster.membership.part(id, self.raw.raft.raft_log.last_index() + 1);
         }
     }
 
@@ -99,15 +99,15 @@ impl Replica {
         let progress = self.raw.raft.prs();
         let others = progress.iter().next().is_some();
         if others && progress.get(self.config.id.0).is_none() && applied >= self.config.id.0 {
-            self.departure.removed.get_or_insert(self.now.monotonic + RETRY_AFTER);
+            self.roster.departure.removed.get_or_insert(self.now.monotonic + RETRY_AFTER);
         }
     }
 
     /// Whoever leads now may not know that this replica has not stopped.
     pub(super) fn ask_to_stop(&mut self) {
         let now = self.now.monotonic;
-        if self.departure.removed.is_some_and(|ask_at| now >= ask_at) {
-            self.departure.removed = Some(now + RETRY_AFTER);
+        if self.roster.departure.removed.is_some_and(|ask_at| now >= ask_at) {
+            self.roster.departure.removed = Some(now + RETRY_AFTER);
             let applied = self.applied.0;
             for peer in self.peers() {
                 self.send(peer, PeerMessage::MayStop { applied });
@@ -117,7 +117,7 @@ impl Replica {
 
     /// The leader said that this replica is needed no more.
     pub(super) fn dismissed(&mut self) {
-        let (asked, members) = self.membership.dismissed(self.config.id);
+        let (asked, members) = self.roster.membership.dismissed(self.config.id);
         for id in asked {
             self.outbox.members.push((id, Ok(members.clone())));
         }
@@ -127,11 +127,11 @@ impl Replica {
     /// On the leader: lets those go who were removed and are needed no more, and sees to it that
     /// there is an entry that tells when.
     pub(super) fn dismiss_removed(&mut self) {
-        for id in self.membership.parted(self.raw.raft.raft_log.applied) {
+        for id in self.roster.membership.parted(self.raw.raft.raft_log.applied) {
             self.send(id, PeerMessage::Removed);
         }
         let last = self.raw.raft.raft_log.last_index();
-        if self.membership.parts_at().is_some_and(|index| index > last)
+        if self.roster.membership.parts_at().is_some_and(|index| index > last)
             && let Err(error) = self.raw.propose(Vec::new(), Vec::new())
         {
             ::log::debug!("raft did not take an empty entry: {error}");
@@ -144,7 +144,7 @@ impl Replica {
         self.leadership.here
             && raft.apply_to_current_term()
             && raft.prs().get(id.0).is_none()
-            && !self.membership.is_parting(id)
+            && !self.roster.membership.is_parting(id)
     }
 
     /// A replica asks that has applied its removal, at `applied` at the latest.

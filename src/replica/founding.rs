@@ -16,20 +16,20 @@ pub(super) struct Founding {
 impl Replica {
     /// The first leader of a cluster names it, once the log before its term is applied.
     pub(super) fn found(&mut self, tree: &Tree) {
-        self.founding.is_done = tree.cluster().is_some();
-        if self.founding.is_done
+        self.roster.founding.is_done = tree.cluster().is_some();
+        if self.roster.founding.is_done
             || !self.leadership.here
-            || self.founding.term == self.leadership.term
+            || self.roster.founding.term == self.leadership.term
         {
             return;
         }
         if let Some((cluster, founders, limits, name_key)) = &self.config.found
             && self.raw.raft.apply_to_current_term()
-            && let Some(members) = self.membership.founders(founders)
+            && let Some(members) = self.roster.membership.founders(founders)
         {
             let (cluster, limits, name_key) = (*cluster, *limits, *name_key);
             self.proposing.own_commands.push(Command::Found { cluster, members, limits, name_key });
-            self.founding.term = self.leadership.term;
+            self.roster.founding.term = self.leadership.term;
         }
     }
 

@@ -159,7 +159,7 @@ impl Replica {
         self.at(now);
         let mut client = self.hub.remove(id)?;
         let session = client.session();
-        let held = self.visibility.take_of(session.unwrap_or(SessionId::NONE));
+        let held = self.showing.visibility.take_of(session.unwrap_or(SessionId::NONE));
         let mut undelivered: Vec<Undelivered> =
             held.into_iter().map(Withheld::undelivered).collect();
         for (of, id, answer) in std::mem::take(&mut self.proposing.answering) {
@@ -259,7 +259,7 @@ impl Replica {
     /// even those that nobody has been told of.
     fn lose(&mut self, client: ClientId, session: SessionId) {
         self.outbox.events.push(SessionEvent::Lost(client, session));
-        self.visibility.void_claims(session);
+        self.showing.visibility.void_claims(session);
         let of_it = self.proposing.answering.iter_mut().filter(|(of, ..)| *of == session);
         of_it.for_each(|(_, _, answer)| void_claim(answer));
     }
@@ -285,7 +285,7 @@ impl Replica {
 
     fn deliver(&mut self, asker: (ClientId, SessionId), told: Undelivered) {
         match told.shows {
-            Some(index) => self.visibility.hold(asker, index, told, self.now.monotonic),
+            Some(index) => self.showing.visibility.hold(asker, index, told, self.now.monotonic),
             None => self.proposing.answering.push((asker.1, told.id, told.answer)),
         }
     }

@@ -86,31 +86,31 @@ impl Replica {
     /// Whether all that has come is part of a run that goes on.
     pub(super) fn is_in_run(&self) -> bool {
         let raft = &self.raw.raft;
-        self.leisure.run >= self.config.runs.pledges
-            && self.now.monotonic < self.leisure.until
+        self.showing.leisure.run >= self.config.runs.pledges
+            && self.now.monotonic < self.showing.leisure.until
             && raft.state == StateRole::Follower
             && self.has_pledged(raft.raft_log.last_index(), ReplicaId(raft.leader_id))
     }
 
     /// Whether it is one in which a pledge may stand.
     pub(super) fn is_invited(&self) -> bool {
-        self.leisure.is_invited && self.is_in_run()
+        self.showing.leisure.is_invited && self.is_in_run()
     }
 
     /// Until when this replica is at leisure, if it is.
     pub(super) fn at_leisure(&self) -> Option<u64> {
         let is = self.is_in_run()
-            && self.leisure.heard < Urgency::Everything
+            && self.showing.leisure.heard < Urgency::Everything
             && self.raw.raft.raft_log.last_index() < self.applied.0 + BEHIND_MAX;
-        is.then_some(self.leisure.until)
+        is.then_some(self.showing.leisure.until)
     }
 
     /// The leader, if some of what it says need not be heard before [`Replica::wakes_at`].
     pub fn dozes(&self) -> Option<(ReplicaId, Doze)> {
         let (log, leader) =
             (&self.raw.raft.raft_log, self.at_leisure().and(self.leadership.leader)?);
-        match self.standing.until() {
-            Some(_) => self.standing.is_in_force().then_some((leader, Doze::Deep)),
+        match self.showing.standing.until() {
+            Some(_) => self.showing.standing.is_in_force().then_some((leader, Doze::Deep)),
             None => (log.committed < log.last_index()).then_some((leader, Doze::Light)),
         }
     }
@@ -118,21 +118,21 @@ impl Replica {
     /// Whether raft's next Ready can wait. Not behind a disk that is busy: it may be stuck.
     pub(super) fn puts_ready_off(&self) -> bool {
         self.at_leisure().is_some()
-            && self.leisure.heard == Urgency::Nothing
+            && self.showing.leisure.heard == Urgency::Nothing
             && !self.persistence.outstanding()
             && self.raw.raft.msgs.iter().all(super::pledges::acknowledges)
     }
 
     /// Whether entries were put off that are to be applied now.
     pub(super) fn has_overdue(&self) -> bool {
-        !self.leisure.unapplied.is_empty() && self.at_leisure().is_none()
+        !self.showing.leisure.unapplied.is_empty() && self.at_leisure().is_none()
     }
 
     /// Takes the committed entries of a Ready, and gives those that are to be applied now. If it
     /// `restores` a snapshot, that has all before them.
     pub(super) fn due(&mut self, committed: Vec<Entry>, restores: bool) -> Vec<Entry> {
         let waits = self.at_leisure().is_some();
-        let Leisure { heard, unapplied, .. } = &mut self.leisure;
+        let Leisure { heard, unapplied, .. } = &mut self.showing.leisure;
         *heard = Urgency::Nothing;
         match restores || unapplied.is_empty() {
             true => *unapplied = committed,
@@ -157,7 +157,7 @@ impl Replica {
         needed.sort_unstable();
         let besides_leader = raft.prs().iter().filter(|(id, _)| voters.contains(**id)).count() / 2;
         let Some(needed) = needed.get(..besides_leader) else { return };
-        let is_one_file = self.standing.has_run(self.config.runs.pledges, last);
+        let is_one_file = self.showing.standing.has_run(self.config.runs.pledges, last);
         for append in messages.iter_mut().filter(|it| is_news(it) && !needed.contains(&it.to)) {
             append.context = if is_one_file { INVITED } else { SPARED }.into();
         }

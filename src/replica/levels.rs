@@ -37,7 +37,7 @@ impl Levels {
 impl Replica {
     /// The members, or what they run, or the level are others now.
     pub(super) fn take_levels(&mut self, tree: &Tree) {
-        self.levels.learn(tree, self.config.id, &self.config.program);
+        self.roster.levels.learn(tree, self.config.id, &self.config.program);
     }
 
     /// Nobody knows what entries mean that follow a level which this program cannot do.
@@ -48,7 +48,7 @@ impl Replica {
 
     /// Whether a command may be proposed here.
     pub(super) fn admits_level(&self, command: &Command) -> Result<(), Failure> {
-        match command.level() > self.levels.cluster {
+        match command.level() > self.roster.levels.cluster {
             true => Err(Failure::Refused(Refusal::TooNew)),
             false => Ok(()),
         }
@@ -57,7 +57,7 @@ impl Replica {
     /// Says what this replica runs, and on the leader raises the level.
     pub(super) fn tend_level(&mut self) {
         let now = self.now.monotonic;
-        let levels = &mut self.levels;
+        let levels = &mut self.roster.levels;
         if levels.undeclared && self.leadership.leader.is_some() && now >= levels.declare_at {
             levels.declare_at = now + RETRY_AFTER;
             let (replica, program) = (self.config.id, self.config.program.clone());
@@ -69,7 +69,7 @@ impl Replica {
     /// A membership change that is on its way is waited for: whoever comes by it may not be able to
     /// do as much.
     pub(super) fn raise_level(&mut self) {
-        let (now, levels) = (self.now.monotonic, &mut self.levels);
+        let (now, levels) = (self.now.monotonic, &mut self.roster.levels);
         let may_raise = || {
             self.leadership.here
                 && self.raw.raft.apply_to_current_term()

@@ -95,7 +95,7 @@ impl Replica {
     /// Nobody speaks for a peer any more: its connections are closed, and so is its port.
     pub(super) fn deserted(&mut self, peer: ReplicaId) {
         self.hearing.heard.remove(&peer);
-        self.visibility.gone(peer);
+        self.showing.visibility.gone(peer);
         self.raw.report_unreachable(peer.0);
         if self.leadership.leader == Some(peer) && self.loss.term != Some(self.leadership.term) {
             ::log::info!("replica {peer}, which leads, is gone");
@@ -116,7 +116,8 @@ impl Replica {
         let (now, heartbeat) = (self.now.monotonic, self.config.heartbeat);
         let Some(leader) = self.leadership.leader else { return };
         let raft = &self.raw.raft;
-        let votes = raft.promotable() && self.departure.removed.is_none() && self.doubt.is_none();
+        let votes =
+            raft.promotable() && self.roster.departure.removed.is_none() && self.doubt.is_none();
         if self.loss.term != Some(raft.term) || !votes {
             return;
         }

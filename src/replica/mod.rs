@@ -94,17 +94,11 @@ pub struct Replica {
     process: u64,
     reads: reads::Reads,
     relay: relay::Relay,
-    visibility: visibility::Visibility,
-    pledges: pledges::Pledges,
-    leisure: leisure::Leisure,
-    standing: standing::Standing,
-    membership: membership::Membership,
-    levels: levels::Levels,
+    showing: Showing,
+    roster: Roster,
     /// Whether this replica may have forgotten what it promised.
     doubt: doubt::Doubt,
-    departure: departure::Departure,
     agreement: agreement::Agreement,
-    founding: founding::Founding,
     loss: loss::Loss,
 
     /// Where the tree stands.
@@ -114,6 +108,22 @@ pub struct Replica {
     outbox: Effects,
     /// After [`Effects::fatal`] nothing comes out any more.
     stopped: bool,
+}
+
+/// When a change is shown everywhere, so that its caller may be answered.
+struct Showing {
+    visibility: visibility::Visibility,
+    pledges: pledges::Pledges,
+    leisure: leisure::Leisure,
+    standing: standing::Standing,
+}
+
+/// Who the members are, from the founding to this one's departure, and what their programs can do.
+struct Roster {
+    founding: founding::Founding,
+    membership: membership::Membership,
+    levels: levels::Levels,
+    departure: departure::Departure,
 }
 
 impl Replica {
@@ -139,16 +149,20 @@ impl Replica {
             process,
             reads: reads::Reads::new(process),
             relay: Default::default(),
-            visibility: visibility::Visibility::new(&config),
-            pledges: Default::default(),
-            leisure: Default::default(),
-            standing: Default::default(),
-            membership: membership::Membership::of(config.id, config.incarnation),
-            levels: levels::Levels::default(),
+            showing: Showing {
+                visibility: visibility::Visibility::new(&config),
+                pledges: Default::default(),
+                leisure: Default::default(),
+                standing: Default::default(),
+            },
+            roster: Roster {
+                founding: Default::default(),
+                membership: membership::Membership::of(config.id, config.incarnation),
+                levels: Default::default(),
+                departure: Default::default(),
+            },
             doubt: doubt::Doubt::new(config.doubtful),
-            departure: Default::default(),
             agreement: Default::default(),
-            founding: Default::default(),
             loss: Default::default(),
             applied,
             hearing: hearing::Hearing::new(config.id),

@@ -66,32 +66,32 @@ impl Replica {
         if raft.state != StateRole::Follower || raft.leader_id == raft::INVALID_ID {
             return None;
         }
-        if self.pledges.given.0 != raft.term {
-            self.pledges.given = (raft.term, 0);
+        if self.showing.pledges.given.0 != raft.term {
+            self.showing.pledges.given = (raft.term, 0);
         }
-        let covered = self.pledges.given.1.max(self.applied.0);
+        let covered = self.showing.pledges.given.1.max(self.applied.0);
         let come = raft.raft_log.unstable_entries();
         let new = &come[come.partition_point(|entry| entry.index <= covered)..];
         let (next, last) = ((raft.term, covered + 1), covered + new.len() as u64);
         let follows = new.first().is_some_and(|first| (first.term, first.index) == next);
-        if !follows || self.visibility.shown() < self.applied.0 {
+        if !follows || self.showing.visibility.shown() < self.applied.0 {
             return None;
         }
         let files = self.files_written(new, ReplicaId(raft.leader_id))?;
-        if self.visibility.is_observed(&files) || !onlookers.pledge(last, &files) {
+        if self.showing.visibility.is_observed(&files) || !onlookers.pledge(last, &files) {
             return None;
         }
-        self.pledges.given.1 = last;
-        let (now, (owed, until)) = (self.now.monotonic, self.pledges.owed);
+        self.showing.pledges.given.1 = last;
+        let (now, (owed, until)) = (self.now.monotonic, self.showing.pledges.owed);
         let owed = if now < until { owed.max(last) } else { last };
-        self.pledges.owed = (owed, now + self.config.visibility_timeout);
-        self.leisure.pledged(now, self.config.runs, self.standing.is_in_force());
+        self.showing.pledges.owed = (owed, now + self.config.visibility_timeout);
+        self.showing.leisure.pledged(now, self.config.runs, self.showing.standing.is_in_force());
         files.last().copied()
     }
 
     /// The pledge goes ahead of its acknowledgement.
     pub(super) fn send_pledge(&mut self) {
-        let (term, zxid) = self.pledges.given;
+        let (term, zxid) = self.showing.pledges.given;
         self.tell_leader(PeerMessage::Pledge { term, zxid });
     }
 
@@ -103,7 +103,7 @@ impl Replica {
 
     /// The pledge goes with its acknowledgement, which makes those of earlier entries needless.
     pub(super) fn enclose_pledge(&self, messages: &mut Vec<Message>) {
-        let ((term, given), leader) = (self.pledges.given, self.raw.raft.leader_id);
+        let ((term, given), leader) = (self.showing.pledges.given, self.raw.raft.leader_id);
         let answers = |it: &Message| acknowledges(it) && (it.term, it.to) == (term, leader);
         if given > self.applied.0 && messages.iter().any(|it| answers(it) && it.index >= given) {
             messages.retain(|it| !answers(it) || it.index >= given);
@@ -115,8 +115,8 @@ impl Replica {
 
     /// Whether `to` counts on it that what was applied at this index is shown here.
     pub(super) fn has_pledged(&self, zxid: Zxid, to: ReplicaId) -> bool {
-        self.pledges.given.0 == self.raw.raft.term
-            && zxid <= self.pledges.given.1
+        self.showing.pledges.given.0 == self.raw.raft.term
+            && zxid <= self.showing.pledges.given.1
             && self.leadership.leader == Some(to)
     }
 
@@ -130,7 +130,8 @@ impl Replica {
     /// Raft has taken so many entries.
     pub(super) fn has_proposed(&mut self, count: usize) {
         let (now, last) = (self.now.monotonic, self.raw.raft.raft_log.last_index());
-        let (asked, reliance) = (&mut self.pledges.asked, self.config.visibility_timeout / 2);
+        let (asked, reliance) =
+            (&mut self.showing.pledges.asked, self.config.visibility_timeout / 2);
         while asked.front().is_some_and(|(.., at)| now - at >= reliance) {
             asked.pop_front();
         }
@@ -151,11 +152,12 @@ impl Replica {
         if !self.leads_in(term) {
             return None;
         }
-        let at = self.pledges.asked.partition_point(|(_, last, _)| *last < zxid);
+        let at = self.showing.pledges.asked.partition_point(|(_, last, _)| *last < zxid);
         // Of a batch that was proposed too long ago nothing is left.
-        let (.., asked) = self.pledges.asked.get(at).filter(|(first, ..)| *first <= zxid)?;
+        let (.., asked) =
+            self.showing.pledges.asked.get(at).filter(|(first, ..)| *first <= zxid)?;
         let until = asked + self.config.visibility_timeout / 2;
-        self.visibility.pledged_there(from, zxid, until);
+        self.showing.visibility.pledged_there(from, zxid, until);
         self.rely_on(from);
         Some(until)
     }
@@ -166,9 +168,9 @@ impl Replica {
 
     /// Another leader, or another term.
     pub(super) fn forget_pledges(&mut self) {
-        self.visibility.forget_pledges();
-        self.pledges.asked.clear();
-        self.standing.forget_followers();
+        self.showing.visibility.forget_pledges();
+        self.showing.pledges.asked.clear();
+        self.showing.standing.forget_followers();
     }
 
     /// The files that entries write to, if they do nothing else, and for nobody but clients of the

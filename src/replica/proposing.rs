@@ -49,7 +49,7 @@ impl Replica {
         let (now, wall) = (self.now.monotonic, self.now.wall);
         let time = self.proposing.clocks.time(wall, now);
         let mut entries = Vec::new();
-        let (forwarded, own) = match self.founding.is_done {
+        let (forwarded, own) = match self.roster.founding.is_done {
             true => (self.admit_forwarded(), self.admit_own()),
             false => (Vec::new(), self.founding_proposal()),
         };
@@ -59,7 +59,7 @@ impl Replica {
                 entries.push(slab.encode(proposal));
             }
         };
-        match self.founding.is_done {
+        match self.roster.founding.is_done {
             true => {
                 forwarded.iter().for_each(&mut give);
                 own.iter().for_each(&mut give);

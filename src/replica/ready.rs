@@ -84,8 +84,8 @@ impl Replica {
         }
         self.deliver_shown();
         self.call_observers();
-        let zxid = self.visibility.shown();
-        for replica in self.visibility.take_served() {
+        let zxid = self.showing.visibility.shown();
+        for replica in self.showing.visibility.take_served() {
             self.send(replica, PeerMessage::Visible { zxid });
         }
     }

@@ -153,9 +153,9 @@ impl Replica {
         zxid: Option<Zxid>,
     ) {
         self.relay.observers.insert(client);
-        self.leisure.end();
+        self.showing.leisure.end();
         if let Some(zxid) = zxid {
-            self.visibility.observes(client, zxid);
+            self.showing.visibility.observes(client, zxid);
         }
         let Some(session) = session else { return };
         self.relay.of_session.insert(session, client);
@@ -166,8 +166,8 @@ impl Replica {
     pub(super) fn observer_left(&mut self, client: ClientId) {
         self.relay.observers.remove(&client);
         self.relay.of_session.retain(|_, of| *of != client);
-        self.visibility.watches(client, false);
-        self.visibility.forget(client);
+        self.showing.visibility.watches(client, false);
+        self.showing.visibility.forget(client);
     }
 
     pub(super) fn relay(&mut self, client: ClientId, proposals: Vec<Proposal>) {
@@ -208,11 +208,11 @@ impl Replica {
         as_of: Option<Zxid>,
         marks: &[Mark],
     ) {
-        let is_noted = self.visibility.interested(client, as_of, marks);
-        let standing = self.standing.until().map(|until| (Zxid::MAX, until));
-        let (pledged, until) = standing.unwrap_or(self.pledges.owed);
+        let is_noted = self.showing.visibility.interested(client, as_of, marks);
+        let standing = self.showing.standing.until().map(|until| (Zxid::MAX, until));
+        let (pledged, until) = standing.unwrap_or(self.showing.pledges.owed);
         if as_of.is_none() && pledged > self.applied.0 {
-            self.leisure.end();
+            self.showing.leisure.end();
             return self.relay.looks.push(Look { client, id, pledged, until });
         }
         let as_of = is_noted.then_some(self.applied.0);
@@ -226,7 +226,7 @@ impl Replica {
         }
         let of_session = |session: &SessionId| self.relay.of_session.get(session).copied();
         let by = of_session(&by);
-        self.visibility.changed(zxid, by, changes);
+        self.showing.visibility.changed(zxid, by, changes);
         let concerned = changes.iter().filter_map(|change| match change {
             Change::Granted { session, .. }
             | Change::SessionMoved { session }
@@ -248,7 +248,7 @@ impl Replica {
         for client in std::mem::take(&mut self.relay.news) {
             self.notice(client, Notice::News);
         }
-        for (client, zxid) in self.visibility.take_calls() {
+        for (client, zxid) in self.showing.visibility.take_calls() {
             self.notice(client, Notice::Awaited { zxid });
         }
     }
@@ -263,12 +263,12 @@ impl Replica {
 
     fn await_shown_for(&mut self, client: ClientId, session: SessionId, zxid: Zxid) {
         let told = Undelivered { id: 0, shows: Some(zxid), answer: Ok(Reply::Done) };
-        self.visibility.hold((client, session), zxid, told, self.now.monotonic);
+        self.showing.visibility.hold((client, session), zxid, told, self.now.monotonic);
     }
 
     /// Replies that wait no longer go to who asked.
     pub(super) fn deliver_shown(&mut self) {
-        for held in self.visibility.deliver(self.now.monotonic) {
+        for held in self.showing.visibility.deliver(self.now.monotonic) {
             match self.relay.observers.contains(&held.client) {
                 true => self.notice(held.client, Notice::Shown { zxid: held.index }),
                 false => self.answer(held.id, held.answer),

@@ -78,28 +78,29 @@ impl Replica {
     pub(super) fn stand(&mut self, file: Ino, onlookers: &dyn Onlookers) -> bool {
         let (term, zxid) = (self.raw.raft.term, self.raw.raft.raft_log.last_index());
         let is_open = |given: &Given| given.term != term || given.is_recalled;
-        if !self.is_invited() || self.standing.given.as_ref().is_some_and(is_open) {
+        if !self.is_invited() || self.showing.standing.given.as_ref().is_some_and(is_open) {
             return false;
         }
         let until = self.now.monotonic + self.config.visibility_timeout;
-        self.standing.given = Some(Given { term, zxid, until, is_recalled: false, end: None });
+        self.showing.standing.given =
+            Some(Given { term, zxid, until, is_recalled: false, end: None });
         let stands = onlookers.pledge(Zxid::MAX, &[file]);
         match stands {
             true => self.tell_leader(PeerMessage::Stand { term, zxid, file }),
-            false => self.leisure.end(),
+            false => self.showing.leisure.end(),
         }
         stands
     }
 
     /// Recalls a pledge whose run is over, and ends one that nobody can count on any more.
     pub(super) fn review_standing(&mut self, onlookers: &dyn Onlookers) {
-        let runs_on = self.standing.given.is_some() && self.is_in_run();
-        let Some(given) = &mut self.standing.given else { return };
+        let runs_on = self.showing.standing.given.is_some() && self.is_in_run();
+        let Some(given) = &mut self.showing.standing.given else { return };
         let has_lapsed = given.until <= self.now.monotonic || given.term < self.applied.1;
         if has_lapsed || given.end.is_some() {
-            let end = given.end.unwrap_or(0).max(self.pledges.owed.0);
-            self.pledges.owed = (end, given.until.max(self.pledges.owed.1));
-            self.standing.given = None;
+            let end = given.end.unwrap_or(0).max(self.showing.pledges.owed.0);
+            self.showing.pledges.owed = (end, given.until.max(self.showing.pledges.owed.1));
+            self.showing.standing.given = None;
             self.relay.reduce_looks(end);
             onlookers.reduce(end);
         } else if !runs_on && !std::mem::replace(&mut given.is_recalled, true) {
@@ -110,7 +111,8 @@ impl Replica {
 
     /// The leader has counted on this pledge up to `end` at most.
     pub(super) fn hear_discharge(&mut self, pledge: (u64, Zxid), end: Zxid) {
-        if let Some(given) = self.standing.given.as_mut().filter(|it| (it.term, it.zxid) == pledge)
+        if let Some(given) =
+            self.showing.standing.given.as_mut().filter(|it| (it.term, it.zxid) == pledge)
         {
             given.end = Some(end);
         }
@@ -122,8 +124,8 @@ impl Replica {
     pub(super) fn hear_stand(&mut self, from: ReplicaId, term: u64, zxid: Zxid, file: Ino) {
         let Some(until) = self.hear_pledge(from, term, zxid) else { return };
         if self.is_newest(from, zxid) {
-            let held = self.standing.relied.remove(&from).and_then(|former| former.held);
-            self.standing.relied.insert(from, Relied { zxid, file, until, held });
+            let held = self.showing.standing.relied.remove(&from).and_then(|former| former.held);
+            self.showing.standing.relied.insert(from, Relied { zxid, file, until, held });
             self.rely_on(from);
         }
     }
@@ -135,14 +137,14 @@ impl Replica {
     }
 
     fn newest(&self, of: ReplicaId) -> Zxid {
-        self.standing.newest.get(&of).copied().unwrap_or(0)
+        self.showing.standing.newest.get(&of).copied().unwrap_or(0)
     }
 
     /// Notes it if it is.
     fn is_newest(&mut self, of: ReplicaId, zxid: Zxid) -> bool {
         let is = zxid > self.newest(of);
         if is {
-            self.standing.newest.insert(of, zxid);
+            self.showing.standing.newest.insert(of, zxid);
         }
         is
     }
@@ -150,11 +152,12 @@ impl Replica {
     /// The log has grown by these.
     pub(super) fn follow_run(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        let (mut files, run) = (entries.iter().map(|it| self.own_write(it)), self.standing.run);
+        let (mut files, run) =
+            (entries.iter().map(|it| self.own_write(it)), self.showing.standing.run);
         let file = files.next().flatten().filter(|file| files.all(|it| it == Some(*file)));
-        self.standing.run =
+        self.showing.standing.run =
             file.map(|file| run.filter(|(of, _)| *of == file).unwrap_or((file, first.index)));
-        for follower in self.standing.relied.keys().copied().collect::<Vec<_>>() {
+        for follower in self.showing.standing.relied.keys().copied().collect::<Vec<_>>() {
             self.rely_on(follower);
         }
     }
@@ -166,13 +169,14 @@ impl Replica {
 
     /// Counts on a follower's pledge for all that was handed out of the log, or discharges it.
     pub(super) fn rely_on(&mut self, follower: ReplicaId) {
-        let Some(&Relied { zxid, file, until, .. }) = self.standing.relied.get(&follower) else {
+        let Some(&Relied { zxid, file, until, .. }) = self.showing.standing.relied.get(&follower)
+        else {
             return;
         };
         let covers = |(of, first): (Ino, Zxid)| of == file && first <= zxid + 1;
-        if self.standing.run.is_some_and(covers) && self.now.monotonic < until {
+        if self.showing.standing.run.is_some_and(covers) && self.now.monotonic < until {
             let last = raft::Storage::last_index(self.raw.store()).unwrap_or(zxid);
-            self.visibility.pledged_there(follower, last, until);
+            self.showing.visibility.pledged_there(follower, last, until);
         } else {
             self.discharge(follower, WAKING_BYTES);
         }
@@ -184,7 +188,7 @@ impl Replica {
         let mut now = Vec::with_capacity(messages.len());
         for message in messages {
             let to = ReplicaId(message.to);
-            let Some(relied) = self.standing.relied.get_mut(&to) else {
+            let Some(relied) = self.showing.standing.relied.get_mut(&to) else {
                 now.push(message);
                 continue;
             };
@@ -211,7 +215,7 @@ impl Replica {
 
     /// Of its newest pledge, with so many bytes more.
     fn discharge(&mut self, follower: ReplicaId, filler: usize) {
-        let held = self.standing.relied.remove(&follower).and_then(|relied| relied.held);
+        let held = self.showing.standing.relied.remove(&follower).and_then(|relied| relied.held);
         self.outbox.send.extend(held.map(persistence::envelope));
         let (term, end) = (self.raw.raft.term, self.raw.raft.raft_log.last_index());
         let (zxid, filler) = (self.newest(follower), vec![0; filler]);

@@ -72,7 +72,7 @@ impl Replica {
             waiting: self.hub.waiting(),
             matched,
             heard: self.hearing.heard.iter().map(|(id, at)| (*id, *at)).collect(),
-            attentive: self.visibility.attentive(),
+            attentive: self.showing.visibility.attentive(),
             clocks: self.proposing.clocks.offsets(
                 self.config.id,
                 self.now.wall,
@@ -89,7 +89,7 @@ impl Replica {
             StateRole::Candidate => "candidate",
             StateRole::PreCandidate => "pre-candidate",
             StateRole::Follower if self.raw.raft.promotable() => "follower",
-            StateRole::Follower if self.departure.removed.is_some() => "removed",
+            StateRole::Follower if self.roster.departure.removed.is_some() => "removed",
             StateRole::Follower => "learner",
         }
     }

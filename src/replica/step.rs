@@ -27,8 +27,8 @@ impl Replica {
             Input::EndSession { client, id } => self.end_session(client, id),
             Input::Barrier { id } => self.reads.ask(Question::Barrier { id, since: now }),
             Input::Persisted { number } => self.persisted(number),
-            Input::Visible { client, zxid } => self.visibility.shown_here(client, zxid),
-            Input::Watches { client, watches } => self.visibility.watches(client, watches),
+            Input::Visible { client, zxid } => self.showing.visibility.shown_here(client, zxid),
+            Input::Watches { client, watches } => self.showing.visibility.watches(client, watches),
             Input::ObserverCame { client, session, zxid } => {
                 self.observer_came(client, session, zxid)
             }
@@ -48,19 +48,19 @@ impl Replica {
             }
             Input::Unreachable { peer } => self.raw.report_unreachable(peer.0),
             Input::Deserted { peer } => self.deserted(peer),
-            Input::Met { peer, incarnation } => self.membership.met(peer, incarnation),
+            Input::Met { peer, incarnation } => self.roster.membership.met(peer, incarnation),
             Input::AddMember { id, name, address, incarnation, level } => {
                 let wish = Wish::Join { name, address, incarnation, level };
-                self.membership.request(Asker::Here { id }, wish, now)
+                self.roster.membership.request(Asker::Here { id }, wish, now)
             }
             Input::TransferLeadership { id, to } => {
-                self.membership.request(Asker::Here { id }, Wish::Lead { member: to }, now)
+                self.roster.membership.request(Asker::Here { id }, Wish::Lead { member: to }, now)
             }
             Input::RemoveMember { id, member } => {
-                self.membership.request(Asker::Here { id }, Wish::Leave { member }, now)
+                self.roster.membership.request(Asker::Here { id }, Wish::Leave { member }, now)
             }
             Input::Resign => {
-                self.departure.resigning = self.leadership.here;
+                self.roster.departure.resigning = self.leadership.here;
                 self.resign();
             }
         }
@@ -86,7 +86,7 @@ impl Replica {
             PeerMessage::KeepAlive { sessions, sent } => self.keep_alive(from, sessions, sent),
             PeerMessage::KeepAliveAck { sessions, sent } => self.kept_alive(&sessions, sent),
             PeerMessage::Clock { wall } => self.proposing.clocks.heard(from, wall, now),
-            PeerMessage::Visible { zxid } => self.visibility.shown_there(from, zxid),
+            PeerMessage::Visible { zxid } => self.showing.visibility.shown_there(from, zxid),
             PeerMessage::Pledge { term, zxid } => drop(self.hear_pledge(from, term, zxid)),
             PeerMessage::Stand { term, zxid, file } => self.hear_stand(from, term, zxid, file),
             PeerMessage::Recall { term, zxid } => self.hear_recall(from, term, zxid),
@@ -101,7 +101,7 @@ impl Replica {
             PeerMessage::Leave { id, member } => self.requested(from, id, Wish::Leave { member }),
             PeerMessage::MemberAnswer { id, result } => {
                 let id = id ^ self.process;
-                if self.membership.answered(id) {
+                if self.roster.membership.answered(id) {
                     self.outbox.members.push((id, result));
                 }
             }
@@ -119,7 +119,11 @@ impl Replica {
 
     fn requested(&mut self, from: ReplicaId, id: u64, wish: Wish) {
         if self.leadership.here {
-            self.membership.request(Asker::Peer { replica: from, id }, wish, self.now.monotonic);
+            self.roster.membership.request(
+                Asker::Peer { replica: from, id },
+                wish,
+                self.now.monotonic,
+            );
         }
     }
 
@@ -144,7 +148,10 @@ impl Replica {
         if self.tell_if_removed(from, &message) {
             return;
         }
-        if self.founding.is_done && !self.membership.counts(from) && guard::is_counted(&message) {
+        if self.roster.founding.is_done
+            && !self.roster.membership.counts(from)
+            && guard::is_counted(&message)
+        {
             return ::log::debug!("what replica {from} answers does not count yet");
         }
         self.step_if_fit(from, message);
@@ -182,7 +189,7 @@ impl Replica {
             self.loss.found(message.term);
         }
         self.look_for_pledge(&message);
-        self.leisure.hear(&message);
+        self.showing.leisure.hear(&message);
         if let Err(error) = self.raw.step(message) {
             ::log::debug!("raft did not take a message: {error}");
         }
@@ -243,7 +250,7 @@ impl Replica {
         self.reads.leader_changed();
         self.forget_pledges();
         self.hub.leader_changed();
-        self.membership.leader_changed();
+        self.roster.membership.leader_changed();
         if self.leadership.here {
             self.sessions.elected(now);
         } else if led {

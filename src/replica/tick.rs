@@ -64,9 +64,9 @@ impl Replica {
     }
 
     fn announce_visible(&mut self) {
-        self.visibility.drop_laggards(self.now.monotonic);
-        let zxid = self.visibility.shown();
-        if self.visibility.announces(self.now.monotonic, self.config.heartbeat) {
+        self.showing.visibility.drop_laggards(self.now.monotonic);
+        let zxid = self.showing.visibility.shown();
+        if self.showing.visibility.announces(self.now.monotonic, self.config.heartbeat) {
             for peer in self.peers() {
                 self.send(peer, PeerMessage::Visible { zxid });
             }
@@ -93,7 +93,7 @@ impl Replica {
         for id in self.reads.expire(now, limit) {
             self.answer(id, Err(Failure::NoQuorum));
         }
-        for asker in self.membership.expire(now, 2 * limit) {
+        for asker in self.roster.membership.expire(now, 2 * limit) {
             self.answer_members(asker, Err("no leader carried it out in time".to_owned()));
         }
     }
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     fn forward_wishes(&mut self, leader: ReplicaId) {
-        for (id, wish) in self.membership.due(self.now.monotonic, RETRY_AFTER) {
+        for (id, wish) in self.roster.membership.due(self.now.monotonic, RETRY_AFTER) {
             let id = id ^ self.process;
             let message = match wish {
                 Wish::Join { name, address, incarnation, level } => {
@@ -130,7 +130,9 @@ impl Replica {
 
     /// On the leader: one membership change at a time, on top of everything before its term.
     pub(super) fn change_members(&mut self) {
-        if !self.leadership.here || !self.founding.is_done || !self.raw.raft.apply_to_current_term()
+        if !self.leadership.here
+            || !self.roster.founding.is_done
+            || !self.raw.raft.apply_to_current_term()
         {
             return;
         }
@@ -142,11 +144,15 @@ impl Replica {
         let since = self.now.monotonic.saturating_sub(self.config.election_timeout);
         let heard = &self.hearing.heard;
         let alive = |id: ReplicaId| heard.get(&id).is_some_and(|at| *at >= since);
-        let (answers, next) =
-            self.membership.settle(self.config.id, new_id, self.levels.cluster, alive);
+        let (answers, next) = self.roster.membership.settle(
+            self.config.id,
+            new_id,
+            self.roster.levels.cluster,
+            alive,
+        );
         let last = raft.raft_log.last_index();
         // A vote that nobody casts is one more that the others have to make up for.
-        let promoted = self.membership.promote(|id| {
+        let promoted = self.roster.membership.promote(|id| {
             let caught_up = matched(id) > 0 && matched(id) + CAUGHT_UP >= last;
             caught_up && self.heard_within(id, HEARD_LATELY * self.config.heartbeat)
         });
@@ -154,7 +160,7 @@ impl Replica {
         for (asker, answer) in answers {
             self.answer_members(asker, answer);
         }
-        let step = promoted.or_else(|| self.membership.record());
+        let step = promoted.or_else(|| self.roster.membership.record());
         match next.or(step.map(Decision::Propose)) {
             Some(Decision::Propose(step)) if !busy => self.propose_members(step),
             Some(Decision::HandOver(None)) if self.has_settled() => self.hand_office_over(),
