@@ -6,7 +6,6 @@
 //! that holds nothing, if there is reason to think there are some.
 
 use crate::cluster::Cluster;
-use crate::node::Node;
 use std::time::{Duration, Instant};
 
 /// Pieces of at least this many bytes go back as soon as they are free: what a large write or a
@@ -46,13 +45,13 @@ impl Memory {
     }
 
     /// To be called again and again; costs nothing most times.
-    pub fn look(&mut self, node: &Node) {
+    pub fn look(&mut self, cluster: &dyn Cluster) {
         if self.looked.elapsed() < LOOK_EVERY {
             return;
         }
         self.looked = Instant::now();
         let (zxid, in_tree) = {
-            let tree = node.tree();
+            let tree = cluster.tree();
             let usage = tree.usage();
             (tree.zxid(), usage.bytes + usage.inodes * INODE_BYTES)
         };

@@ -1,6 +1,6 @@
 //! The port: what everything above the cluster needs of it, and all it knows of it. The mount, the
-//! backup and the verbs hold a [`Cluster`]; a replica's node is one, and whatever else applies the
-//! log's entries to a tree of its own can be one.
+//! backup and the verbs on files and locks hold a [`Cluster`]; a replica's node is one, and
+//! whatever else applies the log's entries to a tree of its own can be one.
 
 pub mod belief;
 pub mod clock;

@@ -3,13 +3,14 @@
 
 use super::kinds::{Kind, Reach};
 use super::{Finding, State};
+use nix::fcntl::{FcntlArg, fcntl};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
 use rustix::fs::{FlockOperation, StatVfsMountFlags, flock, statvfs};
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -241,14 +242,10 @@ fn fcntl_excludes(dirs: &Sides) -> io::Result<bool> {
 }
 
 /// A lock of the descriptor, not of the process, so that one process can try two; filesystems see
-/// no difference. Nobody wraps it.
+/// no difference.
 fn set_lock(file: &File, kind: i32) -> io::Result<()> {
-    // SAFETY: an all-zero `flock` is one: the whole file, for no process.
-    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-    lock.l_type = kind as libc::c_short;
-    // SAFETY: the descriptor is open and the lock outlives the call.
-    let done = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &lock) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let whole = libc::flock { l_type: kind as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+    Ok(fcntl(file, FcntlArg::F_OFD_SETLK(&whole)).map(drop)?)
 }
 
 /// Does `work` in several threads at once, each with its number, and returns what they do.

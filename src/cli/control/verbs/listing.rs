@@ -4,7 +4,6 @@ use super::Asked;
 use crate::mount::control::{ControlFile, Listings};
 use serde::Deserialize;
 use serde_json::Value;
-use std::sync::Arc;
 
 #[derive(Deserialize)]
 struct Arguments {
@@ -22,8 +21,7 @@ pub fn locks(asked: &Asked<'_>) -> Result<Value, String> {
 
 fn listing(asked: &Asked<'_>, text: ControlFile, rows: ControlFile) -> Result<Value, String> {
     let Arguments { json } = asked.arguments()?;
-    let listings =
-        Listings::start(Arc::new(asked.node.clone())).map_err(|error| error.to_string())?;
+    let listings = Listings::start(asked.cluster()).map_err(|error| error.to_string())?;
     let (tell, told) = crossbeam_channel::bounded(1);
     let file = if json { rows } else { text };
     listings.ask(file, asked.uid, Box::new(move |text| drop(tell.send(text))));

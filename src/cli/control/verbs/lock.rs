@@ -4,7 +4,6 @@ use super::Asked;
 use crate::client::{Files, Owner};
 use serde::Deserialize;
 use serde_json::Value;
-use std::sync::Arc;
 
 #[derive(Deserialize)]
 struct One {
@@ -18,7 +17,7 @@ struct One {
 pub fn break_lock(asked: &Asked<'_>) -> Result<Value, String> {
     let One { ino, host } = asked.arguments()?;
     let owner = Owner { uid: asked.uid, gid: 0, umask: 0 };
-    let files = Files::new(Arc::new(asked.node.clone()), owner);
+    let files = Files::new(asked.cluster(), owner);
     let (path, had) = files.break_lock(ino).map_err(|error| format!("cannot break it: {error}"))?;
     if !had.is_empty() {
         let who = host.map_or_else(|| format!("user {}", asked.uid), |it| format!("host {it:?}"));

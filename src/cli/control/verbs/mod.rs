@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 /// One request.
 pub struct Asked<'a> {
+    /// For members, tokens, keys and mounts; all else asks [`Asked::cluster`].
     pub node: &'a Node,
     pub backup: &'a Arc<Backup>,
     pub mounts: &'a Mounts,
@@ -108,6 +109,10 @@ pub fn carry_out(verb: &str, asked: &Asked<'_>) -> Said {
 }
 
 impl Asked<'_> {
+    fn cluster(&self) -> Arc<dyn Cluster> {
+        Arc::new(self.node.clone())
+    }
+
     /// The arguments, as the verb has them.
     fn arguments<T: DeserializeOwned>(&self) -> Result<T, String> {
         serde_json::from_value(self.arguments.clone())
