@@ -18,6 +18,7 @@
 mod acquaintance;
 mod admission;
 mod agreement;
+mod appends;
 mod apply;
 mod chance;
 mod clocks;

@@ -16,7 +16,9 @@
 
 use super::persistence::{self, Demand};
 use super::reads::Question;
-use super::{Effects, Moment, Onlookers, PeerMessage, Persist, Replica, SnapshotMark, start};
+use super::{
+    Effects, Moment, Onlookers, PeerMessage, Persist, Replica, SnapshotMark, appends, start,
+};
 use crate::tree::{ReplicaId, SessionId};
 use raft::eraftpb::{Entry, Message};
 use raft::{Ready, StateRole};
@@ -139,6 +141,7 @@ impl Replica {
         self.outbox.committed = self.due(ready.take_committed_entries(), mark.is_some());
         let entries = ready.take_entries();
         if leads {
+            appends::anchor(&self.raw.raft, &mut messages);
             self.follow_run(&entries);
             self.spare(&mut messages);
             messages = self.let_sleep(messages);
