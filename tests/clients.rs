@@ -78,6 +78,20 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
+fn the_status_tells_the_digest_of_the_index_that_it_tells() {
+    let cluster = start(1);
+    let node = &cluster.nodes[0];
+    let session = node.wait_for_session().unwrap();
+    for number in 0..20 {
+        node.submit_and_wait(session, create(&number.to_string())).unwrap();
+        let (before, status) = (node.tree().clone(), node.status());
+        assert!(before.zxid() <= status.applied && status.applied <= status.commit);
+        let is_same_tree = status.digest == format!("{:016x}", before.digest());
+        assert_eq!(is_same_tree, status.applied == before.zxid());
+    }
+}
+
+#[test]
 fn each_client_has_a_session_of_its_own() {
     let cluster = start(3);
     let node = &cluster.nodes[0];

@@ -36,6 +36,7 @@ pub struct Status {
     pub commit: u64,
     pub log_first: u64,
     pub snapshot: u64,
+    /// Of the tree at `applied`.
     pub digest: String,
     pub session: Option<String>,
     /// How long that will be believed in, milliseconds, if nothing more is heard of it.

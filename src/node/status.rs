@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering;
 /// Gathers it; never waits for the replica.
 pub fn gather(shared: &Shared, seat: &Seat) -> Status {
     let replica = shared.status.lock().clone();
-    let (members, cluster, digest, level, programs, alarms) = {
+    let (members, cluster, (applied, digest), level, programs, alarms) = {
         let tree = shared.tree.read();
         let members = tree.members().to_vec();
         let programs: Vec<_> = members.iter().map(|m| tree.program(m.id).cloned()).collect();
         let alarms = Status::alarms(&tree);
-        (members, tree.cluster(), tree.digest(), tree.level(), programs, alarms)
+        (members, tree.cluster(), (tree.zxid(), tree.digest()), tree.level(), programs, alarms)
     };
     let listed = members.iter().zip(programs);
     let name_of = |id| members.iter().find(|m| m.id == id).map(|m| m.name.clone());
@@ -40,8 +40,8 @@ pub fn gather(shared: &Shared, seat: &Seat) -> Status {
         leader_since_secs: since / 1_000_000_000,
         quorum: has_quorum(shared, &replica),
         reason: reason(shared, &replica, &members),
-        applied: replica.applied,
-        commit: replica.commit,
+        applied,
+        commit: replica.commit.max(applied),
         log_first: replica.log_first,
         snapshot: replica.snapshot,
         digest: format!("{digest:016x}"),
