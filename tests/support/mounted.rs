@@ -18,8 +18,9 @@ use tempfile::TempDir;
 /// A file's data, bytes, in these clusters.
 pub const FILE_BYTES: u64 = 1 << 20;
 pub const OP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Beyond this a test hangs, and with it all that wait for its mounts.
-const WATCHDOG: Duration = Duration::from_secs(240);
+/// Beyond this a test hangs, and with it all that wait for its mounts. A shared cluster may serve
+/// all tests of a program.
+const WATCHDOG: Duration = Duration::from_secs(600);
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// These test programs mount on hosts that are no replica, one beside each.
 const OBSERVED: bool =
