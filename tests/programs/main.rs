@@ -30,9 +30,9 @@ macro_rules! programs {
 }
 
 programs! {
-    builds copies crowds databases descriptors editors errors extended_attributes git handles
-    in_use lock_programs locks namespaces nano pip python redirections replaced_names rotation
-    searches servers set_id shell_locks sparse_files times truncation vim
+    builds closed_readers copies crowds databases descriptors editors errors extended_attributes
+    git handles in_use lock_programs locks namespaces nano pip python redirections replaced_names
+    rotation searches servers set_id shell_locks sparse_files times truncation vim
 }
 
 fn script(name: &str) -> PathBuf {

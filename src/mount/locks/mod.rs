@@ -116,7 +116,8 @@ impl Mount {
         let owner = Owner { session: session.unwrap_or(SessionId::NONE), owner: range.owner };
         let span = range.span();
         let mode = mode_of(typ).unwrap_or(LockMode::Shared);
-        let Some(view) = self.cluster.tree().lock_conflict(range.ino, owner, span, mode) else {
+        let conflict = || self.cluster.tree().lock_conflict(range.ino, owner, span, mode);
+        let Some(view) = conflict() else {
             return reply.locked(range.start, range.end, libc::F_UNLCK, 0);
         };
         if self.cluster.tree().is_memory_of_another(range.ino, span, owner.session) {
@@ -132,7 +133,11 @@ impl Mount {
             };
             return self.waiting.releases.after(key, Box::new(given_back));
         }
-        answer_conflict(&view, session, reply);
+        // It may have been given back between the two looks.
+        match conflict().is_some_and(|now| (now.session, now.owner) == (view.session, view.owner)) {
+            true => answer_conflict(&view, session, reply),
+            false => self.tell_conflict(range, typ, reply),
+        }
     }
 
     /// `flock`, `F_SETLK`, `F_SETLKW` (`sleep`). `typ` is `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.

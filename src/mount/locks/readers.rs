@@ -120,6 +120,11 @@ impl Mount {
         ino: Ino,
         then: impl FnOnce(&Arc<Mount>) + Send + 'static,
     ) {
+        // Another thread may be at it: then the watch is gone already, and nothing on its way yet.
+        let then = move |mount: &Arc<Mount>| {
+            drop(mount.locks.readers.turn.lock());
+            then(mount);
+        };
         if self.watches_of(ino).is_empty() {
             return then(self);
         }
