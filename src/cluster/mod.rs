@@ -39,6 +39,8 @@
 //! cluster. The status is available even without a quorum.
 
 #[doc(hidden)]
+pub mod activity;
+#[doc(hidden)]
 pub mod clock;
 mod event;
 pub mod feed;
@@ -67,6 +69,7 @@ pub use status::{MemberStatus, ReachedLimit, Status};
 
 use crate::tree::{Batch, Command, Ino, Refusal, SessionId, Tree, Zxid};
 use crate::util::oneshot;
+use activity::Activity;
 use history::HistoryStore;
 use parking_lot::RwLockReadGuard;
 use std::sync::Arc;
@@ -227,6 +230,12 @@ pub trait Cluster: Send + Sync {
     #[doc(hidden)]
     fn history(&self) -> Option<&dyn HistoryStore> {
         None
+    }
+
+    /// Returns this host's counters immediately, even without a quorum.
+    #[doc(hidden)]
+    fn activity(&self) -> Activity {
+        Activity::default()
     }
 
     /// Returns the current status immediately, even without a quorum.
