@@ -61,6 +61,8 @@ impl Txn<'_> {
         match command.extension() {
             Some((Extension::Authored, encoded)) => return self.execute_authored(encoded),
             Some((Extension::Erase, encoded)) => return self.execute_erase(encoded),
+            Some((Extension::Replace, encoded)) => return self.execute_replace(encoded),
+            Some((Extension::Break, encoded)) => return self.execute_conditional_break(encoded),
             _ => self.tree.note_command(command),
         }
         let own_node = self.check_observer(command)?;

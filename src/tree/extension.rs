@@ -19,6 +19,10 @@ pub(crate) enum Extension {
     Authored,
     /// An erasure from the history.
     Erase,
+    /// A compare-and-set of a file's content.
+    Replace,
+    /// The break of a lock that has a given fencing token.
+    Break,
 }
 
 impl Extension {
@@ -28,13 +32,20 @@ impl Extension {
             Extension::Graft => b"graft",
             Extension::Authored => b"by",
             Extension::Erase => b"erase",
+            Extension::Replace => b"replace",
+            Extension::Break => b"break",
         }
     }
 
     /// Returns the feature level that introduced the extension.
     pub const fn level(self) -> Level {
         match self {
-            Extension::Znodes | Extension::Graft | Extension::Authored | Extension::Erase => 3,
+            Extension::Znodes
+            | Extension::Graft
+            | Extension::Authored
+            | Extension::Erase
+            | Extension::Replace
+            | Extension::Break => 3,
         }
     }
 
@@ -55,7 +66,14 @@ impl Command {
     /// Returns the extension and its encoded command, or `None` if this is not an envelope.
     pub(crate) fn extension(&self) -> Option<(Extension, &[u8])> {
         let Command::SetXattr { ino: ENVELOPE, name, value, .. } = self else { return None };
-        let all = [Extension::Znodes, Extension::Graft, Extension::Authored, Extension::Erase];
+        let all = [
+            Extension::Znodes,
+            Extension::Graft,
+            Extension::Authored,
+            Extension::Erase,
+            Extension::Replace,
+            Extension::Break,
+        ];
         Some((all.into_iter().find(|extension| **name == *extension.name())?, value))
     }
 }

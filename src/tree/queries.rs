@@ -2,7 +2,7 @@
 
 use super::inode::parent_hint::ParentHint;
 use super::inode::{Body, Inode};
-use super::locks::{LockGrant, Owner, Span};
+use super::locks::{LockGrant, LockRequest, Owner, Span};
 use super::{
     Attributes, DirectoryEntry, Ino, LockMode, LockView, Member, Name, Refusal, Reply, SessionId,
     SessionView, Stamp, Tree, Usage, Zxid,
@@ -80,6 +80,16 @@ impl Tree {
             }
         }
         Ok(())
+    }
+
+    /// Returns the names that [`Tree::list`] reports, in any order. It reads no entry's inode, and
+    /// is therefore much faster. Other inodes than directories have none.
+    pub(crate) fn names(&self, directory: Ino) -> impl Iterator<Item = &[u8]> {
+        let unlisted = self.znodes().unlisted_data_file(directory);
+        let listed = self.inodes.get(directory).and_then(Inode::directory);
+        (listed.into_iter().flat_map(|it| it.entries.after(0)))
+            .filter(move |(_, entry)| Some(entry.ino) != unlisted)
+            .map(|(_, entry)| entry.name.as_bytes())
     }
 
     /// Returns up to `length` bytes of a regular file from `offset`; fewer at the end of the file.
@@ -254,6 +264,11 @@ impl Tree {
     /// Returns the total number of lock holders and waiters.
     pub fn lock_count(&self) -> usize {
         self.locks.len()
+    }
+
+    /// Returns the time and state of every lock request, much more cheaply than [`Tree::locks`].
+    pub(crate) fn lock_requests(&self) -> impl Iterator<Item = LockRequest> {
+        self.locks.requests()
     }
 
     /// Returns all lock holders and waiters, ordered by inode.

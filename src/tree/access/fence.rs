@@ -119,6 +119,11 @@ impl Tree {
         self.inodes.get(ino)?.ext.as_ref()?.fence.as_deref()
     }
 
+    /// Returns whether the inode can be modified only under a lock.
+    pub(crate) fn is_fenced(&self, ino: Ino) -> bool {
+        !self.passes_fences(ino, SessionId::NONE)
+    }
+
     /// Returns whether the session holds the locks of all fences on the inode and its ancestors.
     pub(in crate::tree) fn passes_fences(&self, ino: Ino, session: SessionId) -> bool {
         let is_lock = self.attributes(ino).is_some_and(|found| found.role.has_tickets());

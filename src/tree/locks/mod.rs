@@ -26,6 +26,7 @@ use ranges::Request;
 use std::sync::Arc;
 use tickets::TicketQueue;
 
+pub(crate) use queries::LockRequest;
 pub use ranges::{Owner, Span};
 pub use session_cleanup::{EndedLocks, EndedTicket};
 

@@ -4,7 +4,15 @@ use super::queue::RangeQueue;
 use super::ranges::{Held, Owner, Request, Span};
 use super::tickets::{Ticket, TicketQueue};
 use super::{LockGrant, LockTable};
-use crate::tree::{Ino, LockMode, LockView, Name, SessionId, Zxid};
+use crate::tree::{Ino, LockMode, LockView, Name, SessionId, Stamp, Zxid};
+
+/// A holder or waiter. Unlike a [`LockView`], it needs no allocation and no queue position.
+pub(crate) struct LockRequest {
+    /// The locked file or `lock` directory.
+    pub ino: Ino,
+    pub since: Stamp,
+    pub is_granted: bool,
+}
 
 impl LockView {
     /// Returns the kind of lock: `ticket`, `flock` or `fcntl`. An `fcntl` lock on the whole file is
@@ -105,6 +113,19 @@ impl LockTable {
         }
         views.sort_by_key(|view| view.ino);
         views
+    }
+
+    /// Returns all holders and waiters. Visits no empty queue.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = LockRequest> {
+        let tickets = self.tickets.iter().filter_map(|(_, &(ino, sequence))| {
+            let ticket = self.directories.get(ino)?.get(sequence)?;
+            Some(LockRequest { ino, since: ticket.since, is_granted: ticket.token.is_some() })
+        });
+        tickets.chain(self.ranges.iter().flat_map(|(ino, queue)| {
+            let held = queue.held().map(|held| (held.request.since, true));
+            let all = held.chain(queue.waiting().map(|request| (request.since, false)));
+            all.map(move |(since, is_granted)| LockRequest { ino, since, is_granted })
+        }))
     }
 
     /// Returns the sequence number, name and inode of each ticket after `sequence`, in queue order.

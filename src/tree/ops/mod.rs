@@ -2,6 +2,7 @@
 
 mod attributes;
 mod backup;
+pub(crate) mod conditional_break;
 pub(crate) mod create;
 mod data;
 pub(crate) mod ephemeral;
@@ -9,4 +10,5 @@ mod lock;
 pub(crate) mod orphan;
 mod remove;
 mod rename;
+pub(crate) mod replace;
 pub(crate) mod roles;

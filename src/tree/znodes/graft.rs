@@ -84,7 +84,7 @@ impl Tree {
         self.znodes.nodes.get(ino).filter(|_| ino != Ino::BACKUP_LOCK)
     }
 
-    pub(in crate::tree) fn znode_lifetime(&self, ino: Ino) -> Option<Lifetime> {
+    pub(crate) fn znode_lifetime(&self, ino: Ino) -> Option<Lifetime> {
         self.znode_record(ino).map(Znode::lifetime)
     }
 

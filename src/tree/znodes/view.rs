@@ -77,6 +77,12 @@ impl<'t> Znodes<'t> {
         Some(ZnodeView { tree: self.0, ino, inode: self.0.inodes.get(ino)?, znode })
     }
 
+    /// Like [`Znodes::of`], but a `.zk-data` file counts as the znode of its directory.
+    pub fn holding(self, ino: Ino) -> Option<ZnodeView<'t>> {
+        let directory = || self.of(self.0.directory_of(ino)?);
+        self.of(ino).or_else(|| directory().filter(|it| it.data_file() == Some(ino)))
+    }
+
     /// Returns the `.zk-data` file of a directory, if it is a znode and has one.
     pub fn data_file(self, directory: Ino) -> Option<Ino> {
         self.of(directory)?.data_file()
