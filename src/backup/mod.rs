@@ -73,6 +73,7 @@ mod error;
 pub mod file_id;
 mod gc;
 mod ingest;
+pub(crate) mod inspect;
 mod io;
 mod metrics;
 pub mod model;
@@ -190,6 +191,7 @@ pub struct Backup {
     write_locks: Arc<WriteLocks>,
     metrics: Arc<Metrics>,
     overview: Arc<Overview>,
+    inspection: inspect::Inspection,
     shutdown: Shutdown,
     /// The sending end of `shutdown`; dropping it signals the stop.
     running: Mutex<Option<Sender<()>>>,
@@ -231,6 +233,7 @@ impl Backup {
         backup.runs = Some(runs);
         let backup = Arc::new(backup);
         remote::register_service(&bulk, &backup, cluster);
+        inspect::register_service(&bulk, &backup);
         Ok(backup)
     }
 

@@ -4,9 +4,12 @@
 use super::ingest::acceptance;
 use super::ingest::sink::Origin;
 use super::model::manifest::{Manifest, State};
-use super::strategy::StorageOptions;
+use super::run::status::alarms;
+use super::strategy::{StorageOptions, fault_in};
 use super::{Backup, spawn};
+use crate::cluster::metrics::MetricSource;
 use crate::cluster::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::tree::Tree;
 use std::io;
 use std::time::Duration;
 
@@ -46,6 +49,10 @@ impl StreamStore for Backup {
             Some(runs) => runs.check_appended(path, text, done),
             None => done(Ok(())),
         }
+    }
+
+    fn strategy_fault(&self, tree: &Tree, path: &str, text: &[u8]) -> Option<String> {
+        fault_in(tree, path, text).map(|fault| fault.to_string())
     }
 
     fn order(&self, name: &str, file: &str, text: &[u8], done: StreamDone<()>) {
@@ -108,6 +115,13 @@ impl StreamStore for Backup {
 
     fn metrics(&self) -> String {
         let active = self.write_locks.writers();
-        self.metrics.render(active) + &self.overview.render()
+        let alarms = self.runs.as_ref().map(|runs| alarms::counts(&runs.backup_dir()));
+        self.metrics.render(active) + &self.overview.render(alarms.unwrap_or_default())
+    }
+}
+
+impl MetricSource for Backup {
+    fn render(&self) -> String {
+        self.metrics()
     }
 }

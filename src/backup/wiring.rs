@@ -100,6 +100,7 @@ impl Backup {
             running: Mutex::new(Some(running)),
             threads: Mutex::new(threads),
             runs: None,
+            inspection: Default::default(),
             rest_url: Mutex::default(),
         })
     }

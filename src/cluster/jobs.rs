@@ -161,11 +161,6 @@ pub(crate) fn displaced_queue(tree: &Tree, queue: Ino) -> Option<Ino> {
     })
 }
 
-/// Returns the number of holders and waiters, without the registrations.
-pub(crate) fn lock_count(tree: &Tree) -> usize {
-    tree.lock_count() - tree.locks_of(REGISTRY).len()
-}
-
 /// Returns the live keepfs and ZooKeeper sessions, with lock counts that exclude registrations.
 pub(crate) fn sessions(tree: &Tree) -> Vec<SessionView> {
     let mut registered: BTreeMap<SessionId, usize> = BTreeMap::new();

@@ -40,14 +40,19 @@
 
 #[doc(hidden)]
 pub mod activity;
+pub(crate) mod backup_files;
+pub(crate) mod backups;
 #[doc(hidden)]
 pub mod clock;
 mod event;
 pub mod feed;
 pub(crate) mod graft;
 pub(crate) mod history;
+pub(crate) mod job_runs;
 pub(crate) mod jobs;
 mod limit_hits;
+#[doc(hidden)]
+pub mod metrics;
 pub(crate) mod mounted_inode;
 pub(crate) mod release_queue;
 pub(crate) mod saved_tree;
@@ -57,6 +62,7 @@ pub mod snapshots;
 mod status;
 #[doc(hidden)]
 pub mod streams;
+pub(crate) mod tar_header;
 pub(crate) mod tree_restore;
 
 #[doc(hidden)]
@@ -71,8 +77,9 @@ use crate::tree::{Batch, Command, Ino, Refusal, SessionId, Tree, Zxid};
 use crate::util::oneshot;
 use activity::Activity;
 use history::HistoryStore;
+use metrics::MetricSource;
 use parking_lot::RwLockReadGuard;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -246,6 +253,10 @@ pub trait Cluster: Send + Sync {
 
     /// Returns counters and gauges in the Prometheus text format.
     fn metrics(&self) -> String;
+
+    /// Includes the metrics of `source` in [`Cluster::metrics`] for as long as it exists.
+    #[doc(hidden)]
+    fn add_metrics(&self, _source: Weak<dyn MetricSource>) {}
 
     /// Reports that a mount on this host has started or stopped, for the status. Each mount calls
     /// it once with `true` and once with `false`.

@@ -3,6 +3,7 @@
 #[doc(hidden)]
 pub use crate::compat::cluster_streams::*;
 
+use crate::tree::Tree;
 use bincode::{Decode, Encode};
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -72,6 +73,11 @@ pub trait StreamStore: Send + Sync {
     /// Like [`StreamStore::check`], for a text whose last lines were appended to the stored one.
     fn check_appended(&self, path: &str, text: &[u8], done: StreamDone<()>) {
         self.check(path, text, done);
+    }
+    /// Returns the first error in the complete text of the strategy at `path`. Unlike
+    /// [`StreamStore::check`], it records nothing and expects no further write.
+    fn strategy_fault(&self, _tree: &Tree, _path: &str, _text: &[u8]) -> Option<String> {
+        None
     }
     /// Marks a snapshot of the node `name` as suspect, because it may be incomplete. Blocks until
     /// the mark is recorded or has failed.

@@ -15,12 +15,13 @@ use std::path::{Path, PathBuf};
 
 /// Names allowed in a directory without an identity: leftovers of an interrupted or rejected first
 /// start, files that other commands put there, and the `lost+found` of a dedicated disk.
-const ALLOWED_WITHOUT_IDENTITY: [&str; 11] = [
+const ALLOWED_WITHOUT_IDENTITY: [&str; 12] = [
     "lock",
     "log",
     "snapshots",
     "backup",
     "identity.new",
+    "console.url",
     "pid",
     "port",
     "key",

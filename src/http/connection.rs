@@ -17,6 +17,7 @@ use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -33,23 +34,26 @@ pub(super) async fn serve(
     router: Router,
 ) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    let client = socket.peer_addr()?;
     let phase = Arc::new(Mutex::new(Phase::Connected));
     let socket = TimedSocket::new(socket, phase.clone(), limits);
     let Some(certificate) = certificate else {
-        return serve_requests(socket, phase, limits, router).await;
+        return serve_requests(socket, client, phase, limits, router).await;
     };
     let config = tokio::task::spawn_blocking(move || certificate.lock().current()).await?;
     let stream = TlsAcceptor::from(config).accept(socket).await?;
-    serve_requests(stream, phase, limits, router).await
+    serve_requests(stream, client, phase, limits, router).await
 }
 
 async fn serve_requests(
     stream: impl AsyncRead + AsyncWrite + Unpin,
+    client: SocketAddr,
     phase: Arc<Mutex<Phase>>,
     limits: Limits,
     router: Router,
 ) -> io::Result<()> {
-    let service = service_fn(move |request| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(client);
         *phase.lock() = Phase::Handling;
         let (phase, router) = (phase.clone(), router.clone());
         async move {

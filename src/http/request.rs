@@ -1,10 +1,12 @@
 //! Parses the parts of a request that hyper leaves as text: the path, credentials and byte range.
 
 use axum::http::header::{AUTHORIZATION, RANGE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
+use std::net::{IpAddr, SocketAddr};
 
 /// The credentials of Basic authentication.
 pub(crate) struct BasicAuth {
@@ -15,14 +17,26 @@ pub(crate) struct BasicAuth {
 impl BasicAuth {
     /// Returns the credentials in the `Authorization` header, or `None` if it is absent or invalid.
     pub fn parse(headers: &HeaderMap) -> Option<BasicAuth> {
-        let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-        if !scheme.eq_ignore_ascii_case("basic") {
-            return None;
-        }
-        let decoded = STANDARD.decode(encoded.trim()).ok()?;
+        let decoded = STANDARD.decode(credentials(headers, "basic")?).ok()?;
         let (user, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
         Some(BasicAuth { user: user.to_owned(), password: password.to_owned() })
     }
+}
+
+/// Returns the token of an `Authorization: Bearer` header.
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    credentials(headers, "bearer")
+}
+
+fn credentials<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
+    let (given, credentials) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    given.eq_ignore_ascii_case(scheme).then(|| credentials.trim())
+}
+
+/// Returns the address from which the request's connection came.
+pub(crate) fn client_ip(request: &Parts) -> IpAddr {
+    let client = request.extensions.get::<SocketAddr>().expect("the server adds the address");
+    client.ip().to_canonical()
 }
 
 /// A range of bytes, given by inclusive offsets.

@@ -1,7 +1,7 @@
 //! A node's counters and its log sync histogram.
 
+use crate::cluster::metrics::{HostMetrics, LatencyHistogram};
 use crate::replica::{Answer, Failure};
-use crate::util::prometheus::{Histogram, Page};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -23,17 +23,25 @@ impl Counter {
     }
 }
 
+/// The durations of log syncs.
+pub struct Syncs(pub LatencyHistogram);
+
+impl Default for Syncs {
+    fn default() -> Syncs {
+        Syncs(LatencyHistogram::new(&SYNC_BOUNDS))
+    }
+}
+
 #[derive(Default)]
 pub struct Metrics {
+    pub host: HostMetrics,
     pub submitted: Counter,
     pub replies: Counter,
     pub refusals: Counter,
     pub failures: Counter,
     pub entries_applied: Counter,
     pub batches_applied: Counter,
-    sync_buckets: [Counter; SYNC_BOUNDS.len()],
-    syncs: Counter,
-    sync_micros: Counter,
+    pub syncs: Syncs,
     pub snapshots_written: Counter,
     pub snapshots_sent: Counter,
     pub snapshots_restored: Counter,
@@ -58,22 +66,6 @@ impl Metrics {
     }
 
     pub fn record_sync(&self, duration: Duration) {
-        let micros = duration.as_micros() as u64;
-        if let Some(bucket) = SYNC_BOUNDS.iter().position(|&bound| micros <= bound) {
-            self.sync_buckets[bucket].add(1);
-        }
-        self.syncs.add(1);
-        self.sync_micros.add(micros);
-    }
-    /// Adds the log sync histogram to `page`.
-    pub fn render_syncs(&self, page: &mut Page) {
-        let counted = SYNC_BOUNDS.iter().zip(&self.sync_buckets);
-        let histogram = Histogram {
-            buckets: &mut counted.map(|(bound, bucket)| (*bound as f64 / 1e6, bucket.get())),
-            count: self.syncs.get(),
-            sum: self.sync_micros.get() as f64 / 1e6,
-        };
-        let help = "Time to append and sync one batch of the log.";
-        page.histogram("log_sync_seconds", help, histogram);
+        self.syncs.0.record(duration);
     }
 }

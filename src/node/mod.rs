@@ -67,11 +67,14 @@ pub(crate) use history::HistoryLimits;
 pub use startup::address::check_own as check_reachable;
 pub(crate) use startup::identity::DirectoryMismatch;
 pub use startup::identity::members_of as founders;
+pub(crate) use startup::new_replica::NewReplica;
 pub(crate) use startup::single_member::check_starts_alone;
 
 use crate::cluster::CacheSubscriber;
+use crate::cluster::activity::Activity;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
+use crate::cluster::metrics::MetricSource;
 use crate::disk::FaultInjector;
 use crate::error::Error;
 use crate::peers::identity::{Keyring, Token};
@@ -84,8 +87,8 @@ use parking_lot::{Mutex, RwLockReadGuard};
 use queues::Job;
 use shared::Shared;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -331,6 +334,14 @@ impl Cluster for Node {
 
     fn metrics(&self) -> String {
         metrics_page::render(self.shared())
+    }
+
+    fn add_metrics(&self, source: Weak<dyn MetricSource>) {
+        self.shared().published.metrics.host.add_source(source);
+    }
+
+    fn activity(&self) -> Activity {
+        metrics_page::activity(self.shared())
     }
 
     fn note_refusal(&self, refusal: Refusal) {

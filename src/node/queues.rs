@@ -14,7 +14,7 @@ use crossbeam_channel::Sender;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The time allowed for finding a leader and committing a membership change.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -46,6 +46,7 @@ pub enum Job {
         session: SessionId,
         command: Command,
         done: Done,
+        submitted: Instant,
     },
     /// Registers a new client.
     Attach {

@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 /// The state shared by all threads of a node.
 pub struct Shared {
@@ -151,8 +152,11 @@ impl Shared {
         self.failed.get()
     }
 
-    /// Counts an answer in the metrics and in the limit hits.
-    pub fn record_answer(&self, answer: &Answer) {
+    /// Counts an answer in the metrics and in the limit hits. `submitted` is set for a change.
+    pub fn record_answer(&self, answer: &Answer, submitted: Option<Instant>) {
+        if let Some(submitted) = submitted {
+            self.published.metrics.host.changes.record(submitted.elapsed());
+        }
         self.published.metrics.record_answer(answer);
         if let Err(Failure::Refused(refusal)) = answer {
             self.published.limit_hits.note(*refusal, || self.tree.read().usage());

@@ -105,11 +105,9 @@ impl Link {
         self.shared.has_followed.store(true, Ordering::Release);
         self.shared.is_refusal_pending.store(false, Ordering::Release);
         let writer = speaking.clone();
-        self.shared.send_job(Job::Connected(Upstream {
-            number,
-            replica: welcome.id,
-            writer: speaking,
-        }));
+        let upstream = Upstream { number, replica: welcome.id, writer: speaking };
+        *self.shared.upstream.lock() = Some(upstream.clone());
+        self.shared.send_job(Job::Connected(upstream));
         let mut is_first = true;
         let cause = loop {
             let mut updates = Vec::new();
@@ -137,6 +135,7 @@ impl Link {
             }
         };
         writer.close();
+        *self.shared.upstream.lock() = None;
         self.fanout.reset();
         self.shared.send_job(Job::Disconnected { connection: number });
         match cause.kind() {

@@ -50,6 +50,7 @@
 //! is the only writer of the tree. A third thread writes the cache, if there is one.
 
 mod cache;
+mod counters;
 mod driver;
 mod failover;
 mod fanout;
@@ -58,6 +59,7 @@ mod history;
 mod interest;
 mod journal_buffer;
 mod link;
+mod metrics;
 mod rejections;
 mod search;
 mod shared;
@@ -67,8 +69,10 @@ mod status;
 #[doc(hidden)]
 pub use crate::compat::observer::*;
 
+use crate::cluster::activity::Activity;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
+use crate::cluster::metrics::MetricSource;
 use crate::cluster::{CacheSubscriber, Cluster, Done, SessionCallback, Status, clock, time_limit};
 use crate::error::Error;
 use crate::peers::fanout::RelayServer;
@@ -84,8 +88,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -256,6 +260,16 @@ impl Observer {
         bulk::call(&replicas, &shared.config.certificate, service)
     }
 
+    /// Calls a service on one particular replica.
+    pub(crate) fn call_replica(
+        &self,
+        replica: crate::tree::ReplicaId,
+        service: &str,
+    ) -> io::Result<Call> {
+        let shared = &self.running.shared;
+        bulk::call(shared.address_of(replica).as_slice(), &shared.config.certificate, service)
+    }
+
     /// Closes the session, fails pending requests with `Stopping`, and joins the threads. Must not
     /// be called from a [`Done`] callback.
     pub fn stop(&self) {
@@ -341,6 +355,7 @@ impl Cluster for Observer {
     }
 
     fn submit(&self, session: SessionId, command: Command, done: Done) {
+        let done = self.running.shared.metrics.measure(done);
         self.running.shared.send_job(Job::Submit { session, command, done });
     }
 
@@ -391,7 +406,15 @@ impl Cluster for Observer {
     }
 
     fn metrics(&self) -> String {
-        status::metrics(&self.running.shared)
+        metrics::render(&self.running.shared)
+    }
+
+    fn add_metrics(&self, source: Weak<dyn MetricSource>) {
+        self.running.shared.metrics.host.add_source(source);
+    }
+
+    fn activity(&self) -> Activity {
+        metrics::activity(&self.running.shared)
     }
 
     fn note_refusal(&self, refusal: Refusal) {

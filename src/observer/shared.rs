@@ -1,6 +1,7 @@
 //! The state that an observer's threads share, and the jobs that they send to the driver.
 
 use super::ObserverConfig;
+use super::counters::Counters;
 use super::interest::InterestSet;
 use super::journal_buffer::Unsaved;
 use crate::cluster::feed::{Feed, Reader};
@@ -32,6 +33,9 @@ pub struct Shared {
     pub mounted: AtomicBool,
     pub interest: InterestSet,
     pub limit_hits: LimitHits,
+    pub metrics: Arc<Counters>,
+    /// The link thread's current connection, for its round-trip time.
+    pub upstream: Mutex<Option<Upstream>>,
     /// The driver's latest view of the cluster, for the status.
     pub seen: Mutex<ClusterView>,
     /// Whether a replica has admitted this observer at least once.
@@ -149,6 +153,8 @@ impl Shared {
             mounted: AtomicBool::new(false),
             interest: InterestSet::default(),
             limit_hits: LimitHits::default(),
+            metrics: Arc::default(),
+            upstream: Mutex::default(),
             seen: Mutex::default(),
             has_followed: AtomicBool::new(false),
             relayed_bytes: AtomicU64::new(0),

@@ -1,9 +1,8 @@
-//! An observer's status and metrics.
+//! An observer's status.
 
 use super::shared::{ClusterView, Readiness, Shared};
 use crate::cluster::{MemberStatus, Status, clock};
 use crate::tree::{Member, ReplicaId};
-use crate::util::prometheus::Page;
 use std::sync::atomic::Ordering;
 
 /// Builds the status from local state. Never waits for a replica.
@@ -91,34 +90,6 @@ fn reason(shared: &Shared, view: &ClusterView, since: u64) -> Option<String> {
 }
 
 /// Returns the time since the tree was last known to be current, if it ever was.
-fn tree_age_secs(shared: &Shared) -> Option<u64> {
+pub fn tree_age_secs(shared: &Shared) -> Option<u64> {
     shared.current_at.lock().map(|at| at.elapsed().unwrap_or_default().as_secs())
-}
-
-/// Renders the metrics in the Prometheus text format.
-pub fn metrics(shared: &Shared) -> String {
-    let view = shared.seen.lock().clone();
-    let mut page = Page::new("keepfs");
-    page.counter(
-        "replicas_followed_total",
-        "Times this observer started following a replica.",
-        view.moves,
-    );
-    page.gauge("is_following", "1 while a replica is followed.", u8::from(view.replica.is_some()));
-    page.gauge("has_quorum", "1 while changes can commit.", u8::from(has_quorum(&view)));
-    if let Some(age) = tree_age_secs(shared) {
-        page.gauge("tree_age_seconds", "Time since the tree was last known to be current.", age);
-    }
-    page.gauge("waiting_proposals", "Proposals from this host that await a reply.", view.waiting);
-    page.gauge("inbox_length", "Jobs queued for the observer's event loop.", shared.inbox.len());
-    let (zxid, usage) = {
-        let tree = shared.tree.read();
-        (tree.zxid(), tree.usage())
-    };
-    page.gauge("applied_index", "Last index applied to the tree.", zxid);
-    page.gauge("tree_inodes", "Inodes in the tree.", usage.inodes);
-    page.gauge("tree_bytes", "Data, names and xattrs in the tree.", usage.bytes);
-    let relayed_bytes = shared.relayed_bytes.load(Ordering::Relaxed);
-    page.counter("fed_bytes_total", "Bytes of entries received from a relay.", relayed_bytes);
-    page.finish()
 }

@@ -10,6 +10,7 @@
 
 use super::handshake::{HELLO_TIMEOUT, Purpose};
 use super::wire::framed::{self, Frames, kind};
+use super::wire::tcp_info;
 use super::wire::tls_stream::TlsStream;
 use super::{PeerHandler, Shared, liveness_probe};
 use crate::error::Error;
@@ -158,6 +159,13 @@ impl Link {
     /// Returns the number of queued messages.
     pub fn queued(&self) -> usize {
         self.outbox.lock().queue.len()
+    }
+
+    /// Returns the network round-trip time, or `None` without a connection. The visible index
+    /// goes to every peer once per heartbeat, which keeps the measurement current.
+    pub fn round_trip(&self) -> Option<Duration> {
+        let stream = self.outbox.lock().stream.clone()?;
+        tcp_info::round_trip(&stream)
     }
 
     /// Closes the connection, logging `reason`. The link's thread then dials again.

@@ -358,6 +358,12 @@ impl Peers {
         self.shared.last_message.lock().get(&peer).map(Instant::elapsed)
     }
 
+    /// Returns the network round-trip time to `peer`, or `None` without a connection.
+    pub(crate) fn round_trip(&self, peer: ReplicaId) -> Option<Duration> {
+        let link = self.shared.links.lock().get(&peer).cloned()?;
+        link.round_trip()
+    }
+
     pub fn bulk(&self) -> &Bulk {
         &self.bulk
     }

@@ -25,15 +25,15 @@ const CLOCK_OFF_SECS: f64 = 1.0;
 
 /// Renders the status as `name: value` lines, followed by warnings and the table of members.
 pub fn status(status: &Status) -> String {
-    status_with(status, None)
+    status_with(status, None, None)
 }
 
-/// Like [`status`], with a line for the history if the host keeps one.
+/// Like [`status`], with lines for the history and for a pending upgrade.
 pub(crate) fn full_status(full: &FullStatus) -> String {
-    status_with(&full.status, full.history.as_ref())
+    status_with(&full.status, full.history.as_ref(), full.newer_binary.as_deref())
 }
 
-fn status_with(status: &Status, history: Option<&Reach>) -> String {
+fn status_with(status: &Status, history: Option<&Reach>, newer_binary: Option<&str>) -> String {
     let leader = match &status.leader {
         Some(leader) => format!("{leader} (for {})", age(status.leader_since_secs)),
         None => format!("none (for {})", age(status.leader_since_secs)),
@@ -65,6 +65,9 @@ fn status_with(status: &Status, history: Option<&Reach>) -> String {
     ];
     lines.extend(history.map(|reach| ("history", escape::line(reach))));
     let mut text = pairs(&lines);
+    if let Some(path) = newer_binary.map(escape::line) {
+        text += &format!("a newer binary is waiting at {path}: restart this daemon to use it\n");
+    }
     for (name, off) in skewed_clocks(&status.members) {
         text += &format!("clock of {name} is {off}\n");
     }
@@ -89,7 +92,7 @@ fn level(status: &Status) -> String {
 }
 
 /// Returns the name and formatted offset of each replica whose clock is off.
-fn skewed_clocks(members: &[MemberStatus]) -> Vec<(String, String)> {
+pub(crate) fn skewed_clocks(members: &[MemberStatus]) -> Vec<(String, String)> {
     let skew = |member: &MemberStatus| {
         let off = member.clock_off_secs.filter(|secs| secs.abs() > CLOCK_OFF_SECS)?;
         let direction = if off > 0.0 { "ahead" } else { "behind" };

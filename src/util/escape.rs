@@ -58,7 +58,8 @@ pub(crate) fn message(text: impl Display) -> String {
     }
 }
 
-fn is_unsafe(c: char) -> bool {
+/// Returns whether a character breaks or reorders a line, or controls a terminal.
+pub(crate) fn is_unsafe(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

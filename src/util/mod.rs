@@ -3,9 +3,11 @@
 pub mod cow_map;
 pub(crate) mod disk_reserve;
 pub(crate) mod escape;
+pub(crate) mod executable;
 pub mod fsync;
 pub(crate) mod input;
 pub mod mailbox;
+pub(crate) mod memory;
 pub(crate) mod oneshot;
 pub mod panics;
 pub mod prometheus;

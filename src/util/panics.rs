@@ -7,6 +7,7 @@
 //! The exception is [`contained`], for calls into crates that panic on bad data from disk instead
 //! of returning an error. Threads started by such crates are unnamed, and their panics reach the
 //! caller, at the latest when it joins them. Every keepfs thread has a name, which a test enforces.
+//! The console contains its handlers too.
 
 use log::error;
 use std::any::Any;

@@ -44,16 +44,16 @@ impl Page {
     ) {
         let name = self.write_header(name, "gauge", help);
         for (label_value, value) in values {
-            let label_value =
-                label_value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            // The format cannot represent other control characters, so write their Rust escape
-            // sequence with its backslash escaped.
-            let escaped = |c: char| {
-                if c.is_control() { format!("\\{}", c.escape_debug()) } else { c.to_string() }
-            };
-            let label_value: String = label_value.chars().map(escaped).collect();
+            let label_value = escape_label(label_value);
             let _ = writeln!(self.text, "{name}{{{label}=\"{label_value}\"}} {value}");
         }
+    }
+
+    /// Adds a gauge of value 1 whose labels, given as names and values, carry the information.
+    pub(crate) fn info(&mut self, name: &str, help: &str, labels: &[(&str, &str)]) {
+        let name = self.write_header(name, "gauge", help);
+        let pairs = labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escape_label(value)));
+        let _ = writeln!(self.text, "{name}{{{}}} 1", pairs.collect::<Vec<_>>().join(","));
     }
 
     /// Adds a histogram.
@@ -85,6 +85,15 @@ impl Page {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         name
     }
+}
+
+fn escape_label(value: &str) -> String {
+    let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    // The format cannot represent other control characters, so write their Rust escape sequence
+    // with its backslash escaped.
+    let escaped =
+        |c: char| if c.is_control() { format!("\\{}", c.escape_debug()) } else { c.to_string() };
+    value.chars().map(escaped).collect()
 }
 
 #[cfg(test)]

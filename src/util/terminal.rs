@@ -3,6 +3,9 @@
 use super::escape;
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::sync::OnceLock;
+
+static ERROR_FORMAT: OnceLock<fn(String) -> String> = OnceLock::new();
 
 /// Prints a line to standard output, ignoring write errors.
 pub fn print_line(line: impl Display) {
@@ -12,5 +15,15 @@ pub fn print_line(line: impl Display) {
 /// Prints `keepfs: PROBLEM` to standard error, ignoring write errors. Control characters are
 /// escaped, so the message is always one line.
 pub fn print_error(problem: impl Display) {
-    let _ = writeln!(io::stderr(), "keepfs: {}", escape::line(problem));
+    let problem = escape::line(problem);
+    let line = match ERROR_FORMAT.get() {
+        Some(format) => format(problem),
+        None => format!("keepfs: {problem}"),
+    };
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
+/// Makes [`print_error`] build its line with `format`. Only the first call takes effect.
+pub fn set_error_format(format: fn(String) -> String) {
+    ERROR_FORMAT.get_or_init(|| format);
 }

@@ -78,6 +78,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     ("backup.hold", backup::hold),
     ("backup.forget", snapshots::forget),
     ("backup.pause", backup::pause),
+    ("console.revoke", token::revoke_login),
     ("limits", limits::limits),
     ("backup.matrix", backup::matrix),
     ("sessions", listing::sessions),

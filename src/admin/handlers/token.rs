@@ -114,3 +114,20 @@ pub fn revoke(request: &AdminRequest<'_>) -> Result<Value, String> {
     let RevokeArguments { token } = request.arguments()?;
     to_json(request.node.revoke_token(token)?)
 }
+
+/// Revokes a login of the console. Logins have no record, so this first creates one that outlives
+/// the login. No join token exists for that record.
+pub fn revoke_login(request: &AdminRequest<'_>) -> Result<Value, String> {
+    let RevokeArguments { token } = request.arguments()?;
+    let name = Some("(console)".into());
+    let terms = TokenTerms { mount: false, name, uses: 1, life: TOKEN_LIFE_MAX };
+    let recorded = request.node.tree().token(token).map(|record| record.terms.clone());
+    match recorded {
+        None => request.node.record_token(token, terms)?,
+        Some(recorded) if recorded == terms => {}
+        Some(_) => return Err("this is the id of a join token; use `keepfs token revoke`".into()),
+    }
+    request.node.revoke_token(token)?;
+    log::info!("console login {token:016x} was revoked by uid {}", request.uid);
+    Ok(Value::Null)
+}

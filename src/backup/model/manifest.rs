@@ -340,6 +340,11 @@ impl Manifest {
         self.run.is_none()
     }
 
+    /// Returns whether the snapshot contains files that can be browsed.
+    pub(crate) fn has_files(&self) -> bool {
+        !self.is_stream() || self.expanded.is_some()
+    }
+
     /// Returns the snapshot's *series*, the group in which newer snapshots supersede older ones. It
     /// is a [`Task::id`], or `stream`.
     pub fn series(&self) -> String {

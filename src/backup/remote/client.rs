@@ -6,11 +6,13 @@ use crate::backup::catalog::text_files;
 use crate::backup::read::browse::{ListingCache, describe};
 use crate::backup::run::agent;
 use crate::backup::spawn;
+use crate::backup::strategy::fault_in;
 use crate::cluster::Cluster;
 use crate::cluster::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
 use crate::cluster::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::tree::Tree;
 use rustix::io::Errno;
 use std::io;
 use std::sync::Arc;
@@ -71,6 +73,10 @@ impl StreamStore for Remote {
 
     fn check_appended(&self, path: &str, text: &[u8], done: StreamDone<()>) {
         self.check_edit(path, text, true, done);
+    }
+
+    fn strategy_fault(&self, tree: &Tree, path: &str, text: &[u8]) -> Option<String> {
+        fault_in(tree, path, text).map(|fault| fault.to_string())
     }
 
     fn order(&self, name: &str, file: &str, text: &[u8], done: StreamDone<()>) {

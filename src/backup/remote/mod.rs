@@ -11,6 +11,7 @@ mod call;
 mod client;
 mod server;
 
+pub(crate) use call::Dial;
 pub use client::Remote;
 pub(super) use server::register_service;
 

@@ -144,8 +144,9 @@ impl Overview {
         }
     }
 
-    /// Renders the per-node gauges in the Prometheus text format.
-    pub fn render(&self) -> String {
+    /// Renders the per-node gauges in the Prometheus text format. `alarms` counts those of each
+    /// node.
+    pub fn render(&self, mut alarms: BTreeMap<String, usize>) -> String {
         let mut page = Page::new("keepfs_backup");
         let all = self.all();
         let now = Timestamp::now();
@@ -181,12 +182,20 @@ impl Overview {
         gauge("failures", "Suspect or bad snapshots since the last complete one.", &|state| {
             Some(state.failures as i64)
         });
+        for node in all.into_keys() {
+            alarms.entry(node).or_default();
+        }
+        let help = "Active alarms: overdue backups, too few copies, an invalid strategy or host.";
+        page.gauges("alarms", help, "node", alarms.iter().map(|(node, count)| (&**node, count)));
         page.finish()
     }
 }
 
 /// Returns the newest whole snapshot and the number of snapshots after it.
-fn last_good(catalog: &dyn Catalog, node: &str) -> Result<(Option<LastGood>, usize), Error> {
+pub(crate) fn last_good(
+    catalog: &dyn Catalog,
+    node: &str,
+) -> Result<(Option<LastGood>, usize), Error> {
     let names = catalog.snapshots(node)?;
     let mut failures = 0;
     for snapshot in names.into_iter().rev().take(FAILURES_MAX) {

@@ -2,29 +2,15 @@
 
 use crate::backup::engine::SnapshotReader;
 use crate::backup::model::entry::{Entry, StoredEntry};
+pub(crate) use crate::cluster::backups::ChangeKind;
 use crate::error::Error;
 use bincode::{Decode, Encode};
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
 use std::mem::discriminant;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-
-/// How an entry differs between two snapshots.
-#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum ChangeKind {
-    Added,
-    Removed,
-    /// Its contents, link target or device number differ.
-    Modified,
-    /// Its file type differs.
-    Type,
-    /// Only its owner, mode, time or extended attributes differ.
-    Metadata,
-}
 
 #[derive(Encode, Decode)]
 pub(crate) struct Difference {
@@ -68,7 +54,7 @@ impl CompareEvent {
 
 /// The two sides of a comparison.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Pair<T> {
+pub(crate) struct Pair<T> {
     pub old: T,
     pub new: T,
 }
@@ -76,7 +62,7 @@ pub(super) struct Pair<T> {
 type Entries = Pair<Option<StoredEntry>>;
 
 /// Reports the differences in and below `path`, depth-first and sorted by name.
-pub(super) fn compare(
+pub(crate) fn compare(
     readers: Pair<&dyn SnapshotReader>,
     path: PathBuf,
     entries: Entries,

@@ -34,7 +34,7 @@ mod send;
 mod sparse_writer;
 mod target;
 
-pub(crate) use compare::{ChangeKind, CompareEvent, Difference};
+pub(crate) use compare::{ChangeKind, CompareEvent, Difference, Pair, compare};
 pub(crate) use destination::check_unused;
 pub(crate) use diff::DiffHeader;
 pub(crate) use dumps::Dump;

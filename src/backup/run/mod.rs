@@ -63,7 +63,9 @@ use agent::{Agents, StrategyEdit};
 use std::path::PathBuf;
 
 pub use super::model::size::bytes;
-pub(crate) use preview::{ExcludePreview, TaskPreview};
+pub(super) use job::select_tasks;
+pub(crate) use preview::{ExcludePreview, TaskPreview, next_runs};
+pub(super) use requests::forwarded::is_run_requested;
 use requests::forwarded::{DRILL, PRUNE, RUN};
 use requests::holds;
 use requests::restore;

@@ -67,7 +67,10 @@ pub fn preview_node(
         let mut preview = TaskPreview {
             node: node.name.clone(),
             task: task.id(),
-            next_runs: next_runs(node, task, record.clone(), backup_dir.strategy_mtime(node), &now),
+            next_runs: next_runs(node, task, &record, backup_dir.strategy_mtime(node), &now)
+                .iter()
+                .map(|at| at.strftime("%a %Y-%m-%d %H:%M %Z").to_string())
+                .collect(),
             excludes: patterns.map(last_run).collect(),
             note: None,
             warnings: Vec::new(),
@@ -87,24 +90,25 @@ pub fn preview_node(
     backup_dir.tasks(node).0.iter().filter(|task| !task.is_of_streams()).map(preview).collect()
 }
 
-fn next_runs(
+/// Returns the times of the next scheduled runs, assuming that each succeeds.
+pub fn next_runs(
     node: &Node,
     task: &Task,
-    record: TaskRecord,
+    record: &TaskRecord,
     strategy_mtime: Timestamp,
     now: &Zoned,
-) -> Vec<String> {
+) -> Vec<Zoned> {
     let jitter_key = format!("{} {}", node.name, task.id());
     let due = |record: &TaskRecord, now: &Zoned| {
         record.due(&jitter_key, &task.strategy, strategy_mtime, now).map(|due| due.max(now.clone()))
     };
-    let runs = std::iter::successors(due(&record, now), |last| {
+    let runs = std::iter::successors(due(record, now), |last| {
         due(
             &TaskRecord { began: Some(last.timestamp().to_string()), ..TaskRecord::default() },
             last,
         )
     });
-    runs.take(NEXT_RUNS).map(|at| at.strftime("%a %Y-%m-%d %H:%M %Z").to_string()).collect()
+    runs.take(NEXT_RUNS).collect()
 }
 
 impl TaskPreview {

@@ -31,6 +31,7 @@ pub use bandwidth::Bandwidth;
 pub(crate) use exclude_file::ExcludeFile;
 pub use keep::{Keep, Per};
 pub use parse::{Fault, Task, check_lines, check_strategy, tasks};
+pub(crate) use parse::{fault_at, fault_in};
 pub(crate) use parse::{is_unfinished, parse_shared, referenced_files, timeouts, walk_settings};
 pub use period::{Period, jitter_delay};
 pub use settings::{KEYS, Key};

@@ -3,6 +3,7 @@
 use super::syntax::{self, Line, Setting, SyntaxError};
 use super::{KEYS, Kind, STREAM, Strategy, WalkSettings};
 use crate::limits::TASKS_MAX;
+use crate::tree::{Ino, Tree};
 use crate::util::escape;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -108,6 +109,26 @@ pub(crate) fn parse_shared(name: &str, text: &[u8]) -> Result<Strategy, Fault> {
 /// text by name.
 pub fn check_lines(text: &[u8], find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Result<(), Fault> {
     tasks(text, find).into_iter().find_map(Result::err).map_or(Ok(()), Err)
+}
+
+/// Returns the first error in `text` as the content of `path`, which is a strategy file or a node's
+/// `strategy`.
+pub(crate) fn fault_at(
+    path: &str,
+    text: &[u8],
+    find: &dyn Fn(&str) -> Option<Vec<u8>>,
+) -> Option<Fault> {
+    match path.strip_prefix("/backup/strategy/") {
+        Some(name) => check_strategy(name, text).err(),
+        None => check_lines(text, find).err(),
+    }
+}
+
+/// Like [`fault_at`], with the strategy files of `tree`.
+pub(crate) fn fault_in(tree: &Tree, path: &str, text: &[u8]) -> Option<Fault> {
+    fault_at(path, text, &|name| {
+        tree.read(tree.lookup(Ino::BACKUP_STRATEGY, name.as_bytes()).ok()?, 0, usize::MAX).ok()
+    })
 }
 
 /// Parses a node's `strategy` into one result per entry. An invalid entry does not affect the

@@ -11,7 +11,7 @@ const DIFF_BYTES_MAX: usize = 1 << 20;
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The paths to look at, and for whom.
-pub(super) struct Scope<'a> {
+pub(crate) struct Scope<'a> {
     pub viewer: &'a Viewer<'a>,
     pub now: &'a Tree,
     pub path: &'a [u8],
@@ -21,7 +21,7 @@ pub(super) struct Scope<'a> {
 }
 
 /// One entry's change of one path.
-pub(super) struct Change {
+pub(crate) struct Change {
     pub path: Vec<u8>,
     pub operation: Operation,
     /// See [`Effect::continues`].
@@ -34,6 +34,13 @@ pub(super) struct Change {
     pub is_transient: bool,
     pub is_erased: bool,
     pub diff: Option<String>,
+}
+
+impl Change {
+    /// Returns whether a listing includes the change.
+    pub(super) fn is_shown(&self) -> bool {
+        self.is_visible && !self.is_erased
+    }
 }
 
 /// A file before or after a change.
@@ -93,7 +100,7 @@ impl Scope<'_> {
         let is_visible = may_read(ino) && listed.take(depth_below(&path, self.path)?).all(may_read);
         let is_transient = (std::iter::once(ino).chain(tree.above(ino)))
             .any(|ino| tree.ends_with_session(ino) || tree.is_generated(ino));
-        let text = self.wants_diff.then(|| text(tree, ino)).flatten();
+        let text = self.wants_diff.then(|| file_text(tree, ino)).flatten();
         Some(Side { ino, path, is_visible, is_transient, text })
     }
 
@@ -105,7 +112,7 @@ impl Scope<'_> {
 }
 
 /// Returns the content of a text file of at most [`DIFF_BYTES_MAX`].
-fn text(tree: &Tree, ino: Ino) -> Option<String> {
+pub(crate) fn file_text(tree: &Tree, ino: Ino) -> Option<String> {
     let bytes = tree.read(ino, 0, DIFF_BYTES_MAX + 1).ok()?;
     String::from_utf8(bytes)
         .ok()
@@ -116,7 +123,12 @@ fn text(tree: &Tree, ino: Ino) -> Option<String> {
 fn diff(before: Option<&Side>, after: Option<&Side>, record: &Record) -> Option<String> {
     let [old, new] = [before, after].map(|side| side.map_or(Some(""), |it| it.text.as_deref()));
     let (old, new) = old.zip(new).filter(|(old, new)| old != new)?;
-    let lines = similar::TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(old, new);
     let [from, to] = [record.zxid - 1, record.zxid].map(|zxid| format!("zxid {zxid}"));
-    Some(lines.unified_diff().header(&from, &to).to_string())
+    Some(format!("--- {from}\n+++ {to}\n{}", unified_diff(old, new)))
+}
+
+/// Returns the hunks of a unified diff, without its header.
+pub(crate) fn unified_diff(old: &str, new: &str) -> String {
+    let lines = similar::TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(old, new);
+    lines.unified_diff().to_string()
 }

@@ -5,12 +5,16 @@
 
 mod access;
 mod changes;
+mod page;
 mod request;
 mod undo;
 mod when;
 
 pub(crate) use access::Viewer;
-pub(crate) use request::{Action, ChangeRow, Request};
+pub(crate) use changes::{Scope, file_text, unified_diff};
+pub(crate) use page::LoggedChange;
+pub(crate) use request::{Action, ChangeRow, Request, normalize};
+pub(crate) use undo::Undo;
 pub(crate) use when::When;
 
 use super::graft::{Step, Summary, current_tree, explain};
@@ -72,19 +76,23 @@ impl fmt::Display for Reach {
     }
 }
 
-/// [`Status`], which is released and cannot gain fields, with the reach of the history.
+/// [`Status`], which is released and cannot gain fields, with the fields that came later.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct FullStatus {
     #[serde(flatten)]
     pub status: Status,
     #[serde(default)]
     pub history: Option<Reach>,
+    /// The path of the daemon's binary, if that was replaced after the daemon started.
+    #[serde(default)]
+    pub newer_binary: Option<String>,
 }
 
 impl FullStatus {
     pub fn of(cluster: &dyn Cluster) -> FullStatus {
         let history = cluster.history().and_then(HistoryStore::reach);
-        FullStatus { status: cluster.status(), history }
+        let newer_binary = crate::util::executable::replacement();
+        FullStatus { status: cluster.status(), history, newer_binary }
     }
 }
 

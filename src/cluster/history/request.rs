@@ -63,14 +63,16 @@ impl Request {
                 let (now, depth) = (&cluster.frozen(), if recursive { usize::MAX } else { 1 });
                 list(cluster, &Scope { viewer, now, path, depth, wants_diff: diff }, since, emit)
             }
-            Action::Undo { to, dry_run } => Undo { cluster, viewer, path, dry_run, emit }.run(to),
+            Action::Undo { to, dry_run } => {
+                Undo { cluster, viewer, path, dry_run, seen: None, emit }.run(to)
+            }
             Action::Erase => erase(cluster, viewer, path),
         }
     }
 }
 
 /// Returns the path with one slash before each name.
-fn normalize(path: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn normalize(path: &[u8]) -> io::Result<Vec<u8>> {
     let names = path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b"."));
     if names.clone().any(|name| name == b"..") {
         return Err(io::Error::new(ErrorKind::InvalidInput, "write the path without `..`"));
@@ -88,7 +90,7 @@ fn list(
     let mut rewinder = Rewinder { progress, ..Rewinder::new(store(cluster)?, scope.now.clone()) };
     let oldest = rewinder.walk(since.unwrap_or(When::Zxid(0)), |past, record| {
         let changes = scope.revert(past, record).into_iter();
-        let mut shown = changes.filter(|change| change.is_visible && !change.is_erased);
+        let mut shown = changes.filter(Change::is_shown);
         shown.try_for_each(|change| emit(Output::Change(row(record, change)))).map(|()| true)
     })?;
     oldest.map_or(Ok(()), |oldest| emit(Output::Oldest(Reach::new(oldest.zxid, oldest.stamp))))

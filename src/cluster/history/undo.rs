@@ -16,11 +16,13 @@ const PAUSE_MAX: Stamp = 10_000_000_000;
 /// directory, provided that nothing else in it has changed.
 const SEPARATE_PATHS_MAX: usize = 64;
 
-pub(super) struct Undo<'a> {
+pub(crate) struct Undo<'a> {
     pub cluster: &'a dyn Cluster,
     pub viewer: &'a Viewer<'a>,
     pub path: &'a [u8],
     pub dry_run: bool,
+    /// The zxid of a preview. If the path has changed since, the undo fails with `AlreadyExists`.
+    pub seen: Option<Zxid>,
     pub emit: &'a dyn Fn(Output) -> io::Result<()>,
 }
 
@@ -159,6 +161,7 @@ impl Undo<'_> {
         now: &Tree,
         floor: Option<&Tree>,
     ) -> io::Result<()> {
+        self.check_unchanged()?;
         past.end_sessions();
         let targets = paths.iter().map(|path| self.target(&past, now, path));
         let targets = targets.collect::<io::Result<Vec<_>>>()?;
@@ -181,6 +184,22 @@ impl Undo<'_> {
             })?;
         }
         (self.emit)(Output::Undone { to: past.tree.zxid(), summary })
+    }
+
+    fn check_unchanged(&self) -> io::Result<()> {
+        let Undo { viewer, path, seen: Some(seen), .. } = *self else { return Ok(()) };
+        let now = &present(self.cluster)?;
+        let scope = Scope { viewer, now, path, depth: usize::MAX, wants_diff: false };
+        let mut is_unchanged = true;
+        let oldest = self.rewinder(now)?.walk(When::Zxid(seen), |past, record| {
+            is_unchanged = scope.revert(past, record).iter().all(|change| change.is_transient);
+            Ok(is_unchanged)
+        })?;
+        if is_unchanged && oldest.is_none() {
+            return Ok(());
+        }
+        let message = "it has changed since the preview; nothing was undone";
+        Err(io::Error::new(ErrorKind::AlreadyExists, message))
     }
 
     /// Checks what the graft cannot know: erasures, and permissions that were withdrawn since.

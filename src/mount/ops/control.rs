@@ -96,10 +96,10 @@ impl Mount {
                 mount.listings.ask(file, uid, Box::new(callback))
             });
         }
-        let mut text = file.render(&*self.core.cluster);
-        if matches!(file, ControlFile::Metrics) {
-            text.extend(self.streams.metrics().into_bytes());
-        }
+        let text = match file {
+            ControlFile::Metrics => self.streams.metrics().into_bytes(),
+            _ => file.render(&*self.core.cluster),
+        };
         callback(Some(Text::new(text)));
     }
 }

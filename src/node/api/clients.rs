@@ -2,8 +2,10 @@
 
 use super::status;
 use crate::cluster::CacheSubscriber;
+use crate::cluster::activity::Activity;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
+use crate::cluster::metrics::MetricSource;
 use crate::node::client_state::{ClientState, DetachedClient};
 use crate::node::queues::Job;
 use crate::node::shared::Shared;
@@ -11,8 +13,9 @@ use crate::node::{Cluster, Done, Node, SessionCallback, Status};
 use crate::session::ClientId;
 use crate::tree::{Command, Refusal, SessionId, Tree, Zxid};
 use parking_lot::RwLockReadGuard;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 /// A client with its own session, created by [`Node::attach`] or [`Node::arrive`].
 ///
@@ -107,6 +110,14 @@ impl Cluster for NodeClient {
         self.node.metrics()
     }
 
+    fn add_metrics(&self, source: Weak<dyn MetricSource>) {
+        self.node.add_metrics(source);
+    }
+
+    fn activity(&self) -> Activity {
+        self.node.activity()
+    }
+
     fn note_refusal(&self, refusal: Refusal) {
         self.node.note_refusal(refusal);
     }
@@ -132,7 +143,7 @@ impl Shared {
 
     pub fn submit(&self, session: SessionId, command: Command, done: Done) {
         self.published.metrics.record_submit();
-        self.queues.send_job(Job::Submit { session, command, done });
+        self.queues.send_job(Job::Submit { session, command, done, submitted: Instant::now() });
     }
 
     /// Implements [`Cluster::subscribe`] for one client.

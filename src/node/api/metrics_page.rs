@@ -1,11 +1,52 @@
 //! Renders a node's metrics in the Prometheus text format.
 
+use super::status;
+use crate::cluster::MemberStatus;
+use crate::cluster::activity::Activity;
+use crate::cluster::metrics::HostState;
+use crate::node::metrics::Metrics;
 use crate::node::shared::Shared;
 use crate::util::prometheus::Page;
+
+pub fn activity(shared: &Shared) -> Activity {
+    let Metrics { host, syncs, .. } = &shared.published.metrics;
+    let members = shared.tree.read().members().to_vec();
+    // A connection to a silent member stays open for a while, with its last measurement.
+    let reachable = members.iter().filter(|member| status::is_reachable(shared, member));
+    let round_trips = reachable
+        .filter_map(|member| Some((member.id, shared.services.peers.round_trip(member.id)?)));
+    let common = host.activity(round_trips.collect());
+    Activity { log_syncs: syncs.0.count(), log_sync_time: syncs.0.sum(), ..common }
+}
 
 pub fn render(shared: &Shared) -> String {
     let metrics = &shared.published.metrics;
     let mut page = Page::new("keepfs");
+    let status = &status::gather(shared, &shared.own_client);
+    add_counters(&mut page, metrics);
+    add_gauges(&mut page, shared);
+    add_members(&mut page, &status.members);
+    let (program, tree) = (&shared.config.program, &shared.tree);
+    metrics.host.finish(page, HostState { status, program, tree, activity: activity(shared) })
+}
+
+fn add_members(page: &mut Page, members: &[MemberStatus]) {
+    let mut gauge = |name, help, value: fn(&MemberStatus) -> Option<f64>| {
+        let values = members.iter().filter_map(|member| Some((&*member.name, value(member)?)));
+        page.gauges(name, help, "member", values);
+    };
+    gauge("member_up", "1 for this replica, and for a member that it hears from.", |member| {
+        Some(member.reachable.into())
+    });
+    gauge("member_lag_entries", "On the leader: log entries that a member lacks.", |member| {
+        Some(member.behind? as f64)
+    });
+    gauge("member_clock_offset_seconds", "A member's clock minus the median clock.", |member| {
+        member.clock_off_secs
+    });
+}
+
+fn add_counters(page: &mut Page, metrics: &Metrics) {
     page.counter("commands_total", "Changes submitted on this replica.", metrics.submitted.get());
     page.counter("replies_total", "Changes that took effect.", metrics.replies.get());
     page.counter("refusals_total", "Changes that the tree rejected.", metrics.refusals.get());
@@ -20,7 +61,8 @@ pub fn render(shared: &Shared) -> String {
         "Batches of entries applied.",
         metrics.batches_applied.get(),
     );
-    metrics.render_syncs(&mut page);
+    let help = "Time to append and sync one batch of the log.";
+    metrics.syncs.0.render(page, "log_sync_seconds", help);
     page.counter(
         "snapshots_written_total",
         "Raft snapshots written.",
@@ -32,10 +74,12 @@ pub fn render(shared: &Shared) -> String {
         "Snapshots that replaced the tree.",
         metrics.snapshots_restored.get(),
     );
+}
+
+fn add_gauges(page: &mut Page, shared: &Shared) {
     let status = shared.published.status.lock().clone();
     page.gauge("term", "Raft term.", status.term);
     page.gauge("is_leader", "1 on the leader.", u8::from(status.role == "leader"));
-    page.gauge("has_quorum", "1 while changes can commit.", u8::from(status.quorum));
     page.gauge("commit_index", "Last index known to be committed.", status.commit);
     page.gauge("applied_index", "Last index applied to the tree.", status.applied);
     page.gauge("log_first_index", "First index of the log.", status.log_first);
@@ -54,16 +98,14 @@ pub fn render(shared: &Shared) -> String {
         shared.queues.send_queues.count(),
     );
     page.gauge("peer_queue_length", "Messages queued for peers.", shared.services.peers.queued());
-    let (usage, sessions, locks) = {
+    let (usage, sessions) = {
         let tree = shared.tree.read();
-        (tree.usage(), tree.session_count(), crate::cluster::jobs::lock_count(&tree))
+        (tree.usage(), tree.session_count())
     };
     page.gauge("sessions", "Live sessions.", sessions);
-    page.gauge("locks", "Locks held or requested.", locks);
     page.gauge("tree_inodes", "Inodes in the tree.", usage.inodes);
     page.gauge("tree_inodes_max", "Limit on inodes in the tree.", usage.limits.inodes);
     page.gauge("tree_bytes", "Bytes of data, names and xattrs in the tree.", usage.bytes);
     page.gauge("tree_bytes_max", "Limit on bytes in the tree.", usage.limits.tree_bytes);
     page.gauge("tree_orphans", "Unlinked inodes that are still open.", usage.orphans);
-    page.finish()
 }

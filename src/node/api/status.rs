@@ -95,9 +95,9 @@ pub fn for_observer(shared: &Shared) -> Standing {
     }
 }
 
-/// Returns whether the member was heard from within two election timeouts. This is reliable only
-/// for connections to or from the leader: healthy followers do not talk to each other.
-fn is_reachable(shared: &Shared, member: &Member) -> bool {
+/// Returns whether the member was heard from within two election timeouts. All members report to
+/// each other once per heartbeat.
+pub(super) fn is_reachable(shared: &Shared, member: &Member) -> bool {
     shared
         .services
         .peers

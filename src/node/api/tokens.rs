@@ -26,9 +26,13 @@ impl Node {
         let role = if terms.mount { Role::Mount } else { Role::Replica };
         let token = Token::new(&self.bulk().keyring(), addresses, role)
             .map_err(|error| error.to_string())?;
-        let command = Command::IssueToken { token: token.sealed.claims.id, terms };
-        match commit(self.shared(), command) {
-            Ok(_) => Ok(token),
+        self.record_token(token.sealed.claims.id, terms).map(|()| token)
+    }
+
+    /// Commits the record of the token with this id.
+    pub(crate) fn record_token(&self, token: u64, terms: TokenTerms) -> Result<(), String> {
+        match commit(self.shared(), Command::IssueToken { token, terms }) {
+            Ok(_) => Ok(()),
             Err(Failure::Refused(Refusal::NoSpace)) => Err(format!(
                 "the cluster already has {TOKENS_MAX} tokens; wait for one to expire, or revoke \
                  one that mounts have used"
@@ -86,8 +90,7 @@ pub(crate) fn classify_denied(shared: &Shared, token: u64) -> Reason {
 /// first, because the replica may have just started.
 pub(crate) fn commit(shared: &Shared, command: Command) -> Answer {
     let session = shared.wait_for_session(&shared.own_client)?;
-    let answer =
-        oneshot::call(|done| shared.queues.send_job(Job::Submit { session, command, done }));
+    let answer = oneshot::call(|done| shared.submit(session, command, done));
     answer.recv().unwrap_or(Err(Failure::Stopping))
 }
 

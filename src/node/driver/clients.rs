@@ -16,9 +16,9 @@ impl Driver {
         }
         let mut callbacks = Vec::new();
         client.renumber(|id| {
-            let done = self.pending.remove(id).expect("every pending request has a callback");
+            let request = self.pending.remove(id).expect("every pending request has a callback");
             *id = callbacks.len() as u64;
-            callbacks.push(done);
+            callbacks.push(request.done);
         });
         Some(DetachedClient { client, asked: callbacks })
     }

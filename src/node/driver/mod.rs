@@ -49,6 +49,13 @@ pub enum ExitReason {
     TakenOver,
 }
 
+/// A request that awaits its answer.
+struct Pending {
+    done: Done,
+    /// The time of submission, if the request is a change.
+    submitted: Option<Instant>,
+}
+
 /// The replica state machine, with the clients and pending requests that it serves.
 pub struct Driver {
     shared: Arc<Shared>,
@@ -57,8 +64,8 @@ pub struct Driver {
     handoff: Arc<DriverHandoff>,
     log_writes: LogWrites,
     next_id: u64,
-    /// Callbacks of pending requests, by request id.
-    pending: HashMap<u64, Done>,
+    /// Pending requests, by request id.
+    pending: HashMap<u64, Pending>,
     /// Reply channels of pending membership requests, by request id.
     pending_membership: HashMap<u64, Sender<MembersAnswer>>,
     /// The clients that read the change feed.
@@ -148,8 +155,8 @@ impl Driver {
     fn handle(&mut self, now: Moment, job: Job) {
         match job {
             Job::Input(input) => self.replica.step(now, input),
-            Job::Submit { session, command, done } => {
-                let id = self.register_request(done);
+            Job::Submit { session, command, done, submitted } => {
+                let id = self.register(Pending { done, submitted: Some(submitted) });
                 self.replica.step(now, Input::Submit { id, session, command });
             }
             Job::Attach { state, name } => {
@@ -215,8 +222,12 @@ impl Driver {
 
     /// Registers a request's callback and returns its request id.
     fn register_request(&mut self, done: Done) -> u64 {
+        self.register(Pending { done, submitted: None })
+    }
+
+    fn register(&mut self, request: Pending) -> u64 {
         self.next_id += 1;
-        self.pending.insert(self.next_id, done);
+        self.pending.insert(self.next_id, request);
         self.next_id
     }
 
@@ -321,8 +332,8 @@ impl Driver {
             self.start_snapshot();
         }
         for (id, answer) in effects.answers {
-            if let Some(done) = self.pending.remove(&id) {
-                self.shared.record_answer(&answer);
+            if let Some(Pending { done, submitted }) = self.pending.remove(&id) {
+                self.shared.record_answer(&answer, submitted);
                 done(answer);
             }
         }
@@ -409,7 +420,7 @@ impl Driver {
     /// Ends all session leases, fails pending and queued requests, and stops the helper threads.
     fn close(mut self) {
         self.clients.values().for_each(|seat| seat.lease.end());
-        for (_, done) in self.pending.drain() {
+        for (_, Pending { done, .. }) in self.pending.drain() {
             done(Err(Failure::Stopping));
         }
         self.shared.queues.feed.end();

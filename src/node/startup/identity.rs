@@ -130,7 +130,7 @@ fn read_key(config: &NodeConfig) -> Result<Keyring, Error> {
     }
 }
 
-fn unassigned_identity(name: &str, incarnation: Incarnation) -> Identity {
+pub(super) fn unassigned_identity(name: &str, incarnation: Incarnation) -> Identity {
     Identity {
         id: UNASSIGNED,
         name: name.into(),
@@ -308,7 +308,7 @@ fn discard_bootstrap_log(directory: &DataDirectory, identity: &Identity) -> Resu
 }
 
 /// Asks each address in turn to add this replica. Returns its new identity, or the last error.
-fn join(
+pub(super) fn join(
     config: &NodeConfig,
     addresses: &[String],
     listener: &Listener,

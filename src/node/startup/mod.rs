@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod identity;
+pub(crate) mod new_replica;
 pub(crate) mod recovery;
 pub(crate) mod single_member;
 

@@ -152,6 +152,13 @@ impl Bulk {
         fetch(self.shared.connect(from, Purpose::Bulk)?, kind, name, offset, length)
     }
 
+    /// Calls a service on another replica.
+    pub(crate) fn call(&self, to: ReplicaId, service: &str) -> io::Result<Call> {
+        let mut frames = self.shared.connect(to, Purpose::Bulk)?;
+        frames.set_timeout(Some(DATA_TIMEOUT))?;
+        open_call(frames, service)
+    }
+
     /// Serves one request on a connection that has completed the handshake.
     pub(crate) fn serve_request(
         &self,
@@ -258,15 +265,19 @@ pub fn call(
     service: &str,
 ) -> io::Result<Call> {
     let call = |address: &str| {
-        let (mut frames, _) = connect_as_non_member(address, certificate.client(), Purpose::Bulk)?;
-        frames.send(kind::BULK_REQUEST, &Request::Call { service: service.into() })?;
-        match frames.next_frame()? {
-            (kind::BULK_READY, _) => Call::new(frames),
-            other => Err(unexpected_frame(other)),
-        }
+        let (frames, _) = connect_as_non_member(address, certificate.client(), Purpose::Bulk)?;
+        open_call(frames, service)
     };
     let no_replica = Err(io::Error::other("no replica is known"));
     replicas.iter().fold(no_replica, |result, address| result.or_else(|_| call(address)))
+}
+
+fn open_call(mut frames: Frames, service: &str) -> io::Result<Call> {
+    frames.send(kind::BULK_REQUEST, &Request::Call { service: service.into() })?;
+    match frames.next_frame()? {
+        (kind::BULK_READY, _) => Call::new(frames),
+        other => Err(unexpected_frame(other)),
+    }
 }
 
 fn fetch(

@@ -1,4 +1,4 @@
-//! A call from an observer to a service on a replica, over a dedicated connection.
+//! A call from another host to a service on a replica, over a dedicated connection.
 //!
 //! Both ends exchange either values, one per frame, or a byte stream. The service defines the
 //! protocol.

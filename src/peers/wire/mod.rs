@@ -7,5 +7,5 @@ pub mod framed;
 mod pacer;
 pub(crate) mod socket;
 pub(crate) mod split;
-mod tcp_info;
+pub(super) mod tcp_info;
 pub(crate) mod tls_stream;

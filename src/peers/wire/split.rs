@@ -148,6 +148,11 @@ impl WriteHalf {
         self.0.stream.set_write_timeout(Some(write_timeout))
     }
 
+    /// Returns the network round-trip time, or `None` if the connection is closing.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        super::tcp_info::shortest_round_trip(&self.0.stream)
+    }
+
     /// Shuts down both halves of the connection.
     pub fn close(&self) {
         let _ = self.0.stream.shutdown(Shutdown::Both);

@@ -11,7 +11,9 @@ struct RawTcpInfo {
     state: u8,
     _at_1: [u8; 15],
     snd_mss: u32,
-    _at_20: [u32; 25],
+    _at_20: [u32; 12],
+    rtt: u32,
+    _at_72: [u32; 12],
     bytes_acked: u64,
     _at_128: [u32; 5],
     min_rtt: u32,
@@ -20,6 +22,33 @@ struct RawTcpInfo {
 }
 
 const TCP_ESTABLISHED: u8 = 1;
+
+impl RawTcpInfo {
+    /// Returns `None` if the connection is closing, or the kernel lacks a counter.
+    fn of_established(stream: &TcpStream) -> Option<RawTcpInfo> {
+        let (mut raw, mut length) =
+            (RawTcpInfo::default(), size_of::<RawTcpInfo>() as libc::socklen_t);
+        let (socket, value) = (stream.as_raw_fd(), (&raw mut raw).cast());
+        // SAFETY: the kernel writes at most `length` bytes to `raw`, which consists of integers.
+        let result = unsafe {
+            libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, value, &mut length)
+        };
+        let is_complete = result == 0 && length as usize == size_of::<RawTcpInfo>();
+        (is_complete && raw.state == TCP_ESTABLISHED).then_some(raw)
+    }
+}
+
+/// Returns the kernel's smoothed round-trip time, or `None` if the connection is closing.
+pub(crate) fn round_trip(stream: &TcpStream) -> Option<Duration> {
+    RawTcpInfo::of_established(stream).map(|raw| Duration::from_micros(raw.rtt.into()))
+}
+
+/// Returns the shortest round-trip time of the last minutes, or `None` if the connection is
+/// closing. With data in both directions, delayed acknowledgments add up to 40 ms to
+/// [`round_trip`], but not to this.
+pub(crate) fn shortest_round_trip(stream: &TcpStream) -> Option<Duration> {
+    RawTcpInfo::of_established(stream).map(|raw| Duration::from_micros(raw.min_rtt.into()))
+}
 
 /// The sending side of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -36,15 +65,8 @@ impl TcpInfo {
     /// Returns `None` if the connection is closing, the peer's receive window is closed, or the
     /// kernel lacks a counter.
     pub(super) fn of_flowing(stream: &TcpStream) -> Option<TcpInfo> {
-        let (mut raw, mut length) =
-            (RawTcpInfo::default(), size_of::<RawTcpInfo>() as libc::socklen_t);
-        let (socket, value) = (stream.as_raw_fd(), (&raw mut raw).cast());
-        // SAFETY: the kernel writes at most `length` bytes to `raw`, which consists of integers.
-        let result = unsafe {
-            libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, value, &mut length)
-        };
-        let is_complete = result == 0 && length as usize == size_of::<RawTcpInfo>();
-        let flows = is_complete && raw.state == TCP_ESTABLISHED && raw.snd_wnd >= raw.snd_mss;
+        let raw = RawTcpInfo::of_established(stream)?;
+        let flows = raw.snd_wnd >= raw.snd_mss;
         let outstanding = send_queue_bytes(stream)?;
         flows.then(|| TcpInfo {
             acknowledged: raw.bytes_acked,

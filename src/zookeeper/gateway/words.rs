@@ -12,10 +12,9 @@ use crate::zookeeper::settings::Word;
 use std::time::SystemTime;
 
 impl Gateway {
-    /// Returns the statistics that `word` needs, and resets those it asks to reset. `origin`
-    /// is the time from which the gateway's clock counts.
-    pub fn take_statistics(&mut self, word: Word, origin: SystemTime) -> Statistics {
-        let mut statistics = Statistics {
+    /// Returns the statistics without their lists of connections and watches.
+    pub fn totals(&self) -> Statistics {
+        Statistics {
             is_serving: self.is_serving(),
             uptime: self.now,
             traffic: self.shared.traffic,
@@ -24,7 +23,13 @@ impl Gateway {
             watch_count: self.shared.watches.count(),
             connections: Vec::new(),
             watches: Vec::new(),
-        };
+        }
+    }
+
+    /// Returns the statistics that `word` needs, and resets those it asks to reset. `origin`
+    /// is the time from which the gateway's clock counts.
+    pub fn take_statistics(&mut self, word: Word, origin: SystemTime) -> Statistics {
+        let mut statistics = self.totals();
         if !self.shared.settings.words.contains(&word) {
             return statistics;
         }

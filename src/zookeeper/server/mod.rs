@@ -5,6 +5,7 @@
 
 mod driver;
 mod listener;
+mod metrics;
 mod socket;
 
 use super::auth::Authenticator;
@@ -19,6 +20,7 @@ use crate::tree::ReplicaId;
 use crate::util::threads;
 use driver::Driver;
 use listener::Listener;
+use metrics::Metrics;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use socket::Hub;
@@ -61,6 +63,7 @@ impl Server {
             .map(|(replica, address)| Announcement { replica, address });
         let gateway = Gateway::new(settings, announcement, connections_max());
         let hub = Arc::new(Mutex::new(Hub::new(gateway)));
+        runtime.spawn(Metrics::register(&*cluster, connections_max()).update(Arc::clone(&hub)));
         runtime.spawn(Driver::new(cluster, backups).run(Arc::clone(&hub)));
         for listener in listeners {
             runtime.spawn(listener.run(Arc::clone(&hub), authenticator.clone()));

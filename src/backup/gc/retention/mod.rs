@@ -6,4 +6,4 @@
 mod plan;
 mod rule;
 
-pub use plan::{RetentionPlan, candidates};
+pub use plan::{RetentionPlan, candidates, policy_for};

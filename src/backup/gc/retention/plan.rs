@@ -73,8 +73,13 @@ impl RetentionPlan {
 
     /// Returns each snapshot's name, and `true` if it is to be removed.
     pub fn decisions(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.reasons().map(|(name, reasons)| (name, reasons.is_empty()))
+    }
+
+    /// Returns each snapshot's name, and the reasons to keep it.
+    pub fn reasons(&self) -> impl Iterator<Item = (&str, &[&'static str])> {
         let decisions = self.groups.iter().flat_map(|group| &group.decisions);
-        decisions.map(|decision| (decision.name.as_str(), decision.reasons.is_empty()))
+        decisions.map(|decision| (decision.name.as_str(), decision.reasons.as_slice()))
     }
 
     /// Renders the plan for the node's `prune` file.
@@ -99,7 +104,7 @@ impl RetentionPlan {
 
 /// Returns the policy of a series: that of its own task, or else that of a task with the same name
 /// and no source. The policy of a task for other paths never applies.
-fn policy_for<'a>(tasks: &'a [Task], series: &str) -> Option<&'a Keep> {
+pub fn policy_for<'a>(tasks: &'a [Task], series: &str) -> Option<&'a Keep> {
     let own = tasks.iter().find(|task| task.id() == series);
     let covers_series = |task: &&Task| match series {
         STREAM => task.name != RESTIC,

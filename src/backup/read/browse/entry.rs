@@ -12,16 +12,25 @@ use std::sync::LazyLock;
 const ZERO_BLOB_BYTES: usize = 512 << 10;
 static ZERO_BLOB: LazyLock<FileId> = LazyLock::new(|| FileId::of(&vec![0; ZERO_BLOB_BYTES]));
 
+pub fn file_type(kind: &EntryKind) -> Kind {
+    match kind {
+        EntryKind::File => Kind::File,
+        EntryKind::Directory => Kind::Directory,
+        EntryKind::Link(_) => Kind::Symlink,
+        EntryKind::Pipe => Kind::Fifo,
+        EntryKind::Socket => Kind::Socket,
+        EntryKind::Block(_) => Kind::BlockDevice,
+        EntryKind::Character(_) => Kind::CharDevice,
+    }
+}
+
 pub fn to_snapshot_entry(reader: &dyn SnapshotReader, found: StoredEntry) -> SnapshotEntry {
     let StoredEntry { entry, links, pieces, lengths } = found;
-    let (kind, device, target) = match entry.kind {
-        EntryKind::File => (Kind::File, 0, Vec::new()),
-        EntryKind::Directory => (Kind::Directory, 0, Vec::new()),
-        EntryKind::Link(target) => (Kind::Symlink, 0, target),
-        EntryKind::Pipe => (Kind::Fifo, 0, Vec::new()),
-        EntryKind::Socket => (Kind::Socket, 0, Vec::new()),
-        EntryKind::Block(device) => (Kind::BlockDevice, device, Vec::new()),
-        EntryKind::Character(device) => (Kind::CharDevice, device, Vec::new()),
+    let kind = file_type(&entry.kind);
+    let (device, target) = match entry.kind {
+        EntryKind::Link(target) => (0, target),
+        EntryKind::Block(device) | EntryKind::Character(device) => (device, Vec::new()),
+        _ => (0, Vec::new()),
     };
     let (size, holes) = match kind {
         Kind::File => measure(reader, &pieces, entry.size),

@@ -21,6 +21,7 @@ use crate::cluster::snapshots::{
 };
 use crate::cluster::streams::StreamSource;
 use crate::error::Error;
+pub(crate) use entry::file_type;
 use file_reader::SnapshotFileReader;
 pub(crate) use listing_cache::ListingCache;
 use parking_lot::Mutex;
@@ -158,6 +159,34 @@ impl Browser {
         Some(index.reader)
     }
 
+    /// Runs `read` on the directory that holds all files of a snapshot.
+    pub fn with_top<T>(
+        &self,
+        snapshot: &Snapshot,
+        read: impl Fn(&Arc<dyn SnapshotReader>, StoredEntry) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.with_index(snapshot, |manifest, it| read(it, top_directory(manifest, &**it)?))
+    }
+
+    pub fn open_file(
+        self: &Arc<Self>,
+        snapshot: &Snapshot,
+        file: &SnapshotEntry,
+    ) -> Result<SnapshotFileReader, Error> {
+        let (_, index) = self.index(snapshot, None)?;
+        let (browser, snapshot) = (self.clone(), snapshot.clone());
+        let since = Mutex::new(index.loaded_at);
+        let renew = Box::new(move || browser.reload(&snapshot, &mut since.lock()));
+        let blobs: Vec<FileId> = file.pieces.iter().map(|id| FileId(*id)).collect();
+        let lengths = file.lengths.map(FileId);
+        Ok(SnapshotFileReader::new(index.reader, renew, &blobs, lengths, file.size))
+    }
+
+    /// Returns a directory's listing, from the cache if it is there.
+    pub fn cached_list(&self, of: &Snapshot, id: Option<&DirectoryId>) -> Result<Listing, Error> {
+        self.cache.listings.get(of, id).map_or_else(|| self.list(of, id), Ok)
+    }
+
     fn list(&self, snapshot: &Snapshot, directory: Option<&DirectoryId>) -> Result<Listing, Error> {
         let listing = self.with_index(snapshot, |manifest, reader| {
             let directory = match directory {
@@ -193,21 +222,8 @@ impl SnapshotStore for Backup {
         let name = String::from_utf8_lossy(&file.name);
         let label = format!("backup of {}: {name:?} in {}", snapshot.node, snapshot.manifest);
         let (browser, snapshot, size) = (self.browser.clone(), snapshot.clone(), file.size);
-        let blobs: Vec<FileId> = file.pieces.iter().map(|id| FileId(*id)).collect();
-        let lengths = file.lengths.map(FileId);
-        let open: OpenStream = Box::new(move || {
-            let (_, index) = browser.index(&snapshot, None)?;
-            let (shared, snapshot, since) =
-                (browser.clone(), snapshot.clone(), Mutex::new(index.loaded_at));
-            let renew = move || shared.reload(&snapshot, &mut since.lock());
-            Ok(Arc::new(SnapshotFileReader::new(
-                index.reader,
-                Box::new(renew),
-                &blobs,
-                lengths,
-                size,
-            )))
-        });
+        let file = file.clone();
+        let open: OpenStream = Box::new(move || Ok(Arc::new(browser.open_file(&snapshot, &file)?)));
         match Source::start(self.metrics.clone(), label, size, open) {
             Ok(source) => Ok(Box::new(source)),
             Err(error) => Err(io::Error::from_raw_os_error(error.errno())),
@@ -245,7 +261,7 @@ pub(crate) fn describe(manifest: &[u8]) -> Option<SnapshotSummary> {
         name: manifest.directory_name(),
         is_complete: manifest.is_whole(),
         stream: is_stream.then_some(manifest.bytes),
-        has_files: !is_stream || manifest.expanded.is_some(),
+        has_files: manifest.has_files(),
     })
 }
 

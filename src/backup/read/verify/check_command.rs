@@ -8,9 +8,12 @@ use crate::cluster::streams::describe_failure;
 use crate::error::Error;
 use rustix::event::PollFlags;
 use std::fs::File;
-use std::io::Write;
-use std::process::{Child, ChildStdin, Stdio};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Child, ChildStderr, ChildStdin, Stdio};
 use std::time::Duration;
+
+/// The length at which a line of the command's standard error is split for the log.
+const LINE_BYTES_MAX: u64 = 4096;
 
 /// A running `check` command. It is killed on drop.
 pub struct CheckCommand {
@@ -40,8 +43,14 @@ impl CheckCommand {
         let directory = opened.manifest.directory_name();
         shell.env("KEEPFS_FILES", format!("backup/node/{node}/snapshots/{directory}/{FILES}"));
         shell.env("KEEPFS_SNAPSHOT", &opened.snapshot).stdin(input).stdout(Stdio::null());
+        shell.stderr(Stdio::piped());
         let mut child = shell.spawn().map_err(Error::file("run", command))?;
-        Ok(CheckCommand { command: command.to_owned(), input: child.stdin.take(), child })
+        let (input, errors, node) = (child.stdin.take(), child.stderr.take(), node.to_owned());
+        let check = CheckCommand { command: command.to_owned(), input, child };
+        if let Some(errors) = errors {
+            crate::backup::spawn("backup stderr", move || log_errors(&node, errors))?;
+        }
+        Ok(check)
     }
 
     /// Writes `data` to the command. Drops the data once the command has closed its input or
@@ -62,6 +71,15 @@ impl CheckCommand {
         drop(self.input.take());
         let status = wait_for_exit(&mut self.child, tally, Duration::ZERO)?;
         Ok((!status.success()).then(|| format!("`{}` {}", self.command, describe_failure(status))))
+    }
+}
+
+/// Passes the command's standard error through the logger, which escapes and formats it.
+fn log_errors(node: &str, errors: ChildStderr) {
+    let (mut errors, mut line) = (BufReader::new(errors), Vec::new());
+    while let Ok(1..) = errors.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
+        log::warn!("backup of {node}: check: {}", String::from_utf8_lossy(&line).trim_end());
+        line.clear();
     }
 }
 

@@ -180,6 +180,12 @@ pub fn unanswered(backup_dir: &BackupDir) -> Vec<(Ino, RunRequest)> {
     inos.filter_map(read).filter(|(_, request)| request.answer.is_none()).collect()
 }
 
+/// Returns whether a request for a run of `node` is waiting or in progress.
+pub fn is_run_requested(backup_dir: &BackupDir, node: &Node) -> bool {
+    let mut requests = unanswered(backup_dir).into_iter();
+    requests.any(|(_, it)| it.node == node.name && it.file == RUN && it.what != CANCEL)
+}
+
 /// Writes the reply into a request file. Does nothing if the request was deleted.
 pub fn reply(backup_dir: &BackupDir, ino: Ino, answer: RunReply) -> Result<(), Error> {
     let Some(text) = backup_dir.content(ino) else { return Ok(()) };

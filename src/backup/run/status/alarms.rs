@@ -69,6 +69,16 @@ pub fn active_messages(backup_dir: &BackupDir, node: &str) -> Vec<String> {
     lines.lines().filter_map(|line| line.strip_prefix(&start).map(str::to_owned)).collect()
 }
 
+/// Returns the number of active alarms of each node that has any.
+pub fn counts(backup_dir: &BackupDir) -> BTreeMap<String, usize> {
+    let lines = backup_dir.read(Ino::BACKUP, ALARMS).unwrap_or_default();
+    let mut counts = BTreeMap::new();
+    for (node, _) in String::from_utf8_lossy(&lines).lines().flat_map(|it| it.split_once(": ")) {
+        *counts.entry(node.to_owned()).or_default() += 1;
+    }
+    counts
+}
+
 /// Writes the active alarms to the alarms file, and logs and notifies those that are new.
 ///
 /// Returns when the next alarm begins if no backup succeeds before then.

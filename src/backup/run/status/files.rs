@@ -2,7 +2,7 @@
 //! coordinate with each other.
 
 use crate::backup::catalog::text_files;
-use crate::backup::strategy::{self, Fault, Task, Timeouts, check_lines, check_strategy, tasks};
+use crate::backup::strategy::{self, Fault, Task, Timeouts, tasks};
 use crate::backup::transfer::peers::is_backup_running;
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
@@ -179,11 +179,7 @@ impl BackupDir {
     /// Returns the first error in `text` as the content of `path`, which is a strategy file or a
     /// node's `strategy`.
     pub fn fault(&self, path: &str, text: &[u8]) -> Option<Fault> {
-        let checked = match path.strip_prefix(STRATEGIES) {
-            Some(name) => check_strategy(name, text),
-            None => check_lines(text, &|name| self.read(Ino::BACKUP_STRATEGY, name)),
-        };
-        checked.err()
+        strategy::fault_at(path, text, &|name| self.read(Ino::BACKUP_STRATEGY, name))
     }
 
     /// Returns whether `path` is a node's `strategy` and the next write may still complete `text`.

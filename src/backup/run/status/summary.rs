@@ -64,7 +64,7 @@ pub fn last(cluster: Arc<dyn Cluster>, node: &str, file: &str) -> Option<String>
     Some(read_text(&backup_dir, &node, file))
 }
 
-fn read_text(backup_dir: &BackupDir, node: &Node, name: &str) -> String {
+pub(crate) fn read_text(backup_dir: &BackupDir, node: &Node, name: &str) -> String {
     let text = backup_dir.read(node.directory, name).unwrap_or_default();
     String::from_utf8_lossy(&text).into_owned()
 }

@@ -50,6 +50,20 @@ impl TaskStatuses<'_> {
         })
     }
 
+    /// Like [`TaskStatuses::get`], but a failure stays until the next attempt has ended. The
+    /// history drops it when that attempt starts.
+    pub fn finished(&self, task: &Task) -> TaskRecord {
+        let mut record = self.get(task);
+        if record.is_running() && record.failed.is_none() {
+            let all = newest_first(self.catalog, &self.node.name).into_iter().flatten();
+            record.failed = match record.failures {
+                0 => from_manifests(task, all.take(RECENT_SNAPSHOTS)).failed,
+                _ => Some("no snapshot was stored; another attempt has started".into()),
+            };
+        }
+        record
+    }
+
     /// Returns the status of a task that the scheduler runs, corrected for snapshots that were
     /// accepted or damaged since.
     fn scheduled_status(&self, task: &Task) -> Result<TaskRecord, Error> {

@@ -25,7 +25,7 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -155,8 +155,7 @@ impl Agent {
         let start_error =
             |error: io::Error| Error::Other(format!("cannot start an agent: {error}"));
         let (local, remote) = UnixStream::pair().map_err(start_error)?;
-        let program = std::env::current_exe().map_err(start_error)?;
-        let mut command = Command::new(program);
+        let mut command = crate::util::executable::command();
         command.arg("agent").args(site.arguments()).stdin(OwnedFd::from(remote));
         command.stdout(Stdio::null()).stderr(Stdio::null());
         // The spawned process forks the agent and exits at once.

@@ -4,7 +4,6 @@
 //! if no recorded run covers its period.
 
 mod period;
-mod record;
 mod users;
 
 use super::agent::{Agent, AgentRequest};
@@ -18,11 +17,11 @@ use crate::admin::find_mount;
 use crate::cli::print_error;
 use crate::cli::target::TargetArgs;
 use crate::client::{ROLE_XATTR, Role};
+use crate::cluster::job_runs::{self, Records, Run};
 use crate::error::Error;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use period::Period;
-use record::{Records, Run};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -172,7 +171,8 @@ impl JobHooks for Once<'_> {
                 std::thread::sleep(between(time, first));
                 continue;
             }
-            let ((host, _), started) = (job_files::holder(file), record::seconds(time).max(first));
+            let ((host, _), started) =
+                (job_files::holder(file), job_runs::seconds(time).max(first));
             let run = Run { started, host, ended: None, code: None };
             records.add(run.clone());
             file.write(&records.text())?;

@@ -5,10 +5,10 @@
 //! runs and counts them. Root does the same for users only when started interactively, so that no
 //! user can suppress a job in root's crontab.
 
-use super::record::Records;
 use crate::admin::find_mount;
 use crate::cli::jobs::agent::{Agent, AgentRequest, FileInfo};
 use crate::client::unsquashed;
+use crate::cluster::job_runs::Records;
 use crate::error::Error;
 use rustix::process::{getegid, geteuid, getgroups};
 use std::ffi::OsString;

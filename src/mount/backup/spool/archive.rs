@@ -1,13 +1,14 @@
 //! Serializes a spooled backup as a tar stream.
 
+use crate::cluster::tar_header::{self, PaxRecord};
 use crate::mount::backup::spool::files::Spool;
-use crate::tree::{Attributes, Ino, Kind, Name, Tree};
+use crate::tree::{Attributes, Ino, Name, Tree};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use tar::{Builder, EntryType, Header};
+use tar::{Builder, EntryType};
 
 /// One directory entry of a spooled backup.
 pub struct ArchiveEntry {
@@ -53,8 +54,8 @@ pub fn write(
     let mut tar = Builder::new(output);
     let mut first_names = BTreeMap::new();
     for ArchiveEntry { path, attributes, .. } in items {
-        let Some(mut header) = header(attributes)? else { continue };
-        let ino = attributes.ino;
+        let Attributes { ino, kind, mode, uid, gid, rdev, .. } = *attributes;
+        let Some(mut header) = tar_header::header(kind, mode, uid, gid, rdev)? else { continue };
         let pax = pax_records(tree, attributes);
         tar.append_pax_extensions(pax.iter().map(|(key, value)| (&**key, &**value)))?;
         let first = *first_names.entry(ino).or_insert(path);
@@ -78,42 +79,15 @@ pub fn write(
     tar.into_inner()?.flush()
 }
 
-fn header(attributes: &Attributes) -> io::Result<Option<Header>> {
-    let mut header = Header::new_gnu();
-    header.set_entry_type(match attributes.kind {
-        Kind::File | Kind::Stream => EntryType::Regular,
-        Kind::Directory => EntryType::Directory,
-        Kind::Symlink => EntryType::Symlink,
-        Kind::Fifo => EntryType::Fifo,
-        Kind::CharDevice => EntryType::Char,
-        Kind::BlockDevice => EntryType::Block,
-        Kind::Socket => return Ok(None),
-    });
-    header.set_size(0);
-    header.set_mode(attributes.mode);
-    header.set_uid(attributes.uid.into());
-    header.set_gid(attributes.gid.into());
-    header.set_device_major(libc::major(attributes.rdev.into()))?;
-    header.set_device_minor(libc::minor(attributes.rdev.into()))?;
-    Ok(Some(header))
-}
-
 /// Returns the PAX records for data that the header cannot hold: exact mtime, symlink target and
 /// xattrs.
-fn pax_records(tree: &Tree, attributes: &Attributes) -> Vec<(String, Vec<u8>)> {
-    let time = match (attributes.mtime.seconds(), attributes.mtime.nanoseconds()) {
-        (seconds @ ..0, nanos @ 1..) => format!("-{}.{:09}", -(seconds + 1), 1_000_000_000 - nanos),
-        (seconds, nanos) => format!("{seconds}.{nanos:09}"),
-    };
-    let mut all = vec![("mtime".to_owned(), time.into_bytes())];
-    all.extend(
-        tree.symlink_target(attributes.ino).map(|target| ("linkpath".to_owned(), target.to_vec())),
-    );
-    for name in tree.xattrs(attributes.ino).unwrap_or_default() {
-        let key = String::from_utf8_lossy(&name).replace('%', "%25").replace('=', "%3D");
-        all.extend(
-            tree.xattr(attributes.ino, &name).map(|value| (format!("SCHILY.xattr.{key}"), value)),
-        );
+fn pax_records(tree: &Tree, attributes: &Attributes) -> Vec<PaxRecord> {
+    let Attributes { ino, mtime, .. } = *attributes;
+    let mut all = vec![tar_header::mtime(mtime.seconds(), mtime.nanoseconds())];
+    all.extend(tree.symlink_target(ino).map(|target| tar_header::link_target(&target)));
+    for name in tree.xattrs(ino).unwrap_or_default() {
+        let key = String::from_utf8_lossy(&name);
+        all.extend(tree.xattr(ino, &name).map(|value| tar_header::xattr(&key, value)));
     }
     all
 }

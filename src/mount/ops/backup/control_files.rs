@@ -7,7 +7,8 @@
 //! * A write to a strategy is validated before it is committed.
 
 use super::errno_of_unfinished;
-use crate::cluster::streams::{COMMIT, ORDERS, RESTORE, StreamStore};
+use crate::cluster::backup_files::BackupFileKind;
+use crate::cluster::streams::{COMMIT, RESTORE, StreamStore};
 use crate::error::errno_of;
 use crate::limits::CONTROL_WRITE_BYTES_MAX;
 use crate::mount::backup::spool::SpooledBackups;
@@ -16,7 +17,6 @@ use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::locks::Locks;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::mount::{Caller, MountCore};
-use crate::tree::{Ino, Tree};
 use fuser::{Errno, ReplyWrite};
 use rustix::process::geteuid;
 use std::io;
@@ -49,7 +49,10 @@ impl BackupControls {
         if !handle.is_writable() || self.store.is_none() {
             return;
         }
-        let kind = backup_file_kind(&self.core.cluster.tree(), handle.ino);
+        let tree = self.core.cluster.tree();
+        let kind =
+            tree.place(handle.ino).and_then(|(at, name)| BackupFileKind::at(&tree, at, name));
+        drop(tree);
         match kind {
             Some(BackupFileKind::Control { node, file }) => {
                 handle.kind = HandleKind::BackupControl((node, file))
@@ -103,34 +106,6 @@ impl BackupControls {
         match *file {
             COMMIT => self.spool.commit(node, Box::new(done)),
             _ => streams.order(node, file, data, Box::new(done)),
-        }
-    }
-}
-
-/// The kinds of file under `/backup` that need special handling of writes.
-enum BackupFileKind {
-    /// `/backup/node/NODE/FILE`, where FILE is one of [`ORDERS`].
-    Control { node: String, file: &'static str },
-    /// `/backup/strategy/NAME` or `/backup/node/NODE/strategy`.
-    Strategy { path: String },
-}
-
-fn backup_file_kind(tree: &Tree, ino: Ino) -> Option<BackupFileKind> {
-    let directory = tree.directory_of(ino)?;
-    let is_node = || tree.parent(directory) == Some(Ino::BACKUP_NODE);
-    if directory != Ino::BACKUP_STRATEGY && !is_node() {
-        return None;
-    }
-    let path = String::from_utf8(tree.path(ino)?).ok()?;
-    let (parent_path, name) = path.rsplit_once('/')?;
-    match name {
-        "strategy" if directory != Ino::BACKUP_STRATEGY => Some(BackupFileKind::Strategy { path }),
-        // Temporary and backup files of editors.
-        name if name.starts_with('.') || name.ends_with('~') => None,
-        _ if directory == Ino::BACKUP_STRATEGY => Some(BackupFileKind::Strategy { path }),
-        _ => {
-            let file = ORDERS.into_iter().find(|file| *file == name)?;
-            Some(BackupFileKind::Control { node: parent_path.rsplit_once('/')?.1.to_owned(), file })
         }
     }
 }

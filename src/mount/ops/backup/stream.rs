@@ -40,9 +40,14 @@ impl Streams {
         Arc::new(Streams { core: Arc::clone(core), store })
     }
 
-    /// Returns the store's metrics in Prometheus format, or nothing if the mount has no store.
+    /// Returns the host's metrics with those of the store. A daemon's page includes them already.
+    /// That of a program which passes a store to its own mount does not.
     pub(crate) fn metrics(&self) -> String {
-        self.store.as_ref().map(|store| store.metrics()).unwrap_or_default()
+        let page = self.core.cluster.metrics();
+        match &self.store {
+            Some(store) if !page.contains("\n# TYPE keepfs_backup_") => page + &store.metrics(),
+            _ => page,
+        }
     }
 
     /// Handles OPEN or CREATE of a stream. Fails with EOPNOTSUPP for `O_RDWR` and for appending,

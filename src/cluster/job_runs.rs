@@ -1,4 +1,4 @@
-//! The run history in a job's file: one line of `name=value` fields for each run, newest last.
+//! The job file of `keepfs once`: one line of `name=value` fields for each run, newest last.
 //!
 //! ```text
 //! started=2026-12-17T02:00:00Z host=web1 ended=2026-12-17T02:04:11Z code=0
@@ -66,10 +66,13 @@ impl Records {
         self.0.iter().map(|(line, _)| format!("{line}\n")).collect()
     }
 
+    pub fn newest_first(&self) -> impl Iterator<Item = &Run> {
+        self.0.iter().rev().filter_map(|(_, run)| run.as_ref())
+    }
+
     /// Returns the last run that started in `first..next`.
     pub fn last_between(&self, first: Timestamp, next: Timestamp) -> Option<&Run> {
-        let mut runs = self.0.iter().rev().filter_map(|(_, run)| run.as_ref());
-        runs.find(|run| (first..next).contains(&run.started))
+        self.newest_first().find(|run| (first..next).contains(&run.started))
     }
 
     /// Appends a run, and drops the oldest lines beyond the limit.

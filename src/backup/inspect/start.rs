@@ -1,0 +1,59 @@
+//! Requests a run as a write to `run` does, without waiting for its end.
+
+use super::errors::no_node;
+use crate::backup::run::status::files::{BackupDir, Node};
+use crate::backup::run::status::history::{HISTORY, History};
+use crate::backup::run::{is_run_requested, select_tasks};
+use crate::cluster::backups::BackupError;
+use crate::cluster::streams::StreamStore;
+use crate::util::{escape, oneshot};
+use crossbeam_channel::RecvTimeoutError;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the scheduler may take to commit the request.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub fn request(
+    store: &dyn StreamStore,
+    backup_dir: &BackupDir,
+    node: &str,
+    strategy: &str,
+) -> Result<(), BackupError> {
+    backup_dir.catch_up()?;
+    let node = backup_dir.node(node).ok_or_else(|| no_node(node))?;
+    check(backup_dir, &node, strategy)?;
+    let history = || backup_dir.read(node.directory, HISTORY);
+    let (before, began) = (history(), Instant::now());
+    let ended = oneshot::call(|done| store.order(&node.name, "run", strategy.as_bytes(), done));
+    while !is_run_requested(backup_dir, &node) {
+        let why = match ended.recv_timeout(POLL_INTERVAL) {
+            Ok(Err(error)) if history() == before => format!("cannot start the backup: {error}"),
+            // The run has already ended, and the node's report has its result.
+            Ok(_) => break,
+            Err(RecvTimeoutError::Timeout) if began.elapsed() < COMMIT_TIMEOUT => continue,
+            Err(_) => "the request is not confirmed: the backup may still start".to_owned(),
+        };
+        return Err(BackupError::Unavailable(why));
+    }
+    Ok(())
+}
+
+/// Fails if the node's host would reject the request, or could not take it up now.
+fn check(backup_dir: &BackupDir, node: &Node, strategy: &str) -> Result<(), BackupError> {
+    let name = escape::message(&node.name);
+    let (mut tasks, _) = backup_dir.tasks(node);
+    tasks.retain(|task| !task.is_of_streams());
+    select_tasks(tasks, strategy).map_err(|why| BackupError::Invalid(escape::message(why)))?;
+    if !backup_dir.host(node).is_some_and(|host| backup_dir.is_active(&host)) {
+        return Err(BackupError::Unavailable(format!("the host of {name} is unavailable")));
+    }
+    let status = backup_dir.read(node.directory, "status").unwrap_or_default();
+    // The history keeps an interrupted run as running until the next one starts.
+    let is_running = status.starts_with(b"state = running")
+        && History::load(backup_dir, node).tasks.values().any(|record| record.is_running());
+    match is_running || is_run_requested(backup_dir, node) {
+        true => Err(BackupError::Busy(format!("a backup of {name} is already in progress"))),
+        false => Ok(()),
+    }
+}

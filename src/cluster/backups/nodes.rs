@@ -1,0 +1,136 @@
+//! The state of the backup nodes.
+
+use super::snapshot_list::{Outcome, Source};
+use bincode::{Decode, Encode};
+use serde::Serialize;
+
+/// The nodes, the least healthy first.
+#[derive(Clone, Encode, Decode, Serialize)]
+pub(crate) struct NodeList {
+    pub nodes: Vec<NodeReport>,
+    /// The number of nodes that are not listed.
+    pub omitted: usize,
+}
+
+#[derive(Clone, Encode, Decode, Serialize)]
+pub(crate) struct NodeReport {
+    pub name: String,
+    /// The host that runs its backups.
+    pub host: Option<String>,
+    pub health: Health,
+    pub problems: Vec<Problem>,
+    pub paused: bool,
+    /// Whether only its host has the key (`key = host`).
+    pub host_key: bool,
+    pub running: Option<Progress>,
+    pub tasks: Vec<TaskReport>,
+    pub snapshots: usize,
+    /// The newest whole snapshot, to which `copies` refers.
+    pub newest: Option<RunSummary>,
+    pub wanted_copies: usize,
+    pub copies: Vec<CopyReport>,
+    /// The recent runs, newest first.
+    pub runs: Vec<RunSummary>,
+    /// Whether there are snapshots older than `runs`.
+    pub runs_truncated: bool,
+}
+
+/// The verdict on a node, from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Health {
+    Failed,
+    Warning,
+    /// It was ok in a report that is now stale.
+    Unknown,
+    Paused,
+    /// A task has no good snapshot yet.
+    Waiting,
+    /// It has no task.
+    Idle,
+    Ok,
+}
+
+#[derive(Clone, Encode, Decode, Serialize)]
+pub(crate) struct Problem {
+    pub kind: ProblemKind,
+    /// The message, which may quote a command or its output.
+    pub detail: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ProblemKind {
+    /// No host runs its tasks.
+    Host,
+    Strategy,
+    Run,
+    Drill,
+    /// No copy is intact.
+    Damaged,
+    Alarm,
+    Copies,
+    /// A prune failed, or no host prunes.
+    Prune,
+    RecoveryKey,
+    Unreviewed,
+    /// The last snapshot of a task has a warning.
+    Snapshot,
+}
+
+impl ProblemKind {
+    /// Returns the best health of a node that has this problem.
+    pub fn health(self) -> Health {
+        match self {
+            Self::Host | Self::Strategy | Self::Run | Self::Drill | Self::Damaged => Health::Failed,
+            _ => Health::Warning,
+        }
+    }
+}
+
+/// A run or prune in progress.
+#[derive(Clone, Encode, Decode, Serialize)]
+pub(crate) struct Progress {
+    /// The current step with its counters. A command in it is in backticks.
+    pub activity: String,
+    /// `None` for a prune.
+    pub started: Option<String>,
+    /// The time that the last good runs of the same tasks took.
+    pub previous_seconds: Option<i64>,
+}
+
+#[derive(Clone, Encode, Decode, Serialize)]
+pub(crate) struct TaskReport {
+    pub source: Source,
+    /// `false` if others write its snapshots.
+    pub runnable: bool,
+    pub last_good: Option<String>,
+    pub failed: bool,
+    pub period: Option<String>,
+    /// The retention rule in effect.
+    pub keep: Option<String>,
+    pub next_runs: Vec<String>,
+}
+
+/// One cell of the copy matrix.
+#[derive(Clone, Encode, Decode, Serialize)]
+pub(crate) struct CopyReport {
+    /// A replica's name or a bucket's URL.
+    pub holder: String,
+    pub bucket: bool,
+    /// The word that `keepfs backup matrix` prints.
+    pub state: String,
+    /// The day since which every file has been scrubbed.
+    pub scrubbed: Option<String>,
+}
+
+/// A finished run of one task.
+#[derive(Clone, Encode, Decode, Serialize)]
+pub(crate) struct RunSummary {
+    pub strategy: String,
+    pub started: String,
+    pub finished: String,
+    pub outcome: Outcome,
+    pub snapshot: Option<String>,
+    pub bytes: u64,
+}
