@@ -106,6 +106,7 @@ pub mod util;
 
 mod admin;
 mod compat;
+mod console;
 mod daemon;
 mod http;
 mod migration;

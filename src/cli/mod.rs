@@ -21,6 +21,7 @@ mod at;
 mod backup;
 mod bench;
 mod cluster;
+mod console;
 mod doctor;
 mod files;
 mod history;
@@ -60,6 +61,7 @@ use jobs::elect;
 use jobs::lock;
 use jobs::once;
 use server::config;
+use server::init;
 use server::install;
 use server::key;
 use server::mount;
@@ -82,6 +84,7 @@ Try it:
   echo v1 > /tmp/k/a/x; cat /tmp/k/b/x     in another shell: write to one mount, read another
 
 Run it:
+  keepfs init                              create a cluster, with this host as its first replica
   keepfs up /keep                          run one replica; others can join later
   keepfs serve --help                      run a replica of a cluster
   keepfs mount --help                      mount the tree on a host that is not a replica
@@ -100,12 +103,14 @@ const EXIT_REFUSED: u8 = 3;
 #[derive(Subcommand)]
 enum CliCommand {
     Playground(playground::Args),
+    Init(init::Args),
     Up(up::Args),
     Serve(serve::Args),
     Mount(mount::Args),
     Key(key::Args),
     Token(token::Args),
     Status(status::Args),
+    Console(console::Args),
     Member(member::Args),
     Sessions(sessions::Args),
     Locks(locks::Args),
@@ -156,12 +161,14 @@ pub fn main() -> ExitCode {
     }
     let outcome = match Cli::parse().verb {
         CliCommand::Playground(args) => playground::run(&args),
+        CliCommand::Init(args) => init::run(&args),
         CliCommand::Up(args) => up::run(&args),
         CliCommand::Serve(args) => serve::run(&args),
         CliCommand::Mount(args) => mount::run(&args),
         CliCommand::Key(args) => key::run(&args),
         CliCommand::Token(args) => token::run(&args),
         CliCommand::Status(args) => status::run(&args),
+        CliCommand::Console(args) => console::run(&args),
         CliCommand::Member(args) => member::run(&args),
         CliCommand::Sessions(args) => sessions::run(&args),
         CliCommand::Locks(args) => locks::run(&args),

@@ -1,22 +1,11 @@
-//! [`DaemonConfig`]: merges the layers into all groups of settings.
+//! Merges the layers of a daemon's settings, and validates the result.
 
-use super::history::HistoryConfig;
-use super::schema::Group;
-use super::zookeeper::ZooKeeperConfig;
-use super::{Config, DEFAULT_FILE, Flags, Problems, Span, layers};
+use super::{DEFAULT_FILE, DaemonConfig, Flags, Problems, Span, layers};
 use crate::error::Error;
 use crate::util::input;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use toml::Table;
-
-/// All settings of a daemon. [`Config`] is released and cannot gain fields, so newer settings form
-/// groups beside it. In the file, all settings are at the top level.
-pub(crate) struct DaemonConfig {
-    pub core: Config,
-    pub history: HistoryConfig,
-    pub zookeeper: ZooKeeperConfig,
-}
 
 /// The settings that could be read, and the problems found in them.
 pub(crate) struct Examined {
@@ -32,17 +21,12 @@ impl Examined {
 }
 
 impl DaemonConfig {
-    /// Returns the commented sample file.
-    pub fn sample() -> String {
-        super::sample() + &HistoryConfig::sample() + &ZooKeeperConfig::sample()
-    }
-
-    /// Reads the sources of [`Config::of_process`]. Fails only if the file cannot be read at all.
+    /// Reads the sources of [`super::Config::of_process`]. Fails only if the file is unreadable.
     pub fn examine_process(file: Option<&Path>, flags: Flags) -> Result<Examined, Error> {
         DaemonConfig::examine(file.or(named_file().as_deref()), environment(), flags)
     }
 
-    /// Reads the sources of [`Config::of_daemon`]. Fails only if the file cannot be read at all.
+    /// Reads the sources of [`super::Config::of_daemon`]. Fails only if the file is unreadable.
     pub fn examine_daemon(file: Option<&Path>, flags: Flags) -> Result<Examined, Error> {
         let default_file = || Some(PathBuf::from(DEFAULT_FILE)).filter(|usual| usual.exists());
         let file = file.map(Path::to_owned).or_else(named_file).or_else(default_file);
@@ -62,8 +46,9 @@ impl DaemonConfig {
         layers.extend(layers::from_environment(environment, &mut problems));
         layers.extend(flags.0);
         let has_election_timeout = layers.contains_key("election_timeout");
-        let (mut core, history, zookeeper) =
-            layers::into_groups(layers).map_err(Error::Configuration)?;
+        let mut config = DaemonConfig::from_table(layers)
+            .map_err(|error| Error::Configuration(error.message().to_owned()))?;
+        let DaemonConfig { core, history, http, zookeeper, .. } = &mut config;
         if !has_election_timeout && core.heartbeat.0 > core.election_timeout.0 / 4 {
             // Use the first release's default, so that its files with a slow heartbeat stay valid.
             core.election_timeout = Span::secs(1);
@@ -74,7 +59,9 @@ impl DaemonConfig {
         core.find_problems(&mut problems);
         history.find_problems(&mut problems);
         zookeeper.find_problems(core.listen.as_ref(), &mut problems);
-        Ok(Examined { config: DaemonConfig { core, history, zookeeper }, problems })
+        let taken = core.listen.iter().chain(zookeeper.addresses().map(|(_, address)| address));
+        http.find_problems(taken, &mut problems);
+        Ok(Examined { config, problems })
     }
 }
 

@@ -1,8 +1,7 @@
 //! Reads settings from the file and the environment. An invalid value is reported and skipped, so
 //! that the remaining ones are still checked.
 
-use super::schema::Group;
-use super::{Config, HistoryConfig, Problems, ZooKeeperConfig};
+use super::{DaemonConfig, Problems};
 use crate::error::Error;
 use crate::limits::SETTINGS_BYTES_MAX;
 use crate::util::input;
@@ -85,32 +84,13 @@ pub(super) fn from_environment(
 }
 
 pub(super) fn is_setting(name: &str) -> bool {
-    Config::has(name) || HistoryConfig::has(name) || ZooKeeperConfig::has(name)
-}
-
-/// Deserializes each setting into the group that declares it.
-pub(super) fn into_groups(
-    settings: Table,
-) -> Result<(Config, HistoryConfig, ZooKeeperConfig), String> {
-    let (zookeeper, core): (Table, Table) =
-        settings.into_iter().partition(|(name, _)| ZooKeeperConfig::has(name));
-    let (history, core): (Table, Table) =
-        core.into_iter().partition(|(name, _)| HistoryConfig::has(name));
-    let message = |error: toml::de::Error| error.message().to_owned();
-    Ok((
-        core.try_into().map_err(message)?,
-        history.try_into().map_err(message)?,
-        zookeeper.try_into().map_err(message)?,
-    ))
+    DaemonConfig::has(name)
 }
 
 /// Converts text to a setting's TOML type. The error describes the expected type. List items are
 /// separated by commas.
 fn parse_value(name: &str, text: &str) -> Result<Value, &'static str> {
-    let mut defaults = Config::default().table();
-    defaults.extend(HistoryConfig::default().table());
-    defaults.extend(ZooKeeperConfig::default().table());
-    match (name, defaults.get(name)) {
+    match (name, DaemonConfig::defaults().get(name)) {
         ("allow_other", _) | (_, Some(Value::Boolean(_))) => match &*text.trim().to_lowercase() {
             "true" | "yes" | "on" | "1" => Ok(true.into()),
             "false" | "no" | "off" | "0" => Ok(false.into()),
@@ -137,8 +117,9 @@ fn check_value(name: &str, value: Value) -> Result<Value, String> {
         Value::String(text) => {
             parse_value(name, &text).map_err(|expected| format!("write {expected}"))?
         }
+        Value::Integer(port) if name == "http" => port.to_string().into(),
         other => other,
     };
     let alone = Table::from_iter([(name.to_owned(), value.clone())]);
-    into_groups(alone).map(|_| value)
+    DaemonConfig::from_table(alone).map(|_| value).map_err(|error| error.message().to_owned())
 }

@@ -9,16 +9,22 @@
 //! them.
 
 mod daemon;
+mod groups;
 mod history;
+mod http;
 mod layers;
+mod logging;
 mod problems;
 mod schema;
 mod units;
 mod validate;
 mod zookeeper;
 
-pub(crate) use daemon::{DaemonConfig, Examined};
+pub(crate) use daemon::Examined;
+pub(crate) use groups::DaemonConfig;
 pub(crate) use history::HistoryConfig;
+pub(crate) use http::HttpConfig;
+pub(crate) use logging::{LogFormat, LoggingConfig};
 pub(crate) use problems::Problems;
 pub(crate) use zookeeper::ZooKeeperConfig;
 

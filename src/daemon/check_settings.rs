@@ -4,7 +4,7 @@
 use crate::admin::{find_mount, served_mounts};
 use crate::backup::rest::RestListener;
 use crate::backup::transfer::s3::Bucket;
-use crate::config::{self, Config, DaemonConfig, Problems, ZooKeeperConfig};
+use crate::config::{self, Config, DaemonConfig, HttpConfig, Problems, ZooKeeperConfig};
 use crate::disk::{DataDirectory, seed};
 use crate::error::Error;
 use crate::migration;
@@ -40,7 +40,9 @@ pub fn run(all: &DaemonConfig, mut problems: Problems) -> ExitCode {
             );
         }
     }
-    for (name, address) in all.zookeeper.addresses() {
+    let http = all.http.listener();
+    let http = http.iter().map(|listener| ("http", &listener.address));
+    for (name, address) in all.zookeeper.addresses().chain(http) {
         let resolved = address.to_socket_addrs();
         problems.check(&[name], resolved.map_err(|error| format!("{name} ({address}): {error}")));
     }
@@ -57,6 +59,7 @@ pub fn run(all: &DaemonConfig, mut problems: Problems) -> ExitCode {
 /// Adds the problems that prevent a replica from starting, beyond values that are out of range.
 pub fn check_settings(all: &DaemonConfig, problems: &mut Problems) {
     let config = &all.core;
+    check_http(&all.http, problems);
     check_zookeeper(&all.zookeeper, problems);
     for (name, is_set) in [("data", config.data.is_some()), ("listen", config.listen.is_some())] {
         if !is_set && !problems.has(name) {
@@ -86,11 +89,23 @@ pub fn check_settings(all: &DaemonConfig, problems: &mut Problems) {
     }
 }
 
-/// Loads the settings of `keepfs up` or `keepfs mount`, and checks the ZooKeeper listener's files.
+/// Loads the settings of `keepfs up` or `keepfs mount`, and checks the listeners' files.
+/// The log format applies at once, so that it covers errors in the other settings.
 pub fn load_for_process(file: Option<&Path>, flags: config::Flags) -> Result<DaemonConfig, Error> {
     let mut examined = DaemonConfig::examine_process(file, flags)?;
+    super::logging::set_format(examined.config.logging.log_format);
+    check_http(&examined.config.http, &mut examined.problems);
     check_zookeeper(&examined.config.zookeeper, &mut examined.problems);
     examined.into_valid()
+}
+
+/// Adds the problems of the HTTP port's certificate.
+fn check_http(config: &HttpConfig, problems: &mut Problems) {
+    if let Some((listener, path)) = config.listener().zip(config.http_certificate.as_ref()) {
+        let is_file = check_regular_file(path)
+            .map_err(|why| Error::Configuration(format!("http_certificate: {why}")));
+        problems.check(&["http_certificate"], is_file.and_then(|()| listener.load_certificate()));
+    }
 }
 
 /// Adds the problems of the files that the ZooKeeper listener reads.

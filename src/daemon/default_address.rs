@@ -30,6 +30,25 @@ pub fn load_or_choose(file: &Path) -> Result<String, Error> {
     }
 }
 
+/// Chooses several addresses. It keeps them bound until it is dropped, so that they all differ.
+#[derive(Default)]
+pub struct Reservations(Vec<TcpListener>);
+
+impl Reservations {
+    /// Like [`load_or_choose`].
+    pub fn permanent(&mut self, file: &Path) -> Result<String, Error> {
+        load_or_choose(file).inspect(|address| self.0.extend(TcpListener::bind(address)))
+    }
+
+    /// Like [`load_or_choose`], but replaces a saved port that is in use.
+    pub fn replaceable(&mut self, file: &Path) -> Result<String, Error> {
+        if TcpListener::bind(load_or_choose(file)?).is_err() {
+            fs::remove_file(file).map_err(Error::file("remove", file))?;
+        }
+        self.permanent(file)
+    }
+}
+
 /// Returns a free port in [`PORTS`]. The search starts at a random port, so that two playgrounds
 /// that start together rarely choose the same one.
 fn free_port() -> Result<u16, Error> {

@@ -1,16 +1,20 @@
 //! The daemon's logger, which writes to standard error.
 //!
-//! It replaces replica ids in messages with names. Under systemd it omits the timestamp and
-//! prefixes each line with its syslog priority.
+//! It replaces replica ids in messages with names. Under systemd it prefixes each line with its
+//! syslog priority, which the journal removes, and omits the timestamp of the text format.
 
+use super::json_log::{FATAL, JsonLine};
+use crate::config::LogFormat;
 use crate::node::Member;
-use crate::util::escape;
+use crate::util::{escape, terminal};
 use env_logger::{Builder, Logger};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::sync::OnceLock;
 
+static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 static LOG: ReloadableLogger =
     ReloadableLogger { logger: RwLock::new(None), members: RwLock::new(BTreeMap::new()) };
 
@@ -19,6 +23,27 @@ struct ReloadableLogger {
     logger: RwLock<Option<Logger>>,
     /// Replica names by id. The lower layers know only the ids.
     members: RwLock<BTreeMap<u64, String>>,
+}
+
+/// Selects the format of the log and of fatal errors. Only the first call takes effect, so that a
+/// reload cannot mix two formats in one log.
+pub fn set_format(format: LogFormat) {
+    if *FORMAT.get_or_init(|| format) == LogFormat::Json {
+        terminal::set_error_format(|text| json_line(Level::Error, FATAL, text, is_journal()));
+    }
+}
+
+/// Returns the message if `line`, from a daemon's log in either format, reports a fatal error.
+pub fn fatal_error_in(line: &str) -> Option<String> {
+    match serde_json::from_str::<JsonLine>(line) {
+        Ok(line) => (line.target == FATAL).then_some(line.message),
+        Err(_) => line.strip_prefix("keepfs: ").map(str::to_owned),
+    }
+}
+
+fn json_line(level: Level, target: &str, text: String, in_journal: bool) -> String {
+    let line = JsonLine::now(level, target, text);
+    if in_journal { format!("<{}>{line}", priority(level)) } else { line.to_string() }
 }
 
 /// Installs the logger with the given `env_logger` filters, or replaces its filters.
@@ -35,6 +60,10 @@ pub fn start(filters: &str) {
             "keepfs::util::panics" => escape::lines(&text),
             _ => escape::line(text),
         };
+        if FORMAT.get() == Some(&LogFormat::Json) {
+            let line = json_line(record.level(), record.target(), text, in_journal);
+            return writeln!(to, "{line}");
+        }
         if !in_journal {
             let time = to.timestamp_millis();
             return writeln!(to, "[{time} {:<5}] {text}", record.level());
@@ -110,6 +139,26 @@ fn priority(level: Level) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::util::panics;
+
+    #[test]
+    fn a_fatal_error_a_panic_and_its_backtrace_are_one_json_line_each() {
+        const CHILD: &str = "KEEPFS_TEST_OWN_PROCESS";
+        if std::env::var_os(CHILD).is_some() {
+            set_format(LogFormat::Json);
+            start("info");
+            terminal::print_error("no disk");
+            panics::end_the_process();
+            panic!("two\nlines");
+        }
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child.arg("are_one_json_line_each").env(CHILD, "1").env("RUST_BACKTRACE", "1");
+        let log = String::from_utf8(child.output().unwrap().stderr).unwrap();
+        let lines: Vec<JsonLine> =
+            log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+        assert!(lines.iter().any(|line| line.message.contains("two\nlines")), "{log}");
+        assert!(log.lines().filter_map(fatal_error_in).eq(["no disk"]), "{log}");
+    }
 
     #[test]
     fn replica_ids_are_replaced_by_names() {

@@ -6,6 +6,7 @@
 //! has grown, preferably while the cluster is idle.
 
 use crate::cluster::Cluster;
+use crate::util::memory::resident_bytes;
 use std::time::{Duration, Instant};
 
 /// Allocations of at least this many bytes use `mmap` and are released as soon as they are freed.
@@ -98,12 +99,6 @@ fn trim_heap() {
     unsafe {
         libc::malloc_trim(0);
     }
-}
-
-fn resident_bytes() -> Option<u64> {
-    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
 }
 
 #[cfg(test)]

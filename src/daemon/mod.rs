@@ -1,10 +1,12 @@
 //! Lifecycle of a replica's daemon: startup, the supervision loop, and shutdown.
 //!
-//! The daemon starts the node, the backup service, the ZooKeeper listener, the admin socket and the
-//! mounts, in that order. On a stop signal it transfers leadership and then stops them.
+//! The daemon starts the HTTP port, the node, the backup service, the ZooKeeper listener, the admin
+//! socket and the mounts, in that order. On a stop signal it transfers leadership and stops them.
 
 pub(crate) mod check_settings;
 pub(crate) mod default_address;
+pub(crate) mod http;
+mod json_log;
 mod key_watch;
 pub(crate) mod logging;
 pub(crate) mod loopback;
@@ -21,6 +23,7 @@ use crate::backup::transfer::peers::{Peer, Replicas};
 use crate::backup::{Backup, BackupConfig, run};
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::console::{Phase, member_view};
 use crate::disk::{DataDirectory, permissions};
 use crate::error::Error;
 use crate::migration;
@@ -29,6 +32,7 @@ use crate::node::{Node, Start, founders};
 use crate::tree::Program;
 use crate::util::panics;
 use crossbeam_channel::{Receiver, select};
+use http::HttpPort;
 use key_watch::KeyWatch;
 use malloc_trim::HeapTrimmer;
 use reload::Settings;
@@ -62,12 +66,13 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
     let mut memory = HeapTrimmer::new();
     raise_fd_limit(&settings);
     let stop = signals::subscribe(settings.loader.is_some())?;
-    let outcome = match run_once(&mut settings, &stop, &mut memory, &announce) {
+    let port = HttpPort::open(&settings.http)?;
+    let outcome = match run_once(&mut settings, &port, &stop, &mut memory, &announce) {
         // The other initial members may have bootstrapped the cluster without this replica. It can
         // then join them.
         Err(RunError::Bootstrap(error)) => {
             log::warn!("{error}; trying to join the other replicas instead");
-            run_once(&mut settings, &stop, &mut memory, &announce)
+            run_once(&mut settings, &port, &stop, &mut memory, &announce)
         }
         other => other,
     };
@@ -92,6 +97,7 @@ enum RunError {
 /// Starts the node, serves, and stops it.
 fn run_once(
     settings: &mut Settings<'_>,
+    port: &HttpPort,
     stop: &Receiver<i32>,
     memory: &mut HeapTrimmer,
     announce: impl Fn(),
@@ -111,7 +117,7 @@ fn run_once(
     if let Ok(Some(joined)) = DataDirectory::identity_in(node.data()) {
         logging::register_members(joined.members);
     }
-    let outcome = serve(settings, &node, stop, memory, announce);
+    let outcome = serve(settings, &node, port, stop, memory, announce);
     node.stop();
     outcome.map_err(if node.is_founding() { RunError::Bootstrap } else { RunError::Fatal })
 }
@@ -120,6 +126,7 @@ fn run_once(
 fn serve(
     settings: &mut Settings<'_>,
     node: &Node,
+    port: &HttpPort,
     stop: &Receiver<i32>,
     memory: &mut HeapTrimmer,
     announce: impl Fn(),
@@ -132,14 +139,18 @@ fn serve(
     let backup_config = BackupConfig { scrub, grace, location, bucket, ..BackupConfig::default() };
     let backup =
         Backup::start_with_key_file(replicas(node), node.data(), backup_config, node.key_file())?;
+    node.add_metrics(Arc::<Backup>::downgrade(&backup));
     backup.back_up_tree(settings.history.tree_backup.0)?;
     if let Some(address) = &config.restic_listen {
         backup.serve_restic(RestListener::bind(address, config.restic_certificate.as_deref())?)?;
     }
+    member_view::offer(node.bulk(), Arc::new(node.clone()));
+    let http = port.attach(node.data(), || Ok(http::replica_host(node, &backup)))?;
     let mut zookeeper = ZooKeeperService::start(node, &backup, settings.zookeeper.listener())?;
     let mounts = ServedMounts::new(node, &backup, config.inotify);
     let admin_socket = AdminSocket::open(node, &backup, &mounts, config.run.as_deref())?;
     let outcome = mounts.apply_config(config).and_then(|()| {
+        http.enter(Phase::Serving);
         announce();
         let mut notifier = ServiceNotifier::from_env();
         notifier.ready();
@@ -151,6 +162,7 @@ fn serve(
             notifier.tick(node, node.silent_for());
         });
         notifier.stopping();
+        http.enter(Phase::Stopping);
         if outcome.is_ok() {
             node.hand_over();
         }

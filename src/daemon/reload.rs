@@ -1,7 +1,9 @@
 //! Reloads a daemon's settings on SIGHUP. Only `log` and the mount flags can change at run time.
 
 use super::logging;
-use crate::config::{Config, DaemonConfig, HistoryConfig, ZooKeeperConfig};
+use crate::config::{
+    Config, DaemonConfig, HistoryConfig, HttpConfig, LoggingConfig, ZooKeeperConfig,
+};
 use crate::error::Error;
 use signal_hook::consts::SIGHUP;
 use std::fs::File;
@@ -10,6 +12,8 @@ use std::fs::File;
 pub struct Settings<'a> {
     pub current: Config,
     pub history: HistoryConfig,
+    pub http: HttpConfig,
+    pub logging: LoggingConfig,
     pub zookeeper: ZooKeeperConfig,
     /// Reads the settings again. If `None`, SIGHUP stops the daemon.
     pub loader: Option<&'a dyn Fn() -> Result<DaemonConfig, Error>>,
@@ -30,8 +34,13 @@ impl<'a> Settings<'a> {
         read: &'a dyn Fn() -> Result<DaemonConfig, Error>,
     ) -> Settings<'a> {
         let has_terminal = File::open("/dev/tty").is_ok();
-        let DaemonConfig { core: current, history, zookeeper } = loaded;
-        Settings { current, history, zookeeper, loader: (!has_terminal).then_some(read) }
+        Settings { loader: (!has_terminal).then_some(read), ..Settings::fixed(loaded) }
+    }
+
+    /// Returns settings that are never reloaded.
+    pub fn fixed(loaded: DaemonConfig) -> Settings<'a> {
+        let DaemonConfig { core: current, history, http, logging, zookeeper } = loaded;
+        Settings { current, history, http, logging, zookeeper, loader: None }
     }
 
     /// Returns whether `signal` requests a [`Settings::reload`]. Any other signal stops the daemon.
@@ -44,7 +53,7 @@ impl<'a> Settings<'a> {
     /// Logs the changed settings that need a restart. Invalid settings change nothing.
     pub fn reload(&mut self, apply: impl FnOnce(&Config) -> Result<(), Error>) {
         let Some(loader) = self.loader else { return };
-        let DaemonConfig { core: new, history, zookeeper } = match loader() {
+        let DaemonConfig { core: new, history, http, logging, zookeeper } = match loader() {
             Ok(new) => new,
             Err(error) => {
                 return log::error!("cannot reload the settings; keeping the old ones: {error}");
@@ -62,6 +71,8 @@ impl<'a> Settings<'a> {
         let need_restart = [
             effective.differences(&new),
             self.history.differences(&history),
+            self.http.differences(&http),
+            self.logging.differences(&logging),
             self.zookeeper.differences(&zookeeper),
         ]
         .concat();

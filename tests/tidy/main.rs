@@ -35,9 +35,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("mount", &["cluster", "procfs", "report", "tree"]),
     ("backup", &["cluster", "http", "peers", "tree"]),
     ("zookeeper", &["client", "cluster", "http", "tree"]),
+    ("console", &["client", "cluster", "http", "peers", "report", "tree"]),
     ("migration", &["backup", "disk", "node", "peers", "replica", "tree"]),
     ("sim", &["replica", "session", "tree", "zookeeper"]),
-    ("config", &["node", "tree", "zookeeper"]),
+    ("config", &["console", "node", "tree", "zookeeper"]),
     (
         "admin",
         &[
@@ -52,6 +53,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "backup",
             "cluster",
             "config",
+            "console",
             "disk",
             "migration",
             "mount",
@@ -70,6 +72,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "client",
             "cluster",
             "config",
+            "console",
             "daemon",
             "disk",
             "migration",

@@ -13,6 +13,7 @@ mod keys;
 mod rebuild;
 mod report;
 mod restore;
+mod schedule;
 
 pub(super) use restore::progress_bar;
 
@@ -26,8 +27,8 @@ use std::process::ExitCode;
 /// Manage backups and restore files.
 ///
 /// Each subcommand contacts a daemon on this host and must be run as root or as the daemon's user.
-/// With --cluster it contacts a remote replica instead; `forget`, `pause`, `resume` and the
-/// subcommands for keys and passwords do not support that.
+/// With --cluster it contacts a remote replica instead; `schedule`, `forget`, `pause`, `resume` and
+/// the subcommands for keys and passwords do not support that.
 ///
 /// Exit codes: 0 success; 1 an error or a problem with the backups, such as a failed run, an
 /// incomplete restore, or a node whose last backup failed.
@@ -38,6 +39,7 @@ use std::process::ExitCode;
 })]
 #[command(after_help = "\
 Examples:
+  keepfs backup schedule /etc                    back up /etc of this host every night
   keepfs backup status                           show the backup status of all nodes
   keepfs backup list web1                        list the snapshots of web1
   keepfs backup ls web1:/etc                     list /etc in the newest snapshot
@@ -83,6 +85,7 @@ enum BackupCommand {
     Diff(compare::DiffArgs),
     Find(compare::FindArgs),
     Restore(restore::Args),
+    Schedule(schedule::Args),
     /// Run a node's backups now and wait for them to finish.
     ///
     /// The backups run on the node's host. Ctrl-C stops waiting but does not cancel the run.
@@ -204,6 +207,7 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Pause { node } => set_paused(&daemon, node, true, args.json)?,
         BackupCommand::Resume { node } => set_paused(&daemon, node, false, args.json)?,
         BackupCommand::Restore(what) => restore::run(&daemon, what, args.json)?,
+        BackupCommand::Schedule(what) => schedule::run(&daemon, what, args.json)?,
         BackupCommand::Run { node, what } => run_job(&daemon, "backup.run", node, what, args.json)?,
         BackupCommand::Prune { node, dry_run } => {
             let mode = if *dry_run { "plan" } else { "yes" };

@@ -1,11 +1,13 @@
 //! Subcommands that start or set up a daemon.
 
 pub(crate) mod config;
+pub(crate) mod init;
 pub(crate) mod install;
 pub(crate) mod key;
 pub(crate) mod mount;
 mod mount_background;
 pub(crate) mod mount_helper;
+mod mount_http;
 mod mount_namespace;
 pub(crate) mod playground;
 pub(crate) mod replay;

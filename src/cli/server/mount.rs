@@ -1,5 +1,6 @@
 //! `keepfs mount`: runs an observer, which mounts the tree on a host that is not a replica.
 
+use super::mount_http::observer_host;
 use crate::admin::{find_mount, served_mounts};
 use crate::backup::remote::Remote;
 use crate::backup::run::agent::{Agent, AgentConfig};
@@ -7,6 +8,8 @@ use crate::cli::refused_mount;
 use crate::cli::target::base_observer_config;
 use crate::cluster::Cluster;
 use crate::config::{self, Config, Flags};
+use crate::console::Phase;
+use crate::daemon::http::HttpPort;
 use crate::daemon::malloc_trim::HeapTrimmer;
 use crate::daemon::reload::Settings;
 use crate::daemon::sd_notify::ServiceNotifier;
@@ -94,6 +97,10 @@ pub struct Args {
     /// Source to show in the mount table.
     #[arg(long, hide = true)]
     source: Option<String>,
+    /// Serve health checks, metrics and the web console on this address. A bare port means
+    /// 127.0.0.1.
+    #[arg(long, value_name = "[HOST:]PORT")]
+    http: Option<String>,
     /// Serve ZooKeeper clients on this address. Their znodes appear in /zk.
     #[arg(long, value_name = "HOST:PORT")]
     zookeeper: Option<String>,
@@ -111,7 +118,10 @@ const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let flags = || {
-        Flags::default().set("name", args.name.as_ref()).set("zookeeper", args.zookeeper.as_ref())
+        Flags::default()
+            .set("name", args.name.as_ref())
+            .set("http", args.http.as_ref())
+            .set("zookeeper", args.zookeeper.as_ref())
     };
     let read = || check_settings::load_for_process(args.config.as_deref(), flags());
     let mut settings = Settings::load(&read)?;
@@ -200,6 +210,7 @@ fn options(args: &Args, config: &Config) -> Result<Options, Error> {
         args.token_file.as_ref().map(|file| format!("token-file={}", file.display())),
         args.backups.then(|| "backups".to_owned()),
         args.feed.as_ref().map(|feed| format!("feed={feed}")),
+        args.http.as_ref().map(|address| format!("http={address}")),
         args.zookeeper.as_ref().map(|address| format!("zookeeper={address}")),
     ];
     options.others.extend(observer_options.into_iter().flatten());
@@ -255,7 +266,6 @@ fn listen(observer: &Observer, settings: &Settings<'_>) -> Result<Option<Server>
     if observer.squashes(0) {
         log::warn!("an observer cannot serve ZooKeeper clients while root_squash is set");
     }
-    daemon::raise_fd_limit(settings);
     Server::start(Arc::new(observer.clone()), listener, None, None).map(Some)
 }
 
@@ -272,6 +282,11 @@ fn serve(
 ) -> Result<(), Error> {
     let mut memory = HeapTrimmer::new();
     let mut is_reload_due = false;
+    if settings.http.listener().is_some() || settings.zookeeper.listener().is_some() {
+        daemon::raise_fd_limit(settings);
+    }
+    let port = HttpPort::open(&settings.http)?;
+    let http = port.attach(state.path(), || observer_host(observer, state.path()))?;
     while !observer.wait_until_ready(POLL_INTERVAL)? {
         match stop.try_recv() {
             Ok(signal) if settings.is_reload_signal(signal) => is_reload_due = true,
@@ -283,6 +298,7 @@ fn serve(
     let mounted = Mount::start(Arc::new(observer.clone()), mount_config)?;
     // Hooks may use the mount, so the agent starts after it and stops before it.
     let agent = agent.map(Agent::start).transpose()?;
+    http.enter(Phase::Serving);
     crate::cli::print_line(format_args!(
         "{} is mounted. Ctrl-C unmounts it.",
         mounted.mountpoint().display()
@@ -301,6 +317,7 @@ fn serve(
                 signal => {
                     log::info!("signal {signal}: stopping");
                     notifier.stopping();
+                    http.enter(Phase::Stopping);
                     drop(agent);
                     mounted.unmount();
                     return Ok(());

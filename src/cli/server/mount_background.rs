@@ -34,7 +34,8 @@ pub fn arguments(text: &str, options: &mut Options) -> Vec<String> {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         name == "relaxed"
             || option == "backups"
-            || (["name", "state", "cache", "feed", "zookeeper", "token-file"].contains(&name)
+            || (["name", "state", "cache", "feed", "http", "zookeeper", "token-file"]
+                .contains(&name)
                 && !value.is_empty())
     };
     let observer_options: Vec<String> = options.others.extract_if(.., is_observer_option).collect();
@@ -111,8 +112,8 @@ fn failure_reason(child: &mut Child, log: Option<&Path>) -> String {
     let exit_status =
         child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
     let log = log.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
-    let message = log.lines().rev().find_map(|line| line.strip_prefix("keepfs: "));
-    message.map_or_else(|| format!("`keepfs mount` exited ({exit_status})"), str::to_owned)
+    let message = log.lines().rev().find_map(logging::fatal_error_in);
+    message.unwrap_or_else(|| format!("`keepfs mount` exited ({exit_status})"))
 }
 
 /// Terminates the child and waits for it, so that it cannot mount later. Returns `reason` as an

@@ -68,6 +68,10 @@ pub struct Args {
     /// Mount options as in /etc/fstab, such as `ro`, `uid=`, `gid=`, `umask=` and `subtree=/DIR`.
     #[arg(short = 'o', long, visible_alias = "mount-options", value_name = "OPTION,...")]
     options: Option<String>,
+    /// Serve health checks, metrics and the web console on this address. A bare port means
+    /// 127.0.0.1.
+    #[arg(long, value_name = "[HOST:]PORT")]
+    http: Option<String>,
     /// Serve ZooKeeper clients on this address. Their znodes appear in /zk.
     #[arg(long, value_name = "HOST:PORT")]
     zookeeper: Option<String>,
@@ -92,6 +96,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     if args.check {
         return Ok(check_settings::run(&config, problems));
     }
+    daemon::logging::set_format(config.logging.log_format);
     check_settings::check_settings(&config, &mut problems);
     if let Some(code) = check_settings::report(&problems) {
         return Ok(code);
@@ -115,6 +120,7 @@ impl Args {
             .set("join", self.join.as_ref())
             .set("mount", self.mount.as_ref())
             .set("mount_options", self.options.as_ref())
+            .set("http", self.http.as_ref())
             .set("zookeeper", self.zookeeper.as_ref())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::key;
 use crate::admin::find_mount;
-use crate::config::{self, DaemonConfig, Flags};
+use crate::config::{self, Flags};
 use crate::daemon::reload::Settings;
 use crate::daemon::{self, check_settings, default_address};
 use crate::disk::permissions;
@@ -40,6 +40,10 @@ pub struct Args {
     /// Mount options as in /etc/fstab, such as `ro`, `uid=`, `gid=`, `umask=` and `subtree=/DIR`.
     #[arg(short = 'o', long, visible_alias = "mount-options", value_name = "OPTION,...")]
     options: Option<String>,
+    /// Serve health checks, metrics and the web console on this address. A bare port means
+    /// 127.0.0.1.
+    #[arg(long, value_name = "[HOST:]PORT")]
+    http: Option<String>,
     /// Serve ZooKeeper clients on this address. Their znodes appear in /zk.
     #[arg(long, value_name = "HOST:PORT")]
     zookeeper: Option<String>,
@@ -56,9 +60,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         .set("advertise", args.advertise.as_ref())
         .set("mount", Some(&args.dir))
         .set("mount_options", args.options.as_ref())
+        .set("http", args.http.as_ref())
         .set("zookeeper", args.zookeeper.as_ref());
-    let DaemonConfig { core: mut config, history, zookeeper } =
-        check_settings::load_for_process(args.config.as_deref(), flags)?;
+    let mut loaded = check_settings::load_for_process(args.config.as_deref(), flags)?;
+    let config = &mut loaded.core;
     if let Some(data) = &config.data {
         find_mount::check_not_nested(&args.dir, data)?;
     }
@@ -87,7 +92,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     config.validate()?;
     let key = config.key.clone().unwrap_or_else(|| data.join(KEY_FILE));
     let advertised = config.advertise.clone().unwrap_or(listen);
-    let settings = Settings { current: config, history, zookeeper, loader: None };
+    let settings = Settings::fixed(loaded);
     daemon::run(settings, || announce(&mount, &data, &advertised, &key))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -4,6 +4,7 @@ use super::layout::Replica;
 use super::zookeeper;
 use crate::cli::print_error;
 use crate::config;
+use crate::daemon::logging::fatal_error_in;
 use crate::daemon::signals;
 use crate::disk::permissions;
 use crate::error::Error;
@@ -42,7 +43,7 @@ impl Child {
         if !replica.is_bootstrapped() {
             command.args(["--bootstrap", founders]);
         }
-        command.arg("--mount").arg(&replica.mount);
+        command.arg("--mount").arg(&replica.mount).args(["--http", &replica.http]);
         if Path::new(config::DEFAULT_FILE).exists() && std::env::var_os("KEEPFS_CONFIG").is_none() {
             // The default settings file belongs to this host's own daemon.
             command.args(["--config", "/dev/null"]);
@@ -88,8 +89,8 @@ impl Child {
     fn last_error(&self) -> String {
         let text = std::fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
-        let error = text.lines().rev().take(20).find(|line| line.starts_with("keepfs: "));
-        error.map(|line| format!("Last error: {line}")).unwrap_or_default()
+        let error = text.lines().rev().take(20).find_map(fatal_error_in);
+        error.map(|error| format!("Last error: keepfs: {error}")).unwrap_or_default()
     }
 
     fn is_running(&mut self) -> bool {

@@ -3,11 +3,12 @@
 //! * `DIR/{a,b,...}`: the mounts.
 //! * `DIR/.replicas/{a,b,...}`: each replica's data, `keepfs.log`, `pid` and `port`.
 //! * `DIR/.replicas/key`: the cluster key.
+//! * `DIR/.replicas/.http-port-{a,b,...}`: the last default HTTP ports.
 
 use super::Args;
 use crate::admin::find_mount;
 use crate::cli::server::key;
-use crate::daemon::default_address;
+use crate::daemon::default_address::Reservations;
 use crate::disk::permissions;
 use crate::error::Error;
 use crate::mount::clear_dead;
@@ -32,6 +33,8 @@ pub struct Replica {
     pub address: String,
     pub data: PathBuf,
     pub mount: PathBuf,
+    /// The address of the HTTP port.
+    pub http: String,
     /// The address for ZooKeeper clients.
     pub zookeeper: Option<SocketAddr>,
 }
@@ -47,11 +50,24 @@ impl Layout {
         let lock = lock(&data)?;
         key::create_if_missing(&data.join(KEY_FILE))?;
         let count = replica_count(&data, args.replicas.map(usize::from))?;
-        let replicas = NAMES[..count].iter().zip(0..).map(|(name, index)| {
-            let zookeeper = args.zookeeper.map(|port| ([127, 0, 0, 1], port + index).into());
-            Replica::open(name, &dir, &data, zookeeper)
-        });
-        let replicas = replicas.collect::<Result<Vec<_>, _>>()?;
+        let mut ports = Reservations::default();
+        let mut replicas = Vec::new();
+        for (name, index) in NAMES[..count].iter().zip(0..) {
+            let local = |first: u16| SocketAddr::from(([127, 0, 0, 1], first + index));
+            let own_data = data.join(name);
+            permissions::create_directory(&own_data)?;
+            replicas.push(Replica {
+                name,
+                mount: find_mount::create_mount_point(&dir.join(name))?,
+                address: ports.permanent(&own_data.join("port"))?,
+                http: match args.http {
+                    Some(first) => local(first).to_string(),
+                    None => ports.replaceable(&data.join(format!(".http-port-{name}")))?,
+                },
+                zookeeper: args.zookeeper.map(local),
+                data: own_data,
+            });
+        }
         Ok(Layout { replicas, data, _lock: lock })
     }
 
@@ -105,24 +121,6 @@ fn replica_count(data: &Path, requested: Option<usize>) -> Result<usize, Error> 
 }
 
 impl Replica {
-    fn open(
-        name: &'static str,
-        dir: &Path,
-        data: &Path,
-        zookeeper: Option<SocketAddr>,
-    ) -> Result<Replica, Error> {
-        let data = data.join(name);
-        permissions::create_directory(&data)?;
-        let mount = find_mount::create_mount_point(&dir.join(name))?;
-        Ok(Replica {
-            name,
-            address: default_address::load_or_choose(&data.join("port"))?,
-            data,
-            mount,
-            zookeeper,
-        })
-    }
-
     pub fn log(&self) -> PathBuf {
         self.data.join("keepfs.log")
     }

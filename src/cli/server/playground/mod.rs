@@ -1,6 +1,7 @@
 //! `keepfs playground`: runs a whole cluster of real `keepfs serve` processes on one host.
 
 mod child;
+mod http;
 mod layout;
 mod zookeeper;
 
@@ -42,6 +43,10 @@ pub struct Args {
     /// Directory for the replicas' data, log and pid files [default: DIR/.replicas].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
+    /// Serve health checks, metrics and the web console on 127.0.0.1, at PORT, PORT+1 and so on
+    /// [default: free ports].
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_529))]
+    http: Option<u16>,
     /// Serve ZooKeeper clients on 127.0.0.1, at PORT, PORT+1 and so on. Enables all four-letter
     /// words and TTL nodes, and lifts the limit on connections per address.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_529))]
@@ -107,6 +112,7 @@ fn print_welcome(layout: &Layout) -> Result<(), Error> {
     if !servers.is_empty() {
         text += &format!("\nZooKeeper clients connect to {}\n", servers.join(","));
     }
+    text += &http::welcome(layout)?;
     let (first, last) = (&layout.replicas[0], &layout.replicas[layout.replicas.len() - 1]);
     text += &format!(
         "\nTry, in another shell:\n\n  \

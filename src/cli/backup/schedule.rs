@@ -1,0 +1,142 @@
+//! `keepfs backup schedule`: registers a backup node, and adds a task to its `strategy`.
+
+use crate::admin::{Daemon, find_mount};
+use crate::backup::strategy::{self, Task};
+use crate::cli::print_line;
+use crate::cluster::Status;
+use crate::error::Error;
+use crate::util::escape;
+use serde_json::Value;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// Back up files of this replica's host on a schedule.
+///
+/// Adds a line to /backup/node/NODE/strategy in the replica's mount, and then reports as `keepfs
+/// backup check NODE` does. Edit that file to change or remove the schedule. Repeating the command
+/// changes nothing.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  keepfs backup schedule /etc
+  keepfs backup schedule /srv /home --period 6h --keep 'daily 7, weekly 4' --exclude '*.tmp'")]
+pub struct Args {
+    /// Files or directories to back up. They must exist.
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// Schedule, such as `6h`, `1w at sun 04:00` or a crontab expression.
+    #[arg(long, default_value = "1d at 02:00")]
+    period: String,
+    /// Retention rule, such as `daily 7, weekly 4`.
+    #[arg(long, value_name = "RULE", default_value = "all")]
+    keep: String,
+    /// Leave out the files that match this .gitignore pattern. Repeatable.
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Name of the backup node [default: the replica's name].
+    #[arg(long)]
+    node: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ScheduleError {
+    #[error("the replica has no mount of the whole tree")]
+    NoMount,
+    #[error("a strategy cannot hold {0:?}, which has control characters or is not UTF-8")]
+    NotText(OsString),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0:?} cannot name a node: use 1 to 64 letters, digits, dots, dashes, underscores")]
+    NodeName(String),
+    #[error("the node {node} backs up the files of {host}: choose another --node")]
+    OtherHost { node: String, host: String },
+    #[error("line {line} of {file} backs up these paths with other settings: edit that line")]
+    OtherSettings { file: PathBuf, line: usize },
+    #[error("line {} of {file} must be corrected first: {}", fault.line, fault.why)]
+    InvalidFile { file: PathBuf, fault: strategy::Fault },
+}
+
+impl From<ScheduleError> for Error {
+    fn from(error: ScheduleError) -> Error {
+        Error::Other(format!("cannot schedule the backup: {error}"))
+    }
+}
+
+pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
+    let line = args.strategy_line()?;
+    let replica = daemon.request::<Status>("status", Value::Null)?.name;
+    let mounts: Vec<PathBuf> = daemon.request("mount.list", Value::Null)?;
+    let mount = mounts.iter().find(|point| find_mount::is_mounted(point));
+    let backup = mount.ok_or(ScheduleError::NoMount)?.join("backup");
+    let parse = |text: &[u8]| -> Result<Vec<Task>, strategy::Fault> {
+        let find = |name: &str| fs::read(backup.join("strategy").join(name)).ok();
+        strategy::tasks(text, &find).into_iter().collect()
+    };
+    let new = parse(line.as_bytes()).map_err(|fault| ScheduleError::Invalid(fault.why))?;
+    let new = new.first().expect("a valid line is a task");
+
+    let node = args.node.as_ref().unwrap_or(&replica);
+    let file = register(&backup, node, &replica)?.join("strategy");
+    let text = fs::read(&file).map_err(Error::file("read", &file))?;
+    let old =
+        parse(&text).map_err(|fault| ScheduleError::InvalidFile { file: file.clone(), fault })?;
+    match old.iter().find(|old| old.id() == new.id()) {
+        Some(old) if old.strategy == new.strategy => {}
+        Some(old) => return Err(ScheduleError::OtherSettings { file, line: old.line }.into()),
+        None => append(&file, &text, &line).map_err(Error::file("write", &file))?,
+    }
+    if !json {
+        print_line(escape::line(format_args!("Scheduled in {}.", file.display())));
+    }
+    super::check::run(daemon, Some(node), json)
+}
+
+impl Args {
+    fn strategy_line(&self) -> Result<String, Error> {
+        let mut line = String::from("auto");
+        let mut add = |key: &str, value: &OsStr| {
+            let text = value.to_str().filter(|text| !text.contains(char::is_control));
+            let text = text.ok_or_else(|| ScheduleError::NotText(value.to_owned()))?;
+            line += &format!(" {key}={}", shell_words::quote(text));
+            Ok::<(), ScheduleError>(())
+        };
+        for path in &self.paths {
+            let found = path.metadata().and_then(|_| absolute(path));
+            add("path", found.map_err(Error::file("find", path))?.as_os_str())?;
+        }
+        add("period", self.period.as_ref())?;
+        add("keep", self.keep.as_ref())?;
+        self.exclude.iter().try_for_each(|pattern| add("exclude", pattern.as_ref()))?;
+        Ok(line)
+    }
+}
+
+/// Returns a normalized path. Links stay unless it has `..`, so that each run follows them anew.
+fn absolute(path: &Path) -> io::Result<PathBuf> {
+    if path.iter().any(|name| name == "..") {
+        return path.canonicalize();
+    }
+    Ok(std::path::absolute(path)?.components().collect())
+}
+
+/// Returns the node's directory, creating it if needed. Fails if another host runs the node.
+fn register(backup: &Path, node: &str, replica: &str) -> Result<PathBuf, Error> {
+    crate::tree::check_name(node).map_err(|_| ScheduleError::NodeName(node.to_owned()))?;
+    let directory = backup.join("node").join(node);
+    fs::create_dir_all(&directory).map_err(Error::file("create", &directory))?;
+    let file = directory.join("host");
+    match strategy::host_name(&fs::read(&file).map_err(Error::file("read", &file))?) {
+        Some(host) if host != replica => {
+            Err(ScheduleError::OtherHost { node: node.to_owned(), host }.into())
+        }
+        _ => Ok(directory),
+    }
+}
+
+/// Appends `line` to `file`, which holds `text`. One write cannot undo a concurrent edit.
+fn append(file: &Path, text: &[u8], line: &str) -> io::Result<()> {
+    let gap = if text.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
+    File::options().append(true).open(file)?.write_all(format!("{gap}{line}\n").as_bytes())
+}

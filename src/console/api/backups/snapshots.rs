@@ -1,0 +1,56 @@
+//! Lists a node's snapshots with their retention.
+
+use super::params;
+use super::viewer::{PublicNode, redact_snapshot};
+use crate::cluster::backups::{Report, Retention, SnapshotList, SnapshotReport};
+use crate::console::reply::{self, Reply};
+use crate::console::{call::Call, error::ApiError, name::Name};
+use serde::{Deserialize, Serialize};
+
+const PAGE_SNAPSHOTS: usize = 100;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Query {
+    node: Name,
+    from: Option<Name>,
+}
+
+#[derive(Serialize)]
+struct Page {
+    snapshots: Vec<SnapshotReport>,
+    next: Option<String>,
+    total: usize,
+    /// The number of old snapshots that are on no page.
+    omitted: usize,
+    to_remove: usize,
+    streams_readable: bool,
+}
+
+pub fn list(call: &Call) -> Reply {
+    let query: Query = call.query()?;
+    let node = params::name("node", &query.node)?;
+    let from = query.from.as_ref().map(|from| params::name("from", from)).transpose()?;
+    let private = || ApiError::NotFound(format!("viewers can see no node {}", query.node));
+    let streams_readable = call.is_admin()
+        || PublicNode::find(&call.tree(), node).ok_or_else(private)?.has_public_streams();
+    let Report { as_of, stale, state } = call.host().backups.snapshots(node)?;
+    let SnapshotList { snapshots: all, total } = state;
+    let first = from.map_or(Ok(0), |from| {
+        let missing = format!("{} has no snapshot {}", query.node, Name::from(from.as_bytes()));
+        all.iter().position(|it| it.name == from).ok_or(ApiError::NotFound(missing))
+    })?;
+    let is_removed = |it: &&SnapshotReport| matches!(it.retention, Some(Retention::Remove { .. }));
+    let mut page = Page {
+        next: all.get(first + PAGE_SNAPSHOTS).map(|next| next.name.clone()),
+        total,
+        omitted: total - all.len(),
+        to_remove: all.iter().filter(is_removed).count(),
+        streams_readable,
+        snapshots: all.into_iter().skip(first).take(PAGE_SNAPSHOTS).collect(),
+    };
+    if !call.is_admin() {
+        page.snapshots.iter_mut().for_each(redact_snapshot);
+    }
+    reply::json(&Report { as_of, stale, state: page })
+}

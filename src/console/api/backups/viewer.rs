@@ -1,0 +1,58 @@
+//! Restricts viewers to what every user can read through a mount.
+//!
+//! Viewers also get no commands, and none of the messages that may quote one or its output.
+
+use crate::cluster::backups::{NodeReport, SnapshotReport};
+use crate::console::access::is_public;
+use crate::tree::{Ino, Kind, Tree};
+
+/// The entries of a node's directory that hold the facts in its reports.
+const REPORTED: [&str; 6] = ["host", "status", ".history", "snapshots", "prune", "paused"];
+
+/// A node whose reports every user may read.
+pub struct PublicNode<'a> {
+    tree: &'a Tree,
+    directory: Ino,
+}
+
+impl<'a> PublicNode<'a> {
+    /// Returns `None` if the node is private or does not exist.
+    pub fn find(tree: &'a Tree, name: &str) -> Option<PublicNode<'a>> {
+        let directory = tree.lookup(Ino::BACKUP_NODE, name.as_bytes()).ok()?;
+        let node = PublicNode { tree, directory };
+        let entries = REPORTED.iter().filter_map(|name| node.entry(name));
+        let is_open = entries.chain([Ino::BACKUP_NODE, directory]).all(|ino| is_public(tree, ino));
+        is_open.then_some(node)
+    }
+
+    fn entry(&self, name: &str) -> Option<Ino> {
+        self.tree.lookup(self.directory, name.as_bytes()).ok()
+    }
+
+    /// Returns whether every user may read the node's streams, which have the mode of `backup`.
+    pub fn has_public_streams(&self) -> bool {
+        let backup = self.entry("backup").and_then(|ino| self.tree.attributes(ino));
+        backup.is_some_and(|it| it.kind == Kind::Stream && is_public(self.tree, it.ino))
+    }
+
+    pub fn redact(&self, report: &mut NodeReport) {
+        report.problems.iter_mut().for_each(|problem| problem.detail = None);
+        if let Some(progress) = report.running.as_mut().filter(|it| it.activity.contains('`')) {
+            progress.activity = "running a command".into();
+        }
+        for task in &mut report.tasks {
+            task.source.command = None;
+            let shared = self.tree.lookup(Ino::BACKUP_STRATEGY, task.source.strategy.as_bytes());
+            if !shared.into_iter().chain(self.entry("strategy")).all(|it| is_public(self.tree, it))
+            {
+                (task.period, task.keep) = (None, None);
+                // `status` has the first.
+                task.next_runs.truncate(1);
+            }
+        }
+    }
+}
+
+pub fn redact_snapshot(snapshot: &mut SnapshotReport) {
+    (snapshot.problem, snapshot.source.command) = (None, None);
+}

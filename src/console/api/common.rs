@@ -1,0 +1,66 @@
+//! The routes that all pages use: the long poll for changes, and tickets for downloads.
+
+use crate::console::call::Call;
+use crate::console::health;
+use crate::console::reply::{self, Reply};
+use crate::console::route::Route;
+use crate::console::token::Role;
+use crate::tree::Zxid;
+use serde::{Deserialize, Serialize};
+
+pub(super) const ROUTES: &[Route] =
+    &[Route::long_poll("status", status), Route::read("ticket", ticket)];
+
+/// The text between a download's query and its ticket.
+pub(in crate::console) const TICKET_PARAMETER: &str = "&ticket=";
+
+#[derive(Serialize)]
+struct HostStatus<'a> {
+    host: &'a str,
+    version: &'static str,
+    time: String,
+    zxid: Zxid,
+    quorum: bool,
+    /// The reason why `/readyz` fails.
+    problem: Option<String>,
+    login: LoginRow<'a>,
+}
+
+#[derive(Serialize)]
+struct LoginRow<'a> {
+    id: String,
+    user: &'a str,
+    role: Role,
+    expires: String,
+}
+
+fn status(call: &Call) -> Reply {
+    let status = call.cluster().status();
+    reply::json(&HostStatus {
+        host: &status.name,
+        version: env!("CARGO_PKG_VERSION"),
+        time: format!("{:.3}", jiff::Timestamp::now()),
+        zxid: status.applied,
+        quorum: status.quorum,
+        problem: health::unready_reason(&call.state, &status),
+        login: LoginRow {
+            id: format!("{:016x}", call.login.id),
+            user: &call.login.user,
+            role: call.login.role,
+            expires: reply::time(call.login.expires.saturating_mul(1_000_000_000)),
+        },
+    })
+}
+
+/// The path and query of a download.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct Download {
+    url: String,
+}
+
+fn ticket(call: &Call) -> Reply {
+    let Download { url } = call.query()?;
+    let ticket = call.login.ticket(&(call.host().keyring)(), &url);
+    reply::json(&Download { url: format!("{url}{TICKET_PARAMETER}{ticket}") })
+}

@@ -1,0 +1,86 @@
+//! Finds the conditions that need an operator.
+
+use crate::cluster::{MemberStatus, Status};
+use crate::console::health::LAG_MAX;
+use crate::console::member_view::MemberView;
+use crate::report::text::skewed_clocks;
+use crate::tree::Usage;
+use crate::util::{escape, executable};
+use serde::Serialize;
+
+/// The share of a limit of the tree at which an alarm opens, in percent.
+const FULL_PERCENT: u64 = 90;
+
+#[derive(Serialize)]
+pub(super) struct Alarm {
+    pub severity: Severity,
+    kind: Kind,
+    message: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Severity {
+    Warning,
+    Critical,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Readiness,
+    Member,
+    Clock,
+    Limit,
+    Backup,
+    Upgrade,
+}
+
+impl Kind {
+    fn alarm(self, message: String) -> Alarm {
+        let severity = if self == Kind::Readiness { Severity::Critical } else { Severity::Warning };
+        Alarm { severity, kind: self, message: escape::line(message) }
+    }
+}
+
+/// Returns the open alarms, the most urgent first.
+pub(super) fn find(
+    status: &Status,
+    view: &MemberView,
+    usage: &Usage,
+    unready_reason: Option<String>,
+) -> Vec<Alarm> {
+    let mut alarms = Vec::from_iter(unready_reason.map(|reason| Kind::Readiness.alarm(reason)));
+    if view.is_complete {
+        alarms.extend(view.members.iter().filter_map(member_alarm));
+    }
+    for (name, offset) in skewed_clocks(&view.members) {
+        alarms.push(Kind::Clock.alarm(format!("the clock of {name} is {offset}")));
+    }
+    alarms.extend(usage_alarm("size", usage.bytes, usage.limits.tree_bytes));
+    alarms.extend(usage_alarm("inode", usage.inodes, usage.limits.inodes));
+    for reached in &status.reached {
+        alarms.push(Kind::Limit.alarm(format!("limit reached in the last hour: {}", reached.says)));
+    }
+    alarms.extend(status.alarms.iter().map(|line| Kind::Backup.alarm(format!("backup of {line}"))));
+    alarms.extend(executable::replacement().map(|path| {
+        Kind::Upgrade
+            .alarm(format!("a newer binary is waiting at {path}; restart keepfs to use it"))
+    }));
+    alarms
+}
+
+fn member_alarm(member: &MemberStatus) -> Option<Alarm> {
+    let problem = if member.reachable {
+        format!("{} log entries behind", member.behind.filter(|lag| *lag > LAG_MAX)?)
+    } else {
+        format!("unreachable at {}", member.address)
+    };
+    Some(Kind::Member.alarm(format!("replica {} is {problem}", member.name)))
+}
+
+fn usage_alarm(limit_name: &str, used: u64, limit: u64) -> Option<Alarm> {
+    let percent = (used * 100).checked_div(limit).filter(|percent| *percent >= FULL_PERCENT)?;
+    let message = format!("the tree is at {percent}% of its {limit_name} limit");
+    Some(Kind::Limit.alarm(format!("{message}; `keepfs limits` raises it")))
+}

@@ -1,0 +1,108 @@
+//! The Overview page's data: health, members, usage and recent activity.
+
+mod alarms;
+
+use crate::cluster::MemberStatus;
+use crate::console::call::Call;
+use crate::console::health;
+use crate::console::member_view::MemberView;
+use crate::console::reply::{self, Reply};
+use crate::console::route::Route;
+use crate::console::sampler::Sample;
+use crate::report::rows;
+use alarms::{Alarm, Severity};
+use serde::Serialize;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+pub(super) const ROUTES: &[Route] = &[Route::read("overview", overview)];
+
+#[derive(Serialize)]
+struct Overview<'a> {
+    health: Health,
+    alarms: Vec<Alarm>,
+    host: &'a str,
+    observer: bool,
+    cluster: Option<&'a str>,
+    feature_level: u8,
+    term: u64,
+    leader: Option<&'a str>,
+    leader_seconds: u64,
+    members: Vec<Member<'a>>,
+    members_seen_by: &'a str,
+    sessions: usize,
+    memory_bytes: u64,
+    limits: rows::Limits,
+    samples: VecDeque<Sample>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Health {
+    Healthy,
+    /// Writes work, but an alarm is open.
+    Degraded,
+    /// This host cannot write.
+    Unavailable,
+}
+
+#[derive(Serialize)]
+struct Member<'a> {
+    name: &'a str,
+    address: &'a str,
+    learner: bool,
+    version: Option<&'a str>,
+    /// `None` if this host cannot tell.
+    reachable: Option<bool>,
+    lag_entries: Option<u64>,
+    round_trip_seconds: Option<f64>,
+    silent_seconds: Option<f64>,
+}
+
+impl<'a> Member<'a> {
+    fn new(member: &'a MemberStatus, view: &MemberView) -> Member<'a> {
+        let round_trip = view.round_trips.get(&member.id);
+        Member {
+            name: &member.name,
+            address: &member.address,
+            learner: member.learner,
+            version: member.version.as_deref(),
+            reachable: (member.reachable || view.is_complete).then_some(member.reachable),
+            lag_entries: member.behind,
+            round_trip_seconds: round_trip.filter(|_| member.reachable).map(Duration::as_secs_f64),
+            silent_seconds: member.heard_secs_ago,
+        }
+    }
+}
+
+fn overview(call: &Call) -> Reply {
+    let (status, activity) = (call.cluster().status(), call.cluster().activity());
+    let (usage, sessions) = {
+        let tree = call.cluster().tree();
+        (tree.usage(), tree.session_count())
+    };
+    let view = call.state.members.get(&**call.cluster(), &call.host().dial, &status);
+    let alarms = alarms::find(&status, &view, &usage, health::unready_reason(&call.state, &status));
+    let samples = call.state.samples.recent.lock().clone();
+    reply::json(&Overview {
+        health: match alarms.iter().map(|alarm| alarm.severity).max() {
+            None => Health::Healthy,
+            Some(Severity::Warning) => Health::Degraded,
+            Some(Severity::Critical) => Health::Unavailable,
+        },
+        alarms,
+        host: &status.name,
+        observer: status.is_of_observer(),
+        cluster: status.cluster.as_deref(),
+        feature_level: status.level,
+        term: status.term,
+        leader: status.leader.as_deref(),
+        leader_seconds: status.leader_since_secs,
+        members: view.members.iter().map(|member| Member::new(member, &view)).collect(),
+        members_seen_by: &view.host,
+        sessions,
+        memory_bytes: activity.resident_bytes,
+        limits: rows::limits(&usage),
+        samples,
+    })
+}

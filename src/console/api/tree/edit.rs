@@ -1,0 +1,135 @@
+//! Replaces the text of a file by compare-and-set.
+//!
+//! The checks here explain a refusal. The comparison that counts is the tree's, when it applies the
+//! [`Replace`].
+
+use super::content::{RevisionTag, TEXT_BYTES_MAX};
+use super::view::{TreePath, committed_tree, unavailable};
+use crate::cluster::Failure;
+use crate::cluster::backup_files::BackupFileKind;
+use crate::cluster::graft::explain;
+use crate::cluster::history::{file_text, unified_diff};
+use crate::console::reply::{self, Reply};
+use crate::console::{call::Call, error::ApiError};
+use crate::tree::{Ino, Refusal, Replace, Tree};
+use serde::{Deserialize, Serialize};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Edit {
+    path: TreePath,
+    revision: RevisionTag,
+    text: String,
+}
+
+#[derive(Serialize)]
+struct Preview {
+    diff: String,
+}
+
+#[derive(Serialize)]
+struct Saved {
+    size: usize,
+}
+
+/// The reason why the console does not edit a file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadOnly {
+    #[error("keepfs maintains it")]
+    Generated,
+    #[error("it belongs to another program's session")]
+    Ephemeral,
+    #[error("a fence reserves it for the holder of a lock")]
+    Fenced,
+    #[error("it is not a text file of at most {TEXT_BYTES_MAX} bytes")]
+    NotText,
+}
+
+/// Returns why a file cannot be edited, whatever it contains.
+pub(super) fn read_only(tree: &Tree, ino: Ino) -> Option<ReadOnly> {
+    if std::iter::once(ino).chain(tree.above(ino)).any(|ino| tree.is_generated(ino)) {
+        Some(ReadOnly::Generated)
+    } else if tree.ends_with_session(ino) {
+        Some(ReadOnly::Ephemeral)
+    } else {
+        tree.is_fenced(ino).then_some(ReadOnly::Fenced)
+    }
+}
+
+pub(super) fn preview(call: &Call) -> Reply {
+    let edit: Edit = call.body()?;
+    let old = edit.check(call, &committed_tree(call)?)?;
+    reply::json(&Preview { diff: unified_diff(&old, &edit.text) })
+}
+
+pub(super) fn edit(call: &Call) -> Reply {
+    let edit: Edit = call.body()?;
+    call.logged(format_args!("edit {}", edit.path), || edit.commit(call))?;
+    reply::json(&Saved { size: edit.text.len() })
+}
+
+impl Edit {
+    /// Returns the file's text in `tree`, if the edit may replace it.
+    fn check(&self, call: &Call, tree: &Tree) -> Result<String, ApiError> {
+        let Edit { path, revision: RevisionTag(seen), text } = self;
+        if tree.at_path(&path.0).and_then(|ino| tree.revision(ino)) != Some(*seen) {
+            return Err(self.conflict());
+        }
+        let old = match read_only(tree, seen.ino) {
+            Some(reason) => Err(reason),
+            None => file_text(tree, seen.ino).ok_or(ReadOnly::NotText),
+        };
+        let old = old.map_err(|why| ApiError::Forbidden(format!("cannot edit {path}: {why}")))?;
+        let limit = TEXT_BYTES_MAX.min(tree.usage().limits.file_bytes as usize);
+        if text.len() > limit {
+            return Err(ApiError::TooLarge(format!("the text exceeds the limit of {limit} bytes")));
+        }
+        for strategy in self.strategy_paths(tree) {
+            if let Some(fault) =
+                call.host().streams.strategy_fault(tree, &strategy, text.as_bytes())
+            {
+                return Err(ApiError::Invalid(format!("invalid backup strategy, {fault}")));
+            }
+        }
+        Ok(old)
+    }
+
+    fn commit(&self, call: &Call) -> Result<(), ApiError> {
+        let (cluster, text) = (&**call.cluster(), self.text.as_bytes());
+        let tree = committed_tree(call)?;
+        self.check(call, &tree)?;
+        let replace =
+            Replace { path: self.path.0.clone(), seen: self.revision.0, data: text.into() };
+        let session = cluster.wait_for_session().map_err(unavailable)?;
+        match cluster.submit_and_wait(session, replace.to_command()) {
+            Err(Failure::Refused(Refusal::Stale)) => return Err(self.conflict()),
+            Err(refused @ Failure::Refused(_)) => {
+                let message = format!("cannot edit {}: {}", self.path, explain(refused));
+                return Err(ApiError::Forbidden(message));
+            }
+            answer => answer?,
+        };
+        // As on a mount, a valid save clears the record of an earlier, rejected one.
+        for path in self.strategy_paths(&tree) {
+            call.host().streams.check(&path, text, Box::new(drop));
+        }
+        Ok(())
+    }
+
+    /// Returns the names under which the file is a backup strategy.
+    fn strategy_paths(&self, tree: &Tree) -> impl Iterator<Item = String> {
+        tree.places(self.revision.0.ino).filter_map(|(directory, name)| {
+            match BackupFileKind::at(tree, directory, name)? {
+                BackupFileKind::Strategy { path } => Some(path),
+                BackupFileKind::Control { .. } => None,
+            }
+        })
+    }
+
+    fn conflict(&self) -> ApiError {
+        ApiError::Conflict(format!(
+            "{} has changed since you read it; nothing was saved",
+            self.path
+        ))
+    }
+}

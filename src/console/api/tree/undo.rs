@@ -1,0 +1,122 @@
+//! Previews and runs an undo, as `keepfs undo` does.
+
+use super::view::{ROWS_MAX, TreePath, committed_tree};
+use crate::cluster::graft::{Action, Caller, Summary};
+use crate::cluster::history::{Output, Undo, Viewer, When, file_text, past_at, unified_diff};
+use crate::console::reply::{self, Reply};
+use crate::console::{call::Call, error::ApiError, name::Name};
+use crate::tree::{Tree, Zxid};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::io::ErrorKind;
+
+/// A zxid in JSON. It is a string, because one imported from ZooKeeper can exceed 2^53.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+struct ZxidText(Zxid);
+
+impl From<ZxidText> for String {
+    fn from(zxid: ZxidText) -> String {
+        zxid.0.to_string()
+    }
+}
+
+impl TryFrom<String> for ZxidText {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<ZxidText, &'static str> {
+        text.parse().map(ZxidText).map_err(|_| "a zxid is a string of decimal digits")
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Request {
+    path: TreePath,
+    to: Option<ZxidText>,
+    seen: Option<ZxidText>,
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    to: ZxidText,
+    #[serde(flatten)]
+    summary: Summary,
+    steps: Vec<Step>,
+    truncated: bool,
+}
+
+#[derive(Serialize)]
+struct Step {
+    action: Action,
+    path: Name,
+}
+
+#[derive(Serialize)]
+struct Preview {
+    #[serde(flatten)]
+    report: Report,
+    seen: ZxidText,
+    diff: Option<String>,
+}
+
+pub(super) fn preview(call: &Call) -> Reply {
+    let (request, cluster) = (call.body::<Request>()?, &**call.cluster());
+    let now = committed_tree(call)?;
+    let report = request.run(call, true)?;
+    let text = |tree: &Tree| {
+        tree.at_path(&request.path.0).map_or(Some(String::new()), |ino| file_text(tree, ino))
+    };
+    let diff = text(&now).and_then(|current| {
+        let past = past_at(cluster, When::Zxid(report.to.0)).ok()?;
+        Some(unified_diff(&current, &text(&past.tree)?))
+    });
+    reply::json(&Preview { report, seen: ZxidText(now.zxid()), diff })
+}
+
+pub(super) fn undo(call: &Call) -> Reply {
+    let request: Request = call.body()?;
+    if request.seen.is_none() {
+        return Err(ApiError::Invalid("pass the field `seen` of tree/undo/preview".into()));
+    }
+    let to = request.to.map(|to| format!(" to zxid {}", to.0)).unwrap_or_default();
+    reply::json(
+        &call.logged(format_args!("undo {}{to}", request.path), || request.run(call, false))?,
+    )
+}
+
+impl Request {
+    fn run(&self, call: &Call, dry_run: bool) -> Result<Report, ApiError> {
+        let (cluster, report) = (&**call.cluster(), RefCell::new(Report::default()));
+        let emit = &|output| {
+            report.borrow_mut().add(output);
+            Ok(())
+        };
+        let (viewer, seen) =
+            (&Viewer::without_mount(cluster, Caller::ROOT), self.seen.map(|it| it.0));
+        let undo = Undo { cluster, viewer, path: &self.path.0, dry_run, seen, emit };
+        undo.run(self.to.map(|to| When::Zxid(to.0))).map_err(|error| {
+            let message = format!("cannot undo {}: {error}", self.path);
+            match error.kind() {
+                ErrorKind::NotFound => ApiError::NotFound(message),
+                ErrorKind::PermissionDenied => ApiError::Forbidden(message),
+                ErrorKind::AlreadyExists | ErrorKind::Other => ApiError::Conflict(message),
+                _ => ApiError::Unavailable(message),
+            }
+        })?;
+        Ok(report.into_inner())
+    }
+}
+
+impl Report {
+    fn add(&mut self, output: Output) {
+        match output {
+            Output::Step(_) if self.steps.len() == ROWS_MAX => self.truncated = true,
+            Output::Step(step) => {
+                self.steps.push(Step { action: step.action, path: Name(step.path.into()) });
+            }
+            Output::Undone { to, summary } => (self.to, self.summary) = (ZxidText(to), summary),
+            _ => {}
+        }
+    }
+}

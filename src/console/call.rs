@@ -1,0 +1,82 @@
+//! An authenticated API request, as its handler sees it.
+
+use super::error::ApiError;
+use super::host::Host;
+use super::state::State;
+use super::token::{Login, Role};
+use crate::cluster::Cluster;
+use crate::tree::Tree;
+use crate::util::escape;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+pub(super) struct Call {
+    pub state: Arc<State>,
+    pub login: Login,
+    pub client: IpAddr,
+    pub received: Instant,
+    pub raw_query: String,
+    pub raw_body: Bytes,
+}
+
+impl Call {
+    /// Parses the parameters in the URL.
+    pub fn query<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        let pairs = form_urlencoded::parse(self.raw_query.as_bytes());
+        serde_path_to_error::deserialize(serde_urlencoded::Deserializer::new(pairs))
+            .map_err(|error| ApiError::Invalid(format!("invalid parameter: {error}")))
+    }
+
+    /// Parses the JSON body.
+    pub fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        serde_json::from_slice(&self.raw_body)
+            .map_err(|error| ApiError::Invalid(format!("invalid JSON body: {error}")))
+    }
+
+    pub fn is_admin(&self) -> bool {
+        self.login.role == Role::Admin
+    }
+
+    pub fn require_admin(&self) -> Result<(), ApiError> {
+        let denied = || ApiError::Forbidden("this request requires the admin role".into());
+        self.is_admin().then_some(()).ok_or_else(denied)
+    }
+
+    pub fn host(&self) -> &Host {
+        &self.state.host
+    }
+
+    pub fn cluster(&self) -> &Arc<dyn Cluster> {
+        &self.state.host.cluster
+    }
+
+    /// Returns a frozen tree with every change that this host applied before the request. A second
+    /// call may return a newer one.
+    pub fn tree(&self) -> Arc<Tree> {
+        self.state.tree.get(&**self.cluster(), self.received)
+    }
+
+    /// Runs `change`, and logs it with its user and its outcome.
+    pub fn logged<T>(
+        &self,
+        action: impl Display,
+        change: impl FnOnce() -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let result = change();
+        let outcome =
+            result.as_ref().map_or_else(|error| format!("failed: {error}"), |_| "done".into());
+        log::warn!(
+            "console user {} (login {:016x}, from {}): {}: {}",
+            escape::line(&self.login.user),
+            self.login.id,
+            self.client,
+            escape::message(action),
+            escape::message(outcome)
+        );
+        result
+    }
+}

@@ -1,0 +1,118 @@
+//! The state of the members, as the leader sees it.
+//!
+//! Only the leader knows each follower's lag, and an observer knows only the replica that it
+//! follows. Other hosts therefore ask the leader, in the background and only while they have
+//! clients.
+
+use crate::cluster::{Cluster, MemberStatus, Status};
+use crate::peers::rpc::bulk::Bulk;
+use crate::peers::rpc::call::Call;
+use crate::tree::ReplicaId;
+use crate::util::threads;
+use parking_lot::{Condvar, Mutex};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const SERVICE: &str = "members";
+/// The shortest time between two calls to the leader.
+const FETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the request that starts a call waits for it.
+const FETCH_WAIT: Duration = Duration::from_millis(300);
+/// The age at which the leader's view is replaced by the local one.
+const AGE_MAX: Duration = Duration::from_secs(5);
+
+/// Calls a service on a replica.
+pub(crate) type Dial = Arc<dyn Fn(ReplicaId, &str) -> io::Result<Call> + Send + Sync>;
+
+/// One host's view of the members. It travels as JSON.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct MemberView {
+    pub host: String,
+    /// Whether the host has connections to all members, which an observer does not.
+    pub is_complete: bool,
+    pub members: Vec<MemberStatus>,
+    /// By the member's id.
+    pub round_trips: BTreeMap<u64, Duration>,
+}
+
+impl MemberView {
+    fn local(cluster: &dyn Cluster) -> MemberView {
+        let status = cluster.status();
+        let round_trips = cluster.activity().round_trips;
+        MemberView {
+            is_complete: !status.is_of_observer(),
+            host: status.name,
+            members: status.members,
+            round_trips: round_trips.into_iter().map(|(id, time)| (id.0, time)).collect(),
+        }
+    }
+
+    fn fetch(dial: &Dial, replica: ReplicaId) -> io::Result<MemberView> {
+        let mut call = dial(replica, SERVICE)?;
+        call.set_timeout(Some(AGE_MAX))?;
+        Ok(serde_json::from_str(&call.receive::<String>()?)?)
+    }
+}
+
+/// Offers a replica's view to the consoles of other hosts.
+pub(crate) fn offer(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
+    let serve =
+        move |mut call: Call| call.send(&serde_json::to_string(&MemberView::local(&*cluster))?);
+    bulk.offer(SERVICE, Arc::new(serve));
+}
+
+/// The leader's latest view.
+#[derive(Default)]
+pub(super) struct MemberViewCache {
+    latest: Mutex<Latest>,
+    fetched: Condvar,
+}
+
+#[derive(Default)]
+struct Latest {
+    /// `None` if the last call failed.
+    view: Option<MemberView>,
+    /// The end of the last call.
+    at: Option<Instant>,
+    is_fetching: bool,
+}
+
+impl Latest {
+    fn age(&self) -> Duration {
+        self.at.map_or(Duration::MAX, |at| at.elapsed())
+    }
+}
+
+impl MemberViewCache {
+    /// Returns a recent view of the leader in `status`, or else this host's own.
+    pub fn get(
+        self: &Arc<Self>,
+        cluster: &dyn Cluster,
+        dial: &Dial,
+        status: &Status,
+    ) -> MemberView {
+        let leader = status.members.iter().find(|it| Some(&it.name) == status.leader.as_ref());
+        let remote = leader.filter(|leader| status.quorum && !leader.is_self);
+        let view = remote.and_then(|leader| self.of_leader(dial, leader));
+        view.unwrap_or_else(|| MemberView::local(cluster))
+    }
+
+    fn of_leader(self: &Arc<Self>, dial: &Dial, leader: &MemberStatus) -> Option<MemberView> {
+        let mut latest = self.latest.lock();
+        if !latest.is_fetching && latest.age() >= FETCH_INTERVAL {
+            let (cache, dial, id) = (self.clone(), dial.clone(), ReplicaId(leader.id));
+            let fetch = move || {
+                let view = MemberView::fetch(&dial, id).ok();
+                *cache.latest.lock() =
+                    Latest { view, at: Some(Instant::now()), is_fetching: false };
+                cache.fetched.notify_all();
+            };
+            latest.is_fetching = threads::start("http-members", fetch).is_ok();
+            self.fetched.wait_for(&mut latest, FETCH_WAIT);
+        }
+        latest.view.clone().filter(|view| view.host == leader.name && latest.age() < AGE_MAX)
+    }
+}

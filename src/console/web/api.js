@@ -1,0 +1,75 @@
+// The client of /api/v1, and the login that it uses.
+
+import { h } from './dom.js';
+import { href } from './router.js';
+
+// Unlike a cookie, local storage is not shared with other ports of the same host.
+const TOKEN_KEY = 'keepfs-token';
+const POLL_SECONDS = 2;
+// A daemon that is frozen or cut off does not close its connections.
+const POLL_TIMEOUT_MS = 10_000;
+const READ_TIMEOUT_MS = 60_000;
+
+let latestStatus = null;
+let clockOffset = 0;
+
+// A failed request. `status` is the HTTP status, or 0 if there was no answer.
+export class ApiError extends Error {
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+export const hasToken = () => localStorage.getItem(TOKEN_KEY) !== null;
+export const isAdmin = () => latestStatus?.login.role === 'admin';
+// Returns the last reply of /api/v1/status, or null before the first.
+export const hostStatus = () => latestStatus;
+// Returns the daemon's time in milliseconds, so that ages are right on a browser with a bad clock.
+export const now = () => Date.now() + clockOffset;
+
+// Stores a token, or logs out if it is null.
+export function setToken(token) {
+  if (token === null) localStorage.removeItem(TOKEN_KEY);
+  else localStorage.setItem(TOKEN_KEY, token);
+  latestStatus = null;
+}
+
+// Waits until the tree changes or a few seconds pass, and updates `hostStatus`.
+export async function pollStatus() {
+  const params = { after: latestStatus?.zxid, wait_seconds: POLL_SECONDS };
+  latestStatus = await get('status', params, POLL_TIMEOUT_MS);
+  clockOffset = Date.parse(latestStatus.time) - Date.now();
+}
+
+export function get(route, params, timeout = READ_TIMEOUT_MS) {
+  const options = { signal: AbortSignal.timeout(timeout) };
+  return request(href(route, params), options, 'the daemon does not answer');
+}
+
+export function post(route, body) {
+  const headers = { 'Content-Type': 'application/json' };
+  const options = { method: 'POST', headers, body: JSON.stringify(body) };
+  return request(route, options, 'the daemon did not answer; the change may have taken effect');
+}
+
+// Has the browser save a file, without holding it in memory.
+export async function download(route, params) {
+  const { url } = await get('ticket', { url: `/api/v1/${href(route, params)}` });
+  h('a', { href: url, download: true }).click();
+}
+
+async function request(target, options, noAnswerMessage) {
+  const token = encodeURIComponent(localStorage.getItem(TOKEN_KEY));
+  const headers = { ...options.headers, Authorization: `Bearer ${token}` };
+  let response, body;
+  try {
+    response = await fetch(`/api/v1/${target}`, { ...options, headers });
+    body = await response.json();
+  } catch {
+    const hasFailed = response && !response.ok;
+    throw new ApiError(0, hasFailed ? `HTTP status ${response.status}` : noAnswerMessage);
+  }
+  if (!response.ok) throw new ApiError(response.status, body.error);
+  return body;
+}

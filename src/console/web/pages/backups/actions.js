@@ -1,0 +1,64 @@
+// The buttons that start a backup or a download.
+
+import { download, get, hostStatus, isAdmin, post } from '../../api.js';
+import { confirmAction, toast } from '../../dialogs.js';
+import { h } from '../../dom.js';
+import { bytes, sentence } from '../../format.js';
+import { refresh } from '../../router.js';
+import { icon } from '../../widgets.js';
+import { sourceLabel } from './labels.js';
+
+// The daemon reads every directory of an archive before it answers.
+const CHECK_TIMEOUT_MS = 600_000;
+// The parameters of the downloads that are being checked, as JSON.
+const preparing = new Set();
+
+// Returns a button that runs a strategy, or by default what `keepfs backup run NODE` does.
+export function runButton(node, only) {
+  const all = node.tasks.filter((task) => task.runnable).map((task) => task.source);
+  if (!isAdmin() || all.length === 0) return null;
+  const hasOneStrategy = all.every((source) => source.strategy === all[0].strategy);
+  const strategy = only ?? (hasOneStrategy ? all[0].strategy : 'auto');
+  const named = all.filter((source) => source.strategy === strategy);
+  const onclick = () => confirmRun(node, strategy, named.length > 0 ? named : all);
+  const disabled = Boolean(node.running?.started) || !hostStatus().quorum;
+  const text = only ? 'Run' : 'Back up';
+  const label = `${text} ${only ?? node.name}`;
+  return h('button.small', { onclick, disabled, 'aria-label': label }, icon('play'), text);
+}
+
+async function confirmRun(node, strategy, sources) {
+  const isRequested = await confirmAction({
+    title: `Back up ${node.name} now?`,
+    body: [
+      h('p', `Host ${node.host} runs these tasks and their hooks. Retention rules apply after.`),
+      h('ul.backup-list', sources.map((source) => h('li', sourceLabel(source)))),
+    ],
+    confirmLabel: 'Start backup',
+    action: () => post('backups/run', { node: node.name, strategy }),
+  });
+  if (isRequested) toast(`A backup of ${node.name} is requested.`, 'info');
+}
+
+// Returns a button with `text`, or with only an icon and the accessible `label`.
+export function downloadButton(params, { text, label }) {
+  const isBusy = preparing.has(JSON.stringify(params));
+  const onclick = () => isBusy || save(params);
+  const properties = { onclick, class: !text && 'quiet', title: label, 'aria-label': label };
+  return h('button.small', properties, icon('download'), isBusy ? 'Preparing…' : text);
+}
+
+// Checks first, because a browser does not show why a download was refused.
+async function save(params) {
+  preparing.add(JSON.stringify(params));
+  refresh();
+  try {
+    const file = await get('backups/download', { ...params, check: true }, CHECK_TIMEOUT_MS);
+    await download('backups/download', params);
+    toast(`Downloading ${file.file_name}, ${bytes(file.bytes)}.`, 'info');
+  } catch (error) {
+    toast(sentence(error.message), 'bad');
+  }
+  preparing.delete(JSON.stringify(params));
+  refresh();
+}

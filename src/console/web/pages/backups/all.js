@@ -1,0 +1,98 @@
+// The view of all backup nodes.
+
+import { get, isAdmin } from '../../api.js';
+import { h } from '../../dom.js';
+import { bytes, count, plural } from '../../format.js';
+import { href, navigate } from '../../router.js';
+import { badge, card, emptyState, notice, pageHeader, stat, table, time } from '../../widgets.js';
+import { runButton } from './actions.js';
+import { PROBLEMS, link, muted, nodeLink, staleNotice, stateBadge } from './labels.js';
+import { matrixCard } from './matrix.js';
+import { dueTime, scheduleCard, upcoming } from './schedule.js';
+import { runningCard, timelineCard } from './timeline.js';
+
+const HINTS = { waiting: 'A task has no backup yet', idle: 'It has no tasks' };
+const NO_NODES = {
+  icon: 'backup',
+  title: 'No backups yet',
+  text: 'Schedule one on a replica\'s host. It is encrypted and copied to the other replicas.',
+  command: 'keepfs backup schedule /etc',
+};
+
+export default { load: () => get('backups'), render };
+
+function render(report, params) {
+  const { nodes, omitted } = report;
+  const filter = (params.filter ?? '').toLowerCase();
+  const matches = (text) => text?.toLowerCase().includes(filter);
+  const shown = nodes.filter((node) => [node.name, node.host, node.health].some(matches));
+  const reason = isAdmin() ? 'the list is at its limit' : 'viewers see only public nodes';
+  return [
+    pageHeader('Backups', { actions: nodes.length > 0 && filterInput(params) }),
+    staleNotice(report),
+    omitted > 0 && notice('info', `${plural(omitted, 'node')} not shown: ${reason}.`),
+    nodes.length + omitted === 0 && card({}, emptyState(NO_NODES)),
+    nodes.length > 0 && [summary(nodes), runningCard(shown), nodesCard(shown)],
+    shown.length > 0 && [
+      timelineCard(shown, params),
+      h('div.columns', matrixCard(shown), scheduleCard(shown)),
+    ],
+  ];
+}
+
+function filterInput(params) {
+  const oninput = ({ target }) => (
+    navigate(href('/backups', { ...params, filter: target.value }), { replace: true }));
+  const label = 'Filter nodes';
+  const value = params.filter;
+  return h('input', { type: 'search', placeholder: label, 'aria-label': label, value, oninput });
+}
+
+function summary(nodes) {
+  const { ok = [], ...others } = Object.groupBy(nodes, (node) => node.health);
+  const rest = Object.entries(others).map(([health, group]) => `${group.length} ${health}`);
+  const finished = (node) => Date.parse(node.newest.finished);
+  const stored = nodes.filter((node) => node.newest);
+  const [oldest] = stored.toSorted((one, other) => finished(one) - finished(other));
+  const [next] = upcoming(nodes);
+  const snapshots = nodes.reduce((sum, node) => sum + node.snapshots, 0);
+  return h('div.stats',
+    stat('Nodes ok', `${count(ok.length)} of ${count(nodes.length)}`, rest.join(', ')),
+    stat('Least recent backup', oldest ? time(oldest.newest.finished) : '–', oldest?.name),
+    stat('Next run', next ? dueTime(next) : '–', next?.node.name ?? 'nothing is scheduled'),
+    stat('Snapshots', count(snapshots), `of ${plural(stored.length, 'node')}`));
+}
+
+function nodesCard(rows) {
+  const size = ({ newest }) => (newest ? bytes(newest.bytes) : muted('–'));
+  const next = (node) => upcoming([node]).slice(0, 1).map(dueTime)[0] ?? muted('–');
+  const run = (node) => runButton(node);
+  const columns = [
+    { title: 'Node', cell: nodeLink },
+    { title: 'State', cell: state },
+    { title: 'Host', class: 'wide-only', cell: (node) => node.host },
+    { title: 'Last good', cell: lastGood },
+    { title: 'Size', class: 'number wide-only', cell: size },
+    { title: 'Snapshots', class: 'number wide-only', cell: (node) => count(node.snapshots) },
+    { title: 'Next run', class: 'number wide-only', cell: next },
+    isAdmin() && { title: 'Actions', hideTitle: true, class: 'number wide-only', cell: run },
+  ].filter(Boolean);
+  return card({ title: 'Nodes', flush: true },
+    rows.length > 0
+      ? table({ label: 'Nodes', columns, rows, key: (node) => node.name })
+      : emptyState({ icon: 'search', title: 'No node has such a name, host or state' }));
+}
+
+function state({ health, running, problems: [worst, ...more] }) {
+  const hint = worst ? PROBLEMS[worst.kind].title : HINTS[health];
+  return h('span.row',
+    stateBadge(health),
+    running && badge('running', 'info'),
+    hint && h('span.muted.wide-only', { title: worst?.detail },
+      hint, more.length > 0 && `, and ${more.length} more`));
+}
+
+function lastGood({ name, newest }) {
+  if (!newest) return muted('never');
+  return link({ node: name, snapshot: newest.snapshot }, time(newest.finished));
+}

@@ -1,0 +1,66 @@
+// The words, badges and links that the views of the Backups page share.
+
+import { h } from '../../dom.js';
+import { dateTime, sentence } from '../../format.js';
+import { href } from '../../router.js';
+import { badge, notice } from '../../widgets.js';
+
+// The tones of the states of nodes, snapshots and copies. Other states are neutral.
+const TONES = {
+  ok: 'ok',
+  complete: 'ok',
+  warning: 'warn',
+  pending: 'warn',
+  suspect: 'warn',
+  behind: 'warn',
+  away: 'warn',
+  failed: 'bad',
+  failing: 'bad',
+  bad: 'bad',
+  damaged: 'bad',
+};
+export const PROBLEMS = {
+  host: { tone: 'bad', title: 'No host runs its backups' },
+  strategy: { tone: 'bad', title: 'Its strategy has an error' },
+  run: { tone: 'bad', title: 'The last backup failed' },
+  drill: { tone: 'bad', title: 'The last drill failed' },
+  damaged: { tone: 'bad', title: 'No copy is intact' },
+  alarm: { tone: 'warn', title: 'An alarm is open' },
+  copies: { tone: 'warn', title: 'A copy is missing' },
+  prune: { tone: 'warn', title: 'Old snapshots are not pruned' },
+  recovery_key: { tone: 'warn', title: 'There is no recovery key' },
+  unreviewed: { tone: 'warn', title: 'An edit awaits review' },
+  snapshot: { tone: 'warn', title: 'The last snapshot has a warning' },
+};
+
+export const toneOf = (state) => TONES[state];
+export const stateBadge = (state) => badge(state, TONES[state]);
+export const muted = (text) => h('span.muted', text);
+export const link = (params, ...text) => h('a', { href: href('/backups', params) }, text);
+export const nodeLink = ({ name }) => link({ node: name }, h('strong.backup-name', name));
+export const secondsBetween = (start, end) => (new Date(end) - new Date(start)) / 1000;
+
+// Quotes a word of a command that the user may copy.
+export function shellWord(word) {
+  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+export function sourceLabel({ strategy, paths, command }) {
+  return h('span.backup-name', strategy, ' ', h('code.muted', command ?? paths.join(' ')));
+}
+
+export function trail(...parts) {
+  return parts.map((part, index) => [index > 0 && muted(' / '), part]);
+}
+
+export function staleNotice({ stale, as_of: asOf }) {
+  return stale && notice('warn', h('strong', 'This report may be out of date. '),
+    `${sentence(stale)} It was made at ${dateTime(asOf)}.`);
+}
+
+// Returns links to the first and the next page of a list that has several.
+export function pager(params, next) {
+  return (params.from || next) && h('div.row.backup-footer',
+    params.from && link({ ...params, from: null }, 'First page'),
+    next && h('span.actions', link({ ...params, from: next }, 'Next page')));
+}

@@ -1,0 +1,112 @@
+// The view of one node: its problems, its tasks, and its snapshots with their retention.
+
+import { get, isAdmin } from '../../api.js';
+import { h } from '../../dom.js';
+import { bytes, count, dateTime, plural } from '../../format.js';
+import { href } from '../../router.js';
+import { badge, card, emptyState, notice, pageHeader, table, time } from '../../widgets.js';
+import { runButton } from './actions.js';
+import {
+  PROBLEMS, link, muted, pager, shellWord, sourceLabel, staleNotice, stateBadge, trail,
+} from './labels.js';
+import { matrixCard } from './matrix.js';
+import { scheduleCard } from './schedule.js';
+import { runningCard, timelineCard } from './timeline.js';
+
+export default { load, render };
+
+async function load({ node, from }) {
+  const requests = [get('backups', { node }), get('backups/snapshots', { node, from })];
+  const [report, page] = await Promise.all(requests);
+  return { report, page };
+}
+
+function render({ report, page }, params) {
+  const { nodes, nodes: [node] } = report;
+  const title = [trail(link({}, 'Backups'), params.node), ' ', node && stateBadge(node.health)];
+  const notes = [
+    node?.host && `Runs on host ${node.host}`,
+    node?.host_key && 'only its host has the key',
+    node?.paused && 'paused',
+  ];
+  const subtitle = notes.filter(Boolean).join(' · ');
+  return [
+    pageHeader(title, { subtitle, actions: node && runButton(node) }),
+    staleNotice(report.stale ? report : page),
+    node && [
+      node.problems.map(problemNotice),
+      runningCard(nodes),
+      tasksCard(node),
+      timelineCard(nodes, params),
+      h('div.columns', matrixCard(nodes), scheduleCard(nodes)),
+    ],
+    snapshotsCard(page, params),
+  ];
+}
+
+function problemNotice({ kind, detail }) {
+  const { tone, title } = PROBLEMS[kind];
+  return notice(tone, h('strong', title), h('p', detail ?? 'Administrators see the details.'));
+}
+
+function tasksCard(node) {
+  const lastGood = (task) => h('span.row',
+    task.last_good ? time(task.last_good) : muted('never'),
+    task.failed && badge('last run failed', 'bad'));
+  // A viewer also gets no settings from a private strategy.
+  const unset = (text) => muted(isAdmin() ? text : '–');
+  const run = (task) => task.runnable && runButton(node, task.source.strategy);
+  const columns = [
+    { title: 'Task', cell: (task) => sourceLabel(task.source) },
+    { title: 'Period', class: 'wide-only', cell: (task) => task.period ?? unset('on request') },
+    { title: 'Keep', cell: (task) => task.keep ?? unset('all') },
+    { title: 'Last good', cell: lastGood },
+    { title: 'Actions', hideTitle: true, class: 'number wide-only', cell: run },
+  ];
+  const path = `/backup/node/${node.name}`;
+  const actions = h('a', { href: href('/tree', { path }) }, 'Open in the tree');
+  const command = `keepfs backup schedule /etc --node ${shellWord(node.name)}`;
+  return card({ title: 'Tasks', actions, flush: true },
+    node.tasks.length > 0
+      ? table({ label: 'Tasks', columns, rows: node.tasks })
+      : emptyState({ icon: 'backup', title: 'This node has no tasks', command }));
+}
+
+function snapshotsCard(page, params) {
+  const { node } = params;
+  if (page.total === 0) {
+    const command = `keepfs backup run ${shellWord(node)}`;
+    const empty = emptyState({ icon: 'backup', title: 'No snapshots yet', command });
+    return card({ title: 'Snapshots' }, empty);
+  }
+  const open = (row) => link({ node, snapshot: row.name }, snapshotTitle(row));
+  const changes = (row) => isAdmin() && row.has_files && row.previous &&
+    link({ node, snapshot: row.name, old: row.previous }, 'Changes');
+  const columns = [
+    { title: 'Finished', class: 'nowrap', cell: open },
+    { title: 'State', cell: (row) => h('span', { title: row.problem }, stateBadge(row.state)) },
+    { title: 'Task', class: 'wide-only', cell: (row) => sourceLabel(row.source) },
+    { title: 'Size', class: 'number wide-only', cell: (row) => bytes(row.bytes) },
+    { title: 'Added', class: 'number wide-only', cell: (row) => bytes(row.added_bytes) },
+    { title: 'Retention', cell: retentionLabel },
+    { title: 'Compare', hideTitle: true, class: 'number wide-only', cell: changes },
+  ];
+  const kept = page.total - page.omitted - page.to_remove;
+  const note = [
+    `retention keeps ${count(kept)} and removes ${count(page.to_remove)}`,
+    page.omitted > 0 && `; ${plural(page.omitted, 'older snapshot')} not listed`,
+  ];
+  return card({ title: 'Snapshots', note, flush: true },
+    table({ label: 'Snapshots', columns, rows: page.snapshots, key: (row) => row.name }),
+    pager(params, page.next));
+}
+
+export const snapshotTitle = ({ finished, name }) => (finished ? dateTime(finished) : name);
+
+export function retentionLabel({ retention }) {
+  if (!retention) return muted('–');
+  const { decision, reasons, after } = retention;
+  if (decision === 'keep') return [badge('keep'), ' ', muted(reasons.join(', '))];
+  const when = after ? `after ${dateTime(after).slice(0, -3)}` : 'the next prune marks it';
+  return [badge('remove', 'warn'), ' ', muted(when)];
+}

@@ -1,0 +1,87 @@
+// The Overview page: health, members, activity and alarms.
+
+import { get } from '../api.js';
+import { h } from '../dom.js';
+import { bytes, count, duration, plural, sentence } from '../format.js';
+import { badge, card, icon, meter, stat } from '../widgets.js';
+import { memberDiagram, memberTable } from './overview/members.js';
+import { plot } from './overview/plot.js';
+
+const HEALTH = {
+  healthy: { tone: 'ok', title: 'Healthy' },
+  degraded: { tone: 'warn', title: 'Needs attention' },
+  unavailable: { tone: 'bad', title: 'Unavailable for writes' },
+};
+
+export default {
+  title: 'Overview',
+  load: () => get('overview'),
+  render: (overview) => [
+    h('h1.visually-hidden', 'Overview'),
+    health(overview),
+    figures(overview),
+    h('div.columns',
+      card({ title: 'Members', note: `as ${overview.members_seen_by} sees them`, flush: true },
+        memberDiagram(overview), memberTable(overview)),
+      h('div.stack', plots(overview))),
+  ],
+};
+
+function health(overview) {
+  const { tone, title } = HEALTH[overview.health];
+  const { alarms, cluster } = overview;
+  return h('section.card',
+    h('div.health', { class: tone },
+      icon(tone),
+      h('div.health-text', h('h2', title), h('p.muted', summary(overview))),
+      cluster && h('p.health-cluster.muted.wide-only',
+        'Cluster ', h('code', { title: cluster }, cluster.slice(0, 8)), h('br'),
+        `Feature level ${overview.feature_level}`)),
+    alarms.length > 0 && h('ul.alarms', { 'aria-label': 'Open alarms' }, alarms.map(alarm)));
+}
+
+function summary({ alarms, members }) {
+  const open = alarms.length ? `${plural(alarms.length, 'open alarm')}.` : 'No open alarms.';
+  if (members.some((member) => member.reachable === null)) {
+    return `${open} The state of some replicas is unknown.`;
+  }
+  const voters = members.filter((member) => !member.learner);
+  const up = voters.filter((member) => member.reachable).length;
+  const spare = up - (Math.floor(voters.length / 2) + 1);
+  const reachable = `${up} of ${plural(voters.length, 'replica')} reachable`;
+  if (spare < 0) return `${reachable}. ${open}`;
+  const margin = spare ? `writes survive the loss of ${spare}` : 'one more failure stops writes';
+  return `${reachable}; ${margin}. ${open}`;
+}
+
+function alarm({ severity, kind, message }) {
+  return h('li',
+    severity === 'critical' ? badge('Critical', 'bad') : badge('Warning', 'warn'),
+    h('p.break', sentence(message),
+      kind === 'backup' && [' ', h('a', { href: '/backups' }, 'Show backups')]));
+}
+
+function figures({ leader, leader_seconds, term, sessions, limits, memory_bytes, host }) {
+  const usage = (label, used, limit, format) =>
+    stat(label, format(used), `of ${format(limit)}`, meter(label, used / (limit || 1)));
+  return h('div.stats',
+    stat('Leader', leader ?? 'None', `for ${duration(leader_seconds)}, term ${count(term)}`),
+    stat('Sessions', count(sessions), h('a', { href: '/locks' }, 'Locks and sessions')),
+    usage('Files and directories', limits.inodes_used, limits.inodes, count),
+    usage('Tree size', limits.tree_bytes_used, limits.tree_bytes, bytes),
+    stat('Memory', bytes(memory_bytes), `resident on ${host}`));
+}
+
+function plots({ samples, host, observer }) {
+  const throughput = [
+    { field: 'entries_per_second', label: 'Cluster' },
+    { field: 'changes_per_second', label: `From ${host}` },
+  ];
+  const latency = [{ field: 'change_seconds', label: `Change from ${host}` }];
+  if (!observer) latency.push({ field: 'log_sync_seconds', label: 'Log sync' });
+  return [
+    plot({ title: 'Throughput', note: 'changes per second', format: count, minimum: 2 },
+      throughput, samples),
+    plot({ title: 'Latency', note: 'mean', format: duration, minimum: 0.001 }, latency, samples),
+  ];
+}

@@ -1,0 +1,53 @@
+// The members, as a diagram of the leader and its followers, and as a table.
+
+import { h } from '../../dom.js';
+import { duration, plural } from '../../format.js';
+import { badge, icon, table } from '../../widgets.js';
+
+export function memberDiagram(overview) {
+  const leader = overview.members.find((member) => member.name === overview.leader);
+  const followers = overview.members.filter((member) => member !== leader);
+  const branch = (member) => {
+    const isBroken = !leader || leader.reachable === false || member.reachable === false;
+    return h('li.branch', { key: member.name, class: isBroken && 'broken' },
+      h('span.lag', leader && lag(member)),
+      memberBox(member, overview));
+  };
+  return h('div.diagram', { role: 'group', 'aria-label': 'Replication', tabindex: 0 },
+    h('div.diagram-tree',
+      leader ? memberBox(leader, overview) : h('div.member.bad', h('strong', 'No leader')),
+      followers.length > 0 && h('ul.branches', followers.map(branch))));
+}
+
+function memberBox(member, { leader, host, observer }) {
+  const isLeader = member.name === leader;
+  const role = isLeader ? 'Leader' : member.learner ? 'Learner' : 'Follower';
+  const isDown = member.reachable === false;
+  return h('div.member', { class: isDown ? 'bad' : isLeader && 'info' },
+    h('strong', icon(isDown ? 'bad' : 'server'), ' ', member.name),
+    h('span.muted', isDown ? 'Unreachable' : role,
+      !observer && member.name === host && ' · this host'));
+}
+
+function lag({ lag_entries: entries, reachable }) {
+  if (entries > 0) return `${plural(entries, 'entry', 'entries')} behind`;
+  return entries === 0 && reachable && 'in sync';
+}
+
+export function memberTable({ members }) {
+  const roundTrip = ({ round_trip_seconds: seconds }) => (seconds ? duration(seconds) : '–');
+  const columns = [
+    { title: 'Replica', cell: (member) => h('strong', member.name) },
+    { title: 'State', cell: state },
+    { title: 'Address', cell: (member) => h('code', member.address) },
+    { title: 'Version', class: 'wide-only', cell: (member) => member.version ?? '–' },
+    { title: 'Round trip', class: 'number', cell: roundTrip },
+  ];
+  return table({ label: 'Replicas', columns, rows: members, key: (member) => member.name });
+}
+
+function state({ reachable, silent_seconds: silent }) {
+  if (reachable === null) return badge('Unknown');
+  if (reachable) return badge('Up', 'ok');
+  return badge(silent ? `Down for ${duration(Math.round(silent))}` : 'Down', 'bad');
+}
