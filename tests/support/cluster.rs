@@ -62,6 +62,8 @@ pub struct Replica {
     pub namespace: Option<String>,
     /// The address of its ZooKeeper listener at the next start, if any.
     pub zookeeper: Option<String>,
+    /// The address of its HTTP port at the next start, if any.
+    pub http: Option<String>,
     entry: StartMode,
     settings: Settings,
     process: Option<Child>,
@@ -235,6 +237,7 @@ impl Replica {
             program: program.to_owned(),
             namespace: None,
             zookeeper: None,
+            http: None,
             entry: StartMode::Bootstrap,
             settings,
             process: None,
@@ -257,6 +260,7 @@ impl Replica {
             entry,
             process,
             zookeeper: None,
+            http: None,
             ..*self
         }
     }
@@ -282,6 +286,7 @@ impl Replica {
         };
         command.arg(&self.mount).args(["--name", self.name]);
         command.args(self.zookeeper.iter().flat_map(|address| ["--zookeeper", address]));
+        command.args(self.http.iter().flat_map(|address| ["--http", address]));
         command.envs(self.settings.iter().copied()).stdin(Stdio::null());
         command.stdout(log.try_clone().unwrap()).stderr(log);
         self.process = Some(command.spawn().unwrap());

@@ -9,6 +9,7 @@
 
 pub mod aging;
 pub mod cluster;
+pub mod console;
 pub mod dice;
 pub mod guest;
 pub mod host;

@@ -1,0 +1,73 @@
+// The Backups page, from the first node to a downloaded file.
+
+import { readFile } from 'node:fs/promises';
+import { assert, check, hosts, lacks, login, run, sh, shows } from './harness.mjs';
+
+const NODE = '<img src=x onerror=alert(1)> & #?\\';
+const SHOWN_NODE = `${NODE}\\`;
+const FILE = '<script>alert(1)<script>.html';
+
+const link = (scope, name) => scope.getByRole('link', { name, exact: true }).first();
+const button = (scope, name) => scope.getByRole('button', { name }).first();
+const tableOf = (page, name) => page.getByRole('group', { name });
+
+async function save(page, name) {
+  const [download] = await Promise.all([page.waitForEvent('download'), button(page, name).click()]);
+  return download.path();
+}
+
+let changesUrl;
+
+await run({
+  async 'a node appears, and an administrator starts its backup'() {
+    const page = await login(hosts[0], 'admin', '/backups');
+    await shows(page, 'No backups yet');
+    await sh(`n="$a/backup/node/$1"; mkdir files "$n"; echo old > "files/$2"
+      echo "while test -e $PWD/gate; do sleep 0.2; done" > hook
+      echo "full path=$PWD/files period=3h keep='last 1' before='sh $PWD/hook'" > "$n/strategy"`,
+    NODE, FILE);
+    await shows(tableOf(page, 'Nodes'), /^ok$/);
+    await sh('touch gate; echo new > "files/$1"', FILE);
+    await button(page, 'Back up').click();
+    await button(page, 'Cancel').click();
+    assert.doesNotMatch(await readFile(hosts[0].log, 'utf8'), /start backup/);
+    await button(page, 'Back up').click();
+    await button(page, 'Start backup').click();
+    await shows(page, /running `sh .*hook`/);
+    assert.match(await readFile(hosts[0].log, 'utf8'), /start backup full of <img/);
+    await check(page, 'backups');
+    await sh('rm gate');
+    await page.getByRole('img', { name: `2 runs of ${SHOWN_NODE}, 0 not complete` }).waitFor();
+    await lacks(page, 'In progress');
+
+    await link(page, SHOWN_NODE).press('Enter');
+    await shows(page, 'retention keeps 1 and removes 1');
+    await check(page, 'backups-node');
+    changesUrl = await link(page, 'Changes').getAttribute('href');
+  },
+
+  async 'snapshots are compared, browsed and downloaded'() {
+    const page = await login(hosts[0], 'admin', changesUrl);
+    await shows(page, '1 modified');
+    await check(page, 'backups-changes');
+    assert.equal(await readFile(await save(page, 'Old version'), 'utf8'), 'old\n');
+    await link(page, 'Files').click();
+    await link(page, 'files').click();
+    await shows(tableOf(page, 'Files'), FILE);
+
+    const requests = [];
+    page.on('request', (request) => requests.push(new URL(request.url()).pathname));
+    await check(page, 'backups-files');
+    assert.equal(await sh('tar -xOf "$1"', await save(page, 'Download as tar')), 'new');
+    await page.waitForResponse(/backups\/snapshots/);
+    assert(!requests.includes('/api/v1/backups/files'), 'a live update reads no repository');
+  },
+
+  async 'a viewer sees states, but no files and no buttons'() {
+    const page = await login(hosts[0], 'viewer', changesUrl);
+    await shows(page, 'Only administrators can read this snapshot');
+    await link(page, SHOWN_NODE).click();
+    await shows(tableOf(page, 'Copies'), /^ok$/);
+    assert.equal(await page.getByRole('main').getByRole('button').count(), 0);
+  },
+});

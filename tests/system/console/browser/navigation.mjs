@@ -1,0 +1,95 @@
+// Logging in and out, and moving between pages.
+
+import { assert, check, eventually, hosts, login, open, run, shows } from './harness.mjs';
+
+const [host] = hosts;
+
+const hasTitle = (page, title) =>
+  eventually(`the title is ${title}`, async () => (await page.title()).startsWith(title));
+const isFocused = (locator) => locator.evaluate((element) => element === document.activeElement);
+
+async function submitToken(page, text) {
+  await page.getByLabel('Token or link').fill(text);
+  await Promise.all([page.waitForEvent('load'), page.keyboard.press('Enter')]);
+}
+
+async function tabTo(page, locator) {
+  for (let presses = 0; !(await isFocused(locator)); presses++) {
+    assert.ok(presses < 20, `Tab does not reach ${locator}`);
+    await page.keyboard.press('Tab');
+  }
+  assert.notEqual(await locator.evaluate((it) => getComputedStyle(it).outlineStyle), 'none');
+}
+
+await run({
+  async 'the form rejects a wrong token, and takes a pasted token or link'() {
+    const page = await open(host, '/locks?tab=sessions');
+    await shows(page, 'keepfs console login');
+    for (const wrong of [host.admin.slice(0, -4), 'пароль <b>']) {
+      await submitToken(page, wrong);
+      await shows(page.getByRole('alert'), /token/i);
+    }
+    await check(page, 'login');
+    await submitToken(page, ` ${host.viewer} `);
+    await shows(page, '· viewer');
+    await shows(page, 'replica session');
+    await page.getByRole('button', { name: 'Log out' }).click();
+    await submitToken(page, `${host.url}/#token=${host.admin}`);
+    await shows(page, '· admin');
+  },
+
+  async 'a link logs in and leaves no token in the history, and a logout reaches every tab'() {
+    const page = await login(host, 'viewer');
+    await shows(page, '· viewer');
+    await page.evaluate((token) => void setTimeout(() => (location.hash = `token=${token}`)),
+      host.admin);
+    await shows(page, '· admin');
+    const urls = await page.evaluate(() => navigation.entries().map((entry) => entry.url));
+    assert.deepEqual(new Set(urls), new Set([`${host.url}/`]));
+
+    const other = await page.context().newPage();
+    await other.goto('/locks');
+    await shows(other, 'Nothing is locked');
+    await other.getByRole('button', { name: 'Log out' }).click();
+    await shows(other, 'Log in to keepfs');
+    await shows(page, 'Log in to keepfs');
+    assert.ok(!JSON.stringify(await page.context().storageState()).includes(host.admin));
+  },
+
+  async 'the keyboard reaches every page, and back, forward and reload return to it'() {
+    const page = await login(host, 'viewer');
+    await hasTitle(page, 'Overview');
+    const pages = page.getByRole('navigation', { name: 'Pages' });
+    for (const name of ['Tree', 'Locks', 'Backups']) {
+      await tabTo(page, pages.getByRole('link', { name }));
+      await page.keyboard.press('Enter');
+      await hasTitle(page, name);
+      assert.equal(await pages.locator('[aria-current]').innerText(), name);
+    }
+    for (const name of ['Locks', 'Tree']) {
+      await page.goBack();
+      await hasTitle(page, name);
+    }
+    await page.goForward();
+    await hasTitle(page, 'Locks');
+    await page.reload();
+    await shows(page, 'Nothing is locked');
+
+    await tabTo(page, page.getByRole('link', { name: 'Skip to content' }));
+    await page.keyboard.press('Enter');
+    await page.keyboard.press('Tab');
+    await page.waitForResponse('**/api/v1/locks');
+    await page.waitForResponse('**/api/v1/locks');
+    assert.ok(await isFocused(page.getByRole('searchbox')), 'the focus survives live updates');
+    await check(page, 'locks-empty');
+  },
+
+  async 'the chosen theme survives a reload'() {
+    const page = await login(host, 'viewer');
+    const color = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+    const light = await color();
+    await page.getByRole('button', { name: 'light and dark' }).click();
+    await page.reload();
+    assert.notEqual(await color(), light);
+  },
+});

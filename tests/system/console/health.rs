@@ -1,0 +1,111 @@
+//! The HTTP port's settings, the health checks, and the overview of the cluster.
+
+use crate::support::cluster::Cluster;
+use crate::support::console::{Api, Role, WAIT_TIMEOUT, curl, start_cluster};
+use crate::support::guest::ObserverProcess;
+use crate::support::shell::try_sh;
+use crate::support::zookeeper::LISTENER_SETTINGS;
+use crate::support::{KEEPFS, can_mount, eventually, free_address, free_port};
+use serde_json::{Value, json};
+use std::net::TcpListener;
+use std::path::Path;
+
+fn await_overview(api: &Api, description: &str, holds: impl Fn(&Value) -> bool) {
+    eventually(description, WAIT_TIMEOUT, || holds(&api.get("overview", &[]).ok()));
+}
+
+#[test]
+fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = start_cluster(3);
+    let observer = ObserverProcess::start(&cluster, "o", &["--http", &free_port().to_string()]);
+    let mut apis = Vec::from([0, 1].map(|index| cluster.console(index, Role::Viewer)));
+    apis.push(Api::login(&observer.mount, Role::Viewer));
+    for api in &apis {
+        await_overview(api, "the cluster is healthy", |it| it["health"] == "healthy");
+    }
+
+    cluster.replicas[2].kill();
+    cluster.sh("for i in $(seq 20); do echo $i > $a/file; done");
+    for api in &apis {
+        await_overview(api, "the host shows the lag that the leader measures", |it| {
+            let dead = &it["members"][2];
+            it["health"] == "degraded"
+                && it["alarms"].to_string().contains("replica c is unreachable")
+                && dead["reachable"] == false
+                && dead["lag_entries"].as_u64() >= Some(20)
+        });
+    }
+    await_overview(&apis[0], "a sample has the writes", |it| {
+        it["samples"].as_array().unwrap().iter().any(|it| it["change_seconds"].as_f64() > Some(0.0))
+    });
+
+    cluster.replicas[1].kill();
+    apis.remove(1);
+    let get = |api: &Api, path: &str| curl(&format!("{}{path}", api.url), &[]);
+    for api in &apis {
+        await_overview(api, "the quorum is lost", |it| it["health"] == "unavailable");
+        eventually("the checks report the lost quorum", WAIT_TIMEOUT, || {
+            let ready = get(api, "/readyz");
+            (ready.status == 503 && ready.text().starts_with("no quorum: "))
+                && get(api, "/metrics").text().contains("\nkeepfs_has_quorum 0\n")
+                && api.get("status", &[]).header("keepfs-quorum") == Some("no")
+        });
+        get(api, "/healthz").expect(200, "ok");
+    }
+    let admin = cluster.console(0, Role::Admin);
+    admin.post("locks/break", json!({})).expect(503, "nothing was changed; no quorum");
+
+    cluster.run(&[1]);
+    for api in &apis {
+        eventually("the host is ready", WAIT_TIMEOUT, || get(api, "/readyz").status == 200);
+    }
+}
+
+#[test]
+fn the_checks_answer_before_the_cluster_has_ever_had_a_quorum() {
+    if !can_mount() {
+        return;
+    }
+    let addresses = (0..3).map(|_| (free_address(), None)).collect();
+    let mut cluster = Cluster::prepare(Path::new(KEEPFS), addresses, LISTENER_SETTINGS);
+    cluster.replicas[0].http = Some(free_address());
+    cluster.run(&[0]);
+    let url = |path: &str| format!("{}{path}", cluster.http(0));
+    eventually("the metrics are served", WAIT_TIMEOUT, || {
+        curl(&url("/metrics"), &[]).status == 200
+    });
+    curl(&url("/readyz"), &[]).expect(503, "no quorum: ");
+    // The last is HAProxy's default check.
+    for options in [&[][..], &["--head"], &["--http1.0", "-X", "OPTIONS", "-H", "Host:"]] {
+        assert_eq!(curl(&url("/healthz"), options).status, 200, "{options:?}");
+    }
+    curl(&url("/healthz"), &["-X", "POST"]).expect(405, "only GET");
+}
+
+#[test]
+fn a_bad_http_setting_is_named_and_leaves_no_cluster_behind() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, listen) = (dir.path().display(), free_address());
+    let occupant = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = occupant.local_addr().unwrap().port();
+    let cases = [
+        ("http = 70000".to_owned(), "http takes a port"),
+        ("http = 0".to_owned(), "http takes a port"),
+        ("http = \"localhost\"".to_owned(), "http takes a port"),
+        ("http = \"http://localhost:80/\"".to_owned(), "no URL"),
+        (format!("http = \"{listen}\""), "needs a port of its own"),
+        ("http_certificate = \"/etc/passwd\"".to_owned(), "no effect without http"),
+        (format!("http = {taken}\nhttp_certificate = \"/etc/passwd\""), "private key"),
+        (format!("http = {taken}"), "http: cannot listen on 127.0.0.1:"),
+    ];
+    for (settings, message) in cases {
+        std::fs::write(dir.path().join("settings"), &settings).unwrap();
+        let up = format!("cd {path}; {KEEPFS} up m --data d --listen {listen} --config settings");
+        let result = try_sh(&up, WAIT_TIMEOUT);
+        assert!(result.code > Some(0) && result.err.contains(message), "{settings}: {result:?}");
+        assert!(!dir.path().join("d/identity").exists());
+    }
+}
