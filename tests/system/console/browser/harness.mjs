@@ -51,7 +51,8 @@ async function askTest(request) {
   return Number(reply) || undefined;
 }
 
-const BASH_FLAGS = ['-euo', 'pipefail', '-c'];
+// Node's pipes are sockets, which bash takes for a remote login that reads ~/.bashrc.
+const BASH_FLAGS = ['--norc', '-euo', 'pipefail', '-c'];
 const SHELL_OPTIONS = {
   cwd: setup.directory,
   env: {
@@ -141,7 +142,8 @@ async function watchForProblems(context, origin) {
   });
   context.on('dialog', (dialog) => {
     if (dialog.type() !== 'beforeunload') problems.push(`${dialog.type()}(): ${dialog.message()}`);
-    return dialog.accept();
+    // The page may have been closed since.
+    dialog.accept().catch(() => {});
   });
   await context.exposeFunction('reportToTest', (problem) => problems.push(problem));
   await context.addInitScript(() => {

@@ -30,7 +30,7 @@ await run({
     const dialog = page.getByRole('dialog');
 
     await button.press('Enter');
-    await shows(dialog, `pid ${first.pid} `);
+    await shows(dialog, `pid ${first.pid}`);
     first.kill();
     await shows(holder, `pid ${second.pid},`);
     await dialog.getByRole('button', { name: 'Break lock' }).click();

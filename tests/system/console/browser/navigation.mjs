@@ -13,6 +13,11 @@ async function submitToken(page, text) {
   await Promise.all([page.waitForEvent('load'), page.keyboard.press('Enter')]);
 }
 
+function logOut(page) {
+  const button = page.getByRole('button', { name: 'Log out' });
+  return Promise.all([page.waitForEvent('load'), button.click()]);
+}
+
 async function tabTo(page, locator) {
   for (let presses = 0; !(await isFocused(locator)); presses++) {
     assert.ok(presses < 20, `Tab does not reach ${locator}`);
@@ -33,7 +38,7 @@ await run({
     await submitToken(page, ` ${host.viewer} `);
     await shows(page, '· viewer');
     await shows(page, 'replica session');
-    await page.getByRole('button', { name: 'Log out' }).click();
+    await logOut(page);
     await submitToken(page, `${host.url}/#token=${host.admin}`);
     await shows(page, '· admin');
   },
@@ -50,7 +55,7 @@ await run({
     const other = await page.context().newPage();
     await other.goto('/locks');
     await shows(other, 'Nothing is locked');
-    await other.getByRole('button', { name: 'Log out' }).click();
+    await logOut(other);
     await shows(other, 'Log in to keepfs');
     await shows(page, 'Log in to keepfs');
     assert.ok(!JSON.stringify(await page.context().storageState()).includes(host.admin));

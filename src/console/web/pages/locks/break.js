@@ -42,7 +42,7 @@ async function confirmBreak(lock, name) {
 
 function describe({ host, process }) {
   return h('div.break', h('strong', host),
-    process ? [`, pid ${process.pid} `, h('code.muted', process.command)] : ', ZooKeeper client');
+    process ? [`, pid ${process.pid}`, h('div.mono.muted', process.command)] : ', ZooKeeper');
 }
 
 function warning({ holders }) {

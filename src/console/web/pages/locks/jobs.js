@@ -38,7 +38,7 @@ export function jobList(list, filter) {
   const columns = [
     { title: 'Job', class: 'job-name', cell: nameCell },
     { title: 'Last run', cell: stateCell },
-    { title: 'Host', class: 'lock-host', cell: ofLastRun((run) => run.host) },
+    { title: 'Host', class: 'lock-host wide-only', cell: ofLastRun((run) => run.host) },
     { title: 'Started', cell: ofLastRun((run) => time(run.started)) },
     { title: 'Duration', class: 'number wide-only', cell: ofLastRun(runDuration) },
     { title: 'Recent runs, newest last', class: 'number wide-only', cell: recentRuns },
@@ -55,7 +55,7 @@ function stateCell({ runs: [last], lock }) {
   const waiting = lock.waiter_count > 0 ? `, ${count(lock.waiter_count)} waiting` : '';
   return h('div.row',
     last ? badge(outcome(last), RUN_STATES[last.state].tone) : badge('None'),
-    lock.holder_count > 0 && queueLink(lock, `Locked${waiting}`));
+    lock.holder_count > 0 && queueLink(lock, `Show lock${waiting}`));
 }
 
 function outcome({ state, code }) {

@@ -38,9 +38,9 @@ export function oneLock(lock) {
 // A group is `{ lock, name, words, isAlone }`. `name` replaces the path, `words` names the states,
 // and `isAlone` says that there is no longer view of the queue.
 export function queueTable(label, groups) {
-  const heading = (column) => h('th', { scope: 'col', class: column.class }, column.title);
+  const title = (column) => h('th', { scope: 'col', class: column.class }, column.title);
   return h('div.table-scroll', { role: 'group', 'aria-label': label, tabindex: 0 },
-    h('table.lock-table', h('thead', h('tr', COLUMNS.map(heading))), groups.map(group)));
+    h('table.lock-table', h('thead', h('tr', COLUMNS.map(title))), groups.map(group)));
 }
 
 function group({ lock, name = lock.path, words = wordsFor(lock), isAlone }) {
@@ -94,8 +94,8 @@ function hostCell({ host, session }) {
 function processCell({ process }) {
   if (!process) return h('span.muted', 'ZooKeeper client');
   return [
-    process.command && [h('code', process.command), ' '],
-    h('span.muted.nowrap', `pid ${process.pid}, uid ${process.uid}`),
+    h('span.muted', `pid ${process.pid}, uid ${process.uid} `),
+    process.command && h('code', { title: process.command }, process.command),
   ];
 }
 

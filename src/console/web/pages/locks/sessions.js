@@ -9,7 +9,6 @@ import { listing } from './listing.js';
 const CLIENT_TITLES = new Map([
   ['', 'Main mount'],
   ['backup', 'Backups'],
-  ['console', 'Console'],
   ['zookeeper', 'ZooKeeper listener'],
 ]);
 const USED_BY = { title: 'Used by', cell: ({ client }) => CLIENT_TITLES.get(client) ?? client };
