@@ -3,9 +3,12 @@
 mod backup;
 mod cli;
 mod cluster;
+mod console;
 mod faults;
 mod hosts;
 mod jobs;
+mod monitoring;
+mod package;
 mod releases;
 #[path = "../support/mod.rs"]
 mod support;

@@ -10,6 +10,7 @@ use serde_json::Value;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Back up files of this replica's host on a schedule.
@@ -79,7 +80,7 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
 
     let node = args.node.as_ref().unwrap_or(&replica);
     let file = register(&backup, node, &replica)?.join("strategy");
-    let text = fs::read(&file).map_err(Error::file("read", &file))?;
+    let text = read_or_empty(&file)?;
     let old =
         parse(&text).map_err(|fault| ScheduleError::InvalidFile { file: file.clone(), fault })?;
     match old.iter().find(|old| old.id() == new.id()) {
@@ -125,9 +126,9 @@ fn absolute(path: &Path) -> io::Result<PathBuf> {
 fn register(backup: &Path, node: &str, replica: &str) -> Result<PathBuf, Error> {
     crate::tree::check_name(node).map_err(|_| ScheduleError::NodeName(node.to_owned()))?;
     let directory = backup.join("node").join(node);
-    fs::create_dir_all(&directory).map_err(Error::file("create", &directory))?;
-    let file = directory.join("host");
-    match strategy::host_name(&fs::read(&file).map_err(Error::file("read", &file))?) {
+    let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&directory);
+    created.map_err(Error::file("create", &directory))?;
+    match strategy::host_name(&read_or_empty(&directory.join("host"))?) {
         Some(host) if host != replica => {
             Err(ScheduleError::OtherHost { node: node.to_owned(), host }.into())
         }
@@ -135,8 +136,17 @@ fn register(backup: &Path, node: &str, replica: &str) -> Result<PathBuf, Error> 
     }
 }
 
+fn read_or_empty(file: &Path) -> Result<Vec<u8>, Error> {
+    match fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        other => other.map_err(Error::file("read", file)),
+    }
+}
+
 /// Appends `line` to `file`, which holds `text`. One write cannot undo a concurrent edit.
 fn append(file: &Path, text: &[u8], line: &str) -> io::Result<()> {
     let gap = if text.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
-    File::options().append(true).open(file)?.write_all(format!("{gap}{line}\n").as_bytes())
+    // A strategy can run commands as the daemon's user, so a lax umask must not apply.
+    let mut file = File::options().create(true).append(true).mode(0o644).open(file)?;
+    file.write_all(format!("{gap}{line}\n").as_bytes())
 }

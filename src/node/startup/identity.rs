@@ -285,6 +285,9 @@ fn join_instead(
 ) -> Option<Identity> {
     let others = identity.members.iter().filter(|member| member.id != identity.id);
     let addresses: Vec<String> = others.map(|member| member.address.clone()).collect();
+    if addresses.is_empty() {
+        return None;
+    }
     let joined = join(config, &addresses, listener, identity.incarnation, keyring);
     let joined =
         joined.inspect_err(|error| info!("continuing as an initial member: {error}")).ok()?;

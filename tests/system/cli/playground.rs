@@ -1,6 +1,7 @@
-//! Tests of `keepfs playground`, including the commands of `docs/getting-started.md`.
+//! Tests of `keepfs playground`, including the commands of `docs/guides/playground.md`.
 
 use crate::support::cluster::{LONG_TIMEOUTS, quoted};
+use crate::support::console::Api;
 use crate::support::shell::{self, ScriptResult};
 use crate::support::zookeeper::{WAIT_TIMEOUT, four_letter_word};
 use crate::support::{
@@ -115,12 +116,12 @@ fn shell_blocks(page: &str) -> Vec<(&str, Option<&str>)> {
 /// Runs the page's blocks in one shell. The binary under test stands in for the first section,
 /// which builds one.
 #[test]
-fn the_getting_started_page_works_as_written() {
+fn the_playground_page_works_as_written() {
     const SEPARATOR: &str = "== end of block ==";
     if !can_mount() || !is_root() || !has_programs(&["flock"]) {
         return;
     }
-    let page = include_str!("../../../docs/getting-started.md");
+    let page = include_str!("../../../docs/guides/playground.md");
     let blocks = shell_blocks(page.split_once("\n## Start three replicas\n").unwrap().1);
     assert!(blocks.iter().filter(|(_, output)| output.is_some()).count() >= 4, "{blocks:?}");
 
@@ -150,13 +151,42 @@ fn the_getting_started_page_works_as_written() {
     assert!(!is_mounted(&playground.dir.join("a")), "the page leaves the playground running");
 }
 
+fn consecutive_ports() -> [u16; 3] {
+    let mut triples = std::iter::repeat_with(|| [(); 3].map(|()| free_port()));
+    triples.find(|ports| ports[2] == ports[0] + 2).unwrap()
+}
+
+#[test]
+fn the_printed_link_logs_in_on_default_and_given_ports() {
+    if !can_mount() {
+        return;
+    }
+    let dir = tempfile::Builder::new().prefix("keepfs-test-").tempdir().unwrap();
+    let start = |options: &[&str]| {
+        let playground = Playground::start_with(&dir.path().join("k"), options);
+        let output = playground.output();
+        let api = Api::from_link(output.lines().find(|line| line.contains("#token=")).unwrap());
+        assert_eq!(api.get("status", &[]).ok()["login"]["role"], "admin");
+        (playground, api)
+    };
+    let (_, first) = start(&[]);
+    let _occupant = std::net::TcpListener::bind(first.url.strip_prefix("http://").unwrap());
+    assert_ne!(start(&[]).1.url, first.url);
+
+    let ports = consecutive_ports();
+    let (_playground, api) = start(&["--http", &ports[0].to_string()]);
+    for (port, name) in ports.into_iter().zip(["a", "b", "c"]) {
+        let api = Api { url: format!("http://127.0.0.1:{port}"), ..api.clone() };
+        assert_eq!(api.get("status", &[]).ok()["host"], name);
+    }
+}
+
 #[test]
 fn a_killed_replica_restarts_with_its_zookeeper_listener() {
     if !can_mount() {
         return;
     }
-    let mut triples = std::iter::repeat_with(|| [(); 3].map(|()| free_port()));
-    let ports = triples.find(|ports| ports[2] == ports[0] + 2).unwrap();
+    let ports = consecutive_ports();
     let dir = tempfile::Builder::new().prefix("keepfs-test-").tempdir().unwrap();
     let options = ["--zookeeper", &ports[0].to_string()];
     let playground = Playground::start_with(&dir.path().join("k"), &options);

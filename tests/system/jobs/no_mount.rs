@@ -247,15 +247,15 @@ fn the_agent_of_a_long_job_does_not_grow() {
     assert!(grown.parse::<i32>().unwrap() < 30, "{grown} more mappings");
 }
 
-/// J10: `elect` starts a new agent and campaigns again after its agent is killed.
+/// J10: `elect` starts a new agent after its agent is killed, even if its binary was replaced.
 #[test]
 fn a_candidate_whose_agent_is_killed_campaigns_again() {
     if !can_mount() {
         return;
     }
     let script = r#"job='test -e $t/led || { touch $t/led; exec sleep 100; }'
-        $k elect $far orphan sh -c "$job" & soon test -e $t/led
-        kill -9 $(pgrep -xf "$k agent $far")
+        cp $k $t/keepfs; $t/keepfs elect $far orphan sh -c "$job" & soon test -e $t/led
+        ln -sf $k $t/keepfs; kill -9 $(pgrep -xf ".*/keepfs agent $far")
         $k unlock --break $a/elect/orphan; wait $!"#;
     RemoteHost::new("orphan").run_script(script);
 }

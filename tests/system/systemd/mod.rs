@@ -1,7 +1,7 @@
 //! Tests the systemd integration in user-mode Linux, with Debian 12's kernel and no network.
 
 use crate::support::cluster::quoted;
-use crate::support::needs::skip;
+use crate::support::needs::needs;
 use crate::support::shell::try_sh;
 use crate::support::{KEEPFS, has_programs};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/systemd");
 
 /// Boots with `init` as process 1, and returns the console output up to power-off.
-fn boot(init: &str) -> String {
+pub fn boot(init: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let machine = "mem=1G rootfstype=hostfs ro quiet con=null con0=null,fd:1";
     // User-mode Linux signals its whole process group when it halts, hence `setsid`.
@@ -20,15 +20,18 @@ fn boot(init: &str) -> String {
     try_sh(&script, Duration::from_secs(420)).out
 }
 
+/// Checks for user-mode Linux, which crashes on processors with more registers than it supports.
+pub fn can_boot() -> bool {
+    let boots = || boot("/bin/sh -- -c '\"expr 6000 + 1001; sleep 1\"'").contains("7001\r");
+    has_programs(&["linux.uml", "systemctl", "kmod"])
+        && needs("a machine on which user-mode Linux boots", boots())
+}
+
 /// P3, W1: the service, fstab entries, automounts and path units work under a real systemd.
 #[test]
 fn the_unit_fstab_automounts_and_path_units_work() {
-    if !has_programs(&["linux.uml", "systemctl", "kmod"]) {
+    if !can_boot() {
         return;
-    }
-    // User-mode Linux crashes on processors with more registers than it supports.
-    if !boot("/bin/sh -- -c '\"expr 6000 + 1001; sleep 1\"'").contains("7001\r") {
-        return skip("user-mode Linux does not boot on this machine");
     }
     let console = boot(&format!("{HERE}/init.sh program={KEEPFS} script={HERE}/host.sh"));
     assert!(console.contains("\nall of it worked"), "{console}");
