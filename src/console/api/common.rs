@@ -5,7 +5,6 @@ use crate::console::health;
 use crate::console::reply::{self, Reply};
 use crate::console::route::Route;
 use crate::console::token::Role;
-use crate::tree::Zxid;
 use serde::{Deserialize, Serialize};
 
 pub(super) const ROUTES: &[Route] =
@@ -19,7 +18,7 @@ struct HostStatus<'a> {
     host: &'a str,
     version: &'static str,
     time: String,
-    zxid: Zxid,
+    zxid: String,
     quorum: bool,
     /// The reason why `/readyz` fails.
     problem: Option<String>,
@@ -40,7 +39,7 @@ fn status(call: &Call) -> Reply {
         host: &status.name,
         version: env!("CARGO_PKG_VERSION"),
         time: format!("{:.3}", jiff::Timestamp::now()),
-        zxid: status.applied,
+        zxid: status.applied.to_string(),
         quorum: status.quorum,
         problem: health::unready_reason(&call.state, &status),
         login: LoginRow {

@@ -65,6 +65,23 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
 }
 
 #[test]
+fn a_failed_backup_is_an_alarm_whose_command_viewers_do_not_see() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = start_cluster(1);
+    cluster.sh(r#"mkdir $a/backup/node/db
+        echo 'full command="false secret" period=1h alarm=1s' > $a/backup/node/db/strategy"#);
+    await_overview(&cluster.console(0, Role::Admin), "both alarms are open", |it| {
+        let alarms = it["alarms"].to_string();
+        alarms.contains("one backup node has failed") && alarms.contains("backup of db: ")
+    });
+    let overview = cluster.console(0, Role::Viewer).get("overview", &[]);
+    overview.expect(200, "open backup alarms: 1");
+    assert!(overview.json()["health"] != "healthy" && !overview.text().contains("secret"));
+}
+
+#[test]
 fn the_checks_answer_before_the_cluster_has_ever_had_a_quorum() {
     if !can_mount() {
         return;

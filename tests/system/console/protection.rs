@@ -3,6 +3,7 @@
 use crate::support::console::{Role, curl, start_cluster};
 use crate::support::shell::sh;
 use crate::support::{KEEPFS, can_make_namespaces, can_mount, has_programs};
+use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -109,7 +110,8 @@ fn stalled_clients_block_neither_writes_nor_health_checks() {
             api.token
         )
     };
-    let after = api.get("status", &[]).ok()["zxid"].as_u64().unwrap() + 20;
+    let zxid = |status: Value| status["zxid"].as_str().unwrap().parse::<u64>().unwrap();
+    let after = zxid(api.get("status", &[]).ok()) + 20;
     let poll = request(&format!("status?after={after}"), "1.0");
     let polls = [(); 60].map(|()| send(poll.clone()));
     let _half_sent = [(); 20].map(|()| send("GET / HT".into()));
@@ -122,7 +124,6 @@ fn stalled_clients_block_neither_writes_nor_health_checks() {
         let mut response = String::new();
         poll.read_to_string(&mut response).unwrap();
         let body = response.split_once("\r\n\r\n").unwrap().1;
-        let status: serde_json::Value = serde_json::from_str(body).unwrap();
-        assert!(status["zxid"].as_u64() > Some(after), "{response}");
+        assert!(zxid(body.parse().unwrap()) > after, "{response}");
     }
 }

@@ -1,5 +1,6 @@
 //! Finds the conditions that need an operator.
 
+use super::backups::BackupCounts;
 use crate::cluster::{MemberStatus, Status};
 use crate::console::health::LAG_MAX;
 use crate::console::member_view::MemberView;
@@ -43,7 +44,7 @@ impl Kind {
     }
 }
 
-/// Returns the open alarms, the most urgent first.
+/// Returns the alarms of the cluster and this host, the most urgent first.
 pub(super) fn find(
     status: &Status,
     view: &MemberView,
@@ -62,12 +63,30 @@ pub(super) fn find(
     for reached in &status.reached {
         alarms.push(Kind::Limit.alarm(format!("limit reached in the last hour: {}", reached.says)));
     }
-    alarms.extend(status.alarms.iter().map(|line| Kind::Backup.alarm(format!("backup of {line}"))));
     alarms.extend(executable::replacement().map(|path| {
         Kind::Upgrade
             .alarm(format!("a newer binary is waiting at {path}; restart keepfs to use it"))
     }));
     alarms
+}
+
+/// Returns the alarms of the backups. Their text may quote a command, so viewers get only a count.
+pub(super) fn of_backups(
+    status: &Status,
+    counts: Option<BackupCounts>,
+    is_admin: bool,
+) -> Vec<Alarm> {
+    let mut messages = match counts.map_or(0, |counts| counts.failed) {
+        0 => Vec::new(),
+        1 => vec!["one backup node has failed".to_owned()],
+        failed => vec![format!("{failed} backup nodes have failed")],
+    };
+    if is_admin {
+        messages.extend(status.alarms.iter().map(|line| format!("backup of {line}")));
+    } else if !status.alarms.is_empty() {
+        messages.push(format!("open backup alarms: {}", status.alarms.len()));
+    }
+    messages.into_iter().map(|message| Kind::Backup.alarm(message)).collect()
 }
 
 fn member_alarm(member: &MemberStatus) -> Option<Alarm> {

@@ -1,6 +1,7 @@
 //! The Overview page's data: health, members, usage and recent activity.
 
 mod alarms;
+mod backups;
 
 use crate::cluster::MemberStatus;
 use crate::console::call::Call;
@@ -11,11 +12,12 @@ use crate::console::route::Route;
 use crate::console::sampler::Sample;
 use crate::report::rows;
 use alarms::{Alarm, Severity};
+use backups::BackupCounts;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub(super) const ROUTES: &[Route] = &[Route::read("overview", overview)];
+pub(super) const ROUTES: &[Route] = &[Route::slow("overview", overview)];
 
 #[derive(Serialize)]
 struct Overview<'a> {
@@ -31,6 +33,7 @@ struct Overview<'a> {
     members: Vec<Member<'a>>,
     members_seen_by: &'a str,
     sessions: usize,
+    backups: Option<BackupCounts>,
     memory_bytes: u64,
     limits: rows::Limits,
     samples: VecDeque<Sample>,
@@ -82,7 +85,10 @@ fn overview(call: &Call) -> Reply {
         (tree.usage(), tree.session_count())
     };
     let view = call.state.members.get(&**call.cluster(), &call.host().dial, &status);
-    let alarms = alarms::find(&status, &view, &usage, health::unready_reason(&call.state, &status));
+    let backups = BackupCounts::of(&*call.host().backups);
+    let mut alarms =
+        alarms::find(&status, &view, &usage, health::unready_reason(&call.state, &status));
+    alarms.extend(alarms::of_backups(&status, backups, call.is_admin()));
     let samples = call.state.samples.recent.lock().clone();
     reply::json(&Overview {
         health: match alarms.iter().map(|alarm| alarm.severity).max() {
@@ -101,6 +107,7 @@ fn overview(call: &Call) -> Reply {
         members: view.members.iter().map(|member| Member::new(member, &view)).collect(),
         members_seen_by: &view.host,
         sessions,
+        backups,
         memory_bytes: activity.resident_bytes,
         limits: rows::limits(&usage),
         samples,

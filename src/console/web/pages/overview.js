@@ -21,9 +21,9 @@ export default {
     health(overview),
     figures(overview),
     h('div.columns',
-      card({ title: 'Members', note: `as ${overview.members_seen_by} sees them`, flush: true },
+      card({ title: 'Members', note: `reported by ${overview.members_seen_by}`, flush: true },
         memberDiagram(overview), memberTable(overview)),
-      h('div.stack', plots(overview))),
+      h('div.plots', plots(overview))),
   ],
 };
 
@@ -61,27 +61,34 @@ function alarm({ severity, kind, message }) {
       kind === 'backup' && [' ', h('a', { href: '/backups' }, 'Show backups')]));
 }
 
-function figures({ leader, leader_seconds, term, sessions, limits, memory_bytes, host }) {
+function backupFigure(backups) {
+  if (!backups) return 'Unknown';
+  return backups.nodes ? `${count(backups.ok)} of ${count(backups.nodes)} ok` : 'None';
+}
+
+function figures({ leader, leader_seconds, term, sessions, backups, limits, memory_bytes, host }) {
   const usage = (label, used, limit, format) =>
     stat(label, format(used), `of ${format(limit)}`, meter(label, used / (limit || 1)));
   return h('div.stats',
     stat('Leader', leader ?? 'None', `for ${duration(leader_seconds)}, term ${count(term)}`),
     stat('Sessions', count(sessions), h('a', { href: '/locks' }, 'Locks and sessions')),
+    stat('Backup nodes', backupFigure(backups), h('a', { href: '/backups' }, 'Runs and copies')),
     usage('Files and directories', limits.inodes_used, limits.inodes, count),
     usage('Tree size', limits.tree_bytes_used, limits.tree_bytes, bytes),
     stat('Memory', bytes(memory_bytes), `resident on ${host}`));
 }
 
-function plots({ samples, host, observer }) {
+function plots({ samples, observer }) {
   const throughput = [
     { field: 'entries_per_second', label: 'Cluster' },
-    { field: 'changes_per_second', label: `From ${host}` },
+    { field: 'changes_per_second', label: 'This host' },
   ];
-  const latency = [{ field: 'change_seconds', label: `Change from ${host}` }];
+  const latency = [{ field: 'change_seconds', label: 'Change' }];
   if (!observer) latency.push({ field: 'log_sync_seconds', label: 'Log sync' });
   return [
     plot({ title: 'Throughput', note: 'changes per second', format: count, minimum: 2 },
       throughput, samples),
-    plot({ title: 'Latency', note: 'mean', format: duration, minimum: 0.001 }, latency, samples),
+    plot({ title: 'Latency', note: 'mean on this host', format: duration, minimum: 0.001 },
+      latency, samples),
   ];
 }

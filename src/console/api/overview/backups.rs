@@ -1,0 +1,24 @@
+//! Counts the backup nodes by health. The counts name no node, so viewers may see them.
+
+use crate::cluster::backups::{Backups, Health};
+use serde::Serialize;
+
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct BackupCounts {
+    nodes: usize,
+    ok: usize,
+    pub failed: usize,
+}
+
+impl BackupCounts {
+    /// Returns `None` without a current report.
+    pub fn of(backups: &dyn Backups) -> Option<BackupCounts> {
+        let nodes = backups.nodes().ok().filter(|report| report.stale.is_none())?.state.nodes;
+        let count = |health| nodes.iter().filter(|node| node.health == health).count();
+        Some(BackupCounts {
+            nodes: nodes.len(),
+            ok: count(Health::Ok),
+            failed: count(Health::Failed),
+        })
+    }
+}
