@@ -2,15 +2,16 @@
 
 use super::{assert_current, table};
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
-use crate::support::{can_mount, eventually};
+use crate::support::{can_mount, eventually, free_address};
 use std::fs;
 use std::time::Duration;
 
 const INTRODUCTION: &str = "\
 # Metrics
 
-Every mount has the file `.keepfs/metrics`, in the Prometheus text format. It is readable without a
-quorum. Counters start at 0 when the daemon starts.
+`/metrics` on the HTTP port and `.keepfs/metrics` in a mount are the same page, in the Prometheus
+text format. It is readable without a quorum. Counters start at 0 when the daemon starts. With more
+than 256 locks, their figures can be 5 seconds old.
 [Monitoring](../operations/monitoring.md) says what to alert on.
 
 ";
@@ -19,10 +20,17 @@ Replicas also report these metrics. The label `node` is the name of a backup nod
 sample while the value is unknown, for example before its first complete snapshot.
 
 ";
+const ZOOKEEPER_INTRODUCTION: &str = "A host with a ZooKeeper listener also reports these metrics, updated every second.\n\n";
 /// The metrics that have no sample in this test's cluster, and the labels that a sample would have.
-const WITHOUT_SAMPLE: [(&str, &str); 1] = [("keepfs_backup_bucket_failing", "node")];
+const WITHOUT_SAMPLE: [(&str, &str); 4] = [
+    ("keepfs_backup_bucket_failing", "node"),
+    ("keepfs_member_clock_offset_seconds", "member"),
+    ("keepfs_member_lag_entries", "member"),
+    ("keepfs_peer_round_trip_seconds", "member"),
+];
 const SOON: Duration = Duration::from_secs(120);
 
+#[derive(PartialEq)]
 struct Metric {
     name: String,
     kind: String,
@@ -71,19 +79,24 @@ fn the_page_is_current() {
         return;
     }
     let mut cluster = Cluster::start_with(1, LONG_TIMEOUTS);
-    cluster.add_observer(None, Vec::new());
+    cluster.add_observer(None, vec![format!("--zookeeper={}", free_address())]);
     let backup = "mkdir $a/backup/node/db; echo dump > $a/backup/node/db/backup";
     let ran = cluster.try_sh(backup, SOON);
     assert_eq!(ran.code, Some(0), "{ran:?}");
 
-    let of_replica = metrics_of(&cluster, 0, "keepfs_backup_last_complete_bytes").into_iter();
-    let (backups, replica) = of_replica.partition(|it| it.name.starts_with("keepfs_backup_"));
-    let observer = metrics_of(&cluster, 1, "keepfs_tree_age_seconds");
+    let mut replica = metrics_of(&cluster, 0, "keepfs_backup_last_complete_bytes");
+    let mut observer = metrics_of(&cluster, 1, "keepfs_tree_age_seconds");
+    let backups = replica.extract_if(.., |it| it.name.starts_with("keepfs_backup_")).collect();
+    let zookeeper = observer.extract_if(.., |it| it.name.contains("_zookeeper_")).collect();
+    let common: Vec<Metric> = replica.extract_if(.., |it| observer.contains(it)).collect();
+    observer.retain(|it| !common.contains(it));
     let mut page = INTRODUCTION.to_owned();
     for (title, introduction, metrics) in [
+        ("All hosts", "", common),
         ("Replicas", "", replica),
         ("Observers", "", observer),
         ("Backups", BACKUP_INTRODUCTION, backups),
+        ("ZooKeeper", ZOOKEEPER_INTRODUCTION, zookeeper),
     ] {
         page += &format!("## {title}\n\n{introduction}");
         page += &table(["Metric", "Type", "Labels", "Meaning"], metrics.iter().map(Metric::row));
