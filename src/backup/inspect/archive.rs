@@ -126,6 +126,8 @@ impl Layout {
         let attributes = entry.attributes.iter();
         pax.extend(attributes.map(|(name, value)| tar_header::xattr(name, value.clone())));
         if kind == Kind::Symlink && header.set_link_name_literal(&entry.target).is_err() {
+            // bsdtar ignores the record if the header has no target.
+            header.set_link_name_literal("././@LongSymLink")?;
             pax.push(tar_header::link_target(&entry.target));
         }
         let mut tar = Builder::new(Vec::new());

@@ -140,17 +140,13 @@ fn a_download_of_lost_data_fails() {
     }
     let cluster = start_cluster(1);
     // The end of the data is only in packs of the second run, of which the largest is damaged.
-    sh(
-        &cluster,
-        "mkdir files $n/web; head -c 13M /dev/urandom > files/large
+    let script = "mkdir files $n/web; head -c 13M /dev/urandom > files/large
          echo full path=$PWD/files > $n/web/strategy; echo full > $n/web/run
          packs() { find $data/backup/repository -path '*/data/??/*' -size +100k; }
          packs > before; head -c 1M /dev/urandom >> files/large; echo full > $n/web/run
          pack=$(ls -S $(packs | grep -vFf before) | head -1); cat files/large > $n/web/backup
-         dd if=/dev/zero of=$pack bs=1k seek=50 count=1 conv=notrunc"
-            .replace("$data", &quoted(&cluster.replicas[0].data))
-            .as_str(),
-    );
+         dd if=/dev/zero of=$pack bs=1k seek=50 count=1 conv=notrunc";
+    sh(&cluster, &format!("data={}; {script}", quoted(&cluster.replicas[0].data)));
     let (_observer, remote) = start_observer(&cluster);
     let file = format!("{}/files/large", cluster.dir.path().display());
     let original = std::fs::read(&file).unwrap();
@@ -175,19 +171,20 @@ fn viewers_and_observers_read_no_more_than_through_a_mount() {
     let cluster = start_cluster(1);
     sh(
         &cluster,
-        r#"mkdir files $n/{db,own}; echo full path=$PWD/files key=host > $n/own/strategy
-           echo full > $n/own/run; echo 'full command="echo hunter2; false"' > $n/db/strategy
+        r#"mkdir files $n/{db,own}; echo full path=$PWD/{files,absent} key=host > $n/own/strategy
+           echo full > $n/own/run || true
+           echo 'full command="echo hunter2" after="false hunter2"' > $n/db/strategy
            echo full > $n/db/run || true; echo dump > $n/db/backup; chmod 600 $n/db/backup"#,
     );
     let (admin, viewer) = (cluster.console(0, Role::Admin), cluster.console(0, Role::Viewer));
-    let ([dump, suspect], [own]) = (snapshots(&viewer, "db"), snapshots(&viewer, "own"));
+    let ([dump, _], [own]) = (snapshots(&viewer, "db"), snapshots(&viewer, "own"));
     for route in ["backups", "backups/snapshots"] {
         report(&admin, route, "db", |it| it.to_string().contains("hunter2"));
         assert!(!report(&viewer, route, "db", |_| true).to_string().contains("hunter2"));
     }
-    let flawed = download(&admin, "db", &suspect, None);
-    assert!(flawed.header("content-disposition").unwrap().contains("suspect-db-"));
-    node_when(&viewer, "own", |node| column(&node["problems"], "kind") == ["recovery_key"]);
+    let flawed = download(&admin, "own", &own, Some("/"));
+    assert!(flawed.header("content-disposition").unwrap().contains("suspect-own-"));
+    node_when(&viewer, "own", |node| column(&node["problems"], "kind") == ["run", "recovery_key"]);
 
     let (_observer, remote) = start_observer(&cluster);
     for (api, status, text) in [(&admin, 200, ""), (&viewer, 403, ""), (&remote, 403, "key = host")]
@@ -287,9 +284,15 @@ fn the_previews_agree_with_the_scheduler() {
     assert_eq!(pruned, format!("goes = {middle}"));
     let is_marked = |page: &Value| page["snapshots"][1]["retention"]["after"].is_string();
     report(&api, "backups/snapshots", "web", is_marked);
-    let task = &node_when(&api, "web", |node| node["health"] == "ok")["tasks"][0];
+    let task = &node_when(&api, "web", |it| it["health"] == "ok")["tasks"][0];
     let next = task["next_runs"][0].as_str().unwrap();
     sh(&cluster, &format!("$k backup check web --at $a | grep \"$(date -d {next} '+%F %R')\""));
+
+    let viewer = cluster.console(0, Role::Viewer);
+    let period = || node_when(&viewer, "web", Value::is_object)["tasks"][0]["period"].clone();
+    assert_eq!(period(), "6h");
+    sh(&cluster, "chmod 600 $n/web/strategy");
+    assert_eq!(period(), Value::Null);
 
     cluster.replicas[0].kill();
     node_when(&api, "web", |node| node["health"] == "unknown");

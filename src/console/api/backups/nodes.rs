@@ -1,7 +1,7 @@
 //! Lists the nodes, and starts a node's backup.
 
 use super::params;
-use super::viewer::PublicNode;
+use super::viewer::{PublicNode, are_shared_strategies_public};
 use crate::cluster::backups::{Health, NodeList, NodeReport};
 use crate::console::call::Call;
 use crate::console::name::Name;
@@ -21,8 +21,10 @@ pub fn list(call: &Call) -> Reply {
     let NodeList { nodes, omitted } = &mut report.state;
     if !call.is_admin() {
         let (tree, all) = (call.tree(), nodes.len());
+        let are_shared_public = are_shared_strategies_public(&tree);
         nodes.retain_mut(|node| {
-            PublicNode::find(&tree, &node.name).inspect(|public| public.redact(node)).is_some()
+            let public = PublicNode::find(&tree, &node.name);
+            public.inspect(|public| public.redact(node, are_shared_public)).is_some()
         });
         *omitted += all - nodes.len();
     }

@@ -35,22 +35,32 @@ impl<'a> PublicNode<'a> {
         backup.is_some_and(|it| it.kind == Kind::Stream && is_public(self.tree, it.ino))
     }
 
-    pub fn redact(&self, report: &mut NodeReport) {
+    pub fn redact(&self, report: &mut NodeReport, are_shared_public: bool) {
+        let is_own_public = self.entry("strategy").is_none_or(|ino| is_public(self.tree, ino));
         report.problems.iter_mut().for_each(|problem| problem.detail = None);
         if let Some(progress) = report.running.as_mut().filter(|it| it.activity.contains('`')) {
             progress.activity = "running a command".into();
         }
         for task in &mut report.tasks {
             task.source.command = None;
-            let shared = self.tree.lookup(Ino::BACKUP_STRATEGY, task.source.strategy.as_bytes());
-            if !shared.into_iter().chain(self.entry("strategy")).all(|it| is_public(self.tree, it))
-            {
+            if !(is_own_public && are_shared_public) {
                 (task.period, task.keep) = (None, None);
                 // `status` has the first.
                 task.next_runs.truncate(1);
             }
         }
     }
+}
+
+/// Returns whether every user may read all shared strategies. A task can have a name of its own,
+/// so a report does not tell from which of them its settings come.
+pub fn are_shared_strategies_public(tree: &Tree) -> bool {
+    let mut are_public = true;
+    let listed = tree.list(Ino::BACKUP_STRATEGY, 0, &mut |entry| {
+        are_public &= entry.name.starts_with(b".") || is_public(tree, entry.ino);
+        are_public
+    });
+    listed.is_ok() && are_public
 }
 
 pub fn redact_snapshot(snapshot: &mut SnapshotReport) {

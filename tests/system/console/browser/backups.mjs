@@ -21,7 +21,7 @@ let changesUrl;
 await run({
   async 'a node appears, and an administrator starts its backup'() {
     const page = await login(hosts[0], 'admin', '/backups');
-    await shows(page, 'No backups yet');
+    await shows(page, 'No backups of files yet');
     await sh(`n="$a/backup/node/$1"; mkdir files "$n"; echo old > "files/$2"
       echo "while test -e $PWD/gate; do sleep 0.2; done" > hook
       echo "full path=$PWD/files period=3h keep='last 1' before='sh $PWD/hook'" > "$n/strategy"`,
@@ -42,6 +42,8 @@ await run({
 
     await link(page, SHOWN_NODE).press('Enter');
     await shows(page, 'retention keeps 1 and removes 1');
+    await link(page, 'Week').click();
+    await shows(page, '−7 d');
     await check(page, 'backups-node');
     changesUrl = await link(page, 'Changes').getAttribute('href');
   },

@@ -11,10 +11,12 @@ import { matrixCard } from './matrix.js';
 import { dueTime, scheduleCard, upcoming } from './schedule.js';
 import { runningCard, timelineCard } from './timeline.js';
 
+// The node in which keepfs saves its own tree.
+const TREE_NODE = '.keepfs-tree';
 const HINTS = { waiting: 'A task has no backup yet', idle: 'It has no tasks' };
 const NO_NODES = {
   icon: 'backup',
-  title: 'No backups yet',
+  title: 'No backups of files yet',
   text: 'Schedule one on a replica\'s host. It is encrypted and copied to the other replicas.',
   command: 'keepfs backup schedule /etc',
 };
@@ -31,8 +33,9 @@ function render(report, params) {
     pageHeader('Backups', { actions: nodes.length > 0 && filterInput(params) }),
     staleNotice(report),
     omitted > 0 && notice('info', `${plural(omitted, 'node')} not shown: ${reason}.`),
-    nodes.length + omitted === 0 && card({}, emptyState(NO_NODES)),
-    nodes.length > 0 && [summary(nodes), runningCard(shown), nodesCard(shown)],
+    omitted === 0 && nodes.every(({ name }) => name === TREE_NODE) &&
+      card({}, emptyState(NO_NODES)),
+    nodes.length > 0 && [summary(nodes), nodesCard(shown), runningCard(shown)],
     shown.length > 0 && [
       timelineCard(shown, params),
       h('div.columns', matrixCard(shown), scheduleCard(shown)),
@@ -50,15 +53,17 @@ function filterInput(params) {
 
 function summary(nodes) {
   const { ok = [], ...others } = Object.groupBy(nodes, (node) => node.health);
-  const rest = Object.entries(others).map(([health, group]) => `${group.length} ${health}`);
+  const rest = Object.entries(others).map(([health, group]) => `${group.length}\u00a0${health}`);
   const finished = (node) => Date.parse(node.newest.finished);
   const stored = nodes.filter((node) => node.newest);
   const [oldest] = stored.toSorted((one, other) => finished(one) - finished(other));
+  const lacking = nodes.find((node) => !node.newest && node.tasks.length > 0);
+  const age = oldest ? time(oldest.newest.finished) : '–';
   const [next] = upcoming(nodes);
   const snapshots = nodes.reduce((sum, node) => sum + node.snapshots, 0);
   return h('div.stats',
     stat('Nodes ok', `${count(ok.length)} of ${count(nodes.length)}`, rest.join(', ')),
-    stat('Least recent backup', oldest ? time(oldest.newest.finished) : '–', oldest?.name),
+    stat('Least recent backup', lacking ? 'never' : age, (lacking ?? oldest)?.name),
     stat('Next run', next ? dueTime(next) : '–', next?.node.name ?? 'nothing is scheduled'),
     stat('Snapshots', count(snapshots), `of ${plural(stored.length, 'node')}`));
 }

@@ -50,7 +50,8 @@ export function sourceLabel({ strategy, paths, command }) {
 }
 
 export function trail(...parts) {
-  return parts.map((part, index) => [index > 0 && muted(' / '), part]);
+  const step = (part, index) => [index > 0 && muted(' / '), h('span', part)];
+  return h('span.backup-trail', parts.map(step));
 }
 
 export function staleNotice({ stale, as_of: asOf }) {

@@ -106,7 +106,7 @@ export const snapshotTitle = ({ finished, name }) => (finished ? dateTime(finish
 export function retentionLabel({ retention }) {
   if (!retention) return muted('–');
   const { decision, reasons, after } = retention;
-  if (decision === 'keep') return [badge('keep'), ' ', muted(reasons.join(', '))];
   const when = after ? `after ${dateTime(after).slice(0, -3)}` : 'the next prune marks it';
-  return [badge('remove', 'warn'), ' ', muted(when)];
+  const detail = h('span.muted.backup-retention', reasons?.join(', ') ?? when);
+  return [badge(decision, decision === 'keep' ? 'info' : undefined), ' ', detail];
 }

@@ -17,7 +17,12 @@ export function upcoming(nodes) {
 export const dueTime = ({ at }) => (Date.parse(at) <= now() + 2000 ? 'due now' : time(at));
 
 export function scheduleCard(nodes) {
-  const rows = upcoming(nodes).slice(0, RUNS_SHOWN);
+  const all = upcoming(nodes);
+  const isFirst = ({ task, at }) => at === task.next_runs[0];
+  const firsts = all.filter(isFirst);
+  // Only a few runs of each task are known, so a merged list of them all would have gaps.
+  const rows = firsts.length > 1 ? firsts.slice(0, Math.max(RUNS_SHOWN, nodes.length)) : all;
+  const note = firsts.length > rows.length && `of ${rows.length} out of ${firsts.length} tasks`;
   const columns = [
     { title: 'Node', cell: (run) => nodeLink(run.node) },
     { title: 'Strategy', cell: (run) => run.task.source.strategy },
@@ -25,7 +30,7 @@ export function scheduleCard(nodes) {
     { title: 'Starts', class: 'number', cell: dueTime },
   ];
   const text = 'A task runs by its period, unless its node is paused or its host is unavailable.';
-  return card({ title: 'Next runs', flush: true },
+  return card({ title: 'Next runs', note, flush: true },
     rows.length > 0
       ? table({ label: 'Next runs', columns, rows })
       : emptyState({ icon: 'clock', title: 'Nothing is scheduled', text }));

@@ -33,7 +33,9 @@ export default { load, render };
 async function load(params) {
   const page = await get('backups/snapshots', { node: params.node, from: params.snapshot });
   const [snapshot] = page.snapshots;
-  const path = params.path ?? commonDirectory(snapshot.source.paths);
+  const { strategy, paths } = snapshot.source;
+  // restic records absolute paths, but stores the files under the paths that it was given.
+  const path = params.path ?? (strategy === 'restic' ? '/' : commonDirectory(paths));
   const contents = isAdmin() && snapshot.has_files && (await readContents({ ...params, path }));
   return { page, path, contents };
 }

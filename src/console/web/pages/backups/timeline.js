@@ -8,13 +8,12 @@ import { badge, card, meter, tabs } from '../../widgets.js';
 import { muted, nodeLink, secondsBetween, toneOf } from './labels.js';
 
 const HOUR_MS = 3_600_000;
-// The axis has `STEPS` steps into the past, and one into the future.
-const STEPS = 6;
+// The axis divides the past `hours` into `steps`, and has one more step for the future.
 const RANGES = [
-  { name: '1h', title: 'Hour', hours: 1 },
-  { name: '24h', title: 'Day', hours: 24 },
-  { name: '6d', title: '6 days', hours: 6 * 24 },
-  { name: '30d', title: '30 days', hours: 30 * 24 },
+  { name: 'hour', title: 'Hour', hours: 1, steps: 6 },
+  { name: 'day', title: 'Day', hours: 24, steps: 6 },
+  { name: 'week', title: 'Week', hours: 7 * 24, steps: 7 },
+  { name: 'month', title: 'Month', hours: 30 * 24, steps: 6 },
 ];
 const LEGEND = {
   ok: 'complete',
@@ -26,16 +25,17 @@ const LEGEND = {
 
 export function timelineCard(nodes, params) {
   const range = RANGES.find(({ name }) => name === params.range) ?? RANGES[1];
-  const step = (range.hours * HOUR_MS) / STEPS;
-  const position = (time) => (100 * (STEPS + (new Date(time) - now()) / step)) / (STEPS + 1);
+  const { hours, steps } = range;
+  const step = (hours * HOUR_MS) / steps;
+  const position = (time) => (100 * (steps + (new Date(time) - now()) / step)) / (steps + 1);
   const choices = RANGES.map(({ name, title }) => (
     { title, href: href('/backups', { ...params, range: name }), current: name === range.name }));
   const tick = (_, index) => (
-    h('span', index === STEPS ? 'now' : `−${duration(((STEPS - index) * step) / 1000)}`));
+    h('span', index === steps ? 'now' : `−${duration(((steps - index) * step) / 1000)}`));
   return card({ title: 'Runs', actions: h('div.run-ranges', tabs('Time range', choices)) },
-    h('div.run-lanes',
+    h('div.run-lanes', { style: { '--step': `${100 / (steps + 1)}%` } },
       nodes.map((node) => lane(node, position)),
-      h('div.run-axis', { 'aria-hidden': true }, Array.from({ length: STEPS + 1 }, tick))),
+      h('div.run-axis', { 'aria-hidden': true }, Array.from({ length: steps + 1 }, tick))),
     h('div.row.run-legend', Object.entries(LEGEND).map(([tone, text]) => (
       h('span.row', h('span.run-mark', { class: tone }), text)))));
 }
