@@ -17,21 +17,19 @@ import { loadSearch, searchForm, searchResults } from './tree/search.js';
 async function load(params) {
   evictUnused();
   const path = lineage(params.path ?? '/').at(-1);
-  const data = { path, ...(await loadStat(path)) };
-  const isShown = !params.search && !params.tab && data.stat?.readable;
-  [data.outline, data.content] = await Promise.all([
-    loadOutline(path),
-    isShown ? loadContent(data.stat, params) : null,
-  ]);
+  const [rows, selected] = await Promise.all([loadOutline(path), loadSelected(path, params)]);
+  const data = { path, rows, ...selected };
   if (params.search) data.search = loadSearch(path, params);
   else if (params.tab === 'history') data.history = loadHistory(data, params);
   return data;
 }
 
 // A path that is missing or private still has a page.
-async function loadStat(path) {
+async function loadSelected(path, params) {
   try {
-    return { stat: await get('tree/stat', { path }) };
+    const stat = await get('tree/stat', { path });
+    const isShown = stat.readable && !params.search && !params.tab;
+    return { stat, ...(isShown && (await loadContent(stat, params))) };
   } catch (refusal) {
     if (![400, 403, 404].includes(refusal.status)) throw refusal;
     return { refusal };
@@ -41,9 +39,9 @@ async function loadStat(path) {
 function render(data, params) {
   return [
     pageHeader('Tree', { actions: searchForm(data, params) }),
-    draftLinks(params.search || params.tab ? null : data.path),
+    draftLinks(params.search || params.tab ? null : (data.file?.stat.path ?? data.path)),
     h('div.tree-page',
-      outline(data.outline, data.path),
+      outline(data.rows, data.path),
       h('section.card', { key: data.path, 'aria-label': 'Selected path' },
         h('div.card-header', breadcrumbs(data.path), data.stat && marks(data.stat)),
         params.search
@@ -74,7 +72,7 @@ function panel(data, params) {
   const { path, stat, refusal } = data;
   if (params.tab === 'history') return changeList(data, params);
   if (params.tab && stat) return attributes(stat);
-  const draft = !params.tab && editor(data);
+  const draft = !params.tab && editor(path, stat?.kind === 'file' ? data.file : null);
   if (draft) return draft;
   if (stat?.readable) return content(data, params);
   if (refusal?.status === 400) return notice('bad', sentence(refusal.message));

@@ -24,7 +24,8 @@ await run({
     await change(`mkdir -p config/nginx jobs services; mkdir -m 700 secrets
       keepfs role services ephemeral; echo 10.0.0.7:8080 > services/web1; touch jobs/job-{001..130}
       printf 'worker_processes 4;\\n\\nhttp {\\n  listen 8080;\\n}\\n' > config/nginx/nginx.conf
-      ln -s nginx/nginx.conf config/current; printf 'PNG\\0\\1' > config/logo; echo on > zk/flag`);
+      ln -s nginx/nginx.conf config/current; printf 'PNG\\0\\1' > config/logo
+      until [ -d zk ]; do sleep 0.1; done; mkdir zk/flag; echo enabled > zk/flag/.zk-data`);
     const page = await login(a, 'viewer', '/tree');
     await role(page, 'treeitem', '/').focus();
     for (const [keys, visible] of [['c ArrowRight', 'nginx'], ['n Space', 'nginx.conf']]) {
@@ -53,13 +54,14 @@ await run({
     await shows(page, '101–130 of 130');
     await page.getByLabel('Filter by name').pressSequentially('B-12');
     await shows(page, '1–10 of 10');
-    await check(page, 'tree-directory');
     await page.getByLabel('Contents too').check();
     await role(page, 'searchbox', 'Search').fill('8080');
     await press(page, 'Search');
     await follow(page, 'Search the whole tree');
     await shows(page, '4: listen 8080;');
-    await page.goto('/tree?path=/zk/flag&tab=stat');
+    await page.goto('/tree?path=/zk/flag');
+    await shows(page, 'enabled');
+    await follow(page, 'Stat and ACL');
     await shows(page, 'world:anyone');
     await check(page, 'tree-stat');
   },
@@ -92,7 +94,7 @@ await run({
   },
 
   async 'an edit keeps line endings, and a removed file comes back'() {
-    await change('printf %s "$1" > app.ini', '\ufeffa=1\r\n\r\nunix\n\nb=2\r\nend');
+    await change('env printf %s "$1" > app.ini', '\ufeffa=1\r\n\r\nunix\n\nb=2\r\nend');
     const page = await login(a, 'admin', '/tree?path=/app.ini');
     await press(page, 'Edit');
     await page.getByRole('textbox').fill('new\na=1\n\nunix\n\nb=3\nend');
@@ -114,7 +116,7 @@ await run({
     assert.equal(await stored('/app.ini'), saved);
     await press(page.getByRole('listitem').filter({ hasText: '+b=2' }), 'Restore');
     await confirm(page, 'Restore');
-    assert.match(await stored('/app.ini'), /b=2/);
+    assert.match(await stored('/app.ini'), /b=2\r\nend$/);
     await shows(page.getByRole('listitem').first(), '+b=2');
   },
 

@@ -33,10 +33,11 @@ fn an_edit_reaches_every_cache_and_watcher() {
         client.sync().call(Request::get("/f").watched()).unwrap();
         text = format!("\u{feff}by {host}\r\nno final newline");
         edit(&cluster.console(host, Role::Admin), "/zk/f", &text).ok();
-        assert_eq!(contents(), [0; 3].map(|_| Some(text.clone())));
+        assert_eq!(fs::read_to_string(cluster.path(host, "zk/f")).unwrap(), text);
         for watcher in &mut watchers {
             watcher.expect_events(&["MODIFY f", "CLOSE_WRITE f"]);
         }
+        assert_eq!(contents(), [0; 3].map(|_| Some(text.clone())));
         assert_eq!(client.next_event().unwrap().path, "/f");
         assert!(fs::read_to_string(cluster.replicas[host].log()).unwrap().contains("edit /zk/f"));
     }

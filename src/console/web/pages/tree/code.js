@@ -13,7 +13,7 @@ const DIFF_CLASSES = { '+': 'ok', '-': 'bad', '@': 'muted', '\\': 'muted' };
 
 function reveal(text) {
   const hex = (it) => it.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0');
-  return text.replace(DECEPTIVE, (it) => (it === '\r' ? '␍' : `‹U+${hex(it)}›`));
+  return text.replace(DECEPTIVE, (it) => (it === '\r' ? '‹CR›' : `‹U+${hex(it)}›`));
 }
 
 function scrollable(label, ...content) {
@@ -48,8 +48,11 @@ export function hexView(hex) {
 
 // Shows the hunks of a unified diff.
 export function diffView(diff) {
-  const lines = diff.slice(diff.indexOf('@@')).replace(/\n$/, '').split('\n');
-  const line = (text) => h('div', { class: DIFF_CLASSES[text[0]] }, reveal(text));
+  const lines = diff.slice(diff.indexOf('@@')).match(/[^\r\n]+\r?/g);
+  // Carriage returns are worth showing only if some lines lack them.
+  const isUniform = lines.every((text) => /^[@\\]|\r$/.test(text));
+  const line = (text) =>
+    h('div', { class: DIFF_CLASSES[text[0]] }, reveal(isUniform ? text.replace('\r', '') : text));
   return h('div.tree-diff',
     scrollable('Differences', h('div.mono', lines.slice(0, DIFF_LINES_MAX).map(line))),
     omitted(lines, DIFF_LINES_MAX));

@@ -1,6 +1,6 @@
 // Shows the content of a file, or a page of a directory's entries.
 
-import { isAdmin } from '../../api.js';
+import { get, isAdmin } from '../../api.js';
 import { h } from '../../dom.js';
 import { count } from '../../format.js';
 import { currentParams, href, navigate } from '../../router.js';
@@ -8,22 +8,35 @@ import { badge, emptyState } from '../../widgets.js';
 import { downloadButton } from './buttons.js';
 import { cachedGet } from './cache.js';
 import { hexView, textView } from './code.js';
-import { editButton } from './editor.js';
+import { editButton, editor } from './editor.js';
 import { entryTable, modified, sizeOf } from './entries.js';
 import { baseName, parentOf, treeUrl } from './paths.js';
 
 // This many characters always fit the API's limit of 255 bytes.
 const FILTER_CHARS_MAX = 85;
 
-export function loadContent({ path, kind, revision }, { filter, from }) {
-  if (kind === 'directory') return cachedGet('tree/list', { path, filter, from });
-  return kind === 'file' ? cachedGet('tree/content', { path }, revision) : null;
+// Resolves to `{ file, page }`. A znode can have both data and children.
+export async function loadContent(stat, { filter, from }) {
+  const dataPath = stat.details.znode?.data_path;
+  const [file, page] = await Promise.all([
+    dataPath ? get('tree/stat', { path: dataPath }).then(loadFile) : loadFile(stat),
+    stat.kind === 'directory' && cachedGet('tree/list', { path: stat.path, filter, from }),
+  ]);
+  return { file, page };
 }
 
-export function content({ stat, content: loaded }, params) {
+async function loadFile(stat) {
+  if (stat.kind !== 'file' || !stat.readable) return null;
+  return { stat, ...(await cachedGet('tree/content', { path: stat.path }, stat.revision)) };
+}
+
+export function content({ stat, file, page }, params) {
   switch (stat.kind) {
-    case 'directory': return directory(stat, loaded, params);
-    case 'file': return file(stat, loaded);
+    case 'directory': return [
+      file && h('div.tree-data', editor(file.stat.path, file) ?? fileView(file, 'Znode data')),
+      directory(stat, page, params),
+    ];
+    case 'file': return fileView(file);
     case 'symlink': return symlink(stat);
     case 'stream': {
       const link = h('a', { href: href('/backups', { node: stat.path.split('/')[3] }) }, 'Backups');
@@ -35,7 +48,7 @@ export function content({ stat, content: loaded }, params) {
 }
 
 function directory(stat, page, { filter, from }) {
-  const { path, details: { znode } } = stat;
+  const { path } = stat;
   const oninput = ({ target }) =>
     navigate(treeUrl(path, { filter: target.value }), { replace: true });
   // The URL is newer than the loaded page while the user types.
@@ -45,7 +58,6 @@ function directory(stat, page, { filter, from }) {
   return [
     h('div.tree-bar',
       h('input', { ...field, 'aria-label': label, value, oninput }),
-      znode?.data_path && h('a', { href: treeUrl(znode.data_path) }, 'Data of this znode'),
       lockLink(stat),
       pager(path, page, filter)),
     page.entries.length ? entryTable('Entries', page.entries, baseName) : emptyState({
@@ -71,11 +83,12 @@ function lockLink({ inode, details }) {
   return details.locked && h('a', { href: href('/locks', { inode }) }, 'Locked: show the queue');
 }
 
-function file(stat, loaded) {
-  const { text, hex, truncated } = loaded;
+function fileView(file, title) {
+  const { stat, text, hex, truncated } = file;
   const isEditable = text !== null && !truncated && !stat.read_only;
   return [
     h('div.tree-bar',
+      title && h('h3', title),
       h('span.muted', sizeOf(stat), ' · modified ', modified(stat)),
       hex && badge('binary'),
       text?.includes('\r\n') && badge('CRLF'),
@@ -84,10 +97,10 @@ function file(stat, loaded) {
       h('div.actions',
         isAdmin() && stat.read_only && h('span.muted', `Not editable: ${stat.read_only}`),
         downloadButton({ path: stat.path }),
-        isAdmin() && isEditable && editButton(stat.path, loaded))),
+        isAdmin() && isEditable && editButton(stat.path, file))),
     hex && hexView(hex),
     text && textView(text),
-    text === '' && emptyState({ icon: 'file', title: 'This file is empty' }),
+    text === '' && !title && emptyState({ icon: 'file', title: 'This file is empty' }),
     truncated && h('p.tree-bar.muted', 'The file continues. Download it to see the rest.'),
   ];
 }

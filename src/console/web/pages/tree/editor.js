@@ -38,11 +38,12 @@ export function draftLinks(shownPath) {
     notice('info', 'You have an unsaved draft of ', h('a', { href: treeUrl(path) }, path), '.'));
 }
 
-// Returns the editor, or null if the path has no draft.
-export function editor({ path, stat, content }) {
+// Returns the editor, or null if the path has no draft. `content` is the current file, if any.
+export function editor(path, content) {
   const draft = drafts.get(path);
   if (!draft) return null;
   const isStale = content?.revision !== draft.base.revision;
+  const isGone = content?.text == null || content.truncated;
   return h('div.card-body.stack',
     h('textarea', {
       id: 'tree-editor',
@@ -54,26 +55,28 @@ export function editor({ path, stat, content }) {
       oninput: ({ target }) => { draft.typed = target.value; },
     }),
     h('div.tree-problem', { role: 'alert' },
-      isStale ? conflict(draft, content) : draft.error && notice('bad', sentence(draft.error))),
+      isStale ? conflict(isGone) : draft.error && notice('bad', sentence(draft.error))),
     h('div.actions',
       h('button', { onclick: () => discard(draft) }, 'Discard'),
-      !isStale && changeButton('primary', 'Review and save', () => save(draft, stat))),
+      !isStale && changeButton('primary', 'Review and save', () => save(draft, content.stat)),
+      isStale && !isGone &&
+        h('button', { onclick: () => rebase(draft, content) }, 'Mark as merged')),
     isStale && content?.text && [h('h3', 'Current version'), textView(content.text)]);
 }
 
-function conflict(draft, current) {
-  if (current?.text == null || current.truncated) {
+function rebase(draft, current) {
+  Object.assign(draft, { base: current, error: null });
+  refresh();
+  document.getElementById('tree-editor').focus();
+}
+
+function conflict(isGone) {
+  if (isGone) {
     return notice('warn', h('strong', 'This file was removed or replaced. '),
       'Your draft is kept. Copy it, or bring the file back from its history.');
   }
-  const onclick = () => {
-    Object.assign(draft, { base: current, error: null });
-    refresh();
-    document.getElementById('tree-editor').focus();
-  };
   return notice('warn', h('strong', 'This file has changed since you began. '),
-    'Your draft is kept. Merge what you need from the current version below. ',
-    h('button.small', { onclick }, 'Mark as merged'));
+    'Your draft is kept. Merge what you need from the current version below.');
 }
 
 async function save(draft, stat) {

@@ -60,6 +60,7 @@ function change(row, { path, recursive, isNewest }) {
   const historyLink = (it) => h('a.break', { href: treeUrl(it, { tab: 'history' }) }, h('bdi', it));
   const exists = row.path !== path || !REMOVALS.includes(operation);
   const hasData = !recursive && exists && (row.diff !== null || operation === 'write');
+  const restore = recursive ? 'Restore directory to here' : 'Restore';
   return h('li', { key: `${zxid} ${row.path}` },
     h('div.row',
       badge(operation, 'info'),
@@ -70,7 +71,7 @@ function change(row, { path, recursive, isNewest }) {
       h('div.actions',
         hasData && downloadButton({ path, zxid }),
         exists && !isNewest && !row.transient &&
-          changeButton('small', 'Restore', () => undo(path, zxid)))),
+          changeButton('small', restore, () => undo(path, zxid)))),
     row.diff && diffView(row.diff));
 }
 

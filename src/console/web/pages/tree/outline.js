@@ -22,7 +22,11 @@ let active = null;
 
 // Resolves to the visible rows, from top to bottom.
 export function loadOutline(selected) {
-  if (selected !== revealed) open((active = revealed = selected));
+  if (selected !== revealed) {
+    active = revealed = selected;
+    open(selected);
+    scrollTo(0, 0);
+  }
   return loadRows(ROOT, lineage(selected), 1);
 }
 
