@@ -128,6 +128,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let config = &settings.current;
     daemon::init_process(config);
     warn_of_unused(config);
+    if settings.http.listener().is_some() || settings.zookeeper.listener().is_some() {
+        daemon::raise_fd_limit(&settings);
+    }
     let stop = signals::subscribe(settings.loader.is_some())?;
     let options = options(args, config)?;
     let relaxed = options.others.iter().any(|option| option == RELAXED);
@@ -282,9 +285,6 @@ fn serve(
 ) -> Result<(), Error> {
     let mut memory = HeapTrimmer::new();
     let mut is_reload_due = false;
-    if settings.http.listener().is_some() || settings.zookeeper.listener().is_some() {
-        daemon::raise_fd_limit(settings);
-    }
     let port = HttpPort::open(&settings.http)?;
     let http = port.attach(state.path(), || observer_host(observer, state.path()))?;
     while !observer.wait_until_ready(POLL_INTERVAL)? {
@@ -338,12 +338,17 @@ fn serve(
             return Err(error);
         }
         memory.tick(observer);
-        let replicas = observer.replicas();
-        if replicas != saved_replicas {
-            if let Err(error) = state.keep_replicas(&replicas) {
-                log::warn!("{error}");
-            }
-            saved_replicas = replicas;
+        save_replicas(observer, state, &mut saved_replicas);
+    }
+}
+
+/// Stores the replicas' addresses for the next start, if they differ from `saved`.
+fn save_replicas(observer: &Observer, state: &State, saved: &mut Vec<String>) {
+    let replicas = observer.replicas();
+    if replicas != *saved {
+        if let Err(error) = state.keep_replicas(&replicas) {
+            log::warn!("{error}");
         }
+        *saved = replicas;
     }
 }
