@@ -124,7 +124,7 @@ fn absolute(path: &Path) -> io::Result<PathBuf> {
 
 /// Returns the node's directory, creating it if needed. Fails if another host runs the node.
 fn register(backup: &Path, node: &str, replica: &str) -> Result<PathBuf, Error> {
-    crate::tree::check_name(node).map_err(|_| ScheduleError::NodeName(node.to_owned()))?;
+    crate::node::check_name(node).map_err(|_| ScheduleError::NodeName(node.to_owned()))?;
     let directory = backup.join("node").join(node);
     let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&directory);
     created.map_err(Error::file("create", &directory))?;
