@@ -17,7 +17,7 @@ pub(crate) struct TreePlace {
     below: Vec<u8>,
 }
 
-/// What to restore, and where.
+/// The source and the target of a restore.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TreeRestore {
     /// The path in the saved tree.

@@ -123,7 +123,7 @@ pub struct Counts {
     pub snapshots_restored: u64,
 }
 
-/// What the clients of [`run_with_zookeeper`] have seen.
+/// The observations of the clients of [`run_with_zookeeper`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ZooKeeperCounts {

@@ -11,7 +11,7 @@ use crate::error::Error;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// What `keepfs backup forget` does to a snapshot.
+/// The effect of `keepfs backup forget` on a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ForgetMode {

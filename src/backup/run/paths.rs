@@ -31,7 +31,7 @@ use std::sync::Arc;
 /// were read.
 const PASSES_MAX: usize = 3;
 
-/// What earlier runs have found, for comparison in a [`scan`].
+/// The findings of earlier runs, for comparison in a [`scan`].
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Earlier {
     disks: ExpectedMounts,

@@ -43,7 +43,7 @@ Examples:
   keepfs backup restore db1 - | psql app
   keepfs backup restore db1:roles - | psql postgres")]
 pub struct Args {
-    /// What to restore: NODE[@SNAPSHOT][:PATH].
+    /// Source of the restore: NODE[@SNAPSHOT][:PATH].
     target: String,
     /// Destination path, or `-` to write a single file to standard output [default with
     /// --in-place: PATH].
@@ -71,7 +71,7 @@ pub struct Args {
     dry_run: bool,
 }
 
-/// What a restore did with existing files, and what a dry run would do.
+/// A restore's actions on existing files, and the planned actions of a dry run.
 #[derive(Default)]
 struct Actions {
     replaced: u64,

@@ -1,4 +1,4 @@
-//! Who may see the past: a user needs the permission both then and now.
+//! Access control for the history: a user needs the permission both then and now.
 
 use crate::cluster::Cluster;
 use crate::cluster::graft::Caller;

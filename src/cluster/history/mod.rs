@@ -96,7 +96,7 @@ impl FullStatus {
     }
 }
 
-/// What a [`Request`] reports while it runs.
+/// The output of a running [`Request`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Output {

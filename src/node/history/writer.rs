@@ -121,7 +121,7 @@ impl Writer {
             self.segments.clear()?;
             self.has_leftovers = false;
         }
-        // The block is stored last. A crash can then never leave an erasure half done for good.
+        // The block is stored last. A crash then cannot leave an erasure permanently incomplete.
         for erasure in erasures {
             self.erase(erasure, &mut block)?;
         }

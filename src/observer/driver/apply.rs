@@ -12,7 +12,7 @@ use crate::tree::{
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// What must be visible on this host's mount before a reply. The replica waits only for the other
+/// The changes that the local mount must show before a reply. The replica waits only for the other
 /// mounts.
 #[derive(Clone, Copy, PartialEq)]
 enum LocalWait {

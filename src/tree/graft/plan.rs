@@ -10,7 +10,7 @@ use crate::tree::{Attributes, Ino, Refusal, SessionId, Tree, UNREVIEWED};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What happens to the entries that only the target has.
+/// The treatment of entries that only the target has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Extra {

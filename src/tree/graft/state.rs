@@ -1,4 +1,4 @@
-//! What a graft copies of an inode. The order of fields is part of the disk format.
+//! The inode state that a graft copies. The order of fields is part of the disk format.
 
 use super::caller::Caller;
 use crate::tree::inode::Body;

@@ -30,7 +30,7 @@ pub(crate) struct Effect {
     pub operation: Operation,
     pub parent: Ino,
     pub name: Name,
-    /// What the name led to before and after.
+    /// The name's target before and after.
     pub old: Option<Ino>,
     pub new: Option<Ino>,
     /// Whether this is typically a later step in saving a file: its first write, a write that

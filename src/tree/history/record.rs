@@ -25,7 +25,7 @@ pub(crate) struct Block {
     pub records: Vec<Record>,
 }
 
-/// What one log entry replaced.
+/// The state that one log entry replaced.
 #[derive(Encode, Decode)]
 pub(crate) struct Record {
     pub zxid: Zxid,
@@ -37,7 +37,7 @@ pub(crate) struct Record {
     pub(super) steps: Vec<Step>,
 }
 
-/// Who made a change.
+/// The author of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Actor {
     pub session: SessionId,

@@ -11,7 +11,7 @@ use crate::tree::txn::Txn;
 use crate::tree::{Create, Ino, NewNode, Refusal, SessionId, Tree};
 use bincode::{Decode, Encode};
 
-/// What a graft copies of a znode, beyond its inode.
+/// The znode state that a graft copies in addition to the inode.
 #[derive(Clone, PartialEq, Encode, Decode)]
 pub(crate) struct ZnodeState {
     acl: AclList,

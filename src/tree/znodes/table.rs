@@ -29,7 +29,7 @@ pub(crate) struct ZnodeTable {
     shared_acls: VecDeque<AclList>,
 }
 
-/// What a znode has beyond its inode. Times are milliseconds since the Unix epoch.
+/// A znode's state outside its inode. Times are milliseconds since the Unix epoch.
 #[derive(Clone, Default, Encode, Decode)]
 pub(crate) struct Znode {
     pub(super) czxid: Zxid,
@@ -48,7 +48,7 @@ pub(crate) struct Znode {
     pub(super) ext: Option<Arc<ZnodeExt>>,
 }
 
-/// Who created a znode.
+/// The creator of a znode.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Origin {
     #[default]

@@ -1,4 +1,4 @@
-//! Keeps the znode table and its events in step with the inodes, whoever changes them.
+//! Keeps the znode table and its events in step with the inodes, for every kind of command.
 //!
 //! The `track_*` functions are called by the tree's primitive operations, and do nothing outside
 //! the znodes.

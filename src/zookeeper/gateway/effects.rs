@@ -1,4 +1,4 @@
-//! What a gateway asks of its host, and the bound on requests that the cluster has not answered.
+//! A gateway's output to its host, and the bound on requests that the cluster has not answered.
 
 use super::backup_call::BackupCall;
 use super::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};

@@ -11,7 +11,7 @@ use crate::zookeeper::protocol::response::ConnectResponse;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What remains to be done for a request when its answer arrives.
+/// The remaining work for a request when its answer arrives.
 pub(super) enum Continuation {
     /// Retry the handshake, now that the local tree has caught up.
     CatchUp,

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What the imported znodes need from the cluster's settings and limits.
+/// The settings and limits that the imported znodes require.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     pub znodes: u64,

@@ -21,7 +21,7 @@ pub(crate) enum Overwrite {
     Never,
 }
 
-/// What a restore does with one entry. Of a directory, it replaces only the metadata.
+/// A restore's action for one entry. Of a directory, it replaces only the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Action {
