@@ -41,7 +41,7 @@ pub(super) async fn serve(state: Arc<State>, head: Parts, body: Body) -> Reply {
         Kind::SlowRead => state.pools.slow_reads.run(move || handle(route, &call)).await,
         Kind::LongPoll => {
             wait_for_change(&call).await?;
-            state.pools.reads.run(move || handle(route, &call)).await
+            state.pools.polls.run(move || handle(route, &call)).await
         }
         Kind::Download => {
             let slot = state.pools.downloads.reserve().await?;

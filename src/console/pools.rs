@@ -22,6 +22,8 @@ pub(super) struct Pools {
     pub metrics: Pool,
     /// The verification of tokens.
     pub logins: Pool,
+    /// The replies to long polls. A page whose poll is late reports a lost connection.
+    pub polls: Pool,
     pub reads: Pool,
     pub slow_reads: Pool,
     /// Downloads, each until its last byte is sent.
@@ -35,6 +37,7 @@ impl Pools {
             checks: Pool::new(1),
             metrics: Pool::new(1),
             logins: Pool::new(1),
+            polls: Pool::new(1),
             reads: Pool::new(2),
             slow_reads: Pool::new(4),
             downloads: Pool::new(4),
