@@ -82,7 +82,7 @@ fn overview(call: &Call) -> Reply {
     let (status, activity) = (call.cluster().status(), call.cluster().activity());
     let (usage, sessions) = {
         let tree = call.cluster().tree();
-        (tree.usage(), tree.session_count())
+        (tree.usage(), tree.session_count() + tree.znodes().session_count())
     };
     let view = call.state.members.get(&**call.cluster(), &call.host().dial, &status);
     let backups = BackupCounts::of(&*call.host().backups);

@@ -71,7 +71,7 @@ function figures({ leader, leader_seconds, term, sessions, backups, limits, memo
     stat(label, format(used), `of ${format(limit)}`, meter(label, used / (limit || 1)));
   return h('div.stats',
     stat('Leader', leader ?? 'None', `for ${duration(leader_seconds)}, term ${count(term)}`),
-    stat('Sessions', count(sessions), h('a', { href: '/locks' }, 'Locks and sessions')),
+    stat('Sessions', count(sessions), h('a', { href: '/locks?tab=sessions' }, 'Hosts and clients')),
     stat('Backup nodes', backupFigure(backups), h('a', { href: '/backups' }, 'Runs and copies')),
     usage('Files and directories', limits.inodes_used, limits.inodes, count),
     usage('Tree size', limits.tree_bytes_used, limits.tree_bytes, bytes),

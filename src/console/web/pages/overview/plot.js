@@ -20,8 +20,9 @@ export function plot({ title, note, format, minimum }, series, samples) {
   const value = (sample, field) => (sample?.[field] == null ? '–' : format(sample[field]));
 
   const lines = series.map(({ field }, index) => {
-    const points = shown.map((it) => it[field] != null && `${x(it)} ${100 - 100 * it[field] / top}`);
-    return h(`path.series-${index}`, { d: pathThrough(points) });
+    const y = (sample) => 100 - (100 * sample[field]) / top;
+    const points = shown.map((sample) => sample[field] != null && `${x(sample)} ${y(sample)}`);
+    return h(`g.series-${index}`, paths(points));
   });
   const tooltips = shown.map((sample, index) => {
     const left = index ? x(shown[index - 1]) : x(sample);
@@ -46,10 +47,14 @@ function axis(name, labels) {
   return h(`div.${name}`, { 'aria-hidden': true }, labels.map((label) => h('span', label)));
 }
 
-// Returns a path with a gap at each missing point. A lone point becomes a dot.
-function pathThrough(points) {
-  const step = (point, index) => (points[index - 1] ? `L${point}` : `M${point}h0.01`);
-  return points.map((point, index) => (point ? step(point, index) : '')).join('');
+// Returns a line with a gap at each missing point, and a dot for each point between two gaps.
+function paths(points) {
+  const step = (point, index) => (point ? `${points[index - 1] ? 'L' : 'M'}${point}` : '');
+  const lone = points.filter((point, index) => point && !points[index - 1] && !points[index + 1]);
+  return [
+    h('path', { d: points.map(step).join('') }),
+    h('path.dots', { d: lone.map((point) => `M${point}h0.01`).join('') }),
+  ];
 }
 
 // Returns a round number, at least `value`, whose half is round too.
