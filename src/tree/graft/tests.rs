@@ -4,7 +4,10 @@ use super::*;
 use crate::tree::history::{Author, erase_command};
 use crate::tree::znodes::tests::fixture::{Fixture, create, create_as, delete, set};
 use crate::tree::znodes::{AclList, Lifetime, Namespace, Operation, Permissions};
-use crate::tree::{Attributes, Command, Ino, NewNode, Refusal, SetAttributes, Tree, XattrMode};
+use crate::tree::{
+    Attributes, Command, ConditionalBreak, Ino, NewNode, Refusal, Replace, Revision, SetAttributes,
+    Tree, XattrMode,
+};
 
 const USER: Caller = Caller { uid: 7, gid: 7, groups: Vec::new() };
 
@@ -170,9 +173,10 @@ fn a_strategy_that_an_observer_wrote_stays_unreviewed() {
     }
 }
 
-/// U4: the file holds one command per line: `graft` with every operation, `by` and `erase`.
+/// U4: the file holds one command per line: `graft` with every operation, `by`, `erase`, `replace`
+/// and `break`.
 #[test]
-fn grafts_authors_and_erasures_keep_their_encoding() {
+fn extension_commands_keep_their_encoding() {
     use super::command::Edit;
     use super::command::Operation::{EnableZnodes, Fence, Finish, Link, Remove};
     let mut it = Fixture::new();
@@ -190,7 +194,10 @@ fn grafts_authors_and_erasures_keep_their_encoding() {
     assert!(authored.extension().is_some() && !authored.bypasses_own_kernel());
 
     let encode = |command| bincode::encode_to_vec(command, bincode::config::standard()).unwrap();
-    let commands = [batch.to_command(), authored, erase_command(b"/secret")];
+    let seen = Revision { ino: Ino(9), mzxid: 10 };
+    let replace = Replace { path: b"/f".into(), seen, data: b"x"[..].into() }.to_command();
+    let unlock = ConditionalBreak { ino: Ino(9), token: 10 }.to_command();
+    let commands = [batch.to_command(), authored, erase_command(b"/secret"), replace, unlock];
     let text = commands.map(|command| hex::encode(encode(command)) + "\n").concat();
     assert_eq!(text, include_str!("../../../tests/golden/level3/extensions.txt"));
 }
