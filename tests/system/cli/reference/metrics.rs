@@ -20,7 +20,8 @@ Replicas also report these metrics. The label `node` is the name of a backup nod
 sample while the value is unknown, for example before its first complete snapshot.
 
 ";
-const ZOOKEEPER_INTRODUCTION: &str = "A host with a ZooKeeper listener also reports these metrics, updated every second.\n\n";
+const ZOOKEEPER_INTRODUCTION: &str =
+    "A host with a ZooKeeper listener also reports these metrics, updated every second.\n\n";
 /// The metrics that have no sample in this test's cluster, and the labels that a sample would have.
 const WITHOUT_SAMPLE: [(&str, &str); 4] = [
     ("keepfs_backup_bucket_failing", "node"),
