@@ -113,6 +113,13 @@ pub fn read_url(directory: &Path) -> Result<String, Error> {
         }
         _ => Error::file("read", &path)(error),
     })?;
+    if url.is_empty() {
+        return Err(Error::Other(
+            "the console requires TLS off loopback: set http_certificate, or set http to \
+             0.0.0.0:PORT, which includes loopback"
+                .into(),
+        ));
+    }
     Ok(url.trim().to_owned())
 }
 

@@ -56,7 +56,7 @@ type Slot = Arc<Mutex<Option<Arc<State>>>>;
 /// An open HTTP port. It closes on drop.
 pub(crate) struct Listener {
     slot: Slot,
-    url: String,
+    url: Option<String>,
     _server: Server,
 }
 
@@ -85,8 +85,8 @@ impl Listener {
         log::info!("serving HTTP at {url}");
         if !has_tls && !is_loopback {
             log::warn!(
-                "http ({}) has no TLS, so other hosts get only /healthz, /readyz and /metrics; set \
-                 http_certificate to serve them the console",
+                "http ({}) has no TLS, so it serves only /healthz, /readyz and /metrics off \
+                 loopback; the console needs http_certificate there",
                 settings.address
             );
         }
@@ -98,12 +98,13 @@ impl Listener {
             guard::with_security_headers(respond(&guard, state, request).await.into_response())
         });
         let server = Server::start("http", socket, certificate, LIMITS, router).map_err(failed)?;
+        let url = (has_tls || is_loopback || local.ip().is_unspecified()).then_some(url);
         Ok(Listener { slot, url, _server: server })
     }
 
-    /// Returns the console's URL, without a final slash.
-    pub fn url(&self) -> &str {
-        &self.url
+    /// Returns the console's URL, without a final slash, or `None` if no client may use it.
+    pub fn url(&self) -> Option<&str> {
+        self.url.as_deref()
     }
 
     /// Starts serving the metrics and the API of `host`.

@@ -9,7 +9,8 @@ use crate::node::Node;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The file in a data or state directory that holds the console's URL.
+/// The file in a data or state directory that holds the console's URL. It is empty if the port has
+/// neither TLS nor a loopback address.
 pub const URL_FILE: &str = "console.url";
 /// The file in an observer's state directory that holds the key of its login tokens.
 pub const KEY_FILE: &str = "console.key";
@@ -38,7 +39,7 @@ impl HttpPort {
             return Ok(HttpService(None));
         };
         let attachment = listener.attach(host()?)?;
-        let line = format!("{}\n", listener.url());
+        let line = listener.url().map(|url| format!("{url}\n")).unwrap_or_default();
         permissions::write(&path, line.as_bytes()).map_err(Error::file("write", &path))?;
         Ok(HttpService(Some(attachment)))
     }

@@ -74,7 +74,7 @@ fn off_loopback_the_console_needs_tls() {
         try() {
             KEEPFS_RUN=$PWD/run "$keepfs" up m --data d --http "$1:7480" >&2 &
             until get -f "$2/readyz" >/dev/null; do kill -0 $!; sleep 0.1; done
-            link=$("$keepfs" console login --at d)
+            link=$("$keepfs" console login --at d) || link="$2/none/#token=none"
             for url in "$2"/{healthz,metrics,,api/v1/status} "${link%#*}api/v1/status"; do
                 get --oauth2-bearer "${link#*=}" "$url"
             done
@@ -83,11 +83,14 @@ fn off_loopback_the_console_needs_tls() {
             wait $!
         }
         try 0.0.0.0 http://192.0.2.1:7480
+        try 192.0.2.1 http://192.0.2.1:7480
         KEEPFS_HTTP_CERTIFICATE=http.pem try 192.0.2.1 https://192.0.2.1:7480"#;
     let (dir, script) = (dir.path().display(), shell_words::quote(script));
     assert_eq!(
         sh(&format!("cd {dir}; keepfs={KEEPFS} unshare --net --mount bash -euc {script}")),
-        "200 200 403 403 200 http://localhost:7480/\n200 200 200 200 200 https://192.0.2.1:7480/"
+        "200 200 403 403 200 http://localhost:7480/\n\
+         200 200 403 403 403 http://192.0.2.1:7480/none/\n\
+         200 200 200 200 200 https://192.0.2.1:7480/"
     );
 }
 
