@@ -80,6 +80,8 @@ pub struct ClusterView {
     pub replica: Option<ReplicaId>,
     /// The monotonic time at which `replica` last changed, in nanoseconds.
     pub since: u64,
+    /// The same for the known leader.
+    pub leader_since: u64,
     /// The number of unanswered proposals.
     pub waiting: usize,
     /// The number of times the observer has started following a replica.

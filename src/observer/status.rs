@@ -48,7 +48,7 @@ pub fn gather(shared: &Shared) -> Status {
         },
         term: view.status.term,
         leader: view.status.leader.filter(|_| view.replica.is_some()).map(name_of),
-        leader_since_secs: since / 1_000_000_000,
+        leader_since_secs: clock::now().saturating_sub(view.leader_since) / 1_000_000_000,
         quorum,
         reason: if quorum { None } else { reason(shared, &view, since) },
         applied: tree.zxid(),

@@ -66,6 +66,8 @@ fn member_status(
     let since_contact = if is_self { None } else { shared.services.peers.heard(member.id) };
     let clock_offset = replica.clocks.iter().find(|(id, _)| *id == member.id);
     let matched = replica.matched.iter().find(|(id, _)| *id == member.id);
+    // A new leader assumes index 0 until a member answers, which only a learner can really have.
+    let matched = matched.filter(|(_, index)| *index > 0 || member.learner);
     MemberStatus {
         id: member.id.0,
         name: member.name.clone(),

@@ -84,7 +84,10 @@ impl Driver {
         let replica_changed = replica != view.replica || view.since == 0;
         let since = if replica_changed { now } else { view.since };
         let moves = view.moves + u64::from(replica_changed && replica.is_some());
-        *view = ClusterView { status, replica, since, waiting: self.client.waiting(), moves };
+        let leader_changed = replica_changed || status.leader != view.status.leader;
+        let leader_since = if leader_changed { now } else { view.leader_since };
+        let waiting = self.client.waiting();
+        *view = ClusterView { status, replica, since, leader_since, waiting, moves };
         drop(view);
         let has_replayed = now >= self.replica_advanced_at + REPLAYED_AFTER;
         if is_current {

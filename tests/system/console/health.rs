@@ -9,6 +9,7 @@ use crate::support::{KEEPFS, can_mount, eventually, free_address, free_port};
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::path::Path;
+use std::time::Instant;
 
 fn await_overview(api: &Api, description: &str, holds: impl Fn(&Value) -> bool) {
     eventually(description, WAIT_TIMEOUT, || holds(&api.get("overview", &[]).ok()));
@@ -27,6 +28,12 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
         await_overview(api, "the cluster is healthy", |it| it["health"] == "healthy");
     }
 
+    eventually("a leads", WAIT_TIMEOUT, || {
+        cluster.try_sh(&format!("{KEEPFS} member transfer a --at $a"), WAIT_TIMEOUT);
+        cluster.leader(0) == 0
+    });
+    await_overview(&apis[0], "c has answered a", |it| it["members"][2]["lag_entries"] == 0);
+    let term = apis[0].get("overview", &[]).ok()["term"].clone();
     cluster.replicas[2].kill();
     cluster.sh("for i in $(seq 20); do echo $i > $a/file; done");
     for api in &apis {
@@ -35,13 +42,14 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
             it["health"] == "degraded"
                 && it["alarms"].to_string().contains("replica c is unreachable")
                 && dead["reachable"] == false
-                && dead["lag_entries"].as_u64() >= Some(20)
+                && (dead["lag_entries"].as_u64() >= Some(20) || it["term"] != term)
         });
     }
     await_overview(&apis[0], "a sample has the writes", |it| {
         it["samples"].as_array().unwrap().iter().any(|it| it["change_seconds"].as_f64() > Some(0.0))
     });
 
+    let killed = Instant::now();
     cluster.replicas[1].kill();
     apis.remove(1);
     let get = |api: &Api, path: &str| curl(&format!("{}{path}", api.url), &[]);
@@ -53,6 +61,10 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
                 && get(api, "/metrics").text().contains("\nkeepfs_has_quorum 0\n")
                 && api.get("status", &[]).header("keepfs-quorum") == Some("no")
         });
+        await_overview(api, "the time without a leader counts from its loss", |it| {
+            it["leader"].is_null()
+                && it["leader_seconds"].as_u64() <= Some(killed.elapsed().as_secs())
+        });
         get(api, "/healthz").expect(200, "ok");
     }
     let admin = cluster.console(0, Role::Admin);
@@ -62,6 +74,9 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
     for api in &apis {
         eventually("the host is ready", WAIT_TIMEOUT, || get(api, "/readyz").status == 200);
     }
+    await_overview(&apis[0], "the new leader does not guess the lag of c", |it| {
+        it["leader"] == it["members_seen_by"] && it["members"][2]["lag_entries"].is_null()
+    });
 }
 
 #[test]
