@@ -10,8 +10,8 @@ const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'sel
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// The paths that `web/main.js` has a page for.
-const PAGES: [&str; 4] = ["/", "/tree", "/locks", "/backups"];
+/// The paths that `web/main.js` has a page for, without a final slash.
+const PAGES: [&str; 4] = ["", "/tree", "/locks", "/backups"];
 
 struct Asset {
     /// The path in `web/`, and after `/assets/` in the URL.
@@ -80,7 +80,7 @@ const ASSETS: &[Asset] = assets![
 ];
 
 pub(super) fn serve(path: &str) -> Reply {
-    if PAGES.contains(&path) {
+    if PAGES.contains(&path.strip_suffix('/').unwrap_or(path)) {
         let headers =
             [(CONTENT_TYPE, "text/html; charset=utf-8"), (CONTENT_SECURITY_POLICY, PAGE_POLICY)];
         return Ok((headers, include_str!("web/index.html")).into_response());

@@ -11,6 +11,7 @@ const POLL_TIMEOUT_MS = 10_000;
 const READ_TIMEOUT_MS = 60_000;
 
 let latestStatus = null;
+let latestError = null;
 let clockOffset = 0;
 
 // A failed request. `status` is the HTTP status, or 0 if there was no answer.
@@ -25,6 +26,10 @@ export const hasToken = () => localStorage.getItem(TOKEN_KEY) !== null;
 export const isAdmin = () => latestStatus?.login.role === 'admin';
 // Returns the last reply of /api/v1/status, or null before the first.
 export const hostStatus = () => latestStatus;
+// Returns the failure of the last poll, or null.
+export const pollError = () => latestError;
+// Returns whether the cluster may have changed without the page showing it.
+export const isStale = () => Boolean(latestError || latestStatus?.problem);
 // Returns the daemon's time in milliseconds, so that ages are right on a browser with a bad clock.
 export const now = () => Date.now() + clockOffset;
 
@@ -32,14 +37,24 @@ export const now = () => Date.now() + clockOffset;
 export function setToken(token) {
   if (token === null) localStorage.removeItem(TOKEN_KEY);
   else localStorage.setItem(TOKEN_KEY, token);
-  latestStatus = null;
+  latestStatus = latestError = null;
 }
 
-// Waits until the tree changes or a few seconds pass, and updates `hostStatus`.
+// Waits until the tree changes or a few seconds pass, and updates `hostStatus` and `pollError`.
+// Forgets a token that the daemon rejects.
 export async function pollStatus() {
+  const token = localStorage.getItem(TOKEN_KEY);
   const params = { after: latestStatus?.zxid, wait_seconds: POLL_SECONDS };
-  latestStatus = await get('status', params, POLL_TIMEOUT_MS);
-  clockOffset = Date.parse(latestStatus.time) - Date.now();
+  const reply = await get('status', params, POLL_TIMEOUT_MS).catch((error) => error);
+  if (token !== localStorage.getItem(TOKEN_KEY)) return;
+  if (reply instanceof Error) {
+    if (reply.status === 401) setToken(null);
+    latestError = reply;
+  } else {
+    latestError = null;
+    latestStatus = reply;
+    clockOffset = Date.parse(reply.time) - Date.now();
+  }
 }
 
 export function get(route, params, timeout = READ_TIMEOUT_MS) {

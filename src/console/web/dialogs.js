@@ -27,7 +27,9 @@ export function confirmAction({ title, body, confirmLabel, danger, action }) {
     } catch (error) {
       if (dialog.open) patch(problem, notice('bad', sentence(error.message)));
       else toast(sentence(error.message), 'bad');
-      confirm.disabled = cancel.disabled = false;
+      // After a conflict, the same request would fail again.
+      confirm.disabled = error.status === 409;
+      cancel.disabled = false;
       cancel.focus();
     }
     refresh();

@@ -3,7 +3,7 @@
 // A page is `{ title, load(params), render(data, params) }`. It is loaded again after each long
 // poll, which ends when the tree changes or after a few seconds.
 
-import { ApiError, hasToken, hostStatus, pollStatus, setToken } from './api.js';
+import { ApiError, hasToken, hostStatus, isStale, pollError, pollStatus, setToken } from './api.js';
 import { h, patch } from './dom.js';
 import { sentence } from './format.js';
 import { loginPage, tokenIn } from './login.js';
@@ -28,27 +28,27 @@ const UPDATE_INTERVAL_MS = 500;
 let view = null;
 // The load in progress, if any. The result of any other load is out of date.
 let pendingLoad = null;
-let connectionError = null;
-let loginError = null;
+// The role whose data the pages have cached.
+let cachedRole = null;
 
 function render() {
   const root = document.getElementById('app');
   if (!hasToken()) {
     document.title = 'Log in · keepfs';
-    return patch(root, loginPage({ error: loginError, onLogin: changeLogin }));
+    return patch(root, loginPage({ error: pollError(), onLogin: logIn }));
   }
   const status = hostStatus();
   document.title = [view?.page.title, status?.host, 'keepfs'].filter(Boolean).join(' · ');
   const isLoading = view?.url !== currentUrl();
-  const onLogout = () => changeLogin(null);
-  const frame = { sections: SECTIONS, status, connectionError, isLoading, onLogout };
-  patch(root, shell(frame, view && renderView(view)));
+  const connectionError = pollError();
+  const frame = { sections: SECTIONS, status, connectionError, isLoading, onLogout: logOut };
+  patch(root, shell(frame, status?.login.role === cachedRole && view && renderView(view)));
 }
 
 function renderView({ page, params, data, error }) {
-  return h('div.stack', { key: page.title },
+  return h('div.stack', { key: page.title, class: isStale() && 'stale' },
     data === undefined && pageHeader(page.title),
-    error && !connectionError && notice('bad', sentence(error.message)),
+    error && !pollError() && notice('bad', sentence(error.message)),
     data !== undefined && page.render(data, params));
 }
 
@@ -72,9 +72,15 @@ async function load() {
   render();
 }
 
-// Reloads the document, so that no page keeps data of the previous login.
-function changeLogin(token) {
+// Keeps the document, so that an unsaved draft outlasts an expired login.
+function logIn(token) {
   setToken(token);
+  render();
+}
+
+// Reloads the document, so that no page keeps the login's data.
+function logOut() {
+  setToken(null);
   location.reload();
 }
 
@@ -87,20 +93,18 @@ function takeLinkToken() {
 }
 
 async function followChanges() {
-  while (hasToken()) {
-    connectionError = await pollStatus().catch((error) => error);
-    if (connectionError?.status === 401) {
-      loginError = connectionError;
-      setToken(null);
-    }
+  for (;;) {
+    if (hasToken()) await pollStatus();
+    const role = hostStatus()?.login.role;
+    if (role && cachedRole && role !== cachedRole) return location.reload();
+    cachedRole ??= role ?? null;
     // A load renders when it ends. A slow one must not delay the banner.
-    if (connectionError || pendingLoad) render();
+    if (!hasToken() || pollError() || pendingLoad) render();
     else load();
     // A hidden tab does not poll, because a browser allows only six connections to one server.
     do await new Promise((resolve) => setTimeout(resolve, UPDATE_INTERVAL_MS));
     while (document.hidden);
   }
-  render();
 }
 
 function update() {
@@ -111,7 +115,7 @@ function update() {
 routerEvents.addEventListener('refresh', update);
 routerEvents.addEventListener('navigate', () => {
   const token = takeLinkToken();
-  if (token) changeLogin(token);
+  if (token) logIn(token);
   else update();
 });
 

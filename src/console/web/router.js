@@ -27,6 +27,10 @@ export function refresh() {
   routerEvents.dispatchEvent(new Event('refresh'));
 }
 
+// Each page has one path, without a final slash.
+const canonicalPath = location.pathname.replace(/(.)\/$/, '$1');
+history.replaceState(null, '', canonicalPath + location.search + location.hash);
+
 addEventListener('popstate', () => routerEvents.dispatchEvent(new Event('navigate')));
 
 addEventListener('click', (event) => {

@@ -1,6 +1,6 @@
 // The Overview page: health, members, activity and alarms.
 
-import { get } from '../api.js';
+import { get, pollError } from '../api.js';
 import { h } from '../dom.js';
 import { bytes, count, duration, plural, sentence } from '../format.js';
 import { badge, card, icon, meter, stat } from '../widgets.js';
@@ -11,6 +11,7 @@ const HEALTH = {
   healthy: { tone: 'ok', title: 'Healthy' },
   degraded: { tone: 'warn', title: 'Needs attention' },
   unavailable: { tone: 'bad', title: 'Unavailable for writes' },
+  unknown: { tone: 'warn', title: 'Health unknown' },
 };
 
 export default {
@@ -28,7 +29,7 @@ export default {
 };
 
 function health(overview) {
-  const { tone, title } = HEALTH[overview.health];
+  const { tone, title } = HEALTH[pollError() ? 'unknown' : overview.health];
   const { alarms, cluster } = overview;
   return h('section.card',
     h('div.health', { class: tone },
@@ -40,7 +41,8 @@ function health(overview) {
     alarms.length > 0 && h('ul.alarms', { 'aria-label': 'Open alarms' }, alarms.map(alarm)));
 }
 
-function summary({ alarms, members }) {
+function summary({ alarms, members, health }) {
+  if (pollError()) return 'The figures below are from before the connection was lost.';
   const open = alarms.length ? `${plural(alarms.length, 'open alarm')}.` : 'No open alarms.';
   if (members.some((member) => member.reachable === null)) {
     return `${open} The state of some replicas is unknown.`;
@@ -49,8 +51,10 @@ function summary({ alarms, members }) {
   const up = voters.filter((member) => member.reachable).length;
   const spare = up - (Math.floor(voters.length / 2) + 1);
   const reachable = `${up} of ${plural(voters.length, 'replica')} reachable`;
-  if (spare < 0) return `${reachable}. ${open}`;
-  const margin = spare ? `writes survive the loss of ${spare}` : 'one more failure stops writes';
+  if (spare < 0 || health === 'unavailable') return `${reachable}. ${open}`;
+  const margin = spare
+    ? `can tolerate ${plural(spare, 'failure')}`
+    : 'one more failure stops writes';
   return `${reachable}; ${margin}. ${open}`;
 }
 
@@ -66,16 +70,17 @@ function backupFigure(backups) {
   return backups.nodes ? `${count(backups.ok)} of ${count(backups.nodes)} ok` : 'None';
 }
 
-function figures({ leader, leader_seconds, term, sessions, backups, limits, memory_bytes, host }) {
+function figures({ leader, leader_seconds, term, sessions, backups, limits, memory_bytes }) {
   const usage = (label, used, limit, format) =>
     stat(label, format(used), `of ${format(limit)}`, meter(label, used / (limit || 1)));
   return h('div.stats',
-    stat('Leader', leader ?? 'None', `for ${duration(leader_seconds)}, term ${count(term)}`),
+    stat('Leader', h('div', { class: leader?.length > 12 && 'long-name' }, leader ?? 'None'),
+      `for ${duration(leader_seconds)}, term ${count(term)}`),
     stat('Sessions', count(sessions), h('a', { href: '/locks?tab=sessions' }, 'Hosts and clients')),
     stat('Backup nodes', backupFigure(backups), h('a', { href: '/backups' }, 'Runs and copies')),
     usage('Files and directories', limits.inodes_used, limits.inodes, count),
     usage('Tree size', limits.tree_bytes_used, limits.tree_bytes, bytes),
-    stat('Memory', bytes(memory_bytes), `resident on ${host}`));
+    stat('Memory', bytes(memory_bytes), 'resident on this host'));
 }
 
 function plots({ samples, observer }) {

@@ -56,6 +56,7 @@ await run({
     await shows(page, 'Holder');
     await third.kill();
     await shows(banner(page), /no quorum/i);
+    await shows(page, 'Last known holder');
     await page.getByRole('button', { name: 'Break the lock', disabled: true }).waitFor();
 
     const contents = {
@@ -84,6 +85,7 @@ await run({
     await third.kill();
     await shows(banner(page), 'Disconnected');
     await shows(page, 'Members');
+    await shows(page, 'Health unknown');
     await check(page, 'overview-disconnected');
     await visit(page, 'Tree');
     await write(survivor, 'written-meanwhile');

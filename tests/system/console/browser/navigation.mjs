@@ -1,6 +1,6 @@
 // Logging in and out, and moving between pages.
 
-import { assert, check, eventually, hosts, login, open, run, shows } from './harness.mjs';
+import { assert, check, eventually, hosts, login, open, run, sh, shows } from './harness.mjs';
 
 const [host] = hosts;
 
@@ -10,7 +10,7 @@ const isFocused = (locator) => locator.evaluate((element) => element === documen
 
 async function submitToken(page, text) {
   await page.getByLabel('Token or link').fill(text);
-  await Promise.all([page.waitForEvent('load'), page.keyboard.press('Enter')]);
+  await page.keyboard.press('Enter');
 }
 
 function logOut(page) {
@@ -28,7 +28,7 @@ async function tabTo(page, locator) {
 
 await run({
   async 'the form rejects a wrong token, and takes a pasted token or link'() {
-    const page = await open(host, '/locks?tab=sessions');
+    const page = await open(host, '/locks/?tab=sessions');
     await shows(page, 'keepfs console login');
     for (const wrong of [host.admin.slice(0, -4), 'пароль <b>']) {
       await submitToken(page, wrong);
@@ -87,6 +87,18 @@ await run({
     await page.waitForResponse('**/api/v1/locks');
     assert.ok(await isFocused(page.getByRole('searchbox')), 'the focus survives live updates');
     await check(page, 'locks-empty');
+  },
+
+  async 'a draft outlasts the end of its login'() {
+    const admin = await sh('echo old > "$a/x "; keepfs console login --role admin --token --at $a');
+    const page = await login({ ...host, admin }, 'admin', '/tree?path=/x%20');
+    await shows(page, 'x␣');
+    await page.getByRole('button', { name: 'Edit' }).click();
+    await page.getByLabel('Text of the file').fill('unsaved');
+    await sh('keepfs console revoke --at $a "$1"', admin);
+    await shows(page, 'This login was revoked');
+    await submitToken(page, host.admin);
+    assert.equal(await page.getByLabel('Text of the file').inputValue(), 'unsaved');
   },
 
   async 'the chosen theme survives a reload'() {

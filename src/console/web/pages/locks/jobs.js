@@ -8,7 +8,13 @@ import { badge, icon, table, time } from '../../widgets.js';
 import { listing } from './listing.js';
 import { queueLink, queueTable } from './queues.js';
 
-const ELECTION_WORDS = { holder: 'Leader', waiter: 'Standby', free: 'No leader', freeTone: 'warn' };
+const ELECTION_WORDS = {
+  holder: 'Leader',
+  staleHolder: 'Last known leader',
+  waiter: 'Standby',
+  free: 'No leader',
+  freeTone: 'warn',
+};
 const RUN_STATES = {
   running: { label: 'Running', tone: 'info', icon: 'play' },
   succeeded: { label: 'Succeeded', tone: 'ok', icon: 'ok' },

@@ -1,5 +1,6 @@
 // A table of locks, in which each lock is a group of rows: its holders, and then its waiters.
 
+import { isStale } from '../../api.js';
 import { h } from '../../dom.js';
 import { count, dateTime, duration, plural } from '../../format.js';
 import { href } from '../../router.js';
@@ -7,8 +8,9 @@ import { badge, card, icon, time } from '../../widgets.js';
 import { breakButton } from './break.js';
 import { listing } from './listing.js';
 
-const LOCK_WORDS = { holder: 'Holder', waiter: 'Waiting', free: 'Not locked' };
-const BARRIER_WORDS = { holder: 'Passed', waiter: 'Waiting', free: 'Empty' };
+const LOCK_WORDS =
+  { holder: 'Holder', staleHolder: 'Last known holder', waiter: 'Waiting', free: 'Not locked' };
+const BARRIER_WORDS = { holder: 'Passed', staleHolder: 'Passed', waiter: 'Waiting', free: 'Empty' };
 
 const COLUMNS = [
   { title: 'State', class: 'nowrap', cell: (request) => request.state },
@@ -44,7 +46,8 @@ export function queueTable(label, groups) {
 }
 
 function group({ lock, name = lock.path, words = wordsFor(lock), isAlone }) {
-  const holder = (request) => row({ ...request, state: badge(words.holder, 'ok') });
+  const state = () => (isStale() ? badge(words.staleHolder, 'warn') : badge(words.holder, 'ok'));
+  const holder = (request) => row({ ...request, state: state() });
   const waiter = (request, index) =>
     row({ ...request, state: badge(`${words.waiter} #${index + 1}`) });
   const more = (total, shown, noun) => {

@@ -4,6 +4,9 @@ import { h } from '../../dom.js';
 import { duration, plural } from '../../format.js';
 import { badge, icon, table } from '../../widgets.js';
 
+// The most followers that fit side by side on a narrow screen.
+const FAN_MAX = 3;
+
 export function memberDiagram(overview) {
   const leader = overview.members.find((member) => member.name === overview.leader);
   const followers = overview.members.filter((member) => member !== leader);
@@ -13,8 +16,8 @@ export function memberDiagram(overview) {
       h('span.lag', leader && lag(member)),
       memberBox(member, overview));
   };
-  return h('div.diagram', { role: 'group', 'aria-label': 'Replication', tabindex: 0 },
-    h('div.diagram-tree',
+  return h('div.diagram', { role: 'group', 'aria-label': 'Replication' },
+    h('div.diagram-tree', { class: followers.length > FAN_MAX ? 'listed' : 'fanned' },
       leader ? memberBox(leader, overview) : h('div.member.bad', h('strong', 'No leader')),
       followers.length > 0 && h('ul.branches', followers.map(branch))));
 }
@@ -41,7 +44,7 @@ export function memberTable({ members }) {
     { title: 'State', cell: state },
     { title: 'Address', cell: (member) => h('code', member.address) },
     { title: 'Version', class: 'wide-only', cell: (member) => member.version ?? '–' },
-    { title: 'Round trip', class: 'number', cell: roundTrip },
+    { title: 'Round trip', class: 'number wide-only', cell: roundTrip },
   ];
   return table({ label: 'Replicas', columns, rows: members, key: (member) => member.name });
 }
@@ -49,5 +52,5 @@ export function memberTable({ members }) {
 function state({ reachable, silent_seconds: silent }) {
   if (reachable === null) return badge('Unknown');
   if (reachable) return badge('Up', 'ok');
-  return badge(silent ? `Down for ${duration(Math.round(silent))}` : 'Down', 'bad');
+  return badge(silent ? `Silent for ${duration(Math.round(silent))}` : 'Down', 'bad');
 }

@@ -3,8 +3,13 @@
 import { href } from '../../router.js';
 
 export const treeUrl = (path, params) => href('/tree', { path, ...params });
-export const baseName = (path) => path.slice(path.lastIndexOf('/') + 1) || '/';
 export const parentOf = (path) => path.slice(0, path.lastIndexOf('/')) || '/';
+
+// Returns the last name of a path for display, with a mark for each space that would not show.
+export function baseName(path) {
+  const name = path.slice(path.lastIndexOf('/') + 1) || '/';
+  return name.replace(/^\s+|\s+$|\s{2,}/g, (spaces) => '␣'.repeat(spaces.length));
+}
 
 // Returns the paths from the root down to `path`.
 export function lineage(path) {
