@@ -198,6 +198,16 @@ groups:
           description: >-
             `keepfs backup status` gives the reason. Correct it, and run the backup again.
 
+      - alert: KeepfsBackupFailing
+        expr: max by (job, node) (keepfs_backup_failing) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup of {{ $labels.node }} has failed"
+          description: >-
+            `keepfs backup status` gives the reason. Correct it, and run the backup again.
+
       - alert: KeepfsBackupSuspect
         expr: max by (job, node) (keepfs_backup_failures) > 0
         for: 15m

@@ -4,7 +4,7 @@
 use super::ingest::acceptance;
 use super::ingest::sink::Origin;
 use super::model::manifest::{Manifest, State};
-use super::run::status::alarms;
+use super::run::status::{alarms, failing};
 use super::strategy::{StorageOptions, fault_in};
 use super::{Backup, spawn};
 use crate::cluster::metrics::MetricSource;
@@ -115,8 +115,10 @@ impl StreamStore for Backup {
 
     fn metrics(&self) -> String {
         let active = self.write_locks.writers();
-        let alarms = self.runs.as_ref().map(|runs| alarms::counts(&runs.backup_dir()));
-        self.metrics.render(active) + &self.overview.render(alarms.unwrap_or_default())
+        let backup_dir = self.runs.as_ref().map(|runs| runs.backup_dir());
+        let alarms = backup_dir.as_ref().map(alarms::counts).unwrap_or_default();
+        let failing = backup_dir.map(|backup_dir| failing::render(&backup_dir, &*self.catalog));
+        self.metrics.render(active) + &self.overview.render(alarms) + &failing.unwrap_or_default()
     }
 }
 

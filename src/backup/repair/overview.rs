@@ -179,9 +179,9 @@ impl Overview {
         gauge("bucket_failing", "Whether this replica fails to copy to its bucket.", &|state| {
             Some(state.local.bucket.as_ref()?.problem.is_some().into())
         });
-        gauge("failures", "Suspect or bad snapshots since the last complete one.", &|state| {
-            Some(state.failures as i64)
-        });
+        let help = "Suspect, bad or unreadable snapshots since the last complete one, up to 100. \
+                    A run that stored no snapshot is not counted.";
+        gauge("failures", help, &|state| Some(state.failures as i64));
         for node in all.into_keys() {
             alarms.entry(node).or_default();
         }

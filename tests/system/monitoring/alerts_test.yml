@@ -405,6 +405,24 @@ tests:
           - labels: '{alertname="KeepfsBackupAlarm", job="keepfs", node="db"}'
             value: 1
 
+  - name: KeepfsBackupFailing
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_backup_failing{job="keepfs", instance="a", node="web"}
+        values: 0x20 1x10 0x30
+      - series: keepfs_backup_failing{job="keepfs", instance="a", node="db"}
+        values: 1x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsBackupFailing", job="keepfs", node="db"}'
+            value: 1
+
   - name: KeepfsBackupSuspect
     interval: 1m
     input_series:

@@ -119,6 +119,11 @@ fn the_dashboard_has_data_and_real_faults_raise_alerts() {
     }
 
     until(&cluster, "echo stream alarm=1s > $a/backup/node/db/strategy");
+    until(&cluster, "mkdir -p $a/backup/node/web");
+    until(&cluster, "echo full command=false > $a/backup/node/web/strategy");
+    until(&cluster, "echo full > $a/backup/node/web/run || grep ^failed $a/backup/node/web/run");
+    prometheus.wait_for_alert("KeepfsBackupFailing", "node='web'");
+    prometheus.wait_for("count(keepfs_backup_failing{node='web'} == 1) == 3");
     prometheus.wait_for_alert("KeepfsBackupAlarm", "node='db'");
     cluster.replicas[2].kill();
     let instance = format!("instance='{}'", cluster.replicas[2].http.as_ref().unwrap());

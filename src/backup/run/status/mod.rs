@@ -1,6 +1,7 @@
 //! The files and summaries from which operators learn the state of their backups.
 
 pub(crate) mod alarms;
+pub(crate) mod failing;
 pub(crate) mod files;
 pub(crate) mod history;
 mod host_errors;
