@@ -1,7 +1,7 @@
 //! Client side of the admin socket: finds the daemon and sends it requests.
 
 use super::{LINK, Outcome, REPLY_BYTES_MAX, Reply, Request, SERVICE, VERSION, socket_path};
-use crate::admin::find_mount;
+use crate::admin::{find_mount, start_hint};
 use crate::config::{Config, Flags};
 use crate::error::Error;
 use crate::peers::identity::MountCertificate;
@@ -101,11 +101,7 @@ impl Daemon {
         let mut all = Daemon::all();
         match (all.pop(), all.len()) {
             (Some(one), 0) => Ok(one),
-            (None, _) => Err(Error::Other(
-                "no keepfs daemon found on this host for this user; name one with --at and its \
-                 data directory or mount point"
-                    .into(),
-            )),
+            (None, _) => Err(no_daemon()),
             (Some(one), _) => {
                 let names = all.iter().chain([&one]).map(Daemon::to_string);
                 Err(Error::Other(format!(
@@ -222,6 +218,19 @@ impl Daemon {
             _ => format!("cannot communicate with the daemon at {socket}: {error}"),
         })
     }
+}
+
+/// Returns the error for a host on which this user finds no admin socket.
+fn no_daemon() -> Error {
+    if let Some(mount) = find_mount::observer_only() {
+        return Error::Other(format!(
+            "{} is an observer's mount: run this command on a replica's host",
+            mount.display()
+        ));
+    }
+    let start = start_hint::for_service().filter(|_| find_mount::all().is_empty());
+    let hint = start.unwrap_or("name one with --at and its data directory or mount point");
+    Error::Other(format!("no keepfs daemon found on this host for this user; {hint}"))
 }
 
 /// Reads the reply line. `written` is the result of sending the request.

@@ -124,6 +124,13 @@ pub fn status(mount: &Path) -> Result<Status, Error> {
     full_status(mount).map(|full| full.status)
 }
 
+/// Returns an observer's mount point, if this host has only such mounts.
+pub(crate) fn observer_only() -> Option<PathBuf> {
+    let mounts = all();
+    let is_observer = |mount: &PathBuf| status(mount).is_ok_and(|it| it.is_of_observer());
+    mounts.first().filter(|_| mounts.iter().all(is_observer)).cloned()
+}
+
 /// Like [`status`], with the reach of the history.
 pub fn full_status(mount: &Path) -> Result<FullStatus, Error> {
     let text = read_control(mount, "status.json")?;

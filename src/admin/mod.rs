@@ -23,6 +23,7 @@ mod handlers;
 pub(crate) mod served_mounts;
 mod server;
 mod socket_path;
+pub(crate) mod start_hint;
 
 pub use client::Daemon;
 pub use handlers::backup::{JobResult, ReadHeader, SnapshotRow, StatusRow};

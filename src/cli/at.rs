@@ -3,7 +3,7 @@
 //! A subcommand needs either the daemon's admin socket or its mount. `--at` can name the daemon in
 //! any of its forms, and this module finds the one that is needed.
 
-use crate::admin::{Daemon, find_mount};
+use crate::admin::{Daemon, find_mount, start_hint};
 use crate::error::Error;
 use serde_json::Value;
 use std::path::{Component, Path, PathBuf};
@@ -129,9 +129,10 @@ fn default_mount() -> Result<Option<PathBuf>, Error> {
 fn only_mount() -> Result<PathBuf, Error> {
     match &find_mount::all()[..] {
         [only] => Ok(only.clone()),
-        [] => Err(Error::Other(
-            "no keepfs is mounted on this host; start one with `keepfs up DIR`".into(),
-        )),
+        [] => Err(Error::Other(format!(
+            "no keepfs is mounted on this host; {}",
+            start_hint::for_any_daemon()
+        ))),
         all => {
             let names: Vec<_> = all.iter().map(|mount| mount.display().to_string()).collect();
             Err(Error::Other(format!("name one of the mounts with --at: {}", names.join(", "))))

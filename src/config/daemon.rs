@@ -33,7 +33,8 @@ impl DaemonConfig {
         DaemonConfig::examine(file.as_deref(), environment(), flags)
     }
 
-    pub(super) fn examine(
+    /// Reads only the given sources. Fails only if the file is unreadable.
+    pub fn examine(
         file: Option<&Path>,
         environment: impl Iterator<Item = (String, String)>,
         flags: Flags,

@@ -199,13 +199,17 @@ fn check_key(config: &Config) -> Result<(), Error> {
     config.key.clone().or(default_path).map_or(Ok(()), |path| Keyring::read(&path).map(drop))
 }
 
-/// Checks that the data directory belongs to this replica, or is new and can bootstrap or join.
-fn check_identity(config: &Config, data: &Path) -> Result<(), Error> {
-    let name = match migration::pending(data)? {
+/// Returns the name of the replica that the data directory belongs to, or `None` if it is new.
+pub(crate) fn stored_name(data: &Path) -> Result<Option<String>, Error> {
+    Ok(match migration::pending(data)? {
         None if data.exists() => DataDirectory::identity_in(data)?.map(|identity| identity.name),
         name => name,
-    };
-    match name {
+    })
+}
+
+/// Checks that the data directory belongs to this replica, or is new and can bootstrap or join.
+fn check_identity(config: &Config, data: &Path) -> Result<(), Error> {
+    match stored_name(data)? {
         Some(stored) if stored != config.name() => {
             Err(DirectoryMismatch::OtherReplica { stored, configured: config.name() }.at(data))
         }

@@ -189,7 +189,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let config = args.site.observer_config(ObserverKind::Reader)?;
         Daemon::Remote(config.replicas, config.certificate)
     } else {
-        args.site.at.daemon()?
+        args.site.at.daemon().map_err(|error| match &args.verb {
+            BackupCommand::Schedule(what) => what.advice_for_observer().unwrap_or(error),
+            _ => error,
+        })?
     };
     run_subcommand(args, daemon.clone()).map_err(|error| daemon.refusal_or(error))
 }

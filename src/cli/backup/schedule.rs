@@ -1,12 +1,13 @@
 //! `keepfs backup schedule`: registers a backup node, and adds a task to its `strategy`.
 
 use crate::admin::{Daemon, find_mount};
-use crate::backup::strategy::{self, Task};
+use crate::backup::strategy::{self, Strategy, Task};
 use crate::cli::print_line;
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::util::escape;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -45,6 +46,11 @@ pub struct Args {
 enum ScheduleError {
     #[error("the replica has no mount of the whole tree")]
     NoMount,
+    #[error(
+        "this host is an observer. Run its `keepfs mount` with --backups, create the directory \
+         {directory}, and add this line to the file `strategy` in it: {line}"
+    )]
+    Observer { directory: PathBuf, line: String },
     #[error("a strategy cannot hold {0:?}, which has control characters or is not UTF-8")]
     NotText(OsString),
     #[error("{0}")]
@@ -83,8 +89,11 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
     let text = read_or_empty(&file)?;
     let old =
         parse(&text).map_err(|fault| ScheduleError::InvalidFile { file: file.clone(), fault })?;
-    match old.iter().find(|old| old.id() == new.id()) {
-        Some(old) if old.strategy == new.strategy => {}
+    let paths = |task: &Task| BTreeSet::from_iter(task.strategy.paths.clone());
+    let settings = |task: &Task| Strategy { paths: Vec::new(), ..task.strategy.clone() };
+    let is_same = |old: &Task| old.name == new.name && paths(old) == paths(new);
+    match old.iter().find(|old| is_same(old) || old.id() == new.id()) {
+        Some(old) if is_same(old) && settings(old) == settings(new) => {}
         Some(old) => return Err(ScheduleError::OtherSettings { file, line: old.line }.into()),
         None => append(&file, &text, &line).map_err(Error::file("write", &file))?,
     }
@@ -95,6 +104,17 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
 }
 
 impl Args {
+    /// Returns an error that says how to schedule the backup, if this host is only an observer.
+    pub(super) fn advice_for_observer(&self) -> Option<Error> {
+        let mount = find_mount::observer_only()?;
+        let node = self.node.clone().or_else(|| Some(find_mount::status(&mount).ok()?.name))?;
+        let directory = mount.join("backup/node").join(node);
+        Some(match self.strategy_line() {
+            Ok(line) => ScheduleError::Observer { directory, line }.into(),
+            Err(error) => error,
+        })
+    }
+
     fn strategy_line(&self) -> Result<String, Error> {
         let mut line = String::from("auto");
         let mut add = |key: &str, value: &OsStr| {

@@ -1,6 +1,6 @@
 //! `keepfs status`: shows the cluster status as seen by the mounts and daemons on this host.
 
-use crate::admin::{Daemon, find_mount};
+use crate::admin::{Daemon, find_mount, start_hint};
 use crate::cli::at::{self, AtArgs};
 use crate::cluster::history::FullStatus;
 use crate::error::Error;
@@ -39,9 +39,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         None => query_all(),
     };
     if results.is_empty() {
-        let hint = "no keepfs is running on this host for this user; start one with `keepfs up \
-                    DIR` or `keepfs playground DIR`";
-        return Err(Error::Other(hint.into()));
+        let hint = start_hint::for_any_daemon();
+        let message = format!("no keepfs is running on this host for this user; {hint}");
+        return Err(Error::Other(message));
     }
     let (several, mut all_have_quorum) = (results.len() > 1, true);
     for (position, (at, status)) in results.into_iter().enumerate() {

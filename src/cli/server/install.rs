@@ -100,7 +100,10 @@ fn add_pages(command: &Command, all: &mut Vec<(String, Vec<u8>)>) {
     subcommands.for_each(|verb| add_pages(verb, all));
 }
 
-fn render_man_page(command: Command, section: &str) -> Vec<u8> {
+fn render_man_page(mut command: Command, section: &str) -> Vec<u8> {
+    // The synopsis of clap_mangen omits the values of options, so use the one of --help.
+    let usage = command.render_usage().to_string();
+    let command = command.override_usage(usage.trim_start_matches("Usage: ").to_owned());
     let mut text = Vec::new();
     // Writing to memory cannot fail.
     let _ = clap_mangen::Man::new(command).section(section).render(&mut text);

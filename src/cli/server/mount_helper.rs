@@ -26,6 +26,7 @@ pub const NAMES: [&str; 2] = ["mount.keepfs", "mount.fuse.keepfs"];
 /// Mount a keepfs tree; run by mount(8).
 #[derive(Parser)]
 #[command(name = "mount.keepfs", version, args_override_self = true)]
+#[command(override_usage = "mount.keepfs SOURCE DIRECTORY [-sfrwv] [-o OPTION,...] [-N NAMESPACE]")]
 #[command(after_help = "\
 Examples:
   mount -t keepfs web1 /srv/keep                       mount through the local daemon web1

@@ -43,4 +43,5 @@ fn five_commands_give_three_replicas_a_lock_and_a_backup() {
     web3.sh("keepfs backup restore web1:/etc /tmp/etc");
     assert_eq!(web3.sh("cat /tmp/etc/keepfs.toml"), web1.sh("cat /etc/keepfs.toml"));
     web3.sh("until echo still writable > /keep/file; do sleep 1; done");
+    web3.sh("until keepfs init | grep 'Warning: web1 does not answer'; do sleep 1; done");
 }

@@ -3,6 +3,10 @@
 use super::fixture::{Site, join_line};
 
 const NOTHING_WRITTEN: &str = "[ -z \"$(find /etc -maxdepth 1 -name 'keepfs*')\" ]";
+/// Runs its arguments while it listens on the default HTTP port.
+const WITH_HTTP_PORT_TAKEN: &str = "perl -MIO::Socket::INET -e '
+    $s = IO::Socket::INET->new(LocalAddr => q(127.0.0.1:7480), Listen => 1) or die;
+    exit(system(@ARGV) >> 8)'";
 
 #[test]
 fn it_overwrites_nothing_and_never_creates_a_second_cluster() {
@@ -15,24 +19,41 @@ fn it_overwrites_nothing_and_never_creates_a_second_cluster() {
         ("--name 'a b'", "name"),
         ("--listen 0.0.0.0", "--advertise"),
         ("--listen 10.77.0.9", "10.77.0.9:7411"),
-        ("--join ''", "token"),
+        ("--join ''", "that `keepfs init` printed"),
+        ("--http 0", "http takes a port"),
+        ("--http 0.0.0.0:7411", "the port is in use"),
     ] {
         host.fails(&format!("keepfs init {flags}"), message);
     }
+    host.fails(&format!("{WITH_HTTP_PORT_TAKEN} keepfs init"), "choose another --http");
     host.sh(NOTHING_WRITTEN);
 
     host.sh(
         "rmdir /run/systemd/system; keepfs key > /etc/keepfs.key; sha256sum /etc/keepfs.key > sums",
     );
-    assert!(host.sh("keepfs init").contains("Start `keepfs serve`"));
+    assert!(host.sh("keepfs init --http 7481").contains("Start `keepfs serve`"));
     host.sh("sha256sum /etc/keepfs.toml >> sums; setsid -f keepfs serve &> /var/log/keepfs
         until keepfs status; do sleep 0.1; done");
-    assert!(join_line(&host.sh("keepfs init --name web1")).is_some());
+    assert!(join_line(&host.sh("keepfs init --name web1 --http 127.0.0.1:7481")).is_some());
     assert!(join_line(&host.sh("keepfs init --replicas 1")).is_none());
-    host.fails("keepfs init --name other", "has another `name`");
-    host.sh("sha256sum --check sums");
+    assert!(host.sh("keepfs console login").contains("http://127.0.0.1:7481/"));
+    host.fails("keepfs init --http 7480", "has another `http`");
+    host.fails("keepfs init --name other", "cannot be renamed");
+    host.fails("sed -i s/web1/other/ /etc/keepfs.toml; keepfs init", "cannot be renamed");
+    host.sh("sed -i s/other/web1/ /etc/keepfs.toml; sha256sum --check sums");
 
+    // The advice for another address and data directory works.
+    host.fails("keepfs init --listen 10.77.0.1:7412", "stop keepfs, edit that file");
+    host.fails("keepfs init --data /srv/keepfs", "move the data directory");
     host.stop_daemon();
+    host.sh("mkdir /run/systemd/system; mv /var/lib/keepfs /srv
+        sed -i.old 's/:7411/:7412/; s,/var/lib,/srv,' /etc/keepfs.toml
+        keepfs init --listen 10.77.0.1:7412 --data /srv/keepfs
+        until keepfs member list | grep :7412; do sleep 0.1; done");
+
+    host.sh("ln -s /srv/keepfs /var/lib");
+    host.stop_daemon();
+    host.sh("rm /var/lib/keepfs; mv /srv/keepfs /var/lib; mv /etc/keepfs.toml{.old,}");
     host.fails("mv /etc/keepfs.toml .; keepfs init", "holds a replica's data");
     host.fails("mv keepfs.toml /etc; mv /var/lib/keepfs lost; keepfs init", "holds no replica");
     host.fails("keepfs serve", "is empty");
@@ -60,9 +81,19 @@ fn a_failed_join_names_its_cause_and_can_be_repeated() {
     web2.sh(NOTHING_WRITTEN);
 
     // The token has a single use, which the failures have not taken from this host.
+    web2.sh(&format!("{join} --no-start"));
+    assert!(web1.sh("keepfs init").contains("Warning: web2 "));
     for host in [web2, web2, web1] {
         assert!(host.sh(&join).contains("is ready. Replicas: web1, web2."));
     }
     let key = "stat -c %a /etc/keepfs.key; cat /etc/keepfs.key";
     assert_eq!(web2.sh(key), web1.sh(key));
+
+    // The advice for another name works. A removed replica may have stopped by itself.
+    web2.fails(&format!("{join} --name web3"), "`keepfs member remove web2`");
+    let join = join_line(&web1.sh("keepfs member remove web2; keepfs init")).unwrap();
+    web2.sh("kill $(cat /var/lib/keepfs/pid) || true
+        while grep -qsx keepfs /proc/[0-9]*/comm; do sleep 0.1; done
+        mv /etc/keepfs.toml /var/lib/keepfs /srv");
+    assert!(web2.sh(&format!("{join} --name web3")).contains("Replicas: web1, web3."));
 }

@@ -27,11 +27,12 @@ fn an_upgrade_keeps_the_daemon_and_a_purge_keeps_the_data() {
         ls man/man1/keepfs-init.1.gz man/man8/mount.keepfs.8.gz keepfs/alerts.yml \
             bash-completion/completions/keepfs zsh/vendor-completions/_keepfs \
             fish/vendor_completions.d/keepfs.fish doc/keepfs/docs/getting-started.md \
-            /lib/systemd/system/keepfs-mount.service");
+            /lib/systemd/system/keepfs-mount.service
+        zgrep 'N NAMESPACE]' man/man8/mount.keepfs.8.gz");
     host.sh("keepfs init; echo kept > /keep/file; sha256sum /etc/keepfs.* > sums");
     assert!(!host.sh("keepfs status").contains("newer binary"));
 
-    host.sh("keepfs lock /keep/job.lck -- dpkg -i keepfs_*-2_*.deb
+    host.sh("keepfs lock /keep/job.lck -- dpkg -i keepfs_*-2_*.deb | grep 'keep the old binary'
         test ! -e /var/log/unexpected-systemctl");
     for status in ["keepfs status web1", "setpriv --reuid nobody keepfs status"] {
         assert!(host.sh(status).contains("a newer binary is waiting at /usr/bin/keepfs"));
@@ -40,6 +41,10 @@ fn an_upgrade_keeps_the_daemon_and_a_purge_keeps_the_data() {
     assert_eq!(host.sh("mount -t keepfs web1:/ /mnt; cat /mnt/file; umount /mnt"), "kept");
 
     host.stop_daemon();
+    host.sh("dpkg -r keepfs; dpkg -i keepfs_*-2_*.deb | grep 'systemctl enable --now keepfs'");
+    for command in ["keepfs status", "keepfs member list"] {
+        host.fails(command, "`systemctl start keepfs`");
+    }
     host.sh("dpkg --purge keepfs; test ! -e /usr/bin/keepfs; sha256sum --check sums");
     host.sh("dpkg -i keepfs_*-2_*.deb; keepfs init");
     assert_eq!(host.sh("cat /keep/file"), "kept");

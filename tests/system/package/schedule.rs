@@ -4,7 +4,7 @@ use super::fixture::Site;
 
 #[test]
 fn a_schedule_runs_and_keeps_the_other_lines() {
-    let Some(Site { hosts: [host], .. }) = &Site::new() else { return };
+    let Some(Site { hosts: [host, observer], .. }) = &Site::new() else { return };
     host.sh(r#"keepfs init; d="it's #1 [a] keep=x"; mkdir "$d"; touch "$d"/{page,a.tmp}"#);
     for (arguments, message) in [
         ("/missing", "cannot find /missing"),
@@ -32,4 +32,28 @@ fn a_schedule_runs_and_keeps_the_other_lines() {
 
     host.sh("mkdir /keep/backup/node/db; echo web2 > /keep/backup/node/db/host");
     host.fails("keepfs backup schedule /srv --node db", "backs up the files of web2");
+    host.sh("echo web1 > /keep/backup/node/db/host");
+
+    host.sh("keepfs backup schedule /opt /srv; keepfs backup schedule /srv /opt");
+    host.fails("keepfs backup schedule /srv /opt --period 6h", "with other settings");
+    assert_eq!(host.sh(&format!("grep -c /opt {file}")), "1");
+
+    let token = host.sh("keepfs token --role mount");
+    observer.sh(&format!("setsid -f keepfs mount --backups {token} /keep &> /var/log/keepfs"));
+    observer.sh("until mkdir /keep/backup/node/web2; do sleep 0.1; done");
+    observer.fails("keepfs backup schedule /srv", "create the directory /keep/backup/node/web2,");
+    observer.fails("keepfs member list", "on a replica's host");
+
+    // A failure on an observer is in the replica's metrics until a retry has succeeded.
+    let command = "test -e /retry && until test -e /done; do touch /began; sleep 0.1; done && date";
+    host.sh(&format!("echo \"full command='{command}'\" > /keep/backup/node/web2/strategy"));
+    let gauge = |value| format!("grep 'failing{{node=\"web2\"}} {value}' /keep/.keepfs/metrics");
+    host.sh(&format!("until {}; do keepfs backup run web2 || sleep 1; done", gauge(1)));
+    observer.sh("touch /retry");
+    host.sh("setsid -f keepfs backup run web2 &> run.log");
+    observer.sh("until test -e /began; do sleep 0.1; done");
+    host.sh("until grep 'state = running' /keep/backup/node/web2/status; do sleep 0.1; done");
+    host.sh(&gauge(1));
+    observer.sh("touch /done");
+    host.sh(&format!("until {}; do sleep 0.1; done", gauge(0)));
 }

@@ -36,6 +36,10 @@ pub struct Args {
     /// [default: the --listen address].
     #[arg(long, value_name = "HOST[:PORT]", value_parser = address)]
     pub(super) advertise: Option<String>,
+    /// Address of the web console, the health endpoints and the metrics; a bare port means
+    /// 127.0.0.1 [default: 7480].
+    #[arg(long, value_name = "[HOST:]PORT")]
+    pub(super) http: Option<String>,
     /// Mount point, which must be empty or missing [default: /keep].
     #[arg(long, value_name = "DIR")]
     pub(super) mount: Option<PathBuf>,

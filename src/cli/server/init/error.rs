@@ -24,8 +24,20 @@ pub(super) enum InitError {
          `keepfs member replace` on another replica, move {DEFAULT_FILE} aside, and join again"
     )]
     DataMissing(PathBuf),
-    #[error("{DEFAULT_FILE} exists and has another `{0}`: edit that file, or leave out --{0}")]
-    OtherSetting(&'static str),
+    #[error("cannot listen for HTTP on {address}: {source}; choose another --http")]
+    Http { address: String, source: std::io::Error },
+    #[error(
+        "{DEFAULT_FILE} exists and has another `{name}`: leave out --{name}. To change it, \
+         {steps}, and run this command again"
+    )]
+    OtherSetting { name: &'static str, steps: &'static str },
+    #[error(
+        "{data} belongs to the replica {stored}, which cannot be renamed: keep name = \"{stored}\" \
+         in {DEFAULT_FILE}, and leave out --name. To join under another name, run `keepfs member \
+         remove {stored}` on another replica, stop keepfs here, move {DEFAULT_FILE} and {data} \
+         aside, and join with a new token"
+    )]
+    OtherName { stored: String, data: PathBuf },
     #[error(
         "the token is from another cluster than this host's key. To give up this host's cluster, \
          stop keepfs, move {key}, {DEFAULT_FILE} and {data} aside, and run this command again"

@@ -13,6 +13,7 @@ pub use args::Args;
 use super::key;
 use crate::admin::Daemon;
 use crate::cli::print_line;
+use crate::cluster::MemberStatus;
 use crate::config::{Config, DEFAULT_FILE};
 use crate::disk::DataDirectory;
 use crate::error::Error;
@@ -31,10 +32,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 const TOKEN_LIFE: Duration = Duration::from_secs(3600);
+const INVALID_TOKEN: &str = "invalid or incomplete token: paste the whole line that `keepfs init` \
+                             printed, or run `keepfs init` on a replica for a new one";
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let token: Option<Token> =
-        args.join.as_deref().map(input::pasted).map(str::parse).transpose()?;
+    let token = args.join.as_deref().map(input::pasted).map(str::parse::<Token>);
+    let token = token.transpose().map_err(|_| Error::Configuration(INVALID_TOKEN.into()))?;
     if !rustix::process::geteuid().is_root() {
         return Err(InitError::NotRoot.into());
     }
@@ -54,6 +57,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let status = service::wait_until_usable(&node, config.mount.is_some())?;
     let names: Vec<&str> = status.members.iter().map(|member| &*member.name).collect();
     print_line(format_args!("{} is ready. Replicas: {}.", node.name, names.join(", ")));
+    status.members.iter().filter_map(member_warning).for_each(print_line);
     if let Some(mount) = &config.mount {
         print_line(format_args!("The tree is mounted at {}.", mount.display()));
     }
@@ -64,12 +68,34 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns a warning with its remedy, or `None` if the member is a reachable voter.
+fn member_warning(member: &MemberStatus) -> Option<String> {
+    let MemberStatus { name, address, .. } = member;
+    let problem = match (member.reachable, member.learner) {
+        (true, false) => return None,
+        (true, true) => {
+            return Some(format!(
+                "Warning: {name} does not vote yet. Wait until `keepfs member list` shows it as a \
+                 voter."
+            ));
+        }
+        (false, true) => "has not finished joining, and does not answer",
+        (false, false) => "does not answer",
+    };
+    Some(format!(
+        "Warning: {name} {problem} at {address}.\n  Run `keepfs init` on that host to start it, \
+         and check the firewall.\n  If it is gone for good, run `keepfs member remove {name}`."
+    ))
+}
+
 /// Creates or joins a cluster, and writes the key and the settings.
 fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
     let settings = NewSettings::choose(args, token)?;
     let (text, config) = (settings.to_toml()?, settings.validate()?);
-    let (node, key_path) = (config.node()?, Path::new(KEY_PATH));
+    let (node, key_path) = (config.core.node()?, Path::new(KEY_PATH));
     check_key(&node, token)?;
+    // The port stays bound, so that a `listen` that overlaps it fails too.
+    let _http = settings::reserve_http(&config.http)?;
     let replica =
         NewReplica::open(&node)?.ok_or_else(|| InitError::DataInUse(node.data.clone()))?;
     if let Some(token) = token {
@@ -88,7 +114,7 @@ fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
             "Keep a copy of {KEY_PATH} outside the cluster: it unlocks the backups."
         ));
     }
-    Ok(config)
+    Ok(config.core)
 }
 
 /// Returns the existing settings, if they agree with the command line.

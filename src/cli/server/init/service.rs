@@ -16,6 +16,8 @@ const UNIT: &str = "keepfs.service";
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time after which the user is told the reason for the wait.
 const NOTICE_DELAY: Duration = Duration::from_secs(5);
+/// Time for a usable replica to hear from all members. A follower may hear from the leader first.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns whether systemd is this host's service manager, by the test of sd_booted(3).
@@ -47,11 +49,10 @@ pub(super) fn start() -> Result<(), Error> {
 pub(super) fn wait_until_usable(node: &NodeConfig, has_mount: bool) -> Result<Status, InitError> {
     let (start, mut has_told) = (Instant::now(), false);
     loop {
-        let daemon = Daemon::find(Some(&node.data));
-        let reason = match daemon.and_then(|daemon| daemon.request("status", Value::Null)) {
+        let reason = match query(node) {
             Ok(status) => match obstacle(&status, has_mount) {
                 Some(reason) => reason.to_owned(),
-                None => return Ok(status),
+                None => return Ok(wait_for_members(node, status)),
             },
             Err(error) => error.to_string(),
         };
@@ -65,6 +66,20 @@ pub(super) fn wait_until_usable(node: &NodeConfig, has_mount: bool) -> Result<St
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Returns the status once all members are reachable, or after [`CONTACT_TIMEOUT`].
+fn wait_for_members(node: &NodeConfig, mut status: Status) -> Status {
+    let deadline = Instant::now() + CONTACT_TIMEOUT;
+    while status.members.iter().any(|member| !member.reachable) && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+        status = query(node).unwrap_or(status);
+    }
+    status
+}
+
+fn query(node: &NodeConfig) -> Result<Status, Error> {
+    Daemon::find(Some(&node.data))?.request("status", Value::Null)
 }
 
 /// Returns the reason why the replica is not usable, or `None` if it is.

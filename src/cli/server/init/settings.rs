@@ -2,13 +2,13 @@
 
 use super::args::{Args, DEFAULT_PORT};
 use super::error::InitError;
-use crate::config::{self, Config, DEFAULT_FILE, Flags};
+use crate::config::{self, Config, DEFAULT_FILE, DaemonConfig, Flags, HttpConfig};
 use crate::daemon::{check_settings, loopback};
 use crate::error::Error;
 use crate::node::check_reachable;
 use crate::peers::identity::Token;
 use std::iter;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
 pub(super) const KEY_PATH: &str = "/etc/keepfs.key";
@@ -16,6 +16,12 @@ pub(super) const KEY_PATH: &str = "/etc/keepfs.key";
 const HTTP_PORT: &str = "7480";
 /// Addresses that are reserved for documentation, so that only a default route leads to them.
 const DISTANT_ADDRESSES: [&str; 2] = ["203.0.113.1:9", "[2001:db8::1]:9"];
+
+// The steps that change a setting of an existing replica.
+const CHANGE_SETTING: &str = "stop keepfs, edit that file";
+const CHANGE_ADDRESS: &str =
+    "check that any other replicas have a quorum without this one, stop keepfs, edit that file";
+const CHANGE_DATA: &str = "stop keepfs, move the data directory, edit that file";
 
 /// The contents of a new settings file.
 ///
@@ -29,7 +35,7 @@ pub(super) struct NewSettings {
     data: PathBuf,
     mount: PathBuf,
     key: &'static str,
-    http: &'static str,
+    http: String,
     join: Option<Vec<String>>,
 }
 
@@ -46,13 +52,13 @@ impl NewSettings {
             data: absolute(&args.data, "/var/lib/keepfs")?,
             mount: absolute(&args.mount, "/keep")?,
             key: KEY_PATH,
-            http: HTTP_PORT,
+            http: args.http.clone().unwrap_or_else(|| HTTP_PORT.to_owned()),
             join: token.map(|token| token.addresses.clone()),
         })
     }
 
     /// Checks the settings and the paths that they name. Changes nothing.
-    pub fn validate(&self) -> Result<Config, Error> {
+    pub fn validate(&self) -> Result<DaemonConfig, Error> {
         let flags = Flags::default()
             .set("name", Some(&self.name))
             .set("listen", Some(&self.listen))
@@ -60,12 +66,13 @@ impl NewSettings {
             .set("data", Some(&self.data))
             .set("mount", Some(&self.mount))
             .set("key", Some(self.key))
+            .set("http", Some(&self.http))
             .set("join", self.join.as_ref());
-        let config = Config::load(None, iter::empty(), flags)?;
+        let config = load(None, flags)?;
         check_reachable(self.advertise.as_ref().unwrap_or(&self.listen))
             .map_err(Error::Configuration)?;
-        loopback::check(&config.node()?)?;
-        check_settings::check_paths(&config)?;
+        loopback::check(&config.core.node()?)?;
+        check_settings::check_paths(&config.core)?;
         if self.mount.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(InitError::MountPointInUse(self.mount.clone()).into());
         }
@@ -82,21 +89,52 @@ impl NewSettings {
 /// contradicts them.
 pub(super) fn load_existing(args: &Args) -> Result<Config, Error> {
     let absolute = |path: &Option<PathBuf>| std::path::absolute(path.as_ref()?).ok();
-    let config = Config::load(Some(Path::new(DEFAULT_FILE)), iter::empty(), Flags::default())?;
-    check_flag("name", &args.name, &Some(config.name()))?;
-    check_flag("listen", &args.listen, &config.listen)?;
-    check_flag("advertise", &args.advertise, &config.advertise)?;
-    check_flag("data", &absolute(&args.data), &config.data)?;
-    check_flag("mount", &absolute(&args.mount), &config.mount)?;
+    let DaemonConfig { core: config, http, .. } =
+        load(Some(Path::new(DEFAULT_FILE)), Flags::default())?;
+    check_name(args, &config)?;
+    check_flag("name", &args.name, &Some(config.name()), CHANGE_SETTING)?;
+    check_flag("listen", &args.listen, &config.listen, CHANGE_ADDRESS)?;
+    check_flag("advertise", &args.advertise, &config.advertise, CHANGE_ADDRESS)?;
+    check_flag("data", &absolute(&args.data), &config.data, CHANGE_DATA)?;
+    check_flag("mount", &absolute(&args.mount), &config.mount, CHANGE_SETTING)?;
+    let given = load(None, Flags::default().set("http", args.http.as_ref()))?.http;
+    check_flag("http", &http_address(&given), &http_address(&http), CHANGE_SETTING)?;
     Ok(config)
+}
+
+fn load(file: Option<&Path>, flags: Flags) -> Result<DaemonConfig, Error> {
+    DaemonConfig::examine(file, iter::empty(), flags)?.into_valid()
+}
+
+fn http_address(config: &HttpConfig) -> Option<String> {
+    config.listener().map(|listener| listener.address)
+}
+
+/// Binds the HTTP port, if there is one, to prove that the daemon can.
+pub(super) fn reserve_http(config: &HttpConfig) -> Result<Option<TcpListener>, InitError> {
+    let Some(address) = http_address(config) else { return Ok(None) };
+    TcpListener::bind(&address).map(Some).map_err(|source| InitError::Http { address, source })
+}
+
+/// Fails if the flag or the settings name another replica than the data directory does.
+fn check_name(args: &Args, config: &Config) -> Result<(), Error> {
+    let node = config.node()?;
+    match check_settings::stored_name(&node.data)? {
+        Some(stored) if args.name.iter().chain([&node.name]).any(|name| *name != stored) => {
+            Err(InitError::OtherName { stored, data: node.data }.into())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_flag<T: PartialEq>(
     name: &'static str,
     given: &Option<T>,
     stored: &Option<T>,
+    steps: &'static str,
 ) -> Result<(), InitError> {
-    if given.is_none() || given == stored { Ok(()) } else { Err(InitError::OtherSetting(name)) }
+    let agrees = given.is_none() || given == stored;
+    if agrees { Ok(()) } else { Err(InitError::OtherSetting { name, steps }) }
 }
 
 fn default_address(token: Option<&Token>) -> Result<String, InitError> {
