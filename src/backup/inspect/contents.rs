@@ -27,7 +27,7 @@ const COMPARE_TIME_MAX: Duration = Duration::from_secs(20);
 pub fn manifest(browser: &Browser, of: &Snapshot) -> Result<Manifest, BackupError> {
     match browser.catalog.manifest(&of.node, &of.manifest) {
         Err(error) if error.errno() != libc::EIO => {
-            let text = format!("{} has no snapshot {}", of.node, of.manifest);
+            let text = format!("node {} has no snapshot {}", of.node, of.manifest);
             Err(BackupError::NotFound(escape::message(text)))
         }
         json => Ok(Manifest::from_json(&json?)?),
@@ -37,7 +37,9 @@ pub fn manifest(browser: &Browser, of: &Snapshot) -> Result<Manifest, BackupErro
 fn require_files(browser: &Browser, of: &Snapshot) -> Result<(), BackupError> {
     match manifest(browser, of)?.has_files() {
         true => Ok(()),
-        false => Err(BackupError::Invalid(format!("{} is a stream without files", of.manifest))),
+        false => {
+            Err(BackupError::Invalid(format!("snapshot {} is a stream without files", of.manifest)))
+        }
     }
 }
 
@@ -69,7 +71,7 @@ pub fn children(
 ) -> Result<Listing, BackupError> {
     match directory {
         Some(entry) if entry.kind != Kind::Directory => {
-            Err(BackupError::Invalid(format!("{} is not a directory", shown(&entry.name))))
+            Err(BackupError::Invalid(format!("entry {} is not a directory", shown(&entry.name))))
         }
         Some(entry) if entry.pieces.is_empty() => Ok(Listing::default()),
         _ => Ok(browser.cached_list(of, directory.map(|entry| &entry.pieces[0]))?),

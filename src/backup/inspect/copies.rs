@@ -62,7 +62,10 @@ impl Copies {
         let cell = |(holder, copy): (&String, &Copy)| CopyReport {
             holder: holder.clone(),
             bucket: self.row.buckets.contains_key(holder),
-            state: copy.state.clone(),
+            state: match &*copy.state {
+                "behind" if self.newest.is_none() => "empty".into(),
+                state => state.into(),
+            },
             scrubbed: copy.verified.clone(),
         };
         self.row.copies.iter().chain(&self.row.buckets).map(cell).collect()

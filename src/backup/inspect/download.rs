@@ -55,7 +55,10 @@ pub fn open(
             Download { info, reader: Box::new(Sequential { read, offset: 0 }) }
         }
         Content::Stream => {
-            return Err(BackupError::Invalid(format!("{} is no stream: name a path", of.manifest)));
+            return Err(BackupError::Invalid(format!(
+                "snapshot {} is no stream: name a path",
+                of.manifest
+            )));
         }
     };
     if !manifest.is_whole() {
@@ -100,7 +103,7 @@ fn open_file(
 ) -> Result<Reader, BackupError> {
     let (reader, name) = (browser.open_file(of, file)?, shown(&file.name));
     let read = move |at, length| {
-        let failed = |error| io::Error::other(format!("{name}: {}", error_text(&error)));
+        let failed = |error| io::Error::other(format!("file {name}: {}", error_text(&error)));
         reader.read_at(at, length).map_err(failed)
     };
     Ok(Box::new(Sequential { read, offset: 0 }))

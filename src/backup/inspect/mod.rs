@@ -14,6 +14,7 @@ mod download;
 mod errors;
 mod nodes;
 mod protocol;
+mod published;
 mod server;
 mod snapshots;
 mod start;

@@ -1,21 +1,23 @@
 //! Reports on nodes.
 //!
-//! Health is computed from the sources of `status`, not read from that file: its writer may be
-//! down, and it hides a failure while the next attempt runs.
+//! Health is computed from the sources of `status`, because that file's writer may be down. It is
+//! never better than the file says: a node that [`is_failing`] has failed, whatever the cause.
 
 use super::copies::{self, Copies};
+use super::published::Published;
 use super::snapshots::{Reporter, run_of};
 use crate::backup::gc::retention::policy_for;
 use crate::backup::model::credentials::{Credentials, KeyFileKind};
 use crate::backup::model::manifest::timestamp;
 use crate::backup::repair::overview::Overview;
 use crate::backup::run::next_runs;
+use crate::backup::run::status::failing::is_failing;
 use crate::backup::run::status::files::Node;
 use crate::backup::run::status::history::{History, TaskRecord, parse_time};
 use crate::backup::run::status::summary::read_text;
 use crate::backup::run::status::task_status::{TaskStatuses, with_streams};
 use crate::backup::run::status::{alarms, pause};
-use crate::backup::strategy::{Fault, Task};
+use crate::backup::strategy::{Fault, RESTIC, Task};
 use crate::cluster::backups::{
     Health, NodeList, NodeReport, Outcome, Problem, ProblemKind, Progress, RunSummary, Source,
     TaskReport,
@@ -46,6 +48,7 @@ struct NodeFacts<'a> {
     node: &'a Node,
     copies: Option<&'a Copies>,
     history: History,
+    status: Published,
     tasks: Vec<TaskFacts>,
     faults: Vec<Fault>,
     unreviewed: Option<String>,
@@ -67,9 +70,17 @@ impl<'a> NodeFacts<'a> {
         let (named, faults) = backup_dir.tasks(node);
         let history = History::load(backup_dir, node);
         let statuses = TaskStatuses { backup_dir, catalog, node, history: &history };
-        let tasks = with_streams(&named)
+        let status = Published(read_text(backup_dir, node, "status"));
+        let mut tasks = with_streams(&named);
+        // Like streams, the snapshots of restic clients need no line in `strategy`.
+        let restic = Task { name: RESTIC.into(), ..Task::of_streams() };
+        let newest = copies.and_then(|copies| copies.newest.as_ref());
+        if newest.is_some_and(|it| it.is_of(&restic)) && named.iter().all(|it| it.name != RESTIC) {
+            tasks.push(restic);
+        }
+        let tasks = tasks
             .into_iter()
-            .map(|task| TaskFacts { record: statuses.finished(&task), task })
+            .map(|task| TaskFacts { record: status.correct(&task, statuses.finished(&task)), task })
             .filter(|it| !it.task.is_of_streams() || it.record != TaskRecord::default())
             .collect();
         let credentials = catalog.credentials(&node.name).ok().flatten();
@@ -80,6 +91,7 @@ impl<'a> NodeFacts<'a> {
             node,
             copies,
             history,
+            status,
             tasks,
             faults,
             unreviewed: backup_dir.review_warning(node, &named),
@@ -125,6 +137,7 @@ impl<'a> NodeFacts<'a> {
             Some(health) => health,
             None if self.is_paused => Health::Paused,
             None if self.tasks.is_empty() => Health::Idle,
+            None if self.status.0.is_empty() => Health::Waiting,
             None if has_copies && self.tasks.iter().all(|it| it.record.good.is_some()) => {
                 Health::Ok
             }
@@ -149,10 +162,17 @@ impl<'a> NodeFacts<'a> {
             add(ProblemKind::Drill, drill.past.failed.clone());
         }
         if let Some(Copies { row, .. }) = self.copies {
-            add(ProblemKind::Damaged, row.is_damaged().then(|| row.states()));
-            add(ProblemKind::Copies, row.complaint());
+            // A damaged copy may still have all of the newest snapshot.
+            let has_damage = row.copies.values().any(|copy| copy.state == "damaged");
+            let kind = if row.is_damaged() { ProblemKind::Damaged } else { ProblemKind::Copies };
+            let damage = || format!("repository files are damaged or missing: {}", row.states());
+            add(kind, has_damage.then(damage).or_else(|| row.complaint()));
         }
-        for alarm in alarms::active_messages(backup_dir, &node.name) {
+        let mut open = alarms::active_messages(backup_dir, &node.name);
+        if open.is_empty() {
+            open.extend(self.status.alarms());
+        }
+        for alarm in open {
             add(ProblemKind::Alarm, Some(alarm));
         }
         let prune = read_text(backup_dir, node, "prune");
@@ -163,6 +183,10 @@ impl<'a> NodeFacts<'a> {
         if self.host_key.is_some() && !keys.any(|key| key.of == KeyFileKind::Recovery) {
             let remedy = format!("run `keepfs backup recovery-key {}` there", node.name);
             add(ProblemKind::RecoveryKey, Some(format!("only its host has the key: {remedy}")));
+        }
+        let is_explained = all.iter().any(|problem| problem.kind.health() == Health::Failed);
+        if !is_explained && is_failing(backup_dir, &*self.reporter.catalog, node) {
+            all.push(problem(ProblemKind::Status, "`keepfs backup status` has the cause".into()));
         }
         all.sort_by_key(|problem| problem.kind.health());
         all
@@ -184,8 +208,7 @@ impl<'a> NodeFacts<'a> {
 
     /// Returns the progress that the node's host has last written to `status`.
     fn progress(&self) -> Option<Progress> {
-        let status = read_text(&self.reporter.backup_dir, self.node, "status");
-        let activity = status.lines().next()?.strip_prefix("state = running: ")?;
+        let activity = self.status.activity()?;
         let running = || self.tasks.iter().map(|it| &it.record).filter(|it| it.is_running());
         let took = |record: &TaskRecord| {
             let last = self.reporter.manifest(&self.node.name, &record.good.as_ref()?.snapshot);
@@ -224,7 +247,9 @@ impl<'a> NodeFacts<'a> {
 impl TaskFacts {
     /// Returns the last run if it failed, unless a flawed snapshot in `stored` stands for it.
     fn failed_run(&self, stored: &[RunSummary]) -> Option<RunSummary> {
-        let finished = self.record.failed.as_ref().and(self.record.ended.as_ref())?;
+        // A retry overwrites the times of the failed run, so its start stands in for them.
+        let retried = self.record.began.as_ref().filter(|_| self.record.failures > 0);
+        let finished = self.record.failed.as_ref().and(self.record.ended.as_ref().or(retried))?;
         let started = self.record.began.as_ref().unwrap_or(finished);
         let is_same = |run: &RunSummary| {
             run.outcome != Outcome::Complete

@@ -66,7 +66,7 @@ pub(crate) enum ProblemKind {
     Strategy,
     Run,
     Drill,
-    /// No copy is intact.
+    /// Every available copy has damaged files. They may belong to any snapshot.
     Damaged,
     Alarm,
     Copies,
@@ -76,13 +76,20 @@ pub(crate) enum ProblemKind {
     Unreviewed,
     /// The last snapshot of a task has a warning.
     Snapshot,
+    /// Its `status` reports a failure that no other problem explains.
+    Status,
 }
 
 impl ProblemKind {
     /// Returns the best health of a node that has this problem.
     pub fn health(self) -> Health {
         match self {
-            Self::Host | Self::Strategy | Self::Run | Self::Drill | Self::Damaged => Health::Failed,
+            Self::Host
+            | Self::Strategy
+            | Self::Run
+            | Self::Drill
+            | Self::Damaged
+            | Self::Status => Health::Failed,
             _ => Health::Warning,
         }
     }
@@ -118,7 +125,7 @@ pub(crate) struct CopyReport {
     /// A replica's name or a bucket's URL.
     pub holder: String,
     pub bucket: bool,
-    /// The word that `keepfs backup matrix` prints.
+    /// The word that `keepfs backup matrix` prints, or `empty` if there is nothing to copy.
     pub state: String,
     /// The day since which every file has been scrubbed.
     pub scrubbed: Option<String>,

@@ -116,7 +116,7 @@ fn snapshots_are_browsed_compared_and_downloaded_on_replicas_and_observers() {
         save("pipe").expect(400, "neither a regular file nor a directory");
         download(&api, "web", &new, None).expect(400, "no stream");
         download(&api, "web", &stream, Some("/")).expect(400, "without files");
-        download(&api, "web", "absent", None).expect(404, "no snapshot");
+        download(&api, "web", "absent", None).expect(404, "node web has no snapshot");
         download(&api, "../web", &new, None).expect(400, "node must be a name");
         assert_archive_has_the_files(&cluster, &save(""));
     }
@@ -161,6 +161,9 @@ fn a_download_of_lost_data_fails() {
     }
     let log = std::fs::read_to_string(cluster.replicas[0].log()).unwrap();
     assert!(log.contains("cannot download from web@"), "{log}");
+    let is_damaged = |node: &Value| column(&node["problems"], "kind").contains(&"damaged".into());
+    let node = node_when(&cluster.console(0, Role::Admin), "web", is_damaged);
+    assert!(!column(&node["problems"], "kind").contains(&"copies".into()), "{node}");
 }
 
 #[test]
@@ -207,7 +210,10 @@ fn viewers_and_observers_read_no_more_than_through_a_mount() {
         remote_status() == 200
     });
 
+    let listing = || viewer.get("tree/list", &[("path", "/backup/node/db")]).status;
+    assert_eq!(listing(), 200);
     sh(&cluster, "chmod 750 $n/db");
+    assert_eq!(listing(), 403);
     assert_eq!(download(&viewer, "db", &dump, None).status, 403);
     assert_eq!(viewer.get("backups/snapshots", &[("node", "db")]).status, 404);
     report(&viewer, "backups", "db", |it| it["nodes"] == json!([]) && it["omitted"] == 1);
@@ -237,6 +243,8 @@ fn a_node_is_ok_only_while_its_backups_and_copies_are() {
     run(&api, "web", "full").expect(409, "already in progress");
     let retrying = node_when(&api, "web", |node| node["running"]["started"].is_string());
     assert_eq!(retrying["health"], "failed");
+    assert_eq!(column(&retrying["runs"], "outcome"), ["failed"]);
+    assert!(!retrying["copies"].to_string().contains("behind"), "{retrying}");
     sh(&cluster, "rm gate");
     let good = node_when(&remote, "web", |node| node["health"] == "ok");
     assert_eq!(column(&good["copies"], "state"), ["ok"; 3]);
@@ -257,6 +265,36 @@ fn a_node_is_ok_only_while_its_backups_and_copies_are() {
     }
     cluster.replicas[0].kill();
     report(&remote, "backups", "web", |it| it["stale"].to_string().contains("cannot reach"));
+}
+
+#[test]
+fn an_interrupted_run_has_failed() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = start_cluster(1);
+    sh(
+        &cluster,
+        r#"mkdir $n/{old,new}; echo "echo x; while test -e $PWD/gate; do sleep 0.2; done" > dump
+           echo "full command='sh $PWD/dump'" | tee $n/{old,new}/strategy
+           echo full > $n/old/run; touch gate"#,
+    );
+    let api = cluster.console(0, Role::Admin);
+    for node in ["old", "new"] {
+        eventually("the run is requested", WAIT_TIMEOUT, || run(&api, node, "full").status == 200);
+        node_when(&api, node, |it| it["running"]["started"].is_string());
+    }
+    cluster.replicas[0].kill();
+    cluster.run(&[0]);
+    cluster.wait_ready();
+    let api = cluster.console(0, Role::Admin);
+    for node in ["old", "new"] {
+        let has_cause = |it: &Value| it["problems"].to_string().contains("stopped while it ran");
+        let failed = node_when(&api, node, has_cause);
+        assert!(failed["health"] == "failed" && failed["runs"][0]["outcome"] == "failed");
+    }
+    sh(&cluster, "rm gate; echo full > $n/old/run");
+    node_when(&api, "old", |node| node["health"] == "ok");
 }
 
 #[test]

@@ -19,7 +19,8 @@ pub fn render(backup_dir: &BackupDir, catalog: &dyn Catalog) -> String {
     page.finish()
 }
 
-fn is_failing(backup_dir: &BackupDir, catalog: &dyn Catalog, node: &Node) -> bool {
+/// Returns whether `status` reports a failure, or omits one during a retry.
+pub fn is_failing(backup_dir: &BackupDir, catalog: &dyn Catalog, node: &Node) -> bool {
     let status = read_text(backup_dir, node, "status");
     if status.lines().any(|line| FAILURE_LINES.iter().any(|start| line.starts_with(start))) {
         return true;

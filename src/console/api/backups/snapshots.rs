@@ -37,7 +37,8 @@ pub fn list(call: &Call) -> Reply {
     let Report { as_of, stale, state } = call.host().backups.snapshots(node)?;
     let SnapshotList { snapshots: all, total } = state;
     let first = from.map_or(Ok(0), |from| {
-        let missing = format!("{} has no snapshot {}", query.node, Name::from(from.as_bytes()));
+        let missing =
+            format!("node {} has no snapshot {}", query.node, Name::from(from.as_bytes()));
         all.iter().position(|it| it.name == from).ok_or(ApiError::NotFound(missing))
     })?;
     let is_removed = |it: &&SnapshotReport| matches!(it.retention, Some(Retention::Remove { .. }));

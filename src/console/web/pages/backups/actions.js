@@ -55,7 +55,8 @@ async function save(params) {
   try {
     const file = await get('backups/download', { ...params, check: true }, CHECK_TIMEOUT_MS);
     await download('backups/download', params);
-    toast(`Downloading ${file.file_name}, ${bytes(file.bytes)}.`, 'info');
+    const hint = 'Your browser\'s download list shows whether it succeeds.';
+    toast(`Downloading ${file.file_name}, ${bytes(file.bytes)}. ${hint}`, 'info');
   } catch (error) {
     toast(sentence(error.message), 'bad');
   }

@@ -7,8 +7,8 @@ import { href, navigate } from '../../router.js';
 import { badge, card, emptyState, notice, pageHeader, stat, table, time } from '../../widgets.js';
 import { runButton } from './actions.js';
 import { PROBLEMS, link, muted, nodeLink, staleNotice, stateBadge } from './labels.js';
-import { matrixCard } from './matrix.js';
-import { dueTime, scheduleCard, upcoming } from './schedule.js';
+import { copiesAndSchedule } from './matrix.js';
+import { dueTime, upcoming } from './schedule.js';
 import { runningCard, timelineCard } from './timeline.js';
 
 // The node in which keepfs saves its own tree.
@@ -38,7 +38,7 @@ function render(report, params) {
     nodes.length > 0 && [summary(nodes), nodesCard(shown), runningCard(shown)],
     shown.length > 0 && [
       timelineCard(shown, params),
-      h('div.columns', matrixCard(shown), scheduleCard(shown)),
+      copiesAndSchedule(shown),
     ],
   ];
 }

@@ -24,9 +24,10 @@ export const PROBLEMS = {
   strategy: { tone: 'bad', title: 'Its strategy has an error' },
   run: { tone: 'bad', title: 'The last backup failed' },
   drill: { tone: 'bad', title: 'The last drill failed' },
-  damaged: { tone: 'bad', title: 'No copy is intact' },
+  damaged: { tone: 'bad', title: 'The repository has damaged files' },
+  status: { tone: 'bad', title: 'Its host reports a failure' },
   alarm: { tone: 'warn', title: 'An alarm is open' },
-  copies: { tone: 'warn', title: 'A copy is missing' },
+  copies: { tone: 'warn', title: 'A copy is missing or damaged' },
   prune: { tone: 'warn', title: 'Old snapshots are not pruned' },
   recovery_key: { tone: 'warn', title: 'There is no recovery key' },
   unreviewed: { tone: 'warn', title: 'An edit awaits review' },
@@ -57,6 +58,20 @@ export function trail(...parts) {
 export function staleNotice({ stale, as_of: asOf }) {
   return stale && notice('warn', h('strong', 'This report may be out of date. '),
     `${sentence(stale)} It was made at ${dateTime(asOf)}.`);
+}
+
+export const isDamaged = (node) => node?.problems.some(({ kind }) => kind === 'damaged');
+
+// Damage is known by repository file, so any snapshot of a damaged node may be affected.
+export function snapshotBadge({ state }, node) {
+  return state === 'complete' && isDamaged(node) ? badge('uncertain', 'warn') : stateBadge(state);
+}
+
+export function damageNotice(node, snapshot = 'SNAPSHOT') {
+  return isDamaged(node) && notice('warn',
+    'The repository has damaged files, and it is not known which snapshots need them. ',
+    h('code', `keepfs backup verify ${shellWord(`${node.name}@${snapshot}`)}`),
+    ' reads a snapshot, and marks it as bad if data is lost.');
 }
 
 // Returns links to the first and the next page of a list that has several.

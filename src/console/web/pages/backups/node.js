@@ -7,11 +7,18 @@ import { href } from '../../router.js';
 import { badge, card, emptyState, notice, pageHeader, table, time } from '../../widgets.js';
 import { runButton } from './actions.js';
 import {
-  PROBLEMS, link, muted, pager, shellWord, sourceLabel, staleNotice, stateBadge, trail,
+  PROBLEMS, damageNotice, link, muted, pager, shellWord, snapshotBadge, sourceLabel, staleNotice,
+  stateBadge, trail,
 } from './labels.js';
-import { matrixCard } from './matrix.js';
-import { scheduleCard } from './schedule.js';
+import { copiesAndSchedule } from './matrix.js';
 import { runningCard, timelineCard } from './timeline.js';
+
+// The reasons of `keepfs backup prune` that are unclear after the word "keep".
+const REASONS = {
+  'no rule': 'no retention rule applies',
+  '`backup` reads as it': 'latest stream',
+  within: 'within the age limit',
+};
 
 export default { load, render };
 
@@ -34,19 +41,24 @@ function render({ report, page }, params) {
     pageHeader(title, { subtitle, actions: node && runButton(node) }),
     staleNotice(report.stale ? report : page),
     node && [
-      node.problems.map(problemNotice),
+      node.problems.map((problem) => problemNotice(problem, node)),
       runningCard(nodes),
       tasksCard(node),
       timelineCard(nodes, params),
-      h('div.columns', matrixCard(nodes), scheduleCard(nodes)),
+      copiesAndSchedule(nodes),
     ],
-    snapshotsCard(page, params),
+    damageNotice(node),
+    snapshotsCard(page, node, params),
   ];
 }
 
-function problemNotice({ kind, detail }) {
+function problemNotice({ kind, detail }, node) {
   const { tone, title } = PROBLEMS[kind];
-  return notice(tone, h('strong', title), h('p', detail ?? 'Administrators see the details.'));
+  // A retry overwrites the report of the failed run.
+  const earlier = href('/tree', { path: `/backup/node/${node.name}/run`, tab: 'history' });
+  return notice(tone, h('strong', title), h('p', detail ?? 'Administrators see the details.'),
+    kind === 'run' && detail && node.running &&
+      h('a', { href: earlier }, 'See the cause in the earlier run reports'));
 }
 
 function tasksCard(node) {
@@ -72,19 +84,20 @@ function tasksCard(node) {
       : emptyState({ icon: 'backup', title: 'This node has no tasks', command }));
 }
 
-function snapshotsCard(page, params) {
+function snapshotsCard(page, report, params) {
   const { node } = params;
   if (page.total === 0) {
     const command = `keepfs backup run ${shellWord(node)}`;
     const empty = emptyState({ icon: 'backup', title: 'No snapshots yet', command });
     return card({ title: 'Snapshots' }, empty);
   }
+  const state = (row) => h('span', { title: row.problem }, snapshotBadge(row, report));
   const open = (row) => link({ node, snapshot: row.name }, snapshotTitle(row));
   const changes = (row) => isAdmin() && row.has_files && row.previous &&
     link({ node, snapshot: row.name, old: row.previous }, 'Changes');
   const columns = [
     { title: 'Finished', class: 'nowrap', cell: open },
-    { title: 'State', cell: (row) => h('span', { title: row.problem }, stateBadge(row.state)) },
+    { title: 'State', cell: state },
     { title: 'Task', class: 'wide-only', cell: (row) => sourceLabel(row.source) },
     { title: 'Size', class: 'number wide-only', cell: (row) => bytes(row.bytes) },
     { title: 'Added', class: 'number wide-only', cell: (row) => bytes(row.added_bytes) },
@@ -107,6 +120,7 @@ export function retentionLabel({ retention }) {
   if (!retention) return muted('–');
   const { decision, reasons, after } = retention;
   const when = after ? `after ${dateTime(after).slice(0, -3)}` : 'the next prune marks it';
-  const detail = h('span.muted.backup-retention', reasons?.join(', ') ?? when);
+  const why = reasons?.map((reason) => REASONS[reason] ?? reason).join(', ');
+  const detail = h('span.muted.backup-retention', why ?? when);
   return [badge(decision, decision === 'keep' ? 'info' : undefined), ' ', detail];
 }

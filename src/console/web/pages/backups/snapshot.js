@@ -9,7 +9,8 @@ import { downloadButton } from './actions.js';
 import { changesCard } from './changes.js';
 import { filesCard } from './files.js';
 import {
-  link, secondsBetween, shellWord, sourceLabel, staleNotice, stateBadge, toneOf, trail,
+  damageNotice, link, secondsBetween, shellWord, snapshotBadge, sourceLabel, staleNotice, toneOf,
+  trail,
 } from './labels.js';
 import { retentionLabel, snapshotTitle } from './node.js';
 
@@ -37,7 +38,8 @@ async function load(params) {
   // restic records absolute paths, but stores the files under the paths that it was given.
   const path = params.path ?? (strategy === 'restic' ? '/' : commonDirectory(paths));
   const contents = isAdmin() && snapshot.has_files && (await readContents({ ...params, path }));
-  return { page, path, contents };
+  const { nodes: [report] } = await get('backups', { node: params.node });
+  return { page, path, contents, report };
 }
 
 // Returns the deepest directory above all saved paths, which may be files or patterns.
@@ -59,7 +61,7 @@ function readContents({ node, snapshot, old, path, from, metadata }) {
   return lastRead.reply;
 }
 
-function render({ page, path, contents }, params) {
+function render({ page, path, contents, report }, params) {
   const [snapshot, ...older] = page.snapshots;
   const { node } = params;
   const { name, state, problem } = snapshot;
@@ -67,8 +69,9 @@ function render({ page, path, contents }, params) {
   const stream = snapshot.has_stream && page.streams_readable &&
     downloadButton({ node, snapshot: name }, { text: 'Download stream' });
   return [
-    pageHeader([title, ' ', stateBadge(state)], { actions: stream }),
+    pageHeader([title, ' ', snapshotBadge(snapshot, report)], { actions: stream }),
     staleNotice(page),
+    state !== 'bad' && damageNotice(report, name),
     (problem || WARNINGS[state]) &&
       notice(toneOf(state) === 'bad' ? 'bad' : 'warn', h('strong', WARNINGS[state]), ' ', problem),
     snapshot.finished && factsCard(node, snapshot),
