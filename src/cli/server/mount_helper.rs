@@ -26,7 +26,6 @@ pub const NAMES: [&str; 2] = ["mount.keepfs", "mount.fuse.keepfs"];
 /// Mount a keepfs tree; run by mount(8).
 #[derive(Parser)]
 #[command(name = "mount.keepfs", version, args_override_self = true)]
-#[command(override_usage = "mount.keepfs SOURCE DIRECTORY [-sfrwv] [-o OPTION,...] [-N NAMESPACE]")]
 #[command(after_help = "\
 Examples:
   mount -t keepfs web1 /srv/keep                       mount through the local daemon web1
@@ -81,6 +80,7 @@ struct Args {
 /// Returns the helper's clap command, from which its man page is generated.
 pub fn command() -> clap::Command {
     <Args as clap::CommandFactory>::command()
+        .override_usage("mount.keepfs SOURCE DIRECTORY [-sfrwv] [-o OPTION,...] [-N NAMESPACE]")
 }
 
 /// Runs the mount helper and returns its exit code.
