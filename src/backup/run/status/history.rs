@@ -305,7 +305,8 @@ impl History {
 
     /// Reads a node's history from the tree. Returns an empty one if there is none.
     pub fn load(backup_dir: &BackupDir, node: &Node) -> History {
-        let json = backup_dir.read(node.directory, HISTORY);
+        // The file is empty between its creation and its first write.
+        let json = backup_dir.read(node.directory, HISTORY).filter(|json| !json.is_empty());
         json.map(|json| History::from_json(&json)).unwrap_or_default()
     }
 
