@@ -38,6 +38,8 @@ pub(super) struct Host {
     pub boot: u64,
     /// The simulated time until which the process is paused.
     pub paused_until: u64,
+    /// The start and the end of the latest pause.
+    pub last_pause: std::ops::Range<u64>,
     /// Whether the host's clients keep running while its replica is paused.
     pub clients_run: bool,
     pub running: Option<Running>,
@@ -85,6 +87,7 @@ impl Host {
             clock: Clock::new(rng),
             boot: 0,
             paused_until: 0,
+            last_pause: 0..0,
             clients_run: false,
             running: None,
             leaving: false,

@@ -13,9 +13,11 @@ impl World {
         for (index, other) in self.hosts.iter().enumerate() {
             let Some(peer) = &other.running else { continue };
             // A slow mount is not waited for. After a restart, the old process's reports may still
-            // count.
+            // count. A host that was paused at the time reads them only when it resumes.
+            let (pause, started_at) = (&self.hosts[host].last_pause, peer.mount.started_at);
+            let noticed_at = if pause.contains(&started_at) { pause.end } else { started_at };
             let lags = peer.mount.lags();
-            if lags || !in_sync.contains(&other.id) || self.now < peer.mount.started_at + SECOND {
+            if lags || !in_sync.contains(&other.id) || self.now < noticed_at + SECOND {
                 continue;
             }
             for write in &answered {

@@ -139,6 +139,7 @@ impl World {
         let length = length.min(self.settings.length - self.now);
         self.trace.record(self.now, format_args!("h{host} stands still for {length}ns"));
         self.hosts[host].paused_until = self.now + length;
+        self.hosts[host].last_pause = self.now..self.now + length;
         self.hosts[host].clients_run = clients_run;
         self.checker.locks.suspend(host);
         let boot = self.hosts[host].boot;
