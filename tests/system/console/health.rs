@@ -30,7 +30,7 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
 
     eventually("a leads", WAIT_TIMEOUT, || {
         cluster.try_sh(&format!("{KEEPFS} member transfer a --at $a"), WAIT_TIMEOUT);
-        cluster.leader(0) == 0
+        apis[0].get("overview", &[]).ok()["leader"] == "a"
     });
     await_overview(&apis[0], "c has answered a", |it| it["members"][2]["lag_entries"] == 0);
     let term = apis[0].get("overview", &[]).ok()["term"].clone();
