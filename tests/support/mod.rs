@@ -35,6 +35,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 pub const KEEPFS: &str = env!("CARGO_BIN_EXE_keepfs");
+/// The value of `LD_PRELOAD` that fakes a program's clock. The `faketime` command would fail if a
+/// killed process with the same pid has left its semaphore behind.
+pub const LIBFAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
 
 /// Returns the current test's name, which the harness gives to its thread.
 pub fn test_name() -> String {

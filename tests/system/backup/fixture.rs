@@ -1,7 +1,7 @@
 //! The fixture for backup tests: a cluster with a backup node and files to back up.
 
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
-use crate::support::shell::{self, ScriptResult};
+use crate::support::shell::ScriptResult;
 use crate::support::{KEEPFS, eventually};
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ impl BackupFixture {
         let offset = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&offset, "+0").unwrap();
         let clock = [
-            ("LD_PRELOAD", &*shell::sh("faketime -m now printenv LD_PRELOAD").leak()),
+            ("LD_PRELOAD", crate::support::LIBFAKETIME),
             ("FAKETIME_TIMESTAMP_FILE", offset.path().display().to_string().leak()),
             ("FAKETIME_CACHE_DURATION", "1"),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),

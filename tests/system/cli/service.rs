@@ -354,9 +354,10 @@ fn doctor_reports_real_problems_only() {
     wait_for_finding(&cluster, &doctor, "`keepfs member replace c`");
     cluster.replicas[2].program = cluster.dir.path().join("ahead");
     cluster.sh(&format!(
-        r#"cd $a/..; printf '%s\n' '#!/bin/sh' "export LD_PRELOAD='$(faketime -m now printenv LD_PRELOAD)'" \
+        r#"cd $a/..; printf '%s\n' '#!/bin/sh' "export LD_PRELOAD='"'{}'"'" \
                'FAKETIME=+1h FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1 exec {KEEPFS} "$@"' > ahead
-           chmod 755 ahead data/a"#
+           chmod 755 ahead data/a"#,
+        support::LIBFAKETIME
     ));
     cluster.run(&[2]);
     cluster.wait_ready();

@@ -216,12 +216,16 @@ fn neither_a_wrong_clock_nor_an_ephemeral_record_causes_a_second_run() {
     if !can_mount() || !has_programs(&["faketime"]) {
         return;
     }
-    let script = "$k once skewed --per 36500d --at $a echo ran
-        DONT_FAKE_MONOTONIC=1 faketime -f +100y $k once skewed --per 36500d --at $b echo again
+    let script = &format!(
+        "$k once skewed --per 36500d --at $a echo ran
+        DONT_FAKE_MONOTONIC=1 FAKETIME=+100y LD_PRELOAD='{}' \
+            $k once skewed --per 36500d --at $b echo again
         for role in lock ephemeral; do
             mkdir $a/once-$role; $k role $a/once-$role $role
             $k once $a/once-$role/job --per day echo forgotten || echo $?
-        done";
+        done",
+        crate::support::LIBFAKETIME
+    );
     assert_eq!(run_script(&shared(), script), "ran\n77\n77");
 }
 
