@@ -38,8 +38,8 @@ enum KeyCommand {
 /// Replace the key of a running cluster, in three steps.
 ///
 /// Each step modifies FILE. Copy the file to every host before the next step. Running replicas
-/// reload it within a second, without interruption. Certificates of both keys are trusted until the
-/// last step.
+/// reload it within a second. Certificates of both keys are trusted until the last step, which
+/// makes the replicas reconnect.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
