@@ -190,7 +190,7 @@ fn supervise(
     stop: &Receiver<i32>,
     mut on_tick: impl FnMut(&Node),
 ) -> Result<(), Error> {
-    let mut key = KeyWatch::new(node.key_file());
+    let mut key = KeyWatch::new(node.key_file(), &node.bulk().keyring());
     loop {
         logging::register_members(node.members());
         select! {
