@@ -9,7 +9,7 @@ use crate::cli::target::base_observer_config;
 use crate::cluster::Cluster;
 use crate::config::{self, Config, Flags};
 use crate::console::Phase;
-use crate::daemon::http::HttpPort;
+use crate::daemon::http::{HttpPort, HttpService};
 use crate::daemon::malloc_trim::HeapTrimmer;
 use crate::daemon::reload::Settings;
 use crate::daemon::sd_notify::ServiceNotifier;
@@ -147,6 +147,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
     let state = State::open(&state)?;
     refused_mount::clear(state.path());
+    // A port that is in use must be reported before the enrollment spends a token.
+    let port = HttpPort::open(&settings.http)?;
     let jobs = JobRegistry::within(state.path());
     jobs.wait_for_all();
     let observer_config = observer_config(args, config, &state, relaxed)?;
@@ -165,15 +167,18 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let dial = Arc::new(move |service: &str| caller.call(service));
     let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial));
     mount_config.streams = Some(backups.clone());
-    mount_config.snapshots = Some(backups);
+    mount_config.snapshots = Some(backups.clone());
     mount_config.roll = Some(jobs);
     mount_config.spool = Some(state.path().join("spool"));
     let mut current_options = mount_config.options.clone();
     let apply_settings = |new: &Config| {
         served_mounts::update_flags(&mount, &mut current_options, self::options(args, new)?)
     };
-    let outcome =
-        serve(mount_config, agent, &state, &observer, &stop, &mut settings, apply_settings);
+    let http = port.attach(state.path(), || observer_host(&observer, backups, state.path()));
+    let outcome = http.and_then(|http| {
+        let services = Services { mount_config, agent, http };
+        serve(services, &state, &observer, &stop, &mut settings, apply_settings)
+    });
     if let Err(error) = &outcome {
         refused_mount::record(state.path(), error);
     }
@@ -272,11 +277,17 @@ fn listen(observer: &Observer, settings: &Settings<'_>) -> Result<Option<Server>
     Server::start(Arc::new(observer.clone()), listener, None, None).map(Some)
 }
 
+/// The services of an observer that wait for its tree.
+struct Services {
+    mount_config: MountConfig,
+    agent: Option<AgentConfig>,
+    http: HttpService,
+}
+
 /// Waits for the tree, mounts it, and serves until a stop signal, an unmount or a fatal error.
 /// `apply_settings` applies reloaded settings to the mount.
 fn serve(
-    mount_config: MountConfig,
-    agent: Option<AgentConfig>,
+    Services { mount_config, agent, http }: Services,
     state: &State,
     observer: &Observer,
     stop: &Receiver<i32>,
@@ -285,8 +296,6 @@ fn serve(
 ) -> Result<(), Error> {
     let mut memory = HeapTrimmer::new();
     let mut is_reload_due = false;
-    let port = HttpPort::open(&settings.http)?;
-    let http = port.attach(state.path(), || observer_host(observer, state.path()))?;
     while !observer.wait_until_ready(POLL_INTERVAL)? {
         match stop.try_recv() {
             Ok(signal) if settings.is_reload_signal(signal) => is_reload_due = true,

@@ -12,7 +12,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Returns the console's view of an observer. Creates the key of its login tokens in `state`.
-pub fn observer_host(observer: &Observer, state: &Path) -> Result<Host, Error> {
+pub fn observer_host(
+    observer: &Observer,
+    streams: Arc<Remote>,
+    state: &Path,
+) -> Result<Host, Error> {
     let key_file = state.join(KEY_FILE);
     key::create_if_missing(&key_file)?;
     let keyring = Keyring::read(&key_file)?;
@@ -22,7 +26,7 @@ pub fn observer_host(observer: &Observer, state: &Path) -> Result<Host, Error> {
     let dialer = observer.clone();
     Ok(Host {
         cluster: Arc::new(observer.clone()),
-        streams: Arc::new(Remote::new(Arc::new(observer.clone()), dial.clone())),
+        streams,
         backups: Arc::new(RemoteBackups::new(dial)),
         dial: Arc::new(move |replica, service| dialer.call_replica(replica, service)),
         keyring: Box::new(move || keyring.clone()),

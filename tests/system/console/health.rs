@@ -2,7 +2,7 @@
 
 use crate::support::cluster::Cluster;
 use crate::support::console::{Api, Role, WAIT_TIMEOUT, curl, start_cluster};
-use crate::support::guest::ObserverProcess;
+use crate::support::guest::{self, ObserverProcess};
 use crate::support::shell::try_sh;
 use crate::support::zookeeper::LISTENER_SETTINGS;
 use crate::support::{KEEPFS, can_mount, eventually, free_address, free_port};
@@ -140,4 +140,19 @@ fn a_bad_http_setting_is_named_and_leaves_no_cluster_behind() {
         assert!(result.code > Some(0) && result.err.contains(message), "{settings}: {result:?}");
         assert!(!dir.path().join("d/identity").exists());
     }
+}
+
+#[test]
+fn an_observer_whose_port_is_in_use_does_not_spend_its_token() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = start_cluster(1);
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, token) = (taken.local_addr().unwrap(), guest::token(&cluster, 0));
+    let mount = format!("{KEEPFS} mount {token} $a.o --name o --state $a.state --http {address}");
+    let ran = cluster.try_sh(&mount, WAIT_TIMEOUT);
+    assert!(ran.code > Some(0) && ran.err.contains("in use"), "{ran:?}");
+    let tokens = cluster.sh(&format!("{KEEPFS} token --at $a list"));
+    assert!(tokens.contains("1 of 1"), "one use must be left: {tokens}");
 }
