@@ -4,14 +4,14 @@ use super::error::ApiError;
 use super::host::Host;
 use super::state::State;
 use super::token::{Login, Role};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Status};
 use crate::tree::Tree;
 use crate::util::escape;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 pub(super) struct Call {
@@ -21,6 +21,7 @@ pub(super) struct Call {
     pub received: Instant,
     pub raw_query: String,
     pub raw_body: Bytes,
+    pub cached_status: OnceLock<Status>,
 }
 
 impl Call {
@@ -52,6 +53,11 @@ impl Call {
 
     pub fn cluster(&self) -> &Arc<dyn Cluster> {
         &self.state.host.cluster
+    }
+
+    /// Returns this host's status, which is gathered once for each request.
+    pub fn status(&self) -> &Status {
+        self.cached_status.get_or_init(|| self.cluster().status())
     }
 
     /// Returns a frozen tree with every change that this host applied before the request. A second

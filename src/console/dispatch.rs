@@ -18,7 +18,7 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::Deserialize;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// The size limit of a request's body.
@@ -79,6 +79,7 @@ fn authenticate(state: Arc<State>, head: &Parts, route: Option<&Route>) -> Resul
         received: Instant::now(),
         raw_query: target.split_once('?').map_or("", |(_, query)| query).to_owned(),
         raw_body: Bytes::new(),
+        cached_status: OnceLock::new(),
     })
 }
 
@@ -93,9 +94,9 @@ fn verify(host: &Host, token: &str, scope: Scope) -> Result<Login, LoginError> {
 
 /// Runs the handler. A header tells the client whether the data may be stale.
 fn handle(route: &Route, call: &Call) -> Reply {
-    let status = call.cluster().status();
+    let status = call.status();
     let reply = if route.kind == Kind::Change && !status.quorum {
-        let cause = health::no_quorum_message(&status);
+        let cause = health::no_quorum_message(status);
         Err(ApiError::Unavailable(format!("nothing was changed; {cause}")))
     } else {
         // Handlers change the daemon's state only by commands, so a panic need not end a replica.

@@ -39,13 +39,12 @@ pub(super) struct MemberView {
 }
 
 impl MemberView {
-    fn local(cluster: &dyn Cluster) -> MemberView {
-        let status = cluster.status();
+    fn local(cluster: &dyn Cluster, status: &Status) -> MemberView {
         let round_trips = cluster.activity().round_trips;
         MemberView {
             is_complete: !status.is_of_observer(),
-            host: status.name,
-            members: status.members,
+            host: status.name.clone(),
+            members: status.members.clone(),
             round_trips: round_trips.into_iter().map(|(id, time)| (id.0, time)).collect(),
         }
     }
@@ -59,8 +58,9 @@ impl MemberView {
 
 /// Offers a replica's view to the consoles of other hosts.
 pub(crate) fn offer(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
-    let serve =
-        move |mut call: Call| call.send(&serde_json::to_string(&MemberView::local(&*cluster))?);
+    let serve = move |mut call: Call| {
+        call.send(&serde_json::to_string(&MemberView::local(&*cluster, &cluster.status()))?)
+    };
     bulk.offer(SERVICE, Arc::new(serve));
 }
 
@@ -97,7 +97,7 @@ impl MemberViewCache {
         let leader = status.members.iter().find(|it| Some(&it.name) == status.leader.as_ref());
         let remote = leader.filter(|leader| status.quorum && !leader.is_self);
         let view = remote.and_then(|leader| self.of_leader(dial, leader));
-        view.unwrap_or_else(|| MemberView::local(cluster))
+        view.unwrap_or_else(|| MemberView::local(cluster, status))
     }
 
     fn of_leader(self: &Arc<Self>, dial: &Dial, leader: &MemberStatus) -> Option<MemberView> {

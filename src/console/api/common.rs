@@ -34,14 +34,14 @@ struct LoginRow<'a> {
 }
 
 fn status(call: &Call) -> Reply {
-    let status = call.cluster().status();
+    let status = call.status();
     reply::json(&HostStatus {
         host: &status.name,
         version: env!("CARGO_PKG_VERSION"),
         time: format!("{:.3}", jiff::Timestamp::now()),
         zxid: status.applied.to_string(),
         quorum: status.quorum,
-        problem: health::unready_reason(&call.state, &status),
+        problem: health::unready_reason(&call.state, status),
         login: LoginRow {
             id: format!("{:016x}", call.login.id),
             user: &call.login.user,

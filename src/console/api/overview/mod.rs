@@ -79,16 +79,16 @@ impl<'a> Member<'a> {
 }
 
 fn overview(call: &Call) -> Reply {
-    let (status, activity) = (call.cluster().status(), call.cluster().activity());
+    let (status, activity) = (call.status(), call.cluster().activity());
     let (usage, sessions) = {
         let tree = call.cluster().tree();
         (tree.usage(), tree.session_count() + tree.znodes().session_count())
     };
-    let view = call.state.members.get(&**call.cluster(), &call.host().dial, &status);
+    let view = call.state.members.get(&**call.cluster(), &call.host().dial, status);
     let backups = BackupCounts::of(&*call.host().backups);
     let mut alarms =
-        alarms::find(&status, &view, &usage, health::unready_reason(&call.state, &status));
-    alarms.extend(alarms::of_backups(&status, backups, call.is_admin()));
+        alarms::find(status, &view, &usage, health::unready_reason(&call.state, status));
+    alarms.extend(alarms::of_backups(status, backups, call.is_admin()));
     let samples = call.state.samples.recent.lock().clone();
     reply::json(&Overview {
         health: match alarms.iter().map(|alarm| alarm.severity).max() {
