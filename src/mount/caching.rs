@@ -60,6 +60,7 @@ impl MountCore {
     pub(super) fn invalidate_attributes(&self, ino: Ino) {
         if let Some(kernel) = self.channel.kernel.get()
             && let Err(error) = kernel.invalidate_inode(ino, Pages::Keep)
+            && error.kind() != std::io::ErrorKind::NotConnected
         {
             log::warn!("cannot invalidate the kernel's cached attributes: {error}");
         }

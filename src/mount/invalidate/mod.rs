@@ -351,11 +351,7 @@ impl Invalidator {
 fn log_failure(result: io::Result<WasCached>) -> Option<WasCached> {
     result
         .inspect_err(|error| {
-            let unmounted = matches!(
-                error.raw_os_error(),
-                Some(libc::ENODEV | libc::ENOTCONN | libc::ECONNABORTED)
-            );
-            if !unmounted {
+            if error.kind() != io::ErrorKind::NotConnected {
                 log::warn!("cannot invalidate the kernel's cache: {error}");
             }
         })

@@ -160,7 +160,27 @@ impl KernelNotifier {
         match (&self.device).write_vectored(&parts) {
             Ok(_) => Ok(WasCached::Yes),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(WasCached::No),
+            // The error after an unmount depends on the kernel. Recent ones return EINVAL.
+            Err(_) if !self.is_connected() => Err(io::Error::from_raw_os_error(libc::ENOTCONN)),
             Err(error) => Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A pipe without a reader polls as the device of an unmounted filesystem does.
+    #[test]
+    fn any_failure_on_a_closed_device_is_reported_as_not_connected() {
+        let (reader, writer) = io::pipe().unwrap();
+        let kernel = KernelNotifier::new(writer.into(), Ino::ROOT);
+        let invalidate = || kernel.invalidate_inode(Ino::ROOT, Pages::Keep);
+        assert!(invalidate().is_ok());
+        drop(reader);
+        // A child process of another test holds the reader between its fork and its exec.
+        let error = std::iter::repeat_with(invalidate).find_map(Result::err).unwrap();
+        assert_eq!(error.kind(), ErrorKind::NotConnected);
     }
 }
