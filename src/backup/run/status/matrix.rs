@@ -53,7 +53,13 @@ impl Row {
     pub fn complaint(&self) -> Option<String> {
         let (available, wanted) = (self.there(), self.wanted);
         if self.snapshot.is_some() && available < wanted {
-            return Some(format!("only {available} of {wanted} copies of the newest snapshot"));
+            // A damaged copy may still have all of the newest snapshot.
+            let has_damage = self.copies.values().any(|copy| copy.state == "damaged");
+            let which = match has_damage {
+                true => "are intact: repository files are damaged or missing",
+                false => "of the newest snapshot",
+            };
+            return Some(format!("only {available} of {wanted} copies {which}"));
         }
         let is_stuck = |copy: &Copy| ["failing", "away"].contains(&&*copy.state);
         if let Some((url, _)) = self.buckets.iter().find(|(_, copy)| is_stuck(copy)) {
@@ -204,5 +210,23 @@ impl Copy {
             Some(day) => format!("{},{day}", self.state),
             None => self.state.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alarm_tells_a_damaged_copy_from_one_that_is_behind() {
+        let alarm = |state: &str| {
+            let copies = serde_json::json!({"a": {"state": OK}, "b": {"state": state}});
+            let row =
+                serde_json::json!({"node": "web", "snapshot": "s", "wanted": 2, "copies": copies});
+            serde_json::from_value::<Row>(row).unwrap().complaint()
+        };
+        assert_eq!(alarm(OK), None);
+        assert_eq!(alarm("behind").unwrap(), "only 1 of 2 copies of the newest snapshot");
+        assert!(alarm("damaged").unwrap().ends_with("repository files are damaged or missing"));
     }
 }
