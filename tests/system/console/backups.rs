@@ -236,13 +236,15 @@ fn a_node_is_ok_only_while_its_backups_and_copies_are() {
     run(&api, "web", "weekly").expect(400, "no strategy weekly");
     run(&api, "absent", "full").expect(404, "there is no absent");
     sh(&cluster, "echo full > $n/web/run || true");
-    node_when(&api, "web", |node| column(&node["runs"], "outcome") == ["failed"]);
+    let failed = node_when(&api, "web", |node| column(&node["runs"], "outcome") == ["failed"]);
+    let cause = failed["problems"][0]["detail"].as_str().unwrap();
 
     sh(&cluster, r#"touch gate; echo "while test -e $PWD/gate; do sleep 0.2; done" > hook"#);
     run(&remote, "web", "full").ok();
     run(&api, "web", "full").expect(409, "already in progress");
     let retrying = node_when(&api, "web", |node| node["running"]["started"].is_string());
     assert_eq!(retrying["health"], "failed");
+    assert_eq!(retrying["problems"][0]["detail"], format!("{cause}; another attempt has started"));
     assert_eq!(column(&retrying["runs"], "outcome"), ["failed"]);
     assert!(!retrying["copies"].to_string().contains("behind"), "{retrying}");
     sh(&cluster, "rm gate");

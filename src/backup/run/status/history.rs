@@ -68,6 +68,9 @@ pub struct TaskRecord {
     pub ended: Option<String>,
     /// The reason why the last run failed.
     pub failed: Option<String>,
+    /// During a retry: the reason why the run before it failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_failure: Option<String>,
     /// The number of consecutive runs that left no snapshot.
     pub failures: u32,
     /// The last successful run.
@@ -221,7 +224,8 @@ impl History {
         let now = timestamp(now.timestamp());
         for task in tasks {
             let record = self.tasks.entry(task.id()).or_default();
-            (record.began, record.ended, record.failed) = (Some(now.clone()), None, None);
+            record.previous_failure = record.failed.take();
+            (record.began, record.ended) = (Some(now.clone()), None);
         }
     }
 
@@ -234,7 +238,7 @@ impl History {
         result: &Result<TaskOutcome, Error>,
     ) {
         let record = self.tasks.entry(task.id()).or_default();
-        record.ended = Some(timestamp(ended));
+        (record.ended, record.previous_failure) = (Some(timestamp(ended)), None);
         let outcome = match result {
             Ok(outcome) => outcome,
             Err(error) => {

@@ -50,15 +50,17 @@ impl TaskStatuses<'_> {
         })
     }
 
-    /// Like [`TaskStatuses::get`], but a failure stays until the next attempt has ended. The
-    /// history drops it when that attempt starts.
+    /// Like [`TaskStatuses::get`], but a failure stays until the next attempt has ended.
     pub fn finished(&self, task: &Task) -> TaskRecord {
         let mut record = self.get(task);
         if record.is_running() && record.failed.is_none() {
             let all = newest_first(self.catalog, &self.node.name).into_iter().flatten();
             record.failed = match record.failures {
                 0 => from_manifests(task, all.take(RECENT_SNAPSHOTS)).failed,
-                _ => Some("no snapshot was stored; another attempt has started".into()),
+                _ => Some(format!(
+                    "{}; another attempt has started",
+                    record.previous_failure.as_deref().unwrap_or("no snapshot was stored")
+                )),
             };
         }
         record
