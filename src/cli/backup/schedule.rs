@@ -100,7 +100,9 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
     if !json {
         print_line(escape::line(format_args!("Scheduled in {}.", file.display())));
     }
-    super::check::run(daemon, Some(node), json)
+    // This node's strategy is valid. The report may also list the errors of other nodes.
+    super::check::run(daemon, Some(node), json)?;
+    Ok(true)
 }
 
 impl Args {

@@ -32,6 +32,8 @@ fn a_schedule_runs_and_keeps_the_other_lines() {
 
     host.sh("mkdir /keep/backup/node/db; echo web2 > /keep/backup/node/db/host");
     host.fails("keepfs backup schedule /srv --node db", "backs up the files of web2");
+    // The error of another node is shown, and does not fail the command.
+    assert!(host.sh("keepfs backup schedule /srv").contains("/backup/node/db/host, "));
     host.sh("echo web1 > /keep/backup/node/db/host");
 
     host.sh("keepfs backup schedule /opt /srv; keepfs backup schedule /srv /opt");
