@@ -28,6 +28,7 @@ fn an_upgrade_keeps_the_daemon_and_a_purge_keeps_the_data() {
             bash-completion/completions/keepfs zsh/vendor-completions/_keepfs \
             fish/vendor_completions.d/keepfs.fish doc/keepfs/docs/getting-started.md \
             /lib/systemd/system/keepfs-mount.service
+        zgrep -A 30 '^==== zstd-sys ' doc/keepfs/third-party-licenses.gz | grep -i copyright
         zgrep 'N NAMESPACE]' man/man8/mount.keepfs.8.gz");
     host.sh("keepfs init; echo kept > /keep/file; sha256sum /etc/keepfs.* > sums");
     assert!(!host.sh("keepfs status").contains("newer binary"));
