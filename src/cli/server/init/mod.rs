@@ -84,7 +84,7 @@ fn member_warning(member: &MemberStatus) -> Option<String> {
     };
     Some(format!(
         "Warning: {name} {problem} at {address}.\n  Run `keepfs init` on that host to start it, \
-         and check the firewall.\n  If it is gone for good, run `keepfs member remove {name}`."
+         and check the firewall.\n  If it will not return, run `keepfs member remove {name}`."
     ))
 }
 
