@@ -50,6 +50,10 @@ impl Replica {
         self.ctx.leadership.is_local
     }
 
+    pub(crate) fn known_leader(&self) -> Option<ReplicaId> {
+        self.ctx.leadership.leader
+    }
+
     /// Returns the current status.
     pub fn status(&self) -> ReplicaStatus {
         let raft = &self.ctx.raw.raft;

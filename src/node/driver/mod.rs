@@ -72,6 +72,8 @@ pub struct Driver {
     subscriptions: BTreeMap<ClientId, Subscription>,
     /// The last zxid published to the change feed.
     published: Zxid,
+    /// The leader in the last published status.
+    published_leader: Option<ReplicaId>,
     snapshot_trigger: SnapshotTrigger,
     /// Snapshots offered to the replica since its effects were last drained.
     offered_snapshots: Vec<LoadedSnapshot>,
@@ -98,6 +100,7 @@ impl Driver {
             pending_membership: HashMap::default(),
             subscriptions: BTreeMap::new(),
             published: 0,
+            published_leader: None,
             snapshot_trigger,
             offered_snapshots: Vec::new(),
             clients: BTreeMap::from([(ClientId::OWN, Arc::clone(&shared.own_client))]),
@@ -126,6 +129,7 @@ impl Driver {
                 self.handle(now, job);
             }
             self.tick(now);
+            self.publish_new_leader();
             self.advance_shutdown(now);
             self.forward_visible(now);
         }
@@ -274,12 +278,22 @@ impl Driver {
         }
     }
 
+    /// Publishes the status as soon as an election ends. Otherwise it would deny the quorum until
+    /// the next tick, while writes already succeed.
+    fn publish_new_leader(&mut self) {
+        let leader = self.replica.known_leader();
+        if leader.is_some() && leader != self.published_leader {
+            self.publish_status(self.replica.status());
+        }
+    }
+
     /// Publishes the replica's status to other threads and logs leader changes.
     fn publish_status(&mut self, status: ReplicaStatus) {
         let mut published = self.shared.published.record_tick();
         let was_recovering = published.doubt.is_some();
-        let leader_changed = published.leader != status.leader;
+        let leader_changed = self.published_leader != status.leader;
         if leader_changed {
+            self.published_leader = status.leader;
             match status.leader {
                 Some(leader) => info!("replica {leader} leads, in term {}", status.term),
                 None => info!("no leader is known, in term {}", status.term),

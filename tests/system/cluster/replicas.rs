@@ -2,7 +2,7 @@
 
 use crate::support;
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS, OP_TIMEOUT};
-use crate::support::{can_mount, eventually, has_programs, shell};
+use crate::support::{KEEPFS, can_mount, eventually, has_programs, shell};
 use std::time::{Duration, Instant};
 
 const SOON: Duration = Duration::from_secs(20);
@@ -52,6 +52,26 @@ fn a_truncating_open_waits_for_a_quorum() {
     cluster.run(&[1]);
     eventually("the writer exits", SOON, || !writer.is_running());
     assert_eq!(cluster.sh("cat $a/f"), "after");
+}
+
+#[test]
+fn the_status_names_a_new_leader_once_writes_succeed() {
+    if !can_mount() {
+        return;
+    }
+    // With this heartbeat, a periodic update alone would leave the status stale for up to 0.5 s.
+    let settings = [LONG_TIMEOUTS, &[("KEEPFS_HEARTBEAT", "1s")]].concat().leak();
+    let cluster = Cluster::start_with(3, settings);
+    for leader in ["a", "b", "c", "a"] {
+        cluster.sh(&format!(
+            "{KEEPFS} member transfer {leader} --at ${leader}
+             for host in $a $b $c $a; do echo line >> $host/f; done"
+        ));
+        for replica in &cluster.replicas {
+            let status = replica.status().expect("a status");
+            assert!(status["leader"] == leader && status["quorum"] == true, "{leader}: {status}");
+        }
+    }
 }
 
 #[test]
