@@ -15,6 +15,7 @@ pub const SETTINGS: Settings = &[
     ("KEEPFS_OP_TIMEOUT", "3s"),
     ("KEEPFS_SESSION_TIMEOUT", "4s"),
     ("KEEPFS_ELECTION_TIMEOUT", "1s"),
+    LONG_VISIBILITY,
 ];
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -33,6 +34,8 @@ pub const LONG_VISIBILITY: (&str, &str) = ("KEEPFS_VISIBILITY_TIMEOUT", "1500ms"
 
 /// The value of `KEEPFS_OP_TIMEOUT` in [`SETTINGS`].
 pub const OP_TIMEOUT: Duration = Duration::from_secs(3);
+
+const ELECTION_WAIT: Duration = Duration::from_secs(60);
 
 /// Daemon processes and their temporary directory. Dropping it kills and unmounts them.
 pub struct Cluster {
@@ -215,14 +218,25 @@ impl Cluster {
         self.replicas.iter().map(name).collect()
     }
 
-    /// Returns the index of the leader, as reported by replica `reporter`.
+    /// Waits until replica `reporter` reports a leader, and returns the leader's index.
     pub fn leader(&self, reporter: usize) -> usize {
-        let status = self.replicas[reporter].status().expect("the replica reports its status");
-        let leader = status["leader"].as_str().expect("a leader is known").to_owned();
-        self.replicas
-            .iter()
-            .position(|replica| replica.name == leader)
-            .expect("the leader is one of the replicas")
+        let mut leader = None;
+        eventually("one of the replicas leads", ELECTION_WAIT, || {
+            let status = self.replicas[reporter].status().unwrap_or_default();
+            leader = self.replicas.iter().position(|replica| status["leader"] == replica.name);
+            leader.is_some()
+        });
+        leader.unwrap()
+    }
+
+    /// Makes replica `index` the leader, and waits until every replica reports that. Until then, a
+    /// replica of commit 2c98fab can fail `echo x > f` with EROFS.
+    pub fn transfer_leadership(&self, index: usize) {
+        let name = self.replicas[index].name;
+        self.sh(&format!("{KEEPFS} member transfer {name} --at ${name}"));
+        eventually("every replica reports the new leader", ELECTION_WAIT, || {
+            (0..self.replicas.len()).all(|reporter| self.leader(reporter) == index)
+        });
     }
 }
 
@@ -371,12 +385,12 @@ impl Replica {
         serde_json::from_str(&result.out).ok()
     }
 
-    /// Waits until the mount is writable. Panics if the daemon exits first.
+    /// Waits until the mount is writable and reports a quorum. Panics if the daemon exits first.
     pub fn wait_ready(&mut self) {
         // While nothing is mounted, `touch` succeeds on the underlying directory. So check that the
         // mount is alive before and after it.
         let mount = quoted(&self.mount);
-        let alive = format!("test -e {mount}/.keepfs/status");
+        let alive = format!(r#"grep -q '"quorum": *true' {mount}/.keepfs/status.json"#);
         let touch = format!("{alive} && touch -a {mount} && {alive}");
         let timeout = Duration::from_secs(60);
         let (log, mount) = (self.log(), self.mount.clone());

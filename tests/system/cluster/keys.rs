@@ -1,6 +1,6 @@
 //! Tests of the cluster key and join tokens: authentication, key rotation and revocation.
 
-use crate::support::cluster::{Cluster, LONG_VISIBILITY, SETTINGS, quoted};
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::{KEEPFS, can_mount, eventually, free_address, key, shell};
 use keepfs::peers::identity::Token;
 use keepfs::peers::redeem_mount;
@@ -36,8 +36,7 @@ fn the_key_is_rotated_under_write_load() {
     if !can_mount() {
         return;
     }
-    // `finish` closes every connection. Reconnecting can exceed the default `visibility_timeout`.
-    let mut cluster = Cluster::start_with(3, [SETTINGS, &[LONG_VISIBILITY]].concat().leak());
+    let mut cluster = Cluster::start(3);
     cluster.sh("mkdir $a/backup/node/web1; echo before > $a/backup/node/web1/backup");
     let [stop, count] = ["stop", "count"].map(|name| cluster.dir.path().join(name));
     let script = format!(

@@ -61,19 +61,12 @@ fn a_fast_writer_works_whichever_release_leads() {
     let mut cluster = Cluster::start_as(&previous, 3, LONG_TIMEOUTS);
     let old_leader = cluster.leader(0);
     let [first, second] = [1, 2].map(|next| (old_leader + next) % 3);
-    let transfer = |cluster: &Cluster, to: usize| {
-        let name = cluster.replicas[to].name;
-        cluster.sh(&format!("{KEEPFS} member transfer {name} --at ${name}"));
-        eventually("the leader has changed", SOON, || {
-            cluster.replicas[to].status().is_some_and(|status| status["leader"] == name)
-        });
-    };
 
     restart_as_this_build(&mut cluster, first);
-    transfer(&cluster, first);
+    cluster.transfer_leadership(first);
     check_bursts(&cluster, first, "new-leader-old-followers");
 
     restart_as_this_build(&mut cluster, second);
-    transfer(&cluster, old_leader);
+    cluster.transfer_leadership(old_leader);
     check_bursts(&cluster, old_leader, "old-leader-new-followers");
 }

@@ -98,24 +98,23 @@ fn restart(cluster: &mut Cluster, index: usize, program: &Path) {
 /// Asserts that no update is lost and no read is stale, with a and then c as leader. All hosts
 /// increment one counter under a lock, and then each in turn is the only writer of a file.
 fn work_on_all_hosts(cluster: &Cluster) {
-    for leader in ["a", "c"] {
-        let script = format!(
-            "{KEEPFS} member transfer {leader} --at $a; echo 0 > $a/counter; workers=
-             for host in $a $b $c; do
-               for _ in $(seq 20); do
-                 exec 9< $host/counter; flock 9; read n <&9; echo $((n + 1)) > $host/counter
-                 exec 9<&-
-               done & workers+=\" $!\"
-             done
-             for worker in $workers; do wait $worker; done
-             for host in $a $b $c; do
-               read n < $host/counter; test $n = 60
-               exec 8> $host/alone; for n in $(seq 50); do echo $n >&8; done
-               for reader in $a $b $c; do seq 50 | cmp - $reader/alone; done
-             done"
-        );
-        let ran = cluster.try_sh(&script, SOON);
-        assert_eq!(ran.code, Some(0), "led by {leader}: {ran:?}");
+    let script = r#"echo 0 > $a/counter; workers=
+        for host in $a $b $c; do
+          for _ in $(seq 20); do
+            exec 9< $host/counter; flock 9; read n <&9; echo $((n + 1)) > $host/counter
+            exec 9<&-
+          done & workers+=" $!"
+        done
+        for worker in $workers; do wait $worker; done
+        for host in $a $b $c; do
+          read n < $host/counter; test $n = 60
+          exec 8> $host/alone; for n in $(seq 50); do echo $n >&8; done
+          for reader in $a $b $c; do seq 50 | cmp - $reader/alone; done
+        done"#;
+    for leader in [0, 2] {
+        cluster.transfer_leadership(leader);
+        let ran = cluster.try_sh(script, SOON);
+        assert_eq!(ran.code, Some(0), "led by replica {leader}: {ran:?}");
     }
 }
 

@@ -74,7 +74,7 @@ fn the_listener_serves_once_the_last_replica_is_upgraded() {
     };
     upgrade(&mut cluster, 0);
     upgrade(&mut cluster, 1);
-    cluster.sh(&format!("{KEEPFS} member transfer a --at $a"));
+    cluster.transfer_leadership(0);
     // Longer than a leader takes to raise the feature level.
     std::thread::sleep(Duration::from_secs(3));
     for address in cluster.zookeepers() {

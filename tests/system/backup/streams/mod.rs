@@ -4,7 +4,7 @@
 mod producers;
 
 use crate::support;
-use crate::support::cluster::{Cluster, LONG_VISIBILITY, Replica, SETTINGS};
+use crate::support::cluster::{Cluster, Replica};
 use crate::support::shell::{self, ScriptResult};
 use crate::support::{can_mount, has_programs};
 use std::path::PathBuf;
@@ -23,8 +23,7 @@ impl Streams {
         if !can_mount() || !has_programs(&["tar", "gzip", "dd", "cmp", "timeout"]) {
             return None;
         }
-        let settings = [SETTINGS, &[LONG_VISIBILITY]].concat().leak();
-        let streams = Streams { cluster: Cluster::start_with(2, settings) };
+        let streams = Streams { cluster: Cluster::start(2) };
         streams.sh("mkdir $a/backup/node/web1; head -c 3000000 /dev/urandom > $f");
         Some(streams)
     }
