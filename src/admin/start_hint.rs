@@ -18,5 +18,8 @@ pub(crate) fn for_service() -> Option<&'static str> {
 
 /// Returns how to start this host's service, or else a new daemon.
 pub(crate) fn for_any_daemon() -> &'static str {
-    for_service().unwrap_or("start one with `keepfs up DIR` or `keepfs playground DIR`")
+    for_service().unwrap_or(
+        "start one with `keepfs up DIR` or `keepfs playground DIR`, or set up a cluster with \
+         `keepfs init`",
+    )
 }

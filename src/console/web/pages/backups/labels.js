@@ -27,7 +27,7 @@ export const PROBLEMS = {
   damaged: { tone: 'bad', title: 'The repository has damaged files' },
   status: { tone: 'bad', title: 'Its host reports a failure' },
   alarm: { tone: 'warn', title: 'An alarm is open' },
-  copies: { tone: 'warn', title: 'A copy is missing or damaged' },
+  copies: { tone: 'warn', title: 'A copy is incomplete or unavailable' },
   prune: { tone: 'warn', title: 'Old snapshots are not pruned' },
   recovery_key: { tone: 'warn', title: 'There is no recovery key' },
   unreviewed: { tone: 'warn', title: 'An edit awaits review' },
