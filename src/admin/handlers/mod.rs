@@ -69,6 +69,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     ("backup.unlock", keys::unlock),
     ("backup.list", backup::list),
     ("backup.status", backup::status),
+    ("backup.quorum", status::has_quorum),
     ("backup.run", backup::run),
     ("backup.prune", backup::prune),
     ("backup.drill", backup::drill),
@@ -110,7 +111,9 @@ pub fn dispatch_remote(verb: &str, request: &AdminRequest<'_>) -> HandlerResult 
         target.and_then(|arguments| Target::resolve(&arguments.target, &backup::catalog(request)));
     let is_squashed = request.node.tree().squashes_root();
     match verb.strip_prefix("backup.") {
-        Some("status" | "list" | "matrix" | "check" | "preview") => dispatch(verb, request),
+        Some("status" | "quorum" | "list" | "matrix" | "check" | "preview") => {
+            dispatch(verb, request)
+        }
         _ if is_squashed => {
             Err("this command requires root on a replica's host (root_squash)".into())
         }

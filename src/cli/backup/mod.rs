@@ -61,8 +61,8 @@ pub struct Args {
 enum BackupCommand {
     /// Show each node's last successful backup, its age, the next run, and any problems.
     ///
-    /// Exits with 1 if a node's last run failed, a node has an alarm, or no available host runs its
-    /// backups.
+    /// Exits with 1 if a node's last run failed, a node has an alarm, no available host runs its
+    /// backups, or there is no quorum.
     Status {
         /// Name of the backup node [default: all nodes].
         node: Option<String>,
@@ -155,7 +155,8 @@ Examples:
     },
     /// Show which replicas store each node's backups, and when they were last verified.
     ///
-    /// Exits with 1 if a node has no complete snapshot, or a replica lacks part of the newest one.
+    /// Exits with 1 if a node has no complete snapshot, a replica lacks part of the newest one, or
+    /// there is no quorum.
     #[command(visible_alias = "replication")]
     Matrix,
     /// Show errors in strategies, the next runs, and what each exclude matches.
@@ -199,7 +200,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
 fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
     let success = match &args.verb {
-        BackupCommand::Status { node } => report::status(&daemon, node.as_deref(), args.json)?,
+        BackupCommand::Status { node } => {
+            let is_healthy = report::status(&daemon, node.as_deref(), args.json)?;
+            report::check_quorum(&daemon) && is_healthy
+        }
         BackupCommand::List { node } => report::list(&daemon, node.as_deref(), args.json)?,
         BackupCommand::Ls { target, recursive } => {
             report::ls(&daemon, target, *recursive, args.json)?
@@ -222,7 +226,10 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::RebuildCatalog(how) => rebuild::run(&daemon, how, args.json)?,
         BackupCommand::Check { node } => check::run(&daemon, node.as_deref(), args.json)?,
         BackupCommand::Accept { target } => accept(&daemon, target, args.json)?,
-        BackupCommand::Matrix => report::matrix(&daemon, args.json)?,
+        BackupCommand::Matrix => {
+            let is_complete = report::matrix(&daemon, args.json)?;
+            report::check_quorum(&daemon) && is_complete
+        }
         BackupCommand::Password(what) => keys::password(&daemon, what, args.json).map(|()| true)?,
         BackupCommand::RecoveryKey(what) => {
             keys::recovery_key(&daemon, what, args.json).map(|()| true)?

@@ -36,6 +36,18 @@ pub fn status(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, E
     Ok(rows.iter().all(|row| host_problem(row).is_none() && is_healthy(&row.status)))
 }
 
+/// Prints an error and returns `false` if the daemon has no quorum, since its reports then show
+/// only the last known state. A daemon of commit 2c98fab rejects the request, and so passes.
+pub(super) fn check_quorum(daemon: &Daemon) -> bool {
+    let has_quorum = daemon.request("backup.quorum", Value::Null).unwrap_or(true);
+    if !has_quorum {
+        crate::cli::print_error(
+            "there is no quorum, so this report may be outdated; `keepfs status` has the cause",
+        );
+    }
+    has_quorum
+}
+
 /// Calls `wait` and returns its result. On a terminal, shows the node's running task until then.
 pub fn with_progress<T>(daemon: &Daemon, node: &str, wait: impl FnOnce() -> T) -> T {
     let style = ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}");

@@ -2,7 +2,7 @@
 
 use super::fixture::BackupFixture;
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
-use crate::support::{can_mount, has_programs};
+use crate::support::{can_mount, guest, has_programs};
 
 fn single_replica() -> Option<BackupFixture> {
     can_mount().then(|| BackupFixture::on(Cluster::start_with(1, LONG_TIMEOUTS)))
@@ -15,6 +15,27 @@ fn wait_for_problem(runs: &BackupFixture, pattern: &str) {
 
 fn wait_until_healthy(runs: &BackupFixture) {
     runs.until("$k backup status --at $a && grep -x 'state = ok' $a$n/status");
+}
+
+#[test]
+fn reports_without_a_quorum_show_the_last_state_and_fail() {
+    if !can_mount() {
+        return;
+    }
+    let mut runs = BackupFixture::on(Cluster::start(2));
+    let remote = format!("--cluster {} --state $s.state", guest::token(&runs.cluster, 0));
+    let commands = ["status web --at $a", "matrix --at $a", &format!("status web {remote}")];
+    runs.sh("echo good > $a$n/backup");
+    for command in commands {
+        runs.until(&format!("$k backup {command} > $s.said && grep web $s.said"));
+    }
+    runs.cluster.replicas[1].kill();
+    runs.until("! $k status $a");
+    for command in commands {
+        let ran = runs.try_sh(&format!("$k backup {command}"));
+        assert_eq!(ran.code, Some(1), "{command}: {ran:?}");
+        assert!(ran.out.contains("web") && ran.err.contains("no quorum"), "{command}: {ran:?}");
+    }
 }
 
 /// B33: a failed or empty stream is reported until the next successful one.
