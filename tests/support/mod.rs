@@ -32,6 +32,7 @@ pub use needs::{
 pub use ports::{free_address, free_port};
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 pub const KEEPFS: &str = env!("CARGO_BIN_EXE_keepfs");
@@ -68,6 +69,16 @@ pub fn eventually(description: &str, timeout: Duration, mut condition: impl FnMu
     while !condition() {
         assert!(Instant::now() < deadline, "not within {timeout:?}: {description}");
         std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Sets a flag when it is dropped. Threads that wait for the flag then end even if the test panics,
+/// so that joining them does not turn a failure into a hang.
+pub struct SetOnDrop<'a>(pub &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Release);
     }
 }
 

@@ -1,7 +1,6 @@
 //! A leader keeps its leadership while its disk hangs.
 
-use crate::support::free_address;
-use crate::support::key;
+use crate::support::{SetOnDrop, free_address, key};
 use keepfs::disk::{FaultInjector, FileOperation};
 use keepfs::node::{Cluster as _, Node, NodeConfig, Program, Start};
 use keepfs::tree::{Command, Create, Ino, NewNode, Reply, TreeLimits};
@@ -33,11 +32,11 @@ fn config(name: &str, data: &Path, members: &[(String, String)]) -> NodeConfig {
     }
 }
 
-/// Returns a fault injector that blocks every sync while `stuck` is set.
-fn faults(stuck: &Arc<AtomicBool>) -> FaultInjector {
-    let stuck = Arc::clone(stuck);
+/// Returns a fault injector that blocks every sync until `is_working` is set.
+fn faults(is_working: &Arc<AtomicBool>) -> FaultInjector {
+    let is_working = Arc::clone(is_working);
     Arc::new(move |operation, _: &Path| {
-        while operation == FileOperation::Sync && stuck.load(Ordering::Acquire) {
+        while operation == FileOperation::Sync && !is_working.load(Ordering::Acquire) {
             sleep(Duration::from_millis(10));
         }
         Ok(())
@@ -68,7 +67,7 @@ fn a_leader_with_a_hung_disk_stays_leader() {
     let names = ["a", "b", "c"];
     let members = names.map(|name| (name.to_string(), free_address()));
     let directories = names.map(|_| tempfile::tempdir().unwrap());
-    let disks = names.map(|_| Arc::new(AtomicBool::new(false)));
+    let disks = names.map(|_| Arc::new(AtomicBool::new(true)));
     let start = |at: usize| {
         let config = config(names[at], directories[at].path(), &members);
         Node::start_with_faults(config, Some(faults(&disks[at]))).unwrap()
@@ -88,8 +87,10 @@ fn a_leader_with_a_hung_disk_stays_leader() {
     let at = names.iter().position(|name| *name == leader).unwrap();
     let term = nodes[at].status().term;
 
-    disks[at].store(true, Ordering::Release);
+    // Opening a session writes to the log, so it must come first.
     let session = nodes[at].wait_for_session().unwrap();
+    disks[at].store(false, Ordering::Release);
+    let blocked = SetOnDrop(&disks[at]);
     let (sender, receiver) = std::sync::mpsc::channel();
     nodes[at].submit(
         session,
@@ -101,7 +102,7 @@ fn a_leader_with_a_hung_disk_stays_leader() {
         let status = node.status();
         assert_eq!((status.leader.as_ref(), status.term), (Some(&leader), term), "{}", node.name());
     }
-    disks[at].store(false, Ordering::Release);
+    drop(blocked);
     let answer = receiver.recv_timeout(Duration::from_secs(60)).expect("the write should complete");
     assert!(matches!(answer, Ok(Reply::Created { .. })), "{answer:?}");
 }

@@ -6,7 +6,7 @@ use crate::support::free_address;
 use crate::support::guest::{ObserverProcess, token};
 use crate::support::is_root;
 use crate::support::passed_in_own_process;
-use crate::support::{KEEPFS, can_mount, eventually, has_programs, shell};
+use crate::support::{KEEPFS, SetOnDrop, can_mount, eventually, has_programs, shell};
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -91,6 +91,7 @@ fn an_observer_fails_over_without_losing_or_repeating_a_write() {
         written
     };
     let written = std::thread::scope(|scope| {
+        let running = SetOnDrop(&stop);
         let writer = scope.spawn(write);
         for _ in 0..3 {
             let size = || fs::metadata(observer.path("lines")).unwrap().len();
@@ -108,7 +109,7 @@ fn an_observer_fails_over_without_losing_or_repeating_a_write() {
             let other = File::open(cluster.path(followed, "lock-file")).unwrap();
             assert!(other.try_lock().is_err(), "the lock was lost");
         }
-        stop.store(true, Ordering::Relaxed);
+        drop(running);
         writer.join().unwrap()
     });
     assert_eq!(observer.status()["session"], session, "the session changed");

@@ -2,7 +2,7 @@
 
 use crate::support::aging::{AGING, age};
 use crate::support::cluster::{Cluster, quoted};
-use crate::support::{self, KEEPFS, can_mount, shell};
+use crate::support::{self, KEEPFS, SetOnDrop, can_mount, shell};
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
@@ -123,6 +123,7 @@ fn kill_all_under_load(cluster: &mut Cluster, kills: u32, with_large_writes: boo
         };
         let logs: Vec<_> = writers.iter().map(log).collect();
         std::thread::scope(|scope| {
+            let running = SetOnDrop(&stop);
             for writer in &mut writers {
                 let (directory, stop) = (cluster.replicas[writer.mount].mount.clone(), &stop);
                 scope.spawn(move || write(writer, &directory, stop));
@@ -143,7 +144,7 @@ fn kill_all_under_load(cluster: &mut Cluster, kills: u32, with_large_writes: boo
             std::thread::sleep(Duration::from_millis(300 + u64::from(round) * 37 % 400));
             let pids: Vec<u32> = cluster.replicas.iter().map(|replica| replica.pid()).collect();
             pids.iter().for_each(|pid| support::send(*pid, libc::SIGKILL));
-            stop.store(true, Ordering::Relaxed);
+            drop(running);
         });
         cluster.replicas.iter_mut().for_each(|replica| replica.kill());
         cluster.run(&[0, 1, 2]);

@@ -2,6 +2,7 @@
 
 use super::HOST;
 use super::{hosts, together};
+use crate::support::SetOnDrop;
 use crate::support::system::{self, errno};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -75,6 +76,7 @@ fn n1_no_file_is_read_half_replaced() {
     let text = |round: usize| format!("{round} ").repeat(1000 + round * 977 % 20_000);
     fs::write(hosts.a.join("f"), text(1)).unwrap();
     std::thread::scope(|scope| {
+        let running = SetOnDrop(&done);
         for host in [&hosts.b, &hosts.c] {
             scope.spawn(|| {
                 while !done.load(Ordering::Relaxed) {
@@ -93,7 +95,7 @@ fn n1_no_file_is_read_half_replaced() {
             fs::write(hosts.a.join("new"), text(round)).unwrap();
             fs::rename(hosts.a.join("new"), hosts.a.join("f")).unwrap();
         }
-        done.store(true, Ordering::Relaxed);
+        drop(running);
     });
 }
 
@@ -109,6 +111,7 @@ fn n1_two_directories_are_exchanged_atomically() {
     }
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let running = SetOnDrop(&done);
         for host in hosts.all() {
             scope.spawn(|| {
                 let mut seen = BTreeSet::new();
@@ -127,7 +130,7 @@ fn n1_two_directories_are_exchanged_atomically() {
             let (live, next) = (hosts.b.join("live"), hosts.b.join("next"));
             system::rename(&live, &next, libc::RENAME_EXCHANGE).unwrap();
         }
-        done.store(true, Ordering::Relaxed);
+        drop(running);
     });
 }
 

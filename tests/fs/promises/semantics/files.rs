@@ -1,6 +1,7 @@
 //! The F promises: file contents.
 
 use super::{hosts, together};
+use crate::support::SetOnDrop;
 use crate::support::has_linux;
 use crate::support::mounted::FILE_BYTES;
 use crate::support::shell::sh;
@@ -41,6 +42,7 @@ fn f2_truncate_and_first_write_are_atomic() {
     fs::write(&path, "old\n").unwrap();
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let running = SetOnDrop(&done);
         let readers: Vec<_> = hosts
             .all()
             .into_iter()
@@ -63,7 +65,7 @@ fn f2_truncate_and_first_write_are_atomic() {
              python3 -c 'for i in range(100): open(\"{target}\", \"w\").write(\"old\\n\")'"
         );
         sh(&writers);
-        done.store(true, Ordering::Relaxed);
+        drop(running);
         for reader in readers {
             assert!(reader.join().unwrap() > 20);
         }
@@ -212,6 +214,7 @@ fn f6_a_write_is_atomic() {
     let done = AtomicBool::new(false);
     file.write_at(&[0; 4096], 0).unwrap();
     std::thread::scope(|scope| {
+        let running = SetOnDrop(&done);
         let readers = [&hosts.a, &hosts.b].map(|host| {
             let (path, done) = (host.join("f"), &done);
             scope.spawn(move || {
@@ -223,7 +226,7 @@ fn f6_a_write_is_atomic() {
             })
         });
         (1..100).for_each(|round| assert_eq!(file.write_at(&[round; 4096], 0).unwrap(), 4096));
-        done.store(true, Ordering::Relaxed);
+        drop(running);
         readers.into_iter().for_each(|reader| reader.join().unwrap());
     });
 }

@@ -4,7 +4,9 @@
 //! other processes.
 
 use super::{Hosts, hosts};
-use crate::support::{can_mount, eventually, has_programs, passed_in_own_process, system};
+use crate::support::{
+    SetOnDrop, can_mount, eventually, has_programs, passed_in_own_process, system,
+};
 use keepfs::cluster::Cluster as _;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -91,6 +93,7 @@ fn l3_t6_signals_at_every_instant_leave_no_lock() {
     File::create(hosts.a.join("file")).unwrap();
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let running = SetOnDrop(&done);
         // Another host holds the lock half of the time, so that some of the scripts have to wait.
         scope.spawn(|| {
             let file = File::open(hosts.b.join("file")).unwrap();
@@ -102,7 +105,7 @@ fn l3_t6_signals_at_every_instant_leave_no_lock() {
             }
         });
         sweep(&hosts, "flock file true");
-        done.store(true, Ordering::Relaxed);
+        drop(running);
     });
     sweep(&hosts, "flock lock/me true");
     sweep(&hosts, "echo $$ > lock/$$ && rm lock/$$");

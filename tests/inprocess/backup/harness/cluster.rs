@@ -196,6 +196,8 @@ impl BackupCluster {
 
 impl Drop for BackupCluster {
     fn drop(&mut self) {
+        // `stop` joins threads that may be waiting for a hung peer.
+        self.network.hung.lock().unwrap().clear();
         self.replicas.iter().for_each(|replica| replica.backup.stop());
     }
 }
