@@ -7,6 +7,9 @@
 use crate::error::Error;
 use crate::limits::{RESERVE_BYTES, RESERVE_SHARE};
 use crate::util::statvfs;
+use parking_lot::{Mutex, MutexGuard};
+use rustix::fs::{FallocateFlags, fallocate};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -50,6 +53,25 @@ fn check_reserve(directory: &Path, bytes: u64, divisor: u64) -> Result<(), Error
 /// Returns whether `reserve / divisor` would still be free after writing `bytes`.
 fn fits(total: u64, free: u64, bytes: u64, divisor: u64) -> bool {
     free >= (reserve(total) / divisor).saturating_add(bytes)
+}
+
+/// A process-wide lock, held from a check of the free space until the file has taken that space.
+/// Without it, concurrent writers all see the same free space, and together use up the reserve.
+pub(crate) struct Allocation(Option<MutexGuard<'static, ()>>);
+
+impl Allocation {
+    pub(crate) fn begin() -> Allocation {
+        static LOCK: Mutex<()> = Mutex::new(());
+        Allocation(Some(LOCK.lock()))
+    }
+
+    /// Preallocates `bytes` for `file` and releases the lock. If the filesystem cannot preallocate,
+    /// the lock is held until `self` is dropped, which must be after the write.
+    pub(crate) fn finish(&mut self, file: &File, bytes: u64) {
+        if fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes).is_ok() {
+            drop(self.0.take());
+        }
+    }
 }
 
 /// A reader for data that is being written to `directory`. It fails with ENOSPC once half of the

@@ -210,8 +210,13 @@ impl Store {
             return Ok(());
         }
         let length = parts.iter().map(|part| part.len() as u64).sum();
-        let write = &mut |file: &mut File| parts.iter().try_for_each(|part| file.write_all(part));
-        self.put(kind, id, SpaceNeed::of(kind, length), write)
+        // Creating a directory syncs the disk, so it must not happen under the lock.
+        self.arrival_path(kind, id).parent().map_or(Ok(()), make_directory)?;
+        let mut allocation = disk_reserve::Allocation::begin();
+        self.put(kind, id, SpaceNeed::of(kind, length), &mut |file| {
+            allocation.finish(file, length);
+            parts.iter().try_for_each(|part| file.write_all(part))
+        })
     }
 
     /// Stores a pack that a prune has written, here or at a peer. It may use a part of the reserve.

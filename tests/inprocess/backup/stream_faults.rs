@@ -5,7 +5,11 @@ use super::gc::prune::Tmpfs;
 use super::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
 use super::real_replicas;
 use keepfs::backup::catalog::Catalog;
+use keepfs::backup::file_id::{FileId, FileKind};
+use keepfs::backup::store::Store;
 use keepfs::cluster::streams::StreamStore;
+use std::sync::{Arc, Barrier};
+use std::time::Duration;
 
 /// A peer that acknowledges files without storing them costs one copy, and corrupts no read.
 #[test]
@@ -35,7 +39,7 @@ fn a_lying_peer_costs_one_copy_and_corrupts_no_read() {
 /// B23: a hung peer is skipped if another replica can hold the copy.
 #[test]
 fn a_hung_peer_is_skipped_if_another_can_hold_the_copy() {
-    let grace = std::time::Duration::from_secs(7 * 24 * 3600);
+    let grace = Duration::from_secs(7 * 24 * 3600);
     let world = BackupCluster::of_five(2, grace).with_short_straggler_limit();
     world.write(0, b"first").unwrap();
     let holders = || -> Vec<String> {
@@ -51,6 +55,34 @@ fn a_hung_peer_is_skipped_if_another_can_hold_the_copy() {
     world.network.hung.lock().unwrap().clear();
     world.network.down.lock().unwrap().insert("a");
     (1..5).for_each(|replica| assert!(world.read(replica).unwrap() == content, "at {replica}"));
+}
+
+/// Five packs of 8 MiB fit on a disk of 41 MiB, but only four leave the log its reserve.
+#[test]
+fn concurrent_pack_writers_leave_the_reserve_free() {
+    let packs: Vec<_> = (0..8).map(|number| vec![number; 8 << 20]).collect();
+    let ids: Vec<_> = packs.iter().map(|pack| FileId::of(pack)).collect();
+    for _ in 0..10 {
+        let disk = tempfile::tempdir().unwrap();
+        let Some(_tmpfs) = Tmpfs::mount(disk.path(), "41M") else { return };
+        let start = Barrier::new(packs.len());
+        let errors: Vec<_> = std::thread::scope(|scope| {
+            let writers = packs.iter().zip(&ids).map(|(pack, id)| {
+                let (root, start) = (disk.path().join(id.to_string()), &start);
+                scope.spawn(move || {
+                    start.wait();
+                    let store = Store::open(&root, Duration::MAX, Arc::default())?;
+                    store.write(FileKind::Pack, *id, &[pack])
+                })
+            });
+            let writers: Vec<_> = writers.collect();
+            writers.into_iter().filter_map(|writer| writer.join().unwrap().err()).collect()
+        });
+        assert_eq!(errors.len(), 4, "{errors:?}");
+        for error in errors {
+            assert!(error.to_string().contains("reserved for the log"), "{error}");
+        }
+    }
 }
 
 /// A stream that fills the disk fails with ENOSPC, and its space is reclaimed.
