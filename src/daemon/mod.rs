@@ -119,7 +119,14 @@ fn run_once(
     }
     let outcome = serve(settings, &node, port, stop, memory, announce);
     node.stop();
-    outcome.map_err(if node.is_founding() { RunError::Bootstrap } else { RunError::Fatal })
+    if outcome.is_ok() || !node.is_founding() {
+        return outcome.map_err(RunError::Fatal);
+    }
+    // Threads that are still exiting keep the directory locked, and the next run needs the lock.
+    let data = node.data().to_path_buf();
+    drop(node);
+    DataDirectory::wait_until_unlocked(&data);
+    outcome.map_err(RunError::Bootstrap)
 }
 
 /// Runs the backup service, the admin socket and the mounts on a started node until it must stop.

@@ -37,6 +37,17 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
+    /// Waits until the directory's lock is free, for about five seconds at most.
+    pub(crate) fn wait_until_unlocked(directory: &Path) {
+        let Ok(file) = File::open(directory.join("lock")) else { return };
+        for _ in 0..500 {
+            if flock(&file, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK) {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+
     /// Creates the directory if it is missing, locks it, restricts its permissions, and completes
     /// an interrupted migration.
     ///
