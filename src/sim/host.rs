@@ -1,7 +1,7 @@
 //! A simulated host: a disk and clocks that survive crashes, and a replica process that does not.
 
 use super::env::clock::Clock;
-use super::env::disk::{Disk, Snapshot};
+use super::env::disk::{Disk, DiskFault, Snapshot};
 use super::env::mounts::{Mount, VISIBILITY_TIMEOUT};
 use super::rng::Rng;
 use super::{MILLISECOND, SECOND};
@@ -33,6 +33,7 @@ pub(super) struct Host {
     /// The incarnations of initial members that it has seen and stored.
     pub seen_incarnations: BTreeMap<ReplicaId, Incarnation>,
     pub disk: Disk,
+    pub disk_fault: Option<DiskFault>,
     pub clock: Clock,
     /// Incremented at each start and crash, which invalidates the old process's events.
     pub boot: u64,
@@ -84,6 +85,7 @@ impl Host {
             program: program(FIRST_LEVEL),
             seen_incarnations: BTreeMap::new(),
             disk: Disk::default(),
+            disk_fault: None,
             clock: Clock::new(rng),
             boot: 0,
             paused_until: 0,

@@ -45,8 +45,8 @@ pub struct Settings {
     pub observers: usize,
     /// The simulated duration of the workload and faults, in nanoseconds, excluding recovery.
     pub length: u64,
-    /// Whether to inject crashes, partitions, pauses, clock jumps and message loss. Without faults,
-    /// no operation may fail.
+    /// Whether to inject crashes, partitions, pauses, clock jumps, disk faults and message loss.
+    /// Without faults, no operation may fail.
     pub faults: bool,
     /// Whether to inject only one kind of fault: pausing one replica at a time while its client
     /// holds a lock and keeps writing under it.

@@ -17,6 +17,24 @@ pub(crate) struct Snapshot {
     pub bytes: Arc<[u8]>,
 }
 
+/// A fault of the log's disk. It survives restarts of the process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskFault {
+    pub symptom: Symptom,
+    /// The simulated time at which the disk works again.
+    pub until: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Symptom {
+    /// No write ends.
+    Hung,
+    /// Each write takes this many nanoseconds longer.
+    Slow(u64),
+    /// Each write fails, which ends the process.
+    Failing,
+}
+
 /// The number of snapshots that a host keeps.
 const SNAPSHOTS_KEPT: usize = 2;
 

@@ -2,7 +2,7 @@
 
 use super::{Event, World};
 use crate::replica::{
-    Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, Persist, SessionEvent,
+    Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, SessionEvent,
 };
 use crate::sim::env::disk::Snapshot;
 use crate::sim::env::network::Delivery;
@@ -202,7 +202,7 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: usize, to: ReplicaId, message: PeerMessage) {
+    pub fn send(&mut self, from: usize, to: ReplicaId, message: PeerMessage) {
         let Some(to) = self.hosts.iter().position(|host| host.id == to) else { return };
         if let PeerMessage::Snapshot { index, message, .. } = message {
             return self.send_snapshot(from, to, index, message);
@@ -280,33 +280,6 @@ impl World {
         let newest = self.hosts.iter().filter_map(status).map(|status| status.term).max();
         status(&self.hosts[host])
             .is_some_and(|status| status.role == "leader" && Some(status.term) == newest)
-    }
-
-    fn persist(&mut self, host: usize, job: Persist) {
-        if self.hosts[host].disk.submit(job) {
-            self.begin_write(host);
-        }
-    }
-
-    fn begin_write(&mut self, host: usize) {
-        let slow = if self.rng.chance(20) { 100 } else { 1 };
-        let delay = slow * self.rng.between(100 * MICROSECOND, 2 * MILLISECOND);
-        let boot = self.hosts[host].boot;
-        self.schedule(delay, Event::Written { host, boot });
-    }
-
-    pub fn finish_write(&mut self, host: usize) {
-        let (jobs, again) = self.hosts[host].disk.finish_write();
-        if again {
-            self.begin_write(host);
-        }
-        for job in jobs {
-            self.trace.record(self.now, format_args!("h{host} wrote job {}", job.number));
-            for (to, message) in job.after {
-                self.send(host, to, message);
-            }
-            self.step(host, Input::Persisted { number: job.number });
-        }
     }
 
     pub fn snapshot_written(&mut self, host: usize, snapshot: Snapshot) {

@@ -1,5 +1,5 @@
-//! Fault injection (crashes, partitions, pauses, clock jumps and bad networks) and the final
-//! checks.
+//! Fault injection (crashes, partitions, pauses, clock jumps, bad networks and bad disks) and the
+//! final checks.
 
 use super::{Event, World};
 use crate::replica::Input;
@@ -23,7 +23,7 @@ impl World {
         if self.settings.sleepers {
             return self.pause_lock_holder();
         }
-        match self.rng.below(18) {
+        match self.rng.below(22) {
             0 | 1 => self.crash_for_a_while(any),
             2 => self.crash_for_a_while(self.leader().unwrap_or(any)),
             3 if self.rng.chance(300) => {
@@ -47,6 +47,12 @@ impl World {
             }
             14 => self.upgrade_everyone(),
             15 => self.report_exit(self.leader().unwrap_or(any)),
+            16 | 17 => self.break_disks(any..=any),
+            18 => {
+                let leader = self.leader().unwrap_or(any);
+                self.break_disks(leader..=leader);
+            }
+            19 if self.rng.chance(300) => self.break_disks(0..=self.hosts.len() - 1),
             _ => self.change_members(),
         }
     }
@@ -80,7 +86,7 @@ impl World {
         self.hosts.iter().position(leads)
     }
 
-    fn crash_for_a_while(&mut self, host: usize) {
+    pub fn crash_for_a_while(&mut self, host: usize) {
         if self.hosts[host].running.is_some() {
             self.crash(host);
             let short = self.rng.chance(500);

@@ -1,6 +1,7 @@
 //! The simulated cluster and its event loop.
 
 mod coherence;
+mod disks;
 mod drive;
 mod faults;
 mod membership;
