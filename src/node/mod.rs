@@ -26,9 +26,8 @@
 //!                \------ completions of log and snapshot writes
 //! ```
 //!
-//! Inputs that arrive while the driver is busy share one append and one sync. On a fast disk the
-//! driver performs small log writes itself; if one stalls, the log writer takes over as the driver,
-//! so heartbeats never wait for the disk. Reads take the tree's read lock and bypass the driver.
+//! Inputs that arrive while the driver is busy share one append and one sync. The driver never
+//! waits for that sync. Reads take the tree's read lock and bypass the driver.
 //!
 //! # Failure
 //!

@@ -327,14 +327,11 @@ impl Writer {
     /// Sends the next run of applied entries from the log. Returns `false` if it has been
     /// compacted.
     fn send_from_log(&mut self) -> io::Result<bool> {
-        let first = self.shared.services.disk()?.state().span.map_or(u64::MAX, |(first, _)| first);
-        if self.next < first {
-            return Ok(false);
-        }
-        let end = self.shared.queues.send_queues.published() + 1;
-        let entries = match self.shared.services.disk()?.entries(self.next, end, LOG_READ_BYTES) {
+        let queues = &self.shared.queues;
+        let applied = self.next..queues.send_queues.published() + 1;
+        let read = queues.unsynced.read(&*self.shared.services.disk()?, applied, LOG_READ_BYTES);
+        let entries = match read {
             Ok(entries) if entries.first().is_some_and(|entry| entry.index == self.next) => entries,
-            // Compacted meanwhile.
             _ => return Ok(false),
         };
         let Some(entries) = EntryFrame::new(&entries) else { return Ok(false) };

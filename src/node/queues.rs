@@ -4,6 +4,7 @@ use super::Done;
 use super::client_state::{ClientState, DetachedClient};
 use super::received_snapshot::LoadedSnapshot;
 use super::send_queue::SendQueues;
+use super::storage::unsynced::UnsyncedEntries;
 use crate::cluster::CacheSubscriber;
 use crate::cluster::feed::{Feed, Reader};
 use crate::limits::PENDING_CHANGES_MAX;
@@ -28,6 +29,9 @@ pub struct Queues {
     pub inbox: Mailbox<Job>,
     /// Jobs for the log writer.
     pub persist: Mailbox<Persist>,
+    /// Whether the log writer must wake the driver when a write ends.
+    pub awaits_disk: AtomicBool,
+    pub unsynced: UnsyncedEntries,
     /// Cloned trees for the snapshot writer.
     pub snapshot_queue: Mailbox<(SnapshotMark, Tree)>,
     /// The latest snapshot received from the leader, held until its Raft message arrives.
@@ -123,6 +127,8 @@ impl Queues {
         Queues {
             inbox,
             persist: Mailbox::default(),
+            awaits_disk: AtomicBool::new(true),
+            unsynced: UnsyncedEntries::default(),
             snapshot_queue: Mailbox::default(),
             received_snapshot: Mutex::new(None),
             feed: Feed::new(zxid, PENDING_CHANGES_MAX),

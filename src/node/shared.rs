@@ -8,7 +8,7 @@ use super::{NodeConfig, SessionCallback, clock};
 use crate::cluster::LimitHits;
 use crate::disk::{BootIds, DataDirectory, Disk, Identity, Snapshots};
 use crate::peers::Peers;
-use crate::replica::{Answer, ClientId, Failure, Input, PeerMessage, ReplicaStatus};
+use crate::replica::{Answer, ClientId, Failure, Health, Input, PeerMessage, ReplicaStatus};
 use crate::tree::{ReplicaId, Reply, SessionId, Tree};
 use crate::util::mailbox::Mailbox;
 use crate::util::threads::{SpawnError, Spawner};
@@ -61,6 +61,7 @@ pub struct Published {
     pub mounted: AtomicUsize,
     /// The replica's status as of the last tick.
     pub status: Mutex<ReplicaStatus>,
+    pub(crate) health: Mutex<Health>,
     /// The monotonic time of the last tick, in nanoseconds.
     pub ticked_at: AtomicU64,
     pub metrics: Metrics,
@@ -107,6 +108,7 @@ impl Published {
         Published {
             mounted: AtomicUsize::new(0),
             status: Mutex::new(status),
+            health: Mutex::default(),
             ticked_at: AtomicU64::new(clock::now().monotonic),
             metrics: Metrics::default(),
             limit_hits: LimitHits::default(),

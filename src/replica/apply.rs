@@ -32,10 +32,8 @@ impl Replica {
                 }
             }
         }
-        // A restored snapshot is reported to Raft when it is durable, not here.
         if self.ctx.applied > before {
-            self.ctx.raw.advance_apply_to(self.ctx.applied);
-            self.evict();
+            self.report_applied();
             self.observe_leader();
             self.change_members();
             self.levels.raise(&self.ctx, &mut self.outbox);
@@ -44,6 +42,16 @@ impl Replica {
         self.proposer.track_deferred_work(tree);
         self.proposer.propose_deferred_work(&self.ctx, &mut self.outbox);
         Batch { last: self.ctx.applied, applied, reset: false }
+    }
+
+    /// Tells Raft which of the entries that it has handed out are applied. A restored snapshot is
+    /// reported when it is durable, not here.
+    pub(super) fn report_applied(&mut self) {
+        let index = self.ctx.applied.min(self.cursor.durable());
+        if index > self.ctx.raw.raft.raft_log.applied && !self.persistence.is_restoring() {
+            self.ctx.raw.advance_apply_to(index);
+            self.evict();
+        }
     }
 
     /// Reloads the state derived from `tree`. Call it before the first step and after each

@@ -24,7 +24,8 @@
 //! 1. A client submits a command in its session ([`Input::Submit`]). It gets a sequence number, so
 //!    the tree applies it once even if it is retried.
 //! 2. A follower forwards the proposal to the leader, which authorizes, timestamps and appends it.
-//! 3. Once Raft has committed the entry, every replica applies it to its tree.
+//! 3. Once Raft has committed the entry, every replica applies it to its tree, even before its own
+//!    disk has it.
 //! 4. The originating replica holds the reply until all in-sync mounts have invalidated their
 //!    caches or acknowledged the entry early ([`ReadGate`]). A mount that takes longer than
 //!    `visibility_timeout` is marked as lagging and is no longer waited for.
@@ -35,7 +36,7 @@
 //! * Barriers: linearizable reads through Raft's ReadIndex.
 //! * Membership: bootstrap, single-member changes, leadership transfer and the feature level.
 //! * Fault handling: validation of peer messages, divergence detection by state hash, recovery
-//!   after a disk rollback, and fast failover when the leader's process exits.
+//!   after a disk rollback, stalled disks, and fast failover when the leader's process exits.
 
 mod apply;
 pub(crate) mod clients;
@@ -44,6 +45,7 @@ mod consensus;
 mod context;
 mod divergence;
 mod effects;
+mod health;
 mod inbound;
 mod input;
 pub(crate) mod log;
@@ -69,6 +71,7 @@ pub use crate::session::{Answer, ClientId, Failure};
 pub use crate::tree::{Applied, Batch};
 pub use coherence::early_ack::ReadGate;
 pub use effects::{Effects, Fatal, MembersAnswer, Persist, SessionEvent};
+pub(crate) use health::Health;
 pub use inbound::incarnation::{IncarnationCheck, merge_incarnations};
 pub use input::{Input, LogBounds, LogReader, Moment, Recovered, ReplicaConfig, SnapshotMark};
 pub use message::PeerMessage;
@@ -82,13 +85,16 @@ use crate::util::splitmix::mix;
 use clients::Clients;
 use clients::observers::Relay;
 use coherence::Coherence;
+use consensus::commit_notice::LastAck;
 use consensus::early_commit::EarlyCommit;
 use consensus::fast_failover::Failover;
 use consensus::propose::Proposer;
 use consensus::read_index::ReadIndexQueue;
 use context::{Context, Leadership};
 use divergence::DivergenceCheck;
+use health::HealthMonitor;
 use inbound::InboundFilter;
+use log::apply_cursor::ApplyCursor;
 use log::persistence::Persistence;
 use membership::Membership;
 use membership::bootstrap::Bootstrap;
@@ -104,11 +110,14 @@ pub struct Replica {
     ctx: Context,
     outbox: Outbox,
     persistence: Persistence,
+    cursor: ApplyCursor,
+    monitor: HealthMonitor,
     inbound: InboundFilter,
 
     proposer: Proposer,
     reads: ReadIndexQueue,
     early_commit: EarlyCommit,
+    last_ack: LastAck,
     failover: Failover,
 
     clients: Clients,
@@ -149,10 +158,13 @@ impl Replica {
         let mut replica = Replica {
             outbox: Outbox::default(),
             persistence: Persistence::new(hard_state, bootstrap_entries),
+            cursor: ApplyCursor::after(applied),
+            monitor: HealthMonitor::default(),
             inbound: InboundFilter::new(config.id),
             proposer: Proposer::default(),
             reads: ReadIndexQueue::new(process_id),
             early_commit: EarlyCommit::default(),
+            last_ack: LastAck::default(),
             failover: Failover::default(),
             clients: Clients::default(),
             relay: Relay::default(),

@@ -9,7 +9,8 @@
 //!    (`update_log_cache`).
 //! 3. Hard state, entries and snapshots become durable in Ready order (`persist_and_send`). A
 //!    change of only the commit index waits for the next job or heartbeat.
-//! 4. Committed entries are applied and reported to Raft ([`Replica::apply`]).
+//! 4. Committed entries are applied and reported to Raft ([`Replica::apply`]). The tree does not
+//!    wait for the local disk (`ApplyCursor`).
 //! 5. `advance_append_async` ends the Ready, and `on_persist_ready` follows once it is durable.
 //!
 //! The leader sends its appends in step 1, so it writes in parallel with the followers.
@@ -17,14 +18,18 @@
 use super::consensus::propose::{self, Admission, EntryBatch};
 use super::consensus::read_index::ReadRequest;
 use super::consensus::{append_fix, probing};
+use super::log::apply_cursor::ApplyCursor;
 use super::log::persistence::{self, PersistRequest};
-use super::{Effects, Moment, PeerMessage, Persist, ReadGate, Replica, SnapshotMark, start};
+use super::{Effects, Moment, PeerMessage, ReadGate, Replica, SnapshotMark, start};
 use crate::tree::{ReplicaId, SessionId};
-use raft::eraftpb::{Entry, Message, MessageType};
+use raft::eraftpb::{Message, MessageType};
 use raft::{Ready, StateRole};
 
 /// The number of heartbeats after which an unanswered ReadIndex round is retried.
 const READ_RETRY_HEARTBEATS: u64 = 3;
+/// A follower whose disk is behind reports its visible index after this many jobs, which keeps the
+/// leader's window of appends open.
+const REPORT_JOBS: usize = start::APPENDS_IN_FLIGHT / 4;
 
 impl Replica {
     /// Returns the next work for the driver, or `None` if there is none until the next input or
@@ -40,13 +45,27 @@ impl Replica {
         self.begin_reads();
         self.send_due_replies();
         self.coherence.try_early_ack(&self.ctx, &self.sessions, gate);
-        if self.outbox.effects.fatal.is_none() && self.fetch_committed() && self.needs_ready() {
+
+        while self.outbox.effects.fatal.is_none() && self.fetch_committed() && self.needs_ready() {
             probing::strip(&mut self.ctx.raw.raft);
             let ready = self.ctx.raw.ready();
             self.handle_ready(ready);
             self.observe_leader();
             // A Ready that only confirms a read has no effects, and no further call follows it.
             self.answer_reads();
+            // Nor has one that only repeats applied entries, and Raft may have more after those.
+            if !self.outbox.effects.is_empty() {
+                break;
+            }
+        }
+
+        // A cluster's first entries must be in the log before the identity file refers to them.
+        if self.outbox.effects.fatal.is_none()
+            && self.bootstrap.is_done()
+            && !self.persistence.is_restoring()
+        {
+            self.cursor
+                .take_unsynced(&self.ctx.raw.raft.raft_log, &mut self.outbox.effects.committed);
         }
         self.outbox.effects.wants_snapshot = self.ctx.raw.store().take_snapshot_request();
         self.stopped = self.outbox.effects.fatal.is_some();
@@ -122,6 +141,7 @@ impl Replica {
         message.set_entries(batch.entries.into());
         match self.ctx.raw.step(message) {
             Ok(()) => {
+                self.proposer.on_appended(&self.ctx, count);
                 self.coherence.record_proposal_time(&self.ctx, count);
                 if !batch.may_offer {
                     self.early_commit.exclude(self.ctx.raw.raft.raft_log.last_index());
@@ -189,7 +209,8 @@ impl Replica {
     /// Returns `false`, and stops the replica, if a read has failed.
     fn fetch_committed(&mut self) -> bool {
         let log = &self.ctx.raw.raft.raft_log;
-        let (low, high) = (self.ctx.applied + 1, log.committed.min(log.persisted) + 1);
+        let low = self.cursor.durable() + 1;
+        let high = log.committed.min(log.persisted) + 1;
         let fetched = self.ctx.raw.mut_store().fetch(low, high, start::APPLY_BYTES);
         let failed = fetched.err().or_else(|| self.ctx.raw.store().take_failure());
         if let Some(error) = &failed {
@@ -211,24 +232,26 @@ impl Replica {
         for state in ready.take_read_states() {
             self.reads.confirm(&state.request_ctx, state.index);
         }
-        let mark = self.update_log_cache(&ready);
+
+        let snapshot = self.update_log_cache(&ready);
         let request = PersistRequest {
             number: ready.number(),
             hard_state: self.ctx.raw.raft.hard_state(),
-            has_entries: !ready.entries().is_empty(),
-            snapshot: mark.as_ref().map(|mark| mark.index),
+            entries: ready.take_entries(),
+            snapshot,
             flush: self.commit_flush_due(),
         };
         self.persistence.flush_commit = false;
-        self.outbox.effects.committed = ready.take_committed_entries();
-        let entries = ready.take_entries();
+        self.outbox.effects.committed = self.cursor.take_durable(ready.take_committed_entries());
+
         if is_leader {
             append_fix::fix_prev_index(&self.ctx.raw.raft, &mut messages);
         } else {
             self.coherence.attach_early_ack(&self.ctx, &mut messages);
         }
         self.ctx.raw.advance_append_async(ready);
-        self.persist_and_send(is_leader, request, mark, entries, messages);
+        self.persist_and_send(is_leader, request, messages);
+        self.report_applied();
     }
 
     /// Adds a Ready's snapshot and entries to the log cache. Returns the snapshot's position, if it
@@ -242,6 +265,7 @@ impl Replica {
         });
         if let Some(mark) = &mark {
             self.ctx.raw.mut_store().restart_at(mark.clone());
+            self.cursor = ApplyCursor::after(mark.index);
             self.outbox.effects.restore = Some(mark.clone());
         }
         self.ctx.raw.mut_store().append(ready.entries());
@@ -253,26 +277,26 @@ impl Replica {
         &mut self,
         is_leader: bool,
         request: PersistRequest,
-        snapshot: Option<SnapshotMark>,
-        entries: Vec<Entry>,
         messages: Vec<Message>,
     ) {
         let needs_job = self.persistence.record_ready(&request);
         let term_is_durable = self.persistence.term_is_durable();
         let (send, after) = persistence::split_messages(is_leader, term_is_durable, messages);
         self.outbox.effects.send.extend(send);
-        if !needs_job && (after.is_empty() || !self.persistence.has_outstanding_jobs()) {
-            self.outbox.effects.send.extend(after);
-            if !self.persistence.has_outstanding_jobs() {
-                self.ctx.raw.on_persist_ready(request.number);
+
+        let now = self.ctx.now.monotonic;
+        if needs_job {
+            self.outbox.effects.persist = Some(self.persistence.emit(request, after, now));
+            if self.persistence.backlog().is_multiple_of(REPORT_JOBS) {
+                self.coherence.report_to_leader(&self.ctx, &mut self.outbox);
             }
-            return;
+        } else if !self.persistence.has_outstanding_jobs() {
+            self.outbox.effects.send.extend(after);
+            self.ctx.raw.on_persist_ready(request.number);
+        } else if !after.is_empty() && !self.persistence.is_full(now) {
+            self.outbox.effects.persist =
+                Some(self.persistence.emit_messages(request.number, after, now));
         }
-        let (hard_state, mut all, compact_to) = self.persistence.emit(&request);
-        all.extend(entries);
-        let number = request.number;
-        self.outbox.effects.persist =
-            Some(Persist { number, hard_state, entries: all, snapshot, compact_to, after });
     }
 
     /// Returns whether to write the commit index by itself, which happens at most once per

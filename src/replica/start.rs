@@ -13,7 +13,7 @@ use slog::Drain;
 /// The maximum bytes of entries in one append message.
 const APPEND_BYTES: u64 = 1 << 20;
 /// The maximum number of append messages in flight to one follower.
-const APPENDS_IN_FLIGHT: usize = 256;
+pub(super) const APPENDS_IN_FLIGHT: usize = 256;
 /// The maximum bytes of entries applied in one batch, which bounds how long readers are blocked.
 pub(super) const APPLY_BYTES: u64 = 1 << 20;
 /// The maximum bytes of uncommitted entries. Further proposals are dropped and retried later.

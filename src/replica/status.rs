@@ -1,6 +1,6 @@
 //! A replica's status, for operators.
 
-use super::Replica;
+use super::{Health, Replica};
 use crate::session::ClientId;
 use crate::tree::{ReplicaId, SessionId};
 use raft::StateRole;
@@ -17,7 +17,7 @@ pub struct ReplicaStatus {
     /// When `leader` last changed.
     pub leader_since: u64,
     /// Whether a leader is known. On the leader: whether a quorum responded within the election
-    /// timeout.
+    /// timeout. Always `false` while this replica cannot apply what the cluster commits.
     pub quorum: bool,
     pub commit: u64,
     pub applied: u64,
@@ -54,6 +54,24 @@ impl Replica {
         self.ctx.leadership.leader
     }
 
+    /// Returns the health as of the last tick.
+    pub(crate) fn health(&self) -> Health {
+        self.monitor.health()
+    }
+
+    /// Returns the index up to which the log on disk is this replica's log.
+    pub(crate) fn durable_index(&self) -> u64 {
+        self.ctx.raw.raft.raft_log.persisted
+    }
+
+    /// Returns whether the end of a disk write would let this replica proceed. A follower usually
+    /// waits only for its leader.
+    pub(crate) fn awaits_disk(&self) -> bool {
+        let raft = &self.ctx.raw.raft;
+        raft.state != StateRole::Follower
+            || self.ctx.applied < raft.raft_log.committed.max(self.early_commit.received_offer())
+    }
+
     /// Returns the current status.
     pub fn status(&self) -> ReplicaStatus {
         let raft = &self.ctx.raw.raft;
@@ -70,7 +88,7 @@ impl Replica {
             term: raft.term,
             leader: self.ctx.leadership.leader,
             leader_since: self.ctx.leadership.since,
-            quorum: self.has_quorum(),
+            quorum: self.has_quorum() && !self.health().cannot_apply,
             commit: raft.raft_log.committed,
             applied: self.ctx.applied,
             log_first: cache.first(),

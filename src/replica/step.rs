@@ -11,7 +11,7 @@ use super::membership::plan::MemberRequest;
 use super::membership::recovery::{self, RecoveredTerm};
 use super::{Failure, Input, Moment, PeerMessage, Replica, SnapshotMark};
 use crate::session::{Client, ClientId};
-use crate::tree::{Command, ReplicaId, SessionId, Tree};
+use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, ProgressState, SnapshotStatus};
@@ -100,7 +100,7 @@ impl Replica {
             PeerMessage::KeepAlive { sessions, sent } => self.on_keep_alive(from, sessions, sent),
             PeerMessage::KeepAliveAck { sessions, sent } => self.on_keep_alive_ack(&sessions, sent),
             PeerMessage::Clock { wall } => self.proposer.record_clock(&self.ctx, from, wall),
-            PeerMessage::Visible { zxid } => self.coherence.record_peer(from, zxid),
+            PeerMessage::Visible { zxid } => self.on_visible(from, zxid),
             PeerMessage::Pledge { term, zxid } | PeerMessage::Stand { term, zxid, .. } => {
                 self.coherence.record_early_ack(&self.ctx, from, term, zxid)
             }
@@ -152,6 +152,23 @@ impl Replica {
         }
     }
 
+    /// Records a peer's visible index. The appends up to it have arrived there, so they no longer
+    /// count as in flight, even if the peer's disk has yet to acknowledge them.
+    fn on_visible(&mut self, from: ReplicaId, zxid: Zxid) {
+        self.coherence.record_peer(from, zxid);
+        self.monitor.record_peer(&self.ctx, from, zxid);
+
+        if self.ctx.leadership.is_local
+            && let Some(progress) = self.ctx.raw.raft.mut_prs().get_mut(from.0)
+        {
+            let was_paused = progress.is_paused();
+            progress.ins.free_to(zxid);
+            if was_paused && !progress.is_paused() {
+                self.ctx.raw.raft.send_append(from.0);
+            }
+        }
+    }
+
     /// Renews sessions on the leader. The acknowledgment waits until a quorum has confirmed its
     /// leadership.
     fn on_keep_alive(&mut self, from: ReplicaId, mut sessions: Vec<SessionId>, sent: u64) {
@@ -187,6 +204,13 @@ impl Replica {
         if let Some(reason) = self.recovery.forbids(&message) {
             return ::log::debug!("ignoring a message from replica {from}: {reason}");
         }
+        if !message.entries.is_empty()
+            && message.get_msg_type() == MessageType::MsgAppend
+            && self.persistence.is_full(self.ctx.now.monotonic)
+        {
+            return ::log::debug!("ignoring entries from replica {from}: the disk has stalled");
+        }
+
         let writing = self.persistence.has_outstanding_jobs();
         let verdict = self.inbound.validate(&self.ctx, writing, from, &message);
         self.act_on_verdict(verdict, from, message);
@@ -208,7 +232,7 @@ impl Replica {
         self.coherence.extract_early_ack(&self.ctx, &message);
         let Some(message) = self.early_commit.intercept(&self.ctx, message) else { return };
         probing::before_step(&mut self.ctx.raw.raft, &message);
-        if let Err(error) = self.ctx.raw.step(message) {
+        if let Err(error) = self.last_ack.step(&mut self.ctx.raw, message) {
             ::log::debug!("raft dropped a message: {error}");
         }
     }
@@ -234,14 +258,14 @@ impl Replica {
         self.ctx.raw.mut_store().evict(done);
     }
 
-    /// Compacts the log before `mark`. Keeps a tail, and the entries needed by a follower that is
-    /// receiving an older snapshot.
+    /// Compacts the log before `mark`. Keeps a tail, the entries that Raft has yet to hand out, and
+    /// those needed by a follower that is receiving an older snapshot.
     fn snapshot_taken(&mut self, mark: SnapshotMark) {
         let receiving = self.ctx.raw.raft.prs().iter().filter_map(|(_, progress)| {
             let receives = progress.state == ProgressState::Snapshot && progress.recent_active;
             (receives && self.ctx.leadership.is_local).then_some(progress.pending_snapshot)
         });
-        let keep = receiving.min().unwrap_or(u64::MAX);
+        let keep = receiving.fold(self.ctx.raw.raft.raft_log.applied, u64::min);
         if let Some(index) = self.ctx.raw.mut_store().compact(mark, keep) {
             self.persistence.compact(index);
         }
@@ -296,6 +320,8 @@ impl Replica {
     /// Passes a keep-alive of local clients or observers to the leader, if there is one.
     pub(super) fn send_keep_alive(&mut self, sessions: Vec<SessionId>, sent: u64) {
         match self.ctx.leadership.leader {
+            // These clients would never learn of a grant, so their sessions must expire.
+            _ if self.health().cannot_apply => {}
             Some(leader) if leader == self.ctx.config.id => {
                 self.on_keep_alive(leader, sessions, sent)
             }

@@ -1,6 +1,7 @@
 //! Timer-driven work, run on each [`super::Input::Tick`].
 
 use super::consensus::propose;
+use super::health::StallAction;
 use super::inbound::validate;
 use super::membership::changes::LeaderAction;
 use super::membership::plan::MemberChange;
@@ -13,13 +14,11 @@ impl Replica {
         if let Some(recovered) = self.recovery.tick(&self.ctx, &mut self.outbox) {
             self.adopt_term(recovered);
         }
+        self.monitor.update(&self.ctx, self.persistence.stall(self.ctx.now.monotonic));
         self.tick_raft();
         self.observe_leader();
         self.tick_failover();
-        let sessions = self.clients.tick(&self.ctx, &mut self.outbox);
-        if !sessions.is_empty() {
-            self.send_keep_alive(sessions, self.ctx.now.monotonic);
-        }
+        self.tick_sessions();
         self.levels.tick(&self.ctx, &mut self.outbox, &self.inbound);
         self.coherence.tick(&self.ctx, &mut self.outbox);
         self.proposer.broadcast_clock(&self.ctx, &mut self.outbox);
@@ -37,6 +36,38 @@ impl Replica {
         self.check_divergence();
     }
 
+    /// Opens and renews the sessions of local clients, as long as this replica can serve them.
+    fn tick_sessions(&mut self) {
+        if self.health().cannot_apply {
+            return;
+        }
+
+        let sessions = self.clients.tick(&self.ctx, &mut self.outbox);
+        if !sessions.is_empty() {
+            self.send_keep_alive(sessions, self.ctx.now.monotonic);
+        }
+    }
+
+    /// Moves leadership away from a stalled disk.
+    fn tick_stalled_leader(&mut self) {
+        match self.monitor.poll_leader(&self.ctx) {
+            Some(StallAction::Probe) => self.propose_empty_entry(),
+            Some(StallAction::TransferLeadership) => {
+                ::log::warn!(
+                    "transferring leadership: the other replicas commit without this disk"
+                );
+                self.transfer_to_successor();
+            }
+            None => {}
+        }
+    }
+
+    fn propose_empty_entry(&mut self) {
+        if let Err(error) = self.ctx.raw.propose(Vec::new(), Vec::new()) {
+            ::log::debug!("raft dropped an empty entry: {error}");
+        }
+    }
+
     /// Ticks Raft once per heartbeat. Ticks missed during a pause are skipped.
     fn tick_raft(&mut self) {
         let now = self.ctx.now.monotonic;
@@ -46,6 +77,8 @@ impl Replica {
         let late = now - self.next_tick >= self.ctx.config.heartbeat;
         self.next_tick = if late { now } else { self.next_tick } + self.ctx.config.heartbeat;
         self.persistence.flush_commit = true;
+        self.tick_stalled_leader();
+
         let raft = &mut self.ctx.raw.raft;
         let only_voter = raft.promotable() && raft.prs().is_singleton();
         // A campaign reads all committed but unapplied entries at once.
@@ -80,10 +113,8 @@ impl Replica {
         {
             return;
         }
-        if self.members.dismiss_removed(&self.ctx, &mut self.outbox)
-            && let Err(error) = self.ctx.raw.propose(Vec::new(), Vec::new())
-        {
-            ::log::debug!("raft dropped an empty entry: {error}");
+        if self.members.dismiss_removed(&self.ctx, &mut self.outbox) {
+            self.propose_empty_entry();
         }
         let level = self.levels.cluster_level();
         match self.members.next_action(&self.ctx, &mut self.outbox, &self.inbound, level) {

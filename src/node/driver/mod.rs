@@ -6,7 +6,6 @@
 
 mod clients;
 mod fingerprint;
-mod inline_write;
 mod membership;
 mod orphan_release;
 mod poll;
@@ -30,8 +29,6 @@ use crate::util::mailbox::Taken;
 use crossbeam_channel::Sender;
 use fingerprint::FingerprintRefresh;
 use foldhash::HashMap;
-use inline_write::LogWrites;
-pub use inline_write::{DriverHandoff, run_as_driver, run_as_log_writer};
 use log::{info, warn};
 use raft::eraftpb::Entry;
 use shutdown::{LeaderTransfer, Shutdown};
@@ -41,13 +38,9 @@ use std::sync::Arc;
 use std::time::Instant;
 use subscriptions::{Mounts, Subscription};
 
-/// The reason why [`Driver::run`] returned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExitReason {
-    Stopped,
-    /// The other thread took the driver over during a slow log write.
-    TakenOver,
-}
+/// The number of entries that a leader applies before it sends their commit index. Applying more
+/// takes longer than the second send that it saves.
+const QUICK_APPLY_ENTRIES: usize = 16;
 
 /// A request that awaits its answer.
 struct Pending {
@@ -61,8 +54,6 @@ pub struct Driver {
     shared: Arc<Shared>,
     replica: Replica,
     intake: PeerReader,
-    handoff: Arc<DriverHandoff>,
-    log_writes: LogWrites,
     next_id: u64,
     /// Pending requests, by request id.
     pending: HashMap<u64, Pending>,
@@ -87,14 +78,12 @@ pub struct Driver {
 }
 
 impl Driver {
-    pub fn new(shared: Arc<Shared>, handoff: Arc<DriverHandoff>, mut replica: Replica) -> Driver {
+    pub fn new(shared: Arc<Shared>, mut replica: Replica) -> Driver {
         replica.restored(&shared.tree.read());
         let snapshot_trigger = SnapshotTrigger::new(&shared);
         Driver {
             replica,
             intake: shared.services.peers.reader(),
-            handoff,
-            log_writes: LogWrites::default(),
             next_id: 0,
             pending: HashMap::default(),
             pending_membership: HashMap::default(),
@@ -113,13 +102,12 @@ impl Driver {
         }
     }
 
-    /// Runs the event loop until the node stops or fails, or the other thread takes over.
-    pub fn run(mut self: Box<Self>) -> ExitReason {
+    /// Runs the event loop until the node stops or fails.
+    pub fn run(mut self) {
         let mut jobs = Vec::new();
         loop {
             // Apply committed entries before the first tick, in which a sole voter campaigns.
-            let Some(driver) = self.run_until_idle() else { return ExitReason::TakenOver };
-            self = driver;
+            self.drain_effects(clock::now());
             if self.shared.failed().is_some() || self.is_shutdown_complete() {
                 break;
             }
@@ -137,13 +125,11 @@ impl Driver {
             self.release_visibility_waits();
         }
         self.close();
-        ExitReason::Stopped
     }
 
-    /// Executes the replica's effects until there are none, or until entries await a deferred
-    /// apply.
+    /// Executes the replica's effects until there are none.
     fn drain_effects(&mut self, now: Moment) {
-        while self.log_writes.deferred_apply.is_empty() {
+        loop {
             let mounts = Mounts(&self.subscriptions, self.shared.config.visibility_timeout);
             let Some(effects) = self.replica.ready(now, &mounts) else { break };
             self.execute(effects);
@@ -193,8 +179,8 @@ impl Driver {
                 }
             }
             Job::Persisted { number } => {
-                self.log_writes.persisted(number);
                 self.replica.step(now, Input::Persisted { number });
+                self.shared.queues.unsynced.update(&[], self.replica.durable_index());
             }
             Job::AddMember { name, address, incarnation, level, reply } => {
                 let id = self.register_membership_request(reply);
@@ -289,6 +275,8 @@ impl Driver {
 
     /// Publishes the replica's status to other threads and logs leader changes.
     fn publish_status(&mut self, status: ReplicaStatus) {
+        *self.shared.published.health.lock() = self.replica.health();
+
         let mut published = self.shared.published.record_tick();
         let was_recovering = published.doubt.is_some();
         let leader_changed = self.published_leader != status.leader;
@@ -325,25 +313,31 @@ impl Driver {
                 return self.shared.fail(format!("cannot store the leader's snapshot: {error}"));
             }
         };
-        let persists = effects.persist.is_some();
-        if let Some(persist) = effects.persist {
-            self.schedule_write(persist);
-        }
-        // Send now, so that followers write and apply in parallel with the leader. A follower with
-        // nothing to write holds its messages, to send them with those that applying produces.
-        if persists || self.replica.leads() {
+
+        // Send now if followers have real work to do in parallel. Otherwise the messages leave
+        // together with those that applying produces.
+        if self.replica.leads()
+            && (effects.persist.is_some() || effects.committed.len() > QUICK_APPLY_ENTRIES)
+        {
             self.shared.services.peers.flush();
         }
+        if let Some(persist) = effects.persist {
+            let _ = self.shared.queues.persist.send(persist);
+        }
+
         if let Some(tree) = restored {
             self.restore(tree);
         }
-        if self.log_writes.has_inline_write() && self.replica.is_in_no_hurry(&effects.committed) {
-            self.log_writes.deferred_apply = effects.committed;
-        } else if !effects.committed.is_empty() {
+        if !effects.committed.is_empty() {
             self.apply(effects.committed);
         }
         if effects.wants_snapshot && self.snapshot_trigger.force() {
             self.start_snapshot();
+        }
+
+        // An early ack relies on the commit index leaving before the reply.
+        if !effects.answers.is_empty() || !effects.notices.is_empty() {
+            self.shared.services.peers.flush();
         }
         for (id, answer) in effects.answers {
             if let Some(Pending { done, submitted }) = self.pending.remove(&id) {
@@ -388,6 +382,7 @@ impl Driver {
         let entries = committed.len() as u64;
         let bytes: u64 = committed.iter().map(|entry| entry.data.len() as u64).sum();
         let shared = Arc::clone(&self.shared);
+        shared.queues.unsynced.update(&committed, self.replica.durable_index());
         let framed = shared.queues.send_queues.frame(&committed);
         let batch = {
             let mut tree = shared.tree.write();

@@ -3,6 +3,7 @@
 use super::{Driver, clock};
 use crate::node::queues::Job;
 use crate::util::mailbox::Taken;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 impl Driver {
@@ -11,6 +12,8 @@ impl Driver {
     /// Preserves the order of each connection. Its first messages, and any that remain after it
     /// closes, arrive through the inbox; the others are read from the socket here.
     pub(super) fn wait(&self, jobs: &mut Vec<Job>) {
+        self.shared.queues.awaits_disk.store(self.replica.awaits_disk(), Ordering::SeqCst);
+
         // List the connections before checking the inbox, which by then holds their first messages.
         let connections = self.intake.lent();
         let should_block = self.shared.queues.inbox.look(jobs, true) != Taken::Items;

@@ -6,9 +6,10 @@ pub(crate) mod new_replica;
 pub(crate) mod recovery;
 pub(crate) mod single_member;
 
-use super::driver::{self, Driver, DriverHandoff};
+use super::driver::Driver;
 use super::history::{History, HistoryLimits};
 use super::shared::{Parts, Shared};
+use super::storage::log_writer;
 use super::storage::snapshots::{self, SnapshotHandler};
 use super::{NodeConfig, Running};
 use crate::cluster::history::SERVICE;
@@ -104,15 +105,13 @@ fn spawn_threads(shared: &Arc<Shared>, replica: Replica) -> Result<(), Error> {
     let history = Arc::clone(&shared.history);
     history.start()?;
     shared.services.peers.bulk().offer(SERVICE, Arc::new(move |call| history.serve(call)));
-    let handoff = Arc::<DriverHandoff>::default();
-    let mut driver = Box::new(Driver::new(shared.clone(), handoff.clone(), replica));
-    let writer_handoff = handoff.clone();
+    let mut driver = Driver::new(shared.clone(), replica);
 
-    shared.spawn("driver", move |shared| {
+    shared.spawn("driver", move |_| {
         driver.initialize();
-        driver::run_as_driver(shared, &handoff, driver);
+        driver.run();
     })?;
-    shared.spawn("disk", move |shared| driver::run_as_log_writer(shared, &writer_handoff))?;
+    shared.spawn("disk", |shared| log_writer::run(shared))?;
     shared.spawn("snapshot", snapshots::run_writer)?;
     shared.spawn("gather", |shared| shared.queues.send_queues.run_flusher())?;
     Ok(())

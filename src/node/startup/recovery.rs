@@ -76,8 +76,9 @@ fn load_newest_snapshot(
 
 /// Resets the log if it conflicts with the snapshot, and returns its state and tail.
 ///
-/// They conflict after a crash between storing a leader's snapshot and resetting the log. The
-/// snapshot wins because it holds only committed state.
+/// They conflict after a crash between storing a leader's snapshot and resetting the log, or if a
+/// local snapshot reached the disk before its entries. The snapshot wins because it holds only
+/// committed state.
 fn reconcile_log(
     disk: &dyn Disk,
     log: LogState,

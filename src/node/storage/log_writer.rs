@@ -3,43 +3,27 @@
 //! All queued writes share one append and one sync. The messages that required them to be durable
 //! are then sent, and the driver is notified.
 
-use super::handoff::Handoff;
 use crate::disk::LogWrite;
 use crate::node::queues::Job;
 use crate::node::shared::Shared;
 use crate::replica::Persist;
 use crate::util::mailbox::Taken;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// Writes queued jobs until the queue is closed and drained or a write fails, then returns `None`.
-///
-/// Returns the driver instead if its inline write has stalled. This thread must then run it.
-pub fn run<D>(shared: &Shared, handoff: &Handoff<D>) -> Option<D> {
-    let takeover_after = shared.config.heartbeat / 2;
+/// Writes queued jobs until the queue is closed and drained, or a write fails.
+pub fn run(shared: &Shared) {
     let mut jobs = Vec::new();
-    loop {
-        match shared.queues.persist.take(&mut jobs, Some(Instant::now() + takeover_after)) {
-            Taken::Items => match write(shared, handoff, &mut jobs) {
-                Ok(number) => shared.queues.send_job(Job::Persisted { number }),
-                Err(error) => {
-                    shared.fail(error.to_string());
-                    return None;
-                }
-            },
-            Taken::TimedOut => {
-                if let Some(driver) = handoff.take_over(takeover_after) {
-                    return Some(driver);
-                }
-            }
-            Taken::Closed => return None,
+    while shared.queues.persist.take(&mut jobs, None) == Taken::Items {
+        if let Err(error) = write(shared, &mut jobs) {
+            return shared.fail(error.to_string());
         }
     }
 }
 
-/// Makes the jobs durable and sends the messages that waited for them. Returns the last job's
-/// number.
-pub fn write<D>(shared: &Shared, handoff: &Handoff<D>, jobs: &mut Vec<Persist>) -> io::Result<u64> {
+/// Makes the jobs durable, reports that, and sends the messages that waited for them.
+fn write(shared: &Shared, jobs: &mut Vec<Persist>) -> io::Result<()> {
     let mut number = 0;
     let mut messages = Vec::new();
     let mut writes = Vec::with_capacity(jobs.len());
@@ -53,17 +37,31 @@ pub fn write<D>(shared: &Shared, handoff: &Handoff<D>, jobs: &mut Vec<Persist>) 
             hard_state: job.hard_state,
         });
     }
-    let started = Instant::now();
-    shared.services.disk()?.write(&writes)?;
-    let duration = started.elapsed();
-    shared.published.metrics.record_sync(duration);
-    handoff.record_write(duration);
+
+    if writes.iter().any(changes_log) {
+        let started = Instant::now();
+        shared.services.disk()?.write(&writes)?;
+        shared.published.metrics.record_sync(started.elapsed());
+    }
+
+    // The driver sets the flag before it looks into its inbox, so one of the two sees the other.
+    shared.queues.inbox.leave(Job::Persisted { number });
+    if shared.queues.awaits_disk.load(Ordering::SeqCst) {
+        shared.queues.inbox.rouse();
+    }
+
     for (to, message) in messages {
         shared.queue(to, message);
     }
     shared.services.peers.flush();
+
     if writes.iter().any(|write| write.compact_to.is_some() || write.restart_after.is_some()) {
         shared.services.disk()?.purge()?;
     }
-    Ok(number)
+    Ok(())
+}
+
+fn changes_log(write: &LogWrite) -> bool {
+    let LogWrite { restart_after, entries, compact_to, hard_state } = write;
+    !entries.is_empty() || hard_state.is_some() || restart_after.is_some() || compact_to.is_some()
 }

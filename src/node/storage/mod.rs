@@ -1,5 +1,5 @@
 //! Writes the log and the Raft snapshots without blocking the driver.
 
-pub(crate) mod handoff;
 pub(crate) mod log_writer;
 pub(crate) mod snapshots;
+pub(crate) mod unsynced;

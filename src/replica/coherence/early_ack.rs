@@ -118,10 +118,11 @@ impl Coherence {
         }
     }
 
-    /// Returns whether `to` is the leader and was given an early ack that covers `zxid`.
+    /// Returns whether `to` is the leader and was given an early ack that covers `zxid`. It
+    /// travels with the append response, so it leaves only once the entry is durable here.
     pub(crate) fn has_acked_early(&self, ctx: &Context, zxid: Zxid, to: ReplicaId) -> bool {
         self.early_acks.given.0 == ctx.raw.raft.term
-            && zxid <= self.early_acks.given.1
+            && zxid <= self.early_acks.given.1.min(ctx.raw.raft.raft_log.persisted)
             && ctx.leadership.leader == Some(to)
     }
 

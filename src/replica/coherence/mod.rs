@@ -407,6 +407,13 @@ impl Coherence {
         }
     }
 
+    /// Sends the visible index to the leader, if that is another replica.
+    pub(super) fn report_to_leader(&mut self, ctx: &Context, outbox: &mut Outbox) {
+        if let Some(leader) = ctx.leadership.leader.filter(|leader| *leader != ctx.config.id) {
+            outbox.send(leader, PeerMessage::Visible { zxid: self.visible_index() });
+        }
+    }
+
     /// Sends the visible index to the peers whose changes have become visible here.
     pub(super) fn notify_peers(&mut self, outbox: &mut Outbox) {
         let zxid = self.visible_index();

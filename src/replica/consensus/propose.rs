@@ -3,6 +3,7 @@
 use super::cluster_time::{self, ClusterTime};
 use super::deferred::DeferredWork;
 use super::early_commit;
+use super::gather::Gatherer;
 use super::lock_batching::LockBatcher;
 use crate::limits::PROPOSALS_IN_FLIGHT_MAX;
 use crate::replica::PeerMessage;
@@ -28,6 +29,7 @@ pub(crate) struct Proposer {
     forwarded: Vec<(ReplicaId, Proposal)>,
     work: DeferredWork,
     lock_batcher: LockBatcher,
+    gatherer: Gatherer,
     slab: Slab,
     /// The latest timestamp issued or applied.
     last_stamp: Stamp,
@@ -90,15 +92,15 @@ impl Proposer {
 
     /// Returns the forwarded proposals that the leader may append now. Deferred ones stay queued.
     fn admit_forwarded(&mut self, ctx: &Context, admission: &mut Admission<'_>) -> Vec<Proposal> {
-        let (log, now) = (&ctx.raw.raft.raft_log, ctx.now.monotonic);
-        let (applied, last) = (log.applied, log.last_index());
+        let now = ctx.now.monotonic;
+        let last = ctx.raw.raft.raft_log.last_index();
         let mut admitted = Vec::new();
         for (from, proposal) in std::mem::take(&mut self.forwarded) {
             let context = ProposalContext {
                 from,
                 name: admission.members.name(from),
                 session_owner: admission.sessions.replica(proposal.session),
-                applied,
+                applied: ctx.applied,
                 last,
                 level: admission.level,
             };
@@ -121,7 +123,8 @@ impl Proposer {
         admitted
     }
 
-    /// Encodes and timestamps `proposals`, followed by the due proposals of `clients`.
+    /// Gathers `proposals`, followed by the due proposals of `clients`. Returns all that are
+    /// gathered, with timestamps, if they are due.
     fn encode_batch(
         &mut self,
         ctx: &Context,
@@ -129,7 +132,9 @@ impl Proposer {
         clients: Option<&mut Clients>,
     ) -> Option<EntryBatch> {
         let now = ctx.now.monotonic;
-        let time = self.clocks.time(ctx.now.wall, now);
+        let log = &ctx.raw.raft.raft_log;
+        self.gatherer.written(log.committed.max(log.persisted), now);
+
         let changes_sessions = proposals.iter().any(|proposal| proposal.session == SessionId::NONE);
         let mut encoded = Vec::new();
         let mut append = |proposal: &Proposal| {
@@ -143,10 +148,14 @@ impl Proposer {
         }
         // Delayed lock requests go first, because a later proposal may cancel them.
         let delayed = self.lock_batcher.take(!encoded.is_empty(), now, ctx.config.heartbeat);
-        encoded.splice(..0, delayed.iter().map(|proposal| self.slab.encode(proposal)));
-        if encoded.is_empty() {
-            return None;
-        }
+        let delayed = delayed.iter().map(|proposal| self.slab.encode(proposal));
+        delayed.chain(encoded).for_each(|entry| self.gatherer.push(entry));
+
+        // The cluster's own commands were checked against the log as it is now, so they never wait.
+        let is_due = changes_sessions || self.gatherer.is_due(now);
+        let encoded = is_due.then(|| self.gatherer.take()).filter(|due| !due.is_empty())?;
+
+        let time = self.clocks.time(ctx.now.wall, now);
         let stamped = encoded.into_iter().map(|mut data| {
             self.last_stamp = cluster_time::stamp_after(self.last_stamp, time);
             entry::stamp(&mut data, self.last_stamp);
@@ -157,6 +166,11 @@ impl Proposer {
         Some(EntryBatch { entries, may_offer })
     }
 
+    /// Records that Raft has accepted a batch of `count` entries.
+    pub(crate) fn on_appended(&mut self, ctx: &Context, count: usize) {
+        self.gatherer.appended(ctx.raw.raft.raft_log.last_index(), count, ctx.now.monotonic);
+    }
+
     /// Issues the timestamp for an entry that is not part of a batch.
     pub(crate) fn next_stamp(&mut self, ctx: &Context) -> Stamp {
         let time = self.clocks.time(ctx.now.wall, ctx.now.monotonic);
@@ -164,9 +178,10 @@ impl Proposer {
         self.last_stamp
     }
 
-    /// Returns when the delayed lock requests are due, or `None` if there are none.
+    /// Returns when the waiting proposals are due, or `None` if there are none.
     pub(crate) fn deadline(&self, ctx: &Context) -> Option<u64> {
-        self.lock_batcher.deadline(ctx.config.heartbeat)
+        let locks = self.lock_batcher.deadline(ctx.config.heartbeat);
+        locks.into_iter().chain(self.gatherer.deadline()).min()
     }
 
     /// Updates the timestamp, the contended locks and the deferred work from an applied entry.
@@ -197,6 +212,7 @@ impl Proposer {
     pub(crate) fn on_leadership_lost(&mut self) {
         self.forwarded.clear();
         self.lock_batcher.clear();
+        self.gatherer = Gatherer::default();
     }
 
     /// Records whether the tree has deferred work.

@@ -4,6 +4,7 @@
 //! oldest durable and applied entries are evicted and must then be read from disk. The terms of the
 //! whole log stay in memory, run-length encoded, so a term lookup never reads the disk.
 
+pub(crate) mod apply_cursor;
 pub(crate) mod persistence;
 pub(crate) mod provisional;
 pub(crate) mod slabs;

@@ -1,8 +1,15 @@
 //! Tracks the persist jobs handed to the disk, and decides which messages must wait for them.
 
-use crate::replica::PeerMessage;
+use crate::replica::health::STALL;
+use crate::replica::{PeerMessage, Persist, SnapshotMark};
 use crate::tree::ReplicaId;
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
+use std::collections::VecDeque;
+
+/// The memory that jobs may take while they wait for a stalled disk, in bytes.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// The memory of a job besides its entries, in bytes.
+const JOB_BYTES: usize = 1 << 10;
 
 /// Outgoing messages, in the order in which Raft produced them.
 type Messages = Vec<(ReplicaId, PeerMessage)>;
@@ -14,6 +21,9 @@ pub(crate) struct Persistence {
     /// The latest job handed to the disk.
     emitted: u64,
     durable: u64,
+    /// The jobs that are not yet durable, oldest first.
+    backlog: VecDeque<PendingJob>,
+    backlog_bytes: usize,
     /// The latest hard state handed to the disk.
     hard_state: HardState,
     /// The job that contains the current term and vote.
@@ -26,12 +36,18 @@ pub(crate) struct Persistence {
     pub flush_commit: bool,
 }
 
+struct PendingJob {
+    number: u64,
+    since: u64,
+    bytes: usize,
+}
+
 /// The disk work that one Ready requires.
 pub(crate) struct PersistRequest {
     pub number: u64,
     pub hard_state: HardState,
-    pub has_entries: bool,
-    pub snapshot: Option<u64>,
+    pub entries: Vec<Entry>,
+    pub snapshot: Option<SnapshotMark>,
     /// Whether to write the commit index even if there is nothing else to write.
     pub flush: bool,
 }
@@ -42,6 +58,8 @@ impl Persistence {
             last_ready: 0,
             emitted: 0,
             durable: 0,
+            backlog: VecDeque::new(),
+            backlog_bytes: 0,
             hard_state: if bootstrap_entries.is_empty() {
                 hard_state
             } else {
@@ -65,6 +83,26 @@ impl Persistence {
         self.durable < self.emitted
     }
 
+    /// Returns the number of jobs that are not yet durable.
+    pub(crate) fn backlog(&self) -> usize {
+        self.backlog.len()
+    }
+
+    /// Returns for how long the oldest job has waited, if that is a stall.
+    pub(crate) fn stall(&self, now: u64) -> Option<u64> {
+        self.backlog.front().map(|job| now - job.since).filter(|waited| *waited >= STALL)
+    }
+
+    /// Returns whether the disk has stalled, and no more work may queue up behind it.
+    pub(crate) fn is_full(&self, now: u64) -> bool {
+        self.backlog_bytes >= BACKLOG_BYTES_MAX && self.stall(now).is_some()
+    }
+
+    /// Returns whether a received snapshot is not yet durable.
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.restoring.is_some()
+    }
+
     /// Returns whether a compaction needs a job, even though Raft has no Ready.
     pub(crate) fn has_pending_compaction(&self) -> bool {
         self.compact_to.is_some()
@@ -86,11 +124,11 @@ impl Persistence {
         if vote_changed {
             self.term_job = request.number;
         }
-        if let Some(index) = request.snapshot {
-            self.restoring = Some((request.number, index));
+        if let Some(mark) = &request.snapshot {
+            self.restoring = Some((request.number, mark.index));
         }
         vote_changed
-            || request.has_entries
+            || !request.entries.is_empty()
             || request.snapshot.is_some()
             || self.compact_to.is_some()
             || !self.bootstrap_entries.is_empty()
@@ -102,17 +140,32 @@ impl Persistence {
         self.term_job <= self.durable
     }
 
-    /// Records that a job is handed to the disk. Returns what it must write besides the Ready's
-    /// entries: the changed hard state, the bootstrap entries and the compaction index.
-    pub(crate) fn emit(
-        &mut self,
-        request: &PersistRequest,
-    ) -> (Option<HardState>, Vec<Entry>, Option<u64>) {
-        self.emitted = request.number;
-        let changed = request.hard_state != self.hard_state;
-        self.hard_state = request.hard_state.clone();
-        let hard_state = changed.then(|| request.hard_state.clone());
-        (hard_state, std::mem::take(&mut self.bootstrap_entries), self.compact_to.take())
+    /// Returns the job for a Ready, and records that it is handed to the disk.
+    pub(crate) fn emit(&mut self, request: PersistRequest, after: Messages, now: u64) -> Persist {
+        let PersistRequest { number, hard_state, mut entries, snapshot, .. } = request;
+        entries.splice(..0, self.bootstrap_entries.drain(..));
+
+        let bytes = JOB_BYTES + entries.iter().map(super::size).sum::<usize>();
+        self.backlog.push_back(PendingJob { number, since: now, bytes });
+        self.backlog_bytes += bytes;
+        self.emitted = number;
+
+        let previous = std::mem::replace(&mut self.hard_state, hard_state.clone());
+        let hard_state = (hard_state != previous).then_some(hard_state);
+        Persist { number, hard_state, entries, snapshot, compact_to: self.compact_to.take(), after }
+    }
+
+    /// Returns a job that writes nothing, and only sends `after` behind the earlier jobs.
+    pub(crate) fn emit_messages(&mut self, number: u64, after: Messages, now: u64) -> Persist {
+        let hard_state = self.hard_state.clone();
+        let request = PersistRequest {
+            number,
+            hard_state,
+            entries: Vec::new(),
+            snapshot: None,
+            flush: false,
+        };
+        self.emit(request, after, now)
     }
 
     /// Records that all jobs up to `number` are durable.
@@ -123,7 +176,10 @@ impl Persistence {
         if number <= self.durable {
             return None;
         }
+
         self.durable = number;
+        let done = self.backlog.partition_point(|job| job.number <= number);
+        self.backlog_bytes -= self.backlog.drain(..done).map(|job| job.bytes).sum::<usize>();
         Some(if self.has_outstanding_jobs() { number } else { self.last_ready })
     }
 
@@ -140,8 +196,8 @@ impl Persistence {
 /// Splits a Ready's messages into those to send now and those to send after the disk write.
 ///
 /// Once its term is durable, a leader sends in parallel with its own write. A follower's messages
-/// wait, except heartbeat responses: they acknowledge no entries, and a slow disk must not cost the
-/// leader its quorum.
+/// wait, except heartbeat responses and read index requests: they acknowledge no entries, and a
+/// slow disk must neither cost the leader its quorum nor delay barriers.
 pub(crate) fn split_messages(
     is_leader: bool,
     term_is_durable: bool,
@@ -149,8 +205,11 @@ pub(crate) fn split_messages(
 ) -> (Messages, Messages) {
     let (mut now, mut after) = (Vec::new(), Vec::new());
     for message in messages {
-        let is_heartbeat_response = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
-        let list = match term_is_durable && (is_leader || is_heartbeat_response) {
+        let promises_nothing = matches!(
+            message.get_msg_type(),
+            MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex
+        );
+        let list = match term_is_durable && (is_leader || promises_nothing) {
             true => &mut now,
             false => &mut after,
         };

@@ -1,4 +1,4 @@
-//! A replica whose disk hangs keeps its leadership, and can be stopped.
+//! A replica whose disk hangs gives up its leadership, and can be stopped.
 
 use crate::support::node;
 use crate::support::{SetOnDrop, free_address};
@@ -54,7 +54,7 @@ fn agreed_leader(nodes: &[Node]) -> Option<String> {
 }
 
 #[test]
-fn a_leader_with_a_hung_disk_stays_leader() {
+fn a_leader_with_a_hung_disk_answers_its_clients_and_hands_over() {
     let names = ["a", "b", "c"];
     let members = names.map(|name| (name.to_string(), free_address()));
     let directories = names.map(|_| tempfile::tempdir().unwrap());
@@ -64,11 +64,6 @@ fn a_leader_with_a_hung_disk_stays_leader() {
         Node::start_with_faults(config, Some(faults(&disks[at]))).unwrap()
     };
     let nodes = [0, 1, 2].map(start);
-    // After these fast writes, the replica expects the next write to be fast too.
-    for number in 0..20 {
-        let session = nodes[0].wait_for_session().unwrap();
-        nodes[0].submit_and_wait(session, create(format!("before-{number}"))).unwrap();
-    }
     let end = Instant::now() + Duration::from_secs(60);
     while agreed_leader(&nodes).is_none() {
         assert!(Instant::now() < end, "no leader");
@@ -76,25 +71,21 @@ fn a_leader_with_a_hung_disk_stays_leader() {
     }
     let leader = agreed_leader(&nodes).unwrap();
     let at = names.iter().position(|name| *name == leader).unwrap();
-    let term = nodes[at].status().term;
 
-    // Opening a session writes to the log, so it must come first.
+    // A founder's vote counts only once the log has recorded its incarnation.
+    let is_recorded = || nodes[at].tree().members().iter().all(|member| member.incarnation != 0);
     let session = nodes[at].wait_for_session().unwrap();
+    crate::support::eventually("all members vote", Duration::from_secs(60), is_recorded);
+
     disks[at].store(false, Ordering::Release);
     let blocked = SetOnDrop(&disks[at]);
-    let (sender, receiver) = std::sync::mpsc::channel();
-    nodes[at].submit(
-        session,
-        create("meanwhile".into()),
-        Box::new(move |result| drop(sender.send(result))),
-    );
-    sleep(3 * ELECTION_TIMEOUT);
-    for node in &nodes {
-        let status = node.status();
-        assert_eq!((status.leader.as_ref(), status.term), (Some(&leader), term), "{}", node.name());
-    }
+    nodes[at].submit_and_wait(session, create("meanwhile".into())).unwrap();
+    crate::support::eventually("another replica leads", Duration::from_secs(60), || {
+        agreed_leader(&nodes).is_some_and(|new| new != leader)
+    });
+
     drop(blocked);
-    let answer = receiver.recv_timeout(Duration::from_secs(60)).expect("the write should complete");
+    let answer = nodes[at].submit_and_wait(session, create("afterwards".into()));
     assert!(matches!(answer, Ok(Reply::Created { .. })), "{answer:?}");
 }
 

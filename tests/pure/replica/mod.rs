@@ -7,5 +7,6 @@ mod commands;
 mod disk;
 mod format;
 mod shutdown;
+mod sick_disks;
 mod slow_links;
 mod world;
