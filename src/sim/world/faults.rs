@@ -23,7 +23,19 @@ impl World {
         if self.settings.sleepers {
             return self.pause_lock_holder();
         }
-        match self.rng.below(22) {
+
+        // A disk fault comes on top of another fault, so that the two overlap.
+        match self.rng.below(25) {
+            0 | 1 => self.break_disks(any..=any),
+            2 | 3 => {
+                let leader = self.leader().unwrap_or(any);
+                self.break_disks(leader..=leader);
+            }
+            4 => self.break_disks(0..=self.hosts.len() - 1),
+            _ => {}
+        }
+
+        match self.rng.below(18) {
             0 | 1 => self.crash_for_a_while(any),
             2 => self.crash_for_a_while(self.leader().unwrap_or(any)),
             3 if self.rng.chance(300) => {
@@ -47,12 +59,6 @@ impl World {
             }
             14 => self.upgrade_everyone(),
             15 => self.report_exit(self.leader().unwrap_or(any)),
-            16 | 17 => self.break_disks(any..=any),
-            18 => {
-                let leader = self.leader().unwrap_or(any);
-                self.break_disks(leader..=leader);
-            }
-            19 if self.rng.chance(300) => self.break_disks(0..=self.hosts.len() - 1),
             _ => self.change_members(),
         }
     }
