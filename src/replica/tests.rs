@@ -301,10 +301,11 @@ fn observe(tree: &Tree, session: SessionId, command: &Command, hash: &mut Xxh3) 
     let outcome = tree.apply(tree.zxid() + 1, 99, &proposal);
 
     let mut snapshot = Vec::new();
-    let mut records = Vec::new();
+    let mut records = Default::default();
     let mut erasures = Vec::new();
     tree.write_snapshot(&mut snapshot).unwrap();
     tree.take_records(&mut records, &mut erasures);
+    let records = crate::tree::history::tests::decode(records);
     hash.update(&encode((tree.digest(), snapshot, records, erasures.len())));
     outcome
 }

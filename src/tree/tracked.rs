@@ -37,11 +37,6 @@ impl<V: BeforeImage> Tracked<V> {
         self.before = Some(Vec::new());
     }
 
-    /// Returns at most how many values [`Tracked::drain`] will pass on.
-    pub fn changed(&self) -> usize {
-        self.before.as_ref().map_or(0, Vec::len)
-    }
-
     pub fn get_mut(&mut self, ino: Ino) -> Option<&mut V> {
         let value = self.map.get_mut(ino)?;
         Self::note(&mut self.before, ino, Some(value));
@@ -67,12 +62,12 @@ impl<V: BeforeImage> Tracked<V> {
         }
     }
 
-    /// Calls `each` with the earlier and the current value of what changed since the last call.
-    pub fn drain(&mut self, mut each: impl FnMut(Ino, Option<V>, Option<&V>)) {
+    /// Calls `each` with the earlier value of what changed since the last call, and the map.
+    pub fn drain(&mut self, mut each: impl FnMut(Ino, Option<V>, &CowMap<Ino, V, 64>)) {
         let Some(before) = &mut self.before else { return };
         before.sort_by_key(|(ino, _)| *ino);
         before.dedup_by_key(|(ino, _)| *ino);
-        before.drain(..).for_each(|(ino, old)| each(ino, old, self.map.get(ino)));
+        before.drain(..).for_each(|(ino, old)| each(ino, old, &self.map));
     }
 }
 

@@ -4,7 +4,8 @@
 //! lead back from the present, so the history starts anew and its status says why.
 //!
 //! A restart cuts the history back to the Raft snapshot, and replaying the log records the rest
-//! again. The history therefore needs to be durable only up to each snapshot.
+//! again. The history therefore needs to be durable only up to each snapshot, and it may be ahead
+//! of the log.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use crate::cluster::history::{HistoryStore, Reach, Transfer};
 use crate::disk::history::{self as files, DIRECTORY};
 use crate::error::Error;
 use crate::peers::rpc::call::Call;
-use crate::tree::history::{Block, Erasure, Position, Record};
+use crate::tree::history::{Erasure, Position, RecordBuffer};
 use crate::tree::{Tree, Zxid};
 use crate::util::threads::ThreadGroup;
 use parking_lot::{Condvar, Mutex};
@@ -62,7 +63,7 @@ struct State {
     /// The records that the writer has not been given yet.
     open: Batch,
     jobs: VecDeque<Job>,
-    /// The weight of the records in `jobs`.
+    /// The weight of `jobs`.
     queued_bytes: u64,
     /// The largest size of the tree since `jobs` was last empty.
     tree_bytes: u64,
@@ -75,9 +76,10 @@ struct State {
 
 /// A block with the erasures among its entries.
 struct Batch {
-    block: Block,
+    from: Position,
+    to: Position,
+    records: RecordBuffer,
     erasures: Vec<Erasure>,
-    bytes: u64,
 }
 
 enum Job {
@@ -92,8 +94,16 @@ enum Job {
 
 impl Batch {
     fn starting_at(from: Position) -> Batch {
-        let block = Block { from, to: from, records: Vec::new() };
-        Batch { block, erasures: Vec::new(), bytes: 0 }
+        Batch { from, to: from, records: RecordBuffer::default(), erasures: Vec::new() }
+    }
+}
+
+impl Job {
+    /// Returns about how many bytes of memory the job keeps in use.
+    fn weight(&self) -> u64 {
+        let own = size_of::<Job>() as u64;
+        let Job::Append(batch) = self else { return own };
+        own + batch.records.weight() + batch.erasures.iter().map(Erasure::weight).sum::<u64>()
     }
 }
 
@@ -127,7 +137,7 @@ impl History {
 
     /// Starts the writer, whose disk may hang.
     pub fn start(self: &Arc<Self>) -> Result<(), Error> {
-        let writer = writer::Writer::new(Arc::clone(self), self.state.lock().open.block.from);
+        let writer = writer::Writer::new(Arc::clone(self), self.state.lock().open.from);
         Ok(self.threads.spawn_blocking("history", move || writer.run())?)
     }
 
@@ -141,12 +151,11 @@ impl History {
             return;
         }
         let mut state = self.state.lock();
-        let Batch { block, erasures, bytes } = &mut state.open;
-        let known = block.records.len();
-        tree.take_records(&mut block.records, erasures);
-        *bytes += block.records[known..].iter().map(Record::weight).sum::<u64>();
-        block.to = tree.position();
-        let is_due = *bytes >= BLOCK_BYTES || !erasures.is_empty();
+        let Batch { to, records, erasures, .. } = &mut state.open;
+        tree.take_records(records, erasures);
+        *to = tree.position();
+        let is_due = records.weight() >= BLOCK_BYTES || !erasures.is_empty();
+
         let tree_bytes = tree.usage().bytes;
         if state.queued_bytes > state.tree_bytes.max(tree_bytes) + QUEUE_BYTES_MAX {
             return self.restart(&mut state, tree, "the disk could not keep up with the changes");
@@ -215,15 +224,15 @@ impl History {
 
     /// Hands the open block to the writer.
     fn cut(&self, state: &mut State) {
-        let Block { from, to, .. } = state.open.block;
+        let Batch { from, to, .. } = state.open;
         if from != to {
             let batch = std::mem::replace(&mut state.open, Batch::starting_at(to));
-            state.queued_bytes += batch.bytes;
             self.push(state, Job::Append(batch));
         }
     }
 
     fn push(&self, state: &mut State, job: Job) {
+        state.queued_bytes += job.weight();
         state.jobs.push_back(job);
         self.job_added.notify_one();
     }
@@ -239,7 +248,7 @@ impl HistoryStore for History {
             return Err(io::Error::new(ErrorKind::NotFound, "the replica has set history to 0s"));
         }
         let is_behind = |state: &mut State| {
-            if state.open.block.from.zxid < from {
+            if state.open.from.zxid < from {
                 self.cut(state);
             }
             state.written < Some(from)

@@ -2,8 +2,11 @@
 
 use super::*;
 use crate::cluster::history::{Rewinder, When};
+use crate::tree::history::Erase;
 use crate::tree::history::tests::contents;
+use crate::tree::znodes::tests::fixture::Fixture;
 use crate::tree::{Command, Ino, Proposal, SessionId, Write, WritePosition};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use std::fs;
 use std::time::UNIX_EPOCH;
 
@@ -147,13 +150,71 @@ fn recording_resumes_after_a_disk_error() {
 }
 
 #[test]
-fn a_stalled_writer_costs_bounded_memory() {
-    let mut replica = Replica::stalled();
+fn a_history_that_is_ahead_of_the_log_is_recorded_again() {
+    let mut replica = Replica::with_segments(Duration::ZERO);
+    replica.restart_at(20);
+    replica.write(5, 7, Duration::ZERO);
+    replica.assert_reach(0, "");
+
+    replica.write(30, 7, Duration::ZERO);
+    replica.assert_reach(0, "");
+}
+
+#[test]
+fn a_forced_recovery_drops_a_history_that_is_ahead_of_the_log() {
+    // The recovery takes the zxid of a lost entry: within a block, or at its end.
+    for zxid in [25, 30] {
+        let mut replica = Replica::with_segments(Duration::ZERO);
+        replica.kept[zxid] = replica.kept[zxid - 1].clone();
+        replica.kept[zxid].refound(7, Vec::new());
+
+        replica.restart_at(zxid);
+        replica.assert_reach(zxid as Zxid, "does not end at");
+    }
+}
+
+#[test]
+fn a_hung_disk_blocks_no_caller_and_costs_bounded_memory() {
+    let mut replica = Replica::with_segments(Duration::ZERO);
+    // The next segment is a FIFO, which has no room for the block.
+    let segment = replica.history.directory.join(format!("{:020}-{}", 50, replica.tree.stamp()));
+    mknodat(CWD, &segment, FileType::Fifo, Mode::RWXU, 0).unwrap();
+    replica.write(2, 500_000, Duration::ZERO);
+    let hung = fs::File::open(&segment).unwrap();
+
     for _ in 0..150 {
         replica.write(1, 1 << 20, Duration::ZERO);
         replica.kept.clear();
+        replica.history.start_sync();
         assert!(replica.history.state.lock().queued_bytes < QUEUE_BYTES_MAX + (3 << 20));
     }
     assert!(replica.history.reach().unwrap().gap.unwrap().contains("could not keep up"));
+    replica.write(1, 100, Duration::ZERO);
+    replica.history.jump_to(&mut replica.tree);
+    assert_eq!(replica.history.state.lock().written, Some(50));
+
+    drop(hung);
+    replica.assert_reach(203, "caught up");
+}
+
+#[test]
+fn a_stalled_writer_keeps_a_bounded_number_of_trees_for_erasures() {
+    let data = tempfile::tempdir().unwrap();
+    let mut zk = Fixture::new();
+    let history = History::new(data.path(), LIMITS, &mut zk.tree);
+
+    for _ in 0..2100 {
+        zk.apply(zk.mount, Erase { path: b"/a".into() }.to_command()).unwrap();
+        history.record(&mut zk.tree);
+    }
+    assert!(history.state.lock().jobs.len() < 2048);
+}
+
+#[test]
+fn small_writes_wake_the_writer_once_in_hundreds() {
+    let mut replica = Replica::stalled();
     replica.history.state.lock().is_stopped = true;
+
+    replica.write(1000, 100, Duration::ZERO);
+    assert_eq!(replica.history.state.lock().jobs.len(), 1);
 }

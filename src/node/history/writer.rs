@@ -19,6 +19,8 @@ const SEGMENT_BYTES: u64 = 4 << 20;
 const DISK_SHARE: u64 = 10;
 /// How often an idle writer stores the open block and looks for expired segments.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The capacity that the buffer for blocks keeps, in bytes.
+const KEPT_BYTES: usize = 2 << 20;
 
 pub(super) struct Writer {
     history: Arc<History>,
@@ -30,12 +32,14 @@ pub(super) struct Writer {
     /// Whether the directory has segments that could not be removed. Nothing may follow them,
     /// because they may lack an erasure.
     has_leftovers: bool,
+    /// Reused for each block, because a new buffer of that size costs a fault for each page.
+    buffer: Vec<u8>,
 }
 
 impl Writer {
     pub fn new(history: Arc<History>, end: Position) -> Writer {
         let segments = Segments::new(history.directory.clone());
-        Writer { history, segments, end, gap: None, has_leftovers: false }
+        Writer { history, segments, end, gap: None, has_leftovers: false, buffer: Vec::new() }
     }
 
     pub fn run(mut self) {
@@ -85,9 +89,7 @@ impl Writer {
             self.history.cut(&mut state);
         }
         let job = state.jobs.pop_front()?;
-        if let Job::Append(batch) = &job {
-            state.queued_bytes -= batch.bytes;
-        }
+        state.queued_bytes -= job.weight();
         Some(job)
     }
 
@@ -115,26 +117,43 @@ impl Writer {
         self.gap = Some(reason);
     }
 
-    fn append(&mut self, Batch { mut block, erasures, .. }: Batch) -> io::Result<()> {
-        self.end = block.to;
+    fn append(&mut self, Batch { from, to, records, erasures }: Batch) -> io::Result<()> {
+        self.end = to;
         if self.has_leftovers {
             self.segments.clear()?;
             self.has_leftovers = false;
         }
+
+        let mut bytes = std::mem::take(&mut self.buffer);
+        records.encode_block(from, to, &mut bytes);
+
         // The block is stored last. A crash then cannot leave an erasure permanently incomplete.
-        for erasure in erasures {
-            self.erase(erasure, &mut block)?;
+        if !erasures.is_empty() {
+            let mut block = Block::from_bytes(&bytes).ok_or(ErrorKind::InvalidData)?;
+            for erasure in erasures {
+                self.erase(erasure, &mut block)?;
+            }
+            bytes = block.to_bytes();
         }
-        let bytes = block.to_bytes();
+        self.store(from, &bytes)?;
+
+        bytes.clear();
+        bytes.shrink_to(KEPT_BYTES);
+        self.buffer = bytes;
+        Ok(())
+    }
+
+    /// Stores the encoded block that leads from `from` to the end.
+    fn store(&mut self, from: Position, bytes: &[u8]) -> io::Result<()> {
         let limit = self.make_room(bytes.len() as u64)?;
         let is_complete = self.segments.all.back().is_some_and(|newest| {
             newest.bytes >= SEGMENT_BYTES.min(limit / SEGMENTS_MIN)
-                || block.to.stamp.abs_diff(newest.stamp) >= self.age() / SEGMENTS_MIN
+                || self.end.stamp.abs_diff(newest.stamp) >= self.age() / SEGMENTS_MIN
         });
         if is_complete {
             self.segments.seal()?;
         }
-        self.segments.append(block.from, &bytes)
+        self.segments.append(from, bytes)
     }
 
     /// Removes old segments until `bytes` more fit the size limit and the disk. Returns the limit.

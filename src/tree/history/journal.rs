@@ -1,5 +1,6 @@
 //! Collects before-images while an entry is applied, and turns them into its [`Record`].
 
+use super::buffer::RecordBuffer;
 use super::record::{Actor, Record, Step, User};
 use crate::tree::inode::content::Content;
 use crate::tree::inode::{Body, Inode};
@@ -8,10 +9,15 @@ use crate::tree::types::cookie_key::Cookie;
 use crate::tree::znodes::{Credentials, Operation};
 use crate::tree::{Ino, Op, SessionId, Tree, Write, WritePosition, Zxid};
 
+/// The capacity that the lists of steps keep between entries.
+const KEPT_STEPS: usize = 256;
+/// A rough size of the chunks that a clone of the tree keeps after the tree has changed them.
+const UNSHARED_BYTES: u64 = 64 << 10;
+
 /// The tree's part of the history. It is not replicated.
 #[derive(Default)]
 pub(in crate::tree) struct Journal {
-    recording: Option<Recording>,
+    recording: Option<Box<Recording>>,
     /// No entry after this one was an erasure.
     last_erasure: Zxid,
 }
@@ -24,7 +30,9 @@ struct Recording {
     user: Option<User>,
     series: Option<u64>,
     is_positioned_write: bool,
-    records: Vec<Record>,
+    /// An empty list, which each record reuses for its steps.
+    spare_steps: Vec<Step>,
+    records: RecordBuffer,
     erasures: Vec<Erasure>,
 }
 
@@ -33,6 +41,14 @@ pub(crate) struct Erasure {
     pub path: Vec<u8>,
     /// The tree at the erasure's entry.
     pub tree: Tree,
+}
+
+impl Erasure {
+    /// Returns about how many bytes of memory the erasure keeps in use. A clone's lists of chunks
+    /// take at most about a byte per inode.
+    pub fn weight(&self) -> u64 {
+        UNSHARED_BYTES + self.tree.usage().inodes + self.path.len() as u64
+    }
 }
 
 impl Journal {
@@ -52,13 +68,13 @@ impl Clone for Journal {
 impl Tree {
     /// Makes later entries yield records. The caller must collect them with [`Tree::take_records`].
     pub(crate) fn start_recording(&mut self) {
-        self.journal.recording = Some(Recording::default());
+        self.journal.recording = Some(Box::default());
         self.inodes.start_tracking();
         self.znodes.nodes.start_tracking();
     }
 
     /// Appends the records and erasures since the last call to the two lists.
-    pub(crate) fn take_records(&mut self, records: &mut Vec<Record>, erasures: &mut Vec<Erasure>) {
+    pub(crate) fn take_records(&mut self, records: &mut RecordBuffer, erasures: &mut Vec<Erasure>) {
         if let Some(recording) = &mut self.journal.recording {
             records.append(&mut recording.records);
             erasures.append(&mut recording.erasures);
@@ -145,30 +161,42 @@ impl Tree {
 
     /// Completes the record of the entry that `session` proposed, unless it changed no file.
     pub(in crate::tree) fn finish_record(&mut self, session: SessionId) {
-        let Some(recording) = &mut self.journal.recording else { return };
-        let mut steps = Vec::with_capacity(
-            self.inodes.changed() + self.znodes.nodes.changed() + recording.steps.len(),
-        );
+        let Some(mut recording) = self.journal.recording.take() else { return };
+        let steps = self.take_steps(&mut recording);
+        let actor = Actor {
+            session,
+            host: self.host_or_address(session).unwrap_or_default(),
+            user: recording.user.take().unwrap_or(User::Unknown),
+            series: recording.series.take(),
+        };
+        let is_positioned_write = std::mem::take(&mut recording.is_positioned_write);
+        let mut record =
+            Record { zxid: self.zxid, stamp: self.stamp, actor, is_positioned_write, steps };
+
+        if !record.steps.is_empty() || self.journal.last_erasure == self.zxid {
+            recording.records.push(&mut record);
+        }
+
+        recording.spare_steps = record.steps;
+        recording.spare_steps.shrink_to(KEPT_STEPS);
+        recording.steps.shrink_to(KEPT_STEPS);
+        self.journal.recording = Some(recording);
+    }
+
+    /// Returns the steps that revert the current entry.
+    fn take_steps(&mut self, recording: &mut Recording) -> Vec<Step> {
+        let mut steps = std::mem::take(&mut recording.spare_steps);
+
         // An entry is restored after its inode, and removed before it.
         recording.steps.reverse();
-        self.inodes.drain(|ino, old, new| match old {
-            Some(old) => steps.extend(inode_step(ino, old, new)),
+        self.inodes.drain(|ino, old, inodes| match old {
+            Some(old) => steps.extend(inode_step(ino, old, inodes.get(ino))),
             None => recording.steps.push(Step::Created(ino)),
         });
         steps.append(&mut recording.steps);
+
         self.znodes.nodes.drain(|ino, znode, _| steps.push(Step::Znode { ino, znode }));
-        let user = recording.user.take().unwrap_or(User::Unknown);
-        let series = recording.series.take();
-        let is_positioned_write = std::mem::take(&mut recording.is_positioned_write);
-        if steps.is_empty() && self.journal.last_erasure != self.zxid {
-            return;
-        }
-        let host = self.host_or_address(session).unwrap_or_default().into();
-        let actor = Actor { session, host, user, series };
-        if let Some(recording) = &mut self.journal.recording {
-            let (zxid, stamp) = (self.zxid, self.stamp);
-            recording.records.push(Record { zxid, stamp, actor, is_positioned_write, steps });
-        }
+        steps
     }
 }
 

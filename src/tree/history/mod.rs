@@ -6,6 +6,7 @@
 //!
 //! Recording is local to a host. It affects neither outcomes, snapshots nor the state hash.
 
+mod buffer;
 mod commands;
 mod effects;
 mod journal;
@@ -14,6 +15,7 @@ mod record;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use buffer::RecordBuffer;
 pub(crate) use commands::{Author, Authored, Erase};
 pub(crate) use effects::{Effect, Operation};
 pub(crate) use journal::Erasure;

@@ -25,12 +25,12 @@ pub(crate) struct Block {
     pub records: Vec<Record>,
 }
 
-/// The state that one log entry replaced.
+/// The state that one log entry replaced. A record that is only encoded borrows its `Host`.
 #[derive(Encode, Decode)]
-pub(crate) struct Record {
+pub(crate) struct Record<Host = Name> {
     pub zxid: Zxid,
     pub stamp: Stamp,
-    pub actor: Actor,
+    pub actor: Actor<Host>,
     /// Whether the entry is a write at a given offset, as opposed to an append or a replacement.
     pub(super) is_positioned_write: bool,
     /// The steps that revert the entry, in the order in which to take them.
@@ -39,10 +39,10 @@ pub(crate) struct Record {
 
 /// The author of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Actor {
+pub(crate) struct Actor<Host = Name> {
     pub session: SessionId,
     /// The session's host, or a ZooKeeper client's address. Empty for the cluster itself.
-    pub host: Name,
+    pub host: Host,
     pub user: User,
     /// Identifies, within the session, a run of entries that count as one change.
     pub series: Option<u64>,
@@ -126,20 +126,13 @@ impl Block {
     }
 }
 
-impl Record {
-    /// Returns about how many bytes of memory the record keeps in use.
-    pub fn weight(&self) -> u64 {
-        let data = self.steps.iter().map(|step| match step {
-            Step::Inode { inode, patch, .. } => {
-                inode.stored() + patch.as_ref().map_or(0, Patch::stored)
-            }
-            _ => 0,
-        });
-        (size_of::<Record>() + self.steps.len() * size_of::<Step>()) as u64 + data.sum::<u64>()
-    }
-}
-
 impl Step {
+    /// Returns the size of the step's file data and xattrs.
+    pub fn data_bytes(&self) -> u64 {
+        let Step::Inode { inode, patch, .. } = self else { return 0 };
+        inode.stored() + patch.as_ref().map_or(0, Patch::stored)
+    }
+
     /// Empties the step and returns its inode, if that is one of `files`.
     fn erase(&mut self, files: &BTreeSet<Ino>) -> Option<Ino> {
         let Step::Inode { ino, inode, patch } = self else { return None };

@@ -27,6 +27,17 @@ pub(crate) fn contents(tree: &Tree) -> BTreeMap<String, String> {
     all
 }
 
+/// Returns the records in a buffer, and checks that it encodes exactly like a [`Block`].
+pub(crate) fn decode(buffer: RecordBuffer) -> Vec<Record> {
+    let position = Tree::new().position();
+    let mut bytes = Vec::new();
+    buffer.encode_block(position, position, &mut bytes);
+
+    let block = Block::from_bytes(&bytes).unwrap();
+    assert!(block.to_bytes() == bytes);
+    block.records
+}
+
 fn file_command(zk: &Fixture, dice: &mut Dice) -> Command {
     let own = |ino: &Ino| *ino >= Ino::FIRST_FREE && zk.tree.znodes().of(*ino).is_none();
     let all = zk.tree.inodes.iter().map(|(ino, _)| ino).filter(own).chain([Ino::ROOT]);
@@ -74,10 +85,14 @@ fn file_command(zk: &Fixture, dice: &mut Dice) -> Command {
 fn every_past_equals_the_tree_as_it_was() {
     crate::seeds::each(1..=crate::seeds::variable("SEEDS").unwrap_or(4).min(20), |seed| {
         let (mut zk, mut dice) = (Fixture::new(), Dice(seed));
-        let (from, mut kept) = (zk.tree.position(), Vec::new());
+        let mut kept = Vec::new();
+        let mut buffer = RecordBuffer::default();
         zk.tree.start_recording();
         for _ in 0..500 {
             kept.push(zk.tree.clone());
+            if kept.len() % 7 == 0 {
+                zk.tree.take_records(&mut buffer, &mut Vec::new());
+            }
             if dice.below(3) == 0 {
                 let state = random::read_all(&zk);
                 random::step(&mut zk, &mut dice, &state);
@@ -90,9 +105,8 @@ fn every_past_equals_the_tree_as_it_was() {
         for session in [zk.mount, zk.gateway] {
             zk.apply(session, Command::CloseSession).unwrap();
         }
-        let mut block = Block { from, to: zk.tree.position(), records: Vec::new() };
-        zk.tree.take_records(&mut block.records, &mut Vec::new());
-        let mut records = Block::from_bytes(&block.to_bytes()).unwrap().records;
+        zk.tree.take_records(&mut buffer, &mut Vec::new());
+        let mut records = decode(buffer);
         assert!(records.len() > 10, "{}", records.len());
         let mut past = Past::new(Tree::read_snapshot(&mut &zk.snapshot()[..], LEVEL).unwrap());
         for then in kept.iter().rev() {
