@@ -169,7 +169,16 @@ impl<K: Key, V: Clone, const N: usize> CowMap<K, V, N> {
 
     /// Returns the index of the chunk that would hold `key`, or 0 if `key` precedes all chunks.
     fn chunk_of(&self, key: K) -> usize {
-        self.chunks.partition_point(|chunk| chunk.low <= key).saturating_sub(1)
+        let search = || self.chunks.partition_point(|chunk| chunk.low <= key).saturating_sub(1);
+        self.chunk_by_number(key).unwrap_or_else(search)
+    }
+
+    /// Returns the chunk of `key` without a search. `None` if later keys have too many gaps.
+    fn chunk_by_number(&self, key: K) -> Option<usize> {
+        let distance = self.chunks.last()?.low.number()?.saturating_sub(key.number()?);
+        let index = (self.chunks.len() - 1).saturating_sub(distance.div_ceil(N as u64) as usize);
+        let is_before_next = self.chunks.get(index + 1).is_none_or(|next| key < next.low);
+        (self.chunks[index].low <= key && is_before_next).then_some(index)
     }
 
     /// Merges a small chunk with a neighbor, if the result is at most half full.

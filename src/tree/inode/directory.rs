@@ -151,7 +151,9 @@ impl Entries {
         while self.by_cookie.contains(cookie) {
             cookie += 1;
         }
-        self.put(cookie, name, ino);
+
+        self.displacement = self.displacement.max(cookie - hash);
+        self.by_cookie.insert(cookie, Entry { name: EntryName::new(name), ino });
         cookie
     }
 

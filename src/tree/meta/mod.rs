@@ -1,5 +1,6 @@
 //! Records of the whole cluster: bootstrap, join tokens, limits, sessions and the feature level.
 
+mod answers;
 mod bootstrap;
 mod level_upgrade;
 mod limits;

@@ -3,6 +3,7 @@
 //! A session caches the result of each proposal until the client acknowledges it. A duplicate gets
 //! the cached result and is not applied again.
 
+use super::answers::{Answer, Answers};
 use crate::limits::{PROPOSALS_IN_FLIGHT_MAX, SESSIONS_MAX};
 use crate::tree::txn::Txn;
 use crate::tree::types::cookie_key::Cookie;
@@ -12,8 +13,6 @@ use crate::tree::{
 use crate::util::cow_map::CowMap;
 use bincode::{Decode, Encode};
 use std::sync::Arc;
-
-pub(crate) type Answer = Result<Reply, Refusal>;
 
 #[derive(Clone)]
 pub(crate) struct Session {
@@ -37,7 +36,7 @@ pub(crate) struct SessionState {
     /// Results below this sequence number are dropped, and such proposals are rejected.
     acknowledged: u64,
     /// The cached results, by sequence number.
-    answers: CowMap<u64, Answer, 32>,
+    answers: Answers,
 }
 
 /// The result of checking a proposal for duplication.
@@ -58,11 +57,8 @@ impl SessionState {
     /// Drops the results that `proposal` acknowledges, and checks whether it is a duplicate.
     fn deduplicate(&mut self, proposal: &Proposal) -> DedupResult {
         self.acknowledged = self.acknowledged.max(proposal.acknowledged);
-        while let Some(oldest) = self.oldest()
-            && oldest < self.acknowledged
-        {
-            self.answers.remove(oldest);
-        }
+        self.answers.drop_below(self.acknowledged);
+
         match self.answers.get(proposal.sequence) {
             Some(answer) => DedupResult::Duplicate(answer.clone()),
             None if proposal.sequence < self.acknowledged => DedupResult::Abandoned,
@@ -70,18 +66,13 @@ impl SessionState {
         }
     }
 
-    fn oldest(&self) -> Option<u64> {
-        self.answers.first().map(|(sequence, _)| sequence)
-    }
-
     /// Caches a result. If the cache is full, the oldest result is dropped, and later copies of
     /// that proposal are rejected rather than applied again.
     fn cache_result(&mut self, sequence: u64, answer: Answer) {
         self.answers.insert(sequence, answer);
         if self.answers.len() > PROPOSALS_IN_FLIGHT_MAX
-            && let Some(oldest) = self.oldest()
+            && let Some(oldest) = self.answers.drop_oldest()
         {
-            self.answers.remove(oldest);
             self.acknowledged = self.acknowledged.max(oldest.saturating_add(1));
         }
     }
@@ -149,7 +140,7 @@ impl Txn<'_> {
             opened: self.stamp(),
             timeout_ms,
             acknowledged: 0,
-            answers: CowMap::new(),
+            answers: Answers::default(),
         };
         let opened = Arc::new(Session { state, ephemerals: CowMap::new() });
         self.tree.sessions.insert(session, opened);
@@ -202,7 +193,7 @@ impl Txn<'_> {
         let Some(mut ended) = self.tree.sessions.remove(session) else { return };
         self.emit(Change::SessionEnded { session });
         self.tree.locks.end_session(session);
-        Arc::make_mut(&mut ended).state.answers = CowMap::new();
+        Arc::make_mut(&mut ended).state.answers = Answers::default();
         self.tree.ended_sessions.insert(session, ended);
     }
 }

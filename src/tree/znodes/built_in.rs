@@ -71,7 +71,7 @@ impl Txn<'_> {
 
     fn create_empty_znode(&mut self, parent: Ino, name: &str, world: Permissions) -> Ino {
         let (acl, lifetime) = (&AclList::world(world), Lifetime::Persistent);
-        self.create_znode(parent, &NewZnode { name, data: Some(b""), acl, lifetime })
+        self.create_znode(parent, &NewZnode { name, data: Some(b""), acl, lifetime }, None)
     }
 
     /// Sets or withdraws the client address of the proposing replica.
@@ -115,7 +115,7 @@ impl Txn<'_> {
         if let Some(config) = self.tree.znodes().get(Namespace::Main, CONFIG_PATH)
             && config.data() != Some(render(config.znode.mzxid))
         {
-            self.set_znode_data(config.ino, Some(&render(self.zxid())));
+            self.set_znode_data(config.ino, Some(&render(self.zxid())), None);
         }
     }
 }

@@ -8,7 +8,12 @@ use super::acl::AclList;
 use super::request::{Attachment, Namespace};
 use crate::limits::ZNODE_EVENT_BYTES_MAX;
 use crate::tree::{SessionId, Zxid};
-use crate::util::cow_map::CowMap;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// A chunk takes no more events once it has this many, or this size in bytes.
+const CHUNK_EVENTS: usize = 128;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// One effect of a log entry on the znodes or their sessions.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,12 +54,26 @@ impl ZnodeEvent {
 /// The latest events, within [`ZNODE_EVENT_BYTES_MAX`].
 #[derive(Clone, Default)]
 pub(super) struct EventLog {
-    /// The events by zxid and serial number.
-    events: CowMap<(Zxid, u64), ZnodeEvent, 64>,
-    next_serial: u64,
+    /// Oldest first.
+    chunks: VecDeque<Chunk>,
     bytes: usize,
     /// All events of later entries are retained.
     complete_after: Zxid,
+}
+
+/// Consecutive events, which clones of the tree share, and which are dropped together.
+#[derive(Clone)]
+struct Chunk {
+    events: Arc<Vec<ZnodeEvent>>,
+    /// The zxid of the last event.
+    last: Zxid,
+    bytes: usize,
+}
+
+impl Chunk {
+    fn is_full(&self) -> bool {
+        self.events.len() >= CHUNK_EVENTS || self.bytes >= CHUNK_BYTES
+    }
 }
 
 impl EventLog {
@@ -63,21 +82,59 @@ impl EventLog {
     }
 
     pub fn push(&mut self, event: ZnodeEvent) {
-        self.bytes += event.bytes();
-        self.events.insert((event.zxid, self.next_serial), event);
-        self.next_serial += 1;
+        if self.chunks.back().is_none_or(Chunk::is_full) {
+            let events = Arc::new(Vec::with_capacity(CHUNK_EVENTS));
+            self.chunks.push_back(Chunk { events, last: event.zxid, bytes: 0 });
+        }
+
+        let bytes = event.bytes();
+        let newest = self.chunks.back_mut().expect("a chunk has room");
+        newest.last = event.zxid;
+        newest.bytes += bytes;
+        Arc::make_mut(&mut newest.events).push(event);
+        self.bytes += bytes;
+
         while self.bytes > ZNODE_EVENT_BYTES_MAX
-            && let Some((key, oldest)) = self.events.first()
+            && let Some(oldest) = self.chunks.pop_front()
         {
-            self.bytes -= oldest.bytes();
-            self.complete_after = oldest.zxid;
-            self.events.remove(key);
+            self.bytes -= oldest.bytes;
+            self.complete_after = oldest.last;
         }
     }
 
     /// Returns the events of the entries after `zxid`, or `None` if some are no longer retained.
     pub fn after(&self, zxid: Zxid) -> Option<impl Iterator<Item = &ZnodeEvent>> {
-        let later = self.events.from((zxid.saturating_add(1), 0)).map(|(_, event)| event);
+        let first = self.chunks.partition_point(|chunk| chunk.last <= zxid);
+        let later = self.chunks.range(first..).flat_map(move |Chunk { events, .. }| {
+            &events[events.partition_point(|event| event.zxid <= zxid)..]
+        });
         (zxid >= self.complete_after).then_some(later)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_events_after_an_entry_are_complete_or_refused() {
+        const ENTRIES: Zxid = 500;
+        let kind = EventKind::Changed {
+            change: ZnodeChange::Created,
+            namespace: Namespace::Main,
+            path: "a".repeat(3000).into(),
+            acl: AclList::default(),
+        };
+        let zxids_after = |zxid: Zxid| (zxid + 1..=ENTRIES).flat_map(|zxid| [zxid; 7]);
+        let mut log = EventLog::default();
+        zxids_after(0).for_each(|zxid| log.push(ZnodeEvent { zxid, kind: kind.clone() }));
+
+        assert!(log.after(100).is_none());
+        for zxid in 0..=ENTRIES {
+            match log.after(zxid) {
+                Some(events) => assert!(events.map(|event| event.zxid).eq(zxids_after(zxid))),
+                None => assert!(zxid < 120),
+            }
+        }
     }
 }

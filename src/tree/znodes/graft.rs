@@ -140,7 +140,7 @@ impl Txn<'_> {
         self.check_acl_fits(&state.acl)?;
         self.check_space(2, name.len() as u64)?;
         let new = NewZnode { name, data: None, acl: &state.acl, lifetime: Lifetime::Persistent };
-        let file = self.create_znode(create.parent, &new);
+        let file = self.create_znode(create.parent, &new, None);
         let inode = self.inode_mut(file);
         (inode.uid, inode.gid) = (create.uid, create.gid);
         if create.node == NewNode::Directory {
@@ -157,7 +157,7 @@ impl Txn<'_> {
             self.replace_acl(ino, state.acl.clone());
         }
         if state.is_null && self.tree.znodes().of(ino).is_some_and(|it| it.data_length() > 0) {
-            self.set_znode_data(ino, None);
+            self.set_znode_data(ino, None, None);
         }
         self.tree.edit_znode(ino, |znode| {
             znode.is_null = state.is_null;

@@ -68,7 +68,7 @@ impl ZnodeImport {
                 let (ino, mut txn) = (view.ino, self.txn(SessionId::NONE));
                 txn.set_znode_acl(ino, &imported.acl);
                 if imported.path != CONFIG_PATH {
-                    txn.set_znode_data(ino, imported.data);
+                    txn.set_znode_data(ino, imported.data, None);
                 }
                 ino
             }
@@ -102,7 +102,7 @@ impl ZnodeImport {
         let (parent, parent_before) = (parent.ino, parent.znode.clone());
         let mut txn = self.txn(owner);
         let parent = txn.promote_znode(parent);
-        let mut ino = txn.create_znode(parent, &NewZnode { name, data, acl, lifetime });
+        let mut ino = txn.create_znode(parent, &NewZnode { name, data, acl, lifetime }, None);
         if stat.cversion != 0 && lifetime != Lifetime::Ephemeral {
             ino = txn.promote_znode(ino);
         }

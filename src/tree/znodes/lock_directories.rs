@@ -25,7 +25,7 @@ impl Txn<'_> {
         let mut znode = self.new_znode(Origin::Mount, AclList::world(Permissions::READ));
         znode.update_ext(|ext| (ext.name, ext.alias) = (Some(alias.clone()), Some(alias)));
         self.tree.put_znode(ticket, znode);
-        self.record_creation(directory, ticket);
+        self.record_creation(directory, ticket, None);
     }
 
     /// Returns whether a directory is a znode whose children allow a change to or from a role with

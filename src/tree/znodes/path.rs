@@ -13,14 +13,15 @@ const LONG_NAME_PREFIX_BYTES: usize = 200;
 /// Returns whether ZooKeeper accepts the path, and it is within keepfs's limits.
 pub(crate) fn is_valid_path(path: &str) -> bool {
     let Some(names) = path.strip_prefix('/') else { return false };
+    let mut each = names.as_bytes().split(|byte| *byte == b'/').enumerate();
     names.is_empty()
         || path.len() <= ZNODE_PATH_BYTES_MAX
-            && names.split('/').count() <= ZNODE_DEPTH_MAX
-            && names.split('/').all(is_valid_name)
+            && each.all(|(above, name)| above < ZNODE_DEPTH_MAX && !is_reserved_name(name))
+            && names.chars().all(is_valid_char)
 }
 
-fn is_valid_name(name: &str) -> bool {
-    !matches!(name.as_bytes(), b"" | b"." | b".." | DATA_NAME) && name.chars().all(is_valid_char)
+fn is_reserved_name(name: &[u8]) -> bool {
+    matches!(name, b"" | b"." | b".." | DATA_NAME)
 }
 
 pub(super) fn is_valid_char(c: char) -> bool {

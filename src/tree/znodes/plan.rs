@@ -12,6 +12,7 @@ use super::view::ZnodeView;
 use crate::limits::{ACL_BYTES_MAX, EPHEMERALS_MAX, LOCK_QUEUE_MAX};
 use crate::tree::txn::Txn;
 use crate::tree::{Content, Ino, Role, SessionId};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The effects of the operations that were validated so far.
@@ -19,18 +20,19 @@ pub(super) struct Plan<'a> {
     txn: &'a Txn<'a>,
     namespace: Namespace,
     caller: &'a Credentials,
-    nodes: Vec<Planned>,
-    /// The index in `nodes` of each stored znode that was looked at.
-    stored: BTreeMap<Ino, usize>,
-    /// The index in `nodes` of each znode that the update creates, by path.
-    created: BTreeMap<String, usize>,
+    /// The number of operations that have not been added yet.
+    remaining: usize,
+    /// The stored znodes that the update changes.
+    stored: BTreeMap<Ino, Planned>,
+    /// The znodes that the update creates, by path.
+    created: BTreeMap<String, Planned>,
     added_inodes: u64,
     added_bytes: u64,
     added_ephemerals: usize,
 }
 
 /// A znode as the operations so far leave it.
-#[derive(Default)]
+#[derive(Clone)]
 struct Planned {
     /// `None` if the update creates it.
     ino: Option<Ino>,
@@ -50,12 +52,18 @@ struct Planned {
 }
 
 impl<'a> Plan<'a> {
-    pub fn new(txn: &'a Txn<'a>, namespace: Namespace, caller: &'a Credentials) -> Plan<'a> {
+    /// Starts a plan for `count` operations.
+    pub fn new(
+        txn: &'a Txn<'a>,
+        namespace: Namespace,
+        caller: &'a Credentials,
+        count: usize,
+    ) -> Plan<'a> {
         Plan {
             txn,
             namespace,
             caller,
-            nodes: Vec::new(),
+            remaining: count,
             stored: BTreeMap::new(),
             created: BTreeMap::new(),
             added_inodes: 0,
@@ -64,35 +72,42 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Validates the next operation, and adds its effects to the overlay.
-    pub fn add(&mut self, operation: &Operation) -> Result<(), ZnodeError> {
-        match operation {
+    /// Validates the next operation, and adds its effects to the overlay. Returns the inode of its
+    /// znode, or of a new znode's parent, unless the update creates that.
+    pub fn add(&mut self, operation: &Operation) -> Result<Option<Ino>, ZnodeError> {
+        self.remaining -= 1;
+        let ino = match operation {
             Operation::Create { path, data, acl, mode } => {
-                self.create(path, self.data_bytes(data)?, acl, *mode)?;
+                self.create(path, self.data_bytes(data)?, acl, *mode)?
             }
             Operation::Delete { path, version } => self.delete(path, *version)?,
             Operation::SetData { path, data, version } => {
                 let bytes = self.data_bytes(data)?;
-                let node = self.target(path, Permissions::WRITE)?;
+                let mut node = self.target(path, Permissions::WRITE)?;
                 node.version = check_version(node.version, *version)?.wrapping_add(1);
                 let before = std::mem::replace(&mut node.data_bytes, bytes);
                 self.added_bytes += bytes.saturating_sub(before);
+                self.keep(path, node)
             }
             Operation::SetAcl { path, acl, version } => {
                 require(path::is_valid_path(path), ZnodeError::BadArguments)?;
                 check_acl(acl)?;
-                let node = self.target(path, Permissions::ADMIN)?;
+                let mut node = self.target(path, Permissions::ADMIN)?;
                 node.aversion = check_version(node.aversion, *version)?.wrapping_add(1);
                 let before = std::mem::replace(&mut node.acl, acl.clone());
                 self.added_bytes += acl.bytes().saturating_sub(before.bytes());
+                self.keep(path, node)
             }
             Operation::Check { path, version } => {
-                check_version(self.target(path, Permissions::READ)?.version, *version)?;
+                let node = self.target(path, Permissions::READ)?;
+                check_version(node.version, *version)?;
+                node.ino
             }
             Operation::Fail(error) => return Err(*error),
-        }
+        };
+
         let space = self.txn.check_space(self.added_inodes, self.added_bytes);
-        space.map_err(|_| ZnodeError::QuotaExceeded)
+        space.map(|()| ino).map_err(|_| ZnodeError::QuotaExceeded)
     }
 
     fn create(
@@ -101,41 +116,50 @@ impl<'a> Plan<'a> {
         data_bytes: u64,
         acl: &AclList,
         mode: CreateMode,
-    ) -> Result<(), ZnodeError> {
+    ) -> Result<Option<Ino>, ZnodeError> {
         let parent_path = parent_path(path)?;
         check_acl(acl)?;
-        let index = self.find_allowed(parent_path, Permissions::CREATE)?;
-        let path = mode.final_path(path, self.nodes[index].children_created);
+        let mut parent = self.find_allowed(parent_path, Permissions::CREATE)?;
+        let path = mode.final_path(path, parent.children_created);
         require(path::is_valid_path(&path), ZnodeError::BadArguments)?;
         require(self.find(&path).is_none(), ZnodeError::NodeExists)?;
-        require(self.nodes[index].owner.is_none(), ZnodeError::NoChildrenForEphemerals)?;
+        require(parent.owner.is_none(), ZnodeError::NoChildrenForEphemerals)?;
+
         let is_ephemeral = mode.lifetime == Lifetime::Ephemeral;
-        if self.nodes[index].role.has_tickets() {
+        if parent.role.has_tickets() {
             require(is_ephemeral, ZnodeError::BadArguments)?;
-            self.check_ticket(&self.nodes[index], &path)?;
+            self.check_ticket(&parent, &path)?;
         }
         if is_ephemeral {
             self.added_ephemerals += 1;
             let owned = self.txn.tree.znodes.ephemeral_count(self.txn.session);
             require(owned + self.added_ephemerals <= EPHEMERALS_MAX, ZnodeError::QuotaExceeded)?;
         }
-        let parent = &mut self.nodes[index];
+
         let role = mode.lifetime.directory_role(parent.role);
         let promotes_parent = !std::mem::replace(&mut parent.is_directory, true);
         parent.children += 1;
         parent.children_created = parent.children_created.wrapping_add(1);
         self.added_inodes += 1 + u64::from(role.is_some()) + u64::from(promotes_parent);
         self.added_bytes += data_bytes + acl.bytes() + path.len() as u64;
-        self.created.insert(path, self.nodes.len());
-        self.nodes.push(Planned {
+
+        let node = Planned {
+            ino: None,
+            is_deleted: false,
+            is_built_in: false,
             is_directory: role.is_some(),
+            is_fenced: false,
             owner: is_ephemeral.then_some(self.txn.session),
             role: role.unwrap_or_default(),
             acl: acl.clone(),
+            version: 0,
+            aversion: 0,
+            children: 0,
+            children_created: 0,
             data_bytes,
-            ..Planned::default()
-        });
-        Ok(())
+        };
+        self.keep(&path, node);
+        Ok(self.keep(parent_path, parent))
     }
 
     /// Checks that a lock directory has room, and no mount's ticket has the name.
@@ -147,50 +171,60 @@ impl<'a> Plan<'a> {
         require(directory.children < LOCK_QUEUE_MAX, ZnodeError::QuotaExceeded)
     }
 
-    fn delete(&mut self, path: &str, version: i32) -> Result<(), ZnodeError> {
-        let index = self.find(path);
-        require(index.is_none_or(|at| !self.nodes[at].is_built_in), ZnodeError::BadArguments)?;
-        let parent = self.find_allowed(parent_path(path)?, Permissions::DELETE)?;
-        let node = &mut self.nodes[index.ok_or(ZnodeError::NoNode)?];
+    fn delete(&mut self, path: &str, version: i32) -> Result<Option<Ino>, ZnodeError> {
+        let node = self.find(path);
+        require(node.as_ref().is_none_or(|node| !node.is_built_in), ZnodeError::BadArguments)?;
+        let parent_path = parent_path(path)?;
+        let mut parent = self.find_allowed(parent_path, Permissions::DELETE)?;
+        let mut node = node.ok_or(ZnodeError::NoNode)?;
         let may_delete = self.namespace == Namespace::Main || node.owner == Some(self.txn.session);
         require(may_delete && !node.is_fenced, ZnodeError::NoAuth)?;
         check_version(node.version, version)?;
         require(node.children == 0, ZnodeError::NotEmpty)?;
+
         node.is_deleted = true;
-        self.nodes[parent].children -= 1;
-        Ok(())
+        parent.children -= 1;
+        self.keep(parent_path, parent);
+        Ok(self.keep(path, node))
     }
 
     /// Returns the znode that an operation other than create and delete works on.
-    fn target(&mut self, path: &str, needs: Permissions) -> Result<&mut Planned, ZnodeError> {
+    fn target(&self, path: &str, needs: Permissions) -> Result<Planned, ZnodeError> {
         require(path::is_valid_path(path), ZnodeError::BadArguments)?;
         let is_backup_lock = self.namespace == Namespace::BackupLock && path == "/";
         require(!is_backup_lock || needs == Permissions::READ, ZnodeError::NoAuth)?;
-        let index = self.find_allowed(path, needs)?;
-        Ok(&mut self.nodes[index])
+        self.find_allowed(path, needs)
     }
 
-    fn find_allowed(&mut self, path: &str, needs: Permissions) -> Result<usize, ZnodeError> {
-        let index = self.find(path).ok_or(ZnodeError::NoNode)?;
-        let node = &self.nodes[index];
+    fn find_allowed(&self, path: &str, needs: Permissions) -> Result<Planned, ZnodeError> {
+        let node = self.find(path).ok_or(ZnodeError::NoNode)?;
         let passes_fences = needs == Permissions::READ || !node.is_fenced;
         require(passes_fences && node.acl.allows(self.caller, needs), ZnodeError::NoAuth)?;
-        Ok(index)
+        Ok(node)
     }
 
-    /// Returns the index of the znode at `path`, or `None` if there is none at this point.
-    fn find(&mut self, path: &str) -> Option<usize> {
-        let index = match self.created.get(path) {
-            Some(index) => *index,
+    /// Returns the znode at `path`, or `None` if there is none at this point.
+    fn find(&self, path: &str) -> Option<Planned> {
+        let node = match self.created.get(path) {
+            Some(node) => node.clone(),
             None => {
                 let view = self.txn.tree.znodes().get(self.namespace, path)?;
-                *self.stored.entry(view.ino).or_insert_with(|| {
-                    self.nodes.push(Planned::of(self.txn, view));
-                    self.nodes.len() - 1
-                })
+                self.stored.get(&view.ino).cloned().unwrap_or_else(|| Planned::of(self.txn, view))
             }
         };
-        (!self.nodes[index].is_deleted).then_some(index)
+        (!node.is_deleted).then_some(node)
+    }
+
+    /// Puts a changed znode into the overlay, unless no operation follows. Returns its inode.
+    fn keep(&mut self, path: &str, node: Planned) -> Option<Ino> {
+        let ino = node.ino;
+        if self.remaining > 0 {
+            match ino {
+                Some(ino) => self.stored.insert(ino, node),
+                None => self.created.insert(path.to_owned(), node),
+            };
+        }
+        ino
     }
 
     fn data_bytes(&self, data: &Option<Vec<u8>>) -> Result<u64, ZnodeError> {
@@ -223,8 +257,8 @@ impl Planned {
 
 impl CreateMode {
     /// Returns the path of the new znode, given its parent's count of created children.
-    pub(super) fn final_path(self, path: &str, children_created: i32) -> String {
-        if self.sequential { format!("{path}{children_created:010}") } else { path.to_owned() }
+    pub(super) fn final_path(self, path: &str, children_created: i32) -> Cow<'_, str> {
+        if self.sequential { format!("{path}{children_created:010}").into() } else { path.into() }
     }
 }
 

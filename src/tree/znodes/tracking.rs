@@ -6,11 +6,25 @@
 use super::acl::AclList;
 use super::events::{EventKind, ZnodeChange, ZnodeEvent};
 use super::path::{self, DATA_NAME};
+use super::request::Namespace;
 use super::table::{Origin, Znode};
 use super::view::{Location, ZnodeView};
 use crate::tree::txn::Txn;
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::{Change, Ino};
+
+/// The valid path by which a client has named a znode. It saves the event a walk up to the root.
+#[derive(Clone, Copy)]
+pub(super) struct KnownPath<'a> {
+    pub namespace: Namespace,
+    pub path: &'a str,
+}
+
+impl KnownPath<'_> {
+    fn parent(self) -> Option<Self> {
+        Some(KnownPath { path: path::split(self.path)?.0, ..self })
+    }
+}
 
 impl Txn<'_> {
     /// Handles a new directory entry. A ticket is tracked by its queue instead.
@@ -18,12 +32,12 @@ impl Txn<'_> {
         let Some(directory) = self.tree.znodes().of(parent) else { return };
         if name == DATA_NAME && directory.data_file().is_some() {
             if directory.data_length() > 0 {
-                self.record_data_change(parent);
+                self.record_data_change(parent, None);
             }
         } else if !directory.role().has_tickets() {
             let acl = AclList::default().after_chmod(0, self.inode_mut(ino).mode());
             self.tree.put_znode(ino, self.new_znode(Origin::Mount, acl));
-            self.record_creation(parent, ino);
+            self.record_creation(parent, ino, None);
         }
     }
 
@@ -35,19 +49,19 @@ impl Txn<'_> {
         if directory.data_file() != Some(ino) {
             self.track_deletion(parent, ino);
         } else if directory.data_length() > 0 {
-            self.record_data_change(parent);
+            self.record_data_change(parent, None);
         }
     }
 
     /// Handles a rename over an entry. The znode stays and gets new data.
     pub fn track_replaced(&mut self, parent: Ino, old: Ino, new: Ino) {
         if self.tree.znodes().data_file(parent) == Some(new) {
-            self.record_data_change(parent);
+            self.record_data_change(parent, None);
         } else if let Some(znode) = self.tree.take_znode(old) {
             let inode = self.inode_mut(new);
             inode.set_mode(inode.mode() & !0o006 | znode.acl.mode(inode.is_directory()) & 0o006);
             self.tree.put_znode(new, znode);
-            self.record_data_change(new);
+            self.record_data_change(new, None);
         }
     }
 
@@ -62,13 +76,18 @@ impl Txn<'_> {
 
     /// Handles a file whose data has changed.
     pub fn track_write(&mut self, ino: Ino) {
+        self.track_write_at(ino, None);
+    }
+
+    /// Like [`Txn::track_write`], with the path of the znode whose data the file holds.
+    pub(super) fn track_write_at(&mut self, ino: Ino, known: Option<KnownPath<'_>>) {
         if self.tree.znodes.nodes.contains(ino) {
-            self.record_data_change(ino);
+            self.record_data_change(ino, known);
         } else if self.tree.znodes().is_enabled()
             && let Some(parent) = self.tree.directory_of(ino)
             && self.tree.znodes().data_file(parent) == Some(ino)
         {
-            self.record_data_change(parent);
+            self.record_data_change(parent, known);
             // The data file may have appeared in the listing or vanished from it.
             self.emit(Change::Attributes { ino: parent });
         }
@@ -89,9 +108,9 @@ impl Txn<'_> {
         if !self.tree.znodes.nodes.contains(ino) {
             return;
         }
-        self.notify(ZnodeChange::Deleted, ino, Some(parent));
+        self.notify(ZnodeChange::Deleted, ino, Some(parent), None);
         self.tree.take_znode(ino);
-        self.record_children_change(parent, 0);
+        self.record_children_change(parent, 0, None);
     }
 
     /// Returns a znode that the current entry creates.
@@ -102,9 +121,9 @@ impl Txn<'_> {
     }
 
     /// Counts and announces a znode that is in the table and in its parent.
-    pub(super) fn record_creation(&mut self, parent: Ino, ino: Ino) {
-        self.notify(ZnodeChange::Created, ino, Some(parent));
-        self.record_children_change(parent, 1);
+    pub(super) fn record_creation(&mut self, parent: Ino, ino: Ino, known: Option<KnownPath<'_>>) {
+        self.notify(ZnodeChange::Created, ino, Some(parent), known);
+        self.record_children_change(parent, 1, known.and_then(KnownPath::parent));
     }
 
     /// Sets a znode's ACL, and the mode of its data file.
@@ -127,35 +146,47 @@ impl Txn<'_> {
         self.tree.znodes.events.push(ZnodeEvent { zxid: self.tree.zxid, kind });
     }
 
-    fn record_children_change(&mut self, parent: Ino, created: i32) {
+    fn record_children_change(&mut self, parent: Ino, created: i32, known: Option<KnownPath<'_>>) {
         if let Some(znode) = self.tree.znodes.nodes.get_mut(parent) {
             znode.pzxid = self.tree.zxid;
             znode.children_created = znode.children_created.wrapping_add(created);
-            self.notify(ZnodeChange::ChildrenChanged, parent, None);
+            self.notify(ZnodeChange::ChildrenChanged, parent, None, known);
         }
     }
 
-    fn record_data_change(&mut self, ino: Ino) {
+    fn record_data_change(&mut self, ino: Ino, known: Option<KnownPath<'_>>) {
         let now = self.tree.milliseconds();
         if let Some(znode) = self.tree.znodes.nodes.get_mut(ino) {
             (znode.mzxid, znode.mtime, znode.is_null) = (self.tree.zxid, now, false);
             znode.version = znode.version.wrapping_add(1);
-            self.notify(ZnodeChange::DataChanged, ino, None);
+            self.notify(ZnodeChange::DataChanged, ino, None, known);
         }
     }
 
     /// Records an event under each name of a znode. `parent` is needed for a ticket that has
     /// neither a directory entry nor a place in its queue any more.
-    fn notify(&mut self, change: ZnodeChange, ino: Ino, parent: Option<Ino>) {
+    fn notify(
+        &mut self,
+        change: ZnodeChange,
+        ino: Ino,
+        parent: Option<Ino>,
+        known: Option<KnownPath<'_>>,
+    ) {
         let znodes = self.tree.znodes();
         let Some(view) = znodes.of(ino) else { return };
         let alias = view.znode.alias();
+        let acl = view.effective_acl();
+        if let Some(KnownPath { namespace, path }) = known.filter(|_| alias.is_none()) {
+            let path = path.into();
+            return self.record_event(EventKind::Changed { change, namespace, path, acl });
+        }
+
         let by_name = Some(view).filter(|_| alias.is_none() || alias != view.znode.name());
         let by_alias = alias.and_then(|alias| {
             let parent = view.parent().or_else(|| znodes.of(parent?))?.location()?;
             Some(Location { path: path::join(&parent.path, alias), ..parent })
         });
-        let (acl, by_name) = (view.effective_acl(), by_name.and_then(ZnodeView::location));
+        let by_name = by_name.and_then(ZnodeView::location);
         for Location { namespace, path } in by_name.into_iter().chain(by_alias) {
             let (path, acl) = (path.into(), acl.clone());
             self.record_event(EventKind::Changed { change, namespace, path, acl });

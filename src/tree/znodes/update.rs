@@ -5,6 +5,7 @@ use super::path::{self, DATA_NAME};
 use super::plan::Plan;
 use super::request::{Lifetime, Namespace, Operation, OperationResult, Stat, ZnodeReply};
 use super::table::{Origin, Znode};
+use super::tracking::KnownPath;
 use crate::tree::inode::directory::Directory;
 use crate::tree::inode::{Body, Inode};
 use crate::tree::txn::{ENTRY_EXISTS, Txn};
@@ -33,39 +34,56 @@ impl Txn<'_> {
         caller: &Credentials,
         operations: &[Operation],
     ) -> ZnodeReply {
-        let mut plan = Plan::new(self, namespace, caller);
+        // Only the first operation meets the tree that was validated. It may replace the inodes
+        // that were found for the others.
+        let mut first = None;
+        let mut plan = Plan::new(self, namespace, caller, operations.len());
         for (step, operation) in (0..).zip(operations) {
-            if let Err(error) = plan.add(operation) {
-                return ZnodeReply::Aborted { step, error };
+            match plan.add(operation) {
+                Ok(found) if step == 0 => first = found,
+                Ok(_) => {}
+                Err(error) => return ZnodeReply::Aborted { step, error },
             }
         }
-        let results = operations.iter().map(|step| self.apply_operation(namespace, step)).collect();
+
+        let apply = |operation| self.apply_operation(namespace, operation, first.take());
+        let results = operations.iter().map(apply).collect();
         ZnodeReply::Updated { zxid: self.zxid(), results }
     }
 
-    fn apply_operation(&mut self, namespace: Namespace, operation: &Operation) -> OperationResult {
-        let find = |path| self.tree.znodes().get(namespace, path).expect(VALIDATED);
+    /// Applies a validated operation. `found` is the result of [`Plan::add`], if that still holds.
+    fn apply_operation(
+        &mut self,
+        namespace: Namespace,
+        operation: &Operation,
+        found: Option<Ino>,
+    ) -> OperationResult {
+        let znodes = self.tree.znodes();
+        let find =
+            |path| found.unwrap_or_else(|| znodes.get(namespace, path).expect(VALIDATED).ino);
         match operation {
             Operation::Create { path, data, acl, mode } => {
                 let parent = find(path::split(path).expect(VALIDATED).0);
-                let path = mode.final_path(path, parent.znode.children_created);
+                let number = znodes.of(parent).expect(VALIDATED).znode.children_created;
+                let path = mode.final_path(path, number).into_owned();
                 let (_, name) = path::split(&path).expect(VALIDATED);
                 let new = NewZnode { name, data: data.as_deref(), acl, lifetime: mode.lifetime };
-                let ino = self.create_znode(parent.ino, &new);
+                let known = KnownPath { namespace, path: &path };
+                let ino = self.create_znode(parent, &new, Some(known));
                 OperationResult::Created { path, stat: self.znode_stat(ino) }
             }
             Operation::Delete { path, .. } => {
-                let ino = find(path).ino;
+                let ino = find(path);
                 self.delete_znode(ino);
                 OperationResult::Done
             }
             Operation::SetData { path, data, .. } => {
-                let ino = find(path).ino;
-                self.set_znode_data(ino, data.as_deref());
+                let ino = find(path);
+                self.set_znode_data(ino, data.as_deref(), Some(KnownPath { namespace, path }));
                 OperationResult::Changed(self.znode_stat(ino))
             }
             Operation::SetAcl { path, acl, .. } => {
-                let ino = find(path).ino;
+                let ino = find(path);
                 self.set_znode_acl(ino, acl);
                 OperationResult::Changed(self.znode_stat(ino))
             }
@@ -78,7 +96,12 @@ impl Txn<'_> {
     }
 
     /// Creates a znode whose name is free, and returns its inode.
-    pub(super) fn create_znode(&mut self, parent: Ino, new: &NewZnode<'_>) -> Ino {
+    pub(super) fn create_znode(
+        &mut self,
+        parent: Ino,
+        new: &NewZnode<'_>,
+        known: Option<KnownPath<'_>>,
+    ) -> Ino {
         let parent = self.promote_znode(parent);
         let above = self.tree.znodes().of(parent).expect(VALIDATED);
         let (parent_role, number) = (above.role(), above.znode.children_created);
@@ -110,7 +133,7 @@ impl Txn<'_> {
         if parent_role.has_tickets() {
             self.enqueue_client_ticket(ino, number);
         }
-        self.record_creation(parent, ino);
+        self.record_creation(parent, ino, known);
         ino
     }
 
@@ -153,7 +176,12 @@ impl Txn<'_> {
         }
     }
 
-    pub(super) fn set_znode_data(&mut self, ino: Ino, data: Option<&[u8]>) {
+    pub(super) fn set_znode_data(
+        &mut self,
+        ino: Ino,
+        data: Option<&[u8]>,
+        known: Option<KnownPath<'_>>,
+    ) {
         let view = self.tree.znodes().of(ino).expect(VALIDATED);
         let content = content_of(data);
         let length = view.data_length().max(content.size());
@@ -176,7 +204,7 @@ impl Txn<'_> {
             0 => Change::Attributes { ino: file },
             _ => Change::Data { ino: file, offset: 0, length },
         });
-        self.track_write(file);
+        self.track_write_at(file, known);
         if data.is_none() {
             self.tree.edit_znode(ino, |znode| znode.is_null = true);
         }

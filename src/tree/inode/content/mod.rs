@@ -185,6 +185,30 @@ fn write_small(bytes: &mut Arc<[u8]>, offset: u64, data: &[u8]) {
     }
 }
 
+/// Writes `data` at `start` of a chunk. Of a shared chunk, only the bytes that remain are copied.
+fn write_chunk(chunk: &mut Arc<Vec<u8>>, start: usize, data: &[u8]) {
+    let end = start + data.len();
+    let Some(bytes) = Arc::get_mut(chunk) else {
+        let mut copy = Vec::with_capacity(end.max(chunk.len()));
+        copy.extend_from_slice(&chunk[..start.min(chunk.len())]);
+        copy.resize(start, 0);
+        copy.extend_from_slice(data);
+        copy.extend_from_slice(chunk.get(end..).unwrap_or_default());
+        *chunk = Arc::new(copy);
+        return;
+    };
+    if end <= bytes.len() {
+        return bytes[start..end].copy_from_slice(data);
+    }
+
+    if end > bytes.capacity() {
+        let capacity = (bytes.len() + bytes.len() / 4).min(CHUNK_BYTES as usize).max(end);
+        bytes.reserve_exact(capacity - bytes.len());
+    }
+    bytes.resize(start, 0);
+    bytes.extend_from_slice(data);
+}
+
 impl Chunks {
     /// Returns the number of bytes stored in a chunk.
     fn chunk_len(&self, chunk: usize) -> u64 {
@@ -217,16 +241,11 @@ impl Chunks {
             if self.chunks.len() <= piece.chunk {
                 self.chunks.resize(piece.chunk + 1, None);
             }
-            let bytes = Arc::make_mut(self.chunks[piece.chunk].get_or_insert_default());
-            let (from, to) = (piece.from as usize, piece.to as usize);
-            if to > bytes.capacity() {
-                let capacity = (bytes.len() + bytes.len() / 4).min(CHUNK_BYTES as usize).max(to);
-                bytes.reserve_exact(capacity - bytes.len());
-            }
-            if bytes.len() < to {
-                bytes.resize(to, 0);
-            }
-            bytes[from..to].copy_from_slice(head);
+            write_chunk(
+                self.chunks[piece.chunk].get_or_insert_default(),
+                piece.from as usize,
+                head,
+            );
         }
     }
 
