@@ -20,9 +20,12 @@ use std::time::{Duration, Instant};
 /// The log growth, in bytes, that triggers a snapshot. The threshold is raised to the size of the
 /// last snapshot, so that snapshots at most double the bytes written.
 const LOG_BYTES: u64 = 64 << 20;
-/// The number of entries that triggers a snapshot. A restart replays them at a few microseconds
-/// each.
-const LOG_ENTRIES: u64 = 200_000;
+/// The bounds on the number of entries that triggers a snapshot. A restart replays them at a few
+/// microseconds each, and the log's index has each in memory.
+const LOG_ENTRIES_MIN: u64 = 200_000;
+const LOG_ENTRIES_MAX: u64 = 1_000_000;
+/// Within those bounds, an entry pays for this many bytes of a snapshot, whatever the tree's size.
+const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
 /// The log's overhead per entry, in bytes.
 const ENTRY_BYTES: u64 = 48;
 /// The delay before a failed snapshot is retried.
@@ -56,8 +59,11 @@ impl SnapshotTrigger {
     pub fn is_due(&mut self, entries: u64, bytes: u64) -> bool {
         self.entries += entries;
         self.bytes += bytes + entries * ENTRY_BYTES;
+
+        let entries_max =
+            (self.last_bytes / SNAPSHOT_BYTES_PER_ENTRY).clamp(LOG_ENTRIES_MIN, LOG_ENTRIES_MAX);
         let over_threshold =
-            self.bytes > LOG_BYTES.max(self.last_bytes) || self.entries > LOG_ENTRIES;
+            self.bytes > LOG_BYTES.max(self.last_bytes) || self.entries > entries_max;
         over_threshold && self.force()
     }
 
@@ -77,7 +83,7 @@ impl SnapshotTrigger {
         match bytes {
             Some(bytes) => self.last_bytes = bytes,
             None => {
-                self.entries = LOG_ENTRIES;
+                self.entries = LOG_ENTRIES_MAX;
                 self.not_before = Instant::now() + RETRY_DELAY;
             }
         }
@@ -263,9 +269,18 @@ mod tests {
     }
 
     #[test]
+    fn a_larger_tree_waits_for_more_entries_up_to_a_limit() {
+        for (last_bytes, entries) in [(0, 200_000), (128_000_000, 500_000), (4 << 30, 1_000_000)] {
+            let mut trigger = trigger(last_bytes);
+            assert!(!trigger.is_due(entries, 0));
+            assert!(trigger.is_due(1, 0));
+        }
+    }
+
+    #[test]
     fn a_failed_snapshot_is_tried_again_after_a_pause() {
-        let mut trigger = trigger(0);
-        assert!(trigger.is_due(1, LOG_BYTES));
+        let mut trigger = trigger(4 * LOG_BYTES);
+        assert!(trigger.is_due(1, 4 * LOG_BYTES));
         trigger.written(None);
         assert!(!trigger.is_due(1, 0));
         trigger.not_before = Instant::now();
