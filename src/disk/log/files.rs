@@ -3,7 +3,8 @@
 //! **Space is preallocated with zeros.** `fdatasync` after overwriting existing blocks costs a
 //! third as much as after growing a file (170 versus 490 microseconds, measured on ext4), because
 //! growth also commits the journal. raft-engine preallocates 2 MiB at a time with `fallocate`, but
-//! writing to those blocks still needs the journal. This layer writes zeros instead.
+//! writing to those blocks still needs the journal. This layer writes zeros instead, except
+//! before large appends ([`ZeroFill`]).
 //!
 //! **The first error is final.** After a failed write or sync, every later operation fails. In
 //! particular, an old file must not be deleted on the assumption that its contents were rewritten.
@@ -11,12 +12,14 @@
 use super::direct_append::DirectAppender;
 use super::format::{LogPath, Queue};
 use super::torn_tail;
+use super::zero_fill::ZeroFill;
 use crate::disk::{REPLACEMENT_ADVICE, permissions};
 use crate::error::Error;
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -149,11 +152,11 @@ impl FileSystem for LogFiles {
     }
 
     fn new_reader(&self, file: Arc<LogFile>) -> io::Result<Cursor> {
-        Ok(Cursor { file, offset: 0, appender: None })
+        Ok(Cursor { file, offset: 0, appender: None, zero_fill: ZeroFill::default() })
     }
 
     fn new_writer(&self, file: Arc<LogFile>) -> io::Result<Cursor> {
-        Ok(Cursor { file, offset: 0, appender: None })
+        Ok(Cursor { file, offset: 0, appender: None, zero_fill: ZeroFill::default() })
     }
 }
 
@@ -184,6 +187,13 @@ impl LogFile {
         self.health.attempt(&self.path, "write", || {
             self.health.inject(FileOperation::Write, &self.path)?;
             write(&self.file).map(|is_durable| *self.unsynced.lock() |= !is_durable)
+        })
+    }
+
+    fn write_zeros(&self, range: Range<u64>) -> io::Result<()> {
+        range.clone().step_by(ZEROS.len()).try_for_each(|start| {
+            let length = (range.end - start).min(ZEROS.len() as u64) as usize;
+            self.write(|file| file.write_all_at(&ZEROS[..length], start).map(|()| false))
         })
     }
 
@@ -236,6 +246,7 @@ pub struct Cursor {
     offset: u64,
     /// Created by the first write.
     appender: Option<DirectAppender>,
+    zero_fill: ZeroFill,
 }
 
 impl Read for Cursor {
@@ -252,6 +263,8 @@ impl Read for Cursor {
 
 impl Write for Cursor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_zeros(self.zero_fill.before_append(self.offset, bytes.len()))?;
+
         let appender = self
             .appender
             .get_or_insert_with(|| DirectAppender::open(&self.file.file, &self.file.path));
@@ -285,19 +298,14 @@ impl Seek for Cursor {
 impl WriteExt for Cursor {
     fn truncate(&mut self, length: usize) -> io::Result<()> {
         self.appender = None;
+        self.zero_fill = ZeroFill::default();
         self.file.truncate_checked(length as u64)?;
         self.offset = length as u64;
         Ok(())
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        let end = (offset + size) as u64;
-        let mut position = offset as u64;
-        while position < end {
-            let step = (end - position).min(ZEROS.len() as u64) as usize;
-            self.file.write(|file| file.write_all_at(&ZEROS[..step], position).map(|()| false))?;
-            position += step as u64;
-        }
+        self.zero_fill.allocate_to((offset + size) as u64);
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ mod direct_append;
 pub(crate) mod files;
 mod format;
 mod torn_tail;
+mod zero_fill;
 
 use super::{Disk, LogState, LogWrite, REPLACEMENT_ADVICE, permissions};
 use crate::error::Error;
@@ -226,7 +227,7 @@ fn config(directory: &Path) -> Config {
         target_file_size: ReadableSize(FILE_BYTES),
         purge_threshold: ReadableSize(PURGE_BYTES),
         // A recycled file has old entries, that is user data, after its last record, and recovery
-        // would have to parse them. `LogFiles` fills new files with zeros instead.
+        // would have to parse them. A new file has at most zeros there.
         enable_log_recycle: false,
         prefill_for_recycle: false,
         ..Config::default()
