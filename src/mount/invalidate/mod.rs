@@ -267,6 +267,10 @@ impl Invalidator {
         // Only files are marked as invalidated: a directory listing in flight may still be cached
         // afterward.
         let is_file = attributes.is_some_and(|current| current.kind == Kind::File);
+        if !is_file && pages == Pages::Invalidate {
+            self.mount.core.cache.listings.outdate(ino);
+        }
+
         let mut delays = RETRY_DELAYS_US.iter();
         loop {
             if is_file {
@@ -325,6 +329,7 @@ impl Invalidator {
             self.invalidate_top_level();
         }
         for ino in self.mount.core.cache.inodes.all() {
+            self.mount.core.cache.listings.outdate(ino);
             log_failure(self.kernel.invalidate_inode(ino, Pages::Invalidate));
         }
     }

@@ -9,6 +9,7 @@ pub(crate) mod dir_locks;
 pub(crate) mod errno;
 mod estale_retries;
 pub(crate) mod features;
+pub(crate) mod listings;
 pub(crate) mod lookup_counts;
 mod mmap_pages;
 pub(crate) mod queue_lookups;
@@ -48,6 +49,7 @@ pub struct FuseChannel {
 /// A record of what the kernel caches, holds and has locked for this mount.
 pub struct KernelCache {
     pub inodes: lookup_counts::LookupCounts,
+    pub(crate) listings: listings::ListingReplies,
     pub mapped: mmap_pages::MmapPages,
     pub dir_locks: dir_locks::DirLocks,
     pub unlinked: unlinked_pins::UnlinkedInodes,
@@ -60,6 +62,7 @@ impl KernelCache {
     pub fn new(root: Ino) -> KernelCache {
         KernelCache {
             inodes: lookup_counts::LookupCounts::new(root),
+            listings: Default::default(),
             mapped: Default::default(),
             dir_locks: Default::default(),
             unlinked: Default::default(),
@@ -116,7 +119,7 @@ impl KernelNotifier {
         let mut body = [0; 24];
         body[..8].copy_from_slice(&self.node(ino));
         body[8..16].copy_from_slice(&offset.to_ne_bytes());
-        self.send(INVAL_INODE, &[&body])
+        self.send(INVAL_INODE, [&body, &[], &[]])
     }
 
     /// Invalidates a positive or negative entry. Blocks on the directory's lock, which operations
@@ -125,7 +128,7 @@ impl KernelNotifier {
         let mut body = [0; 16];
         body[..8].copy_from_slice(&self.node(directory));
         body[8..12].copy_from_slice(&(name.len() as u32).to_ne_bytes());
-        self.send(INVAL_ENTRY, &[&body, name, &[0]])
+        self.send(INVAL_ENTRY, [&body, name, &[0]])
     }
 
     /// Invalidates every entry of the mount without blocking. Fails with `Unsupported` before Linux
@@ -134,7 +137,7 @@ impl KernelNotifier {
         if !self.supports_inc_epoch {
             return Err(ErrorKind::Unsupported.into());
         }
-        self.send(INC_EPOCH, &[]).map(drop)
+        self.send(INC_EPOCH, [&[]; 3]).map(drop)
     }
 
     /// Returns whether the filesystem is still mounted somewhere and not aborted. While it is, no
@@ -150,13 +153,13 @@ impl KernelNotifier {
         node.to_ne_bytes()
     }
 
-    fn send(&self, code: i32, body: &[&[u8]]) -> io::Result<WasCached> {
+    fn send(&self, code: i32, body: [&[u8]; 3]) -> io::Result<WasCached> {
         let length = HEADER_BYTES + body.iter().map(|part| part.len()).sum::<usize>();
         let mut header = [0; HEADER_BYTES];
         header[..4].copy_from_slice(&(length as u32).to_ne_bytes());
         header[4..8].copy_from_slice(&code.to_ne_bytes());
-        let mut parts = vec![IoSlice::new(&header)];
-        parts.extend(body.iter().map(|part| IoSlice::new(part)));
+
+        let parts = [&header[..], body[0], body[1], body[2]].map(IoSlice::new);
         match (&self.device).write_vectored(&parts) {
             Ok(_) => Ok(WasCached::Yes),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(WasCached::No),

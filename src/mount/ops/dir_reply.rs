@@ -3,10 +3,14 @@
 //! A cookie identifies an entry. The kernel continues a listing by sending the last cookie that it
 //! received as the offset, or 0 at the start.
 
+use crate::mount::MountCore;
+use crate::mount::kernel::Pages;
 use crate::mount::kernel::attr::{GENERATION, TTL_NONE};
+use crate::mount::kernel::listings::ListRequest;
 use fuser::{Errno, FileAttr, ReplyDirectory, ReplyDirectoryPlus};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The cookie of `.`.
@@ -25,6 +29,30 @@ pub(super) fn tree_cookie(offset: u64) -> u64 {
 pub(crate) enum DirReply {
     Names(ReplyDirectory),
     Entries(ReplyDirectoryPlus),
+}
+
+impl MountCore {
+    /// Sends a part of a listing that can change. An empty part ends the listing. Call it under the
+    /// reply lock.
+    pub(super) fn reply_listing(
+        self: &Arc<Self>,
+        request: ListRequest,
+        reply: DirReply,
+        is_empty: bool,
+    ) {
+        let Some(taint) = self.cache.listings.record(request, is_empty) else { return reply.ok() };
+
+        // A reader of the cache keeps a page locked while it waits for its own buffer.
+        let core = Arc::clone(self);
+        self.pending.pool.run(move || {
+            if let Some(kernel) = core.channel.kernel.get()
+                && kernel.invalidate_inode(request.directory, Pages::Invalidate).is_ok()
+            {
+                core.cache.listings.clear(request.directory, taint);
+            }
+            reply.ok();
+        });
+    }
 }
 
 impl DirReply {

@@ -141,7 +141,12 @@ impl Mount {
             return self.snapshots.inodes.forget(ino, lookups);
         }
         self.core.cache.inodes.forget(ino, lookups);
-        if !self.core.cache.inodes.is_held(ino) && self.core.cache.unlinked.forget(ino) {
+        if self.core.cache.inodes.is_held(ino) {
+            return;
+        }
+
+        self.core.cache.listings.forget(ino);
+        if self.core.cache.unlinked.forget(ino) {
             self.core.release_orphan(ino);
         }
     }

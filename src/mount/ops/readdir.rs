@@ -9,6 +9,7 @@ use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::history::is_history_inode;
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::kernel::errno;
+use crate::mount::kernel::listings::ListRequest;
 use crate::mount::{Caller, Mount, control};
 use crate::tree::{Attributes, Ino, Tree};
 use fuser::{Errno, FileType, INodeNo, ReplyDirectory, ReplyDirectoryPlus, ReplyOpen};
@@ -18,6 +19,15 @@ use std::sync::Arc;
 
 /// The maximum number of entries that an observer subscribes to at once before listing them.
 const SUBSCRIBE_BATCH_MAX: usize = 1024;
+
+/// The result of filling a READDIRPLUS reply.
+enum Filled {
+    Ready {
+        is_empty: bool,
+    },
+    /// The first entry is outside the interest set. Holds the inodes to subscribe to.
+    Unsubscribed(Vec<Ino>),
+}
 
 impl Mount {
     /// Replies ENOSYS, after which the kernel sends no more OPENDIR and caches every listing.
@@ -44,8 +54,10 @@ impl Mount {
         if self.core.view.is_moved_out(directory, &self.core.cluster.tree()) {
             return reply.error(Errno::ESTALE);
         }
+
+        let request = ListRequest { thread: caller.pid, directory, offset };
         if self.snapshots.shows_snapshots(directory) {
-            return self.snapshots.list_snapshots(directory, offset, DirReply::Names(reply));
+            return self.snapshots.list_snapshots(request, DirReply::Names(reply));
         }
         if control::is_control(directory) {
             let entries = self.control_list(directory).into_iter().enumerate();
@@ -56,27 +68,30 @@ impl Mount {
             }
             return reply.ok();
         }
+
         self.core.cache.inodes.mark_pages_cached(directory);
+        let _reply_lock = self.core.lock_replies();
         let tree = self.core.cluster.tree();
         let parent = self.dot_dot(directory, &tree);
         for (cookie, name, ino) in [(DOT, ".", directory), (DOT_DOT, "..", parent)] {
             if offset < cookie && reply.add(INodeNo(ino.0), cookie, FileType::Directory, name) {
-                return reply.ok();
+                drop(tree);
+                return self.core.reply_listing(request, DirReply::Names(reply), false);
             }
         }
+
+        let mut is_empty = offset >= DOT_DOT;
         let listed = tree.list(directory, tree_cookie(offset), &mut |entry| {
+            if self.is_reserved(directory, entry.name) {
+                return true;
+            }
+            is_empty = false;
             let kind = attr::file_type(entry.kind);
-            self.is_reserved(directory, entry.name)
-                || !reply.add(
-                    INodeNo(entry.ino.0),
-                    entry.cookie,
-                    kind,
-                    OsStr::from_bytes(entry.name),
-                )
+            !reply.add(INodeNo(entry.ino.0), entry.cookie, kind, OsStr::from_bytes(entry.name))
         });
         drop(tree);
         match listed {
-            Ok(()) => reply.ok(),
+            Ok(()) => self.core.reply_listing(request, DirReply::Names(reply), is_empty),
             Err(refusal) => reply.error(errno::of_name_failure(Failure::Refused(refusal))),
         }
     }
@@ -98,8 +113,10 @@ impl Mount {
         if self.core.view.is_moved_out(directory, &self.core.cluster.tree()) {
             return reply.error(Errno::ESTALE);
         }
+
+        let request = ListRequest { thread: caller.pid, directory, offset };
         if self.snapshots.shows_snapshots(directory) {
-            return self.snapshots.list_snapshots(directory, offset, DirReply::Entries(reply));
+            return self.snapshots.list_snapshots(request, DirReply::Entries(reply));
         }
         if control::is_control(directory) {
             let entries = self.control_list(directory).into_iter().enumerate();
@@ -112,15 +129,18 @@ impl Mount {
             }
             return reply.ok();
         }
+
         self.core.cache.inodes.mark_pages_cached(directory);
         let reply_lock = self.core.lock_replies();
         let tree = self.core.cluster.tree();
         let listed = self.fill_readdirplus(&tree, directory, offset, &mut reply);
         drop(tree);
         match listed {
-            Ok(unsubscribed) if unsubscribed.is_empty() => reply.ok(),
+            Ok(Filled::Ready { is_empty }) => {
+                self.core.reply_listing(request, DirReply::Entries(reply), is_empty);
+            }
             // No entry was added, so the same reply can be filled after subscribing.
-            Ok(unsubscribed) => {
+            Ok(Filled::Unsubscribed(unsubscribed)) => {
                 drop(reply_lock);
                 self.core.after_subscribing(self, unsubscribed, move |mount| {
                     mount.readdirplus(caller, directory, offset, reply);
@@ -132,16 +152,13 @@ impl Mount {
 
     /// Adds entries until the reply is full or an inode is outside the interest set. Each entry
     /// except `.` and `..` counts as a lookup.
-    ///
-    /// If the first entry is outside the interest set, adds nothing and returns the inodes to
-    /// subscribe to.
     fn fill_readdirplus(
         &self,
         tree: &Tree,
         directory: Ino,
         offset: u64,
         reply: &mut ReplyDirectoryPlus,
-    ) -> Result<Vec<Ino>, Errno> {
+    ) -> Result<Filled, Errno> {
         let own = tree.attributes(directory).ok_or(Errno::ENOENT)?;
         let parent = tree.attributes(self.dot_dot(directory, tree));
         let dots = [(DOT, ".", own), (DOT_DOT, "..", parent.unwrap_or(own))];
@@ -149,7 +166,7 @@ impl Mount {
             if offset < cookie
                 && self.add_dir_entry(reply, cookie, name.as_ref(), &attributes, TTL_NONE)
             {
-                return Ok(Vec::new());
+                return Ok(Filled::Ready { is_empty: false });
             }
         }
         let (mut unsubscribed, mut is_empty) = (Vec::new(), offset >= DOT_DOT);
@@ -181,7 +198,10 @@ impl Mount {
             !full
         };
         tree.list(directory, tree_cookie(offset), each).map_err(errno::of_refusal)?;
-        Ok(unsubscribed)
+        Ok(match unsubscribed.is_empty() {
+            true => Filled::Ready { is_empty },
+            false => Filled::Unsubscribed(unsubscribed),
+        })
     }
 
     /// Returns the inode of `..` in a directory. The mount root is its own parent.

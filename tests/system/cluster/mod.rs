@@ -2,6 +2,7 @@
 
 mod addresses;
 mod keys;
+mod listings;
 mod membership;
 mod memory;
 mod observers;

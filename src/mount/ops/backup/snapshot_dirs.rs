@@ -6,7 +6,8 @@
 use crate::cluster::snapshots::{Snapshot, SnapshotSummary, in_order, manifest_name};
 use crate::mount::backup::snapshots::{LATEST, Part, Snapshots, number, part};
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
-use crate::mount::ops::dir_reply::{DirReply, FIRST_ENTRY, tree_cookie};
+use crate::mount::kernel::listings::ListRequest;
+use crate::mount::ops::dir_reply::{DOT_DOT, DirReply, FIRST_ENTRY, tree_cookie};
 use crate::tree::{Attributes, Ino, Kind, Role};
 use fuser::{Errno, FileAttr, ReplyEntry};
 use rustix::process::{getegid, geteuid};
@@ -188,12 +189,8 @@ impl Snapshots {
 
     /// Lists a node's `snapshots/`. Each manifest appears as a directory, and any other entry
     /// appears unchanged.
-    pub(crate) fn list_snapshots(
-        self: &Arc<Self>,
-        directory: Ino,
-        offset: u64,
-        mut page: DirReply,
-    ) {
+    pub(crate) fn list_snapshots(self: &Arc<Self>, request: ListRequest, mut page: DirReply) {
+        let ListRequest { directory, offset, .. } = request;
         self.core.cache.inodes.mark_pages_cached(directory);
         let reply_lock = self.core.lock_replies();
         let tree = self.core.cluster.tree();
@@ -218,13 +215,15 @@ impl Snapshots {
         if !page.is_names_only() && !unsubscribed.is_empty() {
             drop(reply_lock);
             return self.core.after_subscribing(self, unsubscribed, move |this| {
-                this.list_snapshots(directory, offset, page);
+                this.list_snapshots(request, page);
             });
         }
         let above = above.filter(|_| directory != self.core.view.root).unwrap_or(own);
         if page.add_dots(offset, [&self.core.view.attr(&own), &self.core.view.attr(&above)]) {
-            return page.ok();
+            return self.core.reply_listing(request, page, false);
         }
+
+        let is_empty = offset >= DOT_DOT && entries.is_empty();
         for (cookie, name, attributes, info) in entries {
             let full = match info {
                 Some(info) => {
@@ -243,7 +242,7 @@ impl Snapshots {
                 break;
             }
         }
-        page.ok();
+        self.core.reply_listing(request, page, is_empty);
     }
 }
 
