@@ -101,7 +101,7 @@ pub(crate) fn time_limit(op_timeout: Duration, visibility_timeout: Duration) -> 
 pub trait CacheSubscriber: Send + Sync {
     /// Returns whether the batch affects nothing that is cached, in which case it counts as visible
     /// at once. Called after the batch is applied to the tree and before it is published to the
-    /// feed.
+    /// feed. The subscriber may first drop from its cache what it can without blocking.
     fn is_untouched_by(&self, batch: &Batch) -> bool;
 
     /// Offers a batch for inline processing. Called only if the batch affects nothing cached and

@@ -14,8 +14,9 @@
 //! inside this one ([`Submounts`]). The entry is then invalidated as soon as the operation is
 //! answered, and may be stale until then.
 //!
-//! [`MountSubscriber`] offers the cluster two shortcuts for changes that the kernel does not cache:
-//! completing a batch without the invalidator, and acknowledging a write before it is applied.
+//! [`MountSubscriber`] offers the cluster two shortcuts. It completes a batch without the
+//! invalidator if no cached pages or entries are affected, and acknowledges a write to an uncached
+//! file before it is applied.
 
 mod entries;
 mod indeterminate;
@@ -59,6 +60,8 @@ pub struct Invalidation {
 const INSERT_WINDOW: Duration = Duration::from_secs(1);
 /// The delays between attempts to invalidate such an inode, in microseconds; about 100 ms in total.
 const RETRY_DELAYS_US: [u64; 10] = [20, 50, 100, 200, 500, 1_000, 5_000, 10_000, 30_000, 50_000];
+/// The most inodes of a batch that the cluster's thread invalidates, at one system call each.
+const INLINE_INODES_MAX: usize = 64;
 
 /// Returns the invalidations that a batch requires. `session` is the mount's own.
 fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> InvalidationPlan {
@@ -79,6 +82,45 @@ fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> Inval
     plan
 }
 
+/// Carries out a plan if that cannot block. Returns `false` if the invalidator must do it.
+///
+/// Invalidating attributes takes no page or directory lock. It can wait for the inode's eviction,
+/// and that for the inode's pages, so there must be none.
+fn invalidate_inline(mount: &Mount, plan: &InvalidationPlan) -> bool {
+    let cannot_block = plan.names.is_empty()
+        && plan.uncacheable_dirs.is_empty()
+        && plan.inodes.len() <= INLINE_INODES_MAX
+        && !plan.inodes.keys().any(|ino| mount.core.cache.inodes.may_hold_pages(*ino));
+    let invalidate = |ino: &Ino| invalidate_once(mount, *ino, Pages::Keep) == Some(WasCached::Yes);
+    cannot_block && plan.inodes.keys().all(invalidate)
+}
+
+/// Invalidates one inode and records the effect. Returns `None` if the notification failed.
+fn invalidate_once(mount: &Mount, ino: Ino, pages: Pages) -> Option<WasCached> {
+    let kernel = mount.core.channel.kernel.get()?;
+    let cache = &mount.core.cache;
+    let drops_pages = pages == Pages::Invalidate;
+    let attributes = mount.core.cluster.tree().attributes(ino);
+
+    // Only files are marked as invalidated: a directory listing in flight may still be cached
+    // afterward.
+    if attributes.is_some_and(|current| current.kind == Kind::File) {
+        cache.inodes.mark_invalidated(ino, drops_pages);
+    } else if drops_pages {
+        cache.listings.outdate(ino);
+    }
+
+    // A page that a mapping dirties meanwhile survives the invalidation.
+    let drops_all_pages = drops_pages && !cache.mapped.is_open(ino);
+    let was_cached = log_failure(kernel.invalidate_inode(ino, pages));
+    if was_cached != Some(WasCached::Yes) {
+        cache.inodes.mark_attributes_cached(ino);
+    } else if drops_all_pages && !cache.mapped.is_open(ino) {
+        cache.inodes.mark_pages_dropped(ino);
+    }
+    was_cached
+}
+
 /// The mount's kernel cache, including replies in flight, as a subscriber of the cluster.
 pub struct MountSubscriber(pub Weak<Mount>);
 
@@ -87,8 +129,12 @@ impl CacheSubscriber for MountSubscriber {
         let Some(mount) = self.0.upgrade() else { return false };
         // If no reply is in flight, everything read from an older tree is in the lookup counts.
         let all_replied = mount.core.invalidation.reply_lock.try_write().is_some();
-        let plan = || plan(&mount, mount.core.cluster.session(), &batch.applied);
-        all_replied && !batch.reset && plan() == InvalidationPlan::default()
+        if !all_replied || batch.reset {
+            return false;
+        }
+
+        let plan = plan(&mount, mount.core.cluster.session(), &batch.applied);
+        invalidate_inline(&mount, &plan)
     }
 
     fn takes(&self, batch: &Batch) -> bool {
@@ -263,28 +309,12 @@ impl Invalidator {
     /// Invalidates one inode, retrying while the kernel may still be inserting it into its table.
     fn invalidate_inode(&self, ino: Ino, pages: Pages) {
         let inodes = &self.mount.core.cache.inodes;
-        let attributes = self.mount.core.cluster.tree().attributes(ino);
-        // Only files are marked as invalidated: a directory listing in flight may still be cached
-        // afterward.
-        let is_file = attributes.is_some_and(|current| current.kind == Kind::File);
-        if !is_file && pages == Pages::Invalidate {
-            self.mount.core.cache.listings.outdate(ino);
-        }
-
         let mut delays = RETRY_DELAYS_US.iter();
-        loop {
-            if is_file {
-                inodes.mark_invalidated(ino, pages == Pages::Invalidate);
-            }
-            let was_cached = log_failure(self.kernel.invalidate_inode(ino, pages));
-            if was_cached == Some(WasCached::Yes) {
-                return;
-            }
-            inodes.mark_attributes_cached(ino);
+        while invalidate_once(&self.mount, ino, pages) == Some(WasCached::No) {
             let may_be_inserting =
                 inodes.is_held(ino) && inodes.looked_up_within(ino, INSERT_WINDOW);
             match delays.next() {
-                Some(delay) if may_be_inserting && was_cached.is_some() => {
+                Some(delay) if may_be_inserting => {
                     thread::sleep(Duration::from_micros(*delay));
                 }
                 _ => return,

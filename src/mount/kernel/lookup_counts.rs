@@ -43,8 +43,10 @@ const PAGES: u32 = 1 << 31;
 const ENTRIES: u32 = 1 << 30;
 /// Flag: attributes and pages were invalidated, and nothing has been sent to the kernel since.
 const INVALIDATED: u32 = 1 << 29;
+/// Flag: no page has been sent since the last invalidation of the pages began.
+const DROPPING_PAGES: u32 = 1 << 28;
 /// The value at which the lookup count saturates.
-const LOOKUPS_MAX: u32 = INVALIDATED - 1;
+const LOOKUPS_MAX: u32 = DROPPING_PAGES - 1;
 
 impl LookupCounts {
     /// Creates the table for a mount of `root`.
@@ -95,8 +97,20 @@ impl LookupCounts {
     /// outdated attributes by their version.
     pub fn mark_invalidated(&self, ino: Ino, pages: bool) {
         self.update(ino, |state| {
-            if pages || state.lookups_and_flags & PAGES == 0 {
+            if pages {
+                state.lookups_and_flags |= INVALIDATED | DROPPING_PAGES;
+            } else if state.lookups_and_flags & PAGES == 0 {
                 state.lookups_and_flags |= INVALIDATED;
+            }
+        });
+    }
+
+    /// Records that the invalidation announced by [`Self::mark_invalidated`] has dropped all pages,
+    /// except any that were sent meanwhile.
+    pub fn mark_pages_dropped(&self, ino: Ino) {
+        self.update(ino, |state| {
+            if state.lookups_and_flags & DROPPING_PAGES != 0 {
+                state.lookups_and_flags &= !(PAGES | DROPPING_PAGES);
             }
         });
     }
@@ -119,14 +133,12 @@ impl LookupCounts {
     /// Records that pages of the inode's data or listing are about to be sent.
     pub fn mark_pages_cached(&self, ino: Ino) {
         self.update(ino, |state| {
-            state.lookups_and_flags = state.lookups_and_flags & !INVALIDATED | PAGES;
+            state.lookups_and_flags =
+                state.lookups_and_flags & !(INVALIDATED | DROPPING_PAGES) | PAGES;
         });
     }
 
-    /// Returns whether the kernel was sent any pages since it looked up the inode.
-    ///
-    /// An invalidation does not clear this, because a reader may load other pages before the
-    /// invalidation completes.
+    /// Returns whether the kernel was sent any pages that it is not known to have dropped.
     pub fn may_hold_pages(&self, ino: Ino) -> bool {
         self.table.lock().get(ino).is_some_and(|state| state.lookups_and_flags & PAGES != 0)
     }
@@ -290,6 +302,21 @@ mod tests {
         assert!(inodes.may_be_cached(Ino(20)), "its pages were not invalidated");
         inodes.mark_invalidated(Ino(20), true);
         assert!(!inodes.may_be_cached(Ino(20)));
+    }
+
+    #[test]
+    fn pages_count_as_dropped_unless_one_was_sent_during_the_invalidation() {
+        let inodes = LookupCounts::new(Ino::ROOT);
+        inodes.count_lookup(Ino(20));
+        inodes.mark_invalidated(Ino(20), true);
+        inodes.mark_pages_cached(Ino(20));
+        inodes.mark_pages_dropped(Ino(20));
+        assert!(inodes.may_hold_pages(Ino(20)));
+
+        inodes.mark_invalidated(Ino(20), true);
+        assert!(inodes.may_hold_pages(Ino(20)), "the invalidation is not complete");
+        inodes.mark_pages_dropped(Ino(20));
+        assert!(!inodes.may_hold_pages(Ino(20)));
     }
 
     #[test]

@@ -62,6 +62,11 @@ impl MmapPages {
         }
     }
 
+    /// Returns whether the file has a read-write handle.
+    pub fn is_open(&self, ino: Ino) -> bool {
+        self.files.lock().contains_key(&ino)
+    }
+
     /// Returns whether all mappings of the file stem from one `open`.
     pub fn is_opened_once(&self, ino: Ino) -> bool {
         self.files.lock().get(&ino).is_some_and(|file| file.descriptors == 1)
