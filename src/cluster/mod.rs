@@ -248,6 +248,11 @@ pub trait Cluster: Send + Sync {
     /// Returns the current status immediately, even without a quorum.
     fn status(&self) -> Status;
 
+    /// Returns [`Status::quorum`], for callers that need no other field.
+    fn has_quorum(&self) -> bool {
+        self.status().quorum
+    }
+
     /// Records that a local request hit a limit before it was proposed, for the status and the log.
     fn note_refusal(&self, _refusal: Refusal) {}
 

@@ -329,6 +329,10 @@ impl Cluster for Node {
         Some(&*self.shared().history)
     }
 
+    fn has_quorum(&self) -> bool {
+        status::can_commit(self.shared())
+    }
+
     fn status(&self) -> Status {
         status::gather(self.shared(), &self.shared().own_client)
     }

@@ -407,6 +407,10 @@ impl Cluster for Observer {
         Some(self)
     }
 
+    fn has_quorum(&self) -> bool {
+        status::can_commit(&self.running.shared)
+    }
+
     fn status(&self) -> Status {
         status::gather(&self.running.shared)
     }

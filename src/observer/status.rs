@@ -65,6 +65,11 @@ pub fn gather(shared: &Shared) -> Status {
     }
 }
 
+/// Returns the `quorum` field of [`gather`].
+pub(super) fn can_commit(shared: &Shared) -> bool {
+    !shared.has_failed() && has_quorum(&shared.seen.lock())
+}
+
 fn has_quorum(view: &ClusterView) -> bool {
     view.replica.is_some() && view.status.quorum
 }

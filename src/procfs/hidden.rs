@@ -37,14 +37,20 @@ pub fn process_of(thread: u32) -> Option<u32> {
     if !is_alive(thread) {
         return None;
     }
-    let is_owner = |process: &u32| {
-        // SAFETY: the arguments are integers, and signal 0 is not delivered.
-        let result = unsafe { libc::syscall(libc::SYS_tgkill, *process, thread, 0) };
-        result == 0 || std::io::Error::last_os_error().raw_os_error() == Some(libc::EPERM)
-    };
+    let is_owner =
+        |process: &u32| matches!(probe_thread(*process, thread), Ok(()) | Err(Errno::PERM));
     let candidates = (1..=thread).rev().chain(thread + 1..=PID_MAX);
     // The thread may end during the search.
     candidates.take_while(|process| process % 1024 != 0 || is_alive(thread)).find(is_owner)
+}
+
+/// Sends the null signal to a thread. Fails with `SRCH` unless it belongs to `process`.
+pub(super) fn probe_thread(process: u32, thread: u32) -> Result<(), Errno> {
+    // SAFETY: the arguments are integers, and signal 0 is not delivered.
+    match unsafe { libc::syscall(libc::SYS_tgkill, process, thread, 0) } {
+        0 => Ok(()),
+        _ => Err(Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::SRCH)),
+    }
 }
 
 fn pid(id: u32) -> Option<Pid> {

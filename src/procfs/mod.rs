@@ -25,17 +25,28 @@ pub(crate) mod submounts;
 
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use std::fs;
-use std::io::{self, ErrorKind::NotFound};
+use std::io::{self, ErrorKind::NotFound, Read};
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::path::PathBuf;
+
+/// Room for a typical `status` or `fdinfo`.
+const TEXT_BYTES: usize = 2048;
+
+/// Reads a short file, and replaces invalid UTF-8. Files in `/proc` report no size, so `fs::read`
+/// would ask for it in vain and then start with reads of 32 bytes.
+fn read_text(path: &str) -> io::Result<String> {
+    let mut bytes = Vec::with_capacity(TEXT_BYTES);
+    fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
+
+    Ok(String::from_utf8(bytes).unwrap_or_else(|it| String::from_utf8_lossy(it.as_bytes()).into()))
+}
 
 // These reads never block, so they are safe anywhere, even before replying to a request.
 
 /// Returns the `status` file of a process or thread, or `None` if it no longer exists. Invalid
 /// UTF-8 in the process name is replaced.
 pub fn status(id: u32) -> Option<String> {
-    let bytes = fs::read(format!("/proc/{id}/status")).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+    read_text(&format!("/proc/{id}/status")).ok()
 }
 
 /// Returns the `uid_map` of a process's user namespace.
@@ -180,7 +191,7 @@ impl Descriptor {
 /// Returns the `fdinfo` of one descriptor. Fails with `NotFound` if the descriptor or the process
 /// does not exist.
 pub fn descriptor(id: u32, number: RawFd) -> io::Result<String> {
-    fs::read_to_string(format!("/proc/{id}/fdinfo/{number}"))
+    read_text(&format!("/proc/{id}/fdinfo/{number}"))
 }
 
 /// Lists the descriptors of a process in ascending order. Fails with `PermissionDenied` if the

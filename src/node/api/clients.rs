@@ -102,6 +102,10 @@ impl Cluster for NodeClient {
         self.node.history()
     }
 
+    fn has_quorum(&self) -> bool {
+        status::can_commit(self.node.shared())
+    }
+
     fn status(&self) -> Status {
         status::gather(self.node.shared(), &self.state)
     }

@@ -56,6 +56,11 @@ pub fn gather(shared: &Shared, state: &ClientState) -> Status {
     }
 }
 
+/// Returns the `quorum` field of [`gather`].
+pub(crate) fn can_commit(shared: &Shared) -> bool {
+    has_quorum(shared, &shared.published.status.lock())
+}
+
 fn member_status(
     shared: &Shared,
     replica: &ReplicaStatus,

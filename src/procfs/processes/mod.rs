@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Maximum length of a command line shown in `.keepfs/locks`.
 const COMMAND_BYTES_MAX: usize = 256;
@@ -16,9 +17,21 @@ const COMMAND_BYTES_MAX: usize = 256;
 const PF_EXITING: u64 = 0x4;
 const PF_SIGNALED: u64 = 0x400;
 
+/// Earlier results of [`process_of`], indexed by the low bits of the thread id. They are only
+/// guesses, but confirming one is much cheaper than reading `status`.
+static RECENT_PROCESSES: [AtomicU32; 256] = [const { AtomicU32::new(0) }; 256];
+
 /// Returns the process that a thread belongs to, or `None` if the thread has exited.
 pub fn process_of(thread: u32) -> Option<u32> {
-    Status::read(thread).map_or_else(|| hidden::process_of(thread), |it| it.number("Tgid:"))
+    let recent = &RECENT_PROCESSES[thread as usize % RECENT_PROCESSES.len()];
+    let is_owner = |guess: &u32| *guess != 0 && hidden::probe_thread(*guess, thread).is_ok();
+    let process =
+        [recent.load(Ordering::Relaxed), thread].into_iter().find(is_owner).or_else(|| {
+            Status::read(thread).map_or_else(|| hidden::process_of(thread), |it| it.number("Tgid:"))
+        })?;
+
+    recent.store(process, Ordering::Relaxed);
+    Some(process)
 }
 
 /// Returns the arguments of a process, joined by spaces and truncated to 256 bytes. Empty for a

@@ -19,6 +19,16 @@ fn this_process_is_known() {
 }
 
 #[test]
+fn a_wrong_guess_of_a_threads_process_is_not_returned() {
+    let find = || {
+        let parent = std::os::unix::process::parent_id();
+        RECENT_PROCESSES.iter().for_each(|guess| guess.store(parent, Ordering::Relaxed));
+        [crate::procfs::this_thread(); 2].map(process_of)
+    };
+    assert_eq!(std::thread::spawn(find).join().unwrap(), [Some(std::process::id()); 2]);
+}
+
+#[test]
 fn an_ended_process_is_not_alive() {
     let mut child = Command::new("true").spawn().expect("true starts");
     let pid = child.id();

@@ -84,7 +84,7 @@ impl Mount {
         ino: Ino,
         reply: ReplyAttr,
     ) {
-        if self.core.cluster.status().quorum {
+        if self.core.cluster.has_quorum() {
             return self.reply_attributes(ino, reply);
         }
         self.core.read_barrier(self, caller, move |mount, barrier| match barrier {
@@ -162,7 +162,14 @@ impl Mount {
     /// Returns whether the pending FLUSH by `thread` closes the last copy of the descriptor that
     /// can be found.
     pub(super) fn is_last_close(&self, thread: u32, handle: &Handle) -> bool {
+        let openers = self.core.handles.similar_openers(handle);
         let process = processes::process_of(thread);
+        let own =
+            openers.iter().filter(|opener| processes::process_of(**opener) == process).count();
+        if own == 0 && is_redirected_to(thread, handle) {
+            return false;
+        }
+
         let opener = processes::process_of(handle.opener);
         let has_copy = |other| (1..usize::MAX).contains(&count_possible_copies(other, handle));
         if processes::close_cause(thread) != processes::CloseCause::NotEnding {
@@ -171,14 +178,37 @@ impl Mount {
         if opener != process && opener.is_some_and(has_copy) {
             return false;
         }
-        let similar = count_possible_copies(thread, handle);
-        if similar == 0 {
-            return true;
-        }
-        let openers = self.core.handles.similar_openers(handle);
-        let own = openers.iter().filter(|opener| processes::process_of(**opener) == process);
-        similar <= own.count()
+        count_possible_copies(thread, handle) <= own
     }
+}
+
+/// Returns whether a thread's standard output or error may be an unused copy of `handle`, as during
+/// a shell's redirection. An exiting thread has neither.
+///
+/// Unlike a scan, this needs no worker. The thread is waiting for its FLUSH, and a read can block
+/// only on a file that another of its threads closes or polls through one of these descriptors.
+fn is_redirected_to(thread: u32, handle: &Handle) -> bool {
+    [libc::STDOUT_FILENO, libc::STDERR_FILENO].into_iter().any(|number| {
+        procfs::descriptor(thread, number)
+            .is_ok_and(|info| may_be_copy(thread, &info, handle.ino, handle.access()))
+    })
+}
+
+/// Returns whether a thread's `fdinfo` may describe an unused descriptor of `ino` with these access
+/// flags.
+fn may_be_copy(thread: u32, info: &str, ino: Ino, access: i32) -> bool {
+    let field = |name| processes::field(info, name);
+    // Before Linux 5.14 `fdinfo` has no inode number, so any file on a keepfs mount may match.
+    let is_in_keepfs = || {
+        let id = field("mnt_id:").and_then(|id| id.parse().ok());
+        mountinfo::seen_by(thread)
+            .iter()
+            .any(|mount| Some(mount.id) == id && mount.kind == mountinfo::TYPE)
+    };
+
+    field("pos:") == Some("0")
+        && fd_scan::open_flags(info).is_some_and(|flags| flags & ACCESS == access)
+        && field("ino:").map_or_else(is_in_keepfs, |number| number.parse() == Ok(ino.0))
 }
 
 /// Returns how many descriptors of a process may be unused copies of `handle`, or `usize::MAX` if
@@ -192,18 +222,7 @@ fn count_possible_copies(thread: u32, handle: &Handle) -> usize {
     let copies = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&copies);
     let count = move |info: String| {
-        let field = |name| processes::field(&info, name);
-        let flags = fd_scan::open_flags(&info);
-        // Before Linux 5.14 `fdinfo` has no inode number, so any file on a keepfs mount may match.
-        let is_in_keepfs = || {
-            let id = field("mnt_id:").and_then(|id| id.parse().ok());
-            mountinfo::seen_by(thread)
-                .iter()
-                .any(|mount| Some(mount.id) == id && mount.kind == mountinfo::TYPE)
-        };
-        let is_match = field("pos:") == Some("0")
-            && flags.is_some_and(|flags| flags & ACCESS == access)
-            && field("ino:").map_or_else(is_in_keepfs, |number| number.parse() == Ok(ino.0));
+        let is_match = may_be_copy(thread, &info, ino, access);
         counted.fetch_add(usize::from(is_match), Ordering::Relaxed);
         false
     };
