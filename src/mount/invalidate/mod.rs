@@ -70,7 +70,8 @@ fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> Inval
     let context = PlanContext { tree: &tree, inodes: &mount.core.cache.inodes };
     let mut plan = InvalidationPlan::default();
     for applied in applied {
-        let by_kernel = Some(applied.origin) == session && !is_indeterminate;
+        let by_kernel =
+            Some(applied.origin) == session && !is_indeterminate && !may_adopt(applied, &tree);
         for change in &applied.changes {
             if by_kernel {
                 plan.add_local(change, &context);
@@ -80,6 +81,13 @@ fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> Inval
         }
     }
     plan
+}
+
+/// Returns whether an entry may be one by which a daemon without root becomes the owner of a new
+/// tree. The kernel did not request such a change.
+fn may_adopt(applied: &Applied, tree: &Tree) -> bool {
+    let [Change::Attributes { ino }] = applied.changes[..] else { return false };
+    Ino::OWNED_BY_DAEMON.contains(&ino) || tree.znodes().root() == Some(ino)
 }
 
 /// Carries out a plan if that cannot block. Returns `false` if the invalidator must do it.

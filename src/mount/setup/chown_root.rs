@@ -2,7 +2,6 @@
 //! otherwise.
 
 use crate::cluster::Cluster;
-use crate::mount::MountCore;
 use crate::tree::{Command, Ino, SessionId, SetAttributes, Tree};
 use crate::util::threads::{Shutdown, Spawner};
 use std::io;
@@ -15,14 +14,11 @@ const ATTEMPTS_MAX: usize = 2400;
 
 /// Starts a thread that changes the owner, unless the tree has already been used or has another
 /// owner. Fails if the thread cannot be started.
-pub(super) fn start(threads: &Spawner, core: Arc<MountCore>, uid: u32, gid: u32) -> io::Result<()> {
+pub fn start(threads: &Spawner, cluster: Arc<dyn Cluster>, uid: u32, gid: u32) -> io::Result<()> {
     let run = move || {
         for _ in 0..ATTEMPTS_MAX {
-            if let Some(session) = core.cluster.session() {
-                // The kernel does not see these changes, and may have cached root as the owner.
-                core.invalidation.indeterminate.begin_unrequested();
-                chown_tree(&*core.cluster, session, uid, gid);
-                return core.invalidation.indeterminate.end_unrequested();
+            if let Some(session) = cluster.session() {
+                return chown_tree(&*cluster, session, uid, gid);
             }
             if !Shutdown::current().sleep(POLL_INTERVAL) {
                 return;

@@ -89,7 +89,7 @@ pub(crate) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<Mo
     mount.spool.resume().map_err(failed)?;
     if !as_root && !config.options.read_only {
         let (uid, gid) = effective_ids();
-        chown_root::start(&threads, Arc::clone(&mount.core), uid, gid).map_err(failed)?;
+        chown_root::start(&threads, mount.core.cluster.clone(), uid, gid).map_err(failed)?;
     }
     let device = attach::attach(&mountpoint, allow_other_users, &config.options).map_err(failed)?;
     if let Some(mounted) =
