@@ -54,6 +54,7 @@ mod limit_hits;
 #[doc(hidden)]
 pub mod metrics;
 pub(crate) mod mounted_inode;
+pub(crate) mod orphan_rounds;
 pub(crate) mod release_queue;
 pub(crate) mod saved_tree;
 pub(crate) mod session_lease;

@@ -2,7 +2,9 @@
 
 use super::Handles;
 use crate::cluster::{Cluster, Failure};
+use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::tree::{Command, Ino};
+use crate::util::oneshot;
 use crate::util::threads::{Shutdown, Spawner};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use std::collections::BTreeSet;
@@ -17,8 +19,6 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 /// The kernel retries an `open` only once after ESTALE. Without this delay, opening a name that is
 /// replaced constantly would fail.
 pub const OPEN_GRACE: Duration = Duration::from_secs(1);
-/// The maximum number of inodes released by one log entry.
-const BATCH_MAX: usize = 256;
 /// The delay before retrying a release that the cluster could not commit.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -59,7 +59,7 @@ fn run(cluster: &dyn Cluster, handles: &Handles, queued: &Receiver<(Instant, Ino
         let is_free =
             |ino: &Ino| cluster.tree().attributes(*ino).is_some() && handles.try_release(*ino);
         let inodes: Vec<Ino> = inodes.into_iter().filter(is_free).collect();
-        if !inodes.is_empty() && !submit_release(cluster, inodes) {
+        if !inodes.is_empty() && !submit_release(cluster, &inodes) {
             return;
         }
     }
@@ -76,6 +76,12 @@ fn receive_until_due(
             Some((due, _)) => due.saturating_duration_since(Instant::now()),
             None => Duration::MAX,
         };
+        if timeout.is_zero() {
+            // Under a steady stream of orphans, the queue may never be empty.
+            waiting.extend(queued.try_iter().take(queued.len()));
+            return true;
+        }
+
         match shutdown.recv_timeout(queued, timeout) {
             Ok(orphan) => drop(waiting.insert(orphan)),
             Err(RecvTimeoutError::Timeout) => return true,
@@ -87,9 +93,7 @@ fn receive_until_due(
 /// Takes the orphans that are due, or will be within [`BATCH_DELAY`].
 fn take_due(waiting: &mut BTreeSet<(Instant, Ino)>, now: Instant) -> Vec<Ino> {
     let mut due = Vec::new();
-    while due.len() < BATCH_MAX
-        && let Some((_, ino)) = waiting.first().filter(|(at, _)| *at <= now + BATCH_DELAY)
-    {
+    while let Some((_, ino)) = waiting.first().filter(|(at, _)| *at <= now + BATCH_DELAY) {
         due.push(*ino);
         waiting.pop_first();
     }
@@ -98,18 +102,35 @@ fn take_due(waiting: &mut BTreeSet<(Instant, Ino)>, now: Instant) -> Vec<Ino> {
 
 /// Submits the release, retrying until it commits or the session ends. Returns `false` if the
 /// daemon is stopping.
-fn submit_release(cluster: &dyn Cluster, inodes: Vec<Ino>) -> bool {
+///
+/// All its entries are in flight together. One per round trip would fall behind a client that
+/// pipelines deletions.
+fn submit_release(cluster: &dyn Cluster, inodes: &[Ino]) -> bool {
     // The end of a session releases all its orphans, so there is nothing to do without one.
     let Some(session) = cluster.session() else { return true };
-    let command = Command::LetGo { inodes };
-    while let Err(failure) = cluster.submit_and_wait(session, command.clone()) {
-        match failure {
-            Failure::NoQuorum | Failure::Unknown if Shutdown::current().sleep(RETRY_DELAY) => {}
-            Failure::SessionLost | Failure::Refused(_) => break,
-            Failure::NoQuorum | Failure::Unknown | Failure::Stopping => return false,
+    let submit = |batch: &[Ino]| {
+        let command = Command::LetGo { inodes: batch.to_vec() };
+        oneshot::call(|done| cluster.submit(session, command, done))
+    };
+
+    let mut batches: Vec<&[Ino]> = inodes.chunks(WORK_IN_ONE_ENTRY_MAX).collect();
+    loop {
+        let in_flight: Vec<_> = batches.drain(..).map(|batch| (batch, submit(batch))).collect();
+        for (batch, answer) in in_flight {
+            match answer.recv().unwrap_or(Err(Failure::Stopping)) {
+                Ok(_) | Err(Failure::SessionLost | Failure::Refused(_)) => {}
+                Err(Failure::NoQuorum | Failure::Unknown) => batches.push(batch),
+                Err(Failure::Stopping) => return false,
+            }
+        }
+
+        if batches.is_empty() {
+            return true;
+        }
+        if !Shutdown::current().sleep(RETRY_DELAY) {
+            return false;
         }
     }
-    true
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use super::received_snapshot::LoadedSnapshot;
 use super::shared::Shared;
 use super::storage::snapshots::{self, SnapshotTrigger};
 use super::{Done, clock};
+use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::peers::PeerReader;
 use crate::replica::{
     Batch, ClientId, Effects, Failure, Fatal, Input, MembersAnswer, Moment, PeerMessage, Replica,
@@ -70,8 +71,7 @@ pub struct Driver {
     offered_snapshots: Vec<LoadedSnapshot>,
     clients: BTreeMap<ClientId, Arc<ClientState>>,
     next_tick: Instant,
-    /// The next time at which clients without a mount release orphaned inodes.
-    next_orphan_release: Instant,
+    orphan_rounds: OrphanRounds,
     fingerprint: FingerprintRefresh,
     leader_transfer: Option<LeaderTransfer>,
     shutdown: Option<Shutdown>,
@@ -95,7 +95,7 @@ impl Driver {
             clients: BTreeMap::from([(ClientId::OWN, Arc::clone(&shared.own_client))]),
             shared,
             next_tick: Instant::now(),
-            next_orphan_release: Instant::now(),
+            orphan_rounds: OrphanRounds::default(),
             fingerprint: FingerprintRefresh::now(),
             leader_transfer: None,
             shutdown: None,

@@ -5,17 +5,14 @@
 
 use super::Driver;
 use crate::replica::{ClientId, Input, Moment};
-use std::time::{Duration, Instant};
-
-/// The interval between releases. No request waits for them.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
+use std::time::Instant;
 
 impl Driver {
     pub(super) fn release_orphans(&mut self, now: Moment) {
-        if self.next_orphan_release > Instant::now() {
+        if !self.orphan_rounds.try_start(Instant::now()) {
             return;
         }
-        self.next_orphan_release = Instant::now() + RELEASE_INTERVAL;
+
         let is_idle = |client: &&ClientId| {
             !self.subscriptions.get(client).is_some_and(|subscription| subscription.opens_files())
         };
@@ -24,7 +21,7 @@ impl Driver {
         for session in sessions {
             let commands = self.shared.tree.read().letting_go(session);
             for command in commands {
-                let id = self.register_request(Box::new(|_| {}));
+                let id = self.register_request(self.orphan_rounds.callback());
                 self.replica.step(now, Input::Submit { id, session, command });
             }
         }

@@ -16,6 +16,7 @@ use super::health::Health;
 use super::interest::InterestRequests;
 use super::shared::{Job, Shared, Upstream, reject_job};
 use crate::cluster::feed::{Reader, ReaderId};
+use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::error::Error;
 use crate::peers::rpc::observer::{Standing, Update};
@@ -70,6 +71,7 @@ pub struct Driver {
     /// The index for which writers await this observer's visibility report.
     awaited: Zxid,
     next_tick: Instant,
+    orphan_rounds: OrphanRounds,
     /// During shutdown: the id of the request that closes the session, and its deadline.
     shutdown: Option<(u64, Instant)>,
 }
@@ -142,6 +144,7 @@ impl Driver {
             reported_visible: 0,
             awaited: 0,
             next_tick: Instant::now(),
+            orphan_rounds: OrphanRounds::default(),
             shutdown: None,
         })
     }

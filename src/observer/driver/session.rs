@@ -9,6 +9,7 @@ use crate::cluster::{Event, Failure, clock};
 use crate::peers::rpc::observer::Standing;
 use crate::session::{PendingResult, revoke_grant};
 use crate::tree::{Command, Refusal, Reply, SessionId, Tree};
+use std::time::Instant;
 
 impl Driver {
     /// Gives up the session if its lease has expired.
@@ -35,11 +36,13 @@ impl Driver {
     /// Releases unlinked inodes, which the tree keeps until every session has released them. Only a
     /// process without a mount does this here.
     pub(super) fn release_orphans(&mut self) {
-        let is_idle = self.shared.config.guest == ObserverKind::Process && !self.client.is_busy();
-        let Some(session) = self.client.session().filter(|_| is_idle) else { return };
+        let is_due = self.shared.config.guest == ObserverKind::Process
+            && self.orphan_rounds.try_start(Instant::now());
+        let Some(session) = self.client.session().filter(|_| is_due) else { return };
+
         let commands = self.shared.tree.read().letting_go(session);
         for command in commands {
-            self.submit(session, command, Box::new(|_| {}), clock::now());
+            self.submit(session, command, self.orphan_rounds.callback(), clock::now());
         }
     }
 

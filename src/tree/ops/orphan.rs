@@ -14,9 +14,6 @@ pub(crate) struct Orphan {
     pub open_count: u32,
 }
 
-/// The maximum number of release commands returned at a time.
-const RELEASE_COMMANDS_MAX: usize = 32;
-
 impl Tree {
     /// Returns the commands that release the orphans of a client without a mount, which must
     /// propose them periodically. Such a client has no open files but may hold a lock, so locked
@@ -28,7 +25,7 @@ impl Tree {
         unlocked.retain(|ino| {
             self.lock_conflict(*ino, no_owner, Span::WHOLE, LockMode::Exclusive).is_none()
         });
-        let batches = unlocked.chunks(WORK_IN_ONE_ENTRY_MAX).take(RELEASE_COMMANDS_MAX);
+        let batches = unlocked.chunks(WORK_IN_ONE_ENTRY_MAX);
         batches.map(|inodes| Command::LetGo { inodes: inodes.to_vec() }).collect()
     }
 }

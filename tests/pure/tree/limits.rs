@@ -233,6 +233,22 @@ fn orphans_released_per_entry_are_limited() {
     assert_eq!(world.apply(session, release(WORK_IN_ONE_ENTRY_MAX + 1)), Err(Refusal::Invalid));
 }
 
+#[test]
+fn one_round_releases_any_number_of_orphans() {
+    let mut world = World { tree: Tree::of_this_level(), sequence: 0, max_changes: 0 };
+    let session = world.open("host").unwrap();
+    for _ in 0..40 * WORK_IN_ONE_ENTRY_MAX {
+        world.create(session, Ino::ROOT, "file", NewNode::File);
+        let unlink = Command::Unlink { parent: Ino::ROOT, name: b"file"[..].into() };
+        world.apply(session, unlink).unwrap();
+    }
+
+    for release in world.tree.letting_go(session) {
+        world.apply(session, release).unwrap();
+    }
+    assert_eq!(world.tree.usage().orphans, 0);
+}
+
 /// A sequential directory still finds a free name when hard links occupy its next 1,000 numbers.
 #[test]
 fn sequential_names_skip_numbers_in_use() {

@@ -120,3 +120,29 @@ fn unlock_breaks_a_clients_lock_or_says_how_to() {
     cluster.sh(&format!("{KEEPFS} role $a/zk/l lock; {KEEPFS} unlock --break $a/zk/l"));
     assert_eq!(client.sync().stat(&ticket), None);
 }
+
+/// Both mounts and the gateway must release each znode, through a log that the client keeps full.
+#[test]
+fn deleted_znodes_are_freed_while_deletions_continue() {
+    const PER_MULTI: u64 = 500;
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = start_cluster(1);
+    cluster.add_observer(None, Vec::new());
+    let mut client = Client::connect(cluster.zookeeper(0));
+
+    let pair = |_| [Request::create("/n", b"", Mode::Persistent), Request::delete("/n")];
+    let multi = Request::Multi((0..PER_MULTI).flat_map(pair).collect());
+    (0..6).for_each(|_| client.send(&multi));
+
+    let keeps_up = (1..=600).any(|answered| {
+        client.receive().unwrap().outcome.unwrap();
+        client.send(&multi);
+        client.flush().unwrap();
+
+        let usage = rustix::fs::statvfs(cluster.path(0, "zk")).unwrap();
+        usage.f_files - usage.f_ffree < answered * PER_MULTI / 2
+    });
+    assert!(keeps_up, "most deleted znodes still take room");
+}
