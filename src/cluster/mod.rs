@@ -55,6 +55,7 @@ mod limit_hits;
 pub mod metrics;
 pub(crate) mod mounted_inode;
 pub(crate) mod orphan_rounds;
+pub(crate) mod pipelining;
 pub(crate) mod release_queue;
 pub(crate) mod saved_tree;
 pub(crate) mod session_lease;

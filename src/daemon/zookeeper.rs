@@ -28,7 +28,7 @@ impl ZooKeeperService {
         settings: Option<Settings>,
     ) -> Result<ZooKeeperService, Error> {
         let listen = |settings: Settings| {
-            let cluster: Arc<dyn Cluster> = Arc::new(node.attach(CLIENT));
+            let cluster = Arc::new(node.attach(CLIENT));
             let view =
                 BackupView::start(cluster.clone(), backup.clone(), settings.max_request_bytes)?;
             Server::start(cluster, settings, Some(node.id()), Some(view))

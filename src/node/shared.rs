@@ -6,6 +6,7 @@ use super::metrics::Metrics;
 use super::queues::{Job, Queues};
 use super::{NodeConfig, SessionCallback, clock};
 use crate::cluster::LimitHits;
+use crate::cluster::pipelining::ApplyHookSlot;
 use crate::disk::{BootIds, DataDirectory, Disk, Identity, Snapshots};
 use crate::peers::Peers;
 use crate::replica::{Answer, ClientId, Failure, Health, Input, PeerMessage, ReplicaStatus};
@@ -31,6 +32,7 @@ pub struct Shared {
     pub data: PathBuf,
     pub services: Services,
     pub tree: RwLock<Tree>,
+    pub(crate) apply_hook: ApplyHookSlot,
     pub history: Arc<History>,
     pub queues: Queues,
     /// The node's own client.
@@ -141,6 +143,7 @@ impl Shared {
                 peers: parts.peers,
             },
             tree: RwLock::new(parts.tree),
+            apply_hook: ApplyHookSlot::default(),
             history: parts.history,
             queues,
             own_client: Arc::new(ClientState::new(ClientId::OWN)),

@@ -73,6 +73,7 @@ use crate::cluster::activity::Activity;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
 use crate::cluster::metrics::MetricSource;
+use crate::cluster::pipelining::{ApplyHook, PipelinedCluster, Submission};
 use crate::cluster::{CacheSubscriber, Cluster, Done, SessionCallback, Status, clock, time_limit};
 use crate::error::Error;
 use crate::peers::fanout::RelayServer;
@@ -84,7 +85,7 @@ use crate::util::panics;
 use crate::util::threads::ThreadGroup;
 use parking_lot::RwLockReadGuard;
 use rejections::Rejections;
-use shared::{Job, Readiness, Shared};
+use shared::{Job, Readiness, Shared, reject_job};
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -341,6 +342,23 @@ fn fail_on_panic(
             let thread = std::thread::current().name().unwrap_or_default().to_owned();
             shared.fail(format!("the {thread} thread panicked: {}", panics::text(&*panic)));
         }
+    }
+}
+
+impl PipelinedCluster for Observer {
+    fn submit_all(&self, submissions: &mut Vec<Submission>) {
+        let shared = &self.running.shared;
+        let jobs = submissions.drain(..).map(|Submission { session, command, done }| Job::Submit {
+            session,
+            command,
+            done: shared.metrics.measure(done),
+        });
+
+        shared.inbox.send_all(jobs).unwrap_or_else(|jobs| jobs.for_each(reject_job));
+    }
+
+    fn set_apply_hook(&self, hook: ApplyHook) {
+        self.running.shared.apply_hook.set(hook);
     }
 }
 

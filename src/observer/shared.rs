@@ -5,6 +5,7 @@ use super::counters::Counters;
 use super::interest::InterestSet;
 use super::journal_buffer::Unsaved;
 use crate::cluster::feed::{Feed, Reader};
+use crate::cluster::pipelining::ApplyHookSlot;
 use crate::cluster::session_lease::SessionLease;
 use crate::cluster::{CacheSubscriber, Done, Failure, LimitHits, SessionCallback};
 use crate::error::Error;
@@ -23,6 +24,7 @@ pub struct Shared {
     pub config: ObserverConfig,
     pub tree: RwLock<Tree>,
     pub feed: Feed,
+    pub(crate) apply_hook: ApplyHookSlot,
     /// The driver's job queue.
     pub inbox: Mailbox<Job>,
     pub lease: SessionLease,
@@ -148,6 +150,7 @@ impl Shared {
             config,
             tree: RwLock::new(tree),
             feed: Feed::new(zxid, PENDING_CHANGES_MAX),
+            apply_hook: ApplyHookSlot::default(),
             inbox: Mailbox::default(),
             lease: SessionLease::default(),
             visible: AtomicU64::new(zxid),

@@ -9,18 +9,31 @@ use raft::INVALID_ID;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType};
 use std::collections::BTreeSet;
 
+/// A function that sees a proposal, and the tree just before it is applied.
+type Hook<'a> = &'a dyn Fn(&Tree, &Proposal);
+
 impl Replica {
     /// Applies committed entries to `tree` and returns the resulting changes.
     ///
     /// Replies to local proposals come from a later [`Replica::ready`], once the change is visible
     /// on other mounts. An entry that cannot be decoded stops the replica at the next `ready`.
     pub fn apply(&mut self, tree: &mut Tree, committed: Vec<Entry>) -> Batch {
+        self.apply_with(tree, committed, &|_, _| {})
+    }
+
+    /// Like [`Replica::apply`], and calls `hook` before each proposal of a client.
+    pub(crate) fn apply_with(
+        &mut self,
+        tree: &mut Tree,
+        committed: Vec<Entry>,
+        hook: Hook<'_>,
+    ) -> Batch {
         if !self.is_tree_loaded {
             self.restored(tree);
         }
         let (before, mut applied) = (self.ctx.applied, Vec::with_capacity(committed.len()));
         for entry in committed {
-            match self.apply_entry(tree, &entry) {
+            match self.apply_entry(tree, &entry, hook) {
                 Ok(done) => applied.extend(done),
                 Err(Fatal::Broken(reason)) => {
                     self.outbox.fail(format!("cannot apply entry {}: {reason}", entry.index));
@@ -77,7 +90,12 @@ impl Replica {
         self.clients.on_restored(&self.ctx, &mut self.outbox, &mut self.coherence, tree);
     }
 
-    fn apply_entry(&mut self, tree: &mut Tree, entry: &Entry) -> Result<Option<Applied>, Fatal> {
+    fn apply_entry(
+        &mut self,
+        tree: &mut Tree,
+        entry: &Entry,
+        hook: Hook<'_>,
+    ) -> Result<Option<Applied>, Fatal> {
         if entry.index != tree.zxid() + 1 {
             return Err(format!("the last applied entry is {}", tree.zxid()).into());
         }
@@ -86,7 +104,7 @@ impl Replica {
                 tree.skip(entry.index);
                 None
             }
-            EntryType::EntryNormal => self.apply_bytes(tree, entry.index, &entry.data)?,
+            EntryType::EntryNormal => self.apply_bytes(tree, entry.index, &entry.data, hook)?,
             EntryType::EntryConfChange => {
                 return Err("it uses an unsupported membership change format".to_owned().into());
             }
@@ -104,12 +122,14 @@ impl Replica {
         tree: &mut Tree,
         zxid: Zxid,
         bytes: &[u8],
+        hook: Hook<'_>,
     ) -> Result<Option<Applied>, Fatal> {
         let decoded = entry::decode(bytes, self.ctx.config.program.level);
         let (stamp, proposal) = decoded.map_err(|error| match error {
             EntryError::Newer(newer) => Fatal::Newer(format!("entry {zxid} of the log is {newer}")),
             damaged => Fatal::Broken(damaged.to_string()),
         })?;
+        hook(tree, &proposal);
         let outcome = tree.apply(zxid, stamp, &proposal);
         let applied = self.handle_outcome(tree, zxid, stamp, proposal, outcome);
         feature_level::check_level(&self.ctx, tree).map(|()| applied)
@@ -131,7 +151,7 @@ impl Replica {
             tree.skip(entry.index);
             return Ok(None);
         }
-        self.apply_bytes(tree, entry.index, &entry.context)
+        self.apply_bytes(tree, entry.index, &entry.context, &|_, _| {})
     }
 
     /// Updates the replica from an entry's outcome: replies, sessions and visibility. Returns the

@@ -7,7 +7,7 @@
 
 use super::graft::{EditBatch, RefusedEdit};
 use super::history::{Author, Authored, Erase};
-use super::znodes::{ZnodeCommand, ZnodeReply};
+use super::znodes::{RequestPosition, ZnodeCommand, ZnodeReply};
 use super::{Command, ConditionalBreak, Ino, Op, Refusal, Replace, Reply, XattrMode};
 use crate::limits::PEER_FRAME_BYTES_MAX;
 use bincode::config::standard;
@@ -19,6 +19,8 @@ const ENVELOPE: Ino = Ino(0);
 const WRITE_VARIANT: u32 = 9;
 /// The variant index of [`Command::SetXattr`].
 const ENVELOPE_VARIANT: u32 = 13;
+/// The variant index of [`ZnodeCommand::Request`].
+const ZNODE_REQUEST_VARIANT: u32 = 5;
 
 /// Defines both directions for each envelope, from its name, variant of [`Op`] and payload.
 macro_rules! envelopes {
@@ -88,6 +90,14 @@ impl<T: Decode<()>> Payload<'_, T> {
 }
 
 impl Command {
+    /// Returns the position of a ZooKeeper client's request, without decoding the rest of it.
+    /// Returns `None` for any other command.
+    pub(crate) fn request_position(&self) -> Option<RequestPosition> {
+        let Op::Znodes(payload) = self.op() else { return None };
+        let ((variant, from, sequence), _) = take::<(u32, _, _)>(payload.bytes)?;
+        (variant == ZNODE_REQUEST_VARIANT).then_some(RequestPosition { from, sequence })
+    }
+
     /// Returns the command that this one stands for.
     pub(crate) fn op(&self) -> Op<'_> {
         use Command::*;

@@ -73,6 +73,22 @@ impl<T> Mailbox<T> {
         Ok(())
     }
 
+    /// Queues a batch and wakes the receiver once. Returns the batch as the error if the mailbox is
+    /// closed.
+    pub(crate) fn send_all<I: Iterator<Item = T>>(&self, items: I) -> Result<(), I> {
+        let mut state = self.state.lock();
+        if state.closed {
+            return Err(items);
+        }
+
+        state.items.extend(items);
+        let asleep = std::mem::take(&mut state.asleep);
+        drop(state);
+
+        self.wake(asleep);
+        Ok(())
+    }
+
     /// Queues an item without waking the receiver, which takes it with the next batch or after
     /// [`Mailbox::rouse`]. Drops the item if the mailbox is closed.
     pub fn leave(&self, item: T) {

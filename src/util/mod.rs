@@ -17,4 +17,5 @@ pub mod statvfs;
 pub(crate) mod terminal;
 pub(crate) mod threads;
 pub(crate) mod units;
+pub(crate) mod wake_batch;
 pub(crate) mod waker;

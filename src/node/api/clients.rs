@@ -6,8 +6,9 @@ use crate::cluster::activity::Activity;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
 use crate::cluster::metrics::MetricSource;
+use crate::cluster::pipelining::{ApplyHook, PipelinedCluster, Submission};
 use crate::node::client_state::{ClientState, DetachedClient};
-use crate::node::queues::Job;
+use crate::node::queues::{Job, fail_job};
 use crate::node::shared::Shared;
 use crate::node::{Cluster, Done, Node, SessionCallback, Status};
 use crate::session::ClientId;
@@ -128,6 +129,23 @@ impl Cluster for NodeClient {
 
     fn set_mounted(&self, mounted: bool) {
         self.node.set_mounted(mounted);
+    }
+}
+
+impl PipelinedCluster for NodeClient {
+    fn submit_all(&self, submissions: &mut Vec<Submission>) {
+        let shared = self.node.shared();
+        let submitted = Instant::now();
+        let jobs = submissions.drain(..).map(|Submission { session, command, done }| {
+            shared.published.metrics.record_submit();
+            Job::Submit { session, command, done, submitted }
+        });
+
+        shared.queues.inbox.send_all(jobs).unwrap_or_else(|jobs| jobs.for_each(fail_job));
+    }
+
+    fn set_apply_hook(&self, hook: ApplyHook) {
+        self.node.shared().apply_hook.set(hook);
     }
 }
 

@@ -27,6 +27,7 @@ use crate::replica::{
 };
 use crate::tree::{Change, ReplicaId, Tree, Zxid};
 use crate::util::mailbox::Taken;
+use crate::util::wake_batch;
 use crossbeam_channel::Sender;
 use fingerprint::FingerprintRefresh;
 use foldhash::HashMap;
@@ -339,12 +340,14 @@ impl Driver {
         if !effects.answers.is_empty() || !effects.notices.is_empty() {
             self.shared.services.peers.flush();
         }
-        for (id, answer) in effects.answers {
-            if let Some(Pending { done, submitted }) = self.pending.remove(&id) {
-                self.shared.record_answer(&answer, submitted);
-                done(answer);
+        wake_batch::run(|| {
+            for (id, answer) in effects.answers {
+                if let Some(Pending { done, submitted }) = self.pending.remove(&id) {
+                    self.shared.record_answer(&answer, submitted);
+                    done(answer);
+                }
             }
-        }
+        });
         for (client, notice) in effects.notices {
             self.shared.queues.send_queues.notify(client, notice);
         }
@@ -386,7 +389,9 @@ impl Driver {
         let framed = shared.queues.send_queues.frame(&committed);
         let batch = {
             let mut tree = shared.tree.write();
-            let batch = self.replica.apply(&mut tree, committed);
+            let batch = self.replica.apply_with(&mut tree, committed, &|tree, proposal| {
+                shared.apply_hook.call(tree, proposal);
+            });
             shared.history.record(&mut tree);
             self.deliver_session_events();
             batch

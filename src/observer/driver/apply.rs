@@ -82,6 +82,7 @@ impl Driver {
             return Ok(None);
         }
         let (stamp, proposal) = entry::decode(bytes, self.shared.config.program.level)?;
+        self.shared.apply_hook.call(tree, &proposal);
         let Outcome { reply, changes } = tree.apply(zxid, stamp, &proposal);
         self.complete_request(zxid, &proposal, &reply, &changes);
         for change in &changes {

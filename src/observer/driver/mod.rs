@@ -24,6 +24,7 @@ use crate::session::{Breaker, Client, observer_name};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
 use crate::util::random;
+use crate::util::wake_batch;
 use crossbeam_channel::Sender;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -304,12 +305,14 @@ impl Driver {
     }
 
     fn run_callbacks(&mut self) {
-        for (done, answer) in self.ready_replies.drain(..) {
-            if let Err(Failure::Refused(refusal)) = answer {
-                self.shared.limit_hits.note(refusal, || self.shared.tree.read().usage());
+        wake_batch::run(|| {
+            for (done, answer) in self.ready_replies.drain(..) {
+                if let Err(Failure::Refused(refusal)) = answer {
+                    self.shared.limit_hits.note(refusal, || self.shared.tree.read().usage());
+                }
+                done(answer);
             }
-            done(answer);
-        }
+        });
     }
 
     fn subscribe(&mut self, audience: Option<Arc<dyn CacheSubscriber>>, reader: &Sender<Reader>) {

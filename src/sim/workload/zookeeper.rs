@@ -33,6 +33,8 @@ pub(crate) struct ZooKeeperClient {
     /// The latest `mzxid` of `/` that a response has shown.
     seen: Zxid,
     is_watching: bool,
+    /// The zxid of the last event on this connection.
+    notified: Zxid,
     creations: Vec<Creation>,
 }
 
@@ -80,6 +82,7 @@ impl ZooKeeperClient {
     /// Abandons the requests of the last connection, and returns the handshake for a new one.
     pub fn connect(&mut self, now: u64) -> Vec<u8> {
         (self.connection, self.is_watching) = (self.connection + 1, false);
+        self.notified = 0;
         self.pending = [Pending { xid: 0, sent: now, kind: Kind::Handshake }].into();
         let (mut bytes, session) = (Vec::new(), self.session.unwrap_or(SessionId::NONE));
         Writer::new(&mut bytes).frame(|out| {
@@ -99,7 +102,8 @@ impl ZooKeeperClient {
         let kinds = match rng.below(8) {
             0 => vec![Kind::Sync, Kind::Get { after_sync: true }],
             1 => vec![Kind::Get { after_sync: false }],
-            2..=4 => vec![Kind::Set],
+            2 => vec![Kind::Set, Kind::Get { after_sync: false }, Kind::Set],
+            3..=4 => vec![Kind::Set],
             _ => vec![Kind::Create { index: self.creations.len() }],
         };
         let mut bytes = Vec::new();
@@ -144,6 +148,8 @@ impl ZooKeeperClient {
         let xid = frame.int()?;
         if xid == EVENT_XID {
             findings.require(std::mem::take(&mut self.is_watching), "an event has no watch");
+            self.notified = frame.long()? as Zxid;
+            findings.require(self.notified > self.last_zxid, "an event came after its zxid");
             findings.counts.events += 1;
             return Ok(());
         }
@@ -182,6 +188,8 @@ impl ZooKeeperClient {
                     at == self.seen || !self.is_watching,
                     "a change came before its event",
                 );
+                findings.require(write || at >= self.notified, "a read is older than an event");
+                findings.require(at <= zxid, "a response shows a change after its zxid");
                 (self.seen, self.is_watching) = (at, !write);
                 if kind != (Kind::Get { after_sync: false }) {
                     let operation = Operation { invoked: sent, answered: findings.now, at, write };

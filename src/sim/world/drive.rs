@@ -67,7 +67,13 @@ impl World {
         if !effects.committed.is_empty() {
             self.checker.committed(self.now, host, &effects.committed);
             let Some(running) = &mut self.hosts[host].running else { return };
-            let batch = running.replica.apply(&mut running.tree, effects.committed);
+            let batch = running.replica.apply_with(
+                &mut running.tree,
+                effects.committed,
+                &|tree, proposal| {
+                    self.zookeeper.before_apply(host, tree, proposal);
+                },
+            );
             self.session_events(host);
             self.applied(host, batch);
         }

@@ -8,6 +8,7 @@ use crate::sim::workload::context::Request;
 use crate::sim::workload::zookeeper::{Findings, SESSION_TIMEOUT, ZooKeeperClient};
 use crate::sim::{MILLISECOND, ZooKeeperCounts};
 use crate::tree::znodes::ZNODE_LEVEL;
+use crate::tree::{Proposal, Tree};
 use crate::zookeeper::auth::Authenticator;
 use crate::zookeeper::gateway::{Call, ConnectionId, Context, Effect, Gateway, TICK};
 use crate::zookeeper::reaper::Reaper;
@@ -52,6 +53,13 @@ struct Link {
 }
 
 impl ZooKeeper {
+    /// Runs the apply hook of the host's gateway.
+    pub fn before_apply(&self, host: usize, tree: &Tree, proposal: &Proposal) {
+        if let Some(server) = self.servers.get(&host) {
+            server.gateway.apply_hook()(tree, proposal);
+        }
+    }
+
     /// Passes on the answer to request `id`. Returns `false` if the request is not ZooKeeper's.
     pub fn take_answer(&mut self, host: usize, id: u64, answer: &Answer) -> bool {
         if let Some(server) = self.servers.get_mut(&host)

@@ -44,6 +44,13 @@ pub(crate) struct Attachment {
     pub epoch: Zxid,
 }
 
+/// The place of a [`ZnodeCommand::Request`] among those of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RequestPosition {
+    pub from: Attachment,
+    pub sequence: u64,
+}
+
 /// A client's request that changes the tree.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum Request {

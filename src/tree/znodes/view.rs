@@ -3,7 +3,7 @@
 use super::acl::{AclList, Credentials, Permissions};
 use super::events::ZnodeEvent;
 use super::path::{self, DATA_NAME};
-use super::request::{Lifetime, Namespace, Stat};
+use super::request::{Lifetime, Namespace, RequestPosition, Stat};
 use super::table::{ClientSession, Origin, Znode};
 use crate::tree::inode::{Body, Inode};
 use crate::tree::{Content, Ino, ReplicaId, Role, SessionId, SessionView, Stamp, Tree, Zxid};
@@ -97,6 +97,14 @@ impl<'t> Znodes<'t> {
 
     pub fn session(self, session: SessionId) -> Option<&'t ClientSession> {
         self.0.znodes.sessions.get(session).map(|session| &**session)
+    }
+
+    /// Returns whether a connection still has its session, and exactly its requests before
+    /// `position` are applied.
+    pub fn is_next(self, position: RequestPosition) -> bool {
+        self.session(position.from.session).is_some_and(|session| {
+            session.epoch == position.from.epoch && session.next_sequence == position.sequence
+        })
     }
 
     pub fn sessions(self) -> impl Iterator<Item = (SessionId, &'t ClientSession)> {

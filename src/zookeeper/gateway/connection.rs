@@ -1,6 +1,7 @@
 //! The state of one client connection.
 
 use super::buffer::Buffer;
+use super::held_output::HeldOutput;
 use super::limits::{INPUT_PAUSE_BYTES, OUTPUT_PAUSE_BYTES, UNATTACHED_TIMEOUT};
 use super::pipeline::Pipeline;
 use crate::tree::Zxid;
@@ -57,6 +58,7 @@ pub(super) struct Connection {
     pub has_new_input: bool,
     pub has_input_ended: bool,
     pub output: Buffer,
+    pub held: HeldOutput,
     pub pipeline: Pipeline,
     /// The number of requests that the connection has put into the log.
     pub next_sequence: u64,
@@ -78,6 +80,7 @@ impl Connection {
             has_new_input: false,
             has_input_ended: false,
             output: Buffer::default(),
+            held: HeldOutput::default(),
             pipeline: Pipeline::default(),
             next_sequence: 0,
             last_response: LastResponse::default(),
@@ -95,7 +98,7 @@ impl Connection {
     }
 
     pub fn buffered_bytes(&self) -> usize {
-        self.input.len() + self.output.len()
+        self.input.len() + self.output.len() + self.held.bytes()
     }
 
     /// Returns whether the socket should be read, given the maximum length of a frame.
@@ -116,12 +119,16 @@ impl Connection {
     /// Returns whether a slow request holds up the client's later ones.
     pub fn is_stalled(&self, now: Duration) -> bool {
         matches!(self.phase, Phase::Attached(_))
+            && !self.pipeline.starts_with_read()
             && self.pipeline.oldest().is_some_and(|oldest| now >= oldest.started + STALL_TIME)
     }
 
     /// Queues a watch event, and counts it here and in `total`.
     pub fn notify(&mut self, event: WatchEvent<'_>, total: &mut Traffic) {
-        self.output.writer().event(event);
+        if !self.held.try_hold_event(event) {
+            self.output.writer().event(event);
+        }
+
         self.traffic.sent += 1;
         total.sent += 1;
     }

@@ -1,17 +1,22 @@
 //! Starts the requests of a connection that has a session.
 //!
-//! Writes and `sync` join the pipeline at once. Every other request is answered locally, after the
-//! pipeline has drained. It stays in the input until then, and so holds back later writes.
+//! Writes and `sync` join the pipeline at once, and so does a read behind them if there is room.
+//! Every other request is answered after the pipeline has drained. It stays in the input until
+//! then, and so holds back later writes.
 
 use super::connection::Phase;
 use super::effects::Caller;
-use super::pipeline::Continuation;
-use super::reads::Reads;
+use super::limits::CONNECTION_QUEUED_READ_BYTES_MAX;
+use super::pipeline::{Continuation, Pending};
+use super::queued_reads::QueuedRead;
+use super::reads::{Reads, estimate_bytes, watch_kinds};
 use super::turn::{Stop, Turn};
 use super::watches::Target;
 use super::writes::{ResultFormat, Translator};
 use crate::tree::SessionId;
-use crate::tree::znodes::{self, Attachment, Namespace, Stat, ZnodeChange, ZnodeCommand};
+use crate::tree::znodes::{
+    self, Attachment, Namespace, RequestPosition, Stat, ZnodeChange, ZnodeCommand,
+};
 use crate::zookeeper::backup::Route;
 use crate::zookeeper::protocol::codes::{ErrorCode, opcode};
 use crate::zookeeper::protocol::jute::Reader;
@@ -36,11 +41,11 @@ impl<'a> Turn<'a> {
             Ok(Request::Auth { scheme, secret }) => self.add_auth(header, scheme, secret),
             Ok(Request::Sasl { token }) => self.continue_sasl(header, token),
             Ok(Request::Write(write)) => {
-                self.update(from, header, ResultFormat::Single(write.opcode), &[write])
+                self.update(from, header, ResultFormat::Single(write.opcode), &[write], frame.len())
             }
             Ok(Request::Multi(steps)) => {
                 let format = ResultFormat::Multi(steps.iter().map(|step| step.opcode).collect());
-                self.update(from, header, format, &steps)
+                self.update(from, header, format, &steps, frame.len())
             }
             Ok(Request::Sync { path }) => {
                 let caller = self.enqueue(header, Continuation::Sync { path: path.into() })?;
@@ -51,6 +56,9 @@ impl<'a> Turn<'a> {
                 let caller = self.enqueue(header, Continuation::CloseSession)?;
                 self.connection.phase = Phase::Leaving;
                 self.submit_in_order(caller, from, znodes::Request::Close)
+            }
+            Ok(Request::Read(read)) if !self.connection.pipeline.is_empty() => {
+                self.queue_read(from, header, read)
             }
             decoded => {
                 self.require_idle()?;
@@ -81,9 +89,13 @@ impl<'a> Turn<'a> {
         header: Header,
         format: ResultFormat,
         writes: &[Write<'_>],
+        bytes: usize,
     ) -> Result<(), Stop> {
         let namespace = self.target(writes.first().map_or("", |write| write.path)).namespace;
         let caller = self.enqueue(header, Continuation::Update(format, namespace))?;
+        let pipeline = &mut self.connection.pipeline;
+        pipeline.largest_write = pipeline.largest_write.max(bytes);
+
         let login = &self.connection.login;
         let mut translator = Translator::new(&self.shared.settings, login);
         let operations = writes
@@ -111,7 +123,9 @@ impl<'a> Turn<'a> {
     fn answer_locally(&mut self, session: SessionId, request: Request<'_>) -> Response<'a> {
         match request {
             Request::Ping => Ok(Body::Empty),
-            Request::Read(read) => self.read(session, read),
+            Request::Read(Read { query, path, watch }) => {
+                self.read(session, query, self.target(path), watch)
+            }
             Request::MultiRead(steps) => Ok(self.multi_read(session, &steps)),
             Request::GetEphemerals { prefix } => self.reads(session).ephemerals(prefix),
             Request::WhoAmI => Ok(self.reads(session).identities()),
@@ -135,17 +149,50 @@ impl<'a> Turn<'a> {
         Reads::new(self.context.tree.znodes(), session, caller, &self.read_bytes)
     }
 
-    fn read(&mut self, session: SessionId, read: Read<'_>) -> Response<'a> {
-        let response = self.reads(session).query(read.query, self.target(read.path));
-        match (read.query, &response) {
-            _ if !read.watch => {}
-            (Query::Exists | Query::Data, Ok(_)) | (Query::Exists, Err(ErrorCode::NoNode)) => {
-                self.watch(read.path, WatchKinds::DATA)?;
-            }
-            (_, Ok(_)) => self.watch(read.path, WatchKinds::CHILDREN)?,
-            (_, Err(_)) => {}
+    /// Evaluates a read on the current tree.
+    pub fn read(
+        &mut self,
+        session: SessionId,
+        query: Query,
+        target: Target<'_>,
+        watch: bool,
+    ) -> Response<'a> {
+        let response = self.reads(session).query(query, target);
+        if watch && let Some(kinds) = watch_kinds(query, &response) {
+            self.shared.watches.add(self.id, target, kinds)?;
         }
         response
+    }
+
+    /// Adds a read to the pipeline, if there is room for the response that it is likely to get.
+    fn queue_read(&mut self, from: Attachment, header: Header, read: Read<'_>) -> Result<(), Stop> {
+        let target = self.target(read.path);
+        let connection = &mut *self.connection;
+        if !connection.pipeline.has_room() {
+            return Err(Stop::Blocked);
+        }
+
+        let growth = connection.pipeline.largest_write;
+        let bytes = estimate_bytes(self.context.tree.znodes(), read.query, target, growth);
+        let queued = QueuedRead {
+            bytes: bytes.ok_or(Stop::Blocked)?,
+            id: self.id,
+            before: RequestPosition { from, sequence: connection.next_sequence },
+            xid: header.xid,
+            query: read.query,
+            namespace: target.namespace,
+            path: target.path.into(),
+            watch: read.watch,
+        };
+
+        let room = CONNECTION_QUEUED_READ_BYTES_MAX.saturating_sub(connection.held.bytes());
+        if !self.shared.queued_reads.lock().try_push(queued, connection.login.credentials(), room) {
+            return Err(Stop::Blocked);
+        }
+
+        let continuation = Continuation::Read(from);
+        connection.pipeline.push(Pending { header, started: self.context.now, continuation });
+        Ok(())
     }
 
     fn multi_read(&self, session: SessionId, steps: &[Read<'_>]) -> Body<'a> {

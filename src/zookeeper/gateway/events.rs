@@ -2,12 +2,14 @@
 
 use super::connection::Phase;
 use super::effects::Effect;
+use super::queued_reads::{Evaluated, EvaluatedRead};
 use super::turn::CloseReason;
 use super::watches::Target;
 use super::{Context, Gateway};
 use crate::tree::SessionId;
 use crate::tree::znodes::{AclList, Attachment, EventKind, Namespace, Permissions};
 use crate::zookeeper::backup;
+use crate::zookeeper::protocol::jute::Writer;
 use crate::zookeeper::protocol::response::WatchEvent;
 
 impl Gateway {
@@ -21,14 +23,26 @@ impl Gateway {
         if cursor == self.cursor {
             return;
         }
+
+        // Reads and events are merged in log order, so a read's watch fires for exactly the changes
+        // that the read did not see.
+        let Evaluated { reads, frames } = self.shared.queued_reads.lock().take_evaluated();
+        let mut reads = reads.iter().peekable();
         let Some(events) = context.tree.znodes().events_after(cursor) else {
+            reads.for_each(|read| self.accept_read(read, &frames));
+
             // Clients find out what they have missed when they reconnect.
             for id in self.shared.watches.connections() {
                 self.close(id, CloseReason::EventsLost);
             }
             return self.reconcile_all_sessions(context);
         };
+
         for event in events {
+            while let Some(read) = reads.next_if(|read| read.zxid < event.zxid) {
+                self.accept_read(read, &frames);
+            }
+
             match event.kind {
                 EventKind::Changed { change, namespace, ref path, ref acl } => {
                     let in_lock =
@@ -43,6 +57,28 @@ impl Gateway {
                 }
             }
         }
+        reads.for_each(|read| self.accept_read(read, &frames));
+    }
+
+    /// Sets the watch of an evaluated read, and holds its response until its turn.
+    fn accept_read(&mut self, evaluated: &EvaluatedRead, frames: &[u8]) {
+        let EvaluatedRead { read, zxid, watch, frame } = evaluated;
+        self.connections.edit(read.id, |connection| {
+            if connection.is_closing() {
+                return;
+            }
+
+            match watch.map(|kinds| self.shared.watches.add(read.id, read.target(), kinds)) {
+                None | Some(Ok(())) => connection.held.hold_response(*zxid, &frames[frame.clone()]),
+                Some(Err(error)) => {
+                    let mut refusal = Vec::new();
+                    Writer::new(&mut refusal).response(read.xid, *zxid, &Err(error));
+                    connection.held.hold_response(*zxid, &refusal);
+                }
+            }
+        });
+
+        self.enforce_buffer_limits();
     }
 
     /// Closes the connections of the previous keepfs session, and serves under `serving` from now.
@@ -79,7 +115,7 @@ impl Gateway {
         for id in self.shared.watches.fire(target, event.change) {
             self.connections.edit(id, |connection| {
                 if acl.allows(connection.login.credentials(), Permissions::READ) {
-                    if connection.output.len() == 0 {
+                    if connection.output.len() == 0 && connection.held.bytes() == 0 {
                         self.shared.outbox.effects.push(Effect::Wake(id));
                     }
                     connection.notify(event, &mut self.shared.traffic);

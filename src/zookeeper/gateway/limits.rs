@@ -15,6 +15,14 @@ pub(super) const IN_FLIGHT_MAX: usize = PROPOSALS_IN_FLIGHT_MAX;
 /// The total size of those requests.
 pub(super) const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 
+/// The estimated size of one connection's queued reads and their responses. A further read stays in
+/// the input, and holds back later writes.
+pub(super) const CONNECTION_QUEUED_READ_BYTES_MAX: usize = 512 << 10;
+/// The same for all connections together. It bounds the time that reads add to applying the log.
+pub(super) const QUEUED_READ_BYTES_MAX: usize = 8 << 20;
+/// The responses in transit to the gateway at which no read may exceed its estimate any more.
+pub(super) const EVALUATED_BYTES_MAX: usize = 32 << 20;
+
 /// The buffered input at which a connection is no longer read, once its next frame is complete.
 pub(super) const INPUT_PAUSE_BYTES: usize = 64 << 10;
 /// The unsent output at which a connection's requests are no longer started.

@@ -7,6 +7,8 @@
 //!    [`Gateway::tick`] every [`TICK`].
 //! 3. Perform the effects from [`Gateway::take_effects`].
 //!
+//! The host also runs [`Gateway::apply_hook`], which evaluates [`queued_reads`] between entries.
+//!
 //! A step first delivers the tree's new [`events`], and then gives one connection a [`turn`] on the
 //! same tree. An event therefore precedes every response that shows its change.
 //!
@@ -23,9 +25,11 @@ mod dispatch;
 mod effects;
 mod events;
 mod handshake;
+mod held_output;
 mod limits;
 mod logins;
 mod pipeline;
+mod queued_reads;
 mod reads;
 mod sessions;
 #[cfg(test)]
@@ -43,12 +47,16 @@ pub(crate) use limits::UNATTACHED_TIMEOUT;
 use super::monitoring::Traffic;
 use super::settings::Settings;
 use crate::cluster::Answer;
+use crate::cluster::pipelining::ApplyHook;
 use crate::tree::znodes::ZnodeCommand;
 use crate::tree::{SessionId, Tree, Zxid};
 use availability::Availability;
 use connections::{Connections, RunQueue};
 use effects::{Caller, Outbox};
+use parking_lot::Mutex;
+use queued_reads::QueuedReads;
 use sessions::SessionTimers;
+use std::sync::Arc;
 use std::time::Duration;
 use turn::{CloseReason, Stop, Turn};
 use watches::Watches;
@@ -78,6 +86,7 @@ struct Shared {
     serving: Option<SessionId>,
     timers: SessionTimers,
     watches: Watches,
+    queued_reads: Arc<Mutex<QueuedReads>>,
     outbox: Outbox,
     traffic: Traffic,
 }
@@ -119,6 +128,12 @@ impl Gateway {
             next_scan: Duration::ZERO,
             next_warning: Duration::ZERO,
         }
+    }
+
+    /// Returns the function that the host must call before it applies a proposal to its tree.
+    pub fn apply_hook(&self) -> ApplyHook {
+        let reads = Arc::clone(&self.shared.queued_reads);
+        Arc::new(move |tree, proposal| reads.lock().evaluate_before(tree, proposal))
     }
 
     pub fn settings(&self) -> &Settings {

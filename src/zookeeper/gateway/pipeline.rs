@@ -1,11 +1,13 @@
-//! The requests of one connection that wait for the cluster.
+//! The requests of one connection that wait for the cluster, or for earlier requests.
 //!
 //! Answers arrive in any order, and leave in the order of the requests.
 
 use super::backup_call::ResultSlot;
+use super::limits::PIPELINE_DEPTH_MAX;
 use super::writes::ResultFormat;
 use crate::cluster::Answer;
-use crate::tree::znodes::Namespace;
+use crate::tree::Reply;
+use crate::tree::znodes::{Attachment, Namespace};
 use crate::zookeeper::protocol::request::Header;
 use crate::zookeeper::protocol::response::ConnectResponse;
 use std::collections::VecDeque;
@@ -17,6 +19,8 @@ pub(super) enum Continuation {
     CatchUp,
     Attach(ConnectResponse),
     Update(ResultFormat, Namespace),
+    /// Respond to the oldest of the [queued reads](super::queued_reads). It needs no answer.
+    Read(Attachment),
     Backup(ResultSlot),
     Sync {
         path: String,
@@ -24,7 +28,7 @@ pub(super) enum Continuation {
     CloseSession,
 }
 
-/// A request that was passed to the cluster.
+/// A request that has no response yet.
 pub(super) struct Pending {
     pub header: Header,
     pub started: Duration,
@@ -36,6 +40,8 @@ pub(super) struct Pipeline {
     slots: VecDeque<(Pending, Option<Answer>)>,
     /// The serial number of the first slot.
     first: u64,
+    /// The length of the largest write since the pipeline was last empty.
+    pub largest_write: usize,
 }
 
 impl Pipeline {
@@ -51,14 +57,32 @@ impl Pipeline {
         self.slots.front().map(|(pending, _)| pending)
     }
 
+    /// Returns whether another request may join.
+    pub fn has_room(&self) -> bool {
+        self.len() < PIPELINE_DEPTH_MAX && !self.is_exclusive()
+    }
+
+    pub fn starts_with_read(&self) -> bool {
+        self.oldest().is_some_and(|oldest| matches!(oldest.continuation, Continuation::Read(_)))
+    }
+
+    /// Returns the attachment under which reads are queued, if any are pending.
+    pub fn reader(&self) -> Option<Attachment> {
+        self.slots.iter().find_map(|(pending, _)| match pending.continuation {
+            Continuation::Read(from) => Some(from),
+            _ => None,
+        })
+    }
+
     /// Returns whether a request is pending that no other may run beside.
-    pub fn is_exclusive(&self) -> bool {
+    fn is_exclusive(&self) -> bool {
         self.oldest().is_some_and(|oldest| matches!(oldest.continuation, Continuation::Backup(_)))
     }
 
     /// Appends a request, and returns its serial number.
     pub fn push(&mut self, pending: Pending) -> u64 {
-        self.slots.push_back((pending, None));
+        let is_read = matches!(pending.continuation, Continuation::Read(_));
+        self.slots.push_back((pending, is_read.then_some(Ok(Reply::Done))));
         self.first + self.slots.len() as u64 - 1
     }
 
@@ -73,6 +97,7 @@ impl Pipeline {
         self.first += 1;
         if self.slots.is_empty() {
             self.slots.shrink_to_fit();
+            self.largest_write = 0;
         }
         Some((pending, answer))
     }

@@ -2,17 +2,23 @@
 
 use super::limits::RESPONSE_BYTES_MAX;
 use super::watches::Target;
+use crate::limits::ACL_BYTES_MAX;
 use crate::tree::SessionId;
 use crate::tree::znodes::{Credentials, Identity, Namespace, Permissions, Scheme, Stat, Znodes};
 use crate::zookeeper::protocol::LENGTH_BYTES;
 use crate::zookeeper::protocol::codes::ErrorCode;
-use crate::zookeeper::protocol::request::Query;
+use crate::zookeeper::protocol::request::{Query, WatchKinds};
 use crate::zookeeper::protocol::response::{Body, Response};
 use std::borrow::Cow;
 use std::cell::Cell;
 
 /// The bytes that a query counts for each znode that it visits without returning it.
 const VISIT_BYTES: usize = 4;
+/// The estimated size of a queued read and its response, without path, data, names and ACL.
+const READ_OVERHEAD_BYTES: usize = 256;
+/// The estimated size of a child's name in a response.
+const CHILD_BYTES: usize = 64;
+const QUOTA_ROOT: &str = "/zookeeper/quota";
 
 /// Answers the queries of one request.
 pub(super) struct Reads<'t, 'c> {
@@ -74,7 +80,7 @@ impl<'t, 'c> Reads<'t, 'c> {
     /// Returns the current data of a quota's statistics znode, or `None` for any other path.
     /// Counting at this point keeps quotas out of every write.
     fn quota_usage(&mut self, path: &str) -> Option<Vec<u8>> {
-        let subject = path.strip_prefix("/zookeeper/quota")?.strip_suffix("/zookeeper_stats");
+        let subject = path.strip_prefix(QUOTA_ROOT)?.strip_suffix("/zookeeper_stats");
         let subject = subject.filter(|subject| subject.starts_with('/'))?;
         let root = self.znodes.get(Namespace::Main, subject);
         let count = root.map_or(0, |root| 1 + root.descendant_count());
@@ -119,6 +125,40 @@ impl<'t, 'c> Reads<'t, 'c> {
         } else {
             Ok(())
         }
+    }
+}
+
+/// Estimates the size of a read and its response, if the znode first grows by `growth` bytes.
+/// Returns `None` for a query that may visit a whole subtree.
+pub(super) fn estimate_bytes(
+    znodes: Znodes<'_>,
+    query: Query,
+    target: Target<'_>,
+    growth: usize,
+) -> Option<usize> {
+    let znode = || znodes.get(target.namespace, target.path);
+    let content = match query {
+        Query::DescendantCount => return None,
+        Query::Data if target.path.starts_with(QUOTA_ROOT) => return None,
+        Query::Exists => 0,
+        Query::Data => growth + znode().map_or(0, |znode| znode.stat().data_length as usize),
+        Query::Children | Query::ChildrenAndStat => {
+            growth + znode().map_or(0, |znode| znode.child_count() * CHILD_BYTES)
+        }
+        Query::Acl => ACL_BYTES_MAX,
+    };
+
+    Some(READ_OVERHEAD_BYTES + target.path.len() + content)
+}
+
+/// Returns the watch that a read with this response sets, if it asks for one.
+pub(super) fn watch_kinds(query: Query, response: &Response<'_>) -> Option<WatchKinds> {
+    match (query, response) {
+        (Query::Exists | Query::Data, Ok(_)) | (Query::Exists, Err(ErrorCode::NoNode)) => {
+            Some(WatchKinds::DATA)
+        }
+        (_, Ok(_)) => Some(WatchKinds::CHILDREN),
+        (_, Err(_)) => None,
     }
 }
 

@@ -86,6 +86,10 @@ impl Gateway {
 
     /// Forgets a connection and its unsent output. Its session lasts until its timeout.
     pub fn disconnect(&mut self, id: ConnectionId) {
+        if let Some(from) = self.connections.get(id).and_then(|ended| ended.pipeline.reader()) {
+            self.shared.queued_reads.lock().remove(from);
+        }
+
         self.connections.remove(id);
         self.shared.watches.remove_connection(id);
         self.shared.outbox.effects.push(Effect::Wake(id));

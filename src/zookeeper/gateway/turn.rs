@@ -4,12 +4,11 @@
 use super::buffer::Buffer;
 use super::connection::{Connection, LastResponse, Phase};
 use super::effects::{Caller, ConnectionId};
-use super::limits::PIPELINE_DEPTH_MAX;
 use super::pipeline::{Continuation, Pending};
 use super::{Context, Shared};
 use crate::cluster::{Answer, Failure};
 use crate::tree::Zxid;
-use crate::tree::znodes::{ZnodeCommand, ZnodeError, ZnodeReply};
+use crate::tree::znodes::{Attachment, ZnodeCommand, ZnodeError, ZnodeReply};
 use crate::zookeeper::auth::AuthFailed;
 use crate::zookeeper::protocol::codes::{ErrorCode, opcode};
 use crate::zookeeper::protocol::jute::{DecodeError, Reader};
@@ -59,6 +58,8 @@ pub(super) enum CloseReason {
     AheadOfCluster(Zxid),
     #[error("this host has skipped changes that its watches may need")]
     EventsLost,
+    #[error("this host no longer has the state that a pipelined read must see")]
+    ReadOvertaken,
     #[error("it has too many unread responses or unfinished requests")]
     BuffersFull,
 }
@@ -109,9 +110,14 @@ impl Turn<'_> {
     }
 
     fn advance(&mut self, unread: &mut &[u8]) -> Result<(), Stop> {
-        while let Some((pending, answer)) = self.connection.pipeline.pop() {
+        loop {
+            if self.connection.is_output_full() && self.connection.pipeline.starts_with_read() {
+                return Err(Stop::Blocked);
+            }
+            let Some((pending, answer)) = self.connection.pipeline.pop() else { break };
             self.complete(pending, answer)?;
         }
+
         for _ in 0..REQUESTS_PER_TURN {
             let frame = match self.connection.phase {
                 Phase::New { password, has_caught_up } => {
@@ -139,9 +145,10 @@ impl Turn<'_> {
     fn complete(&mut self, pending: Pending, answer: Answer) -> Result<(), Stop> {
         let Pending { header, started, continuation } = pending;
         let reply = ZnodeReply::from_reply(&answer.map_err(CloseReason::Failed)?);
-        let latest = self.context.tree.zxid();
+        let latest = self.latest_zxid();
         let (zxid, response) = match (continuation, reply) {
             (Continuation::CatchUp, _) => return Ok(()),
+            (Continuation::Read(from), _) => return self.complete_read(from, header, started),
             (Continuation::Attach(response), Some(reply)) => {
                 return self.finish_handshake(response, &reply);
             }
@@ -165,6 +172,36 @@ impl Turn<'_> {
         };
         self.respond_as_of(header, started, zxid, &response);
         Ok(())
+    }
+
+    /// Responds to a queued read, and evaluates it first if the apply hook has not.
+    fn complete_read(
+        &mut self,
+        from: Attachment,
+        header: Header,
+        started: Duration,
+    ) -> Result<(), Stop> {
+        if let Some(zxid) = self.connection.held.release(&mut self.connection.output) {
+            debug_assert!(zxid >= self.connection.last_response.zxid);
+            self.connection.last_response = LastResponse { header, zxid, time: self.context.now };
+            self.count_response(started);
+            return Ok(());
+        }
+
+        let read = self.shared.queued_reads.lock().pop(from);
+        if !self.context.tree.znodes().is_next(read.before) {
+            return Err(CloseReason::ReadOvertaken.into());
+        }
+
+        let response = self.read(from.session, read.query, read.target(), read.watch);
+        self.respond_as_of(header, started, self.latest_zxid(), &response);
+        Ok(())
+    }
+
+    /// Returns the highest zxid that a response may carry. A client that restores its watches from
+    /// a higher one would miss the events that are held.
+    fn latest_zxid(&self) -> Zxid {
+        self.connection.held.oldest_zxid().unwrap_or(self.context.tree.zxid())
     }
 
     /// Answers the pings in `unread` out of turn, so that the client outlasts a slow request.
@@ -193,8 +230,7 @@ impl Turn<'_> {
 
     /// Adds a request to the pipeline if there is room. The caller must then make one call.
     pub fn enqueue(&mut self, header: Header, continuation: Continuation) -> Result<Caller, Stop> {
-        let pipeline = &self.connection.pipeline;
-        if pipeline.len() >= PIPELINE_DEPTH_MAX || pipeline.is_exclusive() {
+        if !self.connection.pipeline.has_room() {
             return Err(Stop::Blocked);
         }
         if !self.shared.outbox.has_room() {
@@ -217,7 +253,7 @@ impl Turn<'_> {
     }
 
     pub fn respond(&mut self, header: Header, response: &Response<'_>) {
-        self.respond_as_of(header, self.context.now, self.context.tree.zxid(), response);
+        self.respond_as_of(header, self.context.now, self.latest_zxid(), response);
     }
 
     fn respond_as_of(

@@ -1,42 +1,46 @@
 //! The task that steps the gateway and performs its effects.
 
+use super::answers::Answers;
 use super::socket::Hub;
-use crate::cluster::{Answer, Cluster, Done};
+use crate::cluster::pipelining::{PipelinedCluster, Submission};
 use crate::tree::Tree;
 use crate::zookeeper::backup::BackupView;
-use crate::zookeeper::gateway::{Call, Context, Effect, TICK};
+use crate::zookeeper::gateway::{Context, Effect, TICK};
 use crate::zookeeper::monitoring;
 use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The time for which the driver steps before the sockets get their turn.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
 pub(super) struct Driver {
-    cluster: Arc<dyn Cluster>,
+    cluster: Arc<dyn PipelinedCluster>,
     backups: Option<BackupView>,
     started: Instant,
-    /// The cluster's answers. The gateway bounds their number.
-    answers: UnboundedReceiver<(Call, Answer)>,
-    answer_sender: UnboundedSender<(Call, Answer)>,
+    answers: Answers,
+    /// The buffer in which a batch of commands is gathered.
+    submissions: Vec<Submission>,
 }
 
 impl Driver {
-    pub fn new(cluster: Arc<dyn Cluster>, backups: Option<BackupView>) -> Driver {
-        let (answer_sender, answers) = unbounded_channel();
-        Driver { cluster, backups, started: Instant::now(), answers, answer_sender }
+    pub fn new(cluster: Arc<dyn PipelinedCluster>, backups: Option<BackupView>) -> Driver {
+        Driver {
+            cluster,
+            backups,
+            started: Instant::now(),
+            answers: Answers::default(),
+            submissions: Vec::new(),
+        }
     }
 
     /// Runs until the runtime is dropped.
     pub async fn run(mut self, hub: Arc<Mutex<Hub>>) {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut answers = Vec::new();
         loop {
             poll_fn(|task| {
                 let hub = &mut *hub.lock();
@@ -45,8 +49,8 @@ impl Driver {
                     let has_quorum = self.cluster.status().quorum;
                     hub.gateway.tick(self.context(&self.cluster.tree()), has_quorum);
                 }
-                while self.answers.poll_recv_many(task, &mut answers, usize::MAX).is_ready() {
-                    answers.drain(..).for_each(|(call, answer)| hub.gateway.answer(call, answer));
+                for (call, answer) in self.answers.take(task.waker()) {
+                    hub.gateway.answer(call, answer);
                 }
                 self.step(hub, task.waker());
                 self.perform_effects(hub);
@@ -79,15 +83,19 @@ impl Driver {
         }
     }
 
-    fn perform_effects(&self, hub: &mut Hub) {
+    fn perform_effects(&mut self, hub: &mut Hub) {
         for effect in hub.gateway.take_effects() {
             match effect {
                 Effect::Submit { session, command, call } => {
-                    self.cluster.submit(session, command, self.callback(call));
+                    let done = self.answers.callback(call);
+                    self.submissions.push(Submission { session, command, done });
                 }
-                Effect::Barrier(call) => self.cluster.barrier(self.callback(call)),
+                Effect::Barrier(call) => {
+                    self.submit_batch();
+                    self.cluster.barrier(self.answers.callback(call));
+                }
                 Effect::Backup(request, call) => {
-                    request.run(self.backups.as_ref(), self.callback(call))
+                    request.run(self.backups.as_ref(), self.answers.callback(call))
                 }
                 Effect::Word(id, word) => {
                     let origin = SystemTime::now() - self.started.elapsed();
@@ -100,10 +108,13 @@ impl Driver {
                 Effect::Wake(id) => hub.sockets.get(&id).into_iter().for_each(Waker::wake_by_ref),
             }
         }
+
+        self.submit_batch();
     }
 
-    fn callback(&self, call: Call) -> Done {
-        let sender = self.answer_sender.clone();
-        Box::new(move |answer| drop(sender.send((call, answer))))
+    fn submit_batch(&mut self) {
+        if !self.submissions.is_empty() {
+            self.cluster.submit_all(&mut self.submissions);
+        }
     }
 }

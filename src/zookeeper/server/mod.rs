@@ -3,6 +3,7 @@
 //! One thread runs a task for each [`socket`] and one for the [`driver`]. Socket tasks only move
 //! bytes. The driver runs after all that were ready, so their writes reach the log as one batch.
 
+mod answers;
 mod driver;
 mod listener;
 mod metrics;
@@ -13,7 +14,7 @@ use super::auth::tls::Tls;
 use super::backup::BackupView;
 use super::gateway::{Announcement, Gateway};
 use super::settings::Settings;
-use crate::cluster::Cluster;
+use crate::cluster::pipelining::PipelinedCluster;
 use crate::error::Error;
 use crate::limits::ZOOKEEPER_SESSIONS_MAX;
 use crate::tree::ReplicaId;
@@ -36,7 +37,7 @@ pub(crate) struct Server {
 impl Server {
     /// Binds the ports and starts the thread. `replica` and `backups` are `None` on an observer.
     pub fn start(
-        cluster: Arc<dyn Cluster>,
+        cluster: Arc<dyn PipelinedCluster>,
         settings: Settings,
         replica: Option<ReplicaId>,
         backups: Option<BackupView>,
@@ -60,6 +61,7 @@ impl Server {
             .zip(address.cloned())
             .map(|(replica, address)| Announcement { replica, address });
         let gateway = Gateway::new(settings, announcement, connections_max());
+        cluster.set_apply_hook(gateway.apply_hook());
         let hub = Arc::new(Mutex::new(Hub::new(gateway)));
         runtime.spawn(Metrics::register(&*cluster, connections_max()).update(Arc::clone(&hub)));
         runtime.spawn(Driver::new(cluster, backups).run(Arc::clone(&hub)));

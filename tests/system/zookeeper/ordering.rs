@@ -1,21 +1,24 @@
 //! The order of pipelined requests, of their replies, and of events.
 
 use crate::support::zookeeper::*;
-use crate::support::{can_mount, eventually};
+use crate::support::{can_mount, eventually, free_address};
 
 #[test]
 fn a_pipelined_read_sees_earlier_writes_and_no_later_ones() {
     if !can_mount() {
         return;
     }
-    let cluster = start_cluster(3);
-    for server in 0..3 {
-        let mut client = Client::connect(cluster.zookeeper(server));
+    let mut cluster = start_cluster(3);
+    let observer = free_address();
+    cluster.add_observer(None, vec!["--zookeeper".into(), observer.clone()]);
+
+    for address in cluster.zookeepers().iter().chain([&observer]) {
+        let mut client = Client::connect(address);
         let path = client.create("/n", b"", Mode::Sequential);
         for _ in 0..50 {
             client.send(&Request::set(&path, b""));
             client.send(&Request::delete("/missing"));
-            client.send(&Request::get(&path));
+            client.send(&Request::get(&path).watched());
         }
         for version in 1..=50 {
             let [write, refused, read] = [(); 3].map(|()| client.receive().unwrap());
@@ -25,6 +28,7 @@ fn a_pipelined_read_sees_earlier_writes_and_no_later_ones() {
             assert!(stat.mzxid <= write.zxid);
             assert_eq!(refused.outcome, Err(Code::NO_NODE));
             assert_eq!(read.outcome.unwrap().stat, Some(stat));
+            assert_eq!(client.take_events().len(), usize::from(version > 1));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::Answer;
 use crate::tree::znodes::tests::fixture::Fixture;
-use crate::tree::{Reply, SessionId, Zxid};
+use crate::tree::{Proposal, Reply, SessionId, Zxid};
 use crate::zookeeper::auth::Authenticator;
 use crate::zookeeper::gateway::{Call, ConnectionId, Context, Effect, Gateway, TICK};
 use crate::zookeeper::protocol::jute::{Reader, Writer};
@@ -23,12 +23,15 @@ pub struct Host {
     pub gateway: Gateway,
     pub lease: Option<SessionId>,
     pub has_quorum: bool,
+    /// If not, entries take effect as they do through a Raft snapshot.
+    pub runs_hook: bool,
     pub now: Duration,
 }
 
 /// A response or an event.
 pub struct Received {
     pub xid: i32,
+    pub zxid: Zxid,
     pub error: i32,
     pub body: Vec<u8>,
 }
@@ -38,7 +41,7 @@ impl Host {
         let cluster = Fixture::new();
         let gateway = Gateway::new(Settings::default(), None, CONNECTIONS_MAX);
         let lease = Some(cluster.gateway);
-        Host { cluster, gateway, lease, has_quorum: true, now: Duration::ZERO }
+        Host { cluster, gateway, lease, has_quorum: true, runs_hook: true, now: Duration::ZERO }
     }
 
     pub fn dial(&mut self, from: u8) -> Option<ConnectionId> {
@@ -72,21 +75,37 @@ impl Host {
         self.gateway.receive(id, &bytes);
     }
 
-    /// Steps the gateway until it is idle, applies its commands, and returns their answers.
-    pub fn commit(&mut self) -> Vec<(Call, Answer)> {
+    /// Steps the gateway until it is idle, and returns its commands and barriers.
+    pub fn propose(&mut self) -> Vec<Effect> {
         let context = Context { tree: &self.cluster.tree, lease: self.lease, now: self.now };
         self.gateway.step(context);
         while self.gateway.has_work() {
             self.gateway.step(context);
         }
-        let answers = self.gateway.take_effects().into_iter().filter_map(|effect| match effect {
+
+        let mut effects = self.gateway.take_effects();
+        effects.retain(|effect| matches!(effect, Effect::Submit { .. } | Effect::Barrier(_)));
+        effects
+    }
+
+    /// Performs an effect from [`Host::propose`], and returns its answer.
+    pub fn apply(&mut self, effect: Effect) -> (Call, Answer) {
+        match effect {
             Effect::Submit { session, command, call } => {
-                Some((call, Ok(self.cluster.apply(session, command).unwrap())))
+                let proposal = Proposal { session, sequence: 0, acknowledged: 0, command };
+                if self.runs_hook {
+                    self.gateway.apply_hook()(&self.cluster.tree, &proposal);
+                }
+                (call, Ok(self.cluster.apply(session, proposal.command).unwrap()))
             }
-            Effect::Barrier(call) => Some((call, Ok(Reply::Done))),
-            _ => None,
-        });
-        answers.collect()
+            Effect::Barrier(call) => (call, Ok(Reply::Done)),
+            _ => panic!("the effect is not for the cluster"),
+        }
+    }
+
+    /// Steps the gateway until it is idle, applies its commands, and returns their answers.
+    pub fn commit(&mut self) -> Vec<(Call, Answer)> {
+        self.propose().into_iter().map(|effect| self.apply(effect)).collect()
     }
 
     pub fn answer(&mut self, answers: impl IntoIterator<Item = (Call, Answer)>) {
@@ -126,8 +145,10 @@ impl Host {
         self.settle();
         let decode = |frame: Vec<u8>| {
             let mut reader = Reader::new(&frame);
-            let (xid, _zxid, error) = (reader.int().unwrap(), reader.long(), reader.int().unwrap());
-            Received { xid, error, body: reader.remaining().into() }
+            let xid = reader.int().unwrap();
+            let zxid = reader.long().unwrap() as Zxid;
+            let error = reader.int().unwrap();
+            Received { xid, zxid, error, body: reader.remaining().into() }
         };
         self.frames(id).into_iter().map(decode).collect()
     }

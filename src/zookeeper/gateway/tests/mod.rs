@@ -3,4 +3,5 @@
 mod bounds;
 mod host;
 mod order;
+mod queued_reads;
 mod sessions;

@@ -13,7 +13,7 @@ fn responses_keep_their_order_when_answers_do_not() {
     let first = create(CREATE, "/a", "world", 0);
     host.send(id, &[first, set("/a", b"1"), read(GET_DATA, "/a", true), set("/a", b"2")]);
     let mut answers = host.commit();
-    assert_eq!(answers.len(), 2);
+    assert_eq!(answers.len(), 3);
     host.answer(answers.pop());
     assert!(host.receive(id).is_empty());
     host.answer(answers);
