@@ -29,6 +29,8 @@ const BASE: &[u8] = b"base";
 const FILE_BYTES: u64 = 8 << 20;
 /// Log size above which compacted files are deleted.
 const PURGE_BYTES: u64 = 64 << 20;
+/// The largest record whose buffer is kept for the next one.
+const KEPT_BATCH_BYTES: usize = 2 << 20;
 
 /// The Raft log in `DIR/log`.
 pub struct RaftLog {
@@ -36,6 +38,8 @@ pub struct RaftLog {
     files: LogFiles,
     path: PathBuf,
     metadata: Mutex<LogMetadata>,
+    /// The emptied batch of the last write. A new buffer costs a fault for each page.
+    spare_batch: Mutex<Option<LogBatch>>,
 }
 
 /// The durable hard state and base index. They are kept in memory because clearing the log erases
@@ -109,7 +113,13 @@ impl RaftLog {
             ),
         };
         let metadata = Mutex::new(LogMetadata { hard_state, base });
-        Ok(RaftLog { engine, files, path: directory.to_path_buf(), metadata })
+        Ok(RaftLog {
+            engine,
+            files,
+            path: directory.to_path_buf(),
+            metadata,
+            spare_batch: Mutex::default(),
+        })
     }
 
     /// Adds one write to `batch`, and updates `metadata` to match.
@@ -170,12 +180,14 @@ impl Disk for RaftLog {
     fn write(&self, writes: &[LogWrite]) -> io::Result<()> {
         let mut durable = self.metadata.lock();
         let mut updated = durable.clone();
-        let mut batch = LogBatch::default();
+        let mut batch = self.spare_batch.lock().take().unwrap_or_default();
         for write in writes {
             self.add_to_batch(&mut batch, write, &mut updated)?;
         }
-        self.call_engine(|| self.engine.write(&mut batch, true))?;
+
+        let bytes = self.call_engine(|| self.engine.write(&mut batch, true))?;
         *durable = updated;
+        *self.spare_batch.lock() = (bytes <= KEPT_BATCH_BYTES).then_some(batch);
         Ok(())
     }
 
