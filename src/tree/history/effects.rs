@@ -65,6 +65,7 @@ impl Record {
         let mut names = BTreeMap::new();
         for step in &self.steps {
             if let Step::Entry { parent, name, ino, .. } = step {
+                let name = name.as_bytes();
                 names.insert((*parent, name), (*ino, after.lookup(*parent, name).ok()));
             }
         }
@@ -78,7 +79,7 @@ impl Record {
                 (_, None) if arrived.contains(&old) => Operation::MoveOut,
                 (_, None) => Operation::Remove,
             };
-            Effect { operation, parent, name: name.clone(), old, new, continues: false }
+            Effect { operation, parent, name: name.into(), old, new, continues: false }
         }))
     }
 

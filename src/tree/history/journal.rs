@@ -6,6 +6,7 @@ use crate::tree::inode::content::Content;
 use crate::tree::inode::{Body, Inode};
 use crate::tree::level::HISTORY_LEVEL;
 use crate::tree::types::cookie_key::Cookie;
+use crate::tree::types::name::EntryName;
 use crate::tree::znodes::{Credentials, Operation};
 use crate::tree::{Ino, Op, SessionId, Tree, Write, WritePosition, Zxid};
 
@@ -122,7 +123,12 @@ impl Tree {
     /// Notes that a name is about to be added.
     pub(in crate::tree) fn note_unused_name(&mut self, parent: Ino, name: &[u8]) {
         if let Some(recording) = &mut self.journal.recording {
-            recording.steps.push(Step::Entry { parent, name: name.into(), ino: None, owner: None });
+            recording.steps.push(Step::Entry {
+                parent,
+                name: EntryName::new(name),
+                ino: None,
+                owner: None,
+            });
         }
     }
 
@@ -132,7 +138,7 @@ impl Tree {
             && let Some(directory) = self.inodes.get(parent).and_then(Inode::directory)
             && let Some(entry) = directory.entries.get(cookie)
         {
-            let (name, owner) = (entry.name.as_bytes().into(), directory.owners.get(cookie));
+            let (name, owner) = (entry.name.clone(), directory.owners.get(cookie));
             let (ino, owner) = (Some(entry.ino), owner.copied());
             recording.steps.push(Step::Entry { parent, name, ino, owner });
         }

@@ -47,7 +47,7 @@ impl Past {
                     self.put_inode(*ino, inode);
                 }
                 Step::Entry { parent, name, ino, owner } => {
-                    self.put_entry(*parent, name, *ino, *owner);
+                    self.put_entry(*parent, name.as_bytes(), *ino, *owner);
                 }
                 Step::Slots { ino, slots, last_ticket } => {
                     self.tree.locks.forget(*ino);
@@ -193,7 +193,7 @@ impl Past {
         for step in &record.steps {
             let Step::Entry { parent, name, ino: Some(_), .. } = step else { continue };
             let Some(entry) = self.tree.path(*parent) else { continue };
-            let entry = [&entry, &b"/"[..], name].concat();
+            let entry = [&entry, &b"/"[..], name.as_bytes()].concat();
             if depth_below(&entry, path).is_some() {
                 self.collect_files(&entry, files);
             } else if depth_below(path, &entry).is_some() {

@@ -2,6 +2,7 @@
 
 use crate::tree::inode::content::{Content, Patch};
 use crate::tree::inode::{Body, Inode};
+use crate::tree::types::name::EntryName;
 use crate::tree::znodes::Znode;
 use crate::tree::{Ino, Name, SessionId, Stamp, Tree, Zxid};
 use bincode::config::standard;
@@ -68,7 +69,7 @@ pub(super) enum Step {
     /// A directory entry. `ino` is `None` if the name was unused.
     Entry {
         parent: Ino,
-        name: Name,
+        name: EntryName,
         ino: Option<Ino>,
         owner: Option<SessionId>,
     },

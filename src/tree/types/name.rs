@@ -2,6 +2,10 @@
 
 use crate::limits::NAME_BYTES_MAX;
 use crate::tree::{Ino, Refusal};
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
 use std::sync::Arc;
 
 /// Checks that `name` has 1 to 255 bytes, contains neither `/` nor NUL, and is not `.` or `..`.
@@ -53,6 +57,21 @@ impl EntryName {
         }
     }
 }
+
+/// Encodes like a slice of bytes.
+impl Encode for EntryName {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.as_bytes().encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for EntryName {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        Ok(EntryName::new(&Vec::<u8>::decode(decoder)?))
+    }
+}
+
+bincode::impl_borrow_decode!(EntryName);
 
 #[cfg(test)]
 mod tests {
