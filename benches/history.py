@@ -16,6 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 WRITERS = 16
@@ -33,8 +34,18 @@ class Replica:
             "KEEPFS_LOG": "error",
             "KEEPFS_TREE_BACKUP": "0s",
         }
-        command = [program, "up", self.mount, "--data", directory / "data"]
-        self.process = subprocess.Popen(command, env=self.environment, stdout=subprocess.DEVNULL)
+        self.command = [program, "up", self.mount, "--data", directory / "data"]
+        self.start()
+
+    def start(self) -> None:
+        quiet = subprocess.DEVNULL
+        self.process = subprocess.Popen(self.command, env=self.environment, stdout=quiet)
+
+    def restart(self) -> None:
+        self.close()
+        self.start()
+        self.wait_until_ready()
+        (self.mount / "restarted").touch()
 
     def close(self) -> None:
         self.process.terminate()
@@ -43,11 +54,14 @@ class Replica:
     def status(self) -> dict:
         return json.loads((self.mount / ".keepfs/status.json").read_text())
 
-    def fill(self, files: int) -> None:
+    def wait_until_ready(self) -> None:
         while not (self.mount / ".keepfs").exists() or self.status()["level"] < 3:
             if self.process.poll() is not None:
                 sys.exit("the replica did not start")
             time.sleep(0.1)
+
+    def fill(self, files: int) -> None:
+        self.wait_until_ready()
         first = self.mount / "0"
         first.mkdir()
         for number in range(100):
@@ -73,6 +87,10 @@ class Replica:
         with multiprocessing.Pool(WRITERS) as pool:
             return sum(pool.starmap(overwrite, jobs, 1)) / ROUND_SECONDS
 
+    def cpu_seconds(self) -> float:
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
     def megabytes(self) -> float:
         pages = int(Path(f"/proc/{self.process.pid}/statm").read_text().split()[1])
         return pages * os.sysconf("SC_PAGE_SIZE") / 1e6
@@ -93,8 +111,13 @@ def report(what: str, off: float, on: float) -> None:
 
 
 def compare_writes(replicas: list[Replica], size: int, rounds: int) -> None:
+    before = [replica.cpu_seconds() for replica in replicas]
     rates = [[replica.write_rate(size) for replica in replicas] for _ in range(rounds)]
     report(f"writes of {size} bytes per second", *map(statistics.median, zip(*rates)))
+
+    spent = [replica.cpu_seconds() - start for replica, start in zip(replicas, before)]
+    writes = [sum(own) * ROUND_SECONDS for own in zip(*rates)]
+    report("  CPU µs per write", *(1e6 * cpu / count for cpu, count in zip(spent, writes)))
 
 
 def main(program: str, files: str = "1000000") -> None:
@@ -104,11 +127,19 @@ def main(program: str, files: str = "1000000") -> None:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             replicas.append(Replica(program, directory, history))
             stack.callback(replicas[-1].close)
-            replicas[-1].fill(int(files))
+
+        # Both at once: a replica that waited for the other would return its free memory meanwhile.
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda replica: replica.fill(int(files)), replicas))
+            report("resident MB after the restores", *map(Replica.megabytes, replicas))
+            # Each restore leaves free memory in one of the allocator's arenas, and chance decides
+            # in how many.
+            list(pool.map(Replica.restart, replicas))
+
         recording = replicas[1]
         then = int(os.getxattr(recording.mount, "user.keepfs.zxid"))
         compare_writes(replicas, 100, ROUNDS)
-        report("resident MB", *map(Replica.megabytes, replicas))
+        report("resident MB after a restart and those writes", *map(Replica.megabytes, replicas))
         changes, start = recording.status()["applied"] - then, time.monotonic()
         assert (recording.mount / f".keepfs/history/{then}/0/0").read_bytes() == b"x" * 100
         print(f"a file of {changes} changes ago: {time.monotonic() - start:.3f} s")
