@@ -203,6 +203,8 @@ pub fn main() -> ExitCode {
         CliCommand::Replay(args) => replay::run(&args),
         CliCommand::Agent(args) => agent::run(&args),
     };
+
+    log::logger().flush();
     outcome.unwrap_or_else(|error| ExitCode::from(report(&error, 1)))
 }
 

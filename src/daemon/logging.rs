@@ -4,10 +4,11 @@
 //! syslog priority, which the journal removes, and omits the timestamp of the text format.
 
 use super::json_log::{FATAL, JsonLine};
+use super::log_queue::LogQueue;
 use crate::config::LogFormat;
 use crate::node::Member;
 use crate::util::{escape, terminal};
-use env_logger::{Builder, Logger};
+use env_logger::{Builder, Logger, Target};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -15,6 +16,8 @@ use std::io::Write;
 use std::sync::OnceLock;
 
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
+/// `None` if its thread could not start. Each caller then writes its own lines.
+static QUEUE: OnceLock<Option<LogQueue>> = OnceLock::new();
 static LOG: ReloadableLogger =
     ReloadableLogger { logger: RwLock::new(None), members: RwLock::new(BTreeMap::new()) };
 
@@ -71,6 +74,10 @@ pub fn start(filters: &str) {
         }
         text.lines().try_for_each(|line| writeln!(to, "<{}>{line}", priority(record.level())))
     });
+    if let Some(queue) = QUEUE.get_or_init(|| LogQueue::start(std::io::stderr()).ok()) {
+        builder.target(Target::Pipe(Box::new(queue.clone())));
+    }
+
     let logger = builder.build();
     log::set_max_level(logger.filter());
     *LOG.logger.write() = Some(logger);
@@ -95,7 +102,11 @@ impl Log for ReloadableLogger {
         }
     }
 
-    fn flush(&self) {}
+    fn flush(&self) {
+        if let Some(Some(queue)) = QUEUE.get() {
+            queue.drain();
+        }
+    }
 }
 
 impl ReloadableLogger {

@@ -8,6 +8,7 @@ pub(crate) mod default_address;
 pub(crate) mod http;
 mod json_log;
 mod key_watch;
+mod log_queue;
 pub(crate) mod logging;
 pub(crate) mod loopback;
 pub(crate) mod malloc_trim;

@@ -93,6 +93,7 @@ fn log_and_exit(info: &PanicHookInfo) -> ! {
     if backtrace.status() == BacktraceStatus::Captured {
         error!("{backtrace}");
     }
+    log::logger().flush();
     // SAFETY: exits without running destructors, which could wait for another thread.
     unsafe { libc::_exit(EXIT_CODE) }
 }

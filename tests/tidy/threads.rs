@@ -21,7 +21,8 @@ const DETACHING: &[&str] = &[
     "src/node/startup/identity.rs",
     "src/observer/fanout.rs",
     "src/observer/search.rs",
-    // One listener for the life of the process.
+    // One thread for the life of the process.
+    "src/daemon/log_queue.rs",
     "src/procfs/exit_events.rs",
     // Commands that must be able to exit while a daemon does not answer.
     "src/cli/backup/report.rs",
