@@ -151,6 +151,16 @@ groups:
             Compare the log sync and round-trip times. If both are low, look for an overloaded host
             with a mount.
 
+      - alert: KeepfsDiskStalled
+        expr: keepfs_disk_stalled_seconds > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk under {{ $labels.data }} on {{ $labels.instance }} is stalled"
+          description: >-
+            The cluster tolerates one failure fewer. Check the device and the kernel log.
+
       - alert: KeepfsSlowDisk
         expr: histogram_quantile(0.99, rate(keepfs_log_sync_seconds_bucket[5m])) > 0.2
         for: 10m

@@ -1,5 +1,6 @@
-//! A host's throughput, latency and memory, as typed figures for plots.
+//! A host's throughput, latency, memory and stalled disks, as typed figures.
 
+use super::disk_stalls::DiskHealth;
 use crate::tree::ReplicaId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,4 +22,5 @@ pub struct Activity {
     pub round_trips: BTreeMap<ReplicaId, Duration>,
     /// The resident memory of the process.
     pub resident_bytes: u64,
+    pub(crate) disks: DiskHealth,
 }

@@ -44,6 +44,7 @@ pub(crate) mod backup_files;
 pub(crate) mod backups;
 #[doc(hidden)]
 pub mod clock;
+pub(crate) mod disk_stalls;
 mod event;
 pub mod feed;
 pub(crate) mod graft;

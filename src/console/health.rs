@@ -4,6 +4,7 @@
 use super::reply::Reply;
 use super::state::{Phase, State};
 use crate::cluster::Status;
+use crate::cluster::history::FullStatus;
 use crate::http::response::text;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
@@ -22,7 +23,8 @@ pub(super) fn liveness(state: Option<&State>) -> Response {
     verdict(state.and_then(stall))
 }
 
-/// Answers `/readyz`, which succeeds if this host can commit a write and its tree is current.
+/// Answers `/readyz`, which succeeds if this host can commit a write, its tree is current and its
+/// disk works.
 pub(super) async fn readiness(state: Option<Arc<State>>) -> Reply {
     let Some(state) = state else { return Ok(verdict(Some(STARTING.into()))) };
     // A stalled thread may hold the lock that the status needs.
@@ -30,7 +32,12 @@ pub(super) async fn readiness(state: Option<Arc<State>>) -> Reply {
         return Ok(verdict(Some(stall)));
     }
     let pool = state.pools.checks.clone();
-    pool.run(move || Ok(verdict(unready_reason(&state, &state.host.cluster.status())))).await
+    let check = move || {
+        let full = FullStatus::of(&*state.host.cluster);
+        let disk = full.local_stall().map(ToString::to_string);
+        Ok(verdict(unready_reason(&state, &full.status).or(disk)))
+    };
+    pool.run(check).await
 }
 
 pub(super) async fn metrics(state: Arc<State>) -> Reply {
@@ -39,7 +46,7 @@ pub(super) async fn metrics(state: Arc<State>) -> Reply {
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response())
 }
 
-/// Returns the reason why the host is not ready, or `None` if it is.
+/// Returns the reason why the host cannot serve, or `None` if it can.
 pub(super) fn unready_reason(state: &State, status: &Status) -> Option<String> {
     let lag = status.commit.saturating_sub(status.applied);
     let phase = *state.phase.lock();

@@ -4,6 +4,8 @@
 //! follows. Other hosts therefore ask the leader, in the background and only while they have
 //! clients.
 
+use crate::cluster::activity::Activity;
+use crate::cluster::disk_stalls::DiskStall;
 use crate::cluster::{Cluster, MemberStatus, Status};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::Call;
@@ -36,16 +38,19 @@ pub(super) struct MemberView {
     pub members: Vec<MemberStatus>,
     /// By the member's id.
     pub round_trips: BTreeMap<u64, Duration>,
+    #[serde(default)]
+    pub stalled_disks: Vec<DiskStall>,
 }
 
 impl MemberView {
     fn local(cluster: &dyn Cluster, status: &Status) -> MemberView {
-        let round_trips = cluster.activity().round_trips;
+        let Activity { round_trips, disks, .. } = cluster.activity();
         MemberView {
             is_complete: !status.is_of_observer(),
             host: status.name.clone(),
             members: status.members.clone(),
             round_trips: round_trips.into_iter().map(|(id, time)| (id.0, time)).collect(),
+            stalled_disks: disks.stalls,
         }
     }
 
@@ -101,7 +106,14 @@ impl MemberViewCache {
         let leader = status.members.iter().find(|it| Some(&it.name) == status.leader.as_ref());
         let remote = leader.filter(|leader| status.quorum && !leader.is_self);
         let view = remote.and_then(|leader| self.of_leader(dial, leader));
-        view.unwrap_or_else(|| MemberView::local(cluster, status))
+        let local = MemberView::local(cluster, status);
+        match view {
+            // A replica hears of stalls itself, also under a leader of an earlier release.
+            Some(view) if local.is_complete => {
+                MemberView { stalled_disks: local.stalled_disks, ..view }
+            }
+            view => view.unwrap_or(local),
+        }
     }
 
     /// Keeps the cached view from showing a member as up after this host has seen it go.

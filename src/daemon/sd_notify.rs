@@ -3,7 +3,9 @@
 //! The protocol is a datagram of `NAME=value` lines sent to `NOTIFY_SOCKET`. It is small enough to
 //! implement here instead of depending on the `sd-notify` crate.
 
+use crate::cluster::history::FullStatus;
 use crate::cluster::{Cluster, Status};
+use crate::util::escape;
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
@@ -65,7 +67,13 @@ impl ServiceNotifier {
         }
         if self.last_status_check.is_none_or(|at| at.elapsed() > STATUS_INTERVAL) {
             self.last_status_check = Some(Instant::now());
-            let status = summary(&cluster.status());
+            let full = FullStatus::of(cluster);
+            let mut status = summary(&full.status);
+            if full.status.quorum {
+                status
+                    .extend(full.stalled_disks.iter().map(|it| format!("; {}", escape::line(it))));
+            }
+
             if status != self.status {
                 self.send(&format!("STATUS={status}"));
                 self.status = status;

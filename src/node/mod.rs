@@ -37,6 +37,7 @@
 mod api;
 mod client_state;
 mod clock;
+mod disk_watch;
 mod driver;
 mod fanout;
 mod history;

@@ -6,6 +6,7 @@ use super::metrics::Metrics;
 use super::queues::{Job, Queues};
 use super::{NodeConfig, SessionCallback, clock};
 use crate::cluster::LimitHits;
+use crate::cluster::disk_stalls::DiskStall;
 use crate::cluster::pipelining::ApplyHookSlot;
 use crate::disk::{BootIds, DataDirectory, Disk, Identity, Snapshots};
 use crate::peers::Peers;
@@ -16,7 +17,7 @@ use crate::util::threads::{SpawnError, Spawner};
 use crate::util::{oneshot, panics};
 use log::error;
 use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -71,6 +72,8 @@ pub struct Published {
     pub limit_hits: LimitHits,
     /// The members that report belonging to another cluster.
     pub foreign_members: Mutex<BTreeSet<ReplicaId>>,
+    /// The stalls that other replicas are reporting, by their names.
+    pub(crate) peer_stalls: Mutex<BTreeMap<String, DiskStall>>,
 }
 
 /// The arguments of [`Shared::new`].
@@ -115,6 +118,7 @@ impl Published {
             metrics: Metrics::default(),
             limit_hits: LimitHits::default(),
             foreign_members: Mutex::default(),
+            peer_stalls: Mutex::default(),
         }
     }
 
@@ -176,6 +180,13 @@ impl Shared {
 
     pub fn failed(&self) -> Option<&String> {
         self.failed.get()
+    }
+
+    /// Returns the stall of this replica's disk, as of the last tick.
+    pub(crate) fn disk_stall(&self) -> Option<DiskStall> {
+        let seconds = self.published.health.lock().disk_stalled_for?.as_secs();
+        let data = self.data.display().to_string();
+        Some(DiskStall { member: self.config.name.clone(), data, seconds })
     }
 
     /// Counts an answer in the metrics and in the limit hits. `submitted` is set for a change.

@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 pub fn activity(shared: &Shared) -> Activity {
     let upstream = shared.upstream.lock().clone();
     let measure = |upstream: Upstream| Some((upstream.replica, upstream.writer.round_trip()?));
-    shared.metrics.host.activity(upstream.and_then(measure).into_iter().collect())
+    let common = shared.metrics.host.activity(upstream.and_then(measure).into_iter().collect());
+    Activity { disks: status::disk_health(shared), ..common }
 }
 
 /// Renders the metrics in the Prometheus text format.

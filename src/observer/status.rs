@@ -1,6 +1,7 @@
 //! An observer's status.
 
 use super::shared::{ClusterView, Readiness, Shared};
+use crate::cluster::disk_stalls::DiskHealth;
 use crate::cluster::{MemberStatus, Status, clock};
 use crate::tree::{Member, ReplicaId};
 use std::sync::atomic::Ordering;
@@ -68,6 +69,13 @@ pub fn gather(shared: &Shared) -> Status {
 /// Returns the `quorum` field of [`gather`].
 pub(super) fn can_commit(shared: &Shared) -> bool {
     !shared.has_failed() && has_quorum(&shared.seen.lock())
+}
+
+/// Returns the outage that the followed replica reports despite its quorum, if any.
+pub(super) fn disk_health(shared: &Shared) -> DiskHealth {
+    let view = shared.seen.lock();
+    let outage = view.status.reason.clone().filter(|_| has_quorum(&view));
+    DiskHealth { stalls: Vec::new(), outage }
 }
 
 fn has_quorum(view: &ClusterView) -> bool {

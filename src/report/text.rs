@@ -3,6 +3,7 @@
 //! A list is a table with a heading, whose columns are separated by two or more spaces. Everything
 //! else is `name: value` lines.
 
+use crate::cluster::disk_stalls::DiskStall;
 use crate::cluster::history::{FullStatus, Reach};
 use crate::cluster::{MemberStatus, Status};
 use crate::limits;
@@ -25,15 +26,25 @@ const CLOCK_OFF_SECS: f64 = 1.0;
 
 /// Renders the status as `name: value` lines, followed by warnings and the table of members.
 pub fn status(status: &Status) -> String {
-    status_with(status, None, None)
+    status_with(status, None, None, &[])
 }
 
-/// Like [`status`], with lines for the history and for a pending upgrade.
+/// Like [`status`], with lines for the history, a pending upgrade and stalled disks.
 pub(crate) fn full_status(full: &FullStatus) -> String {
-    status_with(&full.status, full.history.as_ref(), full.newer_binary.as_deref())
+    status_with(
+        &full.status,
+        full.history.as_ref(),
+        full.newer_binary.as_deref(),
+        &full.stalled_disks,
+    )
 }
 
-fn status_with(status: &Status, history: Option<&Reach>, newer_binary: Option<&str>) -> String {
+fn status_with(
+    status: &Status,
+    history: Option<&Reach>,
+    newer_binary: Option<&str>,
+    stalls: &[DiskStall],
+) -> String {
     let leader = match &status.leader {
         Some(leader) => format!("{leader} (for {})", age(status.leader_since_secs)),
         None => format!("none (for {})", age(status.leader_since_secs)),
@@ -65,6 +76,7 @@ fn status_with(status: &Status, history: Option<&Reach>, newer_binary: Option<&s
     ];
     lines.extend(history.map(|reach| ("history", escape::line(reach))));
     let mut text = pairs(&lines);
+    text.extend(stalls.iter().map(|stall| escape::line(stall) + "\n"));
     if let Some(path) = newer_binary.map(escape::line) {
         text += &format!("a newer binary is waiting at {path}: restart this daemon to use it\n");
     }

@@ -11,7 +11,8 @@ use std::process::ExitCode;
 
 /// Show the leader, the reachable replicas, and whether the cluster has a quorum.
 ///
-/// Exits with 0 if every queried mount or daemon reports a quorum, and with 1 otherwise.
+/// Exits with 0 if every queried mount or daemon reports a quorum, and with 1 otherwise. A replica
+/// whose own disk is stalled also gives 1.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -43,9 +44,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let message = format!("no keepfs is running {}; {hint}", start_hint::search_scope());
         return Err(Daemon::denial().unwrap_or(Error::Other(message)));
     }
-    let (several, mut all_have_quorum) = (results.len() > 1, true);
+    let several = results.len() > 1;
+    let mut all_are_healthy = true;
     for (position, (at, status)) in results.into_iter().enumerate() {
-        all_have_quorum &= status.as_ref().is_ok_and(|full| full.status.quorum);
+        all_are_healthy &=
+            status.as_ref().is_ok_and(|full| full.status.quorum && full.local_stall().is_none());
         let text = match (status, args.json) {
             (status, true) => format!("{}\n", to_json(&at, &status)),
             (Err(error), false) if several => {
@@ -61,7 +64,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         };
         crate::cli::print(text.as_bytes())?;
     }
-    Ok(if all_have_quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if all_are_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn to_json(at: &Path, status: &Result<FullStatus, Error>) -> Value {

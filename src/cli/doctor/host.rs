@@ -2,6 +2,7 @@
 
 use super::{Finding, Severity};
 use crate::admin::{Daemon, find_mount};
+use crate::cluster::history::FullStatus;
 use crate::cluster::{MemberStatus, Status};
 use crate::daemon::loopback;
 use crate::procfs::mountinfo::TYPE;
@@ -28,10 +29,10 @@ pub fn examine() -> Vec<Finding> {
     let mounts = find_mount::all();
     let mut findings: Vec<Finding> = mounts.iter().flat_map(|mount| examine_mount(mount)).collect();
     for daemon in Daemon::all() {
-        if let Ok(status) = daemon.request::<Status>("status", Value::Null)
-            && !status.mounted
+        if let Ok(full) = daemon.request::<FullStatus>("status", Value::Null)
+            && !full.status.mounted
         {
-            findings.extend(examine_daemon(&status));
+            findings.extend(examine_daemon(&full));
         }
     }
     if findings.is_empty()
@@ -49,11 +50,12 @@ pub fn examine() -> Vec<Finding> {
 }
 
 /// Checks a replica by the status from its admin socket.
-pub fn examine_daemon(status: &Status) -> Vec<Finding> {
+pub fn examine_daemon(full: &FullStatus) -> Vec<Finding> {
+    let status = &full.status;
     let message = "runs without a mount: it votes, but serves no files on this host".into();
     let unmounted = Finding::new("mount", &status.data, Severity::Warning, message);
     let unmounted = (!status.mounted).then_some(unmounted);
-    unmounted.into_iter().chain(examine_replica(&status.data, status)).collect()
+    unmounted.into_iter().chain(examine_replica(&status.data, full)).collect()
 }
 
 /// Checks one mount and the replica or observer that serves it.
@@ -67,21 +69,22 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
                 .with_remedy("run `keepfs doctor` where the whole tree is mounted"),
         ];
     }
-    let status = match find_mount::status(mount) {
-        Ok(status) => status,
+    let full = match find_mount::full_status(mount) {
+        Ok(full) => full,
         Err(error) => {
             return vec![Finding::new("mount", mount, Severity::Wrong, error.to_string())];
         }
     };
-    let mut findings = examine_replica(mount, &status);
+    let mut findings = examine_replica(mount, &full);
     findings.extend(check_tree_limits(mount));
-    if let Err(error) = find_mount::check_not_nested(mount, &status.data) {
+    if let Err(error) = find_mount::check_not_nested(mount, &full.status.data) {
         findings.push(Finding::new("data directory", mount, Severity::Wrong, error.to_string()));
     }
     findings
 }
 
-fn examine_replica(at: &Path, status: &Status) -> Vec<Finding> {
+fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
+    let status = &full.status;
     let mut findings = vec![check_quorum(at, status)];
     findings.extend(check_addresses(at, &status.members));
     if status.is_of_observer() {
@@ -90,6 +93,15 @@ fn examine_replica(at: &Path, status: &Status) -> Vec<Finding> {
         return findings;
     }
     findings.extend(status.members.iter().flat_map(|member| examine_member(at, member)));
+    findings.extend(full.stalled_disks.iter().map(|stall| {
+        Finding::new("disk", at, Severity::Wrong, stall.to_string())
+            .with_remedy(format!("check the device and the kernel log on {}", stall.member))
+    }));
+
+    // The remaining checks would wait for the disk.
+    if full.local_stall().is_some() {
+        return findings;
+    }
     findings
         .extend(status.key.iter().filter_map(|key| check_private("key", key, "the cluster's key")));
     findings.extend(check_private("data directory", &status.data, "the key and all files"));

@@ -97,7 +97,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             findings.extend(match args.at.given() {
                 Some(at) => match args.at.mount() {
                     Ok(mount) => host::examine_mount(&mount),
-                    Err(_) => host::examine_daemon(&status::query_one(at)?.status),
+                    Err(_) => host::examine_daemon(&status::query_one(at)?),
                 },
                 None => host::examine(),
             });

@@ -17,6 +17,7 @@ pub(crate) use request::{Action, ChangeRow, Request, normalize};
 pub(crate) use undo::Undo;
 pub(crate) use when::When;
 
+use super::disk_stalls::DiskStall;
 use super::graft::{Step, Summary, current_tree, explain};
 use super::{Cluster, Status};
 use crate::tree::history::{Block, Past, Position, Record};
@@ -86,13 +87,22 @@ pub(crate) struct FullStatus {
     /// The path of the daemon's binary, if that was replaced after the daemon started.
     #[serde(default)]
     pub newer_binary: Option<String>,
+    #[serde(default)]
+    pub stalled_disks: Vec<DiskStall>,
 }
 
 impl FullStatus {
     pub fn of(cluster: &dyn Cluster) -> FullStatus {
         let history = cluster.history().and_then(HistoryStore::reach);
         let newer_binary = crate::util::executable::replacement();
-        FullStatus { status: cluster.status(), history, newer_binary }
+        let disks = cluster.activity().disks;
+        let status = disks.amend(cluster.status());
+        FullStatus { status, history, newer_binary, stalled_disks: disks.stalls }
+    }
+
+    /// Returns the stall of this host's own disk.
+    pub fn local_stall(&self) -> Option<&DiskStall> {
+        self.stalled_disks.iter().find(|stall| stall.member == self.status.name)
     }
 }
 

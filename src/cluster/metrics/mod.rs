@@ -92,7 +92,8 @@ impl HostMetrics {
         page.gauge("start_time_seconds", "Unix time of the start.", self.started.as_secs());
         page.gauge("resident_memory_bytes", "Resident memory.", activity.resident_bytes);
         page.gauge("is_mounted", "1 while the tree is mounted here.", u8::from(status.mounted));
-        page.gauge("has_quorum", "1 while changes can commit.", u8::from(status.quorum));
+        let can_commit = status.quorum && activity.disks.outage.is_none();
+        page.gauge("has_quorum", "1 while changes can commit.", u8::from(can_commit));
         let help = "Time from the submission of a change on this host to its answer.";
         self.changes.render(&mut page, "change_duration_seconds", help);
         let round_trips = status.members.iter().filter_map(|member| {

@@ -16,7 +16,8 @@ pub fn activity(shared: &Shared) -> Activity {
     let round_trips = reachable
         .filter_map(|member| Some((member.id, shared.services.peers.round_trip(member.id)?)));
     let common = host.activity(round_trips.collect());
-    Activity { log_syncs: syncs.0.count(), log_sync_time: syncs.0.sum(), ..common }
+    let disks = status::disk_health(shared);
+    Activity { log_syncs: syncs.0.count(), log_sync_time: syncs.0.sum(), disks, ..common }
 }
 
 pub fn render(shared: &Shared) -> String {
@@ -86,6 +87,13 @@ fn add_gauges(page: &mut Page, shared: &Shared) {
     page.gauge("log_last_index", "Last index of the log.", status.log_last);
     let log_bytes = shared.services.disk().map_or(0, |disk| disk.bytes());
     page.gauge("log_bytes", "Size of the log's files.", log_bytes);
+    let stalled = shared.disk_stall().map_or(0, |stall| stall.seconds);
+    page.gauges(
+        "disk_stalled_seconds",
+        "Age of the oldest unfinished log write, or 0 if that is under a second.",
+        "data",
+        std::iter::once((&*shared.data.to_string_lossy(), stalled)),
+    );
     page.gauge(
         "waiting_proposals",
         "Changes submitted on this replica that await a reply.",

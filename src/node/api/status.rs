@@ -1,5 +1,6 @@
 //! Builds the status that a node reports to operators and observers.
 
+use crate::cluster::disk_stalls::{DiskHealth, DiskStall};
 use crate::cluster::{MemberStatus, Status};
 use crate::node::client_state::ClientState;
 use crate::node::clock;
@@ -7,6 +8,7 @@ use crate::node::shared::Shared;
 use crate::peers::rpc::observer::Standing;
 use crate::replica::ReplicaStatus;
 use crate::tree::{Member, Program};
+use crate::util::escape;
 use std::sync::atomic::Ordering;
 
 /// Returns the node's status with the session of one client. Never waits for the driver.
@@ -88,7 +90,8 @@ fn member_status(
     }
 }
 
-/// Returns the short status that is sent to observers.
+/// Returns the short status that is sent to observers. A reason despite a quorum is a
+/// [`DiskHealth::outage`], which earlier releases ignore.
 pub fn for_observer(shared: &Shared) -> Standing {
     let replica = shared.published.status.lock().clone();
     let quorum = has_quorum(shared, &replica);
@@ -97,9 +100,41 @@ pub fn for_observer(shared: &Shared) -> Standing {
         term: replica.term,
         leader: replica.leader,
         quorum,
-        reason: if quorum { None } else { no_quorum_reason(shared, &replica, &members) },
+        reason: if quorum {
+            disk_health(shared).outage
+        } else {
+            no_quorum_reason(shared, &replica, &members)
+        },
         applied: shared.queues.send_queues.published(),
     }
+}
+
+/// Returns the stalls of this replica and of those that report to it.
+pub(super) fn disk_health(shared: &Shared) -> DiskHealth {
+    let mut stalls = Vec::from_iter(shared.disk_stall());
+    stalls.extend(shared.published.peer_stalls.lock().values().cloned());
+    if stalls.is_empty() {
+        return DiskHealth::default();
+    }
+
+    let members = shared.tree.read().members().to_vec();
+    stalls.retain(|stall| members.iter().any(|member| member.name == stall.member));
+    DiskHealth { outage: outage(shared, &members, &stalls), stalls }
+}
+
+/// Explains why nothing commits, if it takes a stalled disk to make a majority.
+fn outage(shared: &Shared, members: &[Member], stalls: &[DiskStall]) -> Option<String> {
+    let voters = || members.iter().filter(|member| !member.learner);
+    let present = || voters().filter(|it| it.id == shared.id || is_reachable(shared, it));
+    let stalled = present().filter_map(|voter| stalls.iter().find(|it| it.member == voter.name));
+    let names = Vec::from_iter(stalled.map(|it| format!("{} ({})", it.member, it.data)));
+
+    let all = voters().count();
+    let needed = raft::majority(all);
+    (needed..needed + names.len()).contains(&present().count()).then(|| {
+        let names = escape::line(names.join(", "));
+        format!("{needed} of {all} replicas are needed; stalled disks: {names}")
+    })
 }
 
 /// Returns whether the member is connected, and was heard from within two election timeouts. All
@@ -130,6 +165,17 @@ fn no_quorum_reason(
     if let Some(message) = &replica.doubt {
         return Some(message.clone());
     }
+    if shared.published.health.lock().cannot_apply {
+        let problem = "this replica cannot apply the cluster's changes";
+        return Some(match shared.disk_stall() {
+            Some(stall) => format!("{problem}: {}", escape::line(stall)),
+            None => problem.to_owned(),
+        });
+    }
+    if let Some(outage) = disk_health(shared).outage {
+        return Some(outage);
+    }
+
     let voters = || members.iter().filter(|member| !member.learner);
     let unreachable: Vec<&str> = voters()
         .filter(|member| member.id != shared.id && !is_reachable(shared, member))

@@ -94,6 +94,7 @@ pub fn start(
     spawn_threads(&shared, replica)?;
     let handler = SnapshotHandler { shared: shared.clone(), busy: Mutex::default() };
     shared.services.peers.bulk().serve(observer::SNAPSHOTS, Arc::new(handler));
+    super::disk_watch::start(&shared)?;
     shared.services.peers.run(shared.clone())?;
     address::announce_if_changed(&shared)?;
     info!("replica {} runs, listening on {}", shared.config.name, shared.services.peers.address());

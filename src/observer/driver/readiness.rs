@@ -75,7 +75,8 @@ impl Driver {
             } else {
                 "the followed replica gets no answer from a quorum"
             };
-            (status.quorum, status.reason) = (false, Some(reason.to_owned()));
+            status.quorum = false;
+            status.reason.get_or_insert_with(|| reason.to_owned());
         }
         if is_current && matches_replica {
             *self.shared.current_at.lock() = Some(SystemTime::now());

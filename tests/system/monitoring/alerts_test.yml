@@ -321,6 +321,24 @@ tests:
           - labels: '{alertname="KeepfsSlowChanges", job="keepfs", instance="b"}'
             value: 1
 
+  - name: KeepfsDiskStalled
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_disk_stalled_seconds{job="keepfs", instance="a", data="/data"}
+        values: 1+60x60
+      - series: keepfs_disk_stalled_seconds{job="keepfs", instance="b", data="/data"}
+        values: 0x29 2 0x29
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsDiskStalled", job="keepfs", instance="a", data="/data"}'
+            value: 1
+
   - name: KeepfsSlowDisk
     interval: 1m
     input_series:

@@ -52,6 +52,7 @@ pub(super) fn find(
     unready_reason: Option<String>,
 ) -> Vec<Alarm> {
     let mut alarms = Vec::from_iter(unready_reason.map(|reason| Kind::Readiness.alarm(reason)));
+    alarms.extend(view.stalled_disks.iter().map(|stall| Kind::Member.alarm(stall.to_string())));
     if view.is_complete {
         alarms.extend(view.members.iter().filter_map(member_alarm));
     }

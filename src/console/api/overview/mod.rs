@@ -57,6 +57,7 @@ struct Member<'a> {
     version: Option<&'a str>,
     /// `None` if this host cannot tell.
     reachable: Option<bool>,
+    disk_stalled: bool,
     lag_entries: Option<u64>,
     round_trip_seconds: Option<f64>,
     silent_seconds: Option<f64>,
@@ -71,6 +72,7 @@ impl<'a> Member<'a> {
             learner: member.learner,
             version: member.version.as_deref(),
             reachable: (member.reachable || view.is_complete).then_some(member.reachable),
+            disk_stalled: view.stalled_disks.iter().any(|stall| stall.member == member.name),
             lag_entries: member.behind,
             round_trip_seconds: round_trip.filter(|_| member.reachable).map(Duration::as_secs_f64),
             silent_seconds: member.heard_secs_ago,
@@ -79,15 +81,17 @@ impl<'a> Member<'a> {
 }
 
 fn overview(call: &Call) -> Reply {
-    let (status, activity) = (call.status(), call.cluster().activity());
+    let status = call.status();
+    let activity = call.cluster().activity();
     let (usage, sessions) = {
         let tree = call.cluster().tree();
         (tree.usage(), tree.session_count() + tree.znodes().session_count())
     };
     let view = call.state.members.get(&**call.cluster(), &call.host().dial, status);
     let backups = BackupCounts::of(&*call.host().backups);
+    let amended = activity.disks.amend(status.clone());
     let mut alarms =
-        alarms::find(status, &view, &usage, health::unready_reason(&call.state, status));
+        alarms::find(status, &view, &usage, health::unready_reason(&call.state, &amended));
     alarms.extend(alarms::of_backups(status, backups, call.is_admin()));
     let samples = call.state.samples.recent.lock().clone();
     reply::json(&Overview {

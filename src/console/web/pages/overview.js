@@ -49,7 +49,8 @@ function summary({ alarms, members, health }) {
   }
   const voters = members.filter((member) => !member.learner);
   const up = voters.filter((member) => member.reachable).length;
-  const spare = up - (Math.floor(voters.length / 2) + 1);
+  const working = voters.filter((member) => member.reachable && !member.disk_stalled).length;
+  const spare = working - (Math.floor(voters.length / 2) + 1);
   const reachable = `${up} of ${plural(voters.length, 'replica')} reachable`;
   if (spare < 0 || health === 'unavailable') return `${reachable}. ${open}`;
   const margin = spare

@@ -25,10 +25,11 @@ export function memberDiagram(overview) {
 function memberBox(member, { leader, host, observer }) {
   const isLeader = member.name === leader;
   const role = isLeader ? 'Leader' : member.learner ? 'Learner' : 'Follower';
-  const isDown = member.reachable === false;
-  return h('div.member', { class: isDown ? 'bad' : isLeader && 'info' },
-    h('strong', icon(isDown ? 'bad' : 'server'), ' ', member.name),
-    h('span.muted', isDown ? 'Unreachable' : role,
+  const problem = member.reachable === false ? 'Unreachable'
+    : member.disk_stalled && 'Disk stalled';
+  return h('div.member', { class: problem ? 'bad' : isLeader && 'info' },
+    h('strong', icon(problem ? 'bad' : 'server'), ' ', member.name),
+    h('span.muted', problem || role,
       !observer && member.name === host && ' · this host'));
 }
 
@@ -49,8 +50,9 @@ export function memberTable({ members }) {
   return table({ label: 'Replicas', columns, rows: members, key: (member) => member.name });
 }
 
-function state({ reachable, silent_seconds: silent }) {
+function state({ reachable, disk_stalled: isStalled, silent_seconds: silent }) {
   if (reachable === null) return badge('Unknown');
+  if (reachable && isStalled) return badge('Disk stalled', 'bad');
   if (reachable) return badge('Up', 'ok');
   return badge(silent ? `Silent for ${duration(Math.round(silent))}` : 'Down', 'bad');
 }
