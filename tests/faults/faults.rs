@@ -34,6 +34,15 @@ pub enum Kind {
     KillReplicas,
     /// SIGKILL of all replicas and observers at once, and a restart.
     KillAll,
+    /// Writes to one replica's disk block.
+    HangDisk,
+    /// Writes to one replica's disk take up to half a second.
+    SlowDisk,
+    /// One replica's disk returns EIO and loses what was not synced. The replica is then restarted.
+    FailDisk,
+    HangAllDisks,
+    SlowAllDisks,
+    FailAllDisks,
 }
 
 impl Kind {
@@ -57,11 +66,32 @@ impl Kind {
         Kind::Transfer,
         Kind::KillReplicas,
         Kind::KillAll,
+        Kind::HangDisk,
+        Kind::HangDisk,
+        Kind::HangDisk,
+        Kind::SlowDisk,
+        Kind::FailDisk,
+        Kind::HangAllDisks,
+        Kind::SlowAllDisks,
+        Kind::FailAllDisks,
     ];
 
     /// Whether it needs every replica's process to be running, and so cannot overlap another fault.
     fn is_exclusive(self) -> bool {
-        matches!(self, Kind::Transfer | Kind::KillReplicas | Kind::KillAll)
+        matches!(self, Kind::Transfer | Kind::KillReplicas | Kind::KillAll) || self.hits_all_disks()
+    }
+
+    pub fn hits_one_disk(self) -> bool {
+        matches!(self, Kind::HangDisk | Kind::SlowDisk | Kind::FailDisk)
+    }
+
+    pub fn hits_all_disks(self) -> bool {
+        matches!(self, Kind::HangAllDisks | Kind::SlowAllDisks | Kind::FailAllDisks)
+    }
+
+    /// Returns how many of the hosts, from the first, it can hit.
+    pub fn victims(self) -> usize {
+        if self.hits_one_disk() { Host::REPLICAS } else { Host::COUNT }
     }
 }
 
@@ -119,14 +149,18 @@ impl Plan {
         let kind = self.deck.pop().expect("at least one kind of fault");
         let target = match self.dice.below(3) {
             0 => Target::Leader,
-            _ => Target::Host(Host(self.dice.below(Host::COUNT as u64) as usize)),
+            _ => Target::Host(Host(self.dice.below(kind.victims() as u64) as usize)),
         };
         // Shorter than an election timeout; longer; and longer than the session timeout.
-        let duration = match self.dice.below(5) {
+        // A hung disk has its effects only after a second.
+        let is_hang = matches!(kind, Kind::HangDisk | Kind::HangAllDisks);
+        let duration = match self.dice.below(10) {
             _ if kind == Kind::Transfer => Duration::ZERO,
-            0 | 1 => self.millis(50, 500),
-            2 | 3 => self.millis(500, 2500),
-            _ => self.millis(4000, 6000),
+            0..=6 if is_hang => self.millis(500, 5000),
+            _ if is_hang => self.millis(12_000, 15_000),
+            0..=3 => self.millis(50, 500),
+            4..=8 => self.millis(500, 2500),
+            _ => self.millis(10_500, 13_000),
         };
         Fault { kind, target, duration }
     }

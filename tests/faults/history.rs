@@ -203,6 +203,20 @@ pub struct Increment {
     pub held: Option<Span>,
 }
 
+/// Writes to a file on which the host holds a lock for as long as it can.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HeldWrite {
+    /// The start of the last call that showed the lock to be held.
+    pub confirmed: Time,
+}
+
+impl HeldWrite {
+    /// Whether this result means that the lock is lost, and not only that the write timed out.
+    pub fn ends_lock(errno: Option<i32>) -> bool {
+        !matches!(errno, None | Some(libc::ETIMEDOUT | libc::EROFS))
+    }
+}
+
 /// Writes behind the fence without holding its lock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trespass;
@@ -371,6 +385,7 @@ records! {
     probes: Probe(Call<Probe>),
     appends: Append(Call<Append>),
     increments: Increment(Call<Increment>),
+    held_writes: HeldWrite(Call<HeldWrite>),
     trespasses: Trespass(Call<Trespass>),
     enqueues: Enqueue(Call<Enqueue>),
     claims: Claim(Call<Claim>),

@@ -22,6 +22,7 @@ use history::History;
 use options::Options;
 use std::fs;
 use std::path::Path;
+use support::disk::can_make_disks;
 use support::needs::announce;
 use support::zookeeper::has_kazoo;
 use support::{can_make_namespaces, can_mount, has_programs};
@@ -39,7 +40,11 @@ fn promises_hold_under_faults() {
     if let Some(directory) = &options.recheck {
         return check(directory, "");
     }
-    if !can_mount() || !can_make_namespaces() || !has_programs(&["tc", "setfattr"]) || !has_kazoo()
+    if !can_mount()
+        || !can_make_namespaces()
+        || !has_programs(&["tc", "setfattr"])
+        || !has_kazoo()
+        || !can_make_disks()
     {
         return;
     }

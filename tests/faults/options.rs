@@ -22,6 +22,8 @@ pub struct Options {
     /// The `keepfs` binary under test.
     pub program: PathBuf,
     pub kinds: Vec<Kind>,
+    /// Multiplies the pauses of the clients on the mounts, so that more runs fit on a machine.
+    pub pause_factor: u32,
     /// Keeps the history and the logs of a run that passes.
     pub keep: bool,
     /// The directory of an earlier run, whose history is checked in place of a new run.
@@ -48,6 +50,7 @@ impl Options {
             length,
             program,
             kinds,
+            pause_factor: seeds::variable("KEEPFS_TEST_PAUSE_FACTOR").unwrap_or(1) as u32,
             keep: seeds::variable("KEEPFS_TEST_KEEP").is_some_and(|keep| keep != 0),
             recheck: env::var_os("KEEPFS_TEST_HISTORY").map(PathBuf::from),
         }

@@ -39,6 +39,7 @@ pub fn run(options: &Options, directory: &Path) {
     let stage = Stage {
         seed: options.seed,
         began: Time::now(),
+        pause_factor: options.pause_factor,
         program: options.program.clone(),
         test_program: std::env::current_exe().unwrap(),
         test_name: crate::support::test_name(),
@@ -132,6 +133,12 @@ impl Run {
     /// Injects the faults of one round and heals them. Returns whether the cluster recovered.
     fn play(&mut self, faults: &[Fault]) -> bool {
         self.restart_exited();
+        if faults.iter().any(|fault| fault.kind.hits_one_disk() || fault.kind.hits_all_disks())
+            && !self.wait_for_links()
+        {
+            return false;
+        }
+
         let leader = self.testbed.leader();
         let (mut injected, mut effects) = (Vec::<InjectedFault>::new(), Vec::new());
         for fault in faults {
@@ -140,7 +147,7 @@ impl Run {
                 Target::Host(host) => host,
             };
             if injected.iter().any(|earlier| earlier.victim == victim) {
-                victim = Host((victim.0 + 1) % Host::COUNT);
+                victim = Host((victim.0 + 1) % fault.kind.victims());
             }
             let (span, at) = (Span::until_now(Time::now()), jiff::Timestamp::now().to_string());
             injected.push(InjectedFault { kind: fault.kind, victim, span, healed: span.end, at });
@@ -153,6 +160,22 @@ impl Run {
         for fault in injected {
             let span = Span::until_now(fault.span.start);
             self.recorder.record(InjectedFault { span, healed, ..fault });
+        }
+        recovered
+    }
+
+    /// Waits until the replicas hear each other. Writes recover without the link between the
+    /// followers, but the promises about disks hold only if nothing else is broken.
+    fn wait_for_links(&mut self) -> bool {
+        let since = Time::now();
+        let mut hosts = Vec::from_iter(Host::replicas());
+        let recovered = self.wait_until(Duration::from_millis(100), |run| {
+            hosts.retain(|host| !run.testbed.hears_all_replicas(*host));
+            hosts.is_empty()
+        });
+
+        if !recovered {
+            self.recorder.record(Incident::NoRecovery { hosts, since });
         }
         recovered
     }

@@ -1,12 +1,15 @@
 //! The figures of a run: faults, operations, recovery times and memory.
 
+use crate::checkers::disks;
 use crate::checkers::progress::Workload;
 use crate::history::{History, Host, MemorySample};
+use crate::support::node;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub fn text(history: &History) -> String {
-    let mut lines = vec![faults(history), operations(history), recovery(history)];
+    let mut lines =
+        vec![faults(history), operations(history), recovery(history), sick_disks(history)];
     let probes = history.probes.iter().filter(|probe| probe.is_ok());
     let stale = probes.filter(|probe| !probe.op.saw_write).count();
     let longest = history.stalls.iter().map(|stall| stall.0.length()).max().unwrap_or_default();
@@ -22,7 +25,27 @@ fn faults(history: &History) -> String {
     for fault in &history.faults {
         *counts.entry(fault.kind).or_insert(0) += 1;
     }
-    format!("faults: {counts:?}")
+
+    let timeout = node::defaults().session_timeout.0;
+    let long = history.faults.iter().filter(|it| it.healed.since(it.span.start) > timeout).count();
+    format!("faults: {counts:?}; {long} outlasted the session timeout")
+}
+
+fn sick_disks(history: &History) -> String {
+    let mut trials = disks::trials(history);
+    trials.retain(|trial| trial.fault.kind.hits_one_disk());
+    let writes = || trials.iter().flat_map(|trial| &trial.writes);
+    let [replica, observer] = [true, false].map(|is_replica| {
+        let writes = writes().filter(|write| write.host.is_replica() == is_replica);
+        writes.map(|write| write.span.length()).max().unwrap_or_default()
+    });
+
+    format!(
+        "writes beside one sick disk: {} in {} faults; longest {replica:.1?} on a replica, \
+         {observer:.1?} on an observer",
+        writes().count(),
+        trials.len()
+    )
 }
 
 fn operations(history: &History) -> String {

@@ -5,15 +5,13 @@
 
 use crate::faults::Kind;
 use crate::history::{Host, Incident, MemorySample, Time};
-use crate::support::cluster::{Cluster, Replica, Settings, quoted};
+use crate::support::cluster::{Cluster, Replica, quoted};
+use crate::support::disk::{Disk, Frozen, Slowed};
 use crate::support::network::Network;
 use crate::support::{eventually, shell};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// Short timeouts, so that a fault of some seconds ends sessions and fails operations.
-const SETTINGS: Settings = &[("KEEPFS_OP_TIMEOUT", "3s"), ("KEEPFS_SESSION_TIMEOUT", "4s")];
 
 /// The limit for everything that must happen eventually. It is far above any stall of the machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -35,12 +33,17 @@ pub enum Effect {
     Paused(Host),
     Dropping(Vec<Link>),
     Throttled(Host),
+    DisksHung(Vec<Frozen>),
+    DisksSlow(Vec<Slowed>),
+    DisksFailed(Vec<Host>),
     None,
 }
 
 pub struct Testbed {
     pub cluster: Cluster,
     network: Network,
+    /// One for each replica.
+    disks: Vec<Disk>,
     /// The daemons' logs are copied here at the end.
     logs: PathBuf,
 }
@@ -50,8 +53,14 @@ impl Testbed {
         let network = Network::new(Host::COUNT);
         let mut addresses = network.addresses();
         let observers = addresses.split_off(Host::REPLICAS);
-        let cluster = Cluster::prepare(program, addresses, SETTINGS);
-        let mut testbed = Testbed { cluster, network, logs: logs.to_owned() };
+        let mut cluster = Cluster::prepare(program, addresses, &[]);
+        let disks = cluster.add_disks();
+        // A failed disk would lose the end of the log.
+        for replica in &mut cluster.replicas {
+            replica.log_file = Some(replica.mount.with_extension("log"));
+        }
+
+        let mut testbed = Testbed { cluster, network, disks, logs: logs.to_owned() };
         let mut listeners = testbed.zookeepers().into_iter();
         let cluster = &mut testbed.cluster;
         cluster.replicas.iter_mut().for_each(|replica| replica.zookeeper = listeners.next());
@@ -90,12 +99,30 @@ impl Testbed {
         Host::replicas().find(leads).unwrap_or(Host(0))
     }
 
+    pub fn hears_all_replicas(&self, host: Host) -> bool {
+        let status = self.cluster.replicas[host.0].status().unwrap_or_default();
+        Host::replicas().all(|peer| status["members"][peer.0]["reachable"] == true)
+    }
+
     pub fn inject(&mut self, kind: Kind, victim: Host, leader: Host) -> Effect {
         let next_replica = |host: Host| Host((host.0 + 1) % Host::REPLICAS);
         let between = |link: Link, host: Host, is_peer: &dyn Fn(Host) -> bool| {
             (link.from == host && is_peer(link.to)) || (link.to == host && is_peer(link.from))
         };
+        let sick = if kind.hits_all_disks() { Host::replicas().collect() } else { vec![victim] };
+        let disks = sick.iter().map(|host| &self.disks[host.0]);
+
         match kind {
+            Kind::HangDisk | Kind::HangAllDisks => {
+                Effect::DisksHung(disks.map(Disk::freeze).collect())
+            }
+            Kind::SlowDisk | Kind::SlowAllDisks => {
+                Effect::DisksSlow(disks.map(Disk::slow_down).collect())
+            }
+            Kind::FailDisk | Kind::FailAllDisks => {
+                disks.for_each(Disk::fail);
+                Effect::DisksFailed(sick)
+            }
             Kind::Kill => self.kill(vec![victim]),
             Kind::KillReplicas => self.kill(Host::replicas().collect()),
             Kind::KillAll => self.kill(Host::all().collect()),
@@ -171,6 +198,14 @@ impl Testbed {
             }
             Effect::Throttled(host) => {
                 shell::sh(&format!("tc -n {} qdisc del dev eth0 root", self.netns(host)));
+            }
+            Effect::DisksHung(frozen) => drop(frozen),
+            Effect::DisksSlow(slowed) => drop(slowed),
+            Effect::DisksFailed(hosts) => {
+                // A replica that has not written since the failure is still running.
+                hosts.iter().for_each(|host| self.daemon(*host).kill());
+                hosts.iter().for_each(|host| self.disks[host.0].repair());
+                self.heal(Effect::Killed(hosts));
             }
             Effect::None => {}
         }

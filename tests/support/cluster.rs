@@ -75,6 +75,8 @@ pub struct Replica {
     pub zookeeper: Option<String>,
     /// The address of its HTTP port at the next start, if any.
     pub http: Option<String>,
+    /// Replaces the log in the data directory at the next start.
+    pub log_file: Option<PathBuf>,
     entry: StartMode,
     settings: Settings,
     process: Option<Child>,
@@ -264,6 +266,7 @@ impl Replica {
             namespace: None,
             zookeeper: None,
             http: None,
+            log_file: None,
             entry: StartMode::Bootstrap,
             settings,
             process: None,
@@ -287,6 +290,7 @@ impl Replica {
             process,
             zookeeper: None,
             http: None,
+            log_file: None,
             ..*self
         }
     }
@@ -332,7 +336,7 @@ impl Replica {
 
     /// Returns the path of the file that receives the daemon's stdout and stderr.
     pub fn log(&self) -> PathBuf {
-        self.data.join("keepfs.log")
+        self.log_file.clone().unwrap_or_else(|| self.data.join("keepfs.log"))
     }
 
     /// Returns the daemon's pid. `nsenter` execs the daemon, so it has the same pid.

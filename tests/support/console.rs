@@ -24,13 +24,24 @@ pub fn start_cluster(count: usize) -> Cluster {
 }
 
 pub fn start_cluster_with(count: usize, settings: Settings) -> Cluster {
+    let mut cluster = prepare_cluster(count, settings);
+    run_cluster(&mut cluster);
+    cluster
+}
+
+/// Describes replicas that serve HTTP and ZooKeeper clients, for [`run_cluster`].
+pub fn prepare_cluster(count: usize, settings: Settings) -> Cluster {
     let addresses = (0..count).map(|_| (free_address(), None)).collect();
     let mut cluster = Cluster::prepare(Path::new(KEEPFS), addresses, settings);
     for replica in &mut cluster.replicas {
         replica.http = Some(free_address());
         replica.zookeeper = Some(free_address());
     }
-    cluster.run(&Vec::from_iter(0..count));
+    cluster
+}
+
+pub fn run_cluster(cluster: &mut Cluster) {
+    cluster.run(&Vec::from_iter(0..cluster.replicas.len()));
     cluster.wait_ready();
     eventually("all replicas are ready at the latest feature level", WAIT_TIMEOUT, || {
         cluster.replicas.iter().enumerate().all(|(index, replica)| {
@@ -38,7 +49,6 @@ pub fn start_cluster_with(count: usize, settings: Settings) -> Cluster {
                 && replica.status().is_some_and(|status| status["level"] == keepfs::tree::LEVEL)
         })
     });
-    cluster
 }
 
 impl Cluster {

@@ -11,6 +11,7 @@ pub mod aging;
 pub mod cluster;
 pub mod console;
 pub mod dice;
+pub mod disk;
 pub mod events;
 pub mod guest;
 pub mod host;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// A supervisor has the last third of the session timeout to kill its command, and cannot do so
 /// while the machine stalls. This is that third, rounded up.
-const KILL_WINDOW: Duration = Duration::from_secs(2);
+const KILL_WINDOW: Duration = Duration::from_millis(3400);
 
 pub fn check(history: &History, found: &mut Violations) {
     let mut periods = BTreeMap::new();

@@ -1,10 +1,11 @@
 //! Checks a history against docs/reference/semantics.md.
 //!
-//! Safety checks use only the order of events, so a slow machine cannot fail them. The two promises
-//! that depend on time, C1 and J3, are not checked while the machine stalls.
+//! Safety checks use only the order of events, so a slow machine cannot fail them. The promises
+//! that depend on time, C1, E7, E9 and J3, are not checked while the machine stalls.
 
 mod appends;
 mod backups;
+pub mod disks;
 #[cfg(test)]
 mod fixtures;
 mod jobs;
@@ -29,6 +30,7 @@ pub fn check(history: &History) -> Vec<Violation> {
         jobs::check,
         backups::check,
         zookeeper::check,
+        disks::check,
     ];
     let mut found = Violations::default();
     progress::check(history, &mut found);
@@ -39,7 +41,7 @@ pub fn check(history: &History) -> Vec<Violation> {
 #[test]
 fn every_checker_takes_part() {
     use crate::history::*;
-    use fixtures::{final_state, ok};
+    use fixtures::{failed, fault, final_state, ok};
     use violation::Anomaly::*;
 
     let mut history = History::default();
@@ -55,6 +57,8 @@ fn every_checker_takes_part() {
     history.add(ok(1, 1, 2, OnceRun { period: 1 }));
     history.add(ok(0, 1, 2, Backup { stream: 1 }));
     history.add(ok(0, 1, 2, SessionExpiry { timeout_ms: 4000 }));
+    history.add(InjectedFault { kind: crate::faults::Kind::HangDisk, ..fault(100, 200) });
+    history.add(failed(ok(1, 100, 200, HeldWrite { confirmed: Time(0) })));
     history.add(final_state());
     let found = Vec::from_iter(check(&history).iter().map(|violation| violation.anomaly));
     let planted = [
@@ -67,6 +71,7 @@ fn every_checker_takes_part() {
         RanTwice,
         LostBackup,
         EarlyExpiry,
+        StoppedByOneDisk,
     ];
     assert_eq!(Vec::from_iter(planted.into_iter().filter(|it| !found.contains(it))), []);
 }

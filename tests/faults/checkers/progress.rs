@@ -15,6 +15,7 @@ pub enum Workload {
     Bulk,
     FileLock,
     TicketLock,
+    HeldLock,
     Fence,
     Queue,
     Once,
@@ -25,7 +26,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    pub const ALL: [Workload; 14] = [
+    pub const ALL: [Workload; 15] = [
         Workload::Writes,
         Workload::BarrierReads,
         Workload::Probes,
@@ -33,6 +34,7 @@ impl Workload {
         Workload::Bulk,
         Workload::FileLock,
         Workload::TicketLock,
+        Workload::HeldLock,
         Workload::Fence,
         Workload::Queue,
         Workload::Once,
@@ -56,6 +58,7 @@ impl Workload {
             Workload::Bulk => ends(&history.bulk_writes, Call::is_ok),
             Workload::FileLock => under(Lock::File),
             Workload::TicketLock => under(Lock::Ticket),
+            Workload::HeldLock => ends(&history.held_writes, Call::is_ok),
             Workload::Fence => ends(&history.trespasses, |it| it.errno == Some(libc::ENOLCK)),
             Workload::Queue => ends(&history.finishes, Call::is_ok),
             Workload::Once => ends(&history.once_runs, Call::is_ok),
@@ -112,6 +115,7 @@ mod tests {
             ok(0, at, at, Probe { writer: Host(1), saw_write: true }).into(),
             ok(0, at, at, Append { file: 0, value: 1 }).into(),
             ok(0, at, at, Bulk).into(),
+            ok(0, at, at, HeldWrite { confirmed: Time(0) }).into(),
             ok(0, at, at, increment(Lock::File)).into(),
             ok(0, at, at, increment(Lock::Ticket)).into(),
             Call { errno: Some(libc::ENOLCK), ..ok(0, at, at, Trespass) }.into(),

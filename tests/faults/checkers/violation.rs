@@ -50,6 +50,10 @@ pub enum Anomaly {
     SessionReordered,
     /// A ZooKeeper session expired before its timeout.
     EarlyExpiry,
+    /// A host lost a lock because of another host's disk, or while all disks hung (E7, E9).
+    LostLock,
+    /// A write failed or was late because of another host's disk (E7).
+    StoppedByOneDisk,
     /// A workload completed no operation.
     NoProgress,
     /// A daemon exited, the cluster did not recover (E1), or a client hung or failed.

@@ -54,6 +54,7 @@ impl Client {
 
     /// Calls `step` until the coordinator asks to stop, with random pauses of this mean length.
     pub fn repeat(&self, mean_pause_ms: usize, step: impl Fn(&Client)) {
+        let mean_pause_ms = mean_pause_ms * self.assignment.stage.pause_factor as usize;
         while !self.stops_within(Duration::from_millis(self.roll(2 * mean_pause_ms + 1) as u64)) {
             step(self);
         }

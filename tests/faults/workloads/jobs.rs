@@ -14,7 +14,7 @@ const ELECT_FILE: &str = "run/elect";
 const PERIOD_MS: i64 = 4000;
 /// An elected command resigns after this time. It is longer than the session timeout, so a command
 /// that is not killed in time meets its successor.
-const TERM: Duration = Duration::from_secs(7);
+const TERM: Duration = Duration::from_secs(16);
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(50);
 
 /// Starts `keepfs once` when the next period begins, as cron does, or sometimes a second late.

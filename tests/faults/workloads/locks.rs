@@ -1,7 +1,8 @@
-//! Counters that are incremented under a lock: `flock` and `fcntl`, and tickets with a fence.
+//! Counters that are incremented under a lock: `flock` and `fcntl`, and tickets with a fence. Also
+//! a lock on each host that is never released.
 
 use super::client::{Client, read_number, write_number};
-use crate::history::{Content, Increment, Lock, Span, Time, Trespass};
+use crate::history::{Content, HeldWrite, Increment, Lock, Span, Time, Trespass};
 use crate::support::system::fgetxattr;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use std::fs::{self, File};
@@ -13,6 +14,8 @@ use std::time::Duration;
 pub const TICKETS: &str = "lock/faults";
 pub const FENCED: &str = "run/fenced";
 pub const TRESPASSED: &str = "run/fenced/trespassed";
+
+const HELD_WRITE_PAUSE: Duration = Duration::from_millis(200);
 
 pub fn counter_path(lock: Lock) -> &'static str {
     match lock {
@@ -70,6 +73,30 @@ fn critical_section(
     sleep(Duration::from_millis([0, 10, 100, 400][client.roll(4)]));
     op.held = Some(Span::until_now(granted));
     write_number(counter, number + 1)
+}
+
+/// Locks this host's own file, and writes to it until the lock is lost or the run ends.
+pub fn hold_and_write(client: &Client) {
+    let mut confirmed = Time::now();
+    let path = client.path(&format!("run/held-{}", client.host().name()));
+    let Ok(file) = File::options().create(true).truncate(false).write(true).open(path) else {
+        return;
+    };
+    if flock(&file, FlockOperation::LockExclusive).is_err() {
+        return;
+    }
+
+    let pause = HELD_WRITE_PAUSE * client.assignment.stage.pause_factor;
+    let mut errno = None;
+    while !HeldWrite::ends_lock(errno) && !client.stops_within(pause) {
+        let start = Time::now();
+        let write = |_: &mut HeldWrite| {
+            write_number(&file, client.unique()).inspect_err(|error| errno = error.raw_os_error())
+        };
+        if client.call(HeldWrite { confirmed }, write) {
+            confirmed = start;
+        }
+    }
 }
 
 /// Retries until the ticket is gone. Returns true if this call's own `unlink` removed it.

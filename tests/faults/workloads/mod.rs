@@ -65,6 +65,7 @@ pub fn perform(assignment: Assignment) {
         Role::Bulk => client.repeat(3000, files::write_bulk),
         Role::FileLock => client.repeat(500, locks::increment_under_file_lock),
         Role::TicketLock => client.repeat(700, locks::increment_under_ticket),
+        Role::Holder => client.repeat(100, locks::hold_and_write),
         Role::Producer => client.repeat(1500, queue::produce),
         Role::Consumer => client.repeat(500, queue::run_worker),
         Role::QueueWorker => queue::work(client),

@@ -17,6 +17,7 @@ pub enum Role {
     Bulk,
     FileLock,
     TicketLock,
+    Holder,
     Producer,
     Consumer,
     /// A short-lived child of a consumer.
@@ -34,11 +35,12 @@ pub enum Role {
 }
 
 impl Role {
-    pub const ON_EVERY_HOST: [Role; 10] = [
+    pub const ON_EVERY_HOST: [Role; 11] = [
         Role::Registers,
         Role::Appends,
         Role::FileLock,
         Role::TicketLock,
+        Role::Holder,
         Role::Producer,
         Role::Consumer,
         Role::Once,
@@ -55,6 +57,7 @@ impl Role {
 pub struct Stage {
     pub seed: u64,
     pub began: Time,
+    pub pause_factor: u32,
     /// The `keepfs` binary under test.
     pub program: PathBuf,
     pub test_program: PathBuf,

@@ -68,8 +68,22 @@ fn clean_up() {
         // A process that waits for its own mount outlives SIGKILL until the mount is aborted.
         let table = fs::read("/proc/self/mounts").unwrap();
         let table = String::from_utf8_lossy(&table);
-        let mounts = table.lines().rev().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
-        mounts.filter(|it| it.starts_with(env::temp_dir())).for_each(crate::support::abort);
+        for line in table.lines().rev() {
+            let mount = Path::new(line.split(' ').nth(1).unwrap_or_default());
+            if !mount.starts_with(env::temp_dir()) {
+                continue;
+            }
+
+            // So does one that waits for a frozen disk. The disk stays mounted until nobody is left
+            // who could freeze it again.
+            let is_disk = line.starts_with("/dev/loop");
+            if is_disk {
+                crate::support::disk::thaw(mount);
+            }
+            if !is_disk || children.is_empty() {
+                crate::support::abort(mount);
+            }
+        }
 
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
         if children.is_empty() {

@@ -1,6 +1,7 @@
-//! Tests of crashes, partitions, slow links and external unmounts.
+//! Tests of crashes, partitions, hung disks, slow links and external unmounts.
 
 mod durability;
+mod hung_disks;
 mod no_hang;
 mod observers;
 mod partition;
