@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Long enough for heartbeats to arrive on a busy machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,18 +64,17 @@ fn a_leader_with_a_hung_disk_answers_its_clients_and_hands_over() {
         Node::start_with_faults(config, Some(faults(&disks[at]))).unwrap()
     };
     let nodes = [0, 1, 2].map(start);
-    let end = Instant::now() + Duration::from_secs(60);
-    while agreed_leader(&nodes).is_none() {
-        assert!(Instant::now() < end, "no leader");
-        sleep(Duration::from_millis(10));
-    }
-    let leader = agreed_leader(&nodes).unwrap();
-    let at = names.iter().position(|name| *name == leader).unwrap();
 
     // A founder's vote counts only once the log has recorded its incarnation.
-    let is_recorded = || nodes[at].tree().members().iter().all(|member| member.incarnation != 0);
+    let has_all_voters = |node: &Node| {
+        node.tree().members().iter().filter(|member| member.incarnation != 0).count() == 3
+    };
+    crate::support::eventually("the cluster is complete", Duration::from_secs(60), || {
+        nodes.iter().all(has_all_voters) && agreed_leader(&nodes).is_some()
+    });
+    let leader = agreed_leader(&nodes).unwrap();
+    let at = names.iter().position(|name| *name == leader).unwrap();
     let session = nodes[at].wait_for_session().unwrap();
-    crate::support::eventually("all members vote", Duration::from_secs(60), is_recorded);
 
     disks[at].store(false, Ordering::Release);
     let blocked = SetOnDrop(&disks[at]);
