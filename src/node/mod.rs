@@ -52,6 +52,7 @@ mod send_queue;
 mod shared;
 mod startup;
 mod storage;
+mod unsynced;
 
 #[doc(hidden)]
 pub use crate::compat::node::*;

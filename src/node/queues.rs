@@ -4,7 +4,7 @@ use super::Done;
 use super::client_state::{ClientState, DetachedClient};
 use super::received_snapshot::LoadedSnapshot;
 use super::send_queue::SendQueues;
-use super::storage::unsynced::UnsyncedEntries;
+use super::unsynced::UnsyncedEntries;
 use crate::cluster::CacheSubscriber;
 use crate::cluster::feed::{Feed, Reader};
 use crate::limits::PENDING_CHANGES_MAX;

@@ -2,4 +2,3 @@
 
 pub(crate) mod log_writer;
 pub(crate) mod snapshots;
-pub(crate) mod unsynced;
