@@ -94,7 +94,6 @@ pub fn start(
     spawn_threads(&shared, replica)?;
     let handler = SnapshotHandler { shared: shared.clone(), busy: Mutex::default() };
     shared.services.peers.bulk().serve(observer::SNAPSHOTS, Arc::new(handler));
-    super::disk_watch::start(&shared)?;
     shared.services.peers.run(shared.clone())?;
     address::announce_if_changed(&shared)?;
     info!("replica {} runs, listening on {}", shared.config.name, shared.services.peers.address());
@@ -114,6 +113,7 @@ fn spawn_threads(shared: &Arc<Shared>, replica: Replica) -> Result<(), Error> {
     })?;
     shared.spawn("disk", |shared| log_writer::run(shared))?;
     shared.spawn("snapshot", snapshots::run_writer)?;
+    super::disk_watch::start(shared)?;
     shared.spawn("gather", |shared| shared.queues.send_queues.run_flusher())?;
     Ok(())
 }
