@@ -286,18 +286,21 @@ impl Replica {
     /// resent.
     pub(super) fn observe_leader(&mut self) {
         let now = self.ctx.now.monotonic;
-        let was_leader = self.ctx.leadership.is_local;
+        let previous = self.ctx.leadership;
         if !self.ctx.leadership.observe(&self.ctx.raw, now) {
             return;
         }
         self.reads.leader_changed();
         self.early_commit = Default::default();
         self.coherence.clear_early_acks();
+        if let Some(deposed) = self.failover.deposed_leader(&self.ctx, &self.inbound, previous) {
+            self.coherence.on_peer_exited(deposed);
+        }
         self.clients.leader_changed(self.ctx.leadership.leader.is_some());
         self.members.leader_changed();
         if self.ctx.leadership.is_local {
             self.sessions.elected(now);
-        } else if was_leader {
+        } else if previous.is_local {
             self.reads.drop_keep_alives();
             self.proposer.on_leadership_lost();
         }

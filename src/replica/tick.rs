@@ -1,6 +1,6 @@
 //! Timer-driven work, run on each [`super::Input::Tick`].
 
-use super::consensus::propose;
+use super::consensus::{fast_failover, propose};
 use super::health::StallAction;
 use super::inbound::validate;
 use super::membership::changes::LeaderAction;
@@ -17,6 +17,7 @@ impl Replica {
         self.monitor.update(&self.ctx, self.persistence.stall(self.ctx.now.monotonic));
         self.tick_raft();
         self.observe_leader();
+        self.failover.check_silence(&self.ctx, &self.inbound);
         self.tick_failover();
         self.tick_sessions();
         self.levels.tick(&self.ctx, &mut self.outbox, &self.inbound);
@@ -92,7 +93,8 @@ impl Replica {
         }
         let base = start::election_base(&self.ctx.config);
         let ticks = rng::election_ticks(self.ctx.config.seed, raft.term, base);
-        raft.set_randomized_election_timeout(ticks);
+        let grace = self.ctx.leadership.leader.map_or(0, |_| fast_failover::GRACE_TICKS);
+        raft.set_randomized_election_timeout(ticks.max(base + grace));
         self.ctx.raw.tick();
     }
 

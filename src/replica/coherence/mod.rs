@@ -343,7 +343,7 @@ impl Coherence {
         self.peers.entry(from).or_insert_with(new_peer).update(index);
     }
 
-    /// Marks a peer whose process has exited as lagging.
+    /// Marks a peer whose process has exited, or that was deposed for its silence, as lagging.
     pub(super) fn on_peer_exited(&mut self, replica: ReplicaId) {
         let applied = self.applied;
         self.peers.entry(replica).and_modify(|other| {

@@ -1,7 +1,7 @@
-//! Fast failover: replaces a leader whose process has exited without waiting for the election
-//! timeout.
+//! Fast failover: replaces a failed leader without waiting for Raft's randomized timeout.
 //!
-//! A replica that detects the exit ([`crate::replica::Input::Deserted`]) reports it to its peers
+//! A leader has failed if its process has exited ([`crate::replica::Input::Deserted`]), or if it
+//! has been silent for `election_timeout`. A replica that detects either reports it to its peers
 //! every heartbeat. Once a majority of the voters, itself included, report the same, the voter with
 //! the longest log campaigns. If that fails, the next one follows a heartbeat later. One follower's
 //! broken link therefore triggers nothing.
@@ -12,7 +12,7 @@
 //! first election timeout of its term.
 
 use crate::replica::PeerMessage;
-use crate::replica::context::Context;
+use crate::replica::context::{Context, Leadership};
 use crate::replica::inbound::{InboundFilter, validate};
 use crate::replica::outbox::Outbox;
 use crate::tree::ReplicaId;
@@ -22,6 +22,10 @@ use std::collections::BTreeMap;
 
 /// The number of heartbeats for which a report stays valid.
 const REPORT_HEARTBEATS: u64 = 3;
+
+/// The Raft ticks beyond `election_timeout` before a follower campaigns on its own. The first tick
+/// can come right after the leader's last message, so this leaves one heartbeat for the reports.
+pub(crate) const GRACE_TICKS: usize = 2;
 
 /// The local and the peers' reports of a failed leader.
 #[derive(Default)]
@@ -90,7 +94,7 @@ impl Failover {
         Some(before + u64::from(reported.len() < voters.active.len()))
     }
 
-    /// Starts a failover if the exited `peer` is the leader. Returns whether a new one has started.
+    /// Starts a failover if the failed `peer` is the leader. Returns whether a new one has started.
     pub(crate) fn start_if_leader(&mut self, ctx: &Context, peer: ReplicaId) -> bool {
         let is_new = ctx.leadership.leader == Some(peer) && self.term != Some(ctx.leadership.term);
         if is_new {
@@ -99,6 +103,35 @@ impl Failover {
             (self.report_at, self.agreed) = (0, None);
         }
         is_new
+    }
+
+    /// Starts a failover if the leader has been silent for `election_timeout`.
+    pub(crate) fn check_silence(&mut self, ctx: &Context, inbound: &InboundFilter) {
+        let Some(leader) = ctx.leadership.leader.filter(|_| !ctx.leadership.is_local) else {
+            return;
+        };
+
+        // The clock alone would count a pause of this replica as silence. Raft's ticks skip it.
+        let raft = &ctx.raw.raft;
+        if raft.election_elapsed >= raft.election_timeout()
+            && !inbound.seen_within(ctx, leader, ctx.config.election_timeout - 1)
+        {
+            self.start_if_leader(ctx, leader);
+        }
+    }
+
+    /// Returns the `previous` leader if an election is replacing it after this replica saw it fail,
+    /// and it has already been silent for as long as a reply would wait for its mounts.
+    pub(crate) fn deposed_leader(
+        &self,
+        ctx: &Context,
+        inbound: &InboundFilter,
+        previous: Leadership,
+    ) -> Option<ReplicaId> {
+        let leader = previous.leader?;
+        let is_replaced = self.term == Some(previous.term) && ctx.leadership.term > previous.term;
+        let is_silent = !inbound.seen_within(ctx, leader, ctx.config.visibility_timeout);
+        (is_replaced && is_silent).then_some(leader)
     }
 
     /// Records a peer's report that the leader of `term` has failed.

@@ -8,5 +8,6 @@ mod disk;
 mod format;
 mod shutdown;
 mod sick_disks;
+mod silent_leader;
 mod slow_links;
 mod world;
