@@ -42,6 +42,7 @@
 pub mod activity;
 pub(crate) mod backup_files;
 pub(crate) mod backups;
+pub(crate) mod cache_control;
 #[doc(hidden)]
 pub mod clock;
 pub(crate) mod disk_stalls;

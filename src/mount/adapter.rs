@@ -1,11 +1,13 @@
 //! The [`Filesystem`] implementation, which dispatches each FUSE request to one method of
 //! [`Mount`].
 //!
-//! The adapter makes only one decision: requests from the inotify helper, which re-enacts remote
-//! changes, go to separate handlers that submit nothing to the cluster.
+//! The adapter makes two decisions. Requests from the inotify helper, which re-enacts remote
+//! changes, go to separate handlers that submit nothing to the cluster. And while caching is
+//! suspended, reads first catch up with the replica.
 
 use crate::mount::history::REQUEST_FILE;
 use crate::mount::locks::Range;
+use crate::mount::uncached::Needs;
 use crate::mount::{Caller, Mount, ops};
 use crate::tree::Ino;
 use fuser::{
@@ -59,7 +61,13 @@ impl Filesystem for Adapter {
         if self.0.inotify.is_helper_on_deleted(req.pid(), ino) {
             return self.0.inotify.helper_attributes(ino, reply);
         }
-        self.0.getattr(caller(req), ino, fh.map(u64::from), reply);
+
+        let caller = caller(req);
+        let fh = fh.map(u64::from);
+        if self.0.inotify.is_helper(caller.pid) {
+            return self.0.getattr(caller, ino, fh, reply);
+        }
+        self.0.when_current(ino, Needs::Names, move |mount| mount.getattr(caller, ino, fh, reply));
     }
     fn setattr(
         &self,
@@ -194,7 +202,16 @@ impl Filesystem for Adapter {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_open(reply);
         }
-        self.0.open_in_turn(caller(req), self.admit(ino), flags.0, reply);
+
+        let caller = caller(req);
+        let ino = self.admit(ino);
+        if flags.0 & libc::O_ACCMODE != libc::O_RDWR {
+            return self.0.open_in_turn(caller, ino, flags.0, reply);
+        }
+        // Before Linux 6.6, writes through such a descriptor fill the page cache.
+        self.0.when_current(ino, Needs::Pages, move |mount| {
+            mount.open_in_turn(caller, ino, flags.0, reply)
+        });
     }
     fn read(
         &self,
@@ -208,7 +225,9 @@ impl Filesystem for Adapter {
         reply: ReplyData,
     ) {
         let args = ops::ReadArgs { offset, size, thread: req.pid(), into_cache: owner.is_none() };
-        self.0.read(self.admit(ino), fh.into(), args, reply);
+        let needs = if args.into_cache { Needs::Pages } else { Needs::Tree };
+        let ino = self.admit(ino);
+        self.0.when_current(ino, needs, move |mount| mount.read(ino, fh.into(), args, reply));
     }
     fn write(
         &self,
@@ -274,7 +293,10 @@ impl Filesystem for Adapter {
         whence: i32,
         reply: ReplyLseek,
     ) {
-        self.0.lseek(self.admit(ino), fh.into(), offset, whence, reply);
+        let ino = self.admit(ino);
+        self.0.when_current(ino, Needs::Tree, move |mount| {
+            mount.lseek(ino, fh.into(), offset, whence, reply)
+        });
     }
     fn copy_file_range(
         &self,
@@ -303,7 +325,11 @@ impl Filesystem for Adapter {
         offset: u64,
         reply: ReplyDirectory,
     ) {
-        self.0.readdir(caller(req), self.admit(ino), offset, reply);
+        let caller = caller(req);
+        let ino = self.admit(ino);
+        self.0.when_current(ino, Needs::Pages, move |mount| {
+            mount.readdir(caller, ino, offset, reply)
+        });
     }
     fn readdirplus(
         &self,
@@ -313,7 +339,11 @@ impl Filesystem for Adapter {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        self.0.readdirplus(caller(req), self.admit(ino), offset, reply);
+        let caller = caller(req);
+        let ino = self.admit(ino);
+        self.0.when_current(ino, Needs::Pages, move |mount| {
+            mount.readdirplus(caller, ino, offset, reply)
+        });
     }
     fn statfs(&self, _: &Request, ino: INodeNo, reply: ReplyStatfs) {
         self.admit(ino);
@@ -333,10 +363,22 @@ impl Filesystem for Adapter {
         self.0.setxattr(caller(req), self.admit(ino), name.as_bytes(), value, flags, reply);
     }
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        self.0.getxattr(caller(req), self.admit(ino), name.as_bytes(), size, reply);
+        let caller = caller(req);
+        let ino = self.admit(ino);
+        if !self.0.core.is_uncached() {
+            return self.0.getxattr(caller, ino, name.as_bytes(), size, reply);
+        }
+
+        let name = name.as_bytes().to_vec();
+        self.0.when_current(ino, Needs::Tree, move |mount| {
+            mount.getxattr(caller, ino, &name, size, reply)
+        });
     }
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
-        self.0.listxattr(caller(req), self.admit(ino), size, reply);
+        let caller = caller(req);
+        let ino = self.admit(ino);
+        self.0
+            .when_current(ino, Needs::Tree, move |mount| mount.listxattr(caller, ino, size, reply));
     }
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         self.0.removexattr(caller(req), self.admit(ino), name.as_bytes(), reply);

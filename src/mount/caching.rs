@@ -9,6 +9,7 @@ use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_NONE};
 use crate::tree::{Attributes, Ino, Tree};
 use fuser::ReplyEntry;
 use parking_lot::RwLockReadGuard;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl MountCore {
@@ -20,10 +21,24 @@ impl MountCore {
         self.invalidation.reply_lock.read()
     }
 
+    /// Returns whether caching is suspended because this host is slow.
+    pub(super) fn is_uncached(&self) -> bool {
+        self.invalidation.is_uncached.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether a new reader of the file bypasses the page cache because this host is slow.
+    /// An older kernel would refuse to map such a file.
+    pub(super) fn reads_uncached(&self, ino: Ino) -> bool {
+        self.is_uncached()
+            && self.channel.maps_direct_files.load(Ordering::Relaxed)
+            && !self.cache.mapped.is_mapped(ino)
+    }
+
     /// Returns how long the kernel may cache the inode's attributes, and records it if it may.
     pub(super) fn attr_ttl(&self, ino: Ino) -> Duration {
-        let may_cache =
-            self.handles.may_cache_attributes(ino) && !self.invalidation.read_gate.is_closed();
+        let may_cache = self.handles.may_cache_attributes(ino)
+            && !self.invalidation.read_gate.is_closed()
+            && !self.is_uncached();
         if may_cache {
             self.cache.inodes.mark_attributes_cached(ino);
             return TTL;

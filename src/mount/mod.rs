@@ -73,6 +73,7 @@ pub(crate) mod released;
 mod setup;
 mod submit;
 mod tickets;
+mod uncached;
 mod view;
 
 #[doc(hidden)]

@@ -33,9 +33,9 @@ impl InterestSet {
         state.marks.has(mark(ino))
     }
 
-    pub fn add(&self, marks: &[Mark]) {
+    pub fn add(&self, inos: &[Ino]) {
         let mut state = self.0.lock();
-        marks.iter().for_each(|mark| state.marks.insert(*mark));
+        inos.iter().for_each(|ino| state.marks.insert(mark(*ino)));
     }
 
     /// Adds the inodes of this observer's own changes, as the replica does with its copy of the
@@ -74,7 +74,7 @@ pub struct InterestRequests {
 pub struct PendingRead {
     pub id: u64,
     pub since: u64,
-    pub marks: Vec<Mark>,
+    pub inos: Vec<Ino>,
     /// The index that the tree must reach, once the replica has replied.
     pub as_of: Option<Zxid>,
 }

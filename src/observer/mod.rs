@@ -60,9 +60,12 @@ mod interest;
 mod journal_buffer;
 mod link;
 mod metrics;
+mod pins;
 mod rejections;
 mod search;
 mod shared;
+mod slowness;
+mod stall;
 pub mod state;
 mod status;
 
@@ -70,6 +73,7 @@ mod status;
 pub use crate::compat::observer::*;
 
 use crate::cluster::activity::Activity;
+use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
 use crate::cluster::metrics::MetricSource;
@@ -236,6 +240,12 @@ impl Observer {
     /// Returns whether the tree has everything that was committed before the start.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.running.shared.readiness() == Readiness::Current
+    }
+
+    /// Lets the observer suspend the mount's caching while it is slow, and give up its session if
+    /// the mount stops showing changes.
+    pub(crate) fn attach_mount(&self, mount: Box<dyn CacheControl>) {
+        self.running.shared.send_job(Job::AttachMount(mount));
     }
 
     /// Checks that the observer has not failed permanently.

@@ -4,6 +4,7 @@ use super::ObserverConfig;
 use super::counters::Counters;
 use super::interest::InterestSet;
 use super::journal_buffer::Unsaved;
+use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::{Feed, Reader};
 use crate::cluster::pipelining::ApplyHookSlot;
 use crate::cluster::session_lease::SessionLease;
@@ -121,6 +122,12 @@ pub enum Job {
         audience: Option<Arc<dyn CacheSubscriber>>,
         reader: Sender<Reader>,
     },
+    AttachMount(Box<dyn CacheControl>),
+    /// The mount has dropped what it was asked to, except for the pages of these inodes.
+    CacheDropped {
+        kept: Vec<Ino>,
+    },
+    CacheResumed,
     /// The link thread has connected to a replica.
     Connected(Upstream),
     /// Updates received on the connection with this number.

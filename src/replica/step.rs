@@ -37,7 +37,7 @@ impl Replica {
             }
             Input::Barrier { id } => self.on_barrier(id),
             Input::Persisted { number } => self.persisted(number),
-            Input::Visible { client, zxid } => self.coherence.record_local(client, zxid),
+            Input::Visible { client, zxid } => self.coherence.record_local(client, zxid, now),
             Input::Watches { client, watches } => self.coherence.set_mount(client, watches),
             Input::ObserverCame { client, session, zxid } => {
                 self.relay.add_observer(&self.ctx, &mut self.coherence, client, session, zxid)

@@ -10,6 +10,10 @@ use crate::util::splitmix::STRIDE;
 /// The number of distinct marks.
 const MARKS: usize = 1 << 16;
 
+/// The id of an interest reply that answers no request, but tells an observer that it keeps
+/// delaying writers. In place of an index it has the delay in nanoseconds. Old observers ignore it.
+pub(crate) const DELAY_REPORT: u64 = u64::MAX;
+
 /// A 16-bit hash of an inode number. It is sent on the wire, so it must not change between
 /// versions.
 pub type Mark = u16;

@@ -305,6 +305,7 @@ fn serve(
     }
     let _listener = listen(observer, settings)?;
     let mounted = Mount::start(Arc::new(observer.clone()), mount_config)?;
+    observer.attach_mount(mounted.cache_control());
     // Hooks may use the mount, so the agent starts after it and stops before it.
     let agent = agent.map(Agent::start).transpose()?;
     http.enter(Phase::Serving);

@@ -36,6 +36,7 @@ use parking_lot::{Mutex, RwLock};
 use plan::{InvalidationPlan, PlanContext};
 use read_gate::RequestGate;
 use std::io::{self, ErrorKind};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -47,6 +48,8 @@ pub struct Invalidation {
     pub watermark: Watermark,
     pub indeterminate: IndeterminateOps,
     pub read_gate: RequestGate,
+    /// Whether reads bypass the kernel's cache, because writers may not wait for this mount.
+    pub(super) is_uncached: AtomicBool,
     /// Held shared from reading the tree until the reply is sent. The invalidator briefly takes it
     /// exclusively before each batch, so no reply older than a change is sent after that change's
     /// invalidation.
@@ -57,7 +60,7 @@ pub struct Invalidation {
 
 /// How long after a reply the kernel may still be inserting the inode into its table. The reply
 /// only wakes the requesting thread, which then does the insertion.
-const INSERT_WINDOW: Duration = Duration::from_secs(1);
+pub(super) const INSERT_WINDOW: Duration = Duration::from_secs(1);
 /// The delays between attempts to invalidate such an inode, in microseconds; about 100 ms in total.
 const RETRY_DELAYS_US: [u64; 10] = [20, 50, 100, 200, 500, 1_000, 5_000, 10_000, 30_000, 50_000];
 /// The most inodes of a batch that the cluster's thread invalidates, at one system call each.
@@ -104,7 +107,7 @@ fn invalidate_inline(mount: &Mount, plan: &InvalidationPlan) -> bool {
 }
 
 /// Invalidates one inode and records the effect. Returns `None` if the notification failed.
-fn invalidate_once(mount: &Mount, ino: Ino, pages: Pages) -> Option<WasCached> {
+pub(super) fn invalidate_once(mount: &Mount, ino: Ino, pages: Pages) -> Option<WasCached> {
     let kernel = mount.core.channel.kernel.get()?;
     let cache = &mount.core.cache;
     let drops_pages = pages == Pages::Invalidate;

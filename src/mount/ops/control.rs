@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Returns whether the inode is synthesized by the mount: a control file or part of a backup
 /// snapshot or of the history.
-pub(super) fn is_virtual(ino: Ino) -> bool {
+pub(in crate::mount) fn is_virtual(ino: Ino) -> bool {
     control::is_control(ino) || snapshots::is_snapshot_inode(ino) || is_history_inode(ino)
 }
 

@@ -10,6 +10,7 @@ mod mountpoint;
 mod subtree;
 
 use crate::cluster::Cluster;
+use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::Reader;
 use crate::error::Error;
 use crate::mount::adapter::Adapter;
@@ -17,6 +18,7 @@ use crate::mount::invalidate::{Invalidator, MountSubscriber};
 use crate::mount::kernel::{KernelNotifier, features};
 use crate::mount::options::Options;
 use crate::mount::pending::interrupts;
+use crate::mount::uncached::MountCache;
 use crate::mount::view::View;
 use crate::mount::{Mount, MountConfig, MountCore};
 use crate::procfs::mountinfo;
@@ -257,6 +259,11 @@ fn effective_ids() -> (u32, u32) {
 }
 
 impl MountHandle {
+    /// Returns the handle with which an observer suspends caching while it is slow.
+    pub(crate) fn cache_control(&self) -> Box<dyn CacheControl> {
+        Box::new(MountCache(Arc::downgrade(&self.mount)))
+    }
+
     /// Returns a channel that fires once when the mount ends, by [`MountHandle::unmount`] or by an
     /// external `umount`. After the latter, the replica keeps running without a mount.
     pub fn ended(&self) -> &Receiver<()> {

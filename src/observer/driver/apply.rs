@@ -91,9 +91,15 @@ impl Driver {
             }
         }
         self.handle_session_command(&proposal.command, &reply);
-        if self.client.sessions().any(|own| own == proposal.session) {
+
+        let is_own = self.client.sessions().any(|own| own == proposal.session);
+        if is_own {
             self.shared.interest.learn_own(&changes);
         }
+        if let Some(pins) = self.caching.pins() {
+            pins.note(&changes, is_own);
+        }
+
         let origin = proposal.origin();
         Ok((!changes.is_empty()).then_some(Applied { zxid, stamp, origin, changes }))
     }

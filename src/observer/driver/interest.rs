@@ -1,10 +1,12 @@
 //! Keeps the replica informed of this observer's interest set. See `InterestSet` for the protocol.
 
 use super::Driver;
+use super::caching::Caching;
 use crate::cluster::{Done, clock};
 use crate::observer::interest::PendingRead;
 use crate::peers::rpc::observer::Request;
-use crate::session::interest::{Mark, mark};
+use crate::session::Interest;
+use crate::session::interest::mark;
 use crate::tree::{Ino, Reply, Zxid};
 
 /// Interval at which inodes that the kernel no longer caches are removed from the set, in
@@ -13,20 +15,16 @@ const PRUNE_INTERVAL: u64 = 60 * 1_000_000_000;
 
 impl Driver {
     /// Adds `inos` to the interest set. `done` runs when they may be served.
-    pub(super) fn register_interest(&mut self, inos: &[Ino], done: Done) {
-        let (id, marks): (u64, Vec<Mark>) =
-            (self.register_callback(done), inos.iter().copied().map(mark).collect());
+    pub(super) fn register_interest(&mut self, inos: Vec<Ino>, done: Done) {
+        let id = self.register_callback(done);
+        let read = PendingRead { id, since: clock::now(), inos, as_of: None };
         if self.upstream.is_none() || self.shared.config.guest.is_relaxed() {
-            self.shared.interest.add(&marks);
-            return self.queue_reply(id, Ok(Reply::Done));
+            return self.complete_read(&read);
         }
-        self.request(&Request::Interest { id, as_of: None, marks: marks.clone() });
-        self.interest_requests.pending_reads.push(PendingRead {
-            id,
-            since: clock::now(),
-            marks,
-            as_of: None,
-        });
+
+        let marks = read.inos.iter().copied().map(mark).collect();
+        self.request(&Request::Interest { id, as_of: None, marks });
+        self.interest_requests.pending_reads.push(read);
     }
 
     /// Handles the replica's reply to an interest request. If it rejects the whole set, the set is
@@ -36,6 +34,7 @@ impl Driver {
             self.interest_requests.pending_reads.iter_mut().find(|look| look.id == id)
         {
             read.as_of = as_of;
+            self.slowness.record_round_trip(clock::now().saturating_sub(read.since));
             self.complete_ready_reads();
         } else if self.interest_requests.registration_id == Some(id) && as_of.is_none() {
             self.interest_requests.registration_id = None;
@@ -56,9 +55,16 @@ impl Driver {
             .extract_if(.., |look| is_ready(look))
             .collect::<Vec<_>>()
         {
-            self.shared.interest.add(&read.marks);
-            self.queue_reply(read.id, Ok(Reply::Done));
+            self.complete_read(&read);
         }
+    }
+
+    fn complete_read(&mut self, read: &PendingRead) {
+        self.shared.interest.add(&read.inos);
+        if let Some(pins) = self.caching.pins() {
+            pins.add(&read.inos);
+        }
+        self.queue_reply(read.id, Ok(Reply::Done));
     }
 
     /// Discards the registration after the connection is lost, and serves pending reads from the
@@ -66,17 +72,24 @@ impl Driver {
     pub(super) fn reset_interest(&mut self) {
         self.interest_requests.registration_id = None;
         self.shared.interest.unregister();
+        self.slowness.disconnected();
         self.complete_reads(|_| true);
     }
 
     /// Times out pending reads, and sends the whole interest set if it is unregistered or was
     /// pruned.
     pub(super) fn maintain_interest(&mut self, now: u64) {
-        let timeout = self.shared.config.visibility_timeout.as_nanos() as u64;
+        // On a slow host, a late reply says nothing about the replica.
+        let config = &self.shared.config;
+        let timeout =
+            if self.caching.is_on() { config.visibility_timeout } else { config.op_timeout };
+        let timeout = timeout.as_nanos() as u64;
+
         // A read that times out is served from the local tree, but the set stays registered. The
         // replica still receives that read's marks, whereas it would never learn of inodes served
         // while unregistered.
         self.complete_reads(|read| now >= read.since + timeout);
+
         // Wait for this observer's own proposals: they would add inodes that the sent set lacks.
         let is_idle = self.client.session().is_some() && !self.client.is_busy();
         let matches_replica =
@@ -92,9 +105,13 @@ impl Driver {
             let (id, as_of) = (self.next_id, Some(self.published));
             (self.interest_requests.registration_id, self.interest_requests.registered_at) =
                 (Some(id), now);
-            let mut marks = self.shared.interest.register();
+            let mut marks = match &self.caching {
+                Caching::Suspended(pins) => pins.all().map(mark).collect::<Interest>().marks(),
+                _ => self.shared.interest.register(),
+            };
             // The new set replaces the replica's, so it must include the marks of pending reads.
-            marks.extend(self.interest_requests.pending_reads.iter().flat_map(|read| &read.marks));
+            let pending = self.interest_requests.pending_reads.iter().flat_map(|read| &read.inos);
+            marks.extend(pending.copied().map(mark));
             self.request(&Request::Interest { id, as_of, marks });
         }
     }

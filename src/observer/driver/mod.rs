@@ -5,6 +5,7 @@
 //! clock.
 
 mod apply;
+mod caching;
 mod interest;
 mod readiness;
 mod requests;
@@ -15,16 +16,21 @@ use super::failover::Failover;
 use super::health::Health;
 use super::interest::InterestRequests;
 use super::shared::{Job, Shared, Upstream, reject_job};
+use super::slowness::Slowness;
+use super::stall::StallDetector;
+use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::{Reader, ReaderId};
 use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::error::Error;
 use crate::peers::rpc::observer::{Standing, Update};
+use crate::session::interest::DELAY_REPORT;
 use crate::session::{Breaker, Client, observer_name};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
 use crate::util::random;
 use crate::util::wake_batch;
+use caching::Caching;
 use crossbeam_channel::Sender;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,6 +71,10 @@ pub struct Driver {
     barriers: BTreeMap<u64, Barrier>,
     interest_requests: InterestRequests,
     subscriber: Option<Subscriber>,
+    mount: Option<Box<dyn CacheControl>>,
+    caching: Caching,
+    slowness: Slowness,
+    stall: StallDetector,
     /// The last index published on the change feed.
     published: Zxid,
     /// The last index reported to the replica as visible.
@@ -141,6 +151,10 @@ impl Driver {
             barriers: BTreeMap::new(),
             interest_requests: InterestRequests::default(),
             subscriber: None,
+            mount: None,
+            caching: Caching::On,
+            slowness: Slowness::default(),
+            stall: StallDetector::default(),
             published,
             reported_visible: 0,
             awaited: 0,
@@ -166,6 +180,9 @@ impl Driver {
             if Instant::now() >= self.next_tick {
                 self.tick();
                 self.release_orphans();
+            } else if !self.caching.is_on() && self.interest_requests.registration_id.is_none() {
+                // A host that writes is seldom idle at a tick.
+                self.maintain_interest(clock::now());
             }
             if self.deferred_replies.iter().any(|reply| reply.local_zxid != 0) {
                 self.release_visible_replies();
@@ -202,8 +219,11 @@ impl Driver {
                     Barrier { since: now, connection: 0, has_failed: false, up_to: None },
                 );
             }
-            Job::RegisterInterest { inos, done } => self.register_interest(&inos, done),
+            Job::RegisterInterest { inos, done } => self.register_interest(inos, done),
             Job::Subscribe { audience, reader } => self.subscribe(audience, &reader),
+            Job::AttachMount(mount) => self.mount = Some(mount),
+            Job::CacheDropped { kept } => self.handle_cache_dropped(&kept),
+            Job::CacheResumed => self.handle_cache_resumed(),
             Job::Connected(upstream) => self.handle_connected(upstream, now),
             Job::Disconnected { connection: line } => self.handle_disconnected(line, now),
             Job::Updates { connection: line, updates } => {
@@ -274,6 +294,9 @@ impl Driver {
             }
             Update::Standing(status) => self.handle_status(status),
             Update::Awaited { zxid } => self.awaited = self.awaited.max(zxid),
+            Update::Interest { id: DELAY_REPORT, as_of: Some(delay) } => {
+                self.handle_delay_report(delay)
+            }
             Update::Interest { id, as_of } => self.handle_interest_reply(id, as_of),
             // The link thread has handled these.
             Update::SnapshotNeeded | Update::Feeders(_) | Update::Announced { .. } => {}
@@ -378,7 +401,9 @@ impl Driver {
         if self.subscriber.as_ref().is_some_and(|mount| !self.shared.feed.has(mount.reader)) {
             self.subscriber = None;
         }
+        self.maintain_caching(now);
         self.maintain_interest(now);
+        self.check_stall(now);
         self.check_health(now);
         self.publish_status();
     }

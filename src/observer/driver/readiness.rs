@@ -30,6 +30,7 @@ impl Driver {
         self.no_quorum_since =
             if status.quorum { None } else { self.no_quorum_since.or(Some(now)) };
         self.health.report(status.quorum, now);
+        self.stall.set_target(status.applied);
         self.cluster_status = status;
         self.check_health(now);
         self.publish_status();
@@ -54,6 +55,13 @@ impl Driver {
         }
     }
 
+    /// Checks that the tree advances, and the mount if there is one.
+    pub(super) fn check_stall(&mut self, now: u64) {
+        let is_mounted = self.mount.is_some() && self.subscriber.is_some();
+        let shown = if is_mounted { self.shared.poll_visible() } else { self.published };
+        self.stall.check(shown, now, self.shared.config.session_timeout.as_nanos() as u64);
+    }
+
     /// Publishes the status at once if `published` has just reached the connection's barrier.
     pub(super) fn check_caught_up(&mut self) {
         if !self.has_caught_up && self.health.has_caught_up(self.published) {
@@ -67,10 +75,13 @@ impl Driver {
         let (now, mut status) = (clock::now(), self.cluster_status.clone());
         let replica = self.upstream.as_ref().map(|upstream| upstream.replica);
         let has_quorum = status.quorum && !self.health.is_unresponsive(now);
-        let is_current = replica.is_some() && has_quorum && self.has_caught_up;
+        let is_current =
+            replica.is_some() && has_quorum && self.has_caught_up && !self.stall.is_stalled();
         let matches_replica = status.applied > 0 && self.published >= status.applied;
         if status.quorum && !is_current {
-            let reason = if has_quorum {
+            let reason = if self.stall.is_stalled() {
+                "this host is stuck and shows no new changes"
+            } else if has_quorum {
                 "this host is catching up with the cluster"
             } else {
                 "the followed replica gets no answer from a quorum"

@@ -27,7 +27,8 @@ impl Driver {
         }
         self.probe();
         self.send_barriers();
-        if self.cluster_status.leader.is_some() {
+        // Moving the session would renew it too.
+        if self.cluster_status.leader.is_some() && !self.stall.is_stalled() {
             self.propose();
             self.keep_alive();
         }

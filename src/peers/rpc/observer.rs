@@ -66,7 +66,8 @@ pub enum Update {
     Awaited { zxid: Zxid },
     /// The reply to [`Request::Interest`]. The interest applies to entries after `as_of`. `None`
     /// means that the observer made a change in the meantime, and must send its whole interest set
-    /// again.
+    /// again. With the `id` `u64::MAX`, it instead reports that the observer keeps delaying writers
+    /// by `as_of` nanoseconds.
     Interest { id: u64, as_of: Option<Zxid> },
     /// Relays that the observer could use, offered when the replica serves many observers.
     Feeders(Vec<Offer>),

@@ -208,7 +208,7 @@ impl Relay {
         for client in std::mem::take(&mut self.to_wake) {
             outbox.notify(client, Notice::News);
         }
-        for (client, zxid) in coherence.take_confirm_requests() {
+        for (client, zxid) in coherence.take_confirm_requests(now) {
             outbox.notify(client, Notice::Awaited { zxid });
         }
     }

@@ -9,16 +9,19 @@
 //! An observer registers the inodes that it may cache ([`Interest`]). It is waited for only when
 //! one of them changes, and is then asked to confirm ([`Coherence::take_confirm_requests`]). For
 //! all other inodes it counts as up to date, because it asks this replica before it caches a new
-//! one.
+//! one. An observer that keeps confirming late is told so ([`delays`]), and shrinks its set.
 
+mod delays;
 pub(crate) mod early_ack;
 
 use super::context::Context;
+use super::effects::Notice;
 use super::outbox::Outbox;
 use super::{Answer, PeerMessage, ReplicaConfig};
-use crate::session::interest::{Mark, mark};
+use crate::session::interest::{DELAY_REPORT, Mark, mark};
 use crate::session::{ClientId, Interest, PendingResult, revoke_grant};
 use crate::tree::{Change, Ino, ReplicaId, SessionId, Zxid};
+use delays::ObserverDelays;
 use early_ack::EarlyAcks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -43,6 +46,7 @@ pub(crate) struct Coherence {
     confirm_requests: BTreeMap<ClientId, Zxid>,
     announce_at: u64,
     early_acks: EarlyAcks,
+    delays: ObserverDelays,
 }
 
 /// The invalidation progress of a local mount, an observer, or all mounts of a peer.
@@ -137,6 +141,7 @@ impl Coherence {
             confirm_requests: BTreeMap::new(),
             announce_at: 0,
             early_acks: EarlyAcks::default(),
+            delays: ObserverDelays::default(),
         }
     }
 
@@ -225,8 +230,9 @@ impl Coherence {
         match (as_of, &mut cache.interest) {
             (Some(as_of), interest) => {
                 let is_complete = as_of >= cache.own;
-                // It may cache something that changed after `as_of`.
-                if as_of < self.applied {
+                // An inode that is new to the set may have changed after `as_of`.
+                let grows = |old: &Interest| marks.iter().any(|mark| !old.has(*mark));
+                if as_of < self.applied && interest.as_ref().is_none_or(grows) {
                     cache.touched = self.applied;
                     self.confirm_requests.insert(client, self.applied);
                 }
@@ -249,7 +255,12 @@ impl Coherence {
     }
 
     /// Takes the observers to ask for a confirmation, each with the index that it must reach.
-    pub(super) fn take_confirm_requests(&mut self) -> BTreeMap<ClientId, Zxid> {
+    pub(super) fn take_confirm_requests(&mut self, now: u64) -> BTreeMap<ClientId, Zxid> {
+        for (client, index) in &self.confirm_requests {
+            if self.mounts.get(client).is_some_and(|mount| mount.visible < *index) {
+                self.delays.on_request(*client, *index, now);
+            }
+        }
         std::mem::take(&mut self.confirm_requests)
     }
 
@@ -259,7 +270,10 @@ impl Coherence {
             true => {
                 self.mounts.insert(client, MountProgress::new(self.applied, 0));
             }
-            false => drop(self.mounts.remove(&client)),
+            false => {
+                self.mounts.remove(&client);
+                self.delays.remove(client);
+            }
         }
     }
 
@@ -278,12 +292,13 @@ impl Coherence {
     }
 
     /// Records a local mount's visible index. `Zxid::MAX` unregisters the mount.
-    pub(super) fn record_local(&mut self, client: ClientId, index: Zxid) {
+    pub(super) fn record_local(&mut self, client: ClientId, index: Zxid, now: u64) {
         if index == Zxid::MAX {
             return self.set_mount(client, false);
         }
         if let Some(mount) = self.mounts.get_mut(&client) {
             mount.update(mount.visible.max(index.min(self.applied)));
+            self.delays.on_confirmation(client, index, now);
         }
     }
 
@@ -399,6 +414,8 @@ impl Coherence {
     /// Checks for lagging local mounts, and broadcasts the visible index once per heartbeat.
     pub(super) fn tick(&mut self, ctx: &Context, outbox: &mut Outbox) {
         self.check_local_lag(ctx.now.monotonic);
+        self.report_delays(ctx, outbox);
+
         let zxid = self.visible_index();
         if self.poll_broadcast(ctx.now.monotonic, ctx.config.heartbeat) {
             for peer in ctx.peers() {
@@ -411,6 +428,20 @@ impl Coherence {
     pub(super) fn report_to_leader(&mut self, ctx: &Context, outbox: &mut Outbox) {
         if let Some(leader) = ctx.leadership.leader.filter(|leader| *leader != ctx.config.id) {
             outbox.send(leader, PeerMessage::Visible { zxid: self.visible_index() });
+        }
+    }
+
+    /// Tells the observers that keep confirming late. Writers soon stop waiting for those, so they
+    /// are asked for confirmations that nobody waits for, to see whether they stay slow.
+    fn report_delays(&mut self, ctx: &Context, outbox: &mut Outbox) {
+        for (client, delay) in self.delays.tick(ctx.now.monotonic, ctx.config.heartbeat / 2) {
+            outbox.notify(client, Notice::Interest { id: DELAY_REPORT, as_of: Some(delay) });
+        }
+
+        for client in self.delays.to_probe() {
+            if self.mounts.get(&client).is_some_and(|mount| mount.visible < self.applied) {
+                self.confirm_requests.insert(client, self.applied);
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use super::{Event, World};
 use crate::replica::clients::observers::Notice;
 use crate::replica::{Answer, ClientId, Input};
 use crate::session::Interest;
-use crate::session::interest::mark;
+use crate::session::interest::{DELAY_REPORT, mark};
 use crate::sim::MILLISECOND;
 use crate::sim::workload::context::Request;
 use crate::sim::workload::observers::{FIRST_WRITE, ObservedFile, ObserverStep, SimObserver};
@@ -171,6 +171,7 @@ impl World {
                     Event::ObserverTurn { number, step: ObserverStep::ReportVisible },
                 );
             }
+            Notice::Interest { id: DELAY_REPORT, .. } => {}
             Notice::Interest { id: 0, as_of } => observer.is_registered = as_of.is_some(),
             Notice::Interest { as_of, .. } => {
                 observer.applied = observer.applied.max(as_of.unwrap_or(0));

@@ -5,5 +5,6 @@ mod hung_disks;
 mod no_hang;
 mod observers;
 mod partition;
+mod sick_observers;
 mod slow_links;
 mod unmount;

@@ -165,6 +165,11 @@ impl Mount {
         handle.opener = caller.pid;
         handle.takeover = takeover.into();
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
+        // Not recorded in the handle, which would then get the end-of-file rule of hot files.
+        if self.core.reads_uncached(ino) {
+            fopen |= FopenFlags::FOPEN_DIRECT_IO;
+        }
+
         let Some(handle) = self.core.insert_handle(handle) else {
             return reply.error(Errno::ESTALE);
         };
