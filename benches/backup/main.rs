@@ -5,6 +5,7 @@
 //!
 //! `cargo bench --bench backup -- [DIR COMMAND]` backs up DIR, runs the shell COMMAND to change it,
 //! and backs it up again. Without arguments it generates 0.5 GiB and changes 1 % of it.
+//! `KEEPFS_TEST_PROGRAM=PATH` measures another binary.
 
 #[path = "../speed/cpu.rs"]
 #[allow(dead_code)]

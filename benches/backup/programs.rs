@@ -23,7 +23,7 @@ pub struct Keepfs(Cluster);
 
 impl Keepfs {
     pub fn start(replicas: usize) -> io::Result<Keepfs> {
-        let cluster = Cluster::start_with(replicas, LONG_TIMEOUTS);
+        let cluster = Cluster::start_chosen(replicas, LONG_TIMEOUTS);
         // Create the repositories now, so that their one-time cost of 0.5 s is not measured.
         for node in ["stream", "files"] {
             fs::create_dir(cluster.path(0, &format!("backup/node/{node}")))?;
@@ -214,11 +214,11 @@ impl Program for Borg {
     }
 
     fn files(&mut self, directory: &Path, all: bool) -> io::Result<f64> {
-        // Borg detects unchanged files by itself; a full backup disables that cache.
+        // Borg detects unchanged files by itself; `rechunk` reads all, and still fills that cache.
         let archive = format!("{}::{{now}}", self.external.files);
         let directory = directory.to_string_lossy();
         let mut arguments = vec!["create", "--compression=zstd,1", &archive, &directory];
-        arguments.extend(all.then_some("--files-cache=disabled"));
+        arguments.extend(all.then_some("--files-cache=rechunk,ctime"));
         self.external.run("borg", &arguments, None)
     }
 }

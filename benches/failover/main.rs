@@ -4,6 +4,7 @@
 //!
 //! `cargo bench --bench failover -- [KILLS [FREEZES [STOPS]]]` sets the repetitions. `-- --calm
 //! [SECONDS [BURNERS]]` instead checks that CPU overload causes no elections.
+//! `KEEPFS_TEST_PROGRAM=PATH` measures another binary.
 
 #[path = "../speed/cpu.rs"]
 #[allow(dead_code)]
@@ -33,7 +34,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let numbers: Vec<u64> = args.iter().flat_map(|arg| arg.parse()).collect();
     let count = |position: usize, default: u64| numbers.get(position).copied().unwrap_or(default);
-    let mut cluster = Cluster::start_with(3, &[]);
+    let mut cluster = Cluster::start_chosen(3, &[]);
     cluster.sh("for i in 0 1 2; do echo 0 > $a/$i; done");
     println!("load {}", cpu::load());
     let targets_met = if args.iter().any(|arg| arg == "--calm") {

@@ -98,7 +98,7 @@ pub fn creators(system: &dyn System, count: usize, length: Duration) -> io::Resu
 }
 
 /// Repeats each write on a thread of its own. The first one connects, and is not timed.
-fn repeat(system: &dyn System, writes: Vec<Write>, length: Duration) -> io::Result<Samples> {
+pub fn repeat(system: &dyn System, writes: Vec<Write>, length: Duration) -> io::Result<Samples> {
     let begin = Barrier::new(writes.len() + 1);
     let write = |mut write: Write| {
         let connected = write();

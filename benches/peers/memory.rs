@@ -49,7 +49,7 @@ impl Load {
         eprintln!("loading {} with {}", product.name(), self.label());
         let maximum = getrlimit(Resource::Nofile).maximum;
         setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
-        let servers = product.start();
+        let servers = product.start(&[]);
         let addresses = servers.addresses();
         let (znodes, sessions) = match self {
             Load::Znodes(count) => (count, 0),

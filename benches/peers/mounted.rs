@@ -2,6 +2,7 @@
 
 use super::support::cluster::Cluster;
 use super::support::eventually;
+use super::support::probe::Probe;
 use super::system::{CREATORS_MAX, Contender, Creator, DATA, Read, SERVERS, System};
 use super::system::{WRITERS_MAX, Write, check_read};
 use rustix::fs::{FlockOperation, flock};
@@ -16,6 +17,7 @@ const CLEANUP_WITHIN: Duration = Duration::from_secs(60);
 pub struct Mounted {
     name: String,
     cluster: Cluster,
+    probe: Probe,
     /// Free inodes when no creator has any files.
     free_inodes: u64,
 }
@@ -23,8 +25,9 @@ pub struct Mounted {
 impl Mounted {
     /// Starts a cluster of `binary` with its default settings.
     pub fn start(name: String, binary: &Path) -> io::Result<Mounted> {
-        let cluster = Cluster::start_as(binary, SERVERS, &[]);
-        let mut system = Mounted { name, cluster, free_inodes: 0 };
+        let probe = Probe::delaying();
+        let cluster = Cluster::start_as(binary, SERVERS, probe.added_to(&[]));
+        let mut system = Mounted { name, cluster, probe, free_inodes: 0 };
         // Through the mount that the creators use, so that in every cluster the same kernel
         // caches their directories.
         let mount = &system.cluster.replicas[system.follower()].mount;
@@ -58,6 +61,14 @@ impl System for Mounted {
         let leaders = leaders?;
         let agreed = leaders.iter().all(|leader| *leader == leaders[0]);
         replicas.iter().position(|replica| agreed && replica.name == leaders[0])
+    }
+
+    fn probe(&self) -> Option<&Probe> {
+        self.probe.is_loaded(self.pids()[0]).then_some(&self.probe)
+    }
+
+    fn file(&self, server: usize, number: usize) -> Option<PathBuf> {
+        Some(self.cluster.path(server, &path(number)))
     }
 
     fn writer(&self, server: usize, number: usize) -> Write {

@@ -37,12 +37,15 @@ impl Product {
     }
 
     /// Starts three empty servers, and waits until they serve.
-    pub fn start(&self) -> Servers {
+    pub fn start(&self, environment: Settings) -> Servers {
         match self {
             Product::Keepfs(build) => {
-                Servers::Keepfs(start_cluster_as(&build.binary, SERVERS, KEEPFS_SETTINGS))
+                let settings = [KEEPFS_SETTINGS, environment].concat().leak();
+                Servers::Keepfs(start_cluster_as(&build.binary, SERVERS, settings))
             }
-            Product::ZooKeeper => Servers::ZooKeeper(Ensemble::start(SERVERS, "", &[])),
+            Product::ZooKeeper => {
+                Servers::ZooKeeper(Ensemble::start_in(environment, SERVERS, "", &[]))
+            }
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The interface of a system under test: three servers on this host, and their clients.
 
 use super::support::eventually;
+use super::support::probe::Probe;
 use super::support::zookeeper::Client;
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub const SERVERS: usize = 3;
@@ -35,9 +37,23 @@ pub trait System {
     /// Returns the leader, or `None` unless all servers are up and agree on one.
     fn leader(&self) -> Option<usize>;
 
+    /// Returns the library that delays the servers' syncs, or `None` if they bypass libc.
+    fn probe(&self) -> Option<&Probe> {
+        None
+    }
+
+    /// Returns the path of a writer's file on one server, or `None` if no mount is used.
+    fn file(&self, _server: usize, _number: usize) -> Option<PathBuf> {
+        None
+    }
+
+    fn speaks_zookeeper(&self) -> bool {
+        false
+    }
+
     /// Returns a new session on one server. Fails unless the system speaks ZooKeeper's protocol.
     fn zookeeper_client(&self, _server: usize) -> io::Result<Client> {
-        Err(io::Error::other("this workload needs --protocol"))
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Returns a client of one server, which connects on its first write.

@@ -22,7 +22,7 @@ pub struct Table<'a> {
     pub baseline: usize,
 }
 
-/// One figure for each round, in each column.
+/// One figure for each round, in each column. A system that cannot run the workload has none.
 struct Row {
     label: String,
     decimals: usize,
@@ -37,6 +37,10 @@ impl Column {
             failovers: Vec::new(),
             footprints: Vec::new(),
         }
+    }
+
+    fn turns(&self, workload: Workload) -> &[Samples] {
+        self.turns.get(&workload).map_or(&[], Vec::as_slice)
     }
 
     pub fn add(&mut self, workload: Workload, turn: Samples) {
@@ -63,11 +67,23 @@ impl Table<'_> {
         }
         let ratios: Vec<Row> = rows.iter().map(|row| row.divided_by(self.baseline)).collect();
         let cpu = |workload: &Workload| self.row(*workload, "us", 1, Samples::cpu_micros);
-        let cpu: Vec<Row> = self.workloads.iter().map(cpu).collect();
+        let cpu: Vec<Row> = self.workloads.iter().map(cpu).chain(self.bash_row()).collect();
         let baseline = &self.columns[self.baseline].name;
         self.section("Median of the rounds (lowest to highest):", &rows)
             + &self.section(&format!("Divided by {baseline} in the same round:"), &ratios)
             + &self.section("CPU time of all servers per operation:", &cpu)
+    }
+
+    /// Returns the CPU time for bash divided by that for the plain calls, if both were measured.
+    fn bash_row(&self) -> Option<Row> {
+        let ratios = |column: &Column| -> Vec<f64> {
+            let rounds = column.turns(Workload::Bash).iter().zip(column.turns(Workload::Plain));
+            rounds.map(|(bash, plain)| bash.cpu_micros() / plain.cpu_micros()).collect()
+        };
+        let columns = Vec::from_iter(self.columns.iter().map(ratios));
+
+        let label = "bash divided by plain".to_owned();
+        (!columns[0].is_empty()).then_some(Row { label, decimals: 2, columns })
     }
 
     fn main_row(&self, workload: Workload) -> Row {
@@ -85,14 +101,15 @@ impl Table<'_> {
         figure: fn(&Samples) -> f64,
     ) -> Row {
         let columns =
-            self.columns.iter().map(|column| column.turns[&workload].iter().map(figure).collect());
+            self.columns.iter().map(|column| column.turns(workload).iter().map(figure).collect());
         Row { label: format!("{}: {unit}", workload.label()), decimals, columns: columns.collect() }
     }
 
     /// Returns a row with one figure for each server, in place of each round.
     fn memory_row(&self, index: usize, unit: &str, sizes: fn(&Footprint) -> &[f64]) -> Row {
         let label = format!("{}: {unit}", self.columns[0].footprints[index].load.label());
-        let columns = self.columns.iter().map(|column| sizes(&column.footprints[index]).to_vec());
+        let footprints = self.columns.iter().map(|column| column.footprints.get(index));
+        let columns = footprints.map(|footprint| footprint.map(sizes).unwrap_or_default().to_vec());
         Row { label, decimals: 0, columns: columns.collect() }
     }
 
@@ -120,7 +137,7 @@ impl Row {
         let cell = |rounds: &Vec<f64>| {
             let (mut sorted, decimals) = (rounds.clone(), self.decimals);
             sorted.sort_by(f64::total_cmp);
-            let last = sorted.len() - 1;
+            let Some(last) = sorted.len().checked_sub(1) else { return String::new() };
             let median = f64::midpoint(sorted[last / 2], sorted[last.div_ceil(2)]);
             format!("{median:.decimals$} ({:.decimals$} to {:.decimals$})", sorted[0], sorted[last])
         };

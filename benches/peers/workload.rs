@@ -2,6 +2,8 @@
 
 use super::measure::{self, Samples};
 use super::protocol::{self, Mix};
+use super::shell;
+use super::slow_disks::SlowDisks;
 use super::system::{CREATORS_MAX, System, WRITERS_MAX};
 use clap::ValueEnum;
 use std::io;
@@ -30,10 +32,21 @@ pub enum Workload {
     Overwrite256,
     /// 8 contenders on all hosts take and release one lock
     Lock,
-    /// With --protocol: one client on a follower writes
+    /// replace-16, with 2 ms added to every sync
+    ReplaceSlowSync,
+    /// replace-1, with 20 ms added to the syncs of the other follower
+    ReplaceSlowDisk,
+    /// replace-1 without readers, on keepfs only
+    Plain,
+    /// The same by `echo` in bash
+    Bash,
+    /// ZooKeeper's protocol: one client on a follower writes
     #[value(name = "write-1")]
     Write1,
-    /// With --protocol: 64 writes are outstanding, on one connection to each server
+    /// ZooKeeper's protocol: 16 writes are outstanding, on one connection to each server
+    #[value(name = "write-16")]
+    Write16,
+    /// The same with 64 writes
     #[value(name = "write-64")]
     Write64,
     /// The same with 256 writes
@@ -43,15 +56,39 @@ pub enum Workload {
     Read,
     /// The same with nine reads for each write
     Mix,
-    /// With --protocol: a write on one follower fires a watch on the other
+    /// ZooKeeper's protocol: a write on one follower fires a watch on the other
     Watch,
+    /// write-16, with 2 ms added to every sync
+    WriteSlowSync,
+    /// write-1, with 20 ms added to the syncs of the other follower
+    WriteSlowDisk,
 }
 
 impl Workload {
     /// Returns whether the workload runs only on servers of ZooKeeper's protocol.
     pub fn needs_protocol(self) -> bool {
         use Workload::*;
-        matches!(self, Write1 | Write64 | Write256 | Read | Mix | Watch)
+        matches!(self.on_fast_disks(), Write1 | Write16 | Write64 | Write256 | Read | Mix | Watch)
+    }
+
+    /// Returns the same workload without delayed syncs.
+    pub fn on_fast_disks(self) -> Workload {
+        match self {
+            Workload::ReplaceSlowSync => Workload::Replace16,
+            Workload::ReplaceSlowDisk => Workload::Replace1,
+            Workload::WriteSlowSync => Workload::Write16,
+            Workload::WriteSlowDisk => Workload::Write1,
+            _ => self,
+        }
+    }
+
+    /// Returns whether `system` has what the workload needs.
+    pub fn runs_on(self, system: &dyn System) -> bool {
+        match self {
+            Workload::Plain | Workload::Bash => system.file(0, 0).is_some(),
+            _ if self != self.on_fast_disks() && system.probe().is_none() => false,
+            _ => !self.needs_protocol() || system.speaks_zookeeper(),
+        }
     }
 
     /// Runs one turn of `length` on `system`.
@@ -65,11 +102,20 @@ impl Workload {
             Workload::Overwrite256 => measure::writers(system, WRITERS_MAX, length),
             Workload::Lock => measure::contenders(system, length),
             Workload::Write1 => protocol::pipeline(system, Mix::Writes, 1, length),
+            Workload::Write16 => protocol::pipeline(system, Mix::Writes, 16, length),
             Workload::Write64 => protocol::pipeline(system, Mix::Writes, 64, length),
             Workload::Write256 => protocol::pipeline(system, Mix::Writes, 256, length),
             Workload::Read => protocol::pipeline(system, Mix::Reads, 256, length),
             Workload::Mix => protocol::pipeline(system, Mix::NineReadsPerWrite, 256, length),
             Workload::Watch => protocol::watch(system, length),
+            Workload::Plain => shell::plain(system, length),
+            Workload::Bash => shell::bash(system, length),
+            Workload::ReplaceSlowSync | Workload::WriteSlowSync => {
+                SlowDisks::All.during(system, || self.on_fast_disks().run(system, length))
+            }
+            Workload::ReplaceSlowDisk | Workload::WriteSlowDisk => {
+                SlowDisks::One.during(system, || self.on_fast_disks().run(system, length))
+            }
         }
     }
 
@@ -82,17 +128,25 @@ impl Workload {
             Workload::Overwrite64 => "64 writers on open files",
             Workload::Overwrite256 => "256 writers on open files",
             Workload::Lock => "lock, 8 contenders",
+            Workload::ReplaceSlowSync => "16 writers replace files, syncs 2 ms slower",
+            Workload::ReplaceSlowDisk => "1 writer replaces a file, one disk 20 ms slower",
+            Workload::Plain => "plain replace without readers",
+            Workload::Bash => "echo in bash without readers",
             Workload::Write1 => "1 client writes",
+            Workload::Write16 => "writes, 16 outstanding",
             Workload::Write64 => "writes, 64 outstanding",
             Workload::Write256 => "writes, 256 outstanding",
             Workload::Read => "reads, 256 outstanding",
             Workload::Mix => "9 reads to 1 write, 256 outstanding",
             Workload::Watch => "write to watch event on another server",
+            Workload::WriteSlowSync => "writes, 16 outstanding, syncs 2 ms slower",
+            Workload::WriteSlowDisk => "1 client writes, one disk 20 ms slower",
         }
     }
 
     /// Returns whether the workload reports median latency instead of throughput.
     pub fn is_latency(self) -> bool {
-        matches!(self, Workload::Replace1 | Workload::Write1 | Workload::Watch)
+        use Workload::*;
+        matches!(self.on_fast_disks(), Replace1 | Plain | Bash | Write1 | Watch)
     }
 }

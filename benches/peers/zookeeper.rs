@@ -1,6 +1,7 @@
 //! A system that is used through ZooKeeper's protocol, and the lock recipe.
 
 use super::servers::{Product, Servers};
+use super::support::probe::Probe;
 use super::support::zookeeper::{Client, Handshake, Mode, Request, ZOOKEEPER_JAR, leader_among};
 use super::system::{CREATORS_MAX, Contender, Creator, DATA, Read, System};
 use super::system::{WRITERS_MAX, Write, check_read};
@@ -14,6 +15,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct ZooKeeper {
     name: String,
     servers: Servers,
+    probe: Probe,
     /// The servers' client addresses.
     addresses: Vec<String>,
 }
@@ -25,7 +27,8 @@ pub fn is_installed() -> bool {
 impl ZooKeeper {
     /// Starts the servers, and creates the workloads' znodes.
     pub fn start(product: &Product) -> io::Result<ZooKeeper> {
-        let servers = product.start();
+        let probe = Probe::delaying();
+        let servers = product.start(probe.added_to(&[]));
         let addresses = servers.addresses();
         let mut client = Client::connect(&addresses[0]);
         let mut create = |path: &str, data: &[u8]| {
@@ -34,7 +37,7 @@ impl ZooKeeper {
         create(LOCK, &[])?;
         (0..WRITERS_MAX).try_for_each(|number| create(&path(number), &DATA))?;
         (0..CREATORS_MAX).try_for_each(|number| create(&parent(number), &[]))?;
-        Ok(ZooKeeper { name: product.name().to_owned(), servers, addresses })
+        Ok(ZooKeeper { name: product.name().to_owned(), servers, probe, addresses })
     }
 }
 
@@ -57,6 +60,14 @@ impl System for ZooKeeper {
 
     fn leader(&self) -> Option<usize> {
         leader_among(&self.addresses)
+    }
+
+    fn probe(&self) -> Option<&Probe> {
+        self.probe.is_loaded(self.pids()[0]).then_some(&self.probe)
+    }
+
+    fn speaks_zookeeper(&self) -> bool {
+        true
     }
 
     fn zookeeper_client(&self, server: usize) -> io::Result<Client> {

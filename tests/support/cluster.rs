@@ -98,6 +98,14 @@ impl Cluster {
         Cluster::of(program, addresses, settings)
     }
 
+    /// Starts `count` replicas of the binary that `KEEPFS_TEST_PROGRAM` names, or of Cargo's.
+    pub fn start_chosen(count: usize, settings: Settings) -> Cluster {
+        let program = std::env::var_os("KEEPFS_TEST_PROGRAM").unwrap_or_else(|| KEEPFS.into());
+        let cluster = Cluster::start_as(Path::new(&program), count, settings);
+        cluster.wait_for_latest_level();
+        cluster
+    }
+
     /// Starts one replica for each (address, network namespace).
     pub fn at(addresses: Vec<(String, Option<String>)>) -> Cluster {
         Cluster::of(Path::new(KEEPFS), addresses, shipped_or(SETTINGS))
@@ -126,13 +134,19 @@ impl Cluster {
         let all: Vec<usize> = (0..cluster.replicas.len()).collect();
         cluster.run(&all);
         cluster.wait_ready();
-        // A new cluster starts at the lowest feature level.
-        for replica in cluster.replicas.iter().filter(|_| program == Path::new(KEEPFS)) {
+        if program == Path::new(KEEPFS) {
+            cluster.wait_for_latest_level();
+        }
+        cluster
+    }
+
+    /// Waits until a new cluster, which starts at the lowest feature level, has the latest.
+    fn wait_for_latest_level(&self) {
+        for replica in &self.replicas {
             eventually("the feature level is the latest", Duration::from_secs(60), || {
                 replica.status().is_some_and(|status| status["level"] == keepfs::tree::LEVEL)
             });
         }
-        cluster
     }
 
     /// Replaces each of [`Cluster::replicas`] with an observer. The replicas keep running.

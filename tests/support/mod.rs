@@ -22,6 +22,7 @@ pub mod network;
 pub mod node;
 pub mod plan;
 mod ports;
+pub mod probe;
 pub mod seeds;
 pub mod server;
 pub mod shell;

@@ -1,5 +1,6 @@
 //! Debian's ZooKeeper on loopback.
 
+use super::super::cluster::Settings;
 use super::super::needs::needs;
 use super::super::server::Server;
 use super::super::{eventually, free_port, has_programs};
@@ -45,6 +46,16 @@ impl Ensemble {
 
     /// Starts `count` servers, and waits until all serve.
     pub fn start(count: usize, settings: &str, jvm_options: &[&str]) -> Ensemble {
+        Ensemble::start_in(&[], count, settings, jvm_options)
+    }
+
+    /// Like [`Ensemble::start`], with further environment variables.
+    pub fn start_in(
+        environment: Settings,
+        count: usize,
+        settings: &str,
+        jvm_options: &[&str],
+    ) -> Ensemble {
         let dir = tempfile::Builder::new().prefix("keepfs-zookeeper-").tempdir().unwrap();
         let mut ensemble = Ensemble { servers: Vec::new(), addresses: Vec::new(), dir };
         let member = |id| format!("server.{id}=127.0.0.1:{}:{}\n", free_port(), free_port());
@@ -56,6 +67,7 @@ impl Ensemble {
             let own = format!("dataDir={}\nclientPort={port}\n", data.display());
             fs::write(&config, [SETTINGS, &own, &members, settings].concat()).unwrap();
             let mut command = Command::new("java");
+            command.envs(environment.iter().copied());
             command.args(jvm_options).args(["-cp", ZOOKEEPER_JAR]);
             command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(&config);
             ensemble.servers.push(Server::start(command, &data.join("log")).unwrap());
