@@ -1,0 +1,164 @@
+"""Turns the benchmarks' output into the generated blocks of the page.
+
+A block lies between the lines `<!-- NAME -->` and `<!-- end -->`.
+"""
+
+import re
+import textwrap
+from pathlib import Path
+
+import chart
+
+CHART = "performance.svg"
+FIRST_PROTOCOL_ROW = "1 client writes: p50, ms"
+KILLED_ROW = "leader killed, to the next write: ms"
+PEERS = ["ZooKeeper", "etcd"]
+
+# Cells by the row's label, and then by the column's name.
+Table = dict[str, dict[str, str]]
+
+
+def parse_tables(text: str) -> list[Table]:
+    tables = []
+    for lines in re.findall(r"(?:^\|.*\n)+", text, re.M):
+        cells = [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines.splitlines()]
+        names = ["keepfs", *cells[0][2:]]
+        # Builds are named by their paths.
+        names = ["release" if name.startswith("/") else name for name in names]
+        tables.append({label: dict(zip(names, rest)) for label, *rest in cells[2:]})
+    return tables
+
+
+def median(cell: str) -> float:
+    return float(cell.split()[0])
+
+
+def figure(cell: str) -> str:
+    """Formats a cell's median, with at most three significant digits from 100 on."""
+    if not cell:
+        return ""
+    value = median(cell)
+    return f"{float(f'{value:.3g}'):,.0f}" if value >= 100 else cell.split()[0]
+
+
+def title(label: str) -> str:
+    return re.sub(r"\d{5,}", lambda number: f"{int(number[0]):,}", label[0].upper() + label[1:])
+
+
+def markdown(header: list[str], rows: list[list[str]]) -> str:
+    lines = [f"| {' | '.join(row)} |" for row in [header, *rows]]
+    return "\n".join([lines[0], "|---" * len(header) + "|", *lines[1:]])
+
+
+def plain_table(heading: str, table: Table) -> str:
+    rows = [[title(label), *map(figure, cells.values())] for label, cells in table.items()]
+    return markdown([heading, *next(iter(table.values()))], rows)
+
+
+def paragraph(text: str) -> str:
+    return textwrap.fill(text, 100)
+
+
+class Peers:
+    """The output of the benchmark `peers`."""
+
+    def __init__(self, text: str):
+        self.figures, self.ratios, self.cpu = parse_tables(text)
+        cold = {name if name in PEERS else "keepfs" for name in re.findall(r"WARM: (\S+)", text)}
+        self.warnings = "".join(f" The warm-up of {name} was cut short." for name in sorted(cold))
+
+        labels = [label for label, cells in self.ratios.items() if cells["keepfs"]]
+        labels.remove(KILLED_ROW)
+        split = labels.index(FIRST_PROTOCOL_ROW)
+        self.mount = labels[:split]
+        self.protocol = labels[split:]
+
+    def table(self, labels: list[str]) -> str:
+        first = self.figures[labels[0]]
+        systems = [name for name in ["keepfs", *PEERS] if first[name]]
+        builds = ["release"] if "release" in first else []
+
+        def row(label: str) -> list[str]:
+            figures = [figure(self.figures[label][name]) for name in systems]
+            others = [figure(self.ratios[label][name]) for name in builds]
+            return [title(label), *figures, self.ratios[label]["keepfs"], *others]
+
+        header = ["Workload", *systems, "Ratio", *(f"`{name}`" for name in builds)]
+        return markdown(header, [row(label) for label in labels])
+
+    def bars(self, labels: list[str]) -> list[chart.Bar]:
+        def bar(label: str) -> chart.Bar:
+            ratio = median(self.ratios[label]["keepfs"])
+            name = title(label).removesuffix(": per second").removesuffix(", ms")
+            return chart.Bar(name, 1 / ratio if label.endswith("ms") else ratio)
+
+        return [bar(label) for label in labels]
+
+    def shell(self) -> str:
+        cost = figure(self.cpu["echo in bash without readers: us"]["keepfs"])
+        ratio = figure(self.cpu["bash divided by plain"]["keepfs"])
+        return paragraph(
+            f"Without readers, `echo x > f` in bash costs the three daemons {cost} µs of CPU time, "
+            f"{ratio} times as much as the plain system calls."
+        )
+
+
+def failover_table(peers: Peers, frozen: str) -> str:
+    found = re.search(r"frozen: (\d+) times, median ([\d.]+m?)s.* longest ([\d.]+m?)s", frozen)
+    times, *spans = found.groups()
+    middle, longest = (float(span[:-1]) if "m" in span else float(span) * 1000 for span in spans)
+
+    killed = [figure(peers.figures[KILLED_ROW][name]) for name in ["keepfs", *PEERS]]
+    rows = [
+        ["Leader killed (SIGKILL): median of 3", *killed],
+        [f"Leader frozen (SIGSTOP): median of {times}", f"{middle:,.0f}", "", ""],
+        ["Leader frozen: longest", f"{longest:,.0f}", "", ""],
+    ]
+    return markdown(["Time to the next write, ms", "keepfs", *PEERS], rows)
+
+
+def history_table(text: str) -> str:
+    found = re.findall(r"(.*): (\d+) without, (\d+) with the history \((.*)\)", text)
+    rows = [[title(label), figure(off), figure(on), change] for label, off, on, change in found]
+
+    changes, seconds = re.search(r"a file of (\d+) changes ago: (\S+) s", text).groups()
+    rows.append([f"Reading a file of {figure(changes)} changes ago, s", "", seconds, ""])
+    return markdown(["Measure", "Without", "With", "Change"], rows)
+
+
+def backup_bar(label: str, cells: dict[str, str]) -> chart.Bar:
+    best = min(median(cells["restic"]), median(cells["borg"]))
+    return chart.Bar(title(label), best / median(cells["keepfs"]))
+
+
+def update(page: Path, machine: str, outputs: dict[str, str]) -> None:
+    """Rewrites the page's blocks, and the chart beside it, from each stage's output."""
+    peers = Peers(outputs["peers"])
+    backup = parse_tables(outputs["backup"])[0]
+    copies = re.search(r"on three replicas: (\S+) s", outputs["backup"])[1]
+    blocks = {
+        "chart": f"![How many times as fast keepfs is, for each workload below]({CHART})",
+        "machine": paragraph(machine + peers.warnings),
+        "mount": f"{peers.table(peers.mount)}\n\n{peers.shell()}",
+        "protocol": peers.table(peers.protocol),
+        "failover": failover_table(peers, outputs["frozen"]),
+        "history": history_table(outputs["history"]),
+        "memory": plain_table("Contents", parse_tables(outputs["memory"])[0]),
+        "backup": plain_table("CPU seconds", backup)
+        + f"\n\nOn three replicas, a full stream takes {copies} s of CPU time in all.",
+    }
+    groups = {
+        "The mount, against ZooKeeper": peers.bars(peers.mount),
+        "ZooKeeper clients, against ZooKeeper": peers.bars(peers.protocol),
+        "Backup CPU time, against the better of restic and borg": [
+            backup_bar(label, cells) for label, cells in backup.items()
+        ],
+    }
+
+    text = page.read_text()
+    for name, block in blocks.items():
+        marker = f"<!-- {name} -->\n"
+        start = text.index(marker) + len(marker)
+        text = f"{text[:start]}{block}\n\n{text[text.index('<!-- end -->', start):]}"
+    page.with_name(CHART).write_text(chart.svg(groups))
+    page.write_text(text)
