@@ -9,3 +9,4 @@ mod observers;
 mod replicas;
 mod rollback;
 mod scale;
+mod write_costs;
