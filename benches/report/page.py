@@ -118,7 +118,7 @@ def failover_table(peers: Peers, frozen: str) -> str:
 
 
 def history_table(text: str) -> str:
-    found = re.findall(r"(.*): (\d+) without, (\d+) with the history \((.*)\)", text)
+    found = re.findall(r"^(\S.*): (\d+) without, (\d+) with the history \((.*)\)", text, re.M)
     rows = [[title(label), figure(off), figure(on), change] for label, off, on, change in found]
 
     changes, seconds = re.search(r"a file of (\d+) changes ago: (\S+) s", text).groups()
