@@ -8,11 +8,10 @@
 //! * A replica that stays behind its leader stops renewing sessions, so that their locks pass on.
 
 use super::context::Context;
+use super::log::persistence::STALL;
 use crate::tree::{ReplicaId, Zxid};
 use std::time::Duration;
 
-/// A disk write that takes this many nanoseconds is a stall.
-pub(super) const STALL: u64 = 1_000_000_000;
 /// The number of entries, one per heartbeat, that must commit in a row without a stalled leader's
 /// disk. One is not enough: disks on shared storage do not stop or resume at the same instant.
 const PROBES: u32 = 10;

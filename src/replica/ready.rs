@@ -18,7 +18,7 @@
 use super::consensus::propose::{self, Admission, EntryBatch};
 use super::consensus::read_index::ReadRequest;
 use super::consensus::{append_fix, probing};
-use super::log::apply_cursor::ApplyCursor;
+use super::log::apply_cursor::{APPLY_BYTES, ApplyCursor};
 use super::log::persistence::{self, PersistRequest};
 use super::{Effects, Moment, PeerMessage, ReadGate, Replica, SnapshotMark, start};
 use crate::tree::{ReplicaId, SessionId};
@@ -211,7 +211,7 @@ impl Replica {
         let log = &self.ctx.raw.raft.raft_log;
         let low = self.cursor.durable() + 1;
         let high = log.committed.min(log.persisted) + 1;
-        let fetched = self.ctx.raw.mut_store().fetch(low, high, start::APPLY_BYTES);
+        let fetched = self.ctx.raw.mut_store().fetch(low, high, APPLY_BYTES);
         let failed = fetched.err().or_else(|| self.ctx.raw.store().take_failure());
         if let Some(error) = &failed {
             self.outbox.fail(format!("cannot read the log: {error}"));

@@ -2,6 +2,7 @@
 //! entries.
 
 use super::log::LogCache;
+use super::log::apply_cursor::APPLY_BYTES;
 use super::{LogReader, Recovered, ReplicaConfig};
 use crate::error::Error;
 use crate::tree::{Member, ReplicaId};
@@ -14,8 +15,6 @@ use slog::Drain;
 const APPEND_BYTES: u64 = 1 << 20;
 /// The maximum number of append messages in flight to one follower.
 pub(super) const APPENDS_IN_FLIGHT: usize = 256;
-/// The maximum bytes of entries applied in one batch, which bounds how long readers are blocked.
-pub(super) const APPLY_BYTES: u64 = 1 << 20;
 /// The maximum bytes of uncommitted entries. Further proposals are dropped and retried later.
 const UNCOMMITTED_BYTES: u64 = 256 << 20;
 /// The term of a cluster's first entries, lower than any elected term.

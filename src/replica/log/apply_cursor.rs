@@ -7,9 +7,11 @@
 //! A membership change waits for the local disk, because it changes raft-rs's own state.
 
 use super::LogCache;
-use crate::replica::start::APPLY_BYTES;
 use raft::RaftLog;
 use raft::eraftpb::{Entry, EntryType};
+
+/// The maximum bytes of entries applied in one batch, which bounds how long readers are blocked.
+pub(crate) const APPLY_BYTES: u64 = 1 << 20;
 
 /// How far committed entries have been passed on.
 pub(crate) struct ApplyCursor {
@@ -45,7 +47,7 @@ impl ApplyCursor {
             return;
         }
 
-        let mut bytes = 0;
+        let mut bytes = batch.iter().map(super::size).sum::<usize>() as u64;
         while self.emitted < log.committed
             && bytes < APPLY_BYTES
             && let Some(entry) = log.store.cached(self.emitted + 1)

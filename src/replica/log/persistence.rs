@@ -1,11 +1,12 @@
 //! Tracks the persist jobs handed to the disk, and decides which messages must wait for them.
 
-use crate::replica::health::STALL;
 use crate::replica::{PeerMessage, Persist, SnapshotMark};
 use crate::tree::ReplicaId;
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use std::collections::VecDeque;
 
+/// A disk write that takes this many nanoseconds is a stall.
+pub(crate) const STALL: u64 = 1_000_000_000;
 /// The memory that jobs may take while they wait for a stalled disk, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// The memory of a job besides its entries, in bytes.
