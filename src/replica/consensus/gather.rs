@@ -2,7 +2,7 @@
 //!
 //! Left alone, writers that each wait for their reply split into groups that take turns at the
 //! disk. The leader therefore holds proposals while a batch is being written. It then waits for
-//! that batch's writers to return, but no longer than the write took. A lone writer never waits.
+//! that batch's writers to return, for up to twice the write's time. A lone writer never waits.
 //!
 //! A write ends when the batch is committed or on the leader's disk, whichever comes first. Neither
 //! a long link nor a slow local disk thus delays the next batch.
@@ -11,7 +11,7 @@ use crate::tree::Zxid;
 use bytes::BytesMut;
 
 /// The longest wait for returning writers, in nanoseconds.
-const WAIT_MAX: u64 = 2_000_000;
+const WAIT_MAX: u64 = 4_000_000;
 /// A batch of this many bytes gains nothing from growing, and leaves at once.
 const BATCH_BYTES: usize = 64 << 10;
 
@@ -49,7 +49,7 @@ impl Gatherer {
         if let Phase::Writing { last, count, since } = self.phase
             && last <= index
         {
-            let until = now + (now - since).min(WAIT_MAX);
+            let until = now + (2 * (now - since)).min(WAIT_MAX);
             self.phase = Phase::Waiting { expected: count + self.entries.len(), until };
         }
     }
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_wait_is_bounded_by_the_write_and_by_a_constant() {
-        for (write, wait) in [(500, 500), (50 * WAIT_MAX, WAIT_MAX)] {
+        for (write, wait) in [(500, 1000), (50 * WAIT_MAX, WAIT_MAX)] {
             let mut gatherer = writing(16);
             gatherer.written(10, write);
             assert_eq!(gatherer.deadline(), None);
