@@ -281,10 +281,12 @@ impl Replica {
     ) {
         let needs_job = self.persistence.record_ready(&request);
         let term_is_durable = self.persistence.term_is_durable();
-        let (send, after) = persistence::split_messages(is_leader, term_is_durable, messages);
+        let now = self.ctx.now.monotonic;
+        let is_stalled = self.persistence.stall(now).is_some();
+        let (send, after) =
+            persistence::split_messages(is_leader, term_is_durable, is_stalled, messages);
         self.outbox.effects.send.extend(send);
 
-        let now = self.ctx.now.monotonic;
         if needs_job {
             self.outbox.effects.persist = Some(self.persistence.emit(request, after, now));
             if self.persistence.backlog().is_multiple_of(REPORT_JOBS) {

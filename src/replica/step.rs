@@ -152,21 +152,10 @@ impl Replica {
         }
     }
 
-    /// Records a peer's visible index. The appends up to it have arrived there, so they no longer
-    /// count as in flight, even if the peer's disk has yet to acknowledge them.
     fn on_visible(&mut self, from: ReplicaId, zxid: Zxid) {
         self.coherence.record_peer(from, zxid);
         self.monitor.record_peer(&self.ctx, from, zxid);
-
-        if self.ctx.leadership.is_local
-            && let Some(progress) = self.ctx.raw.raft.mut_prs().get_mut(from.0)
-        {
-            let was_paused = progress.is_paused();
-            progress.ins.free_to(zxid);
-            if was_paused && !progress.is_paused() {
-                self.ctx.raw.raft.send_append(from.0);
-            }
-        }
+        probing::on_applied(&mut self.ctx.raw.raft, from.0, zxid);
     }
 
     /// Renews sessions on the leader. The acknowledgment waits until a quorum has confirmed its

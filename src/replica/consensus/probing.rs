@@ -1,4 +1,4 @@
-//! Keeps large entries out of the appends with which a leader probes a follower's log.
+//! Adjusts how a leader probes a follower's log, for slow links and slow disks.
 //!
 //! raft-rs repeats a probe, with up to 1 MiB of entries, at every heartbeat response until the
 //! follower acknowledges it. On a slow link the copies pile up behind the first. So a large probe
@@ -47,5 +47,28 @@ pub(crate) fn before_step<S: Storage>(raft: &mut Raft<S>, message: &Message) {
     if accepts_empty_probe && let Some(progress) = raft.mut_prs().get_mut(message.from) {
         progress.become_replicate();
         raft.send_append(message.from);
+    }
+}
+
+/// Sends more entries to a follower that has applied the log up to `index`. Its disk may be far
+/// from acknowledging them, but they have arrived, and its log matches up to there.
+pub(crate) fn on_applied<S: Storage>(raft: &mut Raft<S>, follower: u64, index: u64) {
+    if raft.state != StateRole::Leader || index > raft.raft_log.last_index() {
+        return;
+    }
+    let Some(progress) = raft.mut_prs().get_mut(follower) else { return };
+
+    // Before its first acknowledgment, the follower may not have stored this term.
+    let ends_probe =
+        progress.state == ProgressState::Probe && (1..index).contains(&progress.matched);
+    if ends_probe {
+        progress.become_replicate();
+        progress.optimistic_update(index);
+    }
+
+    let was_paused = progress.is_paused();
+    progress.ins.free_to(index);
+    if ends_probe || (was_paused && !progress.is_paused()) {
+        raft.send_append(follower);
     }
 }

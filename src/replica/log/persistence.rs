@@ -197,20 +197,23 @@ impl Persistence {
 /// Splits a Ready's messages into those to send now and those to send after the disk write.
 ///
 /// Once its term is durable, a leader sends in parallel with its own write. A follower's messages
-/// wait, except heartbeat responses and read index requests: they acknowledge no entries, and a
-/// slow disk must neither cost the leader its quorum nor delay barriers.
+/// wait, except those that acknowledge no entries: a slow disk must not cost the leader its quorum,
+/// nor delay barriers or the repair of a lost append. During a stall, rejections wait too, because
+/// the leader would keep resending entries for which there may be no room.
 pub(crate) fn split_messages(
     is_leader: bool,
     term_is_durable: bool,
+    is_stalled: bool,
     messages: Vec<Message>,
 ) -> (Messages, Messages) {
     let (mut now, mut after) = (Vec::new(), Vec::new());
     for message in messages {
-        let promises_nothing = matches!(
-            message.get_msg_type(),
-            MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex
-        );
-        let list = match term_is_durable && (is_leader || promises_nothing) {
+        let bypasses_disk = match message.get_msg_type() {
+            MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex => true,
+            MessageType::MsgAppendResponse => message.reject && !is_stalled,
+            _ => false,
+        };
+        let list = match term_is_durable && (is_leader || bypasses_disk) {
             true => &mut now,
             false => &mut after,
         };

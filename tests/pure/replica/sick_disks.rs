@@ -46,6 +46,16 @@ fn no_request_waits_for_one_disk_of_three() {
 }
 
 #[test]
+fn a_lost_append_is_repaired_without_the_followers_disk() {
+    let mut world = cluster();
+    play(&mut world, "slow 3; write 1 16; stabilize; cut 1->3; write 1 16; stabilize; heal");
+    play(&mut world, "write 1 16; stabilize; run 1");
+
+    assert_eq!(status(&world, 3).applied, status(&world, 1).applied);
+    assert_answered_at_once(&mut world, "write", 3);
+}
+
+#[test]
 fn a_stalled_leader_hands_over_loses_its_session_and_rejoins() {
     let mut world = cluster();
     let sessions = [1, 2, 3].map(|id| status(&world, id).session.unwrap());
