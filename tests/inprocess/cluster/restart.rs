@@ -66,7 +66,11 @@ fn use_daemon(home: &Path, round: usize) -> Client {
 }
 
 fn start_and_stop_twice(home: &Path) {
-    let before = threads();
+    // The logger is global, so the process keeps its one thread.
+    let mut before = threads();
+    before.push("log\n".into());
+    before.sort();
+
     for round in 1..=2 {
         let (announce, announced) = std::sync::mpsc::channel();
         let settings = home.join("keepfs.toml");
