@@ -192,6 +192,12 @@ impl Disk for RaftLog {
     }
 
     fn entries(&self, low: u64, high: u64, max_bytes: u64) -> io::Result<Vec<Entry>> {
+        // The engine allocates for the whole range before it checks it, and indexes can start in
+        // the billions. A range that exceeds the log by one entry fails just the same.
+        let span = self.engine.first_index(GROUP).zip(self.engine.last_index(GROUP));
+        let length = span.map_or(0, |(first, last)| (last + 1).saturating_sub(first));
+        let high = high.min(low.saturating_add(length + 1));
+
         let mut entries = Vec::new();
         let max = usize::try_from(max_bytes).unwrap_or(usize::MAX);
         self.call_engine(|| {
