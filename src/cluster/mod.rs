@@ -52,6 +52,7 @@ pub(crate) mod graft;
 pub(crate) mod history;
 pub(crate) mod job_runs;
 pub(crate) mod jobs;
+pub(crate) mod kept_session;
 mod limit_hits;
 #[doc(hidden)]
 pub mod metrics;

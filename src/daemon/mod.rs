@@ -119,7 +119,7 @@ fn run_once(
         }
         node.program = PROGRAM.get().cloned().unwrap_or(node.program);
         JobRegistry::within(&node.data).wait_for_all();
-        Node::start_with_history(node, None, settings.history.limits())
+        Node::start_resuming(node, settings.history.limits(), None)
     });
     let node = start.map_err(RunError::Fatal)?;
     if let Ok(Some(joined)) = DataDirectory::identity_in(node.data()) {

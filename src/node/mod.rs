@@ -76,12 +76,13 @@ use crate::cluster::CacheSubscriber;
 use crate::cluster::activity::Activity;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
+use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::metrics::MetricSource;
 use crate::disk::FaultInjector;
 use crate::error::Error;
 use crate::peers::identity::{Keyring, Token};
 use crate::peers::rpc::bulk::Bulk;
-use crate::replica::MembersAnswer;
+use crate::replica::{ClientId, MembersAnswer};
 use crate::tree::{Command, Incarnation, Refusal, SessionId, Tree, Zxid};
 use crate::util::threads::ThreadGroup;
 use api::metrics_page;
@@ -96,6 +97,9 @@ use std::time::Duration;
 
 /// The name of the cluster key file in the data directory, used if [`NodeConfig::key`] is `None`.
 pub const KEY_FILE: &str = "key";
+
+/// How long [`Node::prepare_restart`] waits for a snapshot.
+const RESTART_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of a [`Node`].
 #[derive(Clone, Debug)]
@@ -167,16 +171,18 @@ impl Node {
         config: NodeConfig,
         faults: Option<FaultInjector>,
     ) -> Result<Node, Error> {
-        Node::start_with_history(config, faults, HistoryLimits::default())
+        let running = startup::start(config, faults, HistoryLimits::default(), None)?;
+        Ok(Node { running: Arc::new(running) })
     }
 
-    /// Like [`Node::start_with_faults`], with other limits for the history.
-    pub(crate) fn start_with_history(
+    /// Like [`Node::start`], with other limits for the history. Resumes the session `kept` if it is
+    /// still open.
+    pub(crate) fn start_resuming(
         config: NodeConfig,
-        faults: Option<FaultInjector>,
         history: HistoryLimits,
+        kept: Option<KeptSession>,
     ) -> Result<Node, Error> {
-        Ok(Node { running: Arc::new(startup::start(config, faults, history)?) })
+        Ok(Node { running: Arc::new(startup::start(config, None, history, kept)?) })
     }
 
     fn shared(&self) -> &Shared {
@@ -276,6 +282,14 @@ impl Node {
         let _ = finished.recv();
     }
 
+    /// Writes a snapshot if the next start would have much of the log to replay. Also waits for one
+    /// in progress, which would delay [`Node::stop`]. The node keeps serving meanwhile.
+    pub(crate) fn prepare_restart(&self) {
+        let (on_done, finished) = crossbeam_channel::bounded::<()>(0);
+        self.shared().queues.send_job(Job::PrepareRestart { on_done });
+        let _ = finished.recv_timeout(RESTART_SNAPSHOT_TIMEOUT);
+    }
+
     /// Ends the sessions, fails pending requests with [`Failure::Stopping`], syncs the log and
     /// joins the threads.
     ///
@@ -361,6 +375,16 @@ impl Cluster for Node {
             true => mounts.fetch_add(1, Ordering::Relaxed),
             false => mounts.fetch_sub(1, Ordering::Relaxed),
         };
+    }
+}
+
+impl KeepsSession for Node {
+    fn keep_session(&self) -> Option<KeptSession> {
+        self.shared().queues.keep_session(ClientId::OWN)
+    }
+
+    fn close_session_at_stop(&self) {
+        self.shared().queues.send_job(Job::CloseSessionAtStop { client: ClientId::OWN });
     }
 }
 

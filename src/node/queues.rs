@@ -7,6 +7,7 @@ use super::send_queue::SendQueues;
 use super::unsynced::UnsyncedEntries;
 use crate::cluster::CacheSubscriber;
 use crate::cluster::feed::{Feed, Reader};
+use crate::cluster::kept_session::KeptSession;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::replica::{ClientId, Failure, Input, MembersAnswer, PeerMessage, Persist, SnapshotMark};
 use crate::tree::{Command, Incarnation, Level, Name, ReplicaId, SessionId, Tree, Zxid};
@@ -56,6 +57,14 @@ pub enum Job {
     Attach {
         state: Arc<ClientState>,
         name: Name,
+        kept: Option<KeptSession>,
+    },
+    KeepSession {
+        client: ClientId,
+        reply: Sender<Option<KeptSession>>,
+    },
+    CloseSessionAtStop {
+        client: ClientId,
     },
     /// Resumes a client that was detached from another node.
     Resume {
@@ -67,7 +76,7 @@ pub enum Job {
         client: ClientId,
         reply: Sender<DetachedClient>,
     },
-    /// Removes a client and ends its session.
+    /// Removes a client and ends its session, unless that is kept.
     CloseClient {
         client: ClientId,
     },
@@ -116,6 +125,10 @@ pub enum Job {
     HandOver {
         on_done: Sender<()>,
     },
+    /// Writes a snapshot if the log is long. `on_done` is dropped once none is being written.
+    PrepareRestart {
+        on_done: Sender<()>,
+    },
     /// Wakes the driver to check state outside the inbox.
     Wake,
     Stop,
@@ -147,6 +160,13 @@ impl Queues {
     /// Queues a job that came from the network. Blocks while the inbox is above its high watermark.
     pub fn send_job_bounded(&self, job: Job) {
         self.inbox.send_all_within(INBOX_HIGH_WATERMARK, [job]);
+    }
+
+    /// Keeps a client's session open at its stop, and returns it.
+    pub(crate) fn keep_session(&self, client: ClientId) -> Option<KeptSession> {
+        let (reply, kept) = crossbeam_channel::bounded(1);
+        self.send_job(Job::KeepSession { client, reply });
+        kept.recv().ok().flatten()
     }
 
     /// Submits a membership request and waits for its result, for at most [`MEMBERSHIP_TIMEOUT`].

@@ -76,6 +76,7 @@ use crate::cluster::activity::Activity;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
+use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::metrics::MetricSource;
 use crate::cluster::pipelining::{ApplyHook, PipelinedCluster, Submission};
 use crate::cluster::{CacheSubscriber, Cluster, Done, SessionCallback, Status, clock, time_limit};
@@ -167,6 +168,14 @@ impl Observer {
     /// The cache is unusable or belongs to another cluster, the relay address cannot be bound, or a
     /// thread cannot be started.
     pub fn start(config: ObserverConfig) -> Result<Observer, Error> {
+        Observer::start_resuming(config, None)
+    }
+
+    /// Like [`Observer::start`], but a mount resumes the session `kept` if it is still open.
+    pub(crate) fn start_resuming(
+        config: ObserverConfig,
+        kept: Option<KeptSession>,
+    ) -> Result<Observer, Error> {
         let cache = config.cache.as_deref();
         let cache = cache.map(|cache| cache::open(cache, config.program.level)).transpose()?;
         let (writer, cached) =
@@ -182,7 +191,7 @@ impl Observer {
         let relay_server = config.feeds.as_deref().map(start_relay).transpose()?;
         let shared = Arc::new(Shared::new(config, tree));
         *shared.current_at.lock() = current_at;
-        let driver = driver::Driver::new(Arc::clone(&shared))?;
+        let driver = driver::Driver::new(Arc::clone(&shared), kept)?;
 
         let running = Running {
             shared,
@@ -352,6 +361,18 @@ fn fail_on_panic(
             let thread = std::thread::current().name().unwrap_or_default().to_owned();
             shared.fail(format!("the {thread} thread panicked: {}", panics::text(&*panic)));
         }
+    }
+}
+
+impl KeepsSession for Observer {
+    fn keep_session(&self) -> Option<KeptSession> {
+        let (reply, kept) = crossbeam_channel::bounded(1);
+        self.running.shared.send_job(Job::KeepSession { reply });
+        kept.recv().ok().flatten()
+    }
+
+    fn close_session_at_stop(&self) {
+        self.running.shared.send_job(Job::CloseSessionAtStop);
     }
 }
 

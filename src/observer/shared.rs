@@ -6,6 +6,7 @@ use super::interest::InterestSet;
 use super::journal_buffer::Unsaved;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::{Feed, Reader};
+use crate::cluster::kept_session::KeptSession;
 use crate::cluster::pipelining::ApplyHookSlot;
 use crate::cluster::session_lease::SessionLease;
 use crate::cluster::{CacheSubscriber, Done, Failure, LimitHits, SessionCallback};
@@ -122,6 +123,10 @@ pub enum Job {
         audience: Option<Arc<dyn CacheSubscriber>>,
         reader: Sender<Reader>,
     },
+    KeepSession {
+        reply: Sender<Option<KeptSession>>,
+    },
+    CloseSessionAtStop,
     AttachMount(Box<dyn CacheControl>),
     /// The mount has dropped what it was asked to, except for the pages of these inodes.
     CacheDropped {

@@ -46,6 +46,7 @@ impl Replica {
             }
         }
         if self.ctx.applied > before {
+            self.clients.find_kept(&self.ctx, tree);
             self.report_applied();
             self.observe_leader();
             self.change_members();
@@ -88,6 +89,7 @@ impl Replica {
         self.divergence.on_restored(tree.zxid(), tree.digest());
         self.coherence.on_restored(tree.zxid());
         self.clients.on_restored(&self.ctx, &mut self.outbox, &mut self.coherence, tree);
+        self.clients.find_kept(&self.ctx, tree);
     }
 
     fn apply_entry(

@@ -79,8 +79,8 @@ pub use retired::{Doze, Runs, WAKING_BYTES};
 pub use status::ReplicaStatus;
 
 use crate::error::Error;
-use crate::session::Client;
-use crate::tree::SessionId;
+use crate::session::{Client, KeptSession};
+use crate::tree::{SessionId, Tree};
 use crate::util::splitmix::mix;
 use clients::Clients;
 use clients::observers::Relay;
@@ -212,6 +212,33 @@ impl Replica {
     /// [`Moment::monotonic`] clock. Returns 0 if there is no lease.
     pub fn session_deadline(&self, client: ClientId) -> u64 {
         self.clients.client(client).map_or(0, Client::deadline)
+    }
+
+    /// Makes a client resume its predecessor's session. Call it before the first tick after the
+    /// client was attached.
+    pub(crate) fn resume_session(
+        &mut self,
+        now: Moment,
+        client: ClientId,
+        kept: KeptSession,
+        tree: &Tree,
+    ) {
+        self.advance_clock(now);
+        self.clients.resume_kept(client, kept);
+        self.clients.find_kept(&self.ctx, tree);
+    }
+
+    /// Sets whether [`Input::EndSession`] leaves the client's session open, and returns it if so.
+    pub(crate) fn set_session_kept(
+        &mut self,
+        client: ClientId,
+        is_kept: bool,
+    ) -> Option<KeptSession> {
+        self.clients.set_kept(client, is_kept)
+    }
+
+    pub(crate) fn is_session_kept(&self, client: ClientId) -> bool {
+        self.clients.client(client).is_some_and(Client::is_kept)
     }
 
     /// Returns the clients whose lease was renewed since the last call.

@@ -1,9 +1,9 @@
 //! A client's session and pending changes, as one value that can move between replicas.
 
-use super::lease::{Lease, LeaseAction};
+use super::lease::{KeptSession, Lease, LeaseAction};
 use super::proposals::Proposals;
 use super::{Answer, Failure, revoke_grant};
-use crate::tree::{Command, Name, Proposal, Reply, SessionId, Tree, Zxid};
+use crate::tree::{Command, FIRST_LEVEL, Name, Proposal, Reply, SessionId, Tree, Zxid};
 
 /// Identifies a client within one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +33,10 @@ pub struct Client {
     undelivered: Vec<PendingResult>,
     /// See [`Client::pause_timeouts`].
     paused_at: Option<u64>,
+    /// The session that [`Client::close`] leaves open.
+    kept: Option<KeptSession>,
+    /// Whether it has done so.
+    has_left: bool,
 }
 
 /// The result of an applied change that cannot be delivered yet.
@@ -59,7 +63,58 @@ impl Client {
             close_request: None,
             undelivered: Vec::new(),
             paused_at: None,
+            kept: None,
+            has_left: false,
         }
+    }
+
+    /// Makes a new client resume and keep its predecessor's session, if that is still open.
+    ///
+    /// The caller must pass each new state of its tree to [`Client::find_kept`] before it calls
+    /// [`Client::need`]. While the tree is older than the session, the client asks for a new one.
+    /// The log refuses that as long as this client has a session that it has not seen.
+    pub(crate) fn resume(&mut self, kept: KeptSession) {
+        assert!(self.lease.resumable().is_none(), "only a new client resumes a session");
+        self.lease.seek(Some(kept));
+        self.kept = Some(kept);
+    }
+
+    /// Starts moving the predecessor's session here once `tree` has it, and then returns it.
+    ///
+    /// Its moves and proposals are numbered from `now`. No process uses a number per nanosecond, so
+    /// that is above the numbers of all predecessors, including those that are still in transit.
+    pub(crate) fn find_kept(&mut self, tree: &Tree, now: u64) -> Option<SessionId> {
+        let KeptSession { session, nonce } = self.lease.sought()?;
+        if tree.zxid() < session.0 {
+            return None;
+        }
+
+        let is_own = tree.session_nonce(session) == Some(nonce)
+            && tree.client_of(session) == Some((&self.host, &self.name));
+        let Some(timeout_ms) = tree.session_timeout_ms(session).filter(|_| is_own) else {
+            self.lease.seek(None);
+            return None;
+        };
+
+        self.lease.adopt(u64::from(timeout_ms) * 1_000_000, now);
+        self.proposals.continue_after(session, now);
+        Some(session)
+    }
+
+    /// Returns whether the predecessor's session has neither moved here nor been seen to end.
+    pub(crate) fn is_resuming(&self) -> bool {
+        self.lease.is_resuming()
+    }
+
+    /// Sets whether [`Client::close`] leaves the current session open, and returns it if so.
+    pub(crate) fn set_kept(&mut self, is_kept: bool) -> Option<KeptSession> {
+        self.kept = self.lease.resumable().filter(|_| is_kept);
+        self.kept
+    }
+
+    /// Returns whether [`Client::close`] leaves the current session open.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.kept.is_some() && self.kept == self.lease.resumable()
     }
 
     pub fn host(&self) -> &Name {
@@ -104,7 +159,7 @@ impl Client {
 
     /// Returns whether the client is closed and has no pending requests, so that it can be dropped.
     pub fn is_gone(&self) -> bool {
-        self.lease.is_closed() && !self.is_busy() && self.close_request.is_none()
+        (self.has_left || self.lease.is_closed()) && !self.is_busy() && self.close_request.is_none()
     }
 
     /// Queues a change in `session`.
@@ -131,13 +186,23 @@ impl Client {
         self.awaiting.push((id, now));
     }
 
-    /// Closes the session and opens no other.
+    /// Closes the session, unless it is kept for a successor, and opens no other.
     ///
     /// Returns the reply to request `id` if there is no session to close. Returns `None` if the
     /// reply follows once the log has closed it.
     pub fn close(&mut self, id: u64, now: u64) -> Option<Answer> {
         self.lease.close();
+        self.has_left = self.is_kept();
+        if self.lease.sought().is_some() {
+            self.lease.seek(None);
+        }
+
         match self.lease.session() {
+            // No successor repeats the pending changes, so the reply waits behind them.
+            Some(session) if self.has_left && self.is_busy() => {
+                self.proposals.submit(id, session, Command::Probe { level: FIRST_LEVEL }, now);
+            }
+            _ if self.has_left => return Some(Ok(Reply::Done)),
             Some(session) => self.proposals.submit(id, session, Command::CloseSession, now),
             None if self.lease.is_open_in_flight() => self.close_request = Some(id),
             None => return Some(Ok(Reply::Done)),

@@ -11,11 +11,20 @@ use super::RETRY_AFTER;
 use crate::tree::SessionId;
 use crate::util::splitmix::mix;
 
+/// What a process needs to resume the session of its predecessor, within one boot of the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+pub(crate) struct KeptSession {
+    pub session: SessionId,
+    pub nonce: u64,
+}
+
 /// The state machine of one client's session.
 #[derive(Debug)]
 pub(super) struct Lease {
     wants_session: bool,
+    /// The timeout of the current session. A resumed one has the timeout that it was opened with.
     timeout: u64,
+    configured_timeout: u64,
     seed: u64,
     /// The number of nonces generated so far.
     openings: u64,
@@ -24,6 +33,8 @@ pub(super) struct Lease {
     locked_in: Option<SessionId>,
     /// The earliest time to open a new session, which would end the previous one.
     opens_at: u64,
+    /// The predecessor's session, until it has moved here or is known to have ended.
+    resuming: Option<KeptSession>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,11 +81,47 @@ impl Lease {
         Lease {
             wants_session: true,
             timeout,
+            configured_timeout: timeout,
             seed,
             openings: 1,
             state,
             locked_in: None,
             opens_at: 0,
+            resuming: None,
+        }
+    }
+
+    /// Sets the predecessor's session to look for, or stops looking.
+    pub(super) fn seek(&mut self, kept: Option<KeptSession>) {
+        self.resuming = kept;
+    }
+
+    /// Returns the predecessor's session while it has yet to be found in the tree.
+    pub(super) fn sought(&self) -> Option<KeptSession> {
+        self.resuming.filter(|_| self.session().is_none())
+    }
+
+    pub(super) fn is_resuming(&self) -> bool {
+        self.resuming.is_some()
+    }
+
+    /// Starts move number `moves` of the sought session, which may hold locks.
+    pub(super) fn adopt(&mut self, timeout: u64, moves: u64) {
+        let KeptSession { session: id, nonce } = self.sought().expect("a session is sought");
+        let session = OpenSession { id, nonce, moves };
+
+        self.timeout = timeout;
+        self.locked_in = Some(id);
+        self.state = State::Moving { session, first_sent: None, retry_at: 0 };
+    }
+
+    /// Returns the session that is leased, moving here or sought.
+    pub(super) fn resumable(&self) -> Option<KeptSession> {
+        match self.state {
+            State::Open { session, .. } | State::Moving { session, .. } => {
+                Some(KeptSession { session: session.id, nonce: session.nonce })
+            }
+            State::Opening { .. } => self.resuming,
         }
     }
 
@@ -162,6 +209,7 @@ impl Lease {
     }
 
     fn start_opening(&mut self) {
+        self.timeout = self.configured_timeout;
         self.openings += 1;
         let nonce = mix(self.seed, self.openings);
         self.state = State::Opening { nonce, first_sent: None, retry_at: 0 };
@@ -222,6 +270,7 @@ impl Lease {
                 if requested == nonce =>
             {
                 self.state = self.open(OpenSession { id, nonce, moves: 0 }, sent);
+                self.resuming = None;
                 true
             }
             _ => false,
@@ -244,9 +293,9 @@ impl Lease {
         }
     }
 
-    /// Abandons a moving session and returns it.
+    /// Abandons a moving session and returns it. One that is being resumed has no lease to lose.
     pub(super) fn give_up(&mut self) -> Option<SessionId> {
-        let session = self.moving()?;
+        let session = self.moving().filter(|_| !self.is_resuming())?;
         self.start_opening();
         Some(session)
     }
@@ -258,6 +307,7 @@ impl Lease {
                 if (session.id, session.moves) == (id, moves) =>
             {
                 self.state = self.open(session, sent);
+                self.resuming = None;
                 true
             }
             _ => false,
@@ -281,6 +331,7 @@ impl Lease {
         }
         let own = self.session() == Some(session);
         if own {
+            self.resuming = None;
             self.start_opening();
         }
         own

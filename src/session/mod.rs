@@ -9,6 +9,7 @@
 //!   client can resend it after a timeout or a leader change.
 //! * A client proposes through one replica, and can move to another without losing its session. See
 //!   [`Client::depart`].
+//! * A client can leave its session open for the next process, which resumes it by such a move.
 
 mod breaker;
 mod client;
@@ -17,6 +18,7 @@ mod lease;
 mod proposals;
 
 pub(crate) use breaker::Breaker;
+pub(crate) use lease::KeptSession;
 
 #[doc(hidden)]
 pub use crate::compat::session::*;

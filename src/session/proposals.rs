@@ -98,6 +98,13 @@ impl Proposals {
         self.queue.push_back(Queued { id, since: now, session, command });
     }
 
+    /// Continues a predecessor's `session`, with sequence numbers above `last_sequence`.
+    pub(super) fn continue_after(&mut self, session: SessionId, last_sequence: u64) {
+        assert!(self.is_empty(), "no change is accepted before the session is resumed");
+        self.session = Some(session);
+        self.last_sequence = last_sequence;
+    }
+
     /// Returns the session that may still have unanswered proposals in the log.
     pub(super) fn session(&self) -> Option<SessionId> {
         self.session

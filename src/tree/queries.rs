@@ -319,6 +319,16 @@ impl Tree {
         Some((&state.host, &state.client))
     }
 
+    /// Returns the nonce that a live session was opened with.
+    pub(crate) fn session_nonce(&self, session: SessionId) -> Option<u64> {
+        Some(self.sessions.get(session)?.state.nonce)
+    }
+
+    /// Returns the timeout that a live session was opened with.
+    pub(crate) fn session_timeout_ms(&self, session: SessionId) -> Option<u32> {
+        Some(self.sessions.get(session)?.state.timeout_ms)
+    }
+
     /// Returns the cached result of a proposal, or `None` if it was not applied or is no longer
     /// cached.
     pub fn answer(&self, session: SessionId, sequence: u64) -> Option<Result<Reply, Refusal>> {

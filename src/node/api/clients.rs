@@ -5,6 +5,7 @@ use crate::cluster::CacheSubscriber;
 use crate::cluster::activity::Activity;
 use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
+use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::metrics::MetricSource;
 use crate::cluster::pipelining::{ApplyHook, PipelinedCluster, Submission};
 use crate::node::client_state::{ClientState, DetachedClient};
@@ -32,8 +33,13 @@ impl Node {
     ///
     /// When the client's first session opens, any older session with the same name ends.
     pub fn attach(&self, name: &[u8]) -> NodeClient {
+        self.attach_resuming(name, None)
+    }
+
+    /// Like [`Node::attach`], but resumes the session `kept` if it is still open.
+    pub(crate) fn attach_resuming(&self, name: &[u8], kept: Option<KeptSession>) -> NodeClient {
         let name = name.into();
-        self.register_client(|state| Job::Attach { state, name })
+        self.register_client(|state| Job::Attach { state, name, kept })
     }
 
     /// Resumes, on this node, the session of a client that left another with
@@ -129,6 +135,16 @@ impl Cluster for NodeClient {
 
     fn set_mounted(&self, mounted: bool) {
         self.node.set_mounted(mounted);
+    }
+}
+
+impl KeepsSession for NodeClient {
+    fn keep_session(&self) -> Option<KeptSession> {
+        self.node.shared().queues.keep_session(self.state.id)
+    }
+
+    fn close_session_at_stop(&self) {
+        self.node.shared().queues.send_job(Job::CloseSessionAtStop { client: self.state.id });
     }
 }
 

@@ -1,13 +1,43 @@
 //! Client sessions in the driver: lease updates, session events, and migration between nodes.
 
-use super::{ClientState, Driver};
+use super::{ClientState, Driver, clock};
 use crate::cluster::Event;
+use crate::cluster::kept_session::KeptSession;
 use crate::node::Done;
 use crate::node::client_state::DetachedClient;
-use crate::replica::{ClientId, Moment, SessionEvent};
+use crate::replica::{ClientId, Input, Moment, SessionEvent};
+use crate::tree::Name;
 use std::sync::Arc;
 
 impl Driver {
+    pub(super) fn attach_client(
+        &mut self,
+        now: Moment,
+        state: Arc<ClientState>,
+        name: Name,
+        kept: Option<KeptSession>,
+    ) {
+        let client = state.id;
+        self.clients.insert(client, state);
+        self.replica.step(now, Input::Attach { client, name });
+        self.resume_session(client, kept);
+    }
+
+    /// Makes a new client resume its predecessor's session, if there is one.
+    pub(crate) fn resume_session(&mut self, client: ClientId, kept: Option<KeptSession>) {
+        let Some(kept) = kept else { return };
+        self.awaiting_mount.insert(client, kept.session);
+        self.replica.resume_session(clock::now(), client, kept, &self.shared.tree.read());
+    }
+
+    pub(super) fn close_client(&mut self, now: Moment, client: ClientId) {
+        self.clients.remove(&client);
+        self.awaiting_mount.remove(&client);
+
+        let id = self.register_request(Box::new(|_| {}));
+        self.replica.step(now, Input::EndSession { client, id });
+    }
+
     /// Removes a client with its pending requests. Returns `None` if the client is unknown.
     pub(super) fn detach_client(&mut self, now: Moment, id: ClientId) -> Option<DetachedClient> {
         let mut client = self.replica.depart(now, id)?;

@@ -25,7 +25,7 @@ use crate::replica::{
     Batch, ClientId, Effects, Failure, Fatal, Input, MembersAnswer, Moment, PeerMessage, Replica,
     ReplicaStatus, SnapshotMark,
 };
-use crate::tree::{Change, ReplicaId, Tree, Zxid};
+use crate::tree::{Change, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Taken;
 use crate::util::wake_batch;
 use crossbeam_channel::Sender;
@@ -68,9 +68,13 @@ pub struct Driver {
     /// The leader in the last published status.
     published_leader: Option<ReplicaId>,
     snapshot_trigger: SnapshotTrigger,
+    /// Dropped when the snapshot in progress ends, which wakes the callers.
+    snapshot_waiters: Vec<Sender<()>>,
     /// Snapshots offered to the replica since its effects were last drained.
     offered_snapshots: Vec<LoadedSnapshot>,
     clients: BTreeMap<ClientId, Arc<ClientState>>,
+    /// The resumed sessions whose mount has not subscribed yet.
+    awaiting_mount: BTreeMap<ClientId, SessionId>,
     next_tick: Instant,
     orphan_rounds: OrphanRounds,
     fingerprint: FingerprintRefresh,
@@ -92,8 +96,10 @@ impl Driver {
             published: 0,
             published_leader: None,
             snapshot_trigger,
+            snapshot_waiters: Vec::new(),
             offered_snapshots: Vec::new(),
             clients: BTreeMap::from([(ClientId::OWN, Arc::clone(&shared.own_client))]),
+            awaiting_mount: BTreeMap::new(),
             shared,
             next_tick: Instant::now(),
             orphan_rounds: OrphanRounds::default(),
@@ -150,22 +156,18 @@ impl Driver {
                 let id = self.register(Pending { done, submitted: Some(submitted) });
                 self.replica.step(now, Input::Submit { id, session, command });
             }
-            Job::Attach { state, name } => {
-                let client = state.id;
-                self.clients.insert(client, state);
-                self.replica.step(now, Input::Attach { client, name });
+            Job::Attach { state, name, kept } => self.attach_client(now, state, name, kept),
+            Job::KeepSession { client, reply } => {
+                let _ = reply.send(self.replica.set_session_kept(client, true));
             }
+            Job::CloseSessionAtStop { client } => _ = self.replica.set_session_kept(client, false),
             Job::Resume { state, detached } => self.resume_client(now, state, *detached),
             Job::Depart { client, reply } => {
                 if let Some(detached) = self.detach_client(now, client) {
                     let _ = reply.send(detached);
                 }
             }
-            Job::CloseClient { client } => {
-                self.clients.remove(&client);
-                let id = self.register_request(Box::new(|_| {}));
-                self.replica.step(now, Input::EndSession { client, id });
-            }
+            Job::CloseClient { client } => self.close_client(now, client),
             Job::AwaitSession { client, done } => {
                 let id = self.register_request(done);
                 self.replica.step(now, Input::AwaitSession { client, id });
@@ -198,6 +200,7 @@ impl Driver {
             }
             Job::SnapshotWritten { mark, bytes } => {
                 self.snapshot_trigger.written(bytes);
+                self.snapshot_waiters.clear();
                 if bytes.is_some() {
                     self.replica.step(now, Input::SnapshotTaken { mark });
                 }
@@ -206,6 +209,7 @@ impl Driver {
                 self.subscribe(now, state, subscriber, &reader);
             }
             Job::Wake => {}
+            Job::PrepareRestart { on_done } => self.prepare_restart(on_done),
             Job::HandOver { on_done } => self.start_leader_transfer(now, Some(on_done)),
             Job::Stop => self.start_shutdown(now),
         }

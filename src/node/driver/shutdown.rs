@@ -29,6 +29,16 @@ pub(super) struct Shutdown {
 }
 
 impl Driver {
+    /// Starts a snapshot if it shortens the next start. Drops `on_done` once none is in progress.
+    pub(super) fn prepare_restart(&mut self, on_done: Sender<()>) {
+        if self.snapshot_trigger.is_due_before_restart() {
+            self.start_snapshot();
+        }
+        if self.snapshot_trigger.is_busy() {
+            self.snapshot_waiters.push(on_done);
+        }
+    }
+
     /// Starts transferring leadership. Waiting for the transfer interrupts writes for less time
     /// than an election would.
     pub(super) fn start_leader_transfer(&mut self, now: Moment, on_done: Option<Sender<()>>) {
@@ -37,7 +47,7 @@ impl Driver {
         self.replica.step(now, Input::Resign);
     }
 
-    /// Starts the shutdown by ending every client's session. Does nothing if it has started
+    /// Starts the shutdown by ending every session that is not kept. Does nothing if it has started
     /// already.
     pub(super) fn start_shutdown(&mut self, now: Moment) {
         if self.shutdown.is_some() {

@@ -59,7 +59,12 @@ impl Driver {
         }
         state.visible.store(self.replica.applied().index, Ordering::Release);
         self.published = self.replica.applied().index;
-        self.subscriptions.insert(client, Subscription { reader: feed_reader.id(), subscriber });
+
+        let subscription = Subscription { reader: feed_reader.id(), subscriber };
+        if subscription.opens_files() {
+            self.awaiting_mount.remove(&client);
+        }
+        self.subscriptions.insert(client, subscription);
         self.replica.step(now, Input::Watches { client, watches: true });
         let _ = reader.send(feed_reader);
     }

@@ -13,11 +13,12 @@ use super::storage::log_writer;
 use super::storage::snapshots::{self, SnapshotHandler};
 use super::{NodeConfig, Running};
 use crate::cluster::history::SERVICE;
+use crate::cluster::kept_session::KeptSession;
 use crate::disk::{DataDirectory, Disk, FaultInjector, Identity, RaftLog};
 use crate::error::Error;
 use crate::peers::rpc::observer;
 use crate::peers::{Listener, Peers, PeersConfig};
-use crate::replica::{LogBounds, Replica, ReplicaConfig, Runs};
+use crate::replica::{ClientId, LogBounds, Replica, ReplicaConfig, Runs};
 use crate::tree::NameKey;
 use crate::util::random;
 use crate::util::threads::ThreadGroup;
@@ -33,6 +34,7 @@ pub fn start(
     config: NodeConfig,
     faults: Option<FaultInjector>,
     history: HistoryLimits,
+    kept: Option<KeptSession>,
 ) -> Result<Running, Error> {
     let directory = DataDirectory::open(&config.data)?;
     let listener = Listener::bind(&config.listen)?;
@@ -71,7 +73,6 @@ pub fn start(
         },
     )?;
     peers.set_hints(address::hints(&config));
-    let status = replica.status();
     let id = identity.id;
     let threads = ThreadGroup::default();
     let shared = Arc::new(Shared::new(Parts {
@@ -84,14 +85,14 @@ pub fn start(
         peers,
         tree,
         history,
-        status,
+        status: replica.status(),
         identity,
         boot_ids,
     }));
 
     // From here on, a failure stops the threads that have started.
     let running = Running { shared: shared.clone(), threads };
-    spawn_threads(&shared, replica)?;
+    spawn_threads(&shared, replica, kept)?;
     let handler = SnapshotHandler { shared: shared.clone(), busy: Mutex::default() };
     shared.services.peers.bulk().serve(observer::SNAPSHOTS, Arc::new(handler));
     shared.services.peers.run(shared.clone())?;
@@ -101,11 +102,16 @@ pub fn start(
 }
 
 /// Starts the driver, the writers of the log, snapshots and history, and the observers' flusher.
-fn spawn_threads(shared: &Arc<Shared>, replica: Replica) -> Result<(), Error> {
+fn spawn_threads(
+    shared: &Arc<Shared>,
+    replica: Replica,
+    kept: Option<KeptSession>,
+) -> Result<(), Error> {
     let history = Arc::clone(&shared.history);
     history.start()?;
     shared.services.peers.bulk().offer(SERVICE, Arc::new(move |call| history.serve(call)));
     let mut driver = Driver::new(shared.clone(), replica);
+    driver.resume_session(ClientId::OWN, kept);
 
     shared.spawn("driver", move |_| {
         driver.initialize();

@@ -26,6 +26,9 @@ const LOG_ENTRIES_MIN: u64 = 200_000;
 const LOG_ENTRIES_MAX: u64 = 1_000_000;
 /// Within those bounds, an entry pays for this many bytes of a snapshot, whatever the tree's size.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
+/// The log growth that triggers a snapshot before a restart. Less is replayed in about 0.1 s.
+const RESTART_ENTRIES: u64 = 20_000;
+const RESTART_BYTES: u64 = 16 << 20;
 /// The log's overhead per entry, in bytes.
 const ENTRY_BYTES: u64 = 48;
 /// The delay before a failed snapshot is retried.
@@ -65,6 +68,15 @@ impl SnapshotTrigger {
         let over_threshold =
             self.bytes > LOG_BYTES.max(self.last_bytes) || self.entries > entries_max;
         over_threshold && self.force()
+    }
+
+    /// Like [`SnapshotTrigger::is_due`], when programs are about to wait for the log's replay.
+    pub fn is_due_before_restart(&mut self) -> bool {
+        (self.entries > RESTART_ENTRIES || self.bytes > RESTART_BYTES) && self.force()
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.busy
     }
 
     /// Requests a snapshot regardless of log growth. Returns `true` if the caller must start it, or

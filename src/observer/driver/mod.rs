@@ -20,6 +20,7 @@ use super::slowness::Slowness;
 use super::stall::StallDetector;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::{Reader, ReaderId};
+use crate::cluster::kept_session::KeptSession;
 use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::error::Error;
@@ -115,7 +116,7 @@ struct Subscriber {
 }
 
 impl Driver {
-    pub fn new(shared: Arc<Shared>) -> Result<Driver, Error> {
+    pub fn new(shared: Arc<Shared>, kept: Option<KeptSession>) -> Result<Driver, Error> {
         let certificate = &shared.config.certificate;
         let host = certificate.subject().name.as_bytes().into();
         let timeout = shared.config.session_timeout.as_nanos() as u64;
@@ -130,7 +131,10 @@ impl Driver {
         let mut client = Client::new(host, name, timeout, seed);
         if kind == ObserverKind::Reader {
             client.resign();
+        } else if let Some(kept) = kept {
+            client.resume(kept);
         }
+
         let published = shared.tree.read().zxid();
         Ok(Driver {
             client,
@@ -221,6 +225,8 @@ impl Driver {
             }
             Job::RegisterInterest { inos, done } => self.register_interest(inos, done),
             Job::Subscribe { audience, reader } => self.subscribe(audience, &reader),
+            Job::KeepSession { reply } => _ = reply.send(self.client.set_kept(true)),
+            Job::CloseSessionAtStop => _ = self.client.set_kept(false),
             Job::AttachMount(mount) => self.mount = Some(mount),
             Job::CacheDropped { kept } => self.handle_cache_dropped(&kept),
             Job::CacheResumed => self.handle_cache_resumed(),

@@ -96,6 +96,10 @@ impl Driver {
     /// Returns the proposal that opens the session or moves it to this replica, if one is due.
     fn session_command(&mut self, now: u64) -> Option<Proposal> {
         let replica = self.upstream.as_ref()?.replica;
+        if self.client.is_resuming() {
+            self.client.find_kept(&self.shared.tree.read(), now);
+        }
+
         let command = match self.client.need(now)? {
             LeaseAction::Open { nonce } => Command::OpenSession {
                 host: self.client.host().clone(),

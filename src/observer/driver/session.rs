@@ -77,7 +77,12 @@ impl Driver {
                 self.reply_with_session(awaiting, session);
             }
             Command::MoveSession { moves, .. } => {
+                let was_resuming = self.client.is_resuming();
                 if let Some((awaiting, results)) = self.client.moved(session, moves) {
+                    if was_resuming {
+                        self.shared.lease.begin(session, self.client.deadline());
+                        self.notify(Event::SessionOpened(session));
+                    }
                     self.extend_lease();
                     self.reply_with_session(awaiting, session);
                     results.into_iter().for_each(|told| self.deliver(told));

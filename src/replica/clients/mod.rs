@@ -3,6 +3,7 @@
 //! It scales to thousands of clients: each Ready visits only those with pending proposals, and all
 //! keep-alives share one message.
 
+mod kept;
 pub mod observers;
 mod requests;
 #[cfg(test)]
@@ -27,6 +28,8 @@ pub(crate) struct Clients {
     by_session: BTreeMap<SessionId, ClientId>,
     /// Clients with pending proposals.
     busy: BTreeSet<ClientId>,
+    /// Clients that are resuming a predecessor's session.
+    resuming: Vec<ClientId>,
     /// A lower bound on the earliest lease deadline.
     next_expiry: u64,
     /// Clients whose lease was renewed since the last `take_extended`.
