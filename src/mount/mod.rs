@@ -95,6 +95,7 @@ use std::sync::{Arc, OnceLock};
 
 pub(crate) use locks::job_ioctl::{make_job_directory, register_job};
 pub use locks::{JobRegistry, LockStatus};
+pub(crate) use setup::seal;
 pub use setup::{MountHandle, change_flags, clear_dead};
 
 /// The configuration of a mount, passed to [`Mount::start`].

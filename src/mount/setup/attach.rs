@@ -40,7 +40,9 @@ pub fn attach(mountpoint: &Path, allow_other: bool, options: &Options) -> io::Re
         extra_options += &format!(",{context}");
     }
     match attach_directly(mountpoint, &extra_options, options) {
-        Err(Errno::EPERM) => attach_with_fusermount(mountpoint, &extra_options, options),
+        Err(Errno::EPERM) => super::seal::with_write_permission(mountpoint, || {
+            attach_with_fusermount(mountpoint, &extra_options, options)
+        }),
         attached => Ok(attached?),
     }
 }

@@ -7,6 +7,7 @@
 mod attach;
 mod chown_root;
 mod mountpoint;
+pub(crate) mod seal;
 mod subtree;
 
 use crate::cluster::Cluster;

@@ -1,6 +1,7 @@
 //! The parent of one test. It enforces the time limit, and removes what the test leaves behind.
 
 use crate::support::plan::{PLAN, TEST_VARIABLE, TestName};
+use rustix::fs::{IFlags, Mode, chmod, ioctl_getflags, ioctl_setflags};
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, wait};
 use signal_hook::consts::{SIGALRM, SIGCHLD, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -42,6 +43,7 @@ pub fn run(test: &TestName) -> i32 {
     });
 
     clean_up();
+    unseal(&env::temp_dir());
     code.unwrap_or(FAILED)
 }
 
@@ -91,5 +93,25 @@ fn clean_up() {
         }
         assert!(Instant::now() < deadline, "these processes outlive SIGKILL: {children}");
         std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// Makes the sealed mount points below `directory` removable.
+fn unseal(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            continue;
+        }
+
+        let path = entry.path();
+        if entry.metadata().is_ok_and(|metadata| metadata.permissions().readonly()) {
+            if let Ok(file) = fs::File::open(&path)
+                && let Ok(flags) = ioctl_getflags(&file)
+            {
+                let _ = ioctl_setflags(&file, flags - IFlags::IMMUTABLE);
+            }
+            let _ = chmod(&path, Mode::RWXU);
+        }
+        unseal(&path);
     }
 }

@@ -17,6 +17,7 @@ use crate::cluster::MemberStatus;
 use crate::config::{Config, DEFAULT_FILE};
 use crate::disk::DataDirectory;
 use crate::error::Error;
+use crate::mount::seal;
 use crate::node::{KEY_FILE, NewReplica, NodeConfig, Start};
 use crate::peers::identity::{Keyring, Token};
 use crate::util::fsync::sync_directory;
@@ -107,6 +108,13 @@ fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
         key::create_if_missing(key_path)?;
         replica.bootstrap()?;
     }
+
+    if let Some(mount) = &config.core.mount
+        && let Err(defect) = seal::create_sealed(mount)
+    {
+        print_line(format_args!("Warning: {}: {defect}.", mount.display()));
+    }
+
     create_file(Path::new(DEFAULT_FILE), &text, 0o644)?;
     print_line(format_args!("Wrote {DEFAULT_FILE} for {} at {}.", node.name, node.listen));
     if token.is_none() {
