@@ -62,7 +62,8 @@ settings! {
     /// `listen`.
     advertise: Option<String> = None, example "\"10.0.0.1:7411\"";
     /// The file that holds the cluster key. It must be identical on every replica and have mode
-    /// 0600. `keepfs key` generates one. Default: `key` in the data directory, if it exists.
+    /// 0640 or less. `keepfs key` generates one. Default: `key` in the data directory, if it
+    /// exists.
     key: Option<PathBuf> = None, example "\"/etc/keepfs.key\"";
     /// The initial members of a new cluster, each as NAME=HOST:PORT. Give all of them the same
     /// list. Needed only at the first start, and after all addresses have changed.
@@ -141,7 +142,7 @@ settings! {
     /// An S3-compatible bucket that stores an additional copy of all backups, as
     /// `https://HOST/BUCKET[/PREFIX]`. Give every replica the same value. Default: none.
     bucket: Option<String> = None, example "\"https://s3.example.org/backups/keepfs\"";
-    /// The file with the credentials for `bucket`. It must have mode 0600 and the lines
+    /// The file with the credentials for `bucket`. It must have mode 0640 or less, and the lines
     /// AWS_ACCESS_KEY_ID=..., AWS_SECRET_ACCESS_KEY=... and AWS_REGION=... Default: the environment
     /// variables of those names, or the host's IAM role.
     bucket_credentials: Option<PathBuf> = None, example "\"/etc/keepfs-bucket.env\"";

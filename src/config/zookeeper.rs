@@ -48,8 +48,9 @@ settings! {
     /// The `digest` identity of the administrator, who passes every ACL: the user, a colon, and the
     /// output of `printf %s USER:PASSWORD | openssl sha1 -binary | base64`. Default: none.
     zookeeper_super_digest: Option<String> = None, example "\"super:AAAAAAAAAAAAAAAAAAAAAAAAAAA=\"";
-    /// The file with the users who can log in with SASL DIGEST-MD5. It must have mode 0600 and one
-    /// USER=PASSWORD on each line. The user `super` is an administrator. Default: SASL logins fail.
+    /// The file with the users who can log in with SASL DIGEST-MD5. It must have mode 0640 or
+    /// less, and one USER=PASSWORD on each line. The user `super` is an administrator. Default:
+    /// SASL logins fail.
     zookeeper_sasl_users: Option<PathBuf> = None, example "\"/etc/keepfs-zookeeper.users\"";
     /// The schemes of which a ZooKeeper client must use one before its first request: sasl, x509 or
     /// digest. Any password satisfies digest. Default: anonymous clients are served.

@@ -2,7 +2,8 @@
 //!
 //! The log, snapshots and repositories hold the contents of files of every mode. Directories are
 //! therefore created with mode 0700 and files with 0600, whatever the umask. Wider modes in an
-//! existing data directory are restricted at start.
+//! existing data directory are restricted at start. The directory itself may be a container's
+//! volume, which belongs to another user and is writable through a group.
 
 use crate::error::Error;
 use crate::util::fsync::sync_directory;
@@ -17,6 +18,7 @@ const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 /// The permission bits of group and others.
 const GROUP_AND_OTHERS: u32 = 0o077;
+const OTHERS_WRITE: u32 = 0o002;
 
 /// Returns open options that create files with mode 0600.
 pub fn options() -> OpenOptions {
@@ -72,7 +74,7 @@ pub(super) fn restrict_tree(directory: &Path) -> Result<(), Error> {
     let directory = directory.canonicalize().map_err(Error::file("find", directory))?;
     let metadata = fs::symlink_metadata(&directory).map_err(Error::file("stat", &directory))?;
     let restricted =
-        restrict_mode(&directory, &metadata)? + restrict_entries(&directory, metadata.dev())?;
+        restrict_root(&directory, &metadata)? + restrict_entries(&directory, metadata.dev())?;
     if restricted > 0 {
         warn!(
             "{} was accessible to other users: restricted {restricted} modes in it to 0700 and 0600",
@@ -80,6 +82,24 @@ pub(super) fn restrict_tree(directory: &Path) -> Result<(), Error> {
         );
     }
     Ok(())
+}
+
+/// Like [`restrict_mode`], but accepts another user's directory unless everyone may write to it.
+fn restrict_root(directory: &Path, metadata: &Metadata) -> Result<usize, Error> {
+    match restrict_mode(directory, metadata) {
+        Err(_) if is_group_volume(metadata) => Ok(0),
+        Err(_) if !is_ours(metadata) => Err(Error::DataDirectory {
+            path: directory.to_owned(),
+            problem: "belongs to another user, and everyone may write to it: run `chmod o-w` on it"
+                .into(),
+        }),
+        outcome => outcome,
+    }
+}
+
+/// Returns whether a directory belongs to another user, and at most its group may write to it too.
+fn is_group_volume(metadata: &Metadata) -> bool {
+    !is_ours(metadata) && metadata.mode() & OTHERS_WRITE == 0
 }
 
 /// Restricts the entries of `directory` that are on `device`. Returns the number of modes changed.

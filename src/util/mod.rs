@@ -12,6 +12,7 @@ pub(crate) mod oneshot;
 pub mod panics;
 pub mod prometheus;
 pub mod random;
+pub(crate) mod secret_file;
 pub(crate) mod splitmix;
 pub mod statvfs;
 pub(crate) mod terminal;

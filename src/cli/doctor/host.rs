@@ -6,7 +6,7 @@ use crate::cluster::history::FullStatus;
 use crate::cluster::{MemberStatus, Status};
 use crate::daemon::loopback;
 use crate::procfs::mountinfo::TYPE;
-use crate::util::disk_reserve;
+use crate::util::{disk_reserve, secret_file};
 use rustix::fs::{CWD, Mode, OFlags, fdatasync, openat, statvfs};
 use serde_json::Value;
 use std::fs::{self, File};
@@ -218,14 +218,21 @@ fn accepts_connections(address: &str) -> bool {
     found.into_iter().any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
 }
 
-/// Reports a path that contains `secret` and is accessible to the group or to others. Returns
-/// `None` if it is private or cannot be inspected.
+/// Reports a path that contains `secret` and is accessible to others. Returns `None` if it is
+/// private or cannot be inspected.
 fn check_private(about: &'static str, path: &Path, secret: &str) -> Option<Finding> {
-    let mode = fs::metadata(path).ok()?.permissions().mode() & 0o777;
+    let metadata = fs::metadata(path).ok()?;
+    let mode = metadata.permissions().mode() & 0o777;
+
+    // A container's volume is writable through a group, and others can often list it.
+    let is_volume = metadata.is_dir() && mode & 0o022 == 0o020;
+    if is_volume || !secret_file::is_exposed(&metadata) {
+        return None;
+    }
+
     let message = format!("its mode is {mode:o}: other users may be able to read {secret}");
     let remedy = format!("chmod {:o} {}", mode & 0o700, path.display());
-    (mode & 0o077 != 0)
-        .then(|| Finding::new(about, path, Severity::Wrong, message).with_remedy(remedy))
+    Some(Finding::new(about, path, Severity::Wrong, message).with_remedy(remedy))
 }
 
 /// Checks the free space and sync latency of the data directory, as far as permissions allow.

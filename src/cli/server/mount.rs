@@ -20,10 +20,9 @@ use crate::mount::{JobRegistry, Mount, MountConfig, MountHandle};
 use crate::node::TOKEN_PREFIX;
 use crate::observer::state::{State, no_certificate};
 use crate::observer::{Observer, ObserverConfig, ObserverKind};
-use crate::util::input;
+use crate::util::{input, secret_file};
 use crate::zookeeper::Server;
 use crossbeam_channel::{Receiver, select};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -65,8 +64,8 @@ pub struct Args {
     /// Mount point; created if it is missing.
     #[arg(required_unless_present = "token_file")]
     dir: Option<PathBuf>,
-    /// Read the join token from FILE, so that it does not appear in `ps`. Only its owner may have
-    /// access to FILE.
+    /// Read the join token from FILE, so that it does not appear in `ps`. Only its owner and its
+    /// group may read FILE.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Run the strategies of the backup nodes whose `host` names this host. Root on any replica can
@@ -262,10 +261,10 @@ fn read_token(file: &Path) -> Result<String, Error> {
     if !token.starts_with(TOKEN_PREFIX) {
         return Err(invalid("it has no token: get one from `keepfs token --role mount`".into()));
     }
-    match file.metadata().map_err(unreadable)?.mode() & 0o077 {
-        0 => Ok(token.to_owned()),
-        _ => Err(invalid("other users have access to it: run `chmod 600` on it".into())),
+    if secret_file::is_exposed(&file.metadata().map_err(unreadable)?) {
+        return Err(invalid("other users have access to it: run `chmod 600` on it".into()));
     }
+    Ok(token.to_owned())
 }
 
 /// Starts the ZooKeeper listener, if one is configured. It shares the mount's session.

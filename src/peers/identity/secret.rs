@@ -4,6 +4,7 @@
 //! `Debug`, and is zeroed when dropped.
 
 use crate::error::Error;
+use crate::util::secret_file;
 use crate::util::{input, random};
 use ring::hkdf::{self, KeyType};
 use rustix::process::geteuid;
@@ -225,12 +226,14 @@ fn check_key_file(metadata: &Metadata) -> Result<(), String> {
             metadata.uid()
         ));
     }
-    match metadata.mode() & 0o077 {
-        0 => Ok(()),
-        _ => Err("other users may read or write the key FILE: chmod 600 FILE; if they may have \
-                  read it, make a new one"
-            .into()),
+    if secret_file::is_exposed(metadata) {
+        return Err(
+            "other users may read or write the key FILE: chmod 600 FILE; if they may have \
+                    read it, make a new one"
+                .into(),
+        );
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -285,13 +288,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
         fs::write(&path, &*Secret::generate().unwrap().to_text()).unwrap();
-        for mode in [0o640, 0o604, 0o620] {
+        for mode in [0o644, 0o604, 0o620] {
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
             let error = Keyring::read(&path).unwrap_err().to_string();
             assert!(error.contains(&format!("chmod 600 {}", path.display())), "{error}");
         }
-        fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-        Keyring::read(&path).unwrap();
+        for mode in [0o600, 0o640, 0o440] {
+            fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+            Keyring::read(&path).unwrap();
+        }
     }
 
     #[test]

@@ -2,19 +2,18 @@
 
 use crate::error::Error;
 use crate::limits::SETTINGS_BYTES_MAX;
-use crate::util::input;
+use crate::util::{input, secret_file};
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The passwords by user name.
 pub(super) struct SaslUsers(BTreeMap<String, String>);
 
 impl SaslUsers {
-    /// Reads the file, which only its owner may access.
+    /// Reads the file, which only its owner and its group may read.
     pub fn read(path: &Path) -> Result<SaslUsers, Error> {
         let read = || {
-            if path.metadata().map_err(|error| error.to_string())?.mode() & 0o077 != 0 {
+            if secret_file::is_exposed(&path.metadata().map_err(|error| error.to_string())?) {
                 return Err("other users can read or write the file: run chmod 600 on it".into());
             }
             let text = input::read_text(path, SETTINGS_BYTES_MAX);

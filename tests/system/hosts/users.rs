@@ -69,3 +69,28 @@ fn a_users_daemon_measures_its_memory_before_linux_6_4() {
     );
     run_in_namespace(&script);
 }
+
+/// Kubernetes gives a volume to root and the pod's `fsGroup`, and widens all modes at each start.
+#[test]
+fn a_key_and_a_data_directory_may_be_shared_through_a_group() {
+    let script = r#"$keepfs key > key; chgrp 4711 key; chmod 440 key; install -d -g 4711 -m 2775 data
+        serve="$user $keepfs serve --name one --data data --listen $address --bootstrap one=$address"
+        start() {
+            $serve "$@" >&2 &
+            until $user $keepfs status data >&2; do kill -0 $!; sleep 0.05; done
+        }
+
+        start --key key
+        $user $keepfs doctor --at data | grep -c 'its mode is' || true
+        kill $!; wait $!
+
+        install -o 4711 -m 600 key data/key; chmod -R g+rwX data
+        start; stat -c %a data data/identity data/key
+        kill $!; wait $!
+
+        chmod g+w key; $serve --key key 2>&1 | grep -o 'chmod 600'
+        chmod o+w data; $serve 2>&1 | grep -o 'chmod o-w'
+    "#;
+    let Some(output) = run_in_namespace(&format!("{SETUP}{script}")) else { return };
+    assert_eq!(output, "0\n2775\n600\n600\nchmod 600\nchmod o-w\n");
+}

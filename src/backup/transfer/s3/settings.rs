@@ -3,11 +3,11 @@
 //! No setting can change the destination, which is determined only by the bucket's URL.
 
 use crate::error::Error;
+use crate::util::secret_file;
 use object_store::ClientConfigKey;
 use object_store::aws::AmazonS3ConfigKey as Key;
 use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The largest credentials file, in bytes.
@@ -95,7 +95,7 @@ struct Line {
 
 fn read_lines(path: &Path) -> Result<Vec<Line>, Error> {
     let invalid = |reason: &str| Error::Configuration(format!("{}: {reason}", path.display()));
-    if path.metadata().map_err(Error::file("read", path))?.mode() & 0o077 != 0 {
+    if secret_file::is_exposed(&path.metadata().map_err(Error::file("read", path))?) {
         return Err(invalid("other users can read or write the file: run chmod 600 on it"));
     }
     let text = String::from_utf8(read_limited(path, FILE_MAX)?);
