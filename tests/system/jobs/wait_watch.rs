@@ -180,3 +180,36 @@ fn a_watch_sleeps_until_an_event_and_prints_it_as_json() {
     let event: serde_json::Value = serde_json::from_str(&run_script(&cluster, script)).unwrap();
     assert_eq!(event, serde_json::json!({"event": "created", "path": cluster.path(0, "d/new")}));
 }
+
+/// W9: a burst of changes causes one run, and an endless stream does not prevent runs.
+#[test]
+fn a_quiet_period_merges_a_burst_and_ends_under_a_stream() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"mkdir $a/d $t/new; for i in $(seq 33); do echo $i >$t/new/$i; done
+        $k watch -i --quiet-period 3 $a/d -- sh -c 'ls $KEEPFS_PATH | wc -l' >$t/runs &
+        soon test -s $t/runs; cp $t/new/* $b/d; soon grep 33 $t/runs; cat $t/runs
+        $k watch -i --quiet-period 1h --max-wait 0.5 $a/d/1 >$t/said & soon test -s $t/said
+        until grep -q changed $t/said; do echo more >$b/d/1; done"#;
+    assert_eq!(run_script(&Cluster::start_with(2, LONG_TIMEOUTS), script), "0\n33");
+}
+
+/// W10: a failed command is repeated until it succeeds, and holds up no other path.
+#[test]
+fn a_failed_command_is_retried_on_request() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"mkdir $a/d; touch $a/d/bad
+        command='n=${KEEPFS_PATH##*/}; echo $KEEPFS_EVENT $n
+            test $n != bad -o -e $t/fixed && echo did $n'
+        $k watch -i $a/d -- sh -c "$command" >$t/once 2>/dev/null &
+        $k watch -i --retry 50ms $a/d -- sh -c "$command" >$t/runs 2>/dev/null &
+        thrice() { test $(grep -c 'present bad' $t/runs) -ge 3; }
+        mark() { mkdir $a/d/$1; soon grep "did $1" $t/runs; soon grep "did $1" $t/once; }
+        soon thrice; soon grep bad $t/once; mark other
+        touch $t/fixed; soon grep 'did bad' $t/runs; mark last
+        grep -c 'did bad' $t/runs; grep bad $t/once"#;
+    assert_eq!(run_script(&Cluster::start_with(1, LONG_TIMEOUTS), script), "1\npresent bad");
+}

@@ -5,6 +5,7 @@
 //! intermediate states may be skipped but the final state is always reported.
 
 mod inotify;
+mod pacing;
 mod remote;
 mod snapshot;
 mod source;
@@ -17,8 +18,9 @@ use crate::cli::print_error;
 use crate::cli::target::TargetArgs;
 use crate::daemon::signals;
 use crate::error::Error;
-use crate::util::escape;
+use crate::util::{escape, units};
 use inotify::InotifySource;
+use pacing::{QuietPeriod, Retries, Retry};
 use remote::RemoteSource;
 use snapshot::{ChangeKind, WatchSnapshot};
 use source::Rescan;
@@ -26,7 +28,7 @@ use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Print the changes to a path, or run a command for each change.
 ///
@@ -52,6 +54,7 @@ mount or no permission; 126 the command cannot be executed; 127 the command was 
 
 Examples:
   keepfs watch /keep/config/app.conf -- systemctl reload app
+  keepfs watch --quiet-period 1s --retry 10s /keep/config/nginx -- nginx -s reload
   keepfs watch --together --initial /keep/services/web -- ./balance /keep/services/web
   keepfs watch --recursive --json /keep/config | jq -r .path")]
 #[command(mut_arg("at", at::default_to_path))]
@@ -67,6 +70,17 @@ pub struct Args {
     /// Run the command once for all changes since its last start, with KEEPFS_PATH set to PATH.
     #[arg(short, long, visible_alias = "batch", requires = "argv")]
     together: bool,
+    /// Wait until nothing has changed for SECS seconds, or for a duration such as 500ms. Implies
+    /// --together for a command.
+    #[arg(long, value_name = "SECS", visible_alias = "debounce", value_parser = delay)]
+    quiet_period: Option<Duration>,
+    /// Stop waiting for a quiet period this long after the first change [default: ten quiet
+    /// periods].
+    #[arg(long, value_name = "SECS", requires = "quiet_period", value_parser = delay)]
+    max_wait: Option<Duration>,
+    /// Run a failed command again after SECS seconds, or a duration such as 1m, until it succeeds.
+    #[arg(long, value_name = "SECS", requires = "argv", value_parser = delay)]
+    retry: Option<Duration>,
     /// Print a JSON object for each change.
     #[arg(long, conflicts_with = "argv")]
     json: bool,
@@ -75,6 +89,15 @@ pub struct Args {
     /// Command to run for each change, with its arguments [default: print the changes].
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     argv: Vec<OsString>,
+}
+
+/// Parses a positive delay, given in seconds or as a duration.
+fn delay(text: &str) -> Result<Duration, String> {
+    let delay = units::duration(text).or_else(|error| match text.parse::<f64>() {
+        Ok(seconds) => units::duration(&format!("{seconds}s")),
+        Err(_) => Err(error),
+    })?;
+    if delay.is_zero() { Err("it must be longer than 0".into()) } else { Ok(delay) }
 }
 
 pub fn run(args: Args) -> Result<ExitCode, Error> {
@@ -93,6 +116,7 @@ pub fn open_source(path: &Path, site: &TargetArgs) -> Result<Box<dyn WatchSource
 
 fn watch(mut args: Args) -> Result<u8, Error> {
     args.path = args.site.resolve(&args.path)?;
+    args.together |= args.quiet_period.is_some();
     let args = &args;
     let mut source = open_source(&args.path, &args.site)?;
     let mut watch = Watch::start(args.recursive, &mut *source)?;
@@ -100,13 +124,20 @@ fn watch(mut args: Args) -> Result<u8, Error> {
         true => watch.pending.iter_mut().for_each(|(_, what)| *what = ChangeKind::Present),
         false => watch.pending.clear(),
     }
+
+    let mut quiet = QuietPeriod::new(args.quiet_period.unwrap_or_default(), args.max_wait);
     loop {
-        if let Err(code) = watch.dispatch(args) {
+        let held_until = quiet.holds_until(Instant::now());
+        if held_until.is_none()
+            && let Err(code) = watch.dispatch(args)
+        {
             return Ok(code);
         }
-        let deadline = (!watch.pending.is_empty()).then(Instant::now);
-        for notification in source.wait(deadline) {
-            watch.rescan(&notification, &mut *source)?;
+
+        for notification in source.wait(held_until.or_else(|| watch.next_dispatch())) {
+            if watch.rescan(&notification, &mut *source)? {
+                quiet.note_change(Instant::now());
+            }
         }
     }
 }
@@ -119,6 +150,7 @@ struct Watch {
     /// Unreported events, oldest first, at most one per path. Paths are relative to the watched
     /// path.
     pending: Vec<(PathBuf, ChangeKind)>,
+    retries: Retries,
 }
 
 impl Watch {
@@ -132,6 +164,7 @@ impl Watch {
                 resolved: None,
                 snapshot: WatchSnapshot::new(recursive),
                 pending: Vec::new(),
+                retries: Retries::default(),
             };
             watch.rescan(&Rescan::All, source)?;
             if source.is_stable() {
@@ -141,33 +174,46 @@ impl Watch {
     }
 
     /// Rescans the part of the tree that `notification` covers, and queues the differences.
-    fn rescan(&mut self, notification: &Rescan, source: &mut dyn WatchSource) -> Result<(), Error> {
+    /// Returns whether there are any.
+    fn rescan(
+        &mut self,
+        notification: &Rescan,
+        source: &mut dyn WatchSource,
+    ) -> Result<bool, Error> {
         let part = match notification {
             Rescan::All => {
                 self.resolved = match source.resolve()? {
                     Resolution::At(place) => Some(place),
                     Resolution::Missing => None,
                     // The mount is unavailable. Any differences are found when it returns.
-                    Resolution::Unavailable => return Ok(()),
+                    Resolution::Unavailable => return Ok(false),
                 };
                 Path::new("")
             }
             Rescan::At(path) => {
                 let place = self.resolved.as_ref();
                 let Some(Ok(part)) = place.map(|place| path.strip_prefix(place)) else {
-                    return Ok(());
+                    return Ok(false);
                 };
                 part
             }
         };
-        for (part, what) in self.snapshot.rescan(self.resolved.as_deref(), part, source)? {
+
+        let changes = self.snapshot.rescan(self.resolved.as_deref(), part, source)?;
+        let has_changed = !changes.is_empty();
+        for (part, what) in changes {
             self.enqueue(part, what);
         }
-        Ok(())
+        Ok(has_changed)
     }
 
-    /// Prints all pending events, or runs the command for the first one (for all with
-    /// `--together`). Returns `Err` with an exit code if the watch must end.
+    /// Returns when there is something to dispatch, or `None` if that takes a change.
+    fn next_dispatch(&self) -> Option<Instant> {
+        if self.pending.is_empty() { self.retries.next_due() } else { Some(Instant::now()) }
+    }
+
+    /// Prints all pending events, or runs the command for the next one and for one retry, so that
+    /// neither starves the other. Returns `Err` with an exit code if the watch must end.
     fn dispatch(&mut self, args: &Args) -> Result<(), u8> {
         if args.argv.is_empty() {
             let mut pending = self.pending.drain(..);
@@ -175,17 +221,38 @@ impl Watch {
                 print_event(&joined(&args.path, &part), what, args.json)
             });
         }
+
+        let now = Instant::now();
+        if let Some((part, event)) = self.take_next(args.together) {
+            let event = self.retries.supersede(&part, event);
+            self.run_for(args, part, event)?;
+        }
+        match self.retries.take_due(now) {
+            Some(Retry { part, event, .. }) => self.run_for(args, part, event),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes the first pending event or, if `together`, all of them as one of the watched path.
+    fn take_next(&mut self, together: bool) -> Option<(PathBuf, ChangeKind)> {
         if self.pending.is_empty() {
-            return Ok(());
+            return None;
         }
-        if args.together {
-            let itself = self.pending.iter().find(|(part, _)| part.as_os_str().is_empty());
-            let event = itself.map_or(ChangeKind::Changed, |(_, what)| *what);
-            self.pending.clear();
-            return run_command(&args.argv, &args.path, event);
+        if !together {
+            return Some(self.pending.remove(0));
         }
-        let (part, event) = self.pending.remove(0);
-        run_command(&args.argv, &joined(&args.path, &part), event)
+
+        let itself = self.pending.drain(..).find(|(part, _)| part.as_os_str().is_empty());
+        Some(itself.unwrap_or((PathBuf::new(), ChangeKind::Changed)))
+    }
+
+    /// Runs the command for one event, and schedules a retry if it fails.
+    fn run_for(&mut self, args: &Args, part: PathBuf, event: ChangeKind) -> Result<(), u8> {
+        let succeeded = run_command(&args.argv, &joined(&args.path, &part), event)?;
+        if !succeeded && let Some(delay) = args.retry {
+            self.retries.push(Retry { part, event, due: Instant::now() + delay });
+        }
+        Ok(())
     }
 
     /// Queues an event, merging it with a pending event for the same path.
@@ -226,15 +293,16 @@ fn print_event(path: &Path, event: ChangeKind, json: bool) -> Result<(), u8> {
     })
 }
 
-/// Runs the command and waits for it. Returns `Err` with an exit code only if it cannot be started.
-fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<(), u8> {
+/// Runs the command and returns whether it succeeded. Returns `Err` with an exit code only if it
+/// cannot be started.
+fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<bool, u8> {
     let mut command = Command::new(&argv[0]);
     command.args(&argv[1..]).env("KEEPFS_EVENT", event.name()).env("KEEPFS_PATH", path);
     match signals::terminate_with_parent(&mut command).status() {
-        Ok(status) if status.success() => Ok(()),
+        Ok(status) if status.success() => Ok(true),
         Ok(status) => {
             print_error(format_args!("{}: the command failed ({status})", path.display()));
-            Ok(())
+            Ok(false)
         }
         Err(error) => {
             let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_RUN };
