@@ -2,7 +2,7 @@
 
 use crate::admin::find_mount;
 use crate::cli::at::{self, AtArgs};
-use crate::client::{BIND_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
+use crate::client::{BIND_XATTR, LEASE_XATTR, REREGISTER_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;
 use crate::node::CLAIMED;
@@ -17,14 +17,15 @@ use std::process::ExitCode;
 /// Show or set a directory's role.
 ///
 /// The role determines how entries created in the directory behave. The role and its options are
-/// stored in the xattrs user.keepfs.role, user.keepfs.slots, user.keepfs.bind and
-/// user.keepfs.lease. Subdirectories do not inherit them.
+/// stored in the xattrs user.keepfs.role, user.keepfs.slots, user.keepfs.bind, user.keepfs.lease
+/// and user.keepfs-reregister. Subdirectories do not inherit them.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   keepfs role /keep/services/web                 print the role and its options
   keepfs role /keep/services/web ephemeral       delete entries when their host's session ends
   keepfs role /keep/services/web ephemeral --bind process     or when their process exits
+  keepfs role /keep/services/web --reregister    and create them again after an outage
   keepfs role /keep/lock/gpu lock --slots 4      allow four holders at once
   keepfs role /keep/start barrier --slots 3      block until three participants have arrived
   keepfs role /keep/work queue                   requeue an entry if its consumer dies
@@ -47,6 +48,13 @@ pub struct Args {
     /// duration such as 5m; 0 disables this [initially 0].
     #[arg(long, value_name = "SECS", value_parser = whole_seconds)]
     lease: Option<u32>,
+    /// After a lost session, create an entry again if its process still runs and its name is free.
+    /// The directory must be ephemeral, with --bind process.
+    #[arg(long)]
+    reregister: bool,
+    /// Do not create entries again, as is the case initially.
+    #[arg(long, conflicts_with = "reregister")]
+    no_reregister: bool,
     #[command(flatten)]
     at: AtArgs,
 }
@@ -97,15 +105,49 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let xattrs: Vec<(&[u8], String)> = role.into_iter().chain(options).collect();
     // Any local filesystem would store the attributes, to no effect.
     let directory = find_mount::resolved(&args.at.resolve(&args.directory)?)?;
-    match xattrs.is_empty() {
+    if args.reregister && directory.exists() && !will_bind_processes(args, &directory) {
+        return Err(Error::Configuration(
+            "--reregister needs the role ephemeral with --bind process".into(),
+        ));
+    }
+
+    match xattrs.is_empty() && !args.reregister && !args.no_reregister {
         _ if find_mount::containing(&directory).is_none() => {
             Err(rustix::io::Errno::OPNOTSUPP.into())
         }
         true => show(&directory).map(super::print_line),
-        false => xattrs.iter().try_for_each(|(xattr, value)| set(&directory, xattr, value)),
+        false => xattrs
+            .iter()
+            .try_for_each(|(xattr, value)| set(&directory, xattr, value))
+            .and_then(|()| set_reregister(args, &directory)),
     }
     .map_err(|error| role_error(&args.directory, error))?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn binds_processes(directory: &Path) -> bool {
+    find_mount::xattr(directory, BIND_XATTR).is_ok_and(|bind| bind == name_of(Bind::Process))
+}
+
+/// Returns whether the directory has `--bind process` once `args` are applied.
+fn will_bind_processes(args: &Args, directory: &Path) -> bool {
+    args.role.as_ref().is_none_or(|role| role == Role::Ephemeral.name())
+        && args.bind.map_or_else(|| binds_processes(directory), |it| matches!(it, Bind::Process))
+}
+
+fn has_reregister(directory: &Path) -> bool {
+    find_mount::xattr(directory, REREGISTER_XATTR).is_ok_and(|value| value == "1")
+}
+
+/// Sets or removes `--reregister`. Like the other options, it ends with the role that it needs.
+fn set_reregister(args: &Args, directory: &Path) -> io::Result<()> {
+    if args.reregister {
+        return set(directory, REREGISTER_XATTR, "1");
+    }
+    if has_reregister(directory) && (args.no_reregister || !binds_processes(directory)) {
+        rustix::fs::removexattr(directory, REREGISTER_XATTR)?;
+    }
+    Ok(())
 }
 
 /// Makes `directory` a lock directory with `slots` slots, creating it if it is missing.
@@ -144,6 +186,9 @@ fn show(directory: &Path) -> io::Result<String> {
         {
             shown += &format!(" {option} {value}");
         }
+    }
+    if binds_processes(directory) && has_reregister(directory) {
+        shown += " --reregister";
     }
     Ok(shown)
 }

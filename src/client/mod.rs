@@ -32,6 +32,7 @@ mod names;
 #[doc(hidden)]
 pub use crate::compat::client::*;
 
+pub(crate) use crate::tree::REREGISTER_XATTR;
 pub use crate::tree::{BIND_XATTR, FENCE_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
 pub use changes::{ChangedPaths, Changes};
 pub use locks::{LockRequest, Locks, Target};

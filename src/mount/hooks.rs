@@ -71,9 +71,9 @@ impl MountCore {
 impl Mount {
     /// Updates waiters, orphans and process bindings for a batch. `session` is the mount's own.
     pub(super) fn dispatch_batch(&self, session: Option<SessionId>, batch: &Batch) {
+        self.ephemerals.follow(batch);
         for applied in &batch.applied {
             for change in &applied.changes {
-                self.ephemerals.unbind(change, applied.zxid);
                 self.dispatch_change(session, change);
             }
         }
@@ -94,6 +94,7 @@ impl Mount {
             {
                 self.core.cache.save_unlinked_attrs(*ino, &self.core.cluster.tree());
             }
+            Change::Removed { parent, ino, .. } => self.core.name_removed(*parent, *ino),
             Change::Freed { ino } => self.core.handles.freed(*ino),
             Change::Granted { session, ino, waiter, token } if Some(*session) == own => {
                 // The grant is for either a byte range or a ticket. Ending the other wait has no

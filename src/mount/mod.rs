@@ -218,6 +218,7 @@ impl Mount {
         threads: &Spawner,
     ) -> io::Result<Mount> {
         let core = Arc::new(MountCore::new(cluster, view, threads)?);
+        handles::orphans::start(&core)?;
         let exit_watch = Arc::new(ProcessWatch::start_in(threads)?);
         let listings = control::Listings::for_view(
             threads,
@@ -225,7 +226,7 @@ impl Mount {
             Arc::clone(&core.view),
         )?;
         let tickets = tickets::Tickets::new(&core, &exit_watch);
-        let ephemerals = ephemeral::Ephemerals::new(&core, &exit_watch);
+        let ephemerals = ephemeral::Ephemerals::new(&core, &exit_watch, config);
         let locks = locks::Locks::new(&core, &tickets, config.roll.clone());
         let spool = spool::SpooledBackups::new(&core, config);
         core.hooks.get_or_init(|| hooks::Hooks::new(&spool, &ephemerals, &locks));
@@ -257,10 +258,9 @@ impl MountCore {
         view: view::View,
         threads: &Spawner,
     ) -> io::Result<MountCore> {
-        let handles = Arc::<handles::Handles>::default();
         Ok(MountCore {
-            handles: Arc::clone(&handles),
-            orphans: handles::orphans::Orphans::start(threads, Arc::clone(&cluster), handles)?,
+            handles: Arc::default(),
+            orphans: Default::default(),
             channel: Default::default(),
             cache: kernel::KernelCache::new(view.root),
             invalidation: Default::default(),

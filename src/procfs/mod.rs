@@ -3,8 +3,8 @@
 //! A process that closes a keepfs file during `execve` holds its exec lock until the daemon
 //! replies. Reading anything that this lock guards (`stat io maps environ wchan stack auxv`, and
 //! the links `exe cwd root fd/N ns/*`) blocks unkillably until then. This module reads none of
-//! these, except in [`stat_of_exiting`] and [`system_call_may_wait`], which explain why they are
-//! safe. A test enforces that no other module reads `/proc`.
+//! these, except in [`stat_of_exiting`], `stat_may_wait` and [`system_call_may_wait`], which say
+//! when they are safe. A test enforces that no other module reads `/proc`.
 //!
 //! Ids are in the daemon's pid namespace, as in FUSE requests. Any thread id can stand for its
 //! process.
@@ -21,6 +21,7 @@ pub mod mountinfo;
 mod pidfd;
 pub(crate) mod pipes;
 pub mod processes;
+pub(crate) mod sighting;
 pub(crate) mod submounts;
 
 use rustix::fs::{AtFlags, StatxFlags, statx};
@@ -67,6 +68,14 @@ pub fn own_mount_table() -> Vec<u8> {
 /// Opens a descriptor that reports `POLLPRI` after each mount or unmount.
 pub fn own_mount_table_changes() -> io::Result<fs::File> {
     fs::File::open("/proc/self/mountinfo")
+}
+
+/// Returns the names of this boot and of this process's pid namespace. A pid means nothing outside
+/// them.
+pub(crate) fn pid_scope() -> Option<String> {
+    let boot = read_text("/proc/sys/kernel/random/boot_id").ok()?;
+    let namespace = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
+    Some(format!("{} {}", boot.trim(), namespace.display()))
 }
 
 /// Returns this process's cgroup v2 path.
@@ -218,6 +227,13 @@ pub fn command_line_may_wait(id: u32) -> Vec<u8> {
 /// its process can then take the exec lock before this one has exited.
 pub fn system_call_may_wait(id: u32) -> Option<String> {
     fs::read_to_string(format!("/proc/{id}/syscall")).ok()
+}
+
+/// Returns the `stat` file of a process, after any `execve` that it has begun.
+///
+/// Requests must be served meanwhile, and none may wait for the calling thread.
+pub(crate) fn stat_may_wait(id: u32) -> Option<String> {
+    read_text(&format!("/proc/{id}/stat")).ok()
 }
 
 /// Returns the `stat` file of an exiting thread.

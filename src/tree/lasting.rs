@@ -16,7 +16,7 @@ const NODE_REPORTS: [&[u8]; 8] =
     [b"status", b"run", b"prune", b"hold", b"verify", b"drill", b"restore", b"commit"];
 
 /// An extended attribute.
-#[derive(Clone, PartialEq, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Xattr {
     pub name: Name,
     pub value: Box<[u8]>,

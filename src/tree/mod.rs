@@ -86,6 +86,7 @@ pub use meta::tokens::{TOKEN_LIFE_MAX, TOKEN_USES_MAX, TOKENS_MAX, TokenView};
 pub(crate) use ops::conditional_break::ConditionalBreak;
 pub use ops::ephemeral::{CLAIMED, Leased};
 pub(crate) use ops::replace::{Replace, Revision};
+pub(crate) use ops::roles::REREGISTER_XATTR;
 pub use ops::roles::{BIND_XATTR, LEASE_XATTR, ROLE_XATTR, SLOTS_XATTR};
 pub use types::arguments::*;
 pub use types::command::*;

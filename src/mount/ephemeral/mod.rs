@@ -4,68 +4,47 @@
 //! The cluster knows nothing about processes, and its clock advances only with log entries. The
 //! mount that owns the session therefore watches both and submits the removal. The tree decides by
 //! its own clock whether a lease has really expired.
+//!
+//! With `--reregister`, the mount also keeps a copy of each bound entry, in memory and in a state
+//! file. After a lost session, the reconciler creates the entry again from it.
 
+mod bindings;
+mod copy;
+mod reconciler;
+mod reregister;
+pub(crate) mod saved;
+mod state_file;
 pub(crate) mod takeover;
 
-use super::{Caller, MountCore};
+use super::{Caller, MountConfig, MountCore};
 use crate::cluster::{Answer, Done};
 use crate::procfs::acting_process::acting_process;
 use crate::procfs::exit_watch::ProcessWatch;
 use crate::procfs::processes;
-use crate::tree::{
-    Change, Command, EphemeralOptions, Ino, Leased, Name, Reply, SessionId, Time, Zxid,
-};
+use crate::procfs::sighting::Sighting;
+use crate::tree::{Batch, Command, EphemeralOptions, Ino, Leased, Reply, SessionId, Time, Zxid};
 use crate::util::threads::Shutdown;
+use bindings::{Binding, Bindings, Entry, Occupant, Owner};
+use crossbeam_channel::Sender;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::{HashMap, VecDeque};
+use state_file::StateFile;
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// The interval between two checks for expired leases.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The first process-watch key used here. Lower keys are the inode numbers of tickets.
-const FIRST_KEY: u64 = 1 << 63;
-
-/// The number of recently removed entries that are remembered.
-const ENDED_MAX: usize = 256;
-
 /// The process-bound and leased entries of one mount.
 pub(crate) struct Ephemerals {
     core: Arc<MountCore>,
-    /// Shared with `Tickets`; see [`FIRST_KEY`].
-    exit_watch: Arc<ProcessWatch>,
     /// Whether the lease thread is running. It runs only while some entry has a lease.
     has_lease_thread: Mutex<bool>,
-    bound: Mutex<BoundEntries>,
-}
-
-/// A directory entry: parent and name.
-type Entry = (Ino, Name);
-
-/// The entries that are removed when their process ends. An entry that was moved elsewhere no
-/// longer belongs to that process.
-#[derive(Default)]
-struct BoundEntries {
-    entries: HashMap<Entry, Binding>,
-    /// The number of process-watch keys issued so far.
-    keys_issued: u64,
-    /// The inodes of the most recently removed entries, newest first. A restarted service may have
-    /// just looked one up.
-    ended: VecDeque<Ino>,
-}
-
-/// The processes that keep an entry alive. It is removed when the last of them exits.
-struct Binding {
-    owners: Vec<Owner>,
-    /// The tree's zxid when the entry was bound.
-    bound_at: Zxid,
-}
-
-struct Owner {
-    /// The key in the process watch.
-    key: u64,
-    process: u32,
+    /// Locked before the tree.
+    bound: Mutex<Bindings>,
+    /// Wakes the reconciler; `None` until it runs.
+    reconciler: Mutex<Option<Sender<()>>>,
+    state_file: Option<StateFile>,
 }
 
 /// A process-bound or leased entry that a submitted command is about to create.
@@ -91,13 +70,42 @@ impl PendingEphemeral {
 type Renewals = HashMap<Ino, (Time, Instant)>;
 
 impl Ephemerals {
-    pub(super) fn new(core: &Arc<MountCore>, exit_watch: &Arc<ProcessWatch>) -> Arc<Ephemerals> {
-        Arc::new(Ephemerals {
+    /// Creates the part, with the bindings of the mount's state file.
+    pub(super) fn new(
+        core: &Arc<MountCore>,
+        exit_watch: &Arc<ProcessWatch>,
+        config: &MountConfig,
+    ) -> Arc<Ephemerals> {
+        let this = Arc::new(Ephemerals {
             core: Arc::clone(core),
-            exit_watch: Arc::clone(exit_watch),
             has_lease_thread: Mutex::default(),
-            bound: Mutex::default(),
-        })
+            bound: Mutex::new(Bindings::new(exit_watch)),
+            reconciler: Mutex::default(),
+            state_file: StateFile::of(config),
+        });
+
+        if let Some(saved) = this.state_file.as_ref().and_then(StateFile::load) {
+            this.restore(saved);
+        }
+        this
+    }
+
+    /// Changes the bindings.
+    fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut Bindings) -> T) -> T {
+        let mut bound = self.bound.lock();
+        let result = change(&mut bound);
+        self.unlock(bound);
+        result
+    }
+
+    /// Unlocks the bindings after a change, and wakes the reconciler if it has work.
+    fn unlock(self: &Arc<Self>, bound: MutexGuard<'_, Bindings>) {
+        let has_work = bound.needs_reconciling || bound.needs_storing;
+        drop(bound);
+
+        if has_work {
+            self.wake_reconciler();
+        }
     }
 
     /// Returns the process-bound or leased entry that `command` would create, if any.
@@ -119,7 +127,8 @@ impl Ephemerals {
             Command::Link { ino, .. } => Some(*ino),
             _ => from.and_then(|(from, name)| tree.lookup(from, name).ok()),
         };
-        Some(PendingEphemeral { entry: (directory, name.clone()), moved, terms })
+        let entry = Entry { parent: directory, name: name.clone() };
+        Some(PendingEphemeral { entry, moved, terms })
     }
 
     /// Starts watching the new entry, then passes `answer` to `done`, so `caller` is still blocked
@@ -144,7 +153,7 @@ impl Ephemerals {
             match session {
                 _ if answer.is_ok() => this.watch(&ephemeral, ephemeral.ino(&answer), process),
                 Some(session) => {
-                    let (key, later) = ((ephemeral.entry.0, 0), Arc::clone(&this));
+                    let (key, later) = ((ephemeral.entry.parent, 0), Arc::clone(&this));
                     let on_settled = move || later.watch(&ephemeral, ephemeral.moved, process);
                     this.core.pending.releases.when_settled(session, key, Box::new(on_settled));
                 }
@@ -158,9 +167,9 @@ impl Ephemerals {
     pub(super) fn undo(&self, ephemeral: &PendingEphemeral, late: &Answer) {
         if late.is_ok()
             && ephemeral.terms.bound
-            && let Some((ino, session, _)) = self.find_entry(ephemeral, ephemeral.ino(late))
+            && let Some((occupant, _)) = self.find_entry(ephemeral, ephemeral.ino(late))
         {
-            self.end_entry(session, ephemeral.entry.clone(), ino);
+            self.end_entry(ephemeral.entry.clone(), occupant);
         }
     }
 
@@ -174,7 +183,7 @@ impl Ephemerals {
     ) {
         // Lock before reading the tree, so that a later removal of the name finds the binding.
         let mut bound = self.bound.lock();
-        let Some((ino, session, bound_at)) = self.find_entry(ephemeral, expected) else {
+        let Some((occupant, bound_at)) = self.find_entry(ephemeral, expected) else {
             return;
         };
         if ephemeral.terms.lease > 0 {
@@ -183,10 +192,11 @@ impl Ephemerals {
         if !ephemeral.terms.bound {
             return;
         }
-        let (entry, binding) = (&ephemeral.entry, Binding { owners: Vec::new(), bound_at });
-        let former = bound.entries.insert(entry.clone(), binding);
-        former.iter().flat_map(|it| &it.owners).for_each(|it| self.exit_watch.forget(it.key));
-        self.add_owner(bound, session, entry, ino, process);
+
+        let entry = &ephemeral.entry;
+        bound.insert(entry, Binding::new(occupant, bound_at));
+        bound.refresh_copy(entry, &self.core.cluster.tree());
+        self.add_owner(bound, entry, process.map_or(Sighting::EXITED, Sighting::now));
     }
 
     /// Binds an entry of this session to `process`. Returns `false` if the entry is already being
@@ -194,105 +204,94 @@ impl Ephemerals {
     ///
     /// Earlier owners stay if they are ancestors of `process`, so that a helper run by a service
     /// does not take the service's entry with it when it exits.
-    pub(super) fn rebind(
-        self: &Arc<Self>,
-        session: SessionId,
-        entry: &Entry,
-        ino: Ino,
-        process: u32,
-    ) -> bool {
+    fn rebind(self: &Arc<Self>, entry: &Entry, ino: Ino, process: u32) -> bool {
         let ancestors: Vec<u32> = processes::with_ancestors(process).collect();
         let mut bound = self.bound.lock();
-        let Some(Binding { owners, .. }) = bound.entries.get_mut(entry) else {
+        let Bindings { entries, exit_watch, .. } = &mut *bound;
+        let Some(Binding { owners, .. }) = entries.get_mut(entry) else {
             // An entry created before `--bind process` was set has no process.
-            return !bound.ended.contains(&ino);
+            return !bound.has_just_ended(ino);
         };
-        let former = owners.extract_if(.., |owner| !ancestors.contains(&owner.process));
-        former.for_each(|owner| self.exit_watch.forget(owner.key));
-        if owners.iter().all(|owner| owner.process != process) {
-            self.add_owner(bound, session, entry, ino, Some(process));
+
+        let former = owners.extract_if(.., |owner| !ancestors.contains(&owner.process.pid));
+        former.for_each(|owner| exit_watch.forget(owner.key));
+        if owners.iter().all(|owner| owner.process.pid != process) {
+            self.add_owner(bound, entry, Sighting::now(process));
         }
         true
     }
 
-    /// Adds a process to the owners of a bound entry. `None` counts as a process that has exited.
+    /// Adds a process to the owners of a bound entry.
     fn add_owner(
         self: &Arc<Self>,
-        mut bound: MutexGuard<'_, BoundEntries>,
-        session: SessionId,
+        mut bound: MutexGuard<'_, Bindings>,
         entry: &Entry,
-        ino: Ino,
-        process: Option<u32>,
+        process: Sighting,
     ) {
-        bound.keys_issued += 1;
-        let (key, watch) = (FIRST_KEY + bound.keys_issued, &self.exit_watch);
-        if let Some(binding) = bound.entries.get_mut(entry) {
-            binding.owners.push(Owner { key, process: process.unwrap_or(0) });
+        let owner = bound.add_owner(entry, process);
+        let is_watched = self.watch_owner(&bound, entry, owner);
+        self.unlock(bound);
+
+        if !is_watched {
+            self.process_ended(entry.clone(), owner.key);
         }
-        let (this, watched) = (Arc::downgrade(self), entry.clone());
-        let ended = move || {
+    }
+
+    /// Starts watching a process. Returns `false` if it has exited, or no longer owns the entry.
+    fn watch_owner(self: &Arc<Self>, bound: &Bindings, entry: &Entry, owner: Owner) -> bool {
+        let Owner { key, process } = owner;
+        let this = Arc::downgrade(self);
+        let watched = entry.clone();
+        let on_exit = move || {
             if let Some(this) = this.upgrade() {
-                this.process_ended(session, (watched, key), ino);
+                this.process_ended(watched, key);
             }
         };
-        let is_watched = process.is_some_and(|id| watch.watch(key, id, Box::new(ended)).is_ok());
-        drop(bound);
-        if !is_watched {
-            self.process_ended(session, (entry.clone(), key), ino);
-        }
+
+        bound.entries.get(entry).is_some_and(|it| it.owners.iter().any(|owner| owner.key == key))
+            && bound.exit_watch.watch(key, process.pid, Box::new(on_exit)).is_ok()
     }
 
     /// Returns whether this mount recently removed the inode's entry because its process exited.
     pub(super) fn has_just_ended(&self, ino: Ino) -> bool {
-        self.bound.lock().ended.contains(&ino)
+        self.bound.lock().has_just_ended(ino)
     }
 
-    /// Returns the entry's inode, its owning session and the tree's zxid, or `None` if the entry is
-    /// missing or is not `expected`.
+    /// Returns the entry's occupant and the tree's zxid, or `None` if the entry is missing or is
+    /// not `expected`.
     fn find_entry(
         &self,
         ephemeral: &PendingEphemeral,
         expected: Option<Ino>,
-    ) -> Option<(Ino, SessionId, Zxid)> {
+    ) -> Option<(Occupant, Zxid)> {
         let tree = self.core.cluster.tree();
-        let (ino, owner) = tree.owned(ephemeral.entry.0, &ephemeral.entry.1)?;
-        expected.is_none_or(|made| made == ino).then_some((ino, owner, tree.zxid()))
+        let occupant = ephemeral.entry.occupant(&tree)?;
+        expected.is_none_or(|made| made == occupant.ino).then_some((occupant, tree.zxid()))
     }
 
-    /// Handles the exit of the process watched under `key`. Removes the entry if that was its last
-    /// owner.
-    fn process_ended(self: &Arc<Self>, session: SessionId, (entry, key): (Entry, u64), ino: Ino) {
-        let (this, zxid) = (Arc::clone(self), self.core.cluster.tree().zxid());
-        let end = move || {
-            let mut bound = this.bound.lock();
-            let Some(Binding { owners, .. }) = bound.entries.get_mut(&entry) else { return };
-            owners.retain(|owner| owner.key != key);
-            if owners.is_empty() {
-                bound.entries.remove(&entry);
-                bound.ended.truncate(ENDED_MAX - 1);
-                bound.ended.push_front(ino);
-                drop(bound);
-                this.end_entry(session, entry, ino);
-            }
-        };
-        self.core.invalidation.watermark.after(zxid, Box::new(end));
+    /// Handles the exit of the process watched under `key`, once the bindings have followed its
+    /// last changes.
+    fn process_ended(self: &Arc<Self>, entry: Entry, key: u64) {
+        let this = Arc::clone(self);
+        let zxid = self.core.cluster.tree().zxid();
+        let remove = move || this.remove_owner(entry, key);
+        self.core.invalidation.watermark.after(zxid, Box::new(remove));
     }
 
-    /// Drops the binding of a name that `change` removes or replaces at `zxid`.
-    pub(super) fn unbind(&self, change: &Change, zxid: Zxid) {
-        let (Change::Removed { parent, name, .. } | Change::Replaced { parent, name, .. }) = change
-        else {
-            return;
-        };
-        let (entries, entry) = (&mut self.bound.lock().entries, (*parent, name.clone()));
-        if entries.get(&entry).is_some_and(|binding| binding.bound_at < zxid) {
-            let owners = entries.remove(&entry).into_iter().flat_map(|binding| binding.owners);
-            owners.for_each(|owner| self.exit_watch.forget(owner.key));
+    /// Removes an owner, and the entry if that was its last one.
+    fn remove_owner(self: &Arc<Self>, entry: Entry, key: u64) {
+        if let Some(occupant) = self.update(|bound| bound.remove_owner(&entry, key)) {
+            self.end_entry(entry, occupant);
         }
     }
 
+    /// Updates the bindings for a batch of the change feed.
+    pub(super) fn follow(self: &Arc<Self>, batch: &Batch) {
+        self.update(|bound| bound.follow(batch, &*self.core.cluster));
+    }
+
     /// Submits the removal of the entry, retrying until it commits or the session ends.
-    fn end_entry(&self, session: SessionId, (parent, name): Entry, ino: Ino) {
+    fn end_entry(&self, Entry { parent, name }: Entry, Occupant { ino, session }: Occupant) {
         let command = self.core.cluster.tree().lowered(Command::EndEntry { parent, name, ino });
         self.core.pending.releases.release(session, (ino, 0), command, Box::new(|| ()));
     }

@@ -8,6 +8,7 @@
 //! the entry is removed first, the write fails with ESTALE, which makes the kernel retry an `open`.
 
 use super::Ephemerals;
+use super::bindings::Entry;
 use crate::cluster::Failure;
 use crate::mount::Caller;
 use crate::procfs::acting_process::acting_process;
@@ -136,7 +137,7 @@ impl Ephemerals {
 
     /// Binds the entry to `process` if its directory has `--bind process`.
     fn bind_to_writer(self: &Arc<Self>, ino: Ino, process: Option<u32>, done: OnTakeover) {
-        let Some(EphemeralEntry { parent, name, owner, terms }) = self.ephemeral_entry(ino) else {
+        let Some(EphemeralEntry { parent, name, terms, .. }) = self.ephemeral_entry(ino) else {
             // A file that was moved to another directory is an ordinary one.
             let has_name =
                 self.core.cluster.tree().attributes(ino).is_some_and(|file| file.links > 0);
@@ -149,7 +150,7 @@ impl Ephemerals {
         let Some(process) = process else {
             return done(Err(Failure::Refused(Refusal::NotPermitted)));
         };
-        if self.rebind(owner, &(parent, name), ino, process) {
+        if self.rebind(&Entry { parent, name }, ino, process) {
             return done(Ok(()));
         }
         // Reply only after the removal, so that the kernel's retry does not find the name again.

@@ -1,15 +1,17 @@
 //! Batched release of orphans: unlinked inodes that this session no longer has open.
+//!
+//! A file that a bind mount refers to is not open, but is kept too, within limits.
 
-use super::Handles;
 use crate::cluster::{Cluster, Failure};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
+use crate::mount::MountCore;
 use crate::tree::{Command, Ino};
 use crate::util::oneshot;
-use crate::util::threads::{Shutdown, Spawner};
+use crate::util::threads::Shutdown;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 /// How long a release waits for others to join its batch.
@@ -21,24 +23,29 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 pub const OPEN_GRACE: Duration = Duration::from_secs(1);
 /// The delay before retrying a release that the cluster could not commit.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The interval between checks whether a kept file is still referenced.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The most files that a mount keeps although they are not open.
+const KEPT_MAX: u64 = 1024;
+/// Those files take at most the tree's limits divided by this.
+const KEPT_SHARE_DIVISOR: u64 = 16;
 
 /// The queue of the thread that releases orphans. The thread ends with the mount.
+#[derive(Default)]
 pub struct Orphans {
-    queue: Sender<(Instant, Ino)>,
+    queue: OnceLock<Sender<(Instant, Ino)>>,
+}
+
+/// Starts the thread. Fails if it cannot be spawned.
+pub(in crate::mount) fn start(core: &Arc<MountCore>) -> io::Result<()> {
+    let (queue, queued) = unbounded();
+    core.orphans.queue.set(queue).expect("a mount starts the thread once");
+
+    let weak = Arc::downgrade(core);
+    Ok(core.threads.spawn_blocking("mount-orphans", move || run(&weak, &queued))?)
 }
 
 impl Orphans {
-    /// Starts the thread. Fails if it cannot be spawned.
-    pub fn start(
-        threads: &Spawner,
-        cluster: Arc<dyn Cluster>,
-        handles: Arc<Handles>,
-    ) -> io::Result<Orphans> {
-        let (queue, queued) = unbounded();
-        threads.spawn_blocking("mount-orphans", move || run(&*cluster, &handles, &queued))?;
-        Ok(Orphans { queue })
-    }
-
     /// Schedules the release of an inode that has lost its last link or, after that, its last
     /// handle.
     ///
@@ -48,18 +55,70 @@ impl Orphans {
         let due = Instant::now() + if recently_looked_up { OPEN_GRACE } else { BATCH_DELAY };
         // Fails once the thread has ended at shutdown. The end of the session then releases
         // everything.
-        let _ = self.queue.send((due, ino));
+        let _ = self.queue.get().expect("`Mount::new` starts the thread").send((due, ino));
     }
 }
 
-fn run(cluster: &dyn Cluster, handles: &Handles, queued: &Receiver<(Instant, Ino)>) {
+/// The unlinked files that stay in the tree because something refers to them.
+#[derive(Default)]
+struct KeptFiles {
+    files: BTreeMap<Ino, KeptFile>,
+    bytes: u64,
+}
+
+struct KeptFile {
+    bytes: u64,
+    recheck_at: Instant,
+}
+
+impl KeptFiles {
+    /// Returns whether to keep an orphan that is due. If so, adds its next check to `waiting`.
+    fn keeps(
+        &mut self,
+        core: &MountCore,
+        ino: Ino,
+        waiting: &mut BTreeSet<(Instant, Ino)>,
+    ) -> bool {
+        if let Some(former) = self.files.remove(&ino) {
+            self.bytes -= former.bytes;
+            waiting.remove(&(former.recheck_at, ino));
+        }
+
+        let tree = core.cluster.tree();
+        let limits = tree.usage().limits;
+        let Some(file) = tree.attributes(ino).filter(|it| it.is_file()) else { return false };
+        drop(tree);
+
+        let has_room = (self.files.len() as u64) < KEPT_MAX.min(limits.inodes / KEPT_SHARE_DIVISOR)
+            && self.bytes + file.stored <= limits.tree_bytes / KEPT_SHARE_DIVISOR;
+        if !has_room || !core.is_referenced(ino) {
+            return false;
+        }
+
+        let recheck_at = Instant::now() + RECHECK_INTERVAL;
+        self.files.insert(ino, KeptFile { bytes: file.stored, recheck_at });
+        self.bytes += file.stored;
+        waiting.insert((recheck_at, ino));
+        true
+    }
+}
+
+fn run(core: &Weak<MountCore>, queued: &Receiver<(Instant, Ino)>) {
     let mut waiting = BTreeSet::new();
+    let mut kept = KeptFiles::default();
+
     while receive_until_due(queued, &mut waiting) {
-        let inodes = take_due(&mut waiting, Instant::now());
-        let is_free =
-            |ino: &Ino| cluster.tree().attributes(*ino).is_some() && handles.try_release(*ino);
-        let inodes: Vec<Ino> = inodes.into_iter().filter(is_free).collect();
-        if !inodes.is_empty() && !submit_release(cluster, &inodes) {
+        let Some(core) = core.upgrade() else { return };
+        let mut inodes = take_due(&mut waiting, Instant::now());
+        inodes.retain(|ino| !kept.keeps(&core, *ino, &mut waiting));
+        inodes.retain(|ino| {
+            core.cluster.tree().attributes(*ino).is_some() && core.handles.try_release(*ino)
+        });
+
+        // A wait for a quorum must not keep the FUSE connection open.
+        let cluster = Arc::clone(&core.cluster);
+        drop(core);
+        if !inodes.is_empty() && !submit_release(&*cluster, &inodes) {
             return;
         }
     }

@@ -13,6 +13,7 @@ pub(crate) mod listings;
 pub(crate) mod lookup_counts;
 mod mmap_pages;
 pub(crate) mod queue_lookups;
+mod referenced;
 pub(crate) mod unlinked_attrs;
 mod unlinked_pins;
 
@@ -30,6 +31,8 @@ const INVAL_INODE: i32 = 2;
 const INVAL_ENTRY: i32 = 3;
 /// Available since Linux 6.16.
 const INC_EPOCH: i32 = 8;
+/// Available since Linux 6.18.
+const PRUNE: i32 = 9;
 
 /// The size of `struct fuse_out_header`: length, notification code, and zero in place of a request
 /// id.
@@ -78,6 +81,7 @@ pub struct KernelNotifier {
     /// The inode that the kernel knows as [`INodeNo::ROOT`].
     root: Ino,
     supports_inc_epoch: bool,
+    supports_prune: bool,
 }
 
 /// Whether an inode's pages are invalidated along with its attributes.
@@ -101,9 +105,14 @@ impl KernelNotifier {
     /// Creates a notifier. `device` is any descriptor of the mount's `/dev/fuse`, and `root` is the
     /// mounted directory.
     pub fn new(device: OwnedFd, root: Ino) -> KernelNotifier {
-        let mut kernel =
-            KernelNotifier { device: File::from(device), root, supports_inc_epoch: true };
+        let mut kernel = KernelNotifier {
+            device: File::from(device),
+            root,
+            supports_inc_epoch: true,
+            supports_prune: false,
+        };
         kernel.supports_inc_epoch = kernel.invalidate_all_entries().is_ok();
+        kernel.supports_prune = kernel.prune(None).is_ok();
         kernel
     }
 
@@ -138,6 +147,15 @@ impl KernelNotifier {
             return Err(ErrorKind::Unsupported.into());
         }
         self.send(INC_EPOCH, [&[]; 3]).map(drop)
+    }
+
+    /// Drops the unused dentries of the inode, if one is given. Takes no directory lock. Fails
+    /// before Linux 6.18.
+    fn prune(&self, ino: Option<Ino>) -> io::Result<()> {
+        let node = ino.map(|ino| self.node(ino));
+        let mut body = [0; 16];
+        body[..4].copy_from_slice(&u32::from(node.is_some()).to_ne_bytes());
+        self.send(PRUNE, [&body, node.as_slice().as_flattened(), &[]]).map(drop)
     }
 
     /// Returns whether the filesystem is still mounted somewhere and not aborted. While it is, no

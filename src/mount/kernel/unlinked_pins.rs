@@ -3,7 +3,7 @@
 //! Directories removed through this mount, and FIFOs removed through any mount, are pinned: like
 //! open files, they stay in the tree until the kernel forgets them. For any other inode that the
 //! kernel holds, such as a working directory or an `O_PATH` descriptor, only its last metadata is
-//! kept, as [`UnlinkedAttrs`].
+//! kept here, as [`UnlinkedAttrs`]. For the data of regular files, see `referenced`.
 
 use super::KernelCache;
 use super::unlinked_attrs::UnlinkedAttrs;
@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct UnlinkedInodes {
     pinned: Mutex<BTreeSet<Ino>>,
     attrs: Mutex<BTreeMap<Ino, UnlinkedAttrs>>,
+    /// The inodes that are released even if the kernel still holds them.
+    disposable: Mutex<BTreeSet<Ino>>,
 }
 
 impl KernelCache {
@@ -26,6 +28,14 @@ impl KernelCache {
             self.unlinked.pin(ino);
         }
         self.save_unlinked_attrs(ino, tree);
+    }
+
+    pub(super) fn mark_disposable(&self, ino: Ino) {
+        // Lock first, so that a concurrent FORGET is either seen here or finds the mark.
+        let mut disposable = self.unlinked.disposable.lock();
+        if self.inodes.is_held(ino) {
+            disposable.insert(ino);
+        }
     }
 
     /// Saves the inode's metadata if the kernel holds it. `tree` is the last version that contains
@@ -50,6 +60,10 @@ impl UnlinkedInodes {
         self.pinned.lock().contains(&ino)
     }
 
+    pub(super) fn is_disposable(&self, ino: Ino) -> bool {
+        self.disposable.lock().contains(&ino)
+    }
+
     /// Returns the saved attributes of an unlinked inode.
     pub fn last_attributes(&self, ino: Ino) -> Option<Attributes> {
         self.with_attrs(ino, |saved| saved.attributes)
@@ -69,6 +83,7 @@ impl UnlinkedInodes {
     /// Drops all state of an inode after its final FORGET. Returns whether it was pinned.
     pub fn forget(&self, ino: Ino) -> bool {
         self.attrs.lock().remove(&ino);
+        self.disposable.lock().remove(&ino);
         self.unpin(ino)
     }
 }

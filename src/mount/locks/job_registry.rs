@@ -26,6 +26,11 @@ impl JobRegistry {
         JobRegistry(directory.join("jobs"))
     }
 
+    /// Returns the path of `name` in the same state directory.
+    pub(in crate::mount) fn sibling(&self, name: &str) -> PathBuf {
+        self.0.with_file_name(name)
+    }
+
     /// Blocks until all registered processes have exited, or for at most
     /// [`LockStatus::GONE_WITHIN`].
     pub fn wait_for_all(&self) {

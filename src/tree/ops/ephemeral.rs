@@ -153,6 +153,12 @@ impl Tree {
         self.role(from) == Some(Role::Queue) && self.role(to) != Some(Role::Queue)
     }
 
+    /// Returns whether the inode was moved out of a queue, and returns there if its owner ends.
+    pub(crate) fn is_claimed(&self, ino: Ino) -> bool {
+        let ext = self.inodes.get(ino).and_then(|inode| inode.ext.as_ref());
+        ext.is_some_and(|ext| ext.claimed.is_some())
+    }
+
     /// Returns the [`CLAIMED`] subdirectory, if `queue` is a queue and has one.
     pub fn claims_of(&self, queue: Ino) -> Option<Ino> {
         let claimed =

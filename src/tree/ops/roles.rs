@@ -16,6 +16,9 @@ pub const SLOTS_XATTR: &[u8] = b"user.keepfs.slots";
 pub const BIND_XATTR: &[u8] = b"user.keepfs.bind";
 /// The xattr for the number of seconds after which an unchanged `ephemeral` entry expires.
 pub const LEASE_XATTR: &[u8] = b"user.keepfs.lease";
+/// The xattr that is `1` if hosts create their process-bound entries again after a lost session.
+/// Only mounts act on it. It is an ordinary xattr, so that every feature level can store it.
+pub(crate) const REREGISTER_XATTR: &[u8] = b"user.keepfs-reregister";
 
 /// The longest lease, in seconds: one year.
 const LEASE_MAX: u32 = 365 * 24 * 3600;
@@ -133,6 +136,13 @@ impl Tree {
     pub fn terms(&self, directory: Ino) -> Option<EphemeralOptions> {
         let state = &self.inodes.get(directory)?.directory()?.state;
         (state.role == Role::Ephemeral).then_some(state.terms)
+    }
+
+    /// Returns whether a directory that still has a name is `--bind process --reregister`.
+    pub(crate) fn reregisters(&self, directory: Ino) -> bool {
+        self.terms(directory).is_some_and(|terms| terms.bound)
+            && self.inodes.get(directory).is_some_and(|inode| inode.links > 0)
+            && self.xattr(directory, REREGISTER_XATTR).is_ok_and(|value| value == b"1")
     }
 }
 

@@ -7,7 +7,9 @@ mod ephemeral;
 mod no_mount;
 mod once_elect;
 mod replaced_lock_file;
+mod reregister;
 mod signals;
+mod single_file_volume;
 mod subtrees;
 mod wait_watch;
 
