@@ -118,6 +118,52 @@ groups:
           description: >-
             Find the holder with `keepfs locks`. If it hangs, stop it or use `keepfs unlock`.
 
+      - alert: KeepfsMountLost
+        expr: max by (job, host) (keepfs_mount_lost) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.host }} has lost its mount"
+          description: >-
+            Programs there may use the bare directory. Mount the tree again.
+
+      - alert: KeepfsObserverMissing
+        expr: |-
+          max by (job, host) (
+            keepfs_observer_missing and on (job, instance) keepfs_has_quorum == 1
+          ) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The observer {{ $labels.host }} has no session"
+          description: >-
+            Start or reconnect it. If it is retired, remove its file in /backup/.observers.
+
+      - alert: KeepfsJobFailed
+        expr: |-
+          max by (job) (
+            keepfs_failed_jobs and on (job, instance) keepfs_has_quorum == 1
+          ) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} jobs of `keepfs once` have failed in {{ $labels.job }}"
+          description: >-
+            `keepfs status` names the job. Correct it, and run it again with `--retry`.
+
+      - alert: KeepfsDiskFilling
+        expr: max by (job, member) (keepfs_disk_filling) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.member }} is filling up"
+          description: >-
+            A replica stops when its disk is full. Free some space, or keep fewer backups.
+
   - name: keepfs-hosts
     rules:
       - alert: KeepfsRestarting

@@ -80,6 +80,11 @@ impl ServedMounts {
         Ok(())
     }
 
+    /// Returns the resolved mount point of the primary mount.
+    pub fn primary_point(&self) -> Option<PathBuf> {
+        self.state.lock().primary.as_ref().map(|(mount, _)| mount.mountpoint().to_owned())
+    }
+
     /// Returns the mount points that show the whole tree, the primary one first.
     pub fn root_points(&self) -> Vec<PathBuf> {
         let served = self.state.lock();

@@ -206,11 +206,13 @@ impl Backup {
         data: &Path,
         config: BackupConfig,
     ) -> Result<Arc<Backup>, Error> {
-        Backup::start_with_key_file(replicas, data, config, data.join("key"))
+        let backup = Backup::start_with_key_file(replicas, data, config, data.join("key"))?;
+        backup.start_abandoned_hooks()?;
+        Ok(backup)
     }
 
     /// Like [`Backup::start`], with the path of the cluster's key file, which backups of paths
-    /// exclude.
+    /// exclude. [`Backup::start_abandoned_hooks`] must follow.
     pub(crate) fn start_with_key_file(
         replicas: Replicas,
         data: &Path,
@@ -223,7 +225,7 @@ impl Backup {
         let (bulk, cluster) = (replicas.bulk.clone(), replicas.cluster.clone());
         let engine = Arc::new(RusticEngine);
         let mut backup = Backup::with_parts(&root, catalog, Arc::new(replicas), engine, &config)?;
-        let runs = run::Runs::start(backup.runs_config(config.location, key_file), client)?;
+        let runs = run::Runs::start(backup.runs_config(config.location, key_file), client, &root)?;
         let runs = Arc::new(runs);
         runs.serve_agents(&bulk);
         backup.runs = Some(runs);
@@ -244,12 +246,21 @@ impl Backup {
         Backup::with_parts(root, catalog, peers, engine, &config).map(Arc::new)
     }
 
+    /// Starts the `after` hooks of the runs that a crash has interrupted. They may use the mount.
+    pub(crate) fn start_abandoned_hooks(&self) -> Result<(), Error> {
+        self.runs.iter().try_for_each(|runs| runs.start_abandoned_hooks())
+    }
+
     /// Stops the service and joins its threads. Running streams are aborted and leave no snapshot.
+    /// Runs fail, and their hooks get a few seconds.
     pub fn stop(&self) {
-        // Runs wait for their streams, so abort those first.
-        self.threads.signal();
-        self.runs.iter().for_each(|runs| runs.stop());
+        if let Some(runs) = &self.runs {
+            runs.cancel();
+        }
+
+        // Runs wait for their streams, so those must end first.
         self.threads.stop();
+        self.runs.iter().for_each(|runs| runs.stop());
     }
 
     /// Holds the snapshot named in `request`, which exempts it from the retention rules, or

@@ -1,6 +1,7 @@
-//! A host's throughput, latency, memory and stalled disks, as typed figures.
+//! A host's throughput, latency, memory and health, as typed figures.
 
 use super::disk_stalls::DiskHealth;
+use super::health::Health;
 use crate::tree::ReplicaId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,4 +24,5 @@ pub struct Activity {
     /// The resident memory of the process.
     pub resident_bytes: u64,
     pub(crate) disks: DiskHealth,
+    pub(crate) health: Health,
 }

@@ -8,10 +8,15 @@
 //! fields and lines are preserved. `ended` and `code` are absent while the command runs, and stay
 //! absent if its host dies.
 
+use crate::tree::{Ino, Tree};
 use jiff::Timestamp;
+use serde::Serialize;
+use std::time::Duration;
 
 /// The number of lines kept, enough for a year of daily runs.
 const RUNS_MAX: usize = 400;
+/// The room for one line, when only the end of a file is read.
+const LINE_BYTES: usize = 256;
 
 /// One run of the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +94,49 @@ impl Records {
         self.0.pop_if(|(_, last)| last.as_ref().is_some_and(is_same_run));
         self.add(run);
     }
+}
+
+#[derive(PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RunState {
+    Running,
+    Succeeded,
+    Failed,
+    /// The run never ended: its host died or lost the lock.
+    Interrupted,
+}
+
+pub(crate) struct RecentRun {
+    pub run: Run,
+    pub state: RunState,
+}
+
+/// Returns up to `count` runs from the end of the job's file `ino`, the newest first.
+pub(crate) fn latest_runs(tree: &Tree, ino: Ino, count: usize) -> Vec<RecentRun> {
+    let length = count * LINE_BYTES;
+    let offset = tree.attributes(ino).map_or(0, |file| file.size.saturating_sub(length as u64));
+    // A line that is cut off has lost its first field, without which it does not count as a run.
+    let tail = tree.read(ino, offset, length).unwrap_or_default();
+    let records = Records::parse(&String::from_utf8_lossy(&tail));
+
+    let runs = records.newest_first().take(count).enumerate().map(|(index, run)| RecentRun {
+        run: run.clone(),
+        state: match run.code {
+            Some(0) => RunState::Succeeded,
+            Some(_) => RunState::Failed,
+            None if index == 0 && holds_lock(tree, ino, run) => RunState::Running,
+            None => RunState::Interrupted,
+        },
+    });
+    runs.collect()
+}
+
+/// Returns whether the job's lock is held by the run's host, which requested it before the run.
+fn holds_lock(tree: &Tree, ino: Ino, run: &Run) -> bool {
+    tree.lock_holder(ino).is_some_and(|holder| {
+        tree.host_or_address(holder.session) == Some(run.host.as_bytes())
+            && Duration::from_nanos(holder.since).as_secs() as i64 <= run.started.as_second()
+    })
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ pub(crate) mod disk_stalls;
 mod event;
 pub mod feed;
 pub(crate) mod graft;
+pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod job_runs;
 pub(crate) mod jobs;

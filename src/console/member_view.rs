@@ -6,6 +6,7 @@
 
 use crate::cluster::activity::Activity;
 use crate::cluster::disk_stalls::DiskStall;
+use crate::cluster::health::Health;
 use crate::cluster::{Cluster, MemberStatus, Status};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::Call;
@@ -40,17 +41,20 @@ pub(super) struct MemberView {
     pub round_trips: BTreeMap<u64, Duration>,
     #[serde(default)]
     pub stalled_disks: Vec<DiskStall>,
+    /// `None` from a leader of an earlier release.
+    pub health: Option<Health>,
 }
 
 impl MemberView {
     fn local(cluster: &dyn Cluster, status: &Status) -> MemberView {
-        let Activity { round_trips, disks, .. } = cluster.activity();
+        let Activity { round_trips, disks, health, .. } = cluster.activity();
         MemberView {
             is_complete: !status.is_of_observer(),
             host: status.name.clone(),
             members: status.members.clone(),
             round_trips: round_trips.into_iter().map(|(id, time)| (id.0, time)).collect(),
             stalled_disks: disks.stalls,
+            health: Some(health),
         }
     }
 
@@ -108,11 +112,12 @@ impl MemberViewCache {
         let view = remote.and_then(|leader| self.of_leader(dial, leader));
         let local = MemberView::local(cluster, status);
         match view {
-            // A replica hears of stalls itself, also under a leader of an earlier release.
+            // A replica hears of these itself, also under a leader of an earlier release.
             Some(view) if local.is_complete => {
-                MemberView { stalled_disks: local.stalled_disks, ..view }
+                MemberView { stalled_disks: local.stalled_disks, health: local.health, ..view }
             }
-            view => view.unwrap_or(local),
+            Some(view) => MemberView { health: view.health.or(local.health), ..view },
+            None => local,
         }
     }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod check_settings;
 pub(crate) mod default_address;
+pub(crate) mod health;
 pub(crate) mod http;
 mod json_log;
 mod key_watch;
@@ -33,6 +34,7 @@ use crate::node::{Node, Start, founders};
 use crate::tree::Program;
 use crate::util::panics;
 use crossbeam_channel::{Receiver, select};
+use health::HealthMonitor;
 use http::HttpPort;
 use key_watch::KeyWatch;
 use malloc_trim::HeapTrimmer;
@@ -158,6 +160,8 @@ fn serve(
     let mounts = ServedMounts::new(node, &backup, config.inotify);
     let admin_socket = AdminSocket::open(node, &backup, &mounts, config.run.as_deref())?;
     let outcome = mounts.apply_config(config).and_then(|()| {
+        let _health = HealthMonitor::of_replica(node, mounts.primary_point())?;
+        backup.start_abandoned_hooks()?;
         http.enter(Phase::Serving);
         announce();
         let mut notifier = ServiceNotifier::from_env();
@@ -172,6 +176,8 @@ fn serve(
         notifier.stopping();
         http.enter(Phase::Stopping);
         if outcome.is_ok() {
+            // Hooks may use the mount, so the runs end while it still serves.
+            backup.stop();
             node.hand_over();
         }
         outcome

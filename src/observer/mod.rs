@@ -75,6 +75,7 @@ pub use crate::compat::observer::*;
 use crate::cluster::activity::Activity;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::Reader;
+use crate::cluster::health::HealthSource;
 use crate::cluster::history::HistoryStore;
 use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::metrics::MetricSource;
@@ -287,6 +288,15 @@ impl Observer {
         let mut replicas = shared.replicas();
         replicas.sort_by_key(|address| Some(address) != followed.as_ref());
         bulk::call(&replicas, &shared.config.certificate, service)
+    }
+
+    /// Includes the findings of `source` in the status for as long as it exists.
+    pub(crate) fn set_health_source(&self, source: Weak<dyn HealthSource>) {
+        self.running.shared.metrics.host.set_health_source(source);
+    }
+
+    pub(crate) fn certificate(&self) -> Arc<crate::peers::identity::MountCertificate> {
+        self.running.shared.config.certificate.clone()
     }
 
     /// Calls a service on one particular replica.

@@ -4,11 +4,12 @@
 //! else is `name: value` lines.
 
 use crate::cluster::disk_stalls::DiskStall;
+use crate::cluster::health::{DiskSpace, Health};
 use crate::cluster::history::{FullStatus, Reach};
 use crate::cluster::{MemberStatus, Status};
 use crate::limits;
 use crate::tree::{FIRST_LEVEL, LockMode, LockView, Name, SessionId, SessionView, Stamp, Usage};
-use crate::util::escape;
+use crate::util::{escape, size};
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -26,16 +27,17 @@ const CLOCK_OFF_SECS: f64 = 1.0;
 
 /// Renders the status as `name: value` lines, followed by warnings and the table of members.
 pub fn status(status: &Status) -> String {
-    status_with(status, None, None, &[])
+    status_with(status, None, None, &[], &Health::default())
 }
 
-/// Like [`status`], with lines for the history, a pending upgrade and stalled disks.
+/// Like [`status`], with lines for the history, a pending upgrade, the disks and warnings.
 pub(crate) fn full_status(full: &FullStatus) -> String {
     status_with(
         &full.status,
         full.history.as_ref(),
         full.newer_binary.as_deref(),
         &full.stalled_disks,
+        &full.health,
     )
 }
 
@@ -44,6 +46,7 @@ fn status_with(
     history: Option<&Reach>,
     newer_binary: Option<&str>,
     stalls: &[DiskStall],
+    health: &Health,
 ) -> String {
     let leader = match &status.leader {
         Some(leader) => format!("{leader} (for {})", age(status.leader_since_secs)),
@@ -75,8 +78,11 @@ fn status_with(
         ("data", escaped(status.data.as_os_str().as_encoded_bytes())),
     ];
     lines.extend(history.map(|reach| ("history", escape::line(reach))));
+    lines.extend(free_space(&health.disks).map(|space| ("disk free", space)));
+
     let mut text = pairs(&lines);
     text.extend(stalls.iter().map(|stall| escape::line(stall) + "\n"));
+    text.extend(health.warnings().map(|warning| escape::line(warning) + "\n"));
     if let Some(path) = newer_binary.map(escape::line) {
         text += &format!("a newer binary is waiting at {path}: restart this daemon to use it\n");
     }
@@ -89,6 +95,13 @@ fn status_with(
     text.extend(status.alarms.iter().map(|alarm| format!("backup of {}\n", escape::line(alarm))));
     text.push('\n');
     text + &members(&status.members)
+}
+
+/// Returns the free space of each replica, or `None` if none is known.
+fn free_space(disks: &[DiskSpace]) -> Option<String> {
+    let each =
+        disks.iter().map(|disk| format!("{} on {}", size::bytes(disk.free_bytes), disk.member));
+    (!disks.is_empty()).then(|| escape::line(Vec::from_iter(each).join(", ")))
 }
 
 /// Returns the cluster's feature level, with the replicas that keep it from rising.

@@ -104,6 +104,9 @@ impl Sweeper {
         let mut errors = BTreeSet::new();
         // Without the catalog there is nothing to do. The reconciler logs that error.
         for host in self.catalog.hosts().unwrap_or_default() {
+            if self.shutdown.is_stopping() {
+                return;
+            }
             self.process_node(&host, &mut errors);
         }
 

@@ -5,10 +5,10 @@
 
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::model::manifest::{Manifest, State, timestamp};
-use crate::backup::model::size::bytes;
 use crate::backup::restore::Target;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
+use crate::util::size::bytes;
 use std::collections::BTreeSet;
 
 /// The suffix of a manifest's `reason` that marks the snapshot as one that can be accepted.

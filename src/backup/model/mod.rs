@@ -5,6 +5,5 @@ pub mod entry;
 pub mod manifest;
 pub(crate) mod path_pattern;
 pub mod progress;
-pub(crate) mod size;
 pub(crate) mod walk_notes;
 pub(crate) mod walk_rules;

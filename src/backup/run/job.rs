@@ -1,5 +1,6 @@
 //! A backup job: one run of a node's due or requested tasks, in sequence.
 
+use super::after_hooks::{AfterHook, AfterHooks, CLEANUP_GRACE};
 use super::agent::{AgentHandle, Hook};
 use super::command::{self, CommandBackup};
 use super::deadline::Deadline;
@@ -17,16 +18,18 @@ use crate::backup::restore::Target;
 use crate::backup::strategy::{Kind, Task, Timeouts, WalkSettings};
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
+use crate::util::threads::Shutdown;
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the `after` and `failed` hooks may run once the job is canceled.
-const CLEANUP_GRACE: Duration = Duration::from_secs(120);
+/// The interval at which a run checks whether the abandoned hooks have ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parts with which every job stores and checks its snapshots.
 pub struct TaskRunner {
     pub locks: Arc<RunLocks>,
+    pub after_hooks: Arc<AfterHooks>,
     pub peers: Arc<dyn Peers>,
     pub write_locks: Arc<WriteLocks>,
     pub verifier: Arc<Verifier>,
@@ -67,7 +70,7 @@ impl Job {
                 result.as_ref().map_or_else(|it| Some(error_text(it)), TaskOutcome::complaint);
             if let Some(why) = problem
                 && let Err(error) =
-                    job.hook(task, timeouts, &task.strategy.failed, Some(("KEEPFS_ERROR", &why)))
+                    job.hook(task, timeouts, &task.strategy.failed, &[("KEEPFS_ERROR", &why)])
             {
                 log::error!("backup of {node}, {}: {error}", task.name);
             }
@@ -95,22 +98,61 @@ impl Job {
         if self.backup_dir.observer(node) != self.agent.as_ref().map(|agent| agent.name.clone()) {
             return Err(Error::Backup("another host runs the backups of this node now".into()));
         }
+
+        self.record_after_hook(task, timeouts)?;
         let deadline = Deadline::after(timeouts.run);
-        let stored = self.hook(task, timeouts, &strategy.before, None).and_then(|()| {
+        let stored = self.hook(task, timeouts, &strategy.before, &[]).and_then(|()| {
             let (job, task) = (self.clone(), task.clone());
             deadline.run(&progress.tally, move || job.store(&task, &walk))
         });
         let name = stored.as_ref().map_or("", |outcome| &outcome.name);
-        let after = self.hook(task, timeouts, &strategy.after, Some(("KEEPFS_SNAPSHOT", name)));
+        let after = self.run_after_hook(task, timeouts, name);
         let after = after.inspect_err(|error| log::error!("backup of {}: {error}", node.name));
-        let mut outcome = stored?;
+        let mut outcome = stored.map_err(blame_shutdown)?;
         let verify_error =
             strategy.verifies.then(|| self.verify(&outcome.name, deadline)).flatten();
         outcome.post_error = verify_error.or(after.err().map(|error| error_text(&error)));
         Ok(outcome)
     }
 
-    /// Runs a hook if the strategy sets it. `result_var` is the environment variable that passes
+    /// Has the node's host record the task's `after` hook, once those of earlier runs have ended.
+    fn record_after_hook(&self, task: &Task, timeouts: Timeouts) -> Result<(), Error> {
+        while self.agent.is_none() && self.runner.after_hooks.has_abandoned() {
+            self.progress.set_activity("waiting for the hook of an interrupted run".into());
+            self.progress.tally.go_on()?;
+            std::thread::sleep(POLL_INTERVAL);
+        }
+
+        let Some(command) = task.strategy.after.clone() else { return Ok(()) };
+        let node = &self.node.name;
+        let hook = AfterHook {
+            node: node.clone(),
+            strategy: task.name.clone(),
+            command,
+            limit: timeouts.hook,
+        };
+        match &self.agent {
+            Some(agent) => agent.hook(node, Hook::announcing(&hook), &self.progress.tally)?,
+            None => self.runner.after_hooks.begin(hook),
+        }
+        Ok(())
+    }
+
+    /// Runs the hook that [`Job::record_after_hook`] has recorded.
+    fn run_after_hook(&self, task: &Task, timeouts: Timeouts, snapshot: &str) -> Result<(), Error> {
+        let command = &task.strategy.after;
+        let snapshot = ("KEEPFS_SNAPSHOT", snapshot);
+        match (command, &self.agent) {
+            (None, _) => Ok(()),
+            (_, Some(_)) => self.hook(task, timeouts, command, &[snapshot, Hook::ANNOUNCED]),
+            (_, None) => {
+                let run = || self.hook(task, timeouts, command, &[snapshot]);
+                self.runner.after_hooks.finish(&self.node.name, run)
+            }
+        }
+    }
+
+    /// Runs a hook if the strategy sets it. `results` are the environment variables that pass
     /// the result to `after` and `failed`; these hooks also get time to clean up after a
     /// cancellation.
     fn hook(
@@ -118,13 +160,13 @@ impl Job {
         task: &Task,
         timeouts: Timeouts,
         command: &Option<String>,
-        result_var: Option<(&str, &str)>,
+        results: &[(&str, &str)],
     ) -> Result<(), Error> {
         let Some(command) = command else { return Ok(()) };
         self.progress.set_activity(format!("running `{command}`"));
-        let stop_grace = result_var.map_or(Duration::ZERO, |_| CLEANUP_GRACE);
+        let stop_grace = if results.is_empty() { Duration::ZERO } else { CLEANUP_GRACE };
         let variables: Vec<_> =
-            result_var.into_iter().chain([("KEEPFS_STRATEGY", &*task.name)]).collect();
+            results.iter().copied().chain([("KEEPFS_STRATEGY", &*task.name)]).collect();
         let tally = &self.progress.tally;
         let (node, limit) = (&self.node.name, timeouts.hook);
         let Some(agent) = &self.agent else {
@@ -166,6 +208,15 @@ impl Job {
             None => None,
         };
         self.runner.paths.run(&node.name, task, walk, &base, progress, remote)
+    }
+}
+
+/// Names the daemon's stop as the cause of a failure. A stream that it aborts reports only EIO.
+fn blame_shutdown(error: Error) -> Error {
+    if Shutdown::current().is_stopping() {
+        Error::Backup("keepfs is stopping".into())
+    } else {
+        error
     }
 }
 

@@ -22,6 +22,7 @@
 //! Writes to `hold`, `verify` and `restore` do not involve the owner. They are handled on the host
 //! where they are made.
 
+mod after_hooks;
 pub(crate) mod agent;
 mod command;
 mod deadline;
@@ -58,11 +59,12 @@ use crate::cluster::Cluster;
 use crate::cluster::streams::{StreamDone, wait};
 use crate::error::Error;
 use crate::peers::rpc::bulk::Bulk;
-use crate::util::threads::ThreadGroup;
+use crate::util::threads::{Shutdown, ThreadGroup};
+use after_hooks::{AfterHooks, DRAIN_TIMEOUT};
 use agent::{Agents, StrategyEdit};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-pub use super::model::size::bytes;
+pub use crate::util::size::bytes;
 pub(super) use job::select_tasks;
 pub(crate) use preview::{ExcludePreview, TaskPreview, next_runs};
 pub(super) use requests::forwarded::is_run_requested;
@@ -81,7 +83,8 @@ use crossbeam_channel::{Sender, unbounded};
 use scheduler::{Message, Scheduler};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 /// The arguments of [`Runs::start`]. The scheduler and its jobs each keep their own share.
 pub(crate) struct RunsConfig {
@@ -111,12 +114,21 @@ pub struct Runs {
     backup_dir: BackupDir,
     agents: Arc<Agents>,
     sender: Sender<Message>,
+    after_hooks: Arc<AfterHooks>,
     threads: ThreadGroup,
+    /// Fires when the scheduler has ended.
+    drained: Shutdown,
+    canceled_at: OnceLock<Instant>,
 }
 
 impl Runs {
     /// Starts the scheduler. `cluster` must be a dedicated client named [`CLIENT`].
-    pub(crate) fn start(config: RunsConfig, cluster: Arc<dyn Cluster>) -> Result<Runs, Error> {
+    pub(crate) fn start(
+        config: RunsConfig,
+        cluster: Arc<dyn Cluster>,
+        root: &Path,
+    ) -> Result<Runs, Error> {
+        let after_hooks = Arc::new(AfterHooks::within(root)?);
         let (sender, inbox) = unbounded();
         let threads = ThreadGroup::default();
         let backup_dir = BackupDir::with_shutdown(cluster, threads.shutdown().receiver().clone());
@@ -142,14 +154,41 @@ impl Runs {
             threads.spawner(),
             backup_dir.clone(),
             agents.clone(),
+            after_hooks.clone(),
             watched,
             sender.clone(),
         );
 
         let stop = sender.clone();
         threads.on_stop(move || drop(stop.send(Message::Stop)));
-        threads.spawn("backup runs", move || scheduler.run(&inbox))?;
-        Ok(Runs { catalog, peers, opener, verifier, backup_dir, agents, sender, threads })
+        let (running, drained) = Shutdown::channel();
+        threads.spawn_blocking("backup runs", move || {
+            scheduler.run(&inbox);
+            drop(running);
+        })?;
+
+        Ok(Runs {
+            catalog,
+            peers,
+            opener,
+            verifier,
+            backup_dir,
+            agents,
+            sender,
+            after_hooks,
+            threads,
+            drained,
+            canceled_at: OnceLock::new(),
+        })
+    }
+
+    /// Starts the `after` hooks that an earlier process has left. Local runs wait for them.
+    pub(super) fn start_abandoned_hooks(&self) -> Result<(), Error> {
+        let hooks = self.after_hooks.clone();
+        if hooks.has_abandoned() {
+            self.threads.spawn_blocking("backup hooks", move || hooks.run_abandoned())?;
+        }
+        Ok(())
     }
 
     /// Accepts the agents of observers until this handle is dropped.
@@ -294,8 +333,15 @@ impl Runs {
         }
     }
 
-    /// Cancels the running jobs and joins their threads and the scheduler's.
+    /// Cancels the running jobs without waiting. Returns the time of the first such call.
+    pub(super) fn cancel(&self) -> Instant {
+        self.threads.signal();
+        *self.canceled_at.get_or_init(Instant::now)
+    }
+
+    /// Cancels the running jobs, and waits a limited time for their hooks and their reports.
     pub fn stop(&self) {
+        self.drained.sleep(DRAIN_TIMEOUT.saturating_sub(self.cancel().elapsed()));
         self.threads.stop();
     }
 }

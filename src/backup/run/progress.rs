@@ -1,9 +1,9 @@
 //! The progress of a run, shared between its thread and the scheduler.
 
 use crate::backup::model::progress::ProgressTracker;
-use crate::backup::model::size::bytes;
 use crate::error::Error;
 use crate::tree::Ino;
+use crate::util::size::bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use crate::cli::target::base_observer_config;
 use crate::cluster::Cluster;
 use crate::config::{self, Config, Flags};
 use crate::console::Phase;
+use crate::daemon::health::{HealthMonitor, Registration};
 use crate::daemon::http::{HttpPort, HttpService};
 use crate::daemon::malloc_trim::HeapTrimmer;
 use crate::daemon::reload::Settings;
@@ -276,6 +277,20 @@ fn listen(observer: &Observer, settings: &Settings<'_>) -> Result<Option<Server>
     Server::start(Arc::new(observer.clone()), listener, None, None).map(Some)
 }
 
+/// Tells the cluster to expect this observer at `mount`.
+fn register(observer: &Observer, mount: &Path) -> Registration {
+    let caller = observer.clone();
+    let registration = Registration {
+        cluster: Arc::new(observer.clone()),
+        certificate: observer.certificate(),
+        mount: mount.to_owned(),
+        dial: Arc::new(move |service| caller.call(service)),
+    };
+
+    registration.announce();
+    registration
+}
+
 /// The services of an observer that wait for its tree.
 struct Services {
     mount_config: MountConfig,
@@ -302,9 +317,12 @@ fn serve(
             Err(_) => {}
         }
     }
+    let registration = register(observer, &mount_config.mountpoint);
     let _listener = listen(observer, settings)?;
     let mounted = Mount::start(Arc::new(observer.clone()), mount_config)?;
     observer.attach_mount(mounted.cache_control());
+    let health = HealthMonitor::of_observer(registration, mounted.mountpoint().to_owned())?;
+    observer.set_health_source(health.source());
     // Hooks may use the mount, so the agent starts after it and stops before it.
     let agent = agent.map(Agent::start).transpose()?;
     http.enter(Phase::Serving);
@@ -328,6 +346,7 @@ fn serve(
                     notifier.stopping();
                     http.enter(Phase::Stopping);
                     drop(agent);
+                    health.stop(signal);
                     mounted.unmount();
                     return Ok(());
                 }

@@ -17,8 +17,10 @@ pub(crate) use request::{Action, ChangeRow, Request, normalize};
 pub(crate) use undo::Undo;
 pub(crate) use when::When;
 
+use super::activity::Activity;
 use super::disk_stalls::DiskStall;
 use super::graft::{Step, Summary, current_tree, explain};
+use super::health::Health;
 use super::{Cluster, Status};
 use crate::tree::history::{Block, Past, Position, Record};
 use crate::tree::{Stamp, Tree, Zxid};
@@ -89,15 +91,19 @@ pub(crate) struct FullStatus {
     pub newer_binary: Option<String>,
     #[serde(default)]
     pub stalled_disks: Vec<DiskStall>,
+    #[serde(flatten)]
+    pub health: Health,
 }
 
 impl FullStatus {
     pub fn of(cluster: &dyn Cluster) -> FullStatus {
         let history = cluster.history().and_then(HistoryStore::reach);
         let newer_binary = crate::util::executable::replacement();
-        let disks = cluster.activity().disks;
-        let status = disks.amend(cluster.status());
-        FullStatus { status, history, newer_binary, stalled_disks: disks.stalls }
+        let Activity { disks, health, .. } = cluster.activity();
+
+        let mut status = disks.amend(cluster.status());
+        status.mounted &= !health.is_own_mount_lost;
+        FullStatus { status, history, newer_binary, stalled_disks: disks.stalls, health }
     }
 
     /// Returns the stall of this host's own disk.

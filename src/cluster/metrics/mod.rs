@@ -11,6 +11,7 @@ pub(crate) use latency::LatencyHistogram;
 
 use super::Status;
 use super::activity::Activity;
+use super::health::HealthSource;
 use crate::tree::{Program, ReplicaId, Tree};
 use crate::util::memory::resident_bytes;
 use crate::util::prometheus::Page;
@@ -40,6 +41,7 @@ pub(crate) struct HostMetrics {
     /// The start of this host, as time since the Unix epoch.
     started: Duration,
     sources: Mutex<Vec<Weak<dyn MetricSource>>>,
+    health: Mutex<Option<Weak<dyn HealthSource>>>,
 }
 
 /// The current state of a host, from which the common metrics are rendered.
@@ -57,6 +59,7 @@ impl Default for HostMetrics {
             locks: LockMetrics::default(),
             started: UNIX_EPOCH.elapsed().unwrap_or_default(),
             sources: Mutex::default(),
+            health: Mutex::default(),
         }
     }
 }
@@ -68,9 +71,15 @@ impl HostMetrics {
         sources.push(source);
     }
 
+    pub fn set_health_source(&self, source: Weak<dyn HealthSource>) {
+        *self.health.lock() = Some(source);
+    }
+
     /// Returns the activity of a host without a log.
     pub fn activity(&self, round_trips: BTreeMap<ReplicaId, Duration>) -> Activity {
+        let source = self.health.lock().as_ref().and_then(Weak::upgrade);
         Activity {
+            health: source.map(|source| source.health()).unwrap_or_default(),
             changes: self.changes.count(),
             change_time: self.changes.sum(),
             round_trips,
@@ -91,7 +100,8 @@ impl HostMetrics {
         );
         page.gauge("start_time_seconds", "Unix time of the start.", self.started.as_secs());
         page.gauge("resident_memory_bytes", "Resident memory.", activity.resident_bytes);
-        page.gauge("is_mounted", "1 while the tree is mounted here.", u8::from(status.mounted));
+        let is_mounted = status.mounted && !activity.health.is_own_mount_lost;
+        page.gauge("is_mounted", "1 while the tree is mounted here.", u8::from(is_mounted));
         let can_commit = status.quorum && activity.disks.outage.is_none();
         page.gauge("has_quorum", "1 while changes can commit.", u8::from(can_commit));
         let help = "Time from the submission of a change on this host to its answer.";

@@ -3,10 +3,20 @@
 use super::status;
 use crate::cluster::MemberStatus;
 use crate::cluster::activity::Activity;
+use crate::cluster::health::HealthSource;
 use crate::cluster::metrics::HostState;
+use crate::node::Node;
 use crate::node::metrics::Metrics;
 use crate::node::shared::Shared;
 use crate::util::prometheus::Page;
+use std::sync::Weak;
+
+impl Node {
+    /// Includes the findings of `source` in the status for as long as it exists.
+    pub(crate) fn set_health_source(&self, source: Weak<dyn HealthSource>) {
+        self.shared().published.metrics.host.set_health_source(source);
+    }
+}
 
 pub fn activity(shared: &Shared) -> Activity {
     let Metrics { host, syncs, .. } = &shared.published.metrics;

@@ -512,3 +512,83 @@ tests:
         exp_samples:
           - labels: '{alertname="KeepfsBackupDiskDamaged", job="keepfs", instance="b"}'
             value: 1
+
+  - name: KeepfsMountLost
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_mount_lost{job="keepfs", instance="a", host="b"}
+        values: 1x60
+      - series: keepfs_mount_lost{job="keepfs-2", instance="a", host="c"}
+        values: 0x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsMountLost", job="keepfs", host="b"}'
+            value: 1
+
+  - name: KeepfsObserverMissing
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_observer_missing{job="keepfs", instance="a", host="b"}
+        values: 1x60
+      - series: keepfs_observer_missing{job="keepfs-2", instance="a", host="c"}
+        values: 0x60
+      - series: keepfs_has_quorum{job="keepfs", instance="a"}
+        values: 1x60
+      - series: keepfs_has_quorum{job="keepfs-2", instance="a"}
+        values: 1x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsObserverMissing", job="keepfs", host="b"}'
+            value: 1
+
+  - name: KeepfsJobFailed
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_failed_jobs{job="keepfs", instance="a"}
+        values: 1x60
+      - series: keepfs_failed_jobs{job="keepfs-2", instance="a"}
+        values: 0x60
+      - series: keepfs_has_quorum{job="keepfs", instance="a"}
+        values: 1x60
+      - series: keepfs_has_quorum{job="keepfs-2", instance="a"}
+        values: 1x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsJobFailed", job="keepfs"}'
+            value: 1
+
+  - name: KeepfsDiskFilling
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_disk_filling{job="keepfs", instance="a", member="b"}
+        values: 1x60
+      - series: keepfs_disk_filling{job="keepfs-2", instance="a", member="c"}
+        values: 0x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsDiskFilling", job="keepfs", member="b"}'
+            value: 1

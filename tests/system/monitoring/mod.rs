@@ -3,6 +3,7 @@
 mod json_logs;
 mod page;
 mod prometheus;
+mod warnings;
 
 use crate::support::cluster::{Cluster, Settings};
 use crate::support::{KEEPFS, free_address};

@@ -134,6 +134,9 @@ impl Reconciler {
                 self.state.present.retain(|(host, _), _| hosts.contains(host));
                 self.overview.retain_nodes(&hosts);
                 for host in hosts {
+                    if self.shutdown.is_stopping() {
+                        return;
+                    }
                     if let Err(error) = self.reconcile(&host, &mut result) {
                         result.errors.insert(format!("backup of {host}: {error}"));
                     }

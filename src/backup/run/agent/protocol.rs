@@ -1,6 +1,7 @@
 //! The messages between an agent and a replica. The position of a variant is its wire tag.
 
 use crate::backup::restic::write::remote::{BlobReply, BlobRequest};
+use crate::backup::run::after_hooks::AfterHook;
 use crate::error::Error;
 use bincode::{Decode, Encode};
 use jiff::Zoned;
@@ -89,7 +90,36 @@ pub struct Hook {
     pub limit: Option<Duration>,
 }
 
+/// The meaning of a [`Hook`] for the agent's record of `after` hooks. It travels in the hook's
+/// variables, which an agent of an earlier release passes on unread.
+pub enum HookRole {
+    Plain,
+    /// It only announces the `after` hook of the run that begins.
+    Announcement(AfterHook),
+    /// It is the hook that was announced.
+    Announced,
+}
+
 impl Hook {
+    /// The variable that marks a hook as [`HookRole::Announced`].
+    pub const ANNOUNCED: (&str, &str) = ("KEEPFS_AFTER_ANNOUNCED", "1");
+    const ANNOUNCEMENT: &str = "KEEPFS_AFTER";
+
+    /// Returns a hook that does nothing but announce `after`.
+    pub fn announcing(after: &AfterHook) -> Hook {
+        let text = serde_json::to_string(after).expect("a hook is plain data");
+        Hook { limit: Some(SILENCE_MAX), ..Hook::new(":", &[(Hook::ANNOUNCEMENT, &text)]) }
+    }
+
+    pub fn role(&self) -> Result<HookRole, Error> {
+        let variable = |wanted: &str| self.variables.iter().find(|(name, _)| name == wanted);
+        if let Some((_, text)) = variable(Hook::ANNOUNCEMENT) {
+            return serde_json::from_str(text).map(HookRole::Announcement).map_err(malformed);
+        }
+
+        Ok(variable(Hook::ANNOUNCED.0).map_or(HookRole::Plain, |_| HookRole::Announced))
+    }
+
     pub fn new(command: &str, variables: &[(&str, &str)]) -> Hook {
         let variables = variables.iter().map(|&(name, value)| (name.into(), value.into()));
         Hook { command: command.to_owned(), variables: variables.collect(), ..Hook::default() }

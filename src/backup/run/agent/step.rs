@@ -1,9 +1,10 @@
 //! The observer's side of a step.
 
-use super::protocol::{Answer, Hook, Report, Step, malformed};
+use super::protocol::{Answer, Hook, HookRole, Report, Step, malformed};
 use crate::backup::error::error_text;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::restic::write::remote::send_files;
+use crate::backup::run::after_hooks::AfterHooks;
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::{command, paths};
 use crate::error::Error;
@@ -23,6 +24,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// One step in progress.
 pub struct StepRunner {
     pub backup_dir: BackupDir,
+    pub after_hooks: Arc<AfterHooks>,
     pub mount: PathBuf,
     /// The directory with this host's certificate, which is never backed up.
     pub state: PathBuf,
@@ -61,7 +63,11 @@ impl StepRunner {
 
     fn execute(&self, step: Step) -> Result<Vec<u8>, Error> {
         match step {
-            Step::Hook(hook) => self.hook(hook)?,
+            Step::Hook(hook) => match hook.role()? {
+                HookRole::Plain => self.hook(hook)?,
+                HookRole::Announcement(after) => self.after_hooks.begin(after),
+                HookRole::Announced => self.after_hooks.finish(&self.node, || self.hook(hook))?,
+            },
             Step::Command(command) => {
                 let mut send = |data| self.with_call(|call| call.send(&Report::Output(data)));
                 command::produce(&self.node, &command, &self.tally, &mut send)?;

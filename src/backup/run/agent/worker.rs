@@ -3,6 +3,7 @@
 use super::protocol::{Hello, Instruction, SERVICE, SILENCE_MAX, Step, StrategyEdit, Zone};
 use super::step::StepRunner;
 use crate::backup::model::progress::ProgressTracker;
+use crate::backup::run::after_hooks::{AfterHooks, DRAIN_TIMEOUT};
 use crate::backup::run::status::files::BackupDir;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -19,12 +20,15 @@ use std::io;
 use std::net::{Shutdown, TcpStream};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The delay before the agent tries the next replica.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a start waits for the first replica's answer.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long `after` hooks wait for canceled steps. Longer than a command can ignore SIGTERM.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(11);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct AgentConfig {
     pub cluster: Arc<dyn Cluster>,
@@ -36,7 +40,7 @@ pub struct AgentConfig {
     pub state: PathBuf,
 }
 
-/// A running agent. Dropping it cancels its steps.
+/// A running agent. Dropping it cancels its runs, and waits a limited time for their `after` hooks.
 pub struct Agent {
     threads: ThreadGroup,
     worker: Arc<Worker>,
@@ -45,6 +49,7 @@ pub struct Agent {
 struct Worker {
     config: AgentConfig,
     threads: Spawner,
+    after_hooks: Arc<AfterHooks>,
     /// The connection that waits for the next step.
     idle: Mutex<Weak<TcpStream>>,
     /// The cancellation handles of the steps in progress.
@@ -57,6 +62,7 @@ impl Agent {
     pub fn start(config: AgentConfig) -> Result<Agent, Error> {
         let threads = ThreadGroup::default();
         let worker = Arc::new(Worker {
+            after_hooks: Arc::new(AfterHooks::within(&config.state)?),
             config,
             threads: threads.spawner(),
             idle: Mutex::default(),
@@ -78,8 +84,19 @@ impl Drop for Agent {
             let _ = idle.shutdown(Shutdown::Both);
         }
 
-        let steps = self.worker.steps.lock().clone();
-        steps.iter().filter_map(Weak::upgrade).for_each(|it| it.stop("keepfs is stopping"));
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let worker = self.worker.clone();
+        let (running, ended) = bounded::<()>(0);
+        let drain = move || {
+            worker.abandon_runs("keepfs is stopping");
+            drop(running);
+        };
+        if let Err(error) = self.threads.spawn_blocking("backup hooks", drain) {
+            log::error!("backup: {error}");
+        }
+
+        let _ = ended.recv_deadline(deadline);
+        self.worker.wait_for_steps(deadline);
         self.threads.stop();
     }
 }
@@ -87,6 +104,8 @@ impl Drop for Agent {
 impl Worker {
     /// Tries the replicas in turn. Logs a replica's error once, until the next success.
     fn run(&self, first: usize, answered: &Sender<()>) {
+        self.after_hooks.run_abandoned();
+
         let mut logged = BTreeMap::new();
         for turn in first.. {
             let replicas = (self.config.replicas)();
@@ -102,9 +121,28 @@ impl Worker {
                     log::warn!("backup: cannot run backups through {address}: {why}; will retry");
                 }
             }
+            if self.after_hooks.has_active() && !self.threads.shutdown().is_stopping() {
+                self.abandon_runs("lost the connection to the replica");
+            }
             if !self.threads.shutdown().sleep(RETRY_DELAY) {
                 return;
             }
+        }
+    }
+
+    /// Cancels the steps in progress, and runs the `after` hooks that no replica will ask for.
+    fn abandon_runs(&self, why: &str) {
+        self.steps.lock().iter().filter_map(Weak::upgrade).for_each(|step| step.stop(why));
+        self.wait_for_steps(Instant::now() + CANCEL_TIMEOUT);
+
+        self.after_hooks.abandon_active();
+        self.after_hooks.run_abandoned();
+    }
+
+    fn wait_for_steps(&self, deadline: Instant) {
+        let is_busy = || self.steps.lock().iter().any(|step| step.strong_count() > 0);
+        while is_busy() && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -154,6 +192,7 @@ impl Worker {
         let name = escape::line(&node);
         let runner = StepRunner {
             backup_dir: BackupDir::new(self.config.cluster.clone()),
+            after_hooks: self.after_hooks.clone(),
             mount: self.config.mount.clone(),
             state: self.config.state.clone(),
             call: Mutex::new(Some(call)),
@@ -161,7 +200,9 @@ impl Worker {
             tally,
         };
         let failed = move |error| log::error!("backup of {name}: {error}");
-        Ok(self.threads.spawn("backup run", move || runner.run(step).unwrap_or_else(failed))?)
+        Ok(self
+            .threads
+            .spawn_blocking("backup run", move || runner.run(step).unwrap_or_else(failed))?)
     }
 }
 

@@ -3,7 +3,6 @@
 
 use super::local::run_with_progress;
 use crate::backup::error::error_text;
-use crate::backup::model::size::bytes;
 use crate::backup::restore::{
     Depth, Output, Provenance, RestoreOptions, Restored, Target, TargetOpener, restore,
 };
@@ -12,6 +11,7 @@ use crate::backup::run::status::render;
 use crate::backup::strategy::Task;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
+use crate::util::size::bytes;
 use crate::util::threads;
 use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};

@@ -4,13 +4,13 @@
 use super::local::run_with_progress;
 use crate::backup::error::error_text;
 use crate::backup::model::progress::ProgressTracker;
-use crate::backup::model::size::bytes;
 use crate::backup::read::verify::Verifier;
 use crate::backup::restore::Target;
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::status::render;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
+use crate::util::size::bytes;
 use std::io;
 use std::sync::Arc;
 

@@ -4,6 +4,7 @@
 //! The history is committed to the tree before a run starts, so the node's next owner can continue
 //! from it.
 
+mod drain;
 pub(super) mod drill;
 mod drills;
 mod node_state;
@@ -14,6 +15,7 @@ mod publish;
 pub(crate) mod watch;
 
 use super::RunsConfig;
+use super::after_hooks::AfterHooks;
 use super::agent::Agents;
 use super::job::{Job, TaskRunner, select_tasks};
 use super::lock::RunLocks;
@@ -132,6 +134,7 @@ impl Scheduler {
         threads: Spawner,
         backup_dir: BackupDir,
         agents: Arc<Agents>,
+        after_hooks: Arc<AfterHooks>,
         watched: Arc<WatchSet>,
         sender: Sender<Message>,
     ) -> Scheduler {
@@ -139,6 +142,7 @@ impl Scheduler {
         let me = peers.me().name;
         let runner = TaskRunner {
             locks: Arc::new(RunLocks::new(backup_dir.clone())),
+            after_hooks,
             peers,
             write_locks: config.write_locks,
             verifier: verifier.clone(),
@@ -197,11 +201,7 @@ impl Scheduler {
             }
             self.tick();
         }
-        self.requests.fail_all();
-        for owned in self.owned.values() {
-            let running = owned.running.iter().map(|running| &running.progress.tally);
-            running.chain(&owned.drilling).for_each(|tally| tally.stop("keepfs is stopping"));
-        }
+        self.drain(inbox);
     }
 
     fn catch_up(&self) {
@@ -346,6 +346,9 @@ impl Scheduler {
             let jitter_key = format!("{} {}", node.name, task.id());
             record.due(&jitter_key, &task.strategy, strategy_mtime, &now).filter(|_| !is_paused)
         };
+        if self.threads.shutdown().is_stopping() {
+            return self.publish_status(node, &named_tasks, &faults, &due);
+        }
         if owned.running.is_some() {
             owned.check_cancellation(&backup_dir, &requests);
         } else if let Some((ino, order)) = requests.first().filter(|(_, order)| order.file == PRUNE)
@@ -416,7 +419,7 @@ impl Scheduler {
         let (sender, name) = (self.sender.clone(), node.name.clone());
         let run =
             move || drop(sender.send(Message::RunFinished { results: job.run(), node: name }));
-        if let Err(error) = self.threads.spawn("backup run", run) {
+        if let Err(error) = self.threads.spawn_blocking("backup run", run) {
             log::error!("backup of {}: {error}", node.name);
             let _ = self
                 .sender

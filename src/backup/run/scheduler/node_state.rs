@@ -67,27 +67,34 @@ impl NodeState {
     /// Loads a node's state from the tree. A run that the history shows in progress is recorded as
     /// interrupted, because this process did not start it.
     pub fn load(backup_dir: &BackupDir, node: &Node) -> NodeState {
-        let mut history = History::load(backup_dir, node);
-        let interrupted: Vec<_> =
-            history.tasks.values_mut().filter(|record| record.is_running()).collect();
-        let mut pending_writes = BTreeMap::new();
-        if !interrupted.is_empty() {
-            let text = render::failure_report("by its period, or on request", INTERRUPTED);
-            pending_writes.insert("run", text.into_bytes());
-        }
-        interrupted.into_iter().for_each(|record| record.record_interruption());
-        NodeState {
-            history,
+        let mut state = NodeState {
+            history: History::load(backup_dir, node),
             running: None,
             drilling: None,
             drill_requests: Vec::new(),
             drill_queue: Vec::new(),
-            pending_writes,
+            pending_writes: BTreeMap::new(),
             status_written_at: None,
             prune: PruneState::default(),
             host: Host::Absent,
             notified: Vec::new(),
+        };
+        state.record_interruption();
+        state
+    }
+
+    /// Records the tasks that the history shows in progress as failed.
+    pub fn record_interruption(&mut self) {
+        for record in self.history.tasks.values_mut().filter(|record| record.is_running()) {
+            record.record_interruption();
+            let text = render::failure_report("by its period, or on request", INTERRUPTED);
+            self.pending_writes.insert("run", text.into_bytes());
         }
+    }
+
+    /// Returns whether a run is in progress, as opposed to a prune or nothing.
+    pub fn is_backing_up(&self) -> bool {
+        self.running.is_some() && self.history.tasks.values().any(|record| record.is_running())
     }
 
     /// Sets the node's host. Drops the drills that were queued for another one.

@@ -3,7 +3,6 @@
 use super::history::{DrillRecord, History, TaskRecord, age, format_local, parse_time};
 use super::matrix::Row;
 use crate::backup::error::error_text;
-use crate::backup::model::size::bytes;
 use crate::backup::model::walk_notes::Notes;
 use crate::backup::read::verify::Report;
 use crate::backup::restore::{Provenance, Restored};
@@ -11,6 +10,7 @@ use crate::backup::run::outcome::TaskResult;
 use crate::backup::strategy::Fault;
 use crate::error::Error;
 use crate::util::escape;
+use crate::util::size::bytes;
 use jiff::{Timestamp, Zoned};
 use std::fmt::Write;
 

@@ -2,18 +2,15 @@
 
 use super::filter::{Filter, Listing};
 use super::queue::{LISTED_REQUESTS_MAX, LockReader, Queue};
-use crate::cluster::job_runs::{Records, Run};
+use crate::cluster::job_runs::{self, RecentRun, RunState};
 use crate::console::call::Call;
 use crate::console::name::Name;
 use crate::console::reply::{self, Reply};
 use crate::tree::{Ino, Kind, Tree};
 use serde::Serialize;
-use std::time::Duration;
 
 const JOBS_MAX: usize = 200;
 const RUNS_MAX: usize = 20;
-/// Only this much of the end of a job's file is read. It has room for [`RUNS_MAX`] lines.
-const TAIL_BYTES: usize = 4096;
 
 #[derive(Serialize)]
 struct Election {
@@ -36,16 +33,6 @@ struct RunRow {
     started: String,
     ended: Option<String>,
     code: Option<u8>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-enum RunState {
-    Running,
-    Succeeded,
-    Failed,
-    /// The run never ended: its host died or lost the lock.
-    Interrupted,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -94,29 +81,13 @@ fn list<T: Serialize>(call: &Call, path: &[u8], describe: fn(&LockReader, JobFil
 }
 
 fn latest_runs(tree: &Tree, ino: Ino) -> Vec<RunRow> {
-    let offset = tree.attributes(ino).map_or(0, |file| file.size.saturating_sub(TAIL_BYTES as u64));
-    // A line that is cut off has lost its first field, without which it does not count as a run.
-    let tail = tree.read(ino, offset, TAIL_BYTES).unwrap_or_default();
-    let records = Records::parse(&String::from_utf8_lossy(&tail));
-    let rows = records.newest_first().take(RUNS_MAX).enumerate().map(|(index, run)| RunRow {
-        state: match run.code {
-            Some(0) => RunState::Succeeded,
-            Some(_) => RunState::Failed,
-            None if index == 0 && holds_lock(tree, ino, run) => RunState::Running,
-            None => RunState::Interrupted,
-        },
+    let runs = job_runs::latest_runs(tree, ino, RUNS_MAX);
+    let rows = runs.into_iter().map(|RecentRun { run, state }| RunRow {
+        state,
         host: run.host.as_bytes().into(),
         started: run.started.to_string(),
         ended: run.ended.map(|time| time.to_string()),
         code: run.code,
     });
     rows.collect()
-}
-
-/// Returns whether the job's lock is held by the run's host, which requested it before the run.
-fn holds_lock(tree: &Tree, ino: Ino, run: &Run) -> bool {
-    tree.lock_holder(ino).is_some_and(|holder| {
-        tree.host_or_address(holder.session) == Some(run.host.as_bytes())
-            && Duration::from_nanos(holder.since).as_secs() as i64 <= run.started.as_second()
-    })
 }

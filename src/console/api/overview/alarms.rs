@@ -1,6 +1,7 @@
 //! Finds the conditions that need an operator.
 
 use super::backups::BackupCounts;
+use crate::cluster::health::{Health, Warning};
 use crate::cluster::{MemberStatus, Status};
 use crate::console::health::LAG_MAX;
 use crate::console::member_view::MemberView;
@@ -31,6 +32,10 @@ pub(super) enum Severity {
 enum Kind {
     Readiness,
     Member,
+    Mount,
+    Disk,
+    Observer,
+    Job,
     Clock,
     Limit,
     Backup,
@@ -56,6 +61,7 @@ pub(super) fn find(
     if view.is_complete {
         alarms.extend(view.members.iter().filter_map(member_alarm));
     }
+    alarms.extend(view.health.iter().flat_map(Health::warnings).map(health_alarm));
     for (name, offset) in skewed_clocks(&view.members) {
         alarms.push(Kind::Clock.alarm(format!("the clock of {name} is {offset}")));
     }
@@ -88,6 +94,16 @@ pub(super) fn of_backups(
         messages.push(format!("open backup alarms: {}", status.alarms.len()));
     }
     messages.into_iter().map(|message| Kind::Backup.alarm(message)).collect()
+}
+
+fn health_alarm(warning: Warning<'_>) -> Alarm {
+    let kind = match warning {
+        Warning::Mount(_) => Kind::Mount,
+        Warning::Disk(_) => Kind::Disk,
+        Warning::Observer(_) => Kind::Observer,
+        Warning::Job(_) => Kind::Job,
+    };
+    kind.alarm(warning.to_string())
 }
 
 fn member_alarm(member: &MemberStatus) -> Option<Alarm> {

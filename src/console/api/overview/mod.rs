@@ -58,6 +58,8 @@ struct Member<'a> {
     /// `None` if this host cannot tell.
     reachable: Option<bool>,
     disk_stalled: bool,
+    disk_free_bytes: Option<u64>,
+    disk_filling: bool,
     lag_entries: Option<u64>,
     round_trip_seconds: Option<f64>,
     silent_seconds: Option<f64>,
@@ -66,6 +68,7 @@ struct Member<'a> {
 impl<'a> Member<'a> {
     fn new(member: &'a MemberStatus, view: &MemberView) -> Member<'a> {
         let round_trip = view.round_trips.get(&member.id);
+        let disk = view.health.iter().flat_map(|it| &it.disks).find(|it| it.member == member.name);
         Member {
             name: &member.name,
             address: &member.address,
@@ -73,6 +76,8 @@ impl<'a> Member<'a> {
             version: member.version.as_deref(),
             reachable: (member.reachable || view.is_complete).then_some(member.reachable),
             disk_stalled: view.stalled_disks.iter().any(|stall| stall.member == member.name),
+            disk_free_bytes: disk.map(|disk| disk.free_bytes),
+            disk_filling: disk.is_some_and(|disk| disk.filling),
             lag_entries: member.behind,
             round_trip_seconds: round_trip.filter(|_| member.reachable).map(Duration::as_secs_f64),
             silent_seconds: member.heard_secs_ago,

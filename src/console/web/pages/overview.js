@@ -63,7 +63,8 @@ function alarm({ severity, kind, message }) {
   return h('li',
     severity === 'critical' ? badge('Critical', 'bad') : badge('Warning', 'warn'),
     h('p.break', sentence(message),
-      kind === 'backup' && [' ', h('a', { href: '/backups' }, 'Show backups')]));
+      kind === 'backup' && [' ', h('a', { href: '/backups' }, 'Show backups')],
+      kind === 'job' && [' ', h('a', { href: '/locks?tab=jobs' }, 'Show jobs')]));
 }
 
 function backupFigure(backups) {

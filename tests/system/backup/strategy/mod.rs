@@ -3,6 +3,7 @@
 mod excludes;
 mod hooks;
 mod input;
+mod interruptions;
 mod sources;
 mod timeouts;
 mod walk;

@@ -1,7 +1,7 @@
 // The members, as a diagram of the leader and its followers, and as a table.
 
 import { h } from '../../dom.js';
-import { duration, plural } from '../../format.js';
+import { bytes, duration, plural } from '../../format.js';
 import { badge, icon, table } from '../../widgets.js';
 
 // The most followers that fit side by side on a narrow screen.
@@ -45,9 +45,15 @@ export function memberTable({ members }) {
     { title: 'State', cell: state },
     { title: 'Address', cell: (member) => h('code', member.address) },
     { title: 'Version', class: 'wide-only', cell: (member) => member.version ?? '–' },
+    { title: 'Disk free', class: 'number wide-only', cell: freeSpace },
     { title: 'Round trip', class: 'number wide-only', cell: roundTrip },
   ];
   return table({ label: 'Replicas', columns, rows: members, key: (member) => member.name });
+}
+
+function freeSpace({ disk_free_bytes: free, disk_filling: isFilling }) {
+  if (free === null) return '–';
+  return isFilling ? badge(bytes(free), 'warn') : bytes(free);
 }
 
 function state({ reachable, disk_stalled: isStalled, silent_seconds: silent }) {

@@ -1,0 +1,63 @@
+//! Finds the jobs of `keepfs once` whose last finished run did not succeed.
+
+use crate::cluster::Cluster;
+use crate::cluster::job_runs::{RunState, latest_runs};
+use crate::tree::{Ino, Kind, Tree};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The most entries of `/once` that are examined. Every user can add some.
+const JOBS_MAX: usize = 4096;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct FailedJob {
+    /// `None` unless every user may read the job's file, as every user may read the status.
+    #[serde(flatten)]
+    run: Option<FailedRun>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct FailedRun {
+    job: String,
+    host: String,
+    started: String,
+    /// `None` if the run was interrupted.
+    code: Option<u8>,
+}
+
+/// Returns the failed jobs in `/once`. Locks the tree for one job at a time.
+pub(crate) fn find(cluster: &dyn Cluster) -> Vec<FailedJob> {
+    let Ok(directory) = cluster.tree().lookup(Ino::ROOT, b"once") else { return Vec::new() };
+    let names = Vec::from_iter(cluster.tree().names(directory).take(JOBS_MAX).map(Vec::from));
+
+    names.iter().filter_map(|name| examine(&cluster.tree(), directory, name)).collect()
+}
+
+fn examine(tree: &Tree, directory: Ino, name: &[u8]) -> Option<FailedJob> {
+    let ino = tree.lookup(directory, name).ok()?;
+    tree.attributes(ino).filter(|file| file.kind == Kind::File)?;
+
+    // A job stays failed while it is being retried.
+    let last = latest_runs(tree, ino, 2).into_iter().find(|it| it.state != RunState::Running);
+    let run = last.filter(|it| it.state != RunState::Succeeded)?.run;
+
+    let allows = |ino, bits: u32| tree.attributes(ino).is_some_and(|it| it.mode & bits == bits);
+    let is_public = allows(Ino::ROOT, 0o011) && allows(directory, 0o055) && allows(ino, 0o044);
+    let job = String::from_utf8_lossy(name).into_owned();
+    let run = FailedRun { job, host: run.host, started: run.started.to_string(), code: run.code };
+    Some(FailedJob { run: is_public.then_some(run) })
+}
+
+impl fmt::Display for FailedJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(FailedRun { job, host, started, code }) = &self.run else {
+            return write!(f, "a job failed whose file in /once is private");
+        };
+
+        write!(f, "job {job} failed on {host}: its run of {started} ")?;
+        match code {
+            Some(code) => write!(f, "ended with exit code {code}"),
+            None => write!(f, "was interrupted"),
+        }
+    }
+}

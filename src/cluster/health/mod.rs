@@ -1,0 +1,134 @@
+//! Conditions that need an operator although the cluster can commit.
+//!
+//! A daemon's monitor (`daemon/health/`) decides them, and [`Health`] carries them to the status,
+//! the metrics and the console. None of them affects readiness.
+
+pub(crate) mod failed_jobs;
+pub(crate) mod observers;
+
+use crate::util::prometheus::Page;
+use crate::util::size::bytes;
+use failed_jobs::FailedJob;
+use observers::MissingObserver;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+/// A disk is filling up if less than this share is free, and also less than [`AMPLE_BYTES`].
+const FREE_PERCENT_MIN: u64 = 10;
+const AMPLE_BYTES: u64 = 20 << 30;
+
+/// The provider of a host's [`Health`].
+pub(crate) trait HealthSource: Send + Sync {
+    /// Returns the latest findings, without waiting for a disk, a mount or the network.
+    fn health(&self) -> Health;
+}
+
+/// What one host knows. An observer knows nothing of the replicas' disks and mounts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Health {
+    pub disks: Vec<DiskSpace>,
+    pub lost_mounts: Vec<LostMount>,
+    pub missing_observers: Vec<MissingObserver>,
+    pub failed_jobs: Vec<FailedJob>,
+    /// Whether one of `lost_mounts` is this daemon's.
+    #[serde(skip)]
+    pub is_own_mount_lost: bool,
+    /// The names of all expected observers.
+    #[serde(skip)]
+    pub observers: Arc<BTreeSet<String>>,
+}
+
+/// The space in the filesystem of a replica's data directory.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct DiskSpace {
+    pub member: String,
+    pub free_bytes: u64,
+    /// The used and the free bytes. As in the percentage of `df`, root's reserve does not count.
+    pub size_bytes: u64,
+    pub filling: bool,
+}
+
+/// A mount point at which a running daemon should serve the tree, and does not.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LostMount {
+    pub host: String,
+    pub path: String,
+}
+
+/// One condition. It is displayed with untrusted names, which the caller must escape.
+pub(crate) enum Warning<'a> {
+    Mount(&'a LostMount),
+    Disk(&'a DiskSpace),
+    Observer(&'a MissingObserver),
+    Job(&'a FailedJob),
+}
+
+impl Health {
+    /// Returns the conditions, the most urgent first.
+    pub fn warnings(&self) -> impl Iterator<Item = Warning<'_>> {
+        let mounts = self.lost_mounts.iter().map(Warning::Mount);
+        mounts
+            .chain(self.disks.iter().filter(|disk| disk.filling).map(Warning::Disk))
+            .chain(self.missing_observers.iter().map(Warning::Observer))
+            .chain(self.failed_jobs.iter().map(Warning::Job))
+    }
+
+    /// Renders a replica's metrics. The name of a job is a path in the tree, so it is left out.
+    pub fn metrics(&self) -> String {
+        let mut page = Page::new("keepfs");
+
+        let mut per_disk = |name, help, value: fn(&DiskSpace) -> u64| {
+            let values = self.disks.iter().map(|disk| (&*disk.member, value(disk)));
+            page.gauges(name, help, "member", values);
+        };
+        per_disk("disk_free_bytes", "Free space for a member's data.", |it| it.free_bytes);
+        per_disk("disk_size_bytes", "Used and free space of that disk.", |it| it.size_bytes);
+        per_disk("disk_filling", "1 while that disk is filling up.", |it| it.filling.into());
+
+        let lost = BTreeSet::from_iter(self.lost_mounts.iter().map(|mount| &mount.host));
+        let mut hosts = lost.clone();
+        hosts.extend(self.disks.iter().map(|disk| &disk.member).chain(self.observers.iter()));
+        let values = hosts.into_iter().map(|host| (host.as_str(), u8::from(lost.contains(host))));
+        page.gauges("mount_lost", "1 while a running host has lost its mount.", "host", values);
+
+        let missing = BTreeSet::from_iter(self.missing_observers.iter().map(|it| &it.host));
+        let values = self.observers.iter().map(|it| (it.as_str(), u8::from(missing.contains(it))));
+        let help = "1 while an expected observer has no session.";
+        page.gauges("observer_missing", help, "host", values);
+
+        page.gauge("failed_jobs", "Jobs in /once whose last run failed.", self.failed_jobs.len());
+        page.finish()
+    }
+}
+
+impl DiskSpace {
+    pub fn new(member: String, used_bytes: u64, free_bytes: u64) -> DiskSpace {
+        let size_bytes = used_bytes.saturating_add(free_bytes);
+        let filling = free_bytes < AMPLE_BYTES.min(size_bytes / 100 * FREE_PERCENT_MIN);
+        DiskSpace { member, free_bytes, size_bytes, filling }
+    }
+}
+
+impl fmt::Display for Warning<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Warning::Mount(LostMount { host, path }) => {
+                write!(f, "the mount of {host} at {path} is lost; mount it again")
+            }
+            Warning::Disk(DiskSpace { member, free_bytes, size_bytes, .. }) => write!(
+                f,
+                "the disk of {member} is filling up: {} of {} free",
+                bytes(*free_bytes),
+                bytes(*size_bytes)
+            ),
+            Warning::Observer(MissingObserver { host, path, record }) => write!(
+                f,
+                "observer {host} ({path}) is missing; if it is retired, remove {record} in the tree"
+            ),
+            Warning::Job(job) => write!(f, "{job}"),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The observers that the cluster expects.
+//!
+//! Each has a [`Record`], an ordinary file in `/backup/.observers`. An observer is missing while it
+//! has a record and a valid token, but no session.
+
+use crate::cluster::Cluster;
+use crate::session::observer_name;
+use crate::tree::{Ino, Tree};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The name of the records' directory in `/backup`.
+pub(crate) const DIRECTORY: &str = ".observers";
+/// The most records that are kept and read.
+pub(crate) const RECORDS_MAX: usize = 8192;
+pub(crate) const RECORD_BYTES_MAX: usize = 8192;
+
+/// One observer's mount. Other releases read it, so only optional fields may be added.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub host: String,
+    pub path: String,
+    /// The number of its certificate.
+    pub key: u64,
+    /// The id of the token that it enrolled with.
+    pub token: u64,
+    pub mounted: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct MissingObserver {
+    pub host: String,
+    pub path: String,
+    /// The path of its record in the tree.
+    pub record: String,
+}
+
+/// An expected observer.
+pub(crate) struct Expected {
+    pub record: Record,
+    pub has_session: bool,
+}
+
+impl Record {
+    /// Returns the name of the file. A host that enrolls again for the same mount point keeps it.
+    pub fn file_name(&self) -> String {
+        format!("{}@{:08x}", self.host, crc32fast::hash(self.path.as_bytes()))
+    }
+
+    pub fn to_missing(&self) -> MissingObserver {
+        let record = format!("/backup/{DIRECTORY}/{}", self.file_name());
+        MissingObserver { host: self.host.clone(), path: self.path.clone(), record }
+    }
+
+    /// Returns `None` for a file that is no record, or whose token is not valid in this cluster.
+    fn read(tree: &Tree, directory: Ino, name: &[u8]) -> Option<Record> {
+        let text = tree.read(tree.lookup(directory, name).ok()?, 0, RECORD_BYTES_MAX).ok()?;
+        let record: Record = serde_json::from_slice(&text).ok()?;
+        let is_valid = record.file_name().as_bytes() == name && tree.admits_mounts(record.token);
+        is_valid.then_some(record)
+    }
+}
+
+/// Returns the directory of the records, which exists once an observer has mounted the tree.
+pub(crate) fn directory(tree: &Tree) -> Option<Ino> {
+    tree.lookup(Ino::BACKUP, DIRECTORY.as_bytes()).ok()
+}
+
+/// Returns the expected observers. Locks the tree for one record at a time.
+pub(crate) fn expected(cluster: &dyn Cluster) -> Vec<Expected> {
+    let Some(directory) = directory(&cluster.tree()) else { return Vec::new() };
+    let names = Vec::from_iter(cluster.tree().names(directory).take(RECORDS_MAX).map(Vec::from));
+
+    // An observer's client is named after its certificate and, behind a dot, its process.
+    let sessions = cluster.tree().sessions();
+    let certificates: BTreeSet<&[u8]> =
+        sessions.iter().filter_map(|it| it.client.split(|byte| *byte == b'.').next()).collect();
+
+    let examine = |name: &Vec<u8>| {
+        let record = Record::read(&cluster.tree(), directory, name)?;
+        let has_session = certificates.contains(&observer_name(record.key, None)[..]);
+        Some(Expected { record, has_session })
+    };
+    names.iter().filter_map(examine).collect()
+}

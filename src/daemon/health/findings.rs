@@ -1,0 +1,139 @@
+//! What a health monitor has found, and the checks of the local mount and the tree.
+
+use crate::cluster::Cluster;
+use crate::cluster::health::observers::{self, Expected};
+use crate::cluster::health::{DiskSpace, Health, HealthSource, LostMount, failed_jobs};
+use crate::cluster::metrics::MetricSource;
+use crate::procfs::mountinfo;
+use crate::tree::Zxid;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// How long a replica's report is valid.
+pub(super) const REPORT_LIFETIME: Duration = Duration::from_secs(15);
+
+/// What only a replica itself can see. It travels as JSON.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Report {
+    pub disk: Option<DiskSpace>,
+    pub lost_mount: Option<LostMount>,
+}
+
+struct Received {
+    report: Report,
+    at: Instant,
+}
+
+/// The findings in one state of the tree.
+#[derive(Default)]
+struct TreeScan {
+    zxid: Zxid,
+    observers: Arc<[Expected]>,
+    health: Health,
+}
+
+pub(super) struct Findings {
+    pub cluster: Arc<dyn Cluster>,
+    name: String,
+    mount: Option<PathBuf>,
+    was_mount_lost: AtomicBool,
+    scan: Mutex<TreeScan>,
+    /// By the replica's name, including this one's.
+    reports: Mutex<BTreeMap<String, Received>>,
+}
+
+impl Findings {
+    pub fn new(cluster: Arc<dyn Cluster>, mount: Option<PathBuf>) -> Findings {
+        Findings {
+            name: cluster.status().name,
+            cluster,
+            mount,
+            was_mount_lost: AtomicBool::new(false),
+            scan: Mutex::default(),
+            reports: Mutex::default(),
+        }
+    }
+
+    /// Examines the mount, and the tree if it has changed.
+    pub fn refresh(&self) {
+        self.was_mount_lost.store(self.examine_mount().is_some(), Ordering::Relaxed);
+
+        let zxid = self.cluster.tree().zxid();
+        if zxid != self.scan.lock().zxid {
+            let scan = TreeScan::of(&*self.cluster, zxid);
+            *self.scan.lock() = scan;
+        }
+    }
+
+    /// Returns this host's mount if it is lost. A loss is confirmed first, so that a new mount
+    /// never says that it is not mounted.
+    pub fn lost_mount(&self) -> Option<LostMount> {
+        self.was_mount_lost.load(Ordering::Relaxed).then(|| self.examine_mount()).flatten()
+    }
+
+    pub fn add_report(&self, member: &str, report: Report) {
+        self.reports.lock().insert(member.to_owned(), Received { report, at: Instant::now() });
+    }
+
+    pub fn observers(&self) -> Arc<[Expected]> {
+        self.scan.lock().observers.clone()
+    }
+
+    /// Asks the mount table, because a call on the mount could block. The FUSE connection alone
+    /// does not tell: it outlives `umount` while a container holds the filesystem.
+    fn examine_mount(&self) -> Option<LostMount> {
+        let point = self.mount.as_ref()?;
+        let is_displaced = mountinfo::containing(point)
+            .is_some_and(|top| top.point != *point || top.kind != mountinfo::TYPE);
+
+        (is_displaced || !self.cluster.status().mounted)
+            .then(|| LostMount { host: self.name.clone(), path: point.display().to_string() })
+    }
+}
+
+impl TreeScan {
+    fn of(cluster: &dyn Cluster, zxid: Zxid) -> TreeScan {
+        let observers = observers::expected(cluster);
+        let mut health = Health {
+            failed_jobs: failed_jobs::find(cluster),
+            observers: Arc::new(observers.iter().map(|it| it.record.host.clone()).collect()),
+            ..Health::default()
+        };
+
+        for Expected { record, has_session } in &observers {
+            if !has_session {
+                health.missing_observers.push(record.to_missing());
+            } else if !record.mounted {
+                let lost = LostMount { host: record.host.clone(), path: record.path.clone() };
+                health.lost_mounts.push(lost);
+            }
+        }
+        TreeScan { zxid, observers: observers.into(), health }
+    }
+}
+
+impl HealthSource for Findings {
+    fn health(&self) -> Health {
+        let mut health = self.scan.lock().health.clone();
+        health.is_own_mount_lost = self.lost_mount().is_some();
+
+        let mut reports = self.reports.lock();
+        reports.retain(|_, received| received.at.elapsed() < REPORT_LIFETIME);
+        for Received { report, .. } in reports.values() {
+            health.disks.extend(report.disk.clone());
+            health.lost_mounts.extend(report.lost_mount.clone());
+        }
+        health
+    }
+}
+
+impl MetricSource for Findings {
+    fn render(&self) -> String {
+        self.health().metrics()
+    }
+}

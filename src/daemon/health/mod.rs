@@ -1,0 +1,99 @@
+//! The health monitor of a replica or an observer.
+//!
+//! Once a second, its thread examines the host and the tree, and keeps its `findings` for the
+//! status, the metrics and the console. A replica sends what only it can see to its peers
+//! (`reports`), beside the log, so that an idle cluster writes nothing. An observer has it recorded
+//! in the tree (`registration`), which remembers the observer after it has gone.
+
+mod findings;
+mod registration;
+mod reports;
+
+pub(crate) use registration::Registration;
+
+use crate::cluster::Cluster;
+use crate::cluster::health::HealthSource;
+use crate::error::Error;
+use crate::node::Node;
+use crate::util::threads::{Shutdown, ThreadGroup};
+use findings::Findings;
+use reports::Reporter;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long an observer waits after a failed registration. Earlier releases refuse all of them.
+const REGISTRATION_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// A running monitor. Drop it before its mount stops, which it would report as lost.
+pub(crate) struct HealthMonitor {
+    findings: Arc<Findings>,
+    threads: ThreadGroup,
+    registration: Option<Registration>,
+}
+
+impl HealthMonitor {
+    /// Starts the monitor of a replica. `mount` is the resolved mount point of its settings.
+    pub fn of_replica(node: &Node, mount: Option<PathBuf>) -> Result<HealthMonitor, Error> {
+        let findings = Arc::new(Findings::new(Arc::new(node.clone()), mount));
+        let monitor = HealthMonitor { findings, threads: Default::default(), registration: None };
+        node.set_health_source(monitor.source());
+        node.add_metrics(Arc::<Findings>::downgrade(&monitor.findings));
+        reports::accept(node.bulk(), Arc::downgrade(&monitor.findings));
+        registration::accept(node.bulk(), Arc::new(node.clone()));
+
+        let mut reporter = Reporter::new(node.clone());
+        monitor.repeat(move |findings| {
+            reporter.report(findings);
+            INTERVAL
+        })
+    }
+
+    /// Starts the monitor of an observer that has mounted the tree at the resolved path `mount`.
+    pub fn of_observer(registration: Registration, mount: PathBuf) -> Result<HealthMonitor, Error> {
+        let monitor = HealthMonitor {
+            findings: Arc::new(Findings::new(registration.cluster.clone(), Some(mount))),
+            threads: ThreadGroup::default(),
+            registration: Some(registration.clone()),
+        };
+
+        monitor.repeat(move |findings| match registration.update(findings) {
+            Ok(()) => INTERVAL,
+            Err(error) => {
+                log::debug!("cannot register this observer: {error}");
+                REGISTRATION_RETRY_DELAY
+            }
+        })
+    }
+
+    pub fn source(&self) -> Weak<dyn HealthSource> {
+        Arc::<Findings>::downgrade(&self.findings)
+    }
+
+    /// Stops an observer's monitor. SIGINT is a stop for good, so it also retires the observer.
+    pub fn stop(self, signal: i32) {
+        self.threads.stop();
+
+        if signal == libc::SIGINT
+            && let Some(Err(error)) = self.registration.map(Registration::withdraw)
+        {
+            log::warn!("the cluster may report this observer as missing: {error}");
+        }
+    }
+
+    /// Starts the thread. `share` passes the findings on, and returns the pause that follows.
+    fn repeat(
+        self,
+        mut share: impl FnMut(&Findings) -> Duration + Send + 'static,
+    ) -> Result<HealthMonitor, Error> {
+        let findings = self.findings.clone();
+        self.threads.spawn_blocking("health", move || {
+            findings.refresh();
+            while Shutdown::current().sleep(share(&findings)) {
+                findings.refresh();
+            }
+        })?;
+        Ok(self)
+    }
+}

@@ -1,0 +1,178 @@
+//! Keeps an observer's record in the tree up to date.
+//!
+//! A replica writes the record, because the observer's root may be squashed. It takes the name, the
+//! key and the token from the caller's certificate.
+
+use super::findings::Findings;
+use crate::backup::run::status::files::{BackupDir, new_file};
+use crate::cluster::Cluster;
+use crate::cluster::health::observers::{
+    self, DIRECTORY, Expected, RECORD_BYTES_MAX, RECORDS_MAX, Record,
+};
+use crate::error::Error;
+use crate::peers::identity::{MountCertificate, Subject};
+use crate::peers::rpc::bulk::Bulk;
+use crate::peers::rpc::call::Call;
+use crate::tree::{Command, Create, Ino, NewNode};
+use crate::util::threads::ThreadGroup;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+const SERVICE: &str = "observer-record";
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Calls a service on any replica.
+type Dial = Arc<dyn Fn(&str) -> io::Result<Call> + Send + Sync>;
+
+/// An observer's request, as JSON. The reply is a `Result<(), String>`.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    path: String,
+    state: MountState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum MountState {
+    Mounted,
+    Lost,
+    Retired,
+}
+
+impl Request {
+    fn record(&self, caller: &Subject, key: u64) -> Record {
+        Record {
+            host: caller.name.clone(),
+            path: self.path.clone(),
+            key,
+            token: caller.incarnation,
+            mounted: self.state == MountState::Mounted,
+        }
+    }
+}
+
+/// The observer's side.
+#[derive(Clone)]
+pub(crate) struct Registration {
+    pub cluster: Arc<dyn Cluster>,
+    pub certificate: Arc<MountCertificate>,
+    /// The mount point, as the user has named it.
+    pub mount: PathBuf,
+    pub dial: Dial,
+}
+
+impl Registration {
+    /// Registers a new observer before it mounts, so that it is missed however soon it dies. After
+    /// a failure, the monitor tries again.
+    pub fn announce(&self) {
+        if self.is_due(MountState::Mounted, &observers::expected(&*self.cluster)) {
+            let _ = self.send_briefly(MountState::Mounted);
+        }
+    }
+
+    /// Has the record written if it is absent or outdated.
+    pub(super) fn update(&self, findings: &Findings) -> io::Result<()> {
+        let state = findings.lost_mount().map_or(MountState::Mounted, |_| MountState::Lost);
+        if self.is_due(state, &findings.observers()) { self.send(state) } else { Ok(()) }
+    }
+
+    /// Has the record removed.
+    pub(super) fn withdraw(self) -> io::Result<()> {
+        if !self.cluster.has_quorum() {
+            return Err(io::Error::other("there is no quorum"));
+        }
+
+        self.send_briefly(MountState::Retired)
+    }
+
+    /// Returns whether the record should be written now. That of another live observer stays, or
+    /// two hosts with one name would overwrite each other forever.
+    fn is_due(&self, state: MountState, expected: &[Expected]) -> bool {
+        let own = self.request(state).record(self.certificate.subject(), self.certificate.number());
+        let stays = |Expected { record, has_session }: &Expected| {
+            let is_same_file = record.host == own.host && record.path == own.path;
+            *record == own || is_same_file && record.key != own.key && *has_session
+        };
+
+        self.cluster.has_quorum() && !expected.iter().any(stays)
+    }
+
+    /// Like [`Registration::send`], with a limit on the whole call, which may dial every replica.
+    fn send_briefly(&self, state: MountState) -> io::Result<()> {
+        let threads = ThreadGroup::default();
+        let (done, outcome) = crossbeam_channel::bounded(1);
+        let this = self.clone();
+        threads.spawn_blocking("health", move || drop(done.send(this.send(state))))?;
+
+        outcome.recv_timeout(CALL_TIMEOUT).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    fn request(&self, state: MountState) -> Request {
+        Request { path: self.mount.display().to_string(), state }
+    }
+
+    fn send(&self, state: MountState) -> io::Result<()> {
+        let mut call = (self.dial)(SERVICE)?;
+        call.set_timeout(Some(CALL_TIMEOUT))?;
+        call.send(&serde_json::to_string(&self.request(state))?)?;
+        call.receive::<Result<(), String>>()?.map_err(io::Error::other)
+    }
+}
+
+/// Serves the requests of observers on a replica.
+pub(super) fn accept(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
+    let files = BackupDir::new(cluster);
+    let serve = move |mut call: Call| {
+        call.set_timeout(Some(CALL_TIMEOUT))?;
+        let request: Request = serde_json::from_str(&call.receive::<String>()?)?;
+        let record = request.record(&call.subject()?, call.key()?);
+
+        let outcome = match request.state {
+            MountState::Mounted | MountState::Lost => write(&files, &record),
+            MountState::Retired => remove(&files, &record),
+        };
+        call.send(&outcome.map_err(|error| error.to_string()))
+    };
+    bulk.offer(SERVICE, Arc::new(serve));
+}
+
+fn write(files: &BackupDir, record: &Record) -> Result<(), Error> {
+    let directory = create_directory(files)?;
+    let name = record.file_name();
+    let text = serde_json::to_string(record).expect("a record is plain data") + "\n";
+
+    let others = files.0.tree().names(directory).filter(|it| *it != name.as_bytes()).count();
+    if others >= RECORDS_MAX || text.len() > RECORD_BYTES_MAX {
+        return Err(Error::Other(format!("/backup/{DIRECTORY} has no room for this record")));
+    }
+
+    files.put(directory, &name, text.as_bytes())
+}
+
+fn remove(files: &BackupDir, record: &Record) -> Result<(), Error> {
+    let Some(parent) = observers::directory(&files.0.tree()) else { return Ok(()) };
+
+    match files.submit(Command::Unlink { parent, name: record.file_name().into_bytes().into() }) {
+        Err(error) if error.errno() != libc::ENOENT => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the directory of the records. Creates it for the daemon's user, as another call may do
+/// at the same time.
+fn create_directory(files: &BackupDir) -> Result<Ino, Error> {
+    let find = || observers::directory(&files.0.tree());
+    if let Some(directory) = find() {
+        return Ok(directory);
+    }
+
+    let uid = rustix::process::geteuid().as_raw();
+    let create =
+        Create { node: NewNode::Directory, uid, ..new_file(Ino::BACKUP, DIRECTORY, 0o755) };
+    let failure = files.submit(Command::Create(create)).err();
+    let removed = || Error::Other(format!("/backup/{DIRECTORY} was removed"));
+    find().ok_or_else(|| failure.unwrap_or_else(removed))
+}
