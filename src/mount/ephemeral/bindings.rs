@@ -1,7 +1,7 @@
 //! The table of process-bound entries, and how it follows the tree.
 //!
 //! A binding ends with its name. The exception is a binding with a copy whose session has ended: it
-//! stays until the entry is created again, its processes exit, or another entry takes the name.
+//! stays until the entry is created again, its processes exit, or the name is found taken.
 
 use super::copy::{BYTES_MAX, EntryCopy, INODES_MAX};
 use crate::cluster::Cluster;
@@ -194,10 +194,10 @@ impl Bindings {
     }
 
     fn follow_change(&mut self, change: &Change, zxid: Zxid) {
-        let (parent, name, new) = match change {
-            Change::Removed { parent, name, .. } => (parent, name, None),
-            Change::Added { parent, name, ino: new }
-            | Change::Replaced { parent, name, new, .. } => (parent, name, Some(*new)),
+        let (parent, name, old, new) = match change {
+            Change::Removed { parent, name, ino } => (parent, name, Some(*ino), None),
+            Change::Added { parent, name, ino } => (parent, name, None, Some(*ino)),
+            Change::Replaced { parent, name, old, new } => (parent, name, Some(*old), Some(*new)),
             Change::SessionEnded { session } => {
                 for binding in self.entries.values_mut() {
                     binding.is_lost |= binding.occupant.session == *session;
@@ -211,10 +211,16 @@ impl Bindings {
         let Some(binding) = self.entries.get(&entry).filter(|it| it.bound_at < zxid) else {
             return;
         };
-        match (new, binding.successor) {
-            (None, _) if binding.is_lost && binding.copy.is_some() => self.needs_reconciling = true,
-            (Some(new), Some(successor)) if new == successor.ino => self.promote(&entry, zxid),
-            _ => self.remove(&entry),
+
+        // Other inodes of that name decide nothing: the previous daemon may have reregistered the
+        // entry without recording it.
+        let is_deliberate = old == Some(binding.occupant.ino) && !binding.is_lost;
+        if binding.successor.is_some_and(|successor| new == Some(successor.ino)) {
+            self.promote(&entry, zxid);
+        } else if is_deliberate || binding.copy.is_none() {
+            self.remove(&entry);
+        } else {
+            self.needs_reconciling = true;
         }
     }
 

@@ -45,12 +45,7 @@ impl Ephemerals {
         {
             let saved = SavedEphemerals::of(&bound, |binding| binding.copy.is_some());
             drop(bound);
-
-            // The pause merges rapid changes, which would otherwise keep the disk busy.
-            let started = Instant::now();
             file.store(&saved);
-            Shutdown::current()
-                .sleep((started.elapsed() * STORE_PAUSE_FACTOR).min(STORE_PAUSE_MAX));
         }
     }
 
@@ -73,6 +68,7 @@ impl Ephemerals {
         let mut result = Ok(());
         for entry in &due {
             result = result.and(self.reregister(session, entry));
+            self.store_if_changed();
         }
         self.ensure_lease_thread();
         result
@@ -98,10 +94,13 @@ fn run(this: &Weak<Ephemerals>, woken: &Receiver<()>) {
 
     while let Some(this) = this.upgrade() {
         let is_stopping = shutdown.is_stopping();
+        let started = Instant::now();
         this.store_if_changed();
         if is_stopping {
             return;
         }
+        // The pause merges rapid changes, which would otherwise keep the disk busy.
+        shutdown.sleep((started.elapsed() * STORE_PAUSE_FACTOR).min(STORE_PAUSE_MAX));
 
         if let Some(session) = this.serving_session().filter(|_| not_before <= Instant::now()) {
             let is_due = take(&mut this.bound.lock().needs_reconciling);

@@ -117,6 +117,29 @@ fn entries_return_after_a_crash_of_the_daemon() {
     }
 }
 
+/// R7: a daemon can crash after it has reregistered an entry, and before it has stored that.
+#[test]
+fn an_entry_returns_from_an_outdated_state_file() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = Cluster::start(3);
+    cluster.transfer_leadership(1);
+    run_script(&cluster, MAKE_REGISTRY);
+    let _running = service(&cluster, "$a/web", "echo address >running");
+    wait_until_stored(&cluster, 0, "address");
+    cluster.replicas[0].kill();
+    cluster.sh("cp -a ${a%/*}/data/a/registered $a.outdated");
+
+    for _ in 0..2 {
+        cluster.sh("cp $a.outdated/* ${a%/*}/data/a/registered");
+        cluster.run(&[0]);
+        cluster.replicas[0].wait_ready();
+        run_script(&cluster, "soon grep address $a/web/running");
+        cluster.replicas[0].kill();
+    }
+}
+
 /// R7: the option needs `--bind process`, and applies to the entries that are bound already.
 #[test]
 fn the_option_is_shown_set_and_removed() {
