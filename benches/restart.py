@@ -58,6 +58,8 @@ class Host:
             yield self
         finally:
             self.stop(signal.SIGINT)
+            # A daemon that runs as root leaves its mount point immutable.
+            subprocess.run(["chattr", "-i", self.mount], capture_output=True)
 
     def start(self) -> None:
         quiet = subprocess.DEVNULL

@@ -4,8 +4,9 @@
 //! as expired at once, before the thread that renews it has run.
 
 use super::clock;
-use crate::tree::SessionId;
+use crate::tree::{SessionId, Tree};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The current session and the deadline of its lease. Any thread may read it; only one may write.
 #[derive(Default)]
@@ -28,6 +29,13 @@ impl SessionLease {
         let now = clock::now();
         let deadline = self.deadline.load(Ordering::Acquire);
         self.session_at(now).map_or(0, |_| deadline.saturating_sub(now))
+    }
+
+    /// Returns the session's timeout in milliseconds, or the `configured` one if there is no
+    /// session. They differ if the session was resumed after a change of the setting.
+    pub(crate) fn timeout_ms(&self, tree: &Tree, configured: Duration) -> u64 {
+        let own = self.session().and_then(|session| tree.session_timeout_ms(session));
+        own.map_or(configured.as_millis() as u64, u64::from)
     }
 
     fn session_at(&self, now: u64) -> Option<SessionId> {

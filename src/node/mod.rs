@@ -52,6 +52,8 @@ mod send_queue;
 mod shared;
 mod startup;
 mod storage;
+#[cfg(test)]
+mod tests;
 mod unsynced;
 
 #[doc(hidden)]
@@ -97,9 +99,6 @@ use std::time::Duration;
 
 /// The name of the cluster key file in the data directory, used if [`NodeConfig::key`] is `None`.
 pub const KEY_FILE: &str = "key";
-
-/// How long [`Node::prepare_restart`] waits for a snapshot.
-const RESTART_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of a [`Node`].
 #[derive(Clone, Debug)]
@@ -285,9 +284,7 @@ impl Node {
     /// Writes a snapshot if the next start would have much of the log to replay. Also waits for one
     /// in progress, which would delay [`Node::stop`]. The node keeps serving meanwhile.
     pub(crate) fn prepare_restart(&self) {
-        let (on_done, finished) = crossbeam_channel::bounded::<()>(0);
-        self.shared().queues.send_job(Job::PrepareRestart { on_done });
-        let _ = finished.recv_timeout(RESTART_SNAPSHOT_TIMEOUT);
+        self.shared().queues.prepare_restart();
     }
 
     /// Ends the sessions, fails pending requests with [`Failure::Stopping`], syncs the log and

@@ -9,6 +9,7 @@ use crate::cluster::CacheSubscriber;
 use crate::cluster::feed::{Feed, Reader};
 use crate::cluster::kept_session::KeptSession;
 use crate::limits::PENDING_CHANGES_MAX;
+use crate::peers::rpc::observer::PREPARE_RESTART_TIMEOUT;
 use crate::replica::{ClientId, Failure, Input, MembersAnswer, PeerMessage, Persist, SnapshotMark};
 use crate::tree::{Command, Incarnation, Level, Name, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
@@ -167,6 +168,13 @@ impl Queues {
         let (reply, kept) = crossbeam_channel::bounded(1);
         self.send_job(Job::KeepSession { client, reply });
         kept.recv().ok().flatten()
+    }
+
+    /// Requests a snapshot if the log is long, and waits a limited time for it.
+    pub fn prepare_restart(&self) {
+        let (on_done, finished) = crossbeam_channel::bounded::<()>(0);
+        self.send_job(Job::PrepareRestart { on_done });
+        let _ = finished.recv_timeout(PREPARE_RESTART_TIMEOUT);
     }
 
     /// Submits a membership request and waits for its result, for at most [`MEMBERSHIP_TIMEOUT`].

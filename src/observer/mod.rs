@@ -62,6 +62,7 @@ mod link;
 mod metrics;
 mod pins;
 mod rejections;
+mod restart;
 mod search;
 mod shared;
 mod slowness;

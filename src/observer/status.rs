@@ -59,7 +59,7 @@ pub fn gather(shared: &Shared) -> Status {
         digest: format!("{:016x}", tree.digest()),
         session: shared.lease.session().map(|session| session.to_string()),
         session_left_ms: shared.lease.left() / 1_000_000,
-        session_timeout_ms: shared.config.session_timeout.as_millis() as u64,
+        session_timeout_ms: shared.lease.timeout_ms(&tree, shared.config.session_timeout),
         reached: shared.limit_hits.lately(),
         members: members.iter().map(member_status).collect(),
         alarms: Status::alarms(&tree),

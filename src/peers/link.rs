@@ -56,6 +56,8 @@ struct Outbox {
     closed: bool,
     /// In an urgent link: the main link is connected.
     is_wanted: bool,
+    /// Whether the peer has connected to this replica since the last backoff.
+    is_peer_back: bool,
 }
 
 impl Link {
@@ -168,6 +170,12 @@ impl Link {
             out.error = Some(io::Error::other(reason));
             self.work.notify_one();
         }
+    }
+
+    /// Cuts the backoff short, because the peer has connected and so is running.
+    pub fn end_backoff(&self) {
+        self.outbox.lock().is_peer_back = true;
+        self.work.notify_one();
     }
 
     pub fn close(&self) {
@@ -315,9 +323,16 @@ impl Dialer {
 
     /// Waits before the next dial, then discards the queued messages, which are stale by then.
     fn back_off(&self, delay: Duration) {
-        let deadline = Instant::now() + delay;
+        let began = Instant::now();
         let mut out = self.link.outbox.lock();
-        while !out.closed && !self.link.work.wait_until(&mut out, deadline).timed_out() {}
+        while !out.closed {
+            let deadline = began + if out.is_peer_back { BACKOFF_MIN } else { delay };
+            if self.link.work.wait_until(&mut out, deadline).timed_out() {
+                break;
+            }
+        }
+
+        out.is_peer_back = false;
         out.discard();
     }
 

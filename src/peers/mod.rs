@@ -392,12 +392,17 @@ impl Peers {
         self.stop_threads();
     }
 
-    /// Like [`Peers::stop`]. Returns `false` if the thread of a connection is still running.
-    pub(crate) fn stop_threads(&self) -> bool {
+    /// Closes the port and every connection, and does not wait for their threads.
+    pub(crate) fn disconnect(&self) {
         self.shared.threads.signal();
         let links = std::mem::take(&mut *self.shared.links.lock());
         links.values().for_each(|link| link.close());
         self.shared.listener.stop();
+    }
+
+    /// Like [`Peers::stop`]. Returns `false` if the thread of a connection is still running.
+    pub(crate) fn stop_threads(&self) -> bool {
+        self.disconnect();
 
         let have_ended = self.shared.threads.stop();
         self.bulk.close();

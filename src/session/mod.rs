@@ -16,6 +16,8 @@ mod client;
 pub mod interest;
 mod lease;
 mod proposals;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use breaker::Breaker;
 pub(crate) use lease::KeptSession;

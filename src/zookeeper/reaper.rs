@@ -8,7 +8,7 @@ use super::gateway::SESSIONS_PER_COMMAND;
 use crate::cluster::{Cluster, clock};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::tree::znodes::{Attachment, ZnodeCommand};
-use crate::tree::{Ino, Stamp, Tree};
+use crate::tree::{Ino, SessionId, Stamp, Tree};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -22,6 +22,8 @@ pub(crate) struct Reaper {
     /// When each session without a gateway expires.
     deadlines: BTreeMap<Attachment, Duration>,
     next_sweep: Option<Duration>,
+    /// Whether [`Reaper::tick_without_gateway`] has found no session. None can appear later.
+    is_finished: bool,
 }
 
 impl Reaper {
@@ -46,6 +48,24 @@ impl Reaper {
         }
     }
 
+    /// Expires the clients of a predecessor's gateway, on an observer that has no listener. The
+    /// leader does not, because this observer has resumed that gateway's keepfs session.
+    pub fn tick_without_gateway(&mut self, cluster: &dyn Cluster) {
+        if self.is_finished {
+            return;
+        }
+        let Some(own) = cluster.session().filter(|_| cluster.has_quorum()) else {
+            return self.deadlines.clear();
+        };
+
+        let now = Duration::from_nanos(clock::now());
+        let commands = self.expire_where(&cluster.tree(), now, |gateway| gateway == own);
+        self.is_finished = commands.is_empty() && self.deadlines.is_empty();
+        for command in commands {
+            cluster.submit(own, command.to_command(), Box::new(drop));
+        }
+    }
+
     /// Returns the commands that expire the sessions which have had no gateway for their timeout.
     /// `term` is the term in which this host leads a quorum, if it does.
     ///
@@ -57,14 +77,25 @@ impl Reaper {
         term: Option<u64>,
         now: Duration,
     ) -> Vec<ZnodeCommand> {
-        let earlier = std::mem::take(&mut self.deadlines);
         if std::mem::replace(&mut self.term, term) != term || term.is_none() {
             // Clients cannot resume their sessions without a leader, so that time does not count.
+            self.deadlines.clear();
             return Vec::new();
         }
+        self.expire_where(tree, now, |gateway| tree.client_of(gateway).is_none())
+    }
+
+    /// Times the sessions whose gateway `is_gone`, and returns the commands that expire them.
+    fn expire_where(
+        &mut self,
+        tree: &Tree,
+        now: Duration,
+        is_gone: impl Fn(SessionId) -> bool,
+    ) -> Vec<ZnodeCommand> {
+        let earlier = std::mem::take(&mut self.deadlines);
         let mut expired = Vec::new();
         for (session, state) in tree.znodes().sessions() {
-            if tree.client_of(state.gateway).is_some() {
+            if !is_gone(state.gateway) {
                 continue;
             }
             let attachment = Attachment { session, epoch: state.epoch };

@@ -24,6 +24,8 @@ pub fn gather(shared: &Shared, state: &ClientState) -> Status {
     let listed = members.iter().zip(programs);
     let name_of = |id| members.iter().find(|m| m.id == id).map(|m| m.name.clone());
     let since = clock::now().monotonic.saturating_sub(replica.leader_since);
+    let session_timeout_ms =
+        state.lease.timeout_ms(&shared.tree.read(), shared.config.session_timeout);
     Status {
         name: shared.config.name.clone(),
         id: shared.id.0,
@@ -49,7 +51,7 @@ pub fn gather(shared: &Shared, state: &ClientState) -> Status {
         digest: format!("{digest:016x}"),
         session: state.lease.session().map(|session| session.to_string()),
         session_left_ms: state.lease.left() / 1_000_000,
-        session_timeout_ms: shared.config.session_timeout.as_millis() as u64,
+        session_timeout_ms,
         reached: shared.published.limit_hits.lately(),
         members: listed
             .map(|(member, program)| member_status(shared, &replica, member, program))

@@ -130,6 +130,8 @@ impl Driver {
         }
         if self.is_shutdown_complete() {
             self.release_visibility_waits();
+            // The disk may take seconds more, and observers must renew their sessions elsewhere.
+            self.shared.services.peers.disconnect();
         }
         self.close();
     }

@@ -6,6 +6,7 @@ use crate::node::queues::Job;
 use crate::node::received_snapshot::LoadedSnapshot;
 use crate::node::shared::Shared;
 use crate::peers::rpc::bulk::BulkHandler;
+use crate::peers::rpc::call::Call;
 use crate::peers::rpc::observer;
 use crate::replica::{Input, PeerMessage};
 use crate::tree::{ReplicaId, Tree};
@@ -26,9 +27,9 @@ const LOG_ENTRIES_MIN: u64 = 200_000;
 const LOG_ENTRIES_MAX: u64 = 1_000_000;
 /// Within those bounds, an entry pays for this many bytes of a snapshot, whatever the tree's size.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
-/// The log growth that triggers a snapshot before a restart. Less is replayed in about 0.1 s.
+/// The log growth that triggers a snapshot before a restart. Less is quick to replay.
 const RESTART_ENTRIES: u64 = 20_000;
-const RESTART_BYTES: u64 = 16 << 20;
+const RESTART_BYTES: u64 = 8 << 20;
 /// The log's overhead per entry, in bytes.
 const ENTRY_BYTES: u64 = 48;
 /// The delay before a failed snapshot is retried.
@@ -172,10 +173,24 @@ fn push(shared: &Shared, to: ReplicaId, index: u64, term: u64) -> io::Result<()>
         .map(drop)
 }
 
+/// Lets peers send and fetch snapshots, and lets an observer ask for a recent one.
+pub fn offer(shared: &Arc<Shared>) {
+    let bulk = shared.services.peers.bulk();
+    let handler = SnapshotHandler { shared: Arc::clone(shared), busy: Mutex::default() };
+    bulk.serve(observer::SNAPSHOTS, Arc::new(handler));
+
+    let shared = Arc::clone(shared);
+    let prepare = move |mut call: Call| {
+        shared.queues.prepare_restart();
+        call.send(&())
+    };
+    bulk.offer(observer::PREPARE_RESTART, Arc::new(prepare));
+}
+
 /// Receives the leader's snapshots, one at a time, and serves the newest snapshot to observers.
-pub struct SnapshotHandler {
-    pub shared: Arc<Shared>,
-    pub busy: Mutex<()>,
+struct SnapshotHandler {
+    shared: Arc<Shared>,
+    busy: Mutex<()>,
 }
 
 impl SnapshotHandler {
@@ -286,6 +301,15 @@ mod tests {
             let mut trigger = trigger(last_bytes);
             assert!(!trigger.is_due(entries, 0));
             assert!(trigger.is_due(1, 0));
+        }
+    }
+
+    #[test]
+    fn a_restart_takes_a_snapshot_only_of_a_long_log() {
+        for (entries, bytes) in [(RESTART_ENTRIES, 0), (0, RESTART_BYTES)] {
+            let mut trigger = trigger(0);
+            assert!(!trigger.is_due(entries, bytes) && !trigger.is_due_before_restart());
+            assert!(!trigger.is_due(1, 0) && trigger.is_due_before_restart());
         }
     }
 

@@ -6,7 +6,7 @@ use crate::disk::{SnapshotFile, Snapshots, permissions};
 use crate::observer::journal_buffer::Unsaved;
 use crate::observer::shared::{Readiness, Shared};
 use crate::tree::{Tree, Zxid};
-use crate::util::threads::Task;
+use crate::util::threads::{Shutdown, Task};
 use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How often new entries are appended and synced.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
-/// How often the thread checks whether the observer stops.
+/// How often the thread checks whether the observer has become ready or has failed.
 const POLL: Duration = Duration::from_millis(200);
 /// Pause after a failed snapshot.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -79,7 +79,9 @@ impl Writer {
                     self.compact(shared);
                 }
             }
-            std::thread::sleep(POLL);
+            if !Shutdown::current().sleep(POLL) {
+                break;
+            }
         }
         if shared.readiness() != Readiness::Incomplete {
             self.flush(shared);

@@ -353,6 +353,10 @@ impl Listener {
 
 fn read_messages(context: &Context, connection: PeerConnection) -> io::Result<()> {
     let hello = connection.hello().clone();
+    if let Some(link) = context.shared.links.lock().get(&hello.from) {
+        link.end_backoff();
+    }
+
     let result = receive_until_closed(context, connection);
     context.shared.listener.unregister(&hello);
     liveness_probe::probe_after_disconnect(&context.shared, &*context.handler, hello.from);

@@ -11,11 +11,16 @@ use crate::replica::Mark;
 use crate::tree::{Proposal, ReplicaId, SessionId, Zxid};
 use bincode::{Decode, Encode};
 use std::io;
+use std::time::Duration;
 
 /// The bulk transfer kind of Raft snapshots.
 pub const SNAPSHOTS: &str = "snapshot";
 /// The name under which an observer fetches the newest snapshot.
 pub const NEWEST_SNAPSHOT: &str = "newest";
+/// The service that answers once the replica has little log after its newest snapshot.
+pub(crate) const PREPARE_RESTART: &str = "prepare-restart";
+/// How long a daemon that is about to restart waits for a snapshot.
+pub(crate) const PREPARE_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A message from an observer to its replica. The order of the variants is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]

@@ -1,0 +1,42 @@
+//! Shortens the next start of an observer that has no cache.
+//!
+//! Such an observer fetches the newest snapshot of any replica and replays the log after it. That
+//! log can be as large as the tree, and takes several times as long as the snapshot.
+
+use super::Observer;
+use crate::cluster::Cluster;
+use crate::peers::rpc::observer::{PREPARE_RESTART, PREPARE_RESTART_TIMEOUT};
+use crate::tree::ReplicaId;
+use crate::util::threads;
+use std::io;
+
+impl Observer {
+    /// Has each replica with a long log write a snapshot, and waits a limited time for that. The
+    /// observer keeps serving meanwhile.
+    pub(crate) fn prepare_restart(&self) {
+        if self.running.shared.config.cache.is_some() || !self.has_quorum() {
+            return;
+        }
+
+        let replicas = Vec::from_iter(self.tree().members().iter().map(|member| member.id));
+        std::thread::scope(|scope| {
+            for replica in replicas {
+                let ask = move || {
+                    // It may be down, or run a release without the service.
+                    if let Err(error) = self.ask_for_snapshot(replica) {
+                        log::debug!("replica {replica} has not prepared a snapshot: {error}");
+                    }
+                };
+                if let Err(error) = threads::spawn_scoped(scope, "prepare-restart", ask) {
+                    log::warn!("{error}");
+                }
+            }
+        });
+    }
+
+    fn ask_for_snapshot(&self, replica: ReplicaId) -> io::Result<()> {
+        let mut call = self.call_replica(replica, PREPARE_RESTART)?;
+        call.set_timeout(Some(PREPARE_RESTART_TIMEOUT))?;
+        call.receive()
+    }
+}

@@ -1,0 +1,152 @@
+//! Tests of sessions that pass from one process to the next, against a real tree.
+
+use super::*;
+use crate::tree::{Command, Create, Ino, NewNode, Proposal, ReplicaId, SessionId, Tree};
+
+const SECOND: u64 = 1_000_000_000;
+const TIMEOUT: u64 = 9 * SECOND;
+
+fn start(kept: Option<KeptSession>, timeout: u64, seed: u64) -> Client {
+    let mut client = Client::new(b"a"[..].into(), b""[..].into(), timeout, seed);
+    kept.into_iter().for_each(|kept| client.resume(kept));
+    client
+}
+
+fn apply(log: &mut Tree, proposal: &Proposal) -> Result<Reply, Refusal> {
+    let zxid = log.zxid() + 1;
+    log.apply(zxid, zxid, proposal).reply
+}
+
+fn sessionless(command: Command) -> Proposal {
+    Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command }
+}
+
+/// Returns the request for a lease that a client makes when its own tree is `local`.
+fn request(client: &mut Client, local: &Tree, now: u64) -> Proposal {
+    let replica = ReplicaId(1);
+    client.find_kept(local, now);
+
+    sessionless(match client.need(now).expect("a request is due") {
+        LeaseAction::Open { nonce } => Command::OpenSession {
+            host: client.host().clone(),
+            client: client.name().clone(),
+            replica,
+            nonce,
+            timeout_ms: client.timeout_ms(),
+            seen: local.zxid(),
+        },
+        LeaseAction::Move { session, nonce, moves } => {
+            Command::MoveSession { session, nonce, moves, replica }
+        }
+    })
+}
+
+/// Applies a request for a lease, and returns the client's session afterwards.
+fn commit(client: &mut Client, log: &mut Tree, request: &Proposal) -> Option<SessionId> {
+    match (apply(log, request), &request.command) {
+        (Ok(Reply::Session { session }), Command::OpenSession { nonce, .. }) => {
+            client.opened(session, *nonce);
+        }
+        (Ok(Reply::Session { session }), Command::MoveSession { moves, .. }) => {
+            client.moved(session, *moves);
+        }
+        _ => {}
+    }
+    client.session()
+}
+
+fn connect(client: &mut Client, log: &mut Tree, now: u64) -> SessionId {
+    let request = request(client, log, now);
+    commit(client, log, &request).expect("one request is enough")
+}
+
+/// Returns a log with a session that its process has kept.
+fn kept_session() -> (Tree, KeptSession) {
+    let mut log = Tree::new();
+    let mut first = start(None, TIMEOUT, 0);
+    connect(&mut first, &mut log, 0);
+    apply(&mut log, &create(&mut first, "first")).unwrap();
+    (log, first.set_kept(true).unwrap())
+}
+
+fn create(client: &mut Client, name: &str) -> Proposal {
+    let create = Create {
+        parent: Ino::ROOT,
+        name: name.as_bytes().into(),
+        node: NewNode::File,
+        mode: 0o644,
+        uid: 0,
+        gid: 0,
+        ticket: None,
+        wait: false,
+    };
+    client.submit(1, client.session().unwrap(), Command::Create(create), 0).unwrap();
+
+    let mut sent = None;
+    client.hand_over(1, 0, true, |proposal| sent = Some(proposal.clone()));
+    sent.unwrap()
+}
+
+#[test]
+fn successors_repeat_no_number_of_their_predecessors() {
+    let (mut log, kept) = kept_session();
+    let mut second = start(Some(kept), TIMEOUT, 1);
+    let old_move = request(&mut second, &log, SECOND);
+    assert_eq!(commit(&mut second, &mut log, &old_move), Some(kept.session));
+    apply(&mut log, &create(&mut second, "second")).unwrap();
+    let late = create(&mut second, "late");
+
+    let mut third = start(Some(kept), TIMEOUT, 2);
+    let new_move = request(&mut third, &log, 2 * SECOND);
+    assert_eq!(commit(&mut third, &mut log, &old_move), None);
+    assert_eq!(commit(&mut third, &mut log, &new_move), Some(kept.session));
+    apply(&mut log, &create(&mut third, "third")).unwrap();
+    apply(&mut log, &late).unwrap_err();
+
+    let exists = |name: &str| log.lookup(Ino::ROOT, name.as_bytes()).is_ok();
+    assert!(exists("second") && exists("third") && !exists("late"));
+}
+
+#[test]
+fn a_successor_with_an_old_tree_does_not_end_the_session() {
+    let (mut log, kept) = kept_session();
+    let mut client = start(Some(kept), TIMEOUT, 1);
+    let early = request(&mut client, &Tree::new(), SECOND);
+    assert_eq!(commit(&mut client, &mut log, &early), None);
+
+    client.depart(Vec::new());
+    client.find_kept(&log, SECOND);
+    assert!(client.give_up().is_none());
+    assert_eq!(connect(&mut client, &mut log, SECOND), kept.session);
+}
+
+#[test]
+fn a_session_that_has_ended_or_is_of_another_cluster_is_replaced_at_once() {
+    let (log, kept) = kept_session();
+    let mut expired = log.clone();
+    let expiry = Command::ExpireSessions { sessions: vec![kept.session] };
+    apply(&mut expired, &sessionless(expiry)).unwrap();
+
+    for (mut log, kept) in [
+        (expired, kept),
+        (log.clone(), KeptSession { nonce: !kept.nonce, ..kept }),
+        (log, KeptSession { session: SessionId(999), ..kept }),
+    ] {
+        let mut client = start(Some(kept), TIMEOUT, 1);
+        assert_ne!(connect(&mut client, &mut log, SECOND), kept.session);
+        assert!(!client.is_kept() && !client.is_resuming());
+    }
+}
+
+#[test]
+fn a_resumed_session_has_its_own_timeout_and_may_hold_locks() {
+    let (mut log, kept) = kept_session();
+    let mut client = start(Some(kept), 10 * TIMEOUT, 1);
+    connect(&mut client, &mut log, SECOND);
+
+    assert_eq!(client.lapse(SECOND + TIMEOUT / 3 * 2), Some(kept.session));
+    assert_eq!(client.need(SECOND + TIMEOUT - 1), None);
+
+    let next = connect(&mut client, &mut log, SECOND + TIMEOUT);
+    assert_eq!(log.session_timeout_ms(next), Some(90_000));
+}
