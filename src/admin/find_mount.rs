@@ -111,6 +111,9 @@ pub fn check_not_nested(mount: &Path, data: &Path) -> Result<(), Error> {
 /// Makes `path` absolute and resolves the links in its longest existing prefix.
 pub fn resolved(path: &Path) -> Result<PathBuf, Error> {
     let path = std::path::absolute(path).map_err(Error::file("find", path))?;
+    // A trailing slash would cause a call on the directory, which may be a mount that waits.
+    let path: PathBuf = path.components().collect();
+
     for ancestor in path.ancestors() {
         if let (Ok(canonical), Ok(rest)) = (ancestor.canonicalize(), path.strip_prefix(ancestor)) {
             return Ok(if rest.as_os_str().is_empty() { canonical } else { canonical.join(rest) });
@@ -198,7 +201,7 @@ fn control_file_error(mount: &Path, error: io::Error) -> Error {
     let path = mount.display();
     Error::Other(if is_dead_mount(&error) {
         format!(
-            "{path}: its keepfs daemon has died; restart it to clear the mount, or run umount \
+            "{path}: its keepfs daemon has died or was stopped; start it again, or run umount \
              {path}"
         )
     } else if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) {

@@ -4,25 +4,29 @@
 //! requested by mount(8), and each has its own session.
 
 use crate::backup::Backup;
-use crate::cluster::Cluster;
+use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::snapshots::SnapshotStore;
 use crate::cluster::streams::StreamStore;
 use crate::config::Config;
 use crate::error::Error;
+use crate::mount::keeper::{MountRequest, Predecessor, Predecessors};
 use crate::mount::options::Options;
-use crate::mount::{JobRegistry, Mount, MountConfig, MountHandle, change_flags};
+use crate::mount::{JobRegistry, Mount, MountConfig, MountHandle, Persistence, change_flags};
 use crate::node::{Node, NodeClient};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 /// The set of mounts that this daemon serves.
 pub struct ServedMounts {
     node: Node,
     backup: Arc<Backup>,
     inotify: bool,
+    /// How long requests wait for the next daemon. `None` unless the mounts are persistent.
+    patience: Option<Duration>,
     state: Mutex<MountsState>,
 }
 
@@ -42,14 +46,41 @@ struct MountsState {
 const NAME_BYTES_MAX: usize = 200;
 
 impl ServedMounts {
-    pub fn new(node: &Node, backup: &Arc<Backup>, inotify: bool) -> Arc<ServedMounts> {
-        let (node, backup) = (node.clone(), Arc::clone(backup));
-        Arc::new(ServedMounts { node, backup, inotify, state: Mutex::default() })
+    pub fn new(
+        node: &Node,
+        backup: &Arc<Backup>,
+        config: &Config,
+        is_persistent: bool,
+    ) -> Arc<ServedMounts> {
+        Arc::new(ServedMounts {
+            node: node.clone(),
+            backup: Arc::clone(backup),
+            inotify: config.inotify,
+            patience: is_persistent.then_some(config.op_timeout.0),
+            state: Mutex::default(),
+        })
+    }
+
+    /// Starts the primary mount, and takes over the mounts of the previous daemon.
+    pub fn start_all(&self, config: &Config, predecessors: Predecessors) -> Result<(), Error> {
+        self.apply_config(config, predecessors.primary)?;
+
+        for predecessor in predecessors.extra {
+            let request = predecessor.request().expect("an extra mount was requested").clone();
+            if let Err(error) = self.add(request, Some(predecessor)) {
+                log::error!("{error}");
+            }
+        }
+        Ok(())
     }
 
     /// Starts the primary mount if one is configured, or applies changed flags to it if it is
     /// already mounted.
-    pub fn apply_config(&self, config: &Config) -> Result<(), Error> {
+    pub fn apply_config(
+        &self,
+        config: &Config,
+        predecessor: Option<Predecessor>,
+    ) -> Result<(), Error> {
         let Some(point) = &config.mount else { return Ok(()) };
         let options = options(config)?;
         self.sweep();
@@ -57,20 +88,32 @@ impl ServedMounts {
         if let Some((_, now)) = &mut served.primary {
             return update_flags(point, now, options);
         }
-        let mount = self.start(Arc::new(self.node.clone()), point, options.clone())?;
+        let mount =
+            self.start(Arc::new(self.node.clone()), point, options.clone(), None, predecessor)?;
         served.primary = Some((mount, options));
         Ok(())
     }
 
     /// Adds an extra mount with its own session. Returns once it is mounted.
-    pub fn add(&self, point: &Path, options: Options) -> Result<(), Error> {
+    pub fn add(
+        &self,
+        request: MountRequest,
+        predecessor: Option<Predecessor>,
+    ) -> Result<(), Error> {
+        let point = &request.point.clone();
+        let mut options = request.options().map_err(Error::Other)?;
+        // The process that lent the trigger has exited since.
+        options.trigger.take_if(|_| predecessor.is_some());
+
         // Drop a lazily unmounted predecessor first. It would share its spool with the new mount.
         let is_predecessor = |mount: &mut MountHandle| {
             mount.mountpoint() == point && !super::find_mount::is_mounted(point)
         };
         let predecessors: Vec<_> = self.state.lock().extra.extract_if(.., is_predecessor).collect();
         drop(predecessors);
-        let mount = self.start(self.client(point), point, options)?;
+
+        let client = self.client(point, predecessor.as_ref().and_then(|it| it.session));
+        let mount = self.start(client, point, options, Some(request), predecessor)?;
         let mut served = self.state.lock();
         if served.closed {
             return Err(Error::Other("the daemon is stopping".into()));
@@ -99,7 +142,7 @@ impl ServedMounts {
     /// The session is named after the mount point, so opening it ends a session that a killed
     /// daemon left behind. If a live client has that name, `+` is appended; otherwise it would lose
     /// its locks.
-    fn client(&self, point: &Path) -> Arc<NodeClient> {
+    fn client(&self, point: &Path, kept: Option<KeptSession>) -> Arc<NodeClient> {
         let mut name = match point.as_os_str().as_bytes() {
             name if name.len() <= NAME_BYTES_MAX => name.to_vec(),
             name => format!("{:08x}", crc32fast::hash(name)).into_bytes(),
@@ -109,16 +152,18 @@ impl ServedMounts {
         while clients.contains_key(&name) {
             name.push(b'+');
         }
-        let client = Arc::new(self.node.attach(&name));
+        let client = Arc::new(self.node.attach_resuming(&name, kept));
         clients.insert(name, Arc::downgrade(&client));
         client
     }
 
     fn start(
         &self,
-        client: Arc<dyn Cluster>,
+        client: Arc<dyn KeepsSession>,
         point: &Path,
         options: Options,
+        request: Option<MountRequest>,
+        predecessor: Option<Predecessor>,
     ) -> Result<MountHandle, Error> {
         super::find_mount::check_not_nested(point, self.node.data())?;
         let mut config = mount_config(point, options, self.inotify);
@@ -126,7 +171,10 @@ impl ServedMounts {
         config.snapshots = Some(Arc::clone(&self.backup) as Arc<dyn SnapshotStore>);
         config.roll = Some(JobRegistry::within(self.node.data()));
         config.spool = Some(self.node.data().join("backup/spool"));
-        Mount::start(client, config)
+
+        let Some(patience) = self.patience else { return Mount::start(client, config) };
+        let state = self.node.data().to_owned();
+        Persistence { client, state, patience, request }.mount(config, predecessor)
     }
 
     /// Drops the mounts that were unmounted externally. The daemon keeps running, because a replica

@@ -2,11 +2,11 @@
 //! socket address.
 
 use crate::error::Error;
+use crate::util::short_path::with_short_path;
 use rustix::process::geteuid;
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
@@ -51,24 +51,6 @@ pub fn connect(path: &Path) -> io::Result<UnixStream> {
 /// Returns whether a daemon is listening on `path`.
 pub fn is_alive(path: &Path) -> bool {
     connect(path).is_ok()
-}
-
-/// Calls `operation` with a short alias of `path`. A socket address is limited to 108 bytes, so the
-/// alias names the directory through `/dev/fd`.
-fn with_short_path<T>(
-    path: &Path,
-    operation: impl FnOnce(&Path) -> io::Result<T>,
-) -> io::Result<T> {
-    let path = match fs::read_link(path) {
-        Ok(target) => target,
-        Err(_) => path.to_path_buf(),
-    };
-    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(io::ErrorKind::InvalidInput.into());
-    };
-    let directory: File =
-        OpenOptions::new().read(true).custom_flags(libc::O_PATH).open(directory)?;
-    operation(&Path::new("/dev/fd").join(directory.as_raw_fd().to_string()).join(name))
 }
 
 #[cfg(test)]

@@ -11,7 +11,17 @@ struct Group {
 const GROUPS: [Group; 7] = [
     Group {
         heading: "Set up and run",
-        commands: &["playground", "init", "up", "serve", "mount", "config", "install", "import"],
+        commands: &[
+            "playground",
+            "init",
+            "up",
+            "serve",
+            "mount",
+            "stop",
+            "config",
+            "install",
+            "import",
+        ],
     },
     Group {
         heading: "Work with files",

@@ -67,9 +67,11 @@ use server::install;
 use server::key;
 use server::mount;
 use server::mount_helper;
+use server::mount_keeper;
 use server::playground;
 use server::replay;
 use server::serve;
+use server::stop;
 use server::up;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
@@ -108,6 +110,7 @@ enum CliCommand {
     Up(up::Args),
     Serve(serve::Args),
     Mount(mount::Args),
+    Stop(stop::Args),
     Key(key::Args),
     Token(token::Args),
     Status(status::Args),
@@ -144,6 +147,8 @@ enum CliCommand {
     #[command(hide = true)]
     Replay(replay::Args),
     #[command(hide = true)]
+    MountKeeper(mount_keeper::Args),
+    #[command(hide = true)]
     Agent(agent::Args),
 }
 
@@ -167,6 +172,7 @@ pub fn main() -> ExitCode {
         CliCommand::Up(args) => up::run(&args),
         CliCommand::Serve(args) => serve::run(&args),
         CliCommand::Mount(args) => mount::run(&args),
+        CliCommand::Stop(args) => stop::run(&args),
         CliCommand::Key(args) => key::run(&args),
         CliCommand::Token(args) => token::run(&args),
         CliCommand::Status(args) => status::run(&args),
@@ -201,6 +207,7 @@ pub fn main() -> ExitCode {
         CliCommand::Bench(args) => bench::run(&args),
         CliCommand::Doctor(args) => doctor::run(&args),
         CliCommand::Replay(args) => replay::run(&args),
+        CliCommand::MountKeeper(args) => mount_keeper::run(&args),
         CliCommand::Agent(args) => agent::run(&args),
     };
 

@@ -4,6 +4,7 @@ use super::Config;
 use super::history::HistoryConfig;
 use super::http::HttpConfig;
 use super::logging::LoggingConfig;
+use super::restarts::RestartConfig;
 use super::schema::Group;
 use super::zookeeper::ZooKeeperConfig;
 use toml::Table;
@@ -15,6 +16,7 @@ pub(crate) struct DaemonConfig {
     pub history: HistoryConfig,
     pub http: HttpConfig,
     pub logging: LoggingConfig,
+    pub restarts: RestartConfig,
     pub zookeeper: ZooKeeperConfig,
 }
 
@@ -24,6 +26,7 @@ impl DaemonConfig {
         [
             super::sample(),
             LoggingConfig::sample(),
+            RestartConfig::sample(),
             HttpConfig::sample(),
             HistoryConfig::sample(),
             ZooKeeperConfig::sample(),
@@ -32,9 +35,16 @@ impl DaemonConfig {
     }
 
     pub(super) fn has(name: &str) -> bool {
-        [Config::has, HistoryConfig::has, HttpConfig::has, LoggingConfig::has, ZooKeeperConfig::has]
-            .iter()
-            .any(|has| has(name))
+        [
+            Config::has,
+            HistoryConfig::has,
+            HttpConfig::has,
+            LoggingConfig::has,
+            RestartConfig::has,
+            ZooKeeperConfig::has,
+        ]
+        .iter()
+        .any(|has| has(name))
     }
 
     /// Returns the settings that have a default value.
@@ -43,6 +53,7 @@ impl DaemonConfig {
         defaults.extend(HistoryConfig::default().table());
         defaults.extend(HttpConfig::default().table());
         defaults.extend(LoggingConfig::default().table());
+        defaults.extend(RestartConfig::default().table());
         defaults.extend(ZooKeeperConfig::default().table());
         defaults
     }
@@ -53,6 +64,7 @@ impl DaemonConfig {
             history: take::<HistoryConfig>(&mut settings).try_into()?,
             http: take::<HttpConfig>(&mut settings).try_into()?,
             logging: take::<LoggingConfig>(&mut settings).try_into()?,
+            restarts: take::<RestartConfig>(&mut settings).try_into()?,
             zookeeper: take::<ZooKeeperConfig>(&mut settings).try_into()?,
             // This group also rejects unknown names.
             core: settings.try_into()?,

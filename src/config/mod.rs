@@ -15,6 +15,7 @@ mod http;
 mod layers;
 mod logging;
 mod problems;
+mod restarts;
 mod schema;
 mod units;
 mod validate;
@@ -26,6 +27,7 @@ pub(crate) use history::HistoryConfig;
 pub(crate) use http::HttpConfig;
 pub(crate) use logging::{LogFormat, LoggingConfig};
 pub(crate) use problems::Problems;
+pub(crate) use restarts::RestartConfig;
 pub(crate) use zookeeper::ZooKeeperConfig;
 
 #[doc(hidden)]

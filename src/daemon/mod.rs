@@ -20,6 +20,7 @@ mod zookeeper;
 
 use super::admin::AdminSocket;
 use super::admin::served_mounts::{self, ServedMounts};
+use crate::admin::find_mount;
 use crate::backup::rest::RestListener;
 use crate::backup::transfer::peers::{Peer, Replicas};
 use crate::backup::{Backup, BackupConfig, run};
@@ -29,7 +30,8 @@ use crate::console::{Phase, member_view};
 use crate::disk::{DataDirectory, permissions};
 use crate::error::Error;
 use crate::migration;
-use crate::mount::{JobRegistry, MountHandle};
+use crate::mount::MountHandle;
+use crate::mount::keeper::Predecessors;
 use crate::node::{Node, Start, founders};
 use crate::tree::Program;
 use crate::util::panics;
@@ -120,14 +122,17 @@ fn run_once(
             _ => {}
         }
         node.program = PROGRAM.get().cloned().unwrap_or(node.program);
-        JobRegistry::within(&node.data).wait_for_all();
-        Node::start_resuming(node, settings.history.limits(), None)
+
+        let point = settings.current.mount.as_deref().map(find_mount::resolved).transpose()?;
+        let kept =
+            Predecessors::find(&node.data, settings.restarts.persistent_mount, point.as_deref())?;
+        Ok((Node::start_resuming(node, settings.history.limits(), kept.session())?, kept))
     });
-    let node = start.map_err(RunError::Fatal)?;
+    let (node, kept) = start.map_err(RunError::Fatal)?;
     if let Ok(Some(joined)) = DataDirectory::identity_in(node.data()) {
         logging::register_members(joined.members);
     }
-    let outcome = serve(settings, &node, port, stop, memory, announce);
+    let outcome = serve(settings, &node, kept, port, stop, memory, announce);
     node.stop();
     outcome.map_err(if node.is_founding() { RunError::Bootstrap } else { RunError::Fatal })
 }
@@ -136,6 +141,7 @@ fn run_once(
 fn serve(
     settings: &mut Settings<'_>,
     node: &Node,
+    kept: Predecessors,
     port: &HttpPort,
     stop: &Receiver<i32>,
     memory: &mut HeapTrimmer,
@@ -157,9 +163,10 @@ fn serve(
     member_view::offer(node.bulk(), Arc::new(node.clone()));
     let http = port.attach(node.data(), || Ok(http::replica_host(node, &backup)))?;
     let mut zookeeper = ZooKeeperService::start(node, &backup, settings.zookeeper.listener())?;
-    let mounts = ServedMounts::new(node, &backup, config.inotify);
+    let is_persistent = settings.restarts.persistent_mount;
+    let mounts = ServedMounts::new(node, &backup, config, is_persistent);
     let admin_socket = AdminSocket::open(node, &backup, &mounts, config.run.as_deref())?;
-    let outcome = mounts.apply_config(config).and_then(|()| {
+    let outcome = mounts.start_all(config, kept).and_then(|()| {
         let _health = HealthMonitor::of_replica(node, mounts.primary_point())?;
         backup.start_abandoned_hooks()?;
         http.enter(Phase::Serving);
@@ -175,6 +182,9 @@ fn serve(
         });
         notifier.stopping();
         http.enter(Phase::Stopping);
+        if is_persistent && outcome.as_ref().is_ok_and(|signal| signals::is_restart(*signal)) {
+            node.prepare_restart();
+        }
         if outcome.is_ok() {
             // Hooks may use the mount, so the runs end while it still serves.
             backup.stop();
@@ -187,32 +197,34 @@ fn serve(
     // underlying directory. A replica that failed to bootstrap is about to start again, so its
     // mounts must also stop their threads.
     mounts.shutdown(match outcome {
-        Ok(()) => MountHandle::unmount,
+        Ok(signal) if signals::is_restart(signal) => MountHandle::hand_over,
+        Ok(_) => MountHandle::unmount,
         Err(_) if node.is_founding() => MountHandle::leave_dead_for_the_next,
         Err(_) => MountHandle::leave_dead,
     });
     drop(admin_socket);
     backup.stop();
-    outcome
+    outcome.map(drop)
 }
 
-/// Handles signals and calls `on_tick` periodically, until a stop signal (`Ok`) or the node fails.
+/// Handles signals and calls `on_tick` periodically, until the node fails or a stop signal, which
+/// it returns.
 fn supervise(
     node: &Node,
     mounts: &ServedMounts,
     settings: &mut Settings<'_>,
     stop: &Receiver<i32>,
     mut on_tick: impl FnMut(&Node),
-) -> Result<(), Error> {
+) -> Result<i32, Error> {
     let mut key = KeyWatch::new(node.key_file(), &node.bulk().keyring());
     loop {
         logging::register_members(node.members());
         select! {
             recv(stop) -> signal => match signal.unwrap_or_default() {
-                signal if settings.is_reload_signal(signal) => settings.reload(|new| mounts.apply_config(new)),
+                signal if settings.is_reload_signal(signal) => settings.reload(|new| mounts.apply_config(new, None)),
                 signal => {
                     log::info!("signal {signal}: stopping");
-                    return Ok(());
+                    return Ok(signal);
                 }
             },
             default(POLL_INTERVAL) => {

@@ -2,7 +2,7 @@
 
 use super::logging;
 use crate::config::{
-    Config, DaemonConfig, HistoryConfig, HttpConfig, LoggingConfig, ZooKeeperConfig,
+    Config, DaemonConfig, HistoryConfig, HttpConfig, LoggingConfig, RestartConfig, ZooKeeperConfig,
 };
 use crate::error::Error;
 use signal_hook::consts::SIGHUP;
@@ -14,6 +14,7 @@ pub struct Settings<'a> {
     pub history: HistoryConfig,
     pub http: HttpConfig,
     pub logging: LoggingConfig,
+    pub restarts: RestartConfig,
     pub zookeeper: ZooKeeperConfig,
     /// Reads the settings again. If `None`, SIGHUP stops the daemon.
     pub loader: Option<&'a dyn Fn() -> Result<DaemonConfig, Error>>,
@@ -39,8 +40,8 @@ impl<'a> Settings<'a> {
 
     /// Returns settings that are never reloaded.
     pub fn fixed(loaded: DaemonConfig) -> Settings<'a> {
-        let DaemonConfig { core: current, history, http, logging, zookeeper } = loaded;
-        Settings { current, history, http, logging, zookeeper, loader: None }
+        let DaemonConfig { core: current, history, http, logging, restarts, zookeeper } = loaded;
+        Settings { current, history, http, logging, restarts, zookeeper, loader: None }
     }
 
     /// Returns whether `signal` requests a [`Settings::reload`]. Any other signal stops the daemon.
@@ -53,7 +54,8 @@ impl<'a> Settings<'a> {
     /// Logs the changed settings that need a restart. Invalid settings change nothing.
     pub fn reload(&mut self, apply: impl FnOnce(&Config) -> Result<(), Error>) {
         let Some(loader) = self.loader else { return };
-        let DaemonConfig { core: new, history, http, logging, zookeeper } = match loader() {
+        let DaemonConfig { core: new, history, http, logging, restarts, zookeeper } = match loader()
+        {
             Ok(new) => new,
             Err(error) => {
                 return log::error!("cannot reload the settings; keeping the old ones: {error}");
@@ -73,6 +75,7 @@ impl<'a> Settings<'a> {
             self.history.differences(&history),
             self.http.differences(&http),
             self.logging.differences(&logging),
+            self.restarts.differences(&restarts),
             self.zookeeper.differences(&zookeeper),
         ]
         .concat();

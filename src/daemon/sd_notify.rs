@@ -48,7 +48,7 @@ impl ServiceNotifier {
 
     /// Reports that shutdown has begun.
     pub fn stopping(&self) {
-        self.send("STOPPING=1\nSTATUS=unmounting and closing the session");
+        self.send("STOPPING=1\nSTATUS=stopping");
     }
 
     /// Sends a watchdog keep-alive and a status update if they are due. Call it several times a

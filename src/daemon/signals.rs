@@ -90,3 +90,8 @@ pub fn send(pid: u32, signal: i32) {
         let _ = kill_process(pid, signal);
     }
 }
+
+/// Returns whether a daemon that stops on `signal` expects a successor.
+pub(crate) fn is_restart(signal: i32) -> bool {
+    signal == SIGTERM
+}

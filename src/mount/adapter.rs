@@ -345,9 +345,9 @@ impl Filesystem for Adapter {
             mount.readdirplus(caller, ino, offset, reply)
         });
     }
-    fn statfs(&self, _: &Request, ino: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
         self.admit(ino);
-        self.0.statfs(reply);
+        self.0.parking.answer(req.pid(), || self.0.statfs(reply));
     }
 
     fn setxattr(

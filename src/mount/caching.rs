@@ -6,6 +6,7 @@
 use crate::mount::MountCore;
 use crate::mount::kernel::Pages;
 use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_NONE};
+use crate::procfs::mountinfo;
 use crate::tree::{Attributes, Ino, Tree};
 use fuser::ReplyEntry;
 use parking_lot::RwLockReadGuard;
@@ -79,6 +80,18 @@ impl MountCore {
         {
             log::warn!("cannot invalidate the kernel's cached attributes: {error}");
         }
+    }
+
+    /// Invalidates all entries without blocking. Returns `false` if the kernel cannot, or if that
+    /// would detach a submount.
+    pub(super) fn try_invalidate_all_entries(&self) -> bool {
+        let has_submounts = |device: &String| !mountinfo::submount_paths(device).is_empty();
+        !self.channel.device.get().is_some_and(has_submounts)
+            && self
+                .channel
+                .kernel
+                .get()
+                .is_some_and(|kernel| kernel.invalidate_all_entries().is_ok())
     }
 
     /// Calls `callback` once the page cache is coherent. A local reader may have loaded old pages

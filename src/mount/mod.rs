@@ -50,6 +50,12 @@
 //! mount's session and end with it. A request that waits for a lock keeps its reply in a table and
 //! occupies no thread. The wait ends with a grant, a signal, a deadline or the loss of the session.
 //! If a lock is lost, writes through the handle that held it fail with `EIO`.
+//!
+//! # Restarts
+//!
+//! The `keepfs` daemon can make a mount persistent. A `keeper` process then holds the connection
+//! between two daemons. Each part saves its state for the successor (`saved`), and what is needed
+//! after a crash is kept current in shared memory (`journal`).
 
 mod adapter;
 mod backup;
@@ -60,16 +66,21 @@ mod ephemeral;
 mod handles;
 pub(crate) mod history;
 mod hooks;
+mod in_flight;
 #[doc(hidden)]
 pub mod inotify;
 mod invalidate;
+mod journal;
+pub(crate) mod keeper;
 pub(crate) mod kernel;
 mod locks;
 mod open_files;
 mod ops;
 pub mod options;
+mod parking;
 mod pending;
 pub(crate) mod released;
+mod saved;
 mod setup;
 mod submit;
 mod tickets;
@@ -87,6 +98,7 @@ use crate::procfs::exit_watch::ProcessWatch;
 use crate::util::threads::Spawner;
 use backup::snapshots;
 use backup::spool;
+use bincode::{Decode, Encode};
 use fuser::Errno;
 use options::Options;
 use std::io;
@@ -95,6 +107,7 @@ use std::sync::{Arc, OnceLock};
 
 pub(crate) use locks::job_ioctl::{make_job_directory, register_job};
 pub use locks::{JobRegistry, LockStatus};
+pub(crate) use setup::persistent::Persistence;
 pub(crate) use setup::seal;
 pub use setup::{MountHandle, change_flags, clear_dead};
 
@@ -165,6 +178,8 @@ pub struct Mount {
     backup_controls: Arc<ops::BackupControls>,
     past_views: Arc<history::views::Views>,
     history_requests: history::requests::Requests,
+    exit_watch: Arc<ProcessWatch>,
+    parking: parking::Parking,
 }
 
 /// The state that [`Mount`] and all of its parts share.
@@ -187,7 +202,7 @@ pub(crate) struct MountCore {
 }
 
 /// The credentials of the thread that made a FUSE request, as the kernel reports them.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Encode, Decode)]
 pub struct Caller {
     /// The filesystem user id.
     pub uid: u32,
@@ -206,7 +221,7 @@ impl Mount {
     /// Mounts the tree and serves it on background threads, until [`MountHandle::unmount`] or an
     /// external `umount`.
     pub fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<MountHandle, Error> {
-        setup::start(cluster, config)
+        setup::start(cluster, config, None)
     }
 
     /// Creates the state and starts its worker threads. Fails if the process is out of threads or
@@ -242,6 +257,8 @@ impl Mount {
             ),
             past_views: Arc::new(history::views::Views::new(threads)),
             history_requests: Default::default(),
+            parking: Default::default(),
+            exit_watch,
             core,
             locks,
             tickets,
@@ -258,13 +275,15 @@ impl MountCore {
         view: view::View,
         threads: &Spawner,
     ) -> io::Result<MountCore> {
+        let in_flight = in_flight::InFlight::default();
+
         Ok(MountCore {
             handles: Arc::default(),
             orphans: Default::default(),
             channel: Default::default(),
             cache: kernel::KernelCache::new(view.root),
-            invalidation: Default::default(),
-            pending: pending::PendingRequests::start(threads, Arc::clone(&cluster))?,
+            invalidation: invalidate::Invalidation::new(in_flight.clone()),
+            pending: pending::PendingRequests::start(threads, Arc::clone(&cluster), in_flight)?,
             threads: threads.clone(),
             hooks: OnceLock::new(),
             view: Arc::new(view),

@@ -10,6 +10,7 @@
 
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::cluster::{Answer, Done, Failure};
+use crate::mount::in_flight::Step;
 use crate::mount::pending::replies::{CancelCheck, Cancellable, ReplyId, is_ending};
 use crate::mount::{Caller, MountCore};
 use crate::procfs::capabilities::Privileges;
@@ -83,6 +84,8 @@ pub(crate) struct PendingReply<O, T> {
     owner: Arc<O>,
     callback: Arc<dyn Completable<O, T>>,
     id: ReplyId,
+    /// Set if the request may change the tree. Other requests can be repeated after a handover.
+    _step: Option<Step>,
 }
 
 impl<O, T> PendingReply<O, T> {
@@ -128,7 +131,8 @@ impl MountCore {
         on_cancel: fn(&MountCore),
     ) -> PendingReply<O, T> {
         let deadline = DEADLINE.get().or_else(|| Some(Instant::now() + self.cluster.time_limit()?));
-        self.register(owner, thread, is_ending, deadline, on_result, on_cancel)
+        let pending = self.register(owner, thread, is_ending, deadline, on_result, on_cancel);
+        PendingReply { _step: Some(self.pending.in_flight.begin()), ..pending }
     }
 
     fn register<O: Send + Sync + 'static, T: 'static>(
@@ -149,7 +153,7 @@ impl MountCore {
             result_type: PhantomData,
         });
         let id = self.pending.replies.register(thread, should_cancel, deadline, callback.clone());
-        PendingReply { core: Arc::clone(self), owner: Arc::clone(owner), callback, id }
+        PendingReply { core: Arc::clone(self), owner: Arc::clone(owner), callback, id, _step: None }
     }
 
     /// Calls `callback` with `checked`, the session in which the operation was validated. If there
@@ -281,7 +285,13 @@ impl MountCore {
         callback: impl FnOnce(&Arc<O>) + Send + 'static,
     ) {
         let owner = Arc::clone(owner);
-        self.cluster.follow(inos, Box::new(move || callback(&owner)));
+        let step = self.pending.in_flight.begin();
+        let on_followed = move || {
+            callback(&owner);
+            drop(step);
+        };
+
+        self.cluster.follow(inos, Box::new(on_followed));
     }
 
     /// Calls `callback` once the local tree has caught up with this host's replica.

@@ -31,8 +31,16 @@ struct Shared {
     epoll: OwnedFd,
     /// An eventfd that ends the thread.
     stop: OwnedFd,
-    /// Pidfds and callbacks by key. Closing a pidfd removes it from the epoll.
-    watched: Mutex<HashMap<u64, (OwnedFd, OnEnd)>>,
+    watched: Mutex<HashMap<u64, Watch>>,
+    /// Locked while a callback runs.
+    is_suspended: Mutex<bool>,
+}
+
+struct Watch {
+    process: u32,
+    /// Closing it removes it from the epoll.
+    pidfd: OwnedFd,
+    on_exit: OnEnd,
 }
 
 impl ProcessWatch {
@@ -47,7 +55,8 @@ impl ProcessWatch {
     pub(crate) fn start_in(threads: &Spawner) -> io::Result<ProcessWatch> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let stop = eventfd(0, EventfdFlags::CLOEXEC)?;
-        let shared = Arc::new(Shared { epoll, stop, watched: Mutex::default() });
+        let shared =
+            Arc::new(Shared { epoll, stop, watched: Mutex::default(), is_suspended: false.into() });
         shared.add(STOP, &shared.stop)?;
 
         let woken = Arc::clone(&shared);
@@ -68,8 +77,18 @@ impl ProcessWatch {
         let mut watched = self.shared.watched.lock();
         watched.remove(&key);
         self.shared.add(key, &pidfd)?;
-        watched.insert(key, (pidfd, on_exit));
+        watched.insert(key, Watch { process, pidfd, on_exit });
         Ok(())
+    }
+
+    /// Waits for a running callback, and runs no further one.
+    pub(crate) fn suspend(&self) {
+        *self.shared.is_suspended.lock() = true;
+    }
+
+    /// Returns the watched processes by key.
+    pub(crate) fn processes(&self) -> HashMap<u64, u32> {
+        self.shared.watched.lock().iter().map(|(key, watch)| (*key, watch.process)).collect()
     }
 
     /// Cancels the watch under `key`, if there is one.
@@ -92,7 +111,8 @@ impl Shared {
             let _ = epoll::wait(&self.epoll, spare_capacity(&mut events), None);
             for event in &events {
                 let key = event.data.u64();
-                if key == STOP {
+                let is_suspended = self.is_suspended.lock();
+                if key == STOP || *is_suspended {
                     return;
                 }
                 if let Some(on_exit) = self.take_if_exited(key) {
@@ -106,8 +126,8 @@ impl Shared {
     /// the key may have been reassigned since the event.
     fn take_if_exited(&self, key: u64) -> Option<OnEnd> {
         let mut watched = self.watched.lock();
-        let (pidfd, _) = watched.get(&key)?;
-        if has_exited(pidfd) { watched.remove(&key).map(|(_, on_end)| on_end) } else { None }
+        let Watch { pidfd, .. } = watched.get(&key)?;
+        if has_exited(pidfd) { watched.remove(&key).map(|watch| watch.on_exit) } else { None }
     }
 }
 

@@ -7,6 +7,7 @@
 use super::Process;
 use super::fd_scan::{self, open_flags};
 use super::processes::{self, field};
+use bincode::{Decode, Encode};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::os::fd::RawFd;
@@ -25,7 +26,7 @@ const THREAD_SCANS_MAX: u32 = 8;
 type MountAndInode = (u64, u64);
 
 /// A read-only descriptor of another process.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Encode, Decode)]
 pub struct ReadOnlyFd {
     process: Process,
     number: RawFd,

@@ -13,6 +13,7 @@ pub mod panics;
 pub mod prometheus;
 pub mod random;
 pub(crate) mod secret_file;
+pub(crate) mod short_path;
 pub(crate) mod size;
 pub(crate) mod splitmix;
 pub mod statvfs;

@@ -12,6 +12,8 @@ const FORBIDDEN: &[&str] =
 const DETACHING: &[&str] = &[
     // Calls into a filesystem that may be dead.
     "src/admin/find_mount.rs",
+    "src/mount/keeper/process.rs",
+    "src/mount/setup/hand_over.rs",
     "src/mount/setup/mountpoint.rs",
     "src/procfs/fd_scan.rs",
     // Reads from a pipe that a descendant of the user's command may keep open.

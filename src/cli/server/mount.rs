@@ -16,8 +16,9 @@ use crate::daemon::reload::Settings;
 use crate::daemon::sd_notify::ServiceNotifier;
 use crate::daemon::{self, check_settings, signals};
 use crate::error::Error;
+use crate::mount::keeper::{Predecessor, Predecessors};
 use crate::mount::options::Options;
-use crate::mount::{JobRegistry, Mount, MountConfig, MountHandle};
+use crate::mount::{JobRegistry, Mount, MountConfig, MountHandle, Persistence};
 use crate::node::TOKEN_PREFIX;
 use crate::observer::state::{State, no_certificate};
 use crate::observer::{Observer, ObserverConfig, ObserverKind};
@@ -97,6 +98,10 @@ pub struct Args {
     /// Source to show in the mount table.
     #[arg(long, hide = true)]
     source: Option<String>,
+    /// Keep the tree mounted after SIGTERM or a crash, so that programs only pause during a
+    /// restart. `keepfs stop` and Ctrl-C unmount it.
+    #[arg(long)]
+    persistent_mount: bool,
     /// Serve health checks, metrics and the web console on this address. A bare port means
     /// 127.0.0.1.
     #[arg(long, value_name = "[HOST:]PORT")]
@@ -117,13 +122,7 @@ const RELAXED: &str = "relaxed";
 const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let flags = || {
-        Flags::default()
-            .set("name", args.name.as_ref())
-            .set("http", args.http.as_ref())
-            .set("zookeeper", args.zookeeper.as_ref())
-    };
-    let read = || check_settings::load_for_process(args.config.as_deref(), flags());
+    let read = || check_settings::load_for_process(args.config.as_deref(), args.flags());
     let mut settings = Settings::load(&read)?;
     let config = &settings.current;
     daemon::init_process(config);
@@ -149,11 +148,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     refused_mount::clear(state.path());
     // A port that is in use must be reported before the enrollment spends a token.
     let port = HttpPort::open(&settings.http)?;
-    let jobs = JobRegistry::within(state.path());
-    jobs.wait_for_all();
+    let point = find_mount::resolved(&mount)?;
+    let kept = Predecessors::find(state.path(), settings.restarts.persistent_mount, Some(&point))?;
     let observer_config = observer_config(args, config, &state, relaxed)?;
     let certificate = observer_config.certificate.clone();
-    let observer = Observer::start(observer_config)?;
+    let observer = Observer::start_resuming(observer_config, kept.session())?;
     let follower = observer.clone();
     let agent = args.backups.then(|| AgentConfig {
         cluster: Arc::new(observer.clone()),
@@ -168,7 +167,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial));
     mount_config.streams = Some(backups.clone());
     mount_config.snapshots = Some(backups.clone());
-    mount_config.roll = Some(jobs);
+    mount_config.roll = Some(JobRegistry::within(state.path()));
     mount_config.spool = Some(state.path().join("spool"));
     let mut current_options = mount_config.options.clone();
     let apply_settings = |new: &Config| {
@@ -176,7 +175,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     };
     let http = port.attach(state.path(), || observer_host(&observer, backups, state.path()));
     let outcome = http.and_then(|http| {
-        let services = Services { mount_config, agent, http };
+        let services = Services { mount_config, predecessor: kept.primary, agent, http };
         serve(services, &state, &observer, &stop, &mut settings, apply_settings)
     });
     if let Err(error) = &outcome {
@@ -184,6 +183,16 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
     observer.stop();
     outcome.map(|()| ExitCode::SUCCESS)
+}
+
+impl Args {
+    fn flags(&self) -> Flags {
+        Flags::default()
+            .set("name", self.name.as_ref())
+            .set("persistent_mount", self.persistent_mount.then_some(true))
+            .set("http", self.http.as_ref())
+            .set("zookeeper", self.zookeeper.as_ref())
+    }
 }
 
 /// Logs a warning for each configured setting that applies only to replicas.
@@ -294,6 +303,7 @@ fn register(observer: &Observer, mount: &Path) -> Registration {
 /// The services of an observer that wait for its tree.
 struct Services {
     mount_config: MountConfig,
+    predecessor: Option<Predecessor>,
     agent: Option<AgentConfig>,
     http: HttpService,
 }
@@ -301,7 +311,7 @@ struct Services {
 /// Waits for the tree, mounts it, and serves until a stop signal, an unmount or a fatal error.
 /// `apply_settings` applies reloaded settings to the mount.
 fn serve(
-    Services { mount_config, agent, http }: Services,
+    Services { mount_config, predecessor, agent, http }: Services,
     state: &State,
     observer: &Observer,
     stop: &Receiver<i32>,
@@ -319,20 +329,15 @@ fn serve(
     }
     let registration = register(observer, &mount_config.mountpoint);
     let _listener = listen(observer, settings)?;
-    let mounted = Mount::start(Arc::new(observer.clone()), mount_config)?;
+    let mut mounted = start_mount(observer, state, settings, mount_config, predecessor)?;
     observer.attach_mount(mounted.cache_control());
     let health = HealthMonitor::of_observer(registration, mounted.mountpoint().to_owned())?;
     observer.set_health_source(health.source());
     // Hooks may use the mount, so the agent starts after it and stops before it.
     let agent = agent.map(Agent::start).transpose()?;
     http.enter(Phase::Serving);
-    crate::cli::print_line(format_args!(
-        "{} is mounted. Ctrl-C unmounts it.",
-        mounted.mountpoint().display()
-    ));
-    crate::cli::print_line("ready");
-    let mut notifier = ServiceNotifier::from_env();
-    notifier.ready();
+    let mut notifier = announce(mounted.mountpoint());
+
     let mut saved_replicas = Vec::new();
     loop {
         if std::mem::take(&mut is_reload_due) {
@@ -347,7 +352,10 @@ fn serve(
                     http.enter(Phase::Stopping);
                     drop(agent);
                     health.stop(signal);
-                    mounted.unmount();
+                    match signals::is_restart(signal) {
+                        true => mounted.hand_over(),
+                        false => mounted.unmount(),
+                    }
                     return Ok(());
                 }
             },
@@ -365,9 +373,37 @@ fn serve(
             MountHandle::leave_dead(mounted);
             return Err(error);
         }
+        mounted.tick();
         memory.tick(observer);
         save_replicas(observer, state, &mut saved_replicas);
     }
+}
+
+/// Tells the user, waiting scripts and systemd that the tree is mounted.
+fn announce(mount: &Path) -> ServiceNotifier {
+    crate::cli::print_line(format_args!("{} is mounted. Ctrl-C unmounts it.", mount.display()));
+    crate::cli::print_line("ready");
+
+    let notifier = ServiceNotifier::from_env();
+    notifier.ready();
+    notifier
+}
+
+fn start_mount(
+    observer: &Observer,
+    state: &State,
+    settings: &Settings<'_>,
+    config: MountConfig,
+    predecessor: Option<Predecessor>,
+) -> Result<MountHandle, Error> {
+    let client = Arc::new(observer.clone());
+    if !settings.restarts.persistent_mount {
+        return Mount::start(client, config);
+    }
+
+    let state = state.path().to_owned();
+    let patience = settings.current.op_timeout.0;
+    Persistence { client, state, patience, request: None }.mount(config, predecessor)
 }
 
 /// Stores the replicas' addresses for the next start, if they differ from `saved`.

@@ -13,8 +13,8 @@ use std::process::ExitCode;
 /// configuration file. `keepfs config` prints a sample file with all settings, including those that
 /// have no flag.
 ///
-/// SIGTERM and Ctrl-C unmount the tree and stop the replica. Without a terminal, SIGHUP reloads the
-/// settings.
+/// SIGTERM and Ctrl-C stop the replica and unmount the tree (but see --persistent-mount). Without a
+/// terminal, SIGHUP reloads the settings.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Exit codes: 0 stopped; 1 failed; 2 invalid settings; 3 the cluster refuses this replica permanently,
@@ -68,6 +68,10 @@ pub struct Args {
     /// Mount options as in /etc/fstab, such as `ro`, `uid=`, `gid=`, `umask=` and `subtree=/DIR`.
     #[arg(short = 'o', long, visible_alias = "mount-options", value_name = "OPTION,...")]
     options: Option<String>,
+    /// Keep the tree mounted after SIGTERM or a crash, so that programs only pause during a
+    /// restart. `keepfs stop` and Ctrl-C unmount it.
+    #[arg(long)]
+    persistent_mount: bool,
     /// Serve health checks, metrics and the web console on this address. A bare port means
     /// 127.0.0.1.
     #[arg(long, value_name = "[HOST:]PORT")]
@@ -120,6 +124,7 @@ impl Args {
             .set("join", self.join.as_ref())
             .set("mount", self.mount.as_ref())
             .set("mount_options", self.options.as_ref())
+            .set("persistent_mount", self.persistent_mount.then_some(true))
             .set("http", self.http.as_ref())
             .set("zookeeper", self.zookeeper.as_ref())
     }

@@ -40,6 +40,10 @@ pub struct Args {
     /// Mount options as in /etc/fstab, such as `ro`, `uid=`, `gid=`, `umask=` and `subtree=/DIR`.
     #[arg(short = 'o', long, visible_alias = "mount-options", value_name = "OPTION,...")]
     options: Option<String>,
+    /// Keep the tree mounted after SIGTERM or a crash, so that programs only pause during a
+    /// restart. `keepfs stop` and Ctrl-C unmount it.
+    #[arg(long)]
+    persistent_mount: bool,
     /// Serve health checks, metrics and the web console on this address. A bare port means
     /// 127.0.0.1.
     #[arg(long, value_name = "[HOST:]PORT")]
@@ -60,6 +64,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         .set("advertise", args.advertise.as_ref())
         .set("mount", Some(&args.dir))
         .set("mount_options", args.options.as_ref())
+        .set("persistent_mount", args.persistent_mount.then_some(true))
         .set("http", args.http.as_ref())
         .set("zookeeper", args.zookeeper.as_ref());
     let mut loaded = check_settings::load_for_process(args.config.as_deref(), flags)?;

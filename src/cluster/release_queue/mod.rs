@@ -160,6 +160,12 @@ impl ReleaseQueue {
         self.propose_next(key);
     }
 
+    /// Returns whether no release is pending and no permit is taken.
+    pub(crate) fn is_idle(&self) -> bool {
+        let state = self.0.state.lock();
+        state.keys.is_empty() && state.permit_waiters.is_empty()
+    }
+
     /// Returns whether a release is pending for `key`.
     pub fn owes(&self, key: Key) -> bool {
         self.0.state.lock().keys.contains_key(&key)

@@ -15,12 +15,13 @@ use crate::procfs::acting_process::acting_process;
 use crate::tree::{
     Attributes, Command, EphemeralOptions, Ino, Name, Refusal, RenameMode, SessionId,
 };
+use bincode::{Decode, Encode};
 use std::sync::Arc;
 
 const STALE: Failure = Failure::Refused(Refusal::Stale);
 
 /// A takeover that is due at the first write through a handle.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Encode, Decode)]
 pub struct Takeover {
     /// The process on whose behalf the file was opened, or `None` to use the writing process. They
     /// differ in `date >> entry`, where the script opens the file and `date` writes.

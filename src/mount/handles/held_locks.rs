@@ -3,9 +3,11 @@
 
 use super::Handles;
 use crate::tree::{Ino, SessionId};
+use bincode::{Decode, Encode};
 use std::sync::atomic::Ordering;
 
 /// A lock that is held through a handle.
+#[derive(Clone, Encode, Decode)]
 pub(super) struct HeldLock {
     pub fh: u64,
     session: SessionId,

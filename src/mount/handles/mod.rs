@@ -10,9 +10,12 @@ mod handle;
 mod held_locks;
 pub(crate) mod orphans;
 pub(crate) mod reply;
+pub(crate) mod saved;
 pub(crate) mod strategy_save;
 
+use crate::mount::journal::Journal;
 use crate::tree::{Ino, Name, SessionId};
+use bincode::{Decode, Encode};
 use foldhash::{HashMap, HashSet};
 use held_locks::HeldLock;
 use parking_lot::Mutex;
@@ -40,6 +43,8 @@ struct Table {
     released: HashSet<Ino>,
     /// Recent barriers by thread, newest first. See [`Handles::note_barrier`].
     barriers: VecDeque<(u32, Instant)>,
+    /// The readers, while a persistent mount is served.
+    journal: Option<Journal>,
 }
 
 #[derive(Default)]
@@ -75,7 +80,7 @@ impl FreshHandle {
 }
 
 /// A deferred `O_TRUNC` that no write has applied yet.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Truncation {
     /// Whether set-id bits are cleared, because the caller is unprivileged.
     pub clear_set_id: bool,
@@ -98,12 +103,7 @@ impl Handles {
         }
         table.last_fh += 1;
         handle.fh = table.last_fh;
-        let open = table.open.entry(handle.ino).or_default();
-        open.handles += 1;
-        open.writers += usize::from(handle.is_writable());
-        let handle = Arc::new(handle);
-        table.handles.insert(handle.fh, Arc::clone(&handle));
-        Some(handle)
+        Some(table.insert(handle))
     }
 
     /// Returns the handle and marks it as used.
@@ -135,6 +135,8 @@ impl Handles {
     pub fn close(&self, fh: u64) -> Option<Ino> {
         let mut table = self.table.lock();
         let handle = table.handles.remove(&fh)?;
+        table.record(&handle);
+
         let ino = handle.ino;
         let open = table.open.get_mut(&ino)?;
         open.writers -= usize::from(handle.is_writable());
@@ -304,6 +306,17 @@ impl Handles {
 }
 
 impl Table {
+    fn insert(&mut self, handle: Handle) -> Arc<Handle> {
+        let open = self.open.entry(handle.ino).or_default();
+        open.handles += 1;
+        open.writers += usize::from(handle.is_writable());
+
+        let handle = Arc::new(handle);
+        self.handles.insert(handle.fh, Arc::clone(&handle));
+        self.record(&handle);
+        handle
+    }
+
     fn note_barrier(&mut self, pid: u32) {
         self.barriers.retain(|(other, _)| *other != pid);
         self.barriers.push_front((pid, Instant::now()));

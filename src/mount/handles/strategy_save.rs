@@ -1,5 +1,6 @@
 //! The state of a backup strategy file that is open for writing.
 
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 
 /// One save of a strategy, from `open` to `close`. It may take many writes.
@@ -10,6 +11,7 @@ pub struct StrategySave {
 }
 
 /// The mutable part of a [`StrategySave`].
+#[derive(Clone, Encode, Decode)]
 pub struct SaveProgress {
     /// The text to restore if a write is rejected. `None` if the save began with an empty file,
     /// which may have just replaced the old one, as with `install`.

@@ -1,12 +1,14 @@
 //! The past trees that a mount shows. Few are in memory; the others are rebuilt when they are used.
 
 use super::VIEW_MAX;
-use crate::cluster::Cluster;
 use crate::cluster::history::{When, past_at};
+use crate::cluster::{Cluster, clock};
 use crate::mount::pending::blocking_pool::BlockingPool;
 use crate::tree::Zxid;
 use crate::tree::history::Past;
+use crate::util::splitmix::mix;
 use crate::util::threads::{self, Shutdown, Spawner};
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
@@ -46,6 +48,15 @@ struct View {
     used: Instant,
 }
 
+/// A [`View`] at a handover.
+#[derive(Encode, Decode)]
+pub(crate) struct SavedView {
+    id: u64,
+    name: When,
+    point: When,
+    erasure: Zxid,
+}
+
 impl Table {
     fn find(&mut self, id: u64, erasure: Zxid) -> Option<&mut View> {
         self.views.iter_mut().find(|view| (view.id, view.erasure) == (id, erasure))
@@ -65,6 +76,25 @@ impl Views {
         }
     }
 
+    pub(crate) fn save(&self) -> Vec<SavedView> {
+        let save =
+            |&View { id, name, point, erasure, .. }: &View| SavedView { id, name, point, erasure };
+        self.table.lock().views.iter().map(save).collect()
+    }
+
+    pub(crate) fn restore(&self, saved: Vec<SavedView>) {
+        let used = Instant::now();
+        let restore = |SavedView { id, name, point, erasure }| View {
+            id,
+            name,
+            point,
+            erasure,
+            past: None,
+            used,
+        };
+        self.table.lock().views.extend(saved.into_iter().map(restore));
+    }
+
     /// Returns the id of the view of `name`, which need not be in the history.
     pub fn id_of(&self, cluster: &dyn Cluster, name: When) -> u64 {
         let erasure = cluster.tree().last_erasure();
@@ -72,7 +102,10 @@ impl Views {
         if let Some(known) = views.iter().find(|it| (it.name, it.erasure) == (name, erasure)) {
             return known.id;
         }
-        let id = views.front().map_or(0, |newest| newest.id) % VIEW_MAX + 1;
+
+        // The first id is random, because the kernel may still cache the views of a crashed daemon.
+        let last = views.front().map_or_else(|| mix(clock::now(), 0), |newest| newest.id);
+        let id = last % VIEW_MAX + 1;
         views.truncate(VIEWS_MAX - 1);
         views.push_front(View { id, name, point: name, erasure, past: None, used: Instant::now() });
         id

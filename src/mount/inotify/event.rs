@@ -2,6 +2,7 @@
 
 use super::overlay::{Overlay, OverlayInode};
 use crate::tree::{Applied, Change, Ino, Kind, Name, Tree, Zxid};
+use bincode::{Decode, Encode};
 use std::collections::BTreeSet;
 
 /// Maximum number of hard links of one file that get an event when it changes.
@@ -13,7 +14,7 @@ pub type EntryKey = (Ino, Name);
 pub type Binding = (EntryKey, Option<Ino>);
 
 /// A filesystem change to report to local watchers.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Event {
     Made {
         at: EntryKey,

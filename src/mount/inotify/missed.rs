@@ -5,9 +5,9 @@
 
 use super::event::{Event, entries_of};
 use super::queue::ReplayInput;
-use super::snapshot_diff::{SnapshotDiff, list_entries};
+use super::snapshot_diff::{Namespace, SnapshotDiff};
 use crate::mount::inotify::Inotify;
-use crate::tree::{Attributes, Ino, Kind, Zxid};
+use crate::tree::{Attributes, Ino, Kind, Tree, Zxid};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
@@ -22,25 +22,51 @@ impl Inotify {
         if !self.replay.is_open() {
             return Vec::new();
         }
-        let tree =
-            &diff.map_or_else(|| self.core.cluster.tree().clone(), |jump| jump.after.clone());
-        let cached = self.core.cache.inodes.all().into_iter().chain([self.core.view.root]);
-        let cached: BTreeSet<Ino> = cached.collect();
-        let children = cached.iter().flat_map(|ino| list_entries(*ino, tree)).map(|(_, ino)| ino);
-        let candidates: BTreeSet<Ino> = children.chain(cached.iter().copied()).collect();
-        let candidates = candidates.into_iter().filter(|ino| self.core.view.contains(*ino, tree));
+
+        let Some(diff) = diff else {
+            return self.events_of(entries, &self.core.cluster.frozen(), None, |_| false);
+        };
+        let name_events = diff.namespace_events(&self.cached(), &self.core.view);
+        self.events_of(entries, &diff.after, Some(name_events), |it| diff.has_attribute_change(it))
+    }
+
+    fn cached(&self) -> Vec<Ino> {
+        let mut cached = self.core.cache.inodes.all();
+        cached.push(self.core.view.root);
+        cached
+    }
+
+    /// Returns the events of the log `entries` that lead to `tree`. Without `name_events`, new
+    /// inodes are reported as created, and changed directories as touched.
+    pub(crate) fn events_of(
+        &self,
+        entries: RangeInclusive<Zxid>,
+        tree: &Tree,
+        name_events: Option<Vec<Event>>,
+        has_new_attributes: impl Fn(&Attributes) -> bool,
+    ) -> Vec<ReplayInput> {
+        let mut changed = BTreeSet::new();
+        let mut examine = |ino| {
+            let is_changed = |it: Attributes| {
+                it.czxid.max(it.mzxid).max(it.pzxid) >= *entries.start() || has_new_attributes(&it)
+            };
+            changed.extend(tree.attributes(ino).is_some_and(is_changed).then_some(ino));
+        };
+        for ino in self.cached() {
+            examine(ino);
+            tree.for_each_entry(ino, &mut |_, child| examine(child.ino));
+        }
+        changed.retain(|ino| self.core.view.contains(*ino, tree));
 
         let mut later = Vec::new();
-        for attributes in candidates.filter_map(|ino| tree.attributes(ino)) {
+        for attributes in changed.into_iter().filter_map(|ino| tree.attributes(ino)) {
             let Attributes { ino, kind, czxid, mzxid, pzxid, .. } = attributes;
             let is_new = entries.contains(&czxid);
             let is_written = kind == Kind::File && entries.contains(&mzxid);
-            let is_touched = match diff {
-                Some(jump) => jump.has_attribute_change(&attributes),
-                None => kind == Kind::Directory && entries.contains(&pzxid),
-            };
+            let is_touched = has_new_attributes(&attributes)
+                || name_events.is_none() && kind == Kind::Directory && entries.contains(&pzxid);
             for at in entries_of(ino, tree) {
-                if is_new && diff.is_none() {
+                if is_new && name_events.is_none() {
                     later.push((czxid, Event::Made { at: at.clone(), ino, kind }));
                 }
                 if is_written && (!is_new || attributes.size > 0) {
@@ -52,12 +78,8 @@ impl Inotify {
             }
         }
         later.sort_by_key(|(zxid, _)| *zxid);
-        let first =
-            diff.map(|jump| jump.namespace_events(&cached, &self.core.view)).unwrap_or_default();
-        first
-            .into_iter()
-            .chain(later.into_iter().map(|(_, event)| event))
-            .map(ReplayInput::Foreign)
-            .collect()
+
+        let later = later.into_iter().map(|(_, event)| event);
+        name_events.into_iter().flatten().chain(later).map(ReplayInput::Foreign).collect()
     }
 }

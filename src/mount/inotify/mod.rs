@@ -24,6 +24,7 @@ mod moved_directories;
 mod overlay;
 mod queue;
 mod renames;
+pub(crate) mod saved_names;
 mod shared;
 mod snapshot_diff;
 mod watchers;
@@ -183,6 +184,10 @@ impl Replayer {
                 inotify.replay.mark_idle();
             }
         }
+
+        let closed = |(_, ino): &(Instant, Ino)| Event::closed(*ino, &inotify.core.cluster.tree());
+        let left = self.empty_files.iter().filter_map(closed).chain(self.pending.drain());
+        inotify.replay.put_back(left.map(ReplayInput::Foreign).collect());
     }
 
     fn enqueue(&mut self, inputs: &mut Vec<ReplayInput>) {

@@ -8,6 +8,7 @@ use super::event::{EntryKey, Event};
 use super::renames::Renames;
 use super::watchers::WatchSet;
 use crate::tree::Ino;
+use bincode::{Decode, Encode};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::mem::{Discriminant, discriminant};
 
@@ -17,7 +18,7 @@ const EVENTS_MAX: usize = 65_536;
 const EVENTS_PER_INODE: usize = 4;
 
 /// An event received from the invalidator.
-#[derive(Debug)]
+#[derive(Debug, Encode, Decode)]
 pub enum ReplayInput {
     /// A change made by another host.
     Foreign(Event),
@@ -113,6 +114,12 @@ impl EventQueue {
             }
         }
         None
+    }
+
+    /// Removes all events, in an order that keeps that of each inode.
+    pub(super) fn drain(&mut self) -> Vec<Event> {
+        let next = || self.next().or_else(|| self.pop_undecided());
+        std::iter::from_fn(next).map(|(_, event)| event).collect()
     }
 
     /// Puts back an event from [`EventQueue::next`] that could not be replayed.

@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 #[derive(Default)]
 pub struct InotifyReplay {
     inbox: Mailbox<ReplayInput>,
+    /// The input for the next daemon. Set once the replay is suspended.
+    undelivered: Mutex<Option<Vec<ReplayInput>>>,
     /// Whether any input has not been replayed yet.
     is_busy: AtomicBool,
     /// Whether the replay thread is running or about to start.
@@ -58,7 +60,12 @@ impl InotifyReplay {
     /// Submits input to the replay thread. Never blocks.
     pub fn receive(&self, inputs: Vec<ReplayInput>) {
         if !inputs.is_empty() {
-            self.inbox.send_all_within(usize::MAX, inputs);
+            match &mut *self.undelivered.lock() {
+                Some(undelivered) => undelivered.extend(inputs),
+                None => {
+                    self.inbox.send_all_within(usize::MAX, inputs);
+                }
+            }
             // Set the flag after sending: `mark_idle` clears it and then checks the inbox.
             self.is_busy.store(true, Ordering::SeqCst);
         }
@@ -81,6 +88,23 @@ impl InotifyReplay {
     /// Lets input accumulate until `until` without waking the replay thread.
     pub(super) fn batch_until(&self, until: Instant) {
         self.inbox.rest(until);
+    }
+
+    /// Ends the replay thread after its current event, and collects all other input.
+    pub(crate) fn suspend(&self) {
+        self.undelivered.lock().get_or_insert_default();
+        self.inbox.close();
+    }
+
+    /// Keeps what the replay thread has not delivered, if it was suspended.
+    pub(super) fn put_back(&self, earlier: Vec<ReplayInput>) {
+        if let Some(undelivered) = &mut *self.undelivered.lock() {
+            undelivered.splice(..0, earlier);
+        }
+    }
+
+    pub(crate) fn take_undelivered(&self) -> Vec<ReplayInput> {
+        self.undelivered.lock().take().unwrap_or_default()
     }
 
     /// Kills the helper and stops the replay thread.
@@ -124,7 +148,7 @@ impl InotifyReplay {
         }
     }
 
-    pub(super) fn kill_helper(&self) {
+    pub(crate) fn kill_helper(&self) {
         if let Some(process) = &mut *self.process.lock() {
             let _ = process.kill();
         }

@@ -1,4 +1,5 @@
-//! Derives events from the difference between two trees, after a Raft snapshot is installed.
+//! Derives events from the difference between two trees, after a Raft snapshot is installed or
+//! a mount is taken over.
 //!
 //! The events lead from the old tree to the new one, but may differ from the operations that
 //! actually ran.
@@ -6,6 +7,7 @@
 use super::event::{EntryKey, Event};
 use crate::mount::view::View;
 use crate::tree::{Attributes, Ino, Kind, Tree};
+use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The tree before and after a Raft snapshot was installed.
@@ -15,7 +17,46 @@ pub struct SnapshotDiff {
 }
 
 /// A directory entry that only one of the trees binds to this inode.
-type ChangedEntry = (EntryKey, Attributes);
+type ChangedEntry = (EntryKey, Target);
+
+/// What a directory entry refers to.
+#[derive(Clone, Copy, Encode, Decode)]
+pub(super) struct Target {
+    pub ino: Ino,
+    pub kind: Kind,
+}
+
+/// The names of a tree.
+pub(super) trait Namespace {
+    fn resolve(&self, directory: Ino, name: &[u8]) -> Option<Ino>;
+    /// Visits nothing if the inode is not a directory.
+    fn for_each_entry(&self, directory: Ino, visit: &mut dyn FnMut(&[u8], Target));
+    fn ancestors(&self, directory: Ino) -> Vec<Ino>;
+}
+
+impl Namespace for Tree {
+    fn resolve(&self, directory: Ino, name: &[u8]) -> Option<Ino> {
+        self.lookup(directory, name).ok()
+    }
+
+    fn for_each_entry(&self, directory: Ino, visit: &mut dyn FnMut(&[u8], Target)) {
+        let _ = self.list(directory, 0, &mut |entry| {
+            visit(entry.name, Target { ino: entry.ino, kind: entry.kind });
+            true
+        });
+    }
+
+    fn ancestors(&self, directory: Ino) -> Vec<Ino> {
+        self.above(directory).collect()
+    }
+}
+
+/// Earlier and current names, as one mount shows them.
+pub(super) struct NameDiff<'a> {
+    pub before: &'a dyn Namespace,
+    pub after: &'a Tree,
+    pub view: &'a View,
+}
 
 struct Move {
     from: EntryKey,
@@ -35,18 +76,30 @@ impl SnapshotDiff {
     }
 
     /// Returns the events that turn the old entries of the `cached` directories into the new ones.
-    pub(super) fn namespace_events(&self, cached: &BTreeSet<Ino>, view: &View) -> Vec<Event> {
-        let mut deleted = only_in(&self.before, &self.after, cached, view);
-        let mut added = only_in(&self.after, &self.before, cached, view);
-        let moves = self.take_moves(&mut deleted, &mut added, view);
+    pub(super) fn namespace_events(&self, cached: &[Ino], view: &View) -> Vec<Event> {
+        let version = |tree: &Tree, ino| tree.attributes(ino).map(|it| it.pzxid);
+        let differs = |ino: &Ino| version(&self.before, *ino) != version(&self.after, *ino);
+        let changed = cached.iter().copied().filter(differs).collect();
+
+        NameDiff { before: &self.before, after: &self.after, view }.events(&changed)
+    }
+}
+
+impl NameDiff<'_> {
+    /// Returns the events that turn the old entries of `directories` into the new ones.
+    pub fn events(&self, directories: &BTreeSet<Ino>) -> Vec<Event> {
+        let mut deleted = only_in(self.before, self.after, directories, self.view);
+        let mut added = only_in(self.after, self.before, directories, self.view);
+        let moves = self.take_moves(&mut deleted, &mut added);
+
         // Remove a directory after its contents.
-        deleted.sort_by_cached_key(|(at, _)| std::cmp::Reverse(self.before.above(at.0).count()));
+        deleted.sort_by_cached_key(|(at, _)| std::cmp::Reverse(self.before.ancestors(at.0).len()));
         let sources = moves.iter().map(|it| it.from.0);
         let source_ancestors: BTreeSet<Ino> =
-            sources.flat_map(|at| self.before.above(at).chain([at])).collect();
+            sources.flat_map(|at| self.before.ancestors(at).into_iter().chain([at])).collect();
         let (last, first): (Vec<_>, _) =
             deleted.into_iter().partition(|it| source_ancestors.contains(&it.1.ino));
-        added.sort_by_key(|(_, attributes)| attributes.czxid);
+        added.sort_by_cached_key(|(_, new)| self.after.attributes(new.ino).map(|it| it.czxid));
 
         let removed = |(at, it): ChangedEntry| Event::Removed { at, ino: it.ino, kind: it.kind };
         let made = |(at, it): ChangedEntry| Event::Made { at, ino: it.ino, kind: it.kind };
@@ -62,13 +115,12 @@ impl SnapshotDiff {
         &self,
         deleted: &mut Vec<ChangedEntry>,
         added: &mut Vec<ChangedEntry>,
-        view: &View,
     ) -> Vec<Move> {
         let (mut moves, mut taken) = (Vec::new(), BTreeSet::new());
         deleted.retain(|(from, old)| {
             let is_new = |(directory, name): &EntryKey| {
-                self.before.lookup(*directory, name) != Ok(old.ino)
-                    && view.contains(*directory, &self.after)
+                self.before.resolve(*directory, name) != Some(old.ino)
+                    && self.view.contains(*directory, self.after)
             };
             let places = self.after.places(old.ino).map(|(at, name)| (at, name.into()));
             let to = places.filter(is_new).find(|to| taken.insert(to.clone()));
@@ -82,17 +134,26 @@ impl SnapshotDiff {
     }
 }
 
-/// Returns the entries of `cached` directories that exist in `one` but not in `other`.
-fn only_in(one: &Tree, other: &Tree, cached: &BTreeSet<Ino>, view: &View) -> Vec<ChangedEntry> {
-    let listed = |tree: &Tree, ino| tree.attributes(ino).map(|it| (it.kind, it.pzxid));
-    let differs = |ino: &&Ino| {
-        let this = listed(one, **ino);
-        this.is_some_and(|it| it.0 == Kind::Directory) && this != listed(other, **ino)
+/// Returns the entries of `directories` that exist in `one` but not in `other`.
+fn only_in(
+    one: &dyn Namespace,
+    other: &dyn Namespace,
+    directories: &BTreeSet<Ino>,
+    view: &View,
+) -> Vec<ChangedEntry> {
+    let is_shown = |ino: &Ino| {
+        [Ino::ROOT, *ino].contains(&view.root) || one.ancestors(*ino).contains(&view.root)
     };
-    let directories = cached.iter().filter(differs).filter(|ino| view.contains(**ino, one));
-    let all = directories.flat_map(|directory| list_entries(*directory, one));
-    let unique = all.filter(|((directory, name), ino)| other.lookup(*directory, name) != Ok(*ino));
-    unique.filter_map(|(at, ino)| Some((at, one.attributes(ino)?))).collect()
+
+    let mut unique = Vec::new();
+    for directory in directories.iter().copied().filter(is_shown) {
+        one.for_each_entry(directory, &mut |name, target| {
+            if other.resolve(directory, name) != Some(target.ino) {
+                unique.push(((directory, name.into()), target));
+            }
+        });
+    }
+    unique
 }
 
 /// Orders renames by ctime. A rename whose target is the source of a later one becomes an exchange.
@@ -119,14 +180,4 @@ fn order_moves(mut moves: Vec<Move>) -> Vec<Event> {
         }
     }
     events
-}
-
-/// Returns the entries of a directory. Empty if the inode is not a directory.
-pub(super) fn list_entries(directory: Ino, tree: &Tree) -> Vec<(EntryKey, Ino)> {
-    let mut names = Vec::new();
-    let _ = tree.list(directory, 0, &mut |entry| {
-        names.push(((directory, entry.name.into()), entry.ino));
-        true
-    });
-    names
 }

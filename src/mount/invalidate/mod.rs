@@ -18,6 +18,7 @@
 //! invalidator if no cached pages or entries are affected, and acknowledges a write to an uncached
 //! file before it is applied.
 
+pub(crate) mod catch_up;
 mod entries;
 mod indeterminate;
 mod plan;
@@ -26,6 +27,7 @@ mod watermark;
 
 use crate::cluster::feed::Reader;
 use crate::cluster::{CacheSubscriber, Event};
+use crate::mount::in_flight::InFlight;
 use crate::mount::kernel::{KernelNotifier, Pages, WasCached};
 use crate::mount::{Mount, inotify};
 use crate::procfs::submounts::Submounts;
@@ -36,7 +38,7 @@ use parking_lot::{Mutex, RwLock};
 use plan::{InvalidationPlan, PlanContext};
 use read_gate::RequestGate;
 use std::io::{self, ErrorKind};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -50,12 +52,25 @@ pub struct Invalidation {
     pub read_gate: RequestGate,
     /// Whether reads bypass the kernel's cache, because writers may not wait for this mount.
     pub(super) is_uncached: AtomicBool,
+    /// Whether an inherited cache is still out of date. No later batch is visible before it.
+    pub(super) is_catching_up: AtomicBool,
     /// Held shared from reading the tree until the reply is sent. The invalidator briefly takes it
     /// exclusively before each batch, so no reply older than a change is sent after that change's
     /// invalidation.
     pub reply_lock: RwLock<()>,
     /// The Raft snapshots that the invalidator has not processed yet, merged into one difference.
     jump: Mutex<Option<inotify::SnapshotDiff>>,
+}
+
+impl Invalidation {
+    pub(super) fn new(in_flight: InFlight) -> Invalidation {
+        Invalidation { watermark: Watermark::new(in_flight), ..Invalidation::default() }
+    }
+
+    /// Returns whether all changes up to `zxid` are invalidated and have raised their events.
+    pub(super) fn has_processed(&self, zxid: Zxid) -> bool {
+        self.watermark.reached() >= zxid && !self.is_catching_up.load(Ordering::SeqCst)
+    }
 }
 
 /// How long after a reply the kernel may still be inserting the inode into its table. The reply
@@ -140,7 +155,8 @@ impl CacheSubscriber for MountSubscriber {
         let Some(mount) = self.0.upgrade() else { return false };
         // If no reply is in flight, everything read from an older tree is in the lookup counts.
         let all_replied = mount.core.invalidation.reply_lock.try_write().is_some();
-        if !all_replied || batch.reset {
+        let is_catching_up = mount.core.invalidation.is_catching_up.load(Ordering::SeqCst);
+        if !all_replied || batch.reset || is_catching_up {
             return false;
         }
 
@@ -242,6 +258,7 @@ pub struct Invalidator {
     submounts: Submounts,
     /// The mount's session, as of the events processed so far.
     session: Option<SessionId>,
+    catch_up: Option<catch_up::CatchUp>,
 }
 
 impl Invalidator {
@@ -249,15 +266,22 @@ impl Invalidator {
     pub fn new(mount: Arc<Mount>, kernel: Arc<KernelNotifier>) -> io::Result<Invalidator> {
         let entries = EntryInvalidator::start(&mount.core.threads, Arc::clone(&kernel))?;
         let submounts = Submounts::new(mount.core.channel.device.get())?;
-        Ok(Invalidator { mount, kernel, entries, submounts, session: None })
+        Ok(Invalidator { mount, kernel, entries, submounts, session: None, catch_up: None })
     }
 
     /// Processes events until the change feed ends.
     pub fn run(mut self, events: &Reader) {
+        self.finish_catch_up();
+
         while let Ok(event) = events.next(None) {
             match event {
                 Event::Batch(batch) => self.process_batch(&batch),
-                Event::SessionOpened(session) => self.session = Some(session),
+                Event::SessionOpened(session) => {
+                    // An inherited session may have ended before this mount subscribed.
+                    if let Some(old) = self.session.replace(session).filter(|old| *old != session) {
+                        self.mount.session_lost(old);
+                    }
+                }
                 Event::SessionLost(session) => {
                     self.session = None;
                     self.mount.session_lost(session);

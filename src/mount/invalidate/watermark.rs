@@ -1,5 +1,6 @@
 //! The visibility watermark: the highest zxid whose invalidations are complete.
 
+use crate::mount::in_flight::{InFlight, Step};
 use crate::tree::Zxid;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,20 +13,26 @@ pub type OnVisible = Box<dyn FnOnce() + Send>;
 #[derive(Default)]
 pub struct Watermark {
     state: Mutex<State>,
+    in_flight: InFlight,
 }
 
 #[derive(Default)]
 struct State {
     reached: Zxid,
-    waiting: BTreeMap<Zxid, Vec<OnVisible>>,
+    waiting: BTreeMap<Zxid, Vec<(OnVisible, Step)>>,
 }
 
 impl Watermark {
+    /// Creates a watermark whose waiting callbacks are steps of `in_flight`.
+    pub(super) fn new(in_flight: InFlight) -> Watermark {
+        Watermark { state: Mutex::default(), in_flight }
+    }
+
     /// Runs `callback` once every change up to `zxid` is visible.
     pub fn after(&self, zxid: Zxid, callback: OnVisible) {
         let mut state = self.state.lock();
         if zxid > state.reached {
-            state.waiting.entry(zxid).or_default().push(callback);
+            state.waiting.entry(zxid).or_default().push((callback, self.in_flight.begin()));
             return;
         }
         drop(state);
@@ -49,7 +56,7 @@ impl Watermark {
             let later = state.waiting.split_off(&(zxid + 1));
             std::mem::replace(&mut state.waiting, later)
         };
-        for callback in due.into_values().flatten() {
+        for (callback, _step) in due.into_values().flatten() {
             callback();
         }
     }

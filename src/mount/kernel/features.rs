@@ -45,7 +45,7 @@ const OTHER_USERS: MissingFeature = MissingFeature {
 
 /// Features that cannot be probed without a mount or a running job, each with the first kernel
 /// version that has it.
-const BY_VERSION: [([u32; 2], MissingFeature); 4] = [
+const BY_VERSION: [([u32; 2], MissingFeature); 5] = [
     (
         [5, 14],
         MissingFeature {
@@ -68,6 +68,14 @@ const BY_VERSION: [([u32; 2], MissingFeature); 4] = [
             feature: "FUSE_DIRECT_IO_ALLOW_MMAP",
             effect: "O_TRUNC with O_RDWR empties a file at once, and direct_io forbids shared mappings",
             remedy: "use Linux 6.6 or later",
+        },
+    ),
+    (
+        [6, 9],
+        MissingFeature {
+            feature: "FUSE_NOTIFY_RESEND",
+            effect: "calls that wait for a lock fail when the daemon of a persistent mount restarts",
+            remedy: "use Linux 6.9 or later",
         },
     ),
     (
@@ -161,6 +169,6 @@ mod tests {
     fn versions_are_compared_as_numbers() {
         let count = |release| newer_than(release).len();
         let releases = ["5.10.0-28-amd64", "5.14.0", "6.8.0", "6.16", "10.1", ""];
-        assert_eq!(releases.map(count), [4, 3, 1, 0, 0, 0]);
+        assert_eq!(releases.map(count), [5, 4, 2, 0, 0, 0]);
     }
 }

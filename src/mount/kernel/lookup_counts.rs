@@ -2,6 +2,7 @@
 //!
 //! An inode that the kernel does not hold needs no invalidation.
 
+use crate::mount::journal::Journal;
 use crate::tree::{Ino, Name};
 use crate::util::cow_map::CowMap;
 use parking_lot::Mutex;
@@ -18,11 +19,15 @@ const CHUNK: usize = 256;
 pub struct LookupCounts {
     /// The mount root, which the kernel always holds.
     root: Ino,
-    table: Mutex<CowMap<Ino, InodeState, CHUNK>>,
+    table: Mutex<Table>,
+    /// Set while a persistent mount is served. It is locked after the table.
+    journal: Mutex<Option<Journal>>,
     /// The names looked up in the root. Every path starts with one of them.
     root_names: Mutex<BTreeSet<Name>>,
     started: Instant,
 }
+
+type Table = CowMap<Ino, InodeState, CHUNK>;
 
 /// The lookup count and cache state of one inode.
 #[derive(Clone, Copy, Default)]
@@ -52,29 +57,58 @@ impl LookupCounts {
     /// Creates the table for a mount of `root`.
     pub fn new(root: Ino) -> LookupCounts {
         let (table, root_names) = Default::default();
-        LookupCounts { root, table, root_names, started: Instant::now() }
+        LookupCounts { root, table, journal: Mutex::default(), root_names, started: Instant::now() }
+    }
+
+    /// Loads the inodes that earlier daemons have left in `journal`, and keeps it current. The
+    /// kernel may cache anything of them.
+    pub(crate) fn start_journal(&self, journal: Journal) {
+        let mut table = self.table.lock();
+        let last_lookup = Ticks::of(self.started.elapsed());
+        for (ino, lookups) in [(self.root.0, 0)].into_iter().chain(journal.read()) {
+            let lookups_and_flags = lookups as u32 | PAGES | ENTRIES;
+            table.insert(Ino(ino), InodeState { lookups_and_flags, last_lookup });
+        }
+
+        *self.journal.lock() = Some(journal);
+    }
+
+    pub(super) fn stop_journal(&self) {
+        *self.journal.lock() = None;
+    }
+
+    fn record(&self, table: &Table, ino: Ino, lookups: u32) {
+        if let Some(journal) = &mut *self.journal.lock() {
+            let all = || table.iter().map(|(ino, state)| (ino.0, state.lookups().into())).collect();
+            journal.set(ino.0, lookups.into(), all);
+        }
     }
 
     /// Counts a lookup of the inode. Call it before the reply is sent.
     pub fn count_lookup(&self, ino: Ino) {
         let mut table = self.table.lock();
         let now = Ticks::of(self.started.elapsed());
-        if let Some(state) = table.get_mut(ino) {
+        let lookups = if let Some(state) = table.get_mut(ino) {
             state.count();
             state.lookups_and_flags &= !INVALIDATED;
             state.last_lookup = now;
+            state.lookups()
         } else {
             table.insert(ino, InodeState { lookups_and_flags: 1, last_lookup: now });
-        }
+            1
+        };
+        self.record(&table, ino, lookups);
     }
 
     /// Handles FORGET: subtracts `lookups` and drops the inode when none are left.
     pub fn forget(&self, ino: Ino, lookups: u64) {
         let mut table = self.table.lock();
         let Some(state) = table.get_mut(ino) else { return };
-        if state.forget(lookups) == 0 && ino != self.root {
+        let left = state.forget(lookups);
+        if left == 0 && ino != self.root {
             table.remove(ino);
         }
+        self.record(&table, ino, left);
     }
 
     /// Returns whether the kernel holds the inode.

@@ -10,6 +10,7 @@
 //! so pages read before the file was opened read-write need no copy.
 
 use crate::tree::{Ino, Stored};
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -45,7 +46,40 @@ struct PageCopies {
     count: Arc<AtomicUsize>,
 }
 
+/// The copies of one file at a handover.
+#[derive(Encode, Decode)]
+pub(super) struct SavedPages {
+    ino: Ino,
+    descriptors: usize,
+    incomplete: bool,
+    by_number: BTreeMap<u64, Box<Page>>,
+}
+
 impl MmapPages {
+    pub(super) fn save(&self) -> Vec<SavedPages> {
+        let save = |(&ino, file): (&Ino, &MappedFile)| {
+            let pages = file.pages.lock();
+            let by_number = pages.by_number.clone();
+            SavedPages {
+                ino,
+                descriptors: file.descriptors,
+                incomplete: pages.incomplete,
+                by_number,
+            }
+        };
+        self.files.lock().iter().map(save).collect()
+    }
+
+    pub(super) fn restore(&self, saved: Vec<SavedPages>) {
+        for SavedPages { ino, descriptors, incomplete, by_number } in saved {
+            self.pages.fetch_add(by_number.len(), Ordering::Relaxed);
+            let pages = PageCopies { incomplete, by_number, count: Arc::clone(&self.pages) };
+            self.files
+                .lock()
+                .insert(ino, MappedFile { descriptors, pages: Arc::new(pages.into()) });
+        }
+    }
+
     /// Records that a read-write handle was opened. Call it before the reply is sent.
     pub fn opened(&self, ino: Ino) {
         let new = || MappedFile { descriptors: 0, pages: Arc::new(Mutex::new(self.no_pages())) };

@@ -5,6 +5,8 @@
 //! supports `FUSE_NOTIFY_INC_EPOCH` nor reports whether the kernel had the invalidated object.
 
 pub(crate) mod attr;
+mod deferral;
+pub(crate) mod device;
 pub(crate) mod dir_locks;
 pub(crate) mod errno;
 mod estale_retries;
@@ -17,18 +19,23 @@ mod referenced;
 pub(crate) mod unlinked_attrs;
 mod unlinked_pins;
 
-use crate::tree::Ino;
+use crate::tree::{Ino, Name};
+use bincode::{Decode, Encode};
+use deferral::Deferral;
 use fuser::INodeNo;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
 // `enum fuse_notify_code` of `include/uapi/linux/fuse.h`.
 const INVAL_INODE: i32 = 2;
 const INVAL_ENTRY: i32 = 3;
+/// Available since Linux 6.9.
+const RESEND: i32 = 7;
 /// Available since Linux 6.16.
 const INC_EPOCH: i32 = 8;
 /// Available since Linux 6.18.
@@ -47,6 +54,8 @@ pub struct FuseChannel {
     pub device: OnceLock<String>,
     /// Whether the kernel allows shared mappings of files opened for direct I/O (since Linux 6.6).
     pub maps_direct_files: AtomicBool,
+    /// The flags that the daemon has asked for at INIT, and the kernel has granted.
+    pub capabilities: AtomicU64,
 }
 
 /// A record of what the kernel caches, holds and has locked for this mount.
@@ -60,7 +69,30 @@ pub struct KernelCache {
     pub queue_lookups: queue_lookups::QueueLookups,
 }
 
+/// The part of a [`KernelCache`] that is handed over. The lookup counts have their journal.
+#[derive(Encode, Decode)]
+pub(crate) struct SavedKernelState {
+    mapped: Vec<mmap_pages::SavedPages>,
+    pinned: BTreeSet<Ino>,
+    queue_lookups: queue_lookups::Generations,
+}
+
 impl KernelCache {
+    /// Saves the state and stops journaling.
+    pub(crate) fn save(&self) -> SavedKernelState {
+        self.inodes.stop_journal();
+
+        let mapped = self.mapped.save();
+        let pinned = self.unlinked.pinned.lock().clone();
+        SavedKernelState { mapped, pinned, queue_lookups: self.queue_lookups.0.lock().clone() }
+    }
+
+    pub(crate) fn restore(&self, saved: SavedKernelState) {
+        self.mapped.restore(saved.mapped);
+        *self.unlinked.pinned.lock() = saved.pinned;
+        *self.queue_lookups.0.lock() = saved.queue_lookups;
+    }
+
     /// Creates the record for a mount of `root`.
     pub fn new(root: Ino) -> KernelCache {
         KernelCache {
@@ -80,8 +112,10 @@ pub struct KernelNotifier {
     device: File,
     /// The inode that the kernel knows as [`INodeNo::ROOT`].
     root: Ino,
-    supports_inc_epoch: bool,
     supports_prune: bool,
+    pub(crate) supports_inc_epoch: bool,
+    pub(crate) entries: Deferral<(Ino, Name)>,
+    pub(crate) pages: Deferral<Ino>,
 }
 
 /// Whether an inode's pages are invalidated along with its attributes.
@@ -105,20 +139,41 @@ impl KernelNotifier {
     /// Creates a notifier. `device` is any descriptor of the mount's `/dev/fuse`, and `root` is the
     /// mounted directory.
     pub fn new(device: OwnedFd, root: Ino) -> KernelNotifier {
-        let mut kernel = KernelNotifier {
-            device: File::from(device),
-            root,
-            supports_inc_epoch: true,
-            supports_prune: false,
-        };
+        let mut kernel = KernelNotifier::resume(device, root, true);
         kernel.supports_inc_epoch = kernel.invalidate_all_entries().is_ok();
+        kernel
+    }
+
+    /// Like [`KernelNotifier::new`], for a mount in use, whose submounts the probe would detach.
+    pub(crate) fn resume(device: OwnedFd, root: Ino, supports_inc_epoch: bool) -> KernelNotifier {
+        let mut kernel = KernelNotifier {
+            device: device.into(),
+            supports_prune: false,
+            root,
+            supports_inc_epoch,
+            entries: Deferral::new(),
+            pages: Deferral::new(),
+        };
         kernel.supports_prune = kernel.prune(None).is_ok();
         kernel
+    }
+
+    /// Puts all requests that were read and not answered back at the head of the kernel's queue.
+    pub(crate) fn resend(&self) -> io::Result<()> {
+        self.send(RESEND, [&[]; 3]).map(drop)
     }
 
     /// Invalidates the inode's attributes and optionally its pages. Blocks on page locks, but on no
     /// directory lock.
     pub fn invalidate_inode(&self, ino: Ino, pages: Pages) -> io::Result<WasCached> {
+        let sent = match pages {
+            Pages::Keep => None,
+            Pages::Invalidate => self.pages.pass(|| ino, || self.send_inode(ino, pages)),
+        };
+        sent.unwrap_or_else(|| self.send_inode(ino, Pages::Keep))
+    }
+
+    fn send_inode(&self, ino: Ino, pages: Pages) -> io::Result<WasCached> {
         // A negative offset leaves the pages cached. A length of zero means up to the end of the
         // file.
         let offset: i64 = match pages {
@@ -137,7 +192,9 @@ impl KernelNotifier {
         let mut body = [0; 16];
         body[..8].copy_from_slice(&self.node(directory));
         body[8..12].copy_from_slice(&(name.len() as u32).to_ne_bytes());
-        self.send(INVAL_ENTRY, [&body, name, &[0]])
+
+        let send = || self.send(INVAL_ENTRY, [&body, name, &[0]]);
+        self.entries.pass(|| (directory, name.into()), send).unwrap_or(Ok(WasCached::Yes))
     }
 
     /// Invalidates every entry of the mount without blocking. Fails with `Unsupported` before Linux

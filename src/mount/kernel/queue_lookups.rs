@@ -6,6 +6,7 @@
 //! records for each thread the entry that it returned.
 
 use crate::tree::{Ino, Name, Tree};
+use bincode::{Decode, Encode};
 use fuser::Errno;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -15,9 +16,12 @@ const GENERATION_SIZE: usize = 4096;
 
 /// Each thread's last lookup in such a queue, in two generations: newer and older.
 #[derive(Default)]
-pub struct QueueLookups(Mutex<[BTreeMap<u32, QueueLookup>; 2]>);
+pub struct QueueLookups(pub(super) Mutex<Generations>);
 
-struct QueueLookup {
+pub(super) type Generations = [BTreeMap<u32, QueueLookup>; 2];
+
+#[derive(Clone, Encode, Decode)]
+pub(super) struct QueueLookup {
     ino: Ino,
     /// The queue and name through which the thread reached the inode, if it came through a queue.
     entry: Option<(Ino, Name)>,

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The unlinked inodes that the kernel still holds.
 #[derive(Default)]
 pub struct UnlinkedInodes {
-    pinned: Mutex<BTreeSet<Ino>>,
+    pub(super) pinned: Mutex<BTreeSet<Ino>>,
     attrs: Mutex<BTreeMap<Ino, UnlinkedAttrs>>,
     /// The inodes that are released even if the kernel still holds them.
     disposable: Mutex<BTreeSet<Ino>>,

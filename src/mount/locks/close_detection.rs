@@ -39,7 +39,18 @@ struct State {
     checking: BTreeMap<Ino, bool>,
 }
 
+/// The watches at a handover.
+pub(super) type SavedWatches = BTreeMap<Key, WatchedFds>;
+
 impl CloseDetector {
+    pub(super) fn save(&self) -> SavedWatches {
+        self.state.lock().watched.clone()
+    }
+
+    pub(super) fn restore(&self, saved: SavedWatches) {
+        self.state.lock().watched = saved;
+    }
+
     /// Starts watching the descriptors of an owner that holds a lock.
     pub(super) fn watch(&self, key: Key, watch: WatchedFds) {
         if !watch.is_empty() {

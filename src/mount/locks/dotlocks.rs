@@ -11,7 +11,8 @@ use super::Locks;
 use crate::procfs::exit_status::TrackedProcess;
 use crate::procfs::processes;
 use crate::tree::{Ino, Name};
-use std::collections::HashMap;
+use bincode::{Decode, Encode};
+use std::collections::BTreeMap;
 
 /// The content that a contender reads in place of a pid that may be alive.
 pub const ALIVE: &[u8] = b"1\n";
@@ -24,9 +25,9 @@ const CONTENDERS_MAX: usize = 512;
 #[derive(Default)]
 pub struct Dotlocks {
     /// Contenders by thread id.
-    contenders: HashMap<u32, Contender>,
+    contenders: BTreeMap<u32, Contender>,
     /// The holder of each lock taken through this mount, as a pid in the daemon's namespace.
-    holders: HashMap<Ino, u32>,
+    holders: BTreeMap<Ino, u32>,
 }
 
 /// A process that contends for a dotlock, for as long as it is alive and its `.lk` file exists.
@@ -36,7 +37,39 @@ struct Contender {
     name: Name,
 }
 
+/// The [`Dotlocks`] at a handover.
+#[derive(Encode, Decode)]
+pub(super) struct SavedDotlocks {
+    contenders: Vec<SavedContender>,
+    holders: BTreeMap<Ino, u32>,
+}
+
+#[derive(Encode, Decode)]
+struct SavedContender {
+    thread: u32,
+    directory: Ino,
+    name: Name,
+}
+
 impl Locks {
+    pub(super) fn save_dotlocks(&self) -> SavedDotlocks {
+        let dotlocks = self.dotlocks.lock();
+        let alive = dotlocks.contenders.iter().filter(|(_, contender)| contender.process.lives());
+        let contenders = alive.map(|(&thread, contender)| SavedContender {
+            thread,
+            directory: contender.directory,
+            name: contender.name.clone(),
+        });
+        SavedDotlocks { contenders: contenders.collect(), holders: dotlocks.holders.clone() }
+    }
+
+    pub(super) fn restore_dotlocks(&self, saved: SavedDotlocks) {
+        self.dotlocks.lock().holders = saved.holders;
+        for SavedContender { thread, directory, name } in saved.contenders {
+            self.admit_contender(thread, directory, &name);
+        }
+    }
+
     /// Registers the caller of a CREATE as a contender if `name` is a liblockfile temporary file.
     /// Returns `false` if there are too many contenders.
     pub(crate) fn admit_contender(&self, thread: u32, directory: Ino, name: &[u8]) -> bool {

@@ -3,13 +3,14 @@
 use crate::cluster::release_queue::Key;
 use crate::tree::locks::Span;
 use crate::tree::{Ino, LockOwner, SessionId, Zxid};
+use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of conversions recorded per owner. Beyond it, the oldest two are merged.
 const CONVERSIONS_MAX: usize = 64;
 
 /// The locks held through this mount, indexed by owner and by handle.
-#[derive(Default)]
+#[derive(Clone, Default, Encode, Decode)]
 pub struct Holders {
     /// The session in which each (inode, owner, handle) was granted a lock.
     by_owner: BTreeMap<(Ino, LockOwner, u64), SessionId>,
@@ -51,6 +52,11 @@ impl Holders {
     pub fn has_converted(&self, key: Key, span: Span, since: Zxid) -> bool {
         let mut all = self.converted.get(&key).into_iter().flatten();
         all.any(|(other, at)| *at >= since && other.overlaps(span))
+    }
+
+    /// Returns all owners with their sessions, once per handle.
+    pub fn all(&self) -> impl Iterator<Item = (SessionId, Key)> {
+        self.by_owner.iter().map(|(&(ino, owner, _), session)| (*session, (ino, owner)))
     }
 
     /// Returns whether any owner holds a lock on the file.

@@ -12,7 +12,7 @@ use crate::tree::{Command, Create, Ino, NewNode, SessionId};
 use fuser::{Errno, ReplyIoctl};
 use parking_lot::Mutex;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -30,7 +30,7 @@ const JOB_DIRECTORIES: [&[u8]; 2] = [b"once", b"elect"];
 
 /// The session in which the job of each handle is registered.
 #[derive(Default)]
-pub struct Registrations(Mutex<HashMap<u64, SessionId>>);
+pub struct Registrations(pub(super) Mutex<BTreeMap<u64, SessionId>>);
 
 /// Registers the job that holds the lock of `file`, unless it is registered already, and returns a
 /// job that must end before it starts. `lock_path` is relative to the root of the mount.

@@ -41,6 +41,11 @@ impl JobRegistry {
         let _ = fs::remove_file(self.pid_file(UNKNOWN_PID));
     }
 
+    /// Returns whether a registered process may still run.
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.remove_exited() > 0
+    }
+
     /// Registers the process of `thread`. May block on the disk.
     pub(super) fn register(&self, thread: u32) -> io::Result<()> {
         self.remove_exited();

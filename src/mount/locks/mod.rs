@@ -13,6 +13,7 @@ mod holders;
 pub(crate) mod job_ioctl;
 mod job_registry;
 mod request;
+pub(crate) mod saved;
 mod status_ioctl;
 
 pub use job_registry::JobRegistry;
@@ -29,6 +30,7 @@ use crate::mount::{Caller, MountCore};
 use crate::procfs::{hidden, processes};
 use crate::tree::locks::{Owner, Span};
 use crate::tree::{Command, Ino, LockMode, LockOwner, LockView, SessionId};
+use bincode::{Decode, Encode};
 use fuser::{Errno, ReplyEmpty, ReplyLock};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -42,6 +44,9 @@ pub(crate) struct Locks {
     /// Serves whole-file locks in `lock` directories.
     tickets: Arc<Tickets>,
     holders: Mutex<holders::Holders>,
+    waits: Mutex<request::Waits>,
+    /// The waits of the previous daemon whose requests the kernel has not sent again yet.
+    inherited_waits: Mutex<request::Waits>,
     jobs: Mutex<status_ioctl::PollingJobs>,
     registrations: job_ioctl::Registrations,
     dotlocks: Mutex<dotlocks::Dotlocks>,
@@ -50,7 +55,7 @@ pub(crate) struct Locks {
 }
 
 /// The byte range and owner of a lock or unlock request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct Range {
     pub ino: Ino,
     /// The handle on which the request was made.
@@ -114,6 +119,8 @@ impl Locks {
             core: Arc::clone(core),
             tickets: Arc::clone(tickets),
             holders: Mutex::default(),
+            waits: Mutex::default(),
+            inherited_waits: Mutex::default(),
             jobs: Mutex::default(),
             registrations: Default::default(),
             dotlocks: Mutex::default(),
@@ -190,6 +197,10 @@ impl Locks {
                 _ => reply.ok(),
             };
         }
+        if mode.is_some() && self.core.handles.get(range.fh).is_none() {
+            // The handle was lost with an earlier daemon, so its close would not unlock.
+            return reply.error(Errno::EIO);
+        }
         if range.is_whole() && mode.is_none() {
             self.unregister(range.fh);
         }
@@ -200,6 +211,7 @@ impl Locks {
             };
         }
         let Some(mode) = mode else { return self.unlock(&range, reply) };
+        let Some(reply) = self.resume_wait(caller, range, (mode, sleep), reply) else { return };
         if !self.may_lock(caller, range.ino) {
             return reply.error(Errno::EPERM);
         }

@@ -14,12 +14,17 @@ use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
 use crate::tree::locks::{LockGrant, Owner};
 use crate::tree::{Command, Ino, Lock, LockMode, Reply, SessionId, Zxid};
+use bincode::{Decode, Encode};
 use fuser::{Errno, ReplyEmpty};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-#[derive(Clone, Copy)]
-struct RangeLockRequest {
+/// The queued requests, by the zxid at which each was queued.
+pub(super) type Waits = BTreeMap<Zxid, RangeLockRequest>;
+
+#[derive(Clone, Copy, Encode, Decode)]
+pub(super) struct RangeLockRequest {
     caller: Caller,
     /// The caller's process id, or 0 if unknown.
     process: u32,
@@ -140,6 +145,39 @@ impl Locks {
         });
     }
 
+    /// Continues the wait that this request began under the previous daemon. Returns `reply` if
+    /// there is none.
+    pub(super) fn resume_wait(
+        self: &Arc<Self>,
+        caller: Caller,
+        range: Range,
+        (mode, sleep): (LockMode, bool),
+        reply: ReplyEmpty,
+    ) -> Option<ReplyEmpty> {
+        let is_repeated = |old: &RangeLockRequest| {
+            sleep && (old.caller.pid, old.range, old.mode) == (caller.pid, range, mode)
+        };
+        let mut inherited = self.inherited_waits.lock();
+        let waiter = inherited.iter().find(|(_, old)| is_repeated(old)).map(|(waiter, _)| *waiter);
+        let found = waiter.and_then(|waiter| inherited.remove_entry(&waiter));
+        drop(inherited);
+
+        // Its session may have ended, or an operator may have broken the lock that it was granted.
+        let is_in_tree =
+            |waiter| self.core.cluster.tree().lock_outcome(range.ino, waiter).is_some();
+        let Some((waiter, request)) = found.filter(|(waiter, _)| is_in_tree(*waiter)) else {
+            return Some(reply);
+        };
+        self.wait_for_range(request, waiter, reply);
+        None
+    }
+
+    /// Gives up the places of the callers that were killed during a handover.
+    pub(in crate::mount) fn withdraw_inherited_waits(self: &Arc<Self>) {
+        let inherited = std::mem::take(&mut *self.inherited_waits.lock());
+        inherited.into_iter().for_each(|(waiter, request)| self.withdraw(request, Some(waiter)));
+    }
+
     fn wait_for_range(
         self: &Arc<Self>,
         request: RangeLockRequest,
@@ -147,16 +185,22 @@ impl Locks {
         reply: ReplyEmpty,
     ) {
         let (this, ino) = (Arc::clone(self), request.range.ino);
-        let on_end = move |end| match end {
-            WaitOutcome::Granted(_) => this.on_granted(request, reply),
-            WaitOutcome::Interrupted | WaitOutcome::TimedOut => {
-                this.withdraw(request, Some(waiter));
-                reply.error(Errno::EINTR);
-            }
-            WaitOutcome::Done | WaitOutcome::Cancelled | WaitOutcome::SessionLost => {
-                reply.error(Errno::EIO)
+        self.waits.lock().insert(waiter, request);
+
+        let on_end = move |end| {
+            this.waits.lock().remove(&waiter);
+            match end {
+                WaitOutcome::Granted(_) => this.on_granted(request, reply),
+                WaitOutcome::Interrupted | WaitOutcome::TimedOut => {
+                    this.withdraw(request, Some(waiter));
+                    reply.error(Errno::EINTR);
+                }
+                WaitOutcome::Done | WaitOutcome::Cancelled | WaitOutcome::SessionLost => {
+                    reply.error(Errno::EIO)
+                }
             }
         };
+
         let deadline = self.core.pending.max_wait.map(|timeout| Instant::now() + timeout);
         let (session, thread) = (Some(request.session), request.caller.pid);
         let entry = Waiter { session, thread, deadline, on_end: Box::new(on_end) };

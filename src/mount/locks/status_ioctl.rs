@@ -79,7 +79,7 @@ impl LockStatus {
 /// The jobs that have polled their lock status.
 #[derive(Default)]
 pub struct PollingJobs {
-    handles: BTreeSet<u64>,
+    pub(super) handles: BTreeSet<u64>,
     /// The deadline for jobs to exit. Set when shutdown begins.
     exit_deadline: Option<Instant>,
 }

@@ -104,7 +104,8 @@ impl Mount {
         }
         let session = self.core.cluster.session();
         let handle = fh.and_then(|fh| self.core.handles.get(fh));
-        if self.locks.is_unprotected(caller, ino, handle.as_deref(), session) {
+        let is_inherited = fh.is_some() && handle.is_none();
+        if is_inherited || self.locks.is_unprotected(caller, ino, handle.as_deref(), session) {
             return reply.error(Errno::EIO);
         }
         let saving = handle.as_ref().and_then(|handle| handle.strategy.as_ref());

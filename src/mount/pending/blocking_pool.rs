@@ -1,5 +1,6 @@
 //! A thread pool for work that may block, so that request threads stay free.
 
+use crate::mount::in_flight::InFlight;
 use crate::util::threads::Spawner;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ pub struct BlockingPool(Arc<Shared>);
 
 struct Shared {
     threads: Spawner,
+    in_flight: InFlight,
     state: Mutex<State>,
     job_added: Condvar,
 }
@@ -35,8 +37,14 @@ struct State {
 impl BlockingPool {
     /// Creates an empty pool. Once `threads` stops, its threads end as soon as they are idle.
     pub fn new(threads: &Spawner) -> BlockingPool {
+        BlockingPool::counted(threads, InFlight::default())
+    }
+
+    /// Like [`BlockingPool::new`], but each job is a step of `in_flight`.
+    pub(crate) fn counted(threads: &Spawner, in_flight: InFlight) -> BlockingPool {
         let shared = Arc::new(Shared {
             threads: threads.clone(),
+            in_flight,
             state: Mutex::default(),
             job_added: Condvar::new(),
         });
@@ -53,6 +61,12 @@ impl BlockingPool {
     /// Runs `job` on a pool thread, or on the calling thread if the pool is empty and cannot start
     /// one.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+        let step = self.0.in_flight.begin();
+        let job = move || {
+            job();
+            drop(step);
+        };
+
         let mut state = self.0.state.lock();
         state.jobs.push_back(Box::new(job));
         if state.jobs.len() <= state.idle || state.threads == THREADS_MAX {

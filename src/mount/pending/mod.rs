@@ -13,6 +13,7 @@ pub(crate) mod waiters;
 
 use crate::cluster::Cluster;
 use crate::cluster::release_queue::ReleaseQueue;
+use crate::mount::in_flight::InFlight;
 use crate::procfs::processes;
 use crate::util::threads::Spawner;
 use blocking_pool::{BlockingPool, THREADS_MAX};
@@ -38,6 +39,7 @@ type CommandLines = BTreeMap<u32, (Instant, Box<[u8]>)>;
 
 /// The delayed requests of one mount, and the threads that serve them.
 pub struct PendingRequests {
+    pub(crate) in_flight: InFlight,
     pub waiters: Arc<Waiters>,
     pub releases: ReleaseQueue,
     pub pool: BlockingPool,
@@ -54,13 +56,18 @@ pub struct PendingRequests {
 
 impl PendingRequests {
     /// Starts the polling threads. Fails if one cannot be spawned.
-    pub fn start(threads: &Spawner, cluster: Arc<dyn Cluster>) -> io::Result<PendingRequests> {
-        let waiters = Arc::default();
+    pub(crate) fn start(
+        threads: &Spawner,
+        cluster: Arc<dyn Cluster>,
+        in_flight: InFlight,
+    ) -> io::Result<PendingRequests> {
+        let waiters = Arc::new(Waiters::new(in_flight.clone()));
         interrupts::start(threads, Arc::clone(&waiters))?;
         Ok(PendingRequests {
             waiters,
             releases: ReleaseQueue::of(cluster),
-            pool: BlockingPool::new(threads),
+            pool: BlockingPool::counted(threads, in_flight.clone()),
+            in_flight,
             replies: PendingReplies::start(threads)?,
             max_wait: interrupts::max_wait(),
             command_line_reads: Arc::default(),

@@ -4,6 +4,7 @@
 //! deadline or the loss of the session) runs its callback. To miss no grant, a waiter registers
 //! first and then checks the tree for whether it already holds the lock.
 
+use crate::mount::in_flight::InFlight;
 use crate::tree::{Ino, SessionId, Zxid};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
@@ -67,6 +68,8 @@ pub struct Waiters {
     table: Mutex<Table>,
     /// Signaled when the table becomes non-empty or is closed.
     changed: Condvar,
+    /// Counts the callbacks that are running.
+    in_flight: InFlight,
 }
 
 #[derive(Default)]
@@ -81,6 +84,15 @@ struct Table {
 }
 
 impl Table {
+    fn infos(&self) -> Vec<WaiterInfo> {
+        let info = |(&id, waiter): (&WaiterId, &Waiter)| WaiterInfo {
+            id,
+            thread: waiter.thread,
+            deadline: waiter.deadline,
+        };
+        self.waiting.iter().map(info).collect()
+    }
+
     fn is_over(&self, waiter: &Waiter) -> bool {
         self.closed || waiter.session.is_some_and(|session| Some(session) <= self.lost)
     }
@@ -95,6 +107,21 @@ pub struct WaiterInfo {
 }
 
 impl Waiters {
+    pub(crate) fn new(in_flight: InFlight) -> Waiters {
+        Waiters { in_flight, ..Waiters::default() }
+    }
+
+    /// If `is_idle` holds, removes all waits without ending or answering them, and returns them. No
+    /// wait can end in between.
+    pub(crate) fn abandon_if(&self, is_idle: impl FnOnce() -> bool) -> Option<Vec<WaiterInfo>> {
+        let mut table = self.table.lock();
+        let waiters = is_idle().then(|| table.infos())?;
+
+        // A reply that is dropped answers EIO.
+        std::mem::forget(std::mem::take(&mut table.waiting));
+        Some(waiters)
+    }
+
     /// Registers a waiter. It ends at once if its session is lost or the table is closed.
     pub fn register(&self, wait: Wait, waiter: Waiter) {
         let mut table = self.table.lock();
@@ -112,6 +139,7 @@ impl Waiters {
 
     /// Ends all waits for this event, if there are any.
     pub fn end(&self, wait: Wait, end: WaitOutcome) {
+        let _step = self.in_flight.begin();
         let mut table = self.table.lock();
         let matching = table.waiting.range((wait, 0)..=(wait, u64::MAX));
         let ids: Vec<WaiterId> = matching.map(|(&id, _)| id).collect();
@@ -122,6 +150,7 @@ impl Waiters {
 
     /// Ends one wait, unless it has ended already.
     pub fn end_one(&self, id: WaiterId, end: WaitOutcome) {
+        let _step = self.in_flight.begin();
         let taken = self.table.lock().waiting.remove(&id);
         if let Some(waiter) = taken {
             (waiter.on_end)(end);
@@ -137,6 +166,7 @@ impl Waiters {
 
     /// Ends every wait of session `lost` and of earlier sessions.
     pub fn session_lost(&self, lost: SessionId) {
+        let _step = self.in_flight.begin();
         let mut table = self.table.lock();
         table.lost = table.lost.max(Some(lost));
         let waiting = std::mem::take(&mut table.waiting);
@@ -170,12 +200,7 @@ impl Waiters {
         if table.closed {
             return None;
         }
-        let watched = |(&id, waiter): (&WaiterId, &Waiter)| WaiterInfo {
-            id,
-            thread: waiter.thread,
-            deadline: waiter.deadline,
-        };
-        Some(table.waiting.iter().map(watched).collect())
+        Some(table.infos())
     }
 }
 

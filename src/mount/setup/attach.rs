@@ -4,6 +4,7 @@
 //! program's mount.
 
 use crate::error::errno_of;
+use crate::mount::kernel::device::DEVICE;
 use crate::mount::options::Options;
 use crate::procfs;
 use crate::procfs::mountinfo::{self, MountInfo};
@@ -21,8 +22,6 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The kernel's FUSE device.
-pub(super) const DEVICE: &str = "/dev/fuse";
 /// The set-uid program that mounts and unmounts for unprivileged users.
 const FUSERMOUNT: &str = "fusermount3";
 /// The default source shown in the mount table.

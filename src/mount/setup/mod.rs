@@ -3,19 +3,26 @@
 //! Mounting validates the mount point, subscribes to the change feed and attaches the filesystem.
 //! It then starts the threads for invalidation, FUSE requests and inotify replay. Unmounting first
 //! stops jobs and fails waiting requests, so that none of them blocks it.
+//!
+//! A `persistent` mount can instead be left to the next daemon (`hand_over`, `take_over`).
 
 mod attach;
 mod chown_root;
+mod hand_over;
 mod mountpoint;
+pub(crate) mod persistent;
 pub(crate) mod seal;
 mod subtree;
+mod take_over;
 
 use crate::cluster::Cluster;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::Reader;
 use crate::error::Error;
 use crate::mount::adapter::Adapter;
+use crate::mount::invalidate::catch_up::Gap;
 use crate::mount::invalidate::{Invalidator, MountSubscriber};
+use crate::mount::kernel::device::WRITE_BYTES_MAX;
 use crate::mount::kernel::{KernelNotifier, features};
 use crate::mount::options::Options;
 use crate::mount::pending::interrupts;
@@ -23,11 +30,12 @@ use crate::mount::uncached::MountCache;
 use crate::mount::view::View;
 use crate::mount::{Mount, MountConfig, MountCore};
 use crate::procfs::mountinfo;
-use crate::tree::{Command, Zxid};
+use crate::tree::{Command, Ino, Zxid};
 use crate::util::threads::ThreadGroup;
 use attach::PinnedMount;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use fuser::{Config, InitFlags, KernelConfig, Session, SessionACL};
+use persistent::{Persistence, Persistent};
 use rustix::process::{getegid, geteuid};
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
@@ -39,9 +47,8 @@ use std::time::Duration;
 pub use attach::change as change_flags;
 pub use mountpoint::clear_dead;
 
-/// Maximum size of a WRITE. This is the kernel's page limit, and also the default maximum file
-/// size.
-const WRITE_BYTES_MAX: u32 = 1 << 20;
+/// The most inodes in one subscription, which an observer sends as one message.
+const FOLLOWED_MAX: usize = 1 << 14;
 /// Maximum number of concurrent background (readahead) requests.
 const BACKGROUND_MAX: u16 = 64;
 /// How long an unmount waits for the inotify helper to exit.
@@ -60,12 +67,30 @@ pub struct MountHandle {
     replayer: Option<Receiver<()>>,
     /// Whether [`MountHandle::settle`] has closed the session.
     is_settled: bool,
+    persistent: Option<Persistent>,
+}
+
+/// A FUSE connection that is past its INIT, and not served yet.
+struct Connection {
+    session: Session<Adapter>,
+    kernel: KernelNotifier,
+    /// Set if an earlier daemon has served it.
+    gap: Option<Gap>,
+}
+
+impl Connection {
+    fn new(mount: &Mount, session: Session<Adapter>, device: OwnedFd) -> Connection {
+        Connection { session, kernel: KernelNotifier::new(device, mount.core.view.root), gap: None }
+    }
 }
 
 /// Mounts the filesystem and starts serving it.
-pub(crate) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<MountHandle, Error> {
-    let as_root = is_root();
-    let allow_other_users = config.options.allow_other.unwrap_or(as_root);
+pub(crate) fn start(
+    cluster: Arc<dyn Cluster>,
+    config: MountConfig,
+    persistence: Option<Persistence>,
+) -> Result<MountHandle, Error> {
+    let allow_other_users = allows_other_users(&config.options);
     features::check_mount(allow_other_users && !config.options.read_only).map_err(|missing| {
         Error::Mount { path: config.mountpoint.clone(), problem: missing.to_string() }
     })?;
@@ -77,43 +102,39 @@ pub(crate) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<Mo
     let failed = |source: io::Error| mount_error(&mountpoint, &source);
     let root = subtree::find(&*cluster, config.options.subtree.as_deref())
         .map_err(|problem| Error::Mount { path: mountpoint.clone(), problem })?;
-    let (allow_other, no_inotify) = (Some(allow_other_users), config.replayer.is_none());
-    let view = View::new(root, &Options { allow_other, no_inotify, ..config.options.clone() });
+
     let threads = ThreadGroup::default();
-    let mount = Arc::new(Mount::new(cluster, view, &config, &threads).map_err(failed)?);
-    let events =
-        mount.core.cluster.subscribe(Some(Arc::new(MountSubscriber(Arc::downgrade(&mount)))));
-    let (sender, receiver) = bounded::<()>(0);
-    mount.core.cluster.follow(vec![root], Box::new(move || drop(sender)));
-    // The channel disconnects once the root's state is available on this host.
-    let _ = receiver.recv();
+    let mount = create(cluster, &config, root, &threads).map_err(failed)?;
+    let events = subscribe(&mount, &config).map_err(failed)?;
     // The kernel has cached nothing yet, so everything applied so far is visible.
-    mount.core.invalidation.watermark.advance(mount.core.cluster.tree().zxid());
-    mount.spool.resume().map_err(failed)?;
-    if !as_root && !config.options.read_only {
-        let (uid, gid) = effective_ids();
-        chown_root::start(&threads, mount.core.cluster.clone(), uid, gid).map_err(failed)?;
-    }
-    let device = attach::attach(&mountpoint, allow_other_users, &config.options).map_err(failed)?;
+    let applied = mount.core.cluster.tree().zxid();
+    mount.core.invalidation.watermark.advance(applied);
+
+    let attach = || attach::attach(&mountpoint, allow_other_users, &config.options);
+    let seals = persistence.as_ref().is_some_and(|it| it.request.is_none())
+        && config.options.trigger.is_none();
+    let device = if seals { seal::seal_while_mounting(&mountpoint, attach) } else { attach() };
+    let device = device.map_err(failed)?;
     if let Some(mounted) =
         mountinfo::at(&mountpoint).filter(|mounted| mounted.kind == mountinfo::TYPE)
     {
         let _ = mount.core.channel.device.set(mounted.device);
     }
-    let (options, acl) = session_config(&config, allow_other_users);
-    let replayer = config.replayer.clone();
-    if replayer.is_some() {
-        // Queue events from the start, so that early watchers miss nothing before the helper runs.
-        mount.inotify.replay.open();
-    }
-    let served = serve(&mount, &mountpoint, device, acl, options, events, threads);
-    let served = served.and_then(|mut handle| {
-        if let Some(program) = replayer {
-            handle.replayer = mount.inotify.start(program, mountpoint.clone())?;
-        }
+
+    let connect_and_serve = || {
+        let Some(persistence) = persistence else {
+            let session = open_session(&mount, &config, device.try_clone()?, true)?;
+            let connection = Connection::new(&mount, session, device);
+            return serve(&mount, &config, &mountpoint, connection, events, threads);
+        };
+
+        let (connection, persistent) =
+            persistence.connect(&mount, &config, &mountpoint, device.into())?;
+        let mut handle = serve(&mount, &config, &mountpoint, connection, events, threads)?;
+        handle.persistent = Some(persistent);
         Ok(handle)
-    });
-    served.map_err(|error| {
+    };
+    connect_and_serve().map_err(|error| {
         if let Some(pinned) = pin(&mount, &mountpoint) {
             let _ = pinned.detach(true);
         }
@@ -121,24 +142,70 @@ pub(crate) fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<Mo
     })
 }
 
-/// Starts the invalidator and the FUSE session on `device`.
+fn allows_other_users(options: &Options) -> bool {
+    options.allow_other.unwrap_or_else(is_root)
+}
+
+/// Creates the state of a mount of the directory `root`.
+fn create(
+    cluster: Arc<dyn Cluster>,
+    config: &MountConfig,
+    root: Ino,
+    threads: &ThreadGroup,
+) -> io::Result<Arc<Mount>> {
+    let allow_other = Some(allows_other_users(&config.options));
+    let no_inotify = config.replayer.is_none();
+    let view = View::new(root, &Options { allow_other, no_inotify, ..config.options.clone() });
+    Mount::new(cluster, view, config, threads).map(Arc::new)
+}
+
+/// Subscribes to the changes of all that the kernel holds, and starts the work that needs no
+/// request.
+fn subscribe(mount: &Arc<Mount>, config: &MountConfig) -> io::Result<Reader> {
+    let core = &mount.core;
+    let events = core.cluster.subscribe(Some(Arc::new(MountSubscriber(Arc::downgrade(mount)))));
+
+    // The channel disconnects once the state of these inodes is available on this host.
+    let (sender, receiver) = bounded::<()>(0);
+    for inodes in core.cache.inodes.all().chunks(FOLLOWED_MAX) {
+        let sender = sender.clone();
+        core.cluster.follow(inodes.to_vec(), Box::new(move || drop(sender)));
+    }
+    core.cluster.follow(vec![core.view.root], Box::new(move || drop(sender)));
+    let _ = receiver.recv();
+
+    mount.spool.resume()?;
+    if !is_root() && !config.options.read_only {
+        let (uid, gid) = effective_ids();
+        chown_root::start(&core.threads, core.cluster.clone(), uid, gid)?;
+    }
+    Ok(events)
+}
+
+/// Starts the invalidator, the request threads and the inotify replay.
 fn serve(
     mount: &Arc<Mount>,
+    config: &MountConfig,
     mountpoint: &Path,
-    device: OwnedFd,
-    acl: SessionACL,
-    options: Config,
+    Connection { session, kernel, gap }: Connection,
     events: Reader,
     threads: ThreadGroup,
 ) -> io::Result<MountHandle> {
-    let channel = device.try_clone()?;
-    let session = Session::from_fd(Adapter(Arc::clone(mount)), device, acl, options)?;
-    let kernel = Arc::new(KernelNotifier::new(channel, mount.core.view.root));
+    if config.replayer.is_some() {
+        // Queue events from the start, so that early watchers miss nothing before the helper runs.
+        mount.inotify.replay.open();
+    }
+
+    let kernel = Arc::new(kernel);
     let _ = mount.core.channel.kernel.set(Arc::clone(&kernel));
-    let notifier = Invalidator::new(Arc::clone(mount), kernel)?;
+    let mut notifier = Invalidator::new(Arc::clone(mount), kernel)?;
+    if let Some(gap) = gap {
+        notifier.begin_catch_up(gap);
+    }
     let feed = events.closer();
     threads.on_stop(move || feed.close());
     threads.spawn("mount-notify", move || notifier.run(&events))?;
+
     let (ended_sender, ended) = bounded(1);
     let mounted = Arc::clone(mount);
     mounted.core.cluster.set_mounted(true);
@@ -151,14 +218,20 @@ fn serve(
         let _ = ended_sender.send(());
     };
     threads.spawn_blocking("mount-session", serve)?;
-    Ok(MountHandle {
+
+    let mut handle = MountHandle {
         mount: Arc::clone(mount),
         mountpoint: mountpoint.to_owned(),
         ended,
         threads: Some(threads),
         replayer: None,
         is_settled: false,
-    })
+        persistent: None,
+    };
+    if let Some(program) = config.replayer.clone() {
+        handle.replayer = mount.inotify.start(program, mountpoint.to_owned())?;
+    }
+    Ok(handle)
 }
 
 /// Pins the mount at `mountpoint`, if it is this one and has not been replaced.
@@ -170,14 +243,21 @@ fn pin(mount: &Mount, mountpoint: &Path) -> Option<PinnedMount> {
         .then_some(pinned)
 }
 
-/// Returns the FUSE session's settings. They contain no mount point, so the session unmounts
-/// nothing.
-fn session_config(config: &MountConfig, allow_other: bool) -> (Config, SessionACL) {
+/// Answers INIT on `device`. The session knows no mount point, so it unmounts nothing.
+///
+/// With `clone_fd`, each thread gets a descriptor of its own, which avoids a shared kernel lock.
+fn open_session(
+    mount: &Arc<Mount>,
+    config: &MountConfig,
+    device: OwnedFd,
+    clone_fd: bool,
+) -> io::Result<Session<Adapter>> {
     let mut options = Config::default();
     options.n_threads = Some(config.threads.max(1));
-    // One descriptor per thread avoids a kernel lock that all threads would share.
-    options.clone_fd = true;
-    (options, if allow_other { SessionACL::All } else { SessionACL::Owner })
+    options.clone_fd = clone_fd;
+
+    let acl = if allows_other_users(&config.options) { SessionACL::All } else { SessionACL::Owner };
+    Session::from_fd(Adapter(Arc::clone(mount)), device, acl, options)
 }
 
 impl MountCore {
@@ -204,6 +284,8 @@ impl MountCore {
             InitFlags::FUSE_CACHE_SYMLINKS,
             InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP,
         ];
+        let granted = wanted.into_iter().fold(locks, InitFlags::union) & config.capabilities();
+        self.channel.capabilities.store(granted.bits(), Ordering::Relaxed);
         for flag in wanted {
             let is_supported = config.add_capabilities(flag).is_ok();
             if flag == InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP {
@@ -277,6 +359,7 @@ impl MountHandle {
     /// ephemeral entries. Call this periodically if the process outlives the mount. May block for
     /// `op_timeout`.
     pub fn settle(&mut self) {
+        self.tick();
         if self.is_settled || !self.has_ended(Duration::ZERO) {
             return;
         }
@@ -335,6 +418,9 @@ impl MountHandle {
             && replayer.recv_timeout(REPLAY_STOP_TIMEOUT).is_err_and(|error| error.is_timeout())
         {
             log::warn!("timed out waiting for the inotify helper to exit");
+        }
+        if let Some(persistent) = self.persistent.take() {
+            persistent.keeper.stop();
         }
         self.detach();
         self.mount.core.cluster.made_visible(Zxid::MAX);

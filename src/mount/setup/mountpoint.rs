@@ -1,13 +1,15 @@
 //! Validates and creates the mount point, and clears stale mounts from it.
 
-use super::attach::{DEVICE, PinnedMount};
+use super::attach::PinnedMount;
 use crate::error::Error;
+use crate::mount::keeper::Contact;
+use crate::mount::kernel::device::DEVICE;
 use crate::procfs::mountinfo::{MountInfo, TYPE, all, at};
 use crate::util::statvfs;
 use crate::util::threads;
 use crossbeam_channel::bounded;
 use std::fs::{self, OpenOptions};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -67,8 +69,7 @@ fn ensure_directory(mountpoint: &Path) -> Result<PathBuf, Error> {
             MountHealth::Stale => {}
             MountHealth::Unresponsive => {
                 return Err(failed(
-                    "the existing mount does not respond; stop its daemon, or `umount -l` it"
-                        .into(),
+                    "the existing mount does not respond; `keepfs stop` or `umount -l` it".into(),
                 ));
             }
         }
@@ -162,5 +163,18 @@ pub fn clear_dead(path: &Path, device: Option<&str>) {
     let point = pinned.mounted().point.clone();
     if let Err(error) = pinned.detach(true) {
         log::warn!("{} cannot be unmounted: {error}", point.display());
+    }
+}
+
+impl Contact {
+    /// Ends a keeper whose daemon has left, and removes its mount.
+    pub(crate) fn unmount(self) -> io::Result<()> {
+        let mount = self.greeting.mount.clone();
+        drop(self.retire()?);
+
+        if at(&mount.point).is_some() {
+            clear_dead(&mount.point, Some(&mount.device));
+        }
+        Ok(())
     }
 }

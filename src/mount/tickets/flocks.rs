@@ -16,25 +16,26 @@ use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
 use crate::tree::{Attributes, Command, Ino, LockView, Name, SessionId};
+use bincode::{Decode, Encode};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The association between open files in `lock` directories and tickets.
 #[derive(Default)]
-pub struct Flocks(Mutex<Table>);
+pub struct Flocks(pub(super) Mutex<Table>);
 
-#[derive(Default)]
-struct Table {
-    by_handle: HashMap<u64, Flock>,
+#[derive(Clone, Default, Encode, Decode)]
+pub(super) struct Table {
+    by_handle: BTreeMap<u64, Flock>,
     /// The handle through which each ticket was locked. Closing it removes the ticket.
-    holders: HashMap<Ino, u64>,
+    holders: BTreeMap<Ino, u64>,
 }
 
 /// An open file of a `lock` directory.
-#[derive(Clone)]
+#[derive(Clone, Encode, Decode)]
 pub(super) struct Flock {
     pub directory: Ino,
     pub name: Name,
@@ -45,7 +46,7 @@ pub(super) struct Flock {
 }
 
 /// A ticket and the session that owns it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) struct TicketRef {
     pub session: SessionId,
     pub ticket: Ino,

@@ -12,6 +12,7 @@ mod enqueue;
 mod flocks;
 mod pending_opens;
 mod process_exit;
+pub(crate) mod saved;
 
 use crate::cluster::Failure;
 use crate::mount::handles::reply::OpenReply;
@@ -29,7 +30,7 @@ use flocks::{Flock, Flocks, TicketRef};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyCreate, ReplyOpen};
 use parking_lot::Mutex;
 use pending_opens::PendingOpens;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,7 +43,7 @@ pub(crate) struct Tickets {
     flocks: Flocks,
     /// Handles that no surviving process has closed: the latest close came from an exiting process,
     /// or `open` failed after the daemon had replied.
-    closed_by_exit: Mutex<HashSet<u64>>,
+    closed_by_exit: Mutex<BTreeSet<u64>>,
     /// The processes whose exit removes a ticket, keyed by its inode. Shared with `Ephemerals`.
     exit_watch: Arc<ProcessWatch>,
 }

@@ -11,7 +11,7 @@ use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
 use crate::tree::{Ino, Name, SessionId};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,10 @@ const LOOKED_UP_MAX: usize = 4096;
 /// A thread id, and the directory and name that it is opening.
 pub(super) type OpenerKey = (u32, Ino, Name);
 
+/// Each thread's last ticket lookup: directory, name and ticket. The ticket may be deleted before
+/// the OPEN arrives.
+pub(super) type Lookups = BTreeMap<u32, (Ino, Name, Ino)>;
+
 /// The tickets whose OPEN has not arrived yet.
 #[derive(Default)]
 pub struct PendingOpens {
@@ -45,9 +49,7 @@ struct Table {
     /// entries.
     by_opener: HashMap<OpenerKey, Vec<PendingOpen>>,
     by_ticket: HashMap<Ino, OpenerKey>,
-    /// Each thread's last ticket lookup: directory, name and ticket. The ticket may be deleted
-    /// before the OPEN arrives.
-    looked_up: HashMap<u32, (Ino, Name, Ino)>,
+    looked_up: Lookups,
 }
 
 struct PendingOpen {
@@ -112,6 +114,10 @@ impl PendingOpens {
         let (errno, _) = entries.filter(|of| of.ticket == ticket).find_map(|of| of.error)?;
         table.remove(ticket);
         Some(errno)
+    }
+
+    pub(super) fn replace_lookups(&self, lookups: Lookups) -> Lookups {
+        std::mem::replace(&mut self.table.lock().looked_up, lookups)
     }
 
     fn record_lookup(&self, thread: u32, directory: Ino, name: &[u8], ticket: Ino) {

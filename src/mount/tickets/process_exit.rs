@@ -7,7 +7,7 @@ use super::Tickets;
 use crate::mount::Caller;
 use crate::mount::handles::Handle;
 use crate::procfs::processes;
-use crate::tree::Ino;
+use crate::tree::{Ino, LockView};
 use std::sync::Arc;
 
 /// Maximum size of ticket content that is parsed as a pid.
@@ -28,11 +28,17 @@ impl Tickets {
         let Some(view) = view.filter(|_| self.flocks.holder(ticket).is_none()) else {
             return;
         };
-        let (session, directory) = (view.session, view.ino);
         let number = content.and_then(|content| parse_pid(&content));
         let process = number.and_then(|number| processes::translate_pid(view.pid, number));
         self.exit_watch.forget(ticket.0);
-        let Some(process) = process else { return };
+        if let Some(process) = process {
+            self.drop_at_exit(ticket, &view, process);
+        }
+    }
+
+    /// Removes the ticket when `process` exits, or at once if it has.
+    pub(super) fn drop_at_exit(self: &Arc<Self>, ticket: Ino, view: &LockView, process: u32) {
+        let LockView { session, ino: directory, .. } = *view;
         let this = Arc::downgrade(self);
         let on_exit = move || {
             if let Some(this) = this.upgrade() {

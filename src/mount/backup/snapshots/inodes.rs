@@ -6,6 +6,7 @@
 use super::inode_numbers::hashed;
 use crate::cluster::snapshots::{DirectoryId, SnapshotEntry};
 use crate::tree::{Ino, Kind};
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 const SHRINK_THRESHOLD: usize = 1024;
 
 /// A directory in a snapshot.
-#[derive(Debug)]
+#[derive(Debug, Encode, Decode)]
 pub struct Directory {
     /// The inode of the snapshot's manifest. The snapshot's location may change, and the directory
     /// ceases to exist with the manifest.
@@ -31,6 +32,11 @@ pub struct Directory {
 #[derive(Default)]
 pub struct SnapshotInodes(Mutex<HashMap<Ino, InodeRecord>>);
 
+/// The table at a handover.
+#[derive(Encode, Decode)]
+pub(crate) struct SavedSnapshotInodes(Vec<(Ino, InodeRecord)>);
+
+#[derive(Encode, Decode)]
 struct InodeRecord {
     lookups: u32,
     /// The entry's index in the listing of `parent`.
@@ -43,6 +49,14 @@ struct InodeRecord {
 }
 
 impl SnapshotInodes {
+    pub(crate) fn save(&self) -> SavedSnapshotInodes {
+        SavedSnapshotInodes(self.0.lock().drain().collect())
+    }
+
+    pub(crate) fn restore(&self, saved: SavedSnapshotInodes) {
+        self.0.lock().extend(saved.0);
+    }
+
     /// Counts a lookup of an entry and returns its inode number. Call it before sending the reply.
     pub fn looked_up(&self, parent: &Arc<Directory>, index: usize, entry: &SnapshotEntry) -> Ino {
         let (first, identity) = identify(parent, entry);

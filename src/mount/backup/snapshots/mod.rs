@@ -10,6 +10,7 @@ mod inode_numbers;
 mod inodes;
 
 pub use inode_numbers::{Part, is_snapshot_inode, number, part};
+pub(crate) use inodes::SavedSnapshotInodes;
 pub use inodes::{Directory, SnapshotInodes, number as number_of};
 
 use crate::cluster::snapshots::{SnapshotStore, SnapshotSummary};

@@ -233,6 +233,16 @@ impl Snapshots {
                 None => reply.error(Errno::ESTALE),
             }
         };
+        self.open_file(caller, ino, opened);
+    }
+
+    /// Calls `opened` with the content of a file in a snapshot.
+    pub(crate) fn open_file(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        opened: impl FnOnce(&Arc<Snapshots>, Result<SnapshotFile, Errno>) + Send + 'static,
+    ) {
         if let Some((manifest, part)) = part(ino) {
             let Some(snapshot) = self.snapshot(manifest).map(|info| info.of) else {
                 return opened(self, Err(Errno::ESTALE));
@@ -266,15 +276,26 @@ impl Snapshots {
     }
 
     /// Handles `SEEK_DATA` and `SEEK_HOLE` for a file in a snapshot.
-    pub(crate) fn lseek(&self, fh: u64, offset: u64, hole: bool, reply: ReplyLseek) {
-        let handle = self.core.handles.get(fh);
-        let found = match handle.as_deref().map(|handle| &handle.kind) {
-            Some(HandleKind::Snapshot(file)) => seek(file, offset, hole).ok_or(Errno::ENXIO),
-            _ => Err(Errno::EBADF),
+    pub(crate) fn lseek(
+        self: &Arc<Self>,
+        ino: Ino,
+        fh: u64,
+        offset: u64,
+        hole: bool,
+        reply: ReplyLseek,
+    ) {
+        let answer = move |file: Result<&SnapshotFile, &Errno>| match file
+            .map(|file| seek(file, offset, hole))
+        {
+            Ok(Some(offset)) => reply.offset(offset as i64),
+            Ok(None) => reply.error(Errno::ENXIO),
+            Err(errno) => reply.error(*errno),
         };
-        match found {
-            Ok(offset) => reply.offset(offset as i64),
-            Err(errno) => reply.error(errno),
+
+        match self.core.handles.get(fh).as_deref().map(|handle| &handle.kind) {
+            Some(HandleKind::Snapshot(file)) => answer(Ok(file)),
+            // An earlier daemon has opened it.
+            _ => self.open_file(Caller::KERNEL, ino, move |_, file| answer(file.as_ref())),
         }
     }
 }

@@ -223,7 +223,7 @@ impl Mount {
     /// another thread.
     #[doc(hidden)]
     pub fn flush(self: &Arc<Self>, caller: Caller, fh: u64, owner: LockOwner, reply: ReplyEmpty) {
-        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EBADF) };
+        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
         let (ino, session) = (handle.ino, self.core.cluster.session());
         let mount = Arc::clone(self);
         match &handle.kind {
@@ -289,7 +289,7 @@ impl Mount {
     /// Handles RELEASE, which follows the close of an open file's last descriptor.
     #[doc(hidden)]
     pub fn last_close(self: &Arc<Self>, fh: u64, reply: ReplyEmpty) {
-        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EBADF) };
+        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
         self.locks.unlock_at_last_close(handle.ino, fh);
         self.tickets.flock_closed(fh);
         match &handle.kind {

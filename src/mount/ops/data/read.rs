@@ -1,10 +1,10 @@
 //! READ and LSEEK. Regular files are served from the local tree and need no quorum.
 
-use crate::mount::Mount;
 use crate::mount::backup::snapshots::is_snapshot_inode;
-use crate::mount::handles::HandleKind;
+use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::{PastInode, is_history_inode};
 use crate::mount::kernel::errno;
+use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use fuser::{Errno, ReplyData, ReplyLseek};
 use std::sync::Arc;
@@ -24,7 +24,9 @@ impl Mount {
     #[doc(hidden)]
     pub fn read(self: &Arc<Self>, ino: Ino, fh: u64, args: ReadArgs, reply: ReplyData) {
         let ReadArgs { offset, size, thread, into_cache } = args;
-        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EBADF) };
+        let Some(handle) = self.core.handles.get(fh) else {
+            return self.read_inherited(ino, fh, args, reply);
+        };
         match &handle.kind {
             HandleKind::Control(_) if is_history_inode(ino) => {
                 self.history_read(thread, &handle, (offset, size as usize), reply);
@@ -69,6 +71,25 @@ impl Mount {
         }
     }
 
+    /// Handles a READ through a handle that an earlier daemon has not carried over. Only a file in
+    /// a backup snapshot can be opened again.
+    fn read_inherited(self: &Arc<Self>, ino: Ino, fh: u64, args: ReadArgs, reply: ReplyData) {
+        if !is_snapshot_inode(ino) {
+            return reply.error(Errno::EIO);
+        }
+
+        let mount = Arc::clone(self);
+        let caller = Caller { pid: args.thread, ..Caller::KERNEL };
+        self.snapshots.open_file(caller, ino, move |_, file| match file {
+            Ok(file) => {
+                let handle = Handle::new(ino, libc::O_RDONLY, None, HandleKind::Snapshot(file));
+                mount.core.handles.reopen(fh, handle);
+                mount.read(ino, fh, args, reply);
+            }
+            Err(errno) => reply.error(errno),
+        });
+    }
+
     #[doc(hidden)]
     pub fn lseek(&self, ino: Ino, fh: u64, offset: i64, whence: i32, reply: ReplyLseek) {
         let hole = match whence {
@@ -78,7 +99,7 @@ impl Mount {
         };
         let Ok(offset) = u64::try_from(offset) else { return reply.error(Errno::ENXIO) };
         if is_snapshot_inode(ino) {
-            return self.snapshots.lseek(fh, offset, hole, reply);
+            return self.snapshots.lseek(ino, fh, offset, hole, reply);
         }
         if let Some(at) = PastInode::of(ino) {
             // After EINVAL, programs read the whole file instead, which builds the tree again.

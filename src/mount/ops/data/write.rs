@@ -31,7 +31,7 @@ impl Mount {
         args: WriteArgs<'_>,
         reply: ReplyWrite,
     ) {
-        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EBADF) };
+        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
         let takeover = *handle.takeover.lock();
         // A write-back has no calling process, so it cannot take over an entry.
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
@@ -186,7 +186,7 @@ impl Mount {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EBADF) };
+        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
         if !matches!(handle.kind, HandleKind::File | HandleKind::Ticket) {
             return reply.error(Errno::ENOTSUP);
         }

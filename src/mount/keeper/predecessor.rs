@@ -1,0 +1,146 @@
+//! Finds the mounts that an earlier daemon has left with its keepers.
+
+use super::DIRECTORY;
+use super::protocol::{Contact, Description, MountRequest};
+use crate::cluster::kept_session::KeptSession;
+use crate::error::Error;
+use crate::mount::JobRegistry;
+use crate::mount::saved::SavedMount;
+use crate::procfs::{mountinfo, processes};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long a start waits for the previous daemon to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A mount that waits for a daemon.
+pub(crate) struct Predecessor {
+    pub(in crate::mount) contact: Contact,
+    /// `None` after a crash.
+    pub(in crate::mount) saved: Option<SavedMount>,
+    /// The session that the mount's client must resume.
+    pub session: Option<KeptSession>,
+    /// When the keeper begins to fail requests.
+    pub(in crate::mount) expires: Instant,
+}
+
+/// The mounts that a starting daemon will take over.
+#[derive(Default)]
+pub(crate) struct Predecessors {
+    /// The mount in the daemon's settings.
+    pub primary: Option<Predecessor>,
+    /// The mounts that mount(8) requested, outermost first.
+    pub extra: Vec<Predecessor>,
+}
+
+impl Predecessors {
+    /// Finds the kept mounts of the daemon with the directory `state`, and ends those that it will
+    /// not serve. `primary` is the canonical mount point in its settings.
+    ///
+    /// A new session ends the old one. Unless all sessions are resumed, this therefore waits for
+    /// the jobs of the previous daemon to stop.
+    pub fn find(
+        state: &Path,
+        is_persistent: bool,
+        primary: Option<&Path>,
+    ) -> Result<Predecessors, Error> {
+        let jobs = JobRegistry::within(state);
+        let sockets = fs::read_dir(state.join(DIRECTORY)).into_iter().flatten().flatten();
+        let sockets = Vec::from_iter(sockets.map(|entry| entry.path()));
+        let mut found = Predecessors::default();
+        let mut resumed = 0;
+
+        for socket in &sockets {
+            let failed = |error| Error::file("take over the mount of the keeper at", socket)(error);
+            let Some(kept) = Predecessor::at(socket).map_err(failed)? else {
+                let _ = fs::remove_file(socket);
+                continue;
+            };
+
+            let is_wanted = kept.request().is_some() || Some(&*kept.mount().point) == primary;
+            if !(is_persistent && is_wanted && kept.is_mounted()) {
+                log::info!("{}: ending the previous daemon's mount", kept.mount().point.display());
+                kept.contact.unmount().map_err(failed)?;
+                let _ = fs::remove_file(socket);
+                continue;
+            }
+
+            match kept.session {
+                Some(_) => resumed += 1,
+                None if jobs.has_jobs() => kept.contact.expire().map_err(failed)?,
+                None => {}
+            }
+            match kept.request() {
+                Some(_) => found.extra.push(kept),
+                None => found.primary = Some(kept),
+            }
+        }
+
+        if resumed == 0 || resumed < sockets.len() {
+            jobs.wait_for_all();
+        }
+        found.extra.sort_by_key(|kept| kept.mount().point.clone());
+        Ok(found)
+    }
+
+    /// Returns the session that the daemon's own client must resume.
+    pub fn session(&self) -> Option<KeptSession> {
+        self.primary.as_ref()?.session
+    }
+}
+
+impl Predecessor {
+    /// Contacts a keeper once its daemon has exited. Returns `None` if the keeper is gone.
+    fn at(socket: &Path) -> io::Result<Option<Predecessor>> {
+        const GONE: [ErrorKind; 3] =
+            [ErrorKind::ConnectionRefused, ErrorKind::ConnectionReset, ErrorKind::NotFound];
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+
+        loop {
+            let contact = match Contact::open(socket) {
+                Err(error) if GONE.contains(&error.kind()) => return Ok(None),
+                opened => opened?,
+            };
+
+            let daemon = contact.greeting.daemon;
+            let is_late = Instant::now() >= deadline;
+            match contact.greeting.patience_left {
+                Some(left) if is_late || !processes::is_alive(daemon) => {
+                    return Ok(Some(Predecessor::new(contact, Instant::now() + left)));
+                }
+                None if is_late => {
+                    return Err(io::Error::other(format!("process {daemon} still serves it")));
+                }
+                _ => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    fn new(contact: Contact, expires: Instant) -> Predecessor {
+        let notes = &contact.shared.notes;
+        let saved = notes.state().and_then(|state| SavedMount::decode(&state));
+        let saved = saved.inspect_err(|error| {
+            let point = contact.greeting.mount.point.display();
+            log::warn!("{point}: {error}; continuing as after a crash");
+        });
+
+        let session = saved.as_ref().ok().filter(|_| !notes.is_expired()).and_then(|it| it.session);
+        Predecessor { contact, saved: saved.ok(), session, expires }
+    }
+
+    pub(in crate::mount) fn mount(&self) -> &Description {
+        &self.contact.greeting.mount
+    }
+
+    /// Returns the request for an additional mount, or `None` for the primary one.
+    pub fn request(&self) -> Option<&MountRequest> {
+        self.mount().request.as_ref()
+    }
+
+    pub(in crate::mount) fn is_mounted(&self) -> bool {
+        mountinfo::at(&self.mount().point).is_some_and(|it| it.device == self.mount().device)
+    }
+}

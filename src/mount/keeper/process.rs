@@ -1,0 +1,249 @@
+//! The main loop of a keeper process.
+
+use super::protocol::{self, Contact, EXPIRE, Greeting, RETIRE, Shared};
+use super::stand_in::StandIn;
+use crate::mount::kernel::{KernelNotifier, Pages};
+use crate::mount::saved::Closes;
+use crate::procfs::processes;
+use crate::tree::Ino;
+use crate::util::threads;
+use crossbeam_channel::{Receiver, bounded};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::ffi::CString;
+use std::io::{self, ErrorKind, Read, Write};
+use std::ops::ControlFlow;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The interval between checks of the daemon and of the socket's file.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a retiring keeper waits for its invalidation of the attributes.
+const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The interval at which the waiting requests are searched for closes.
+const CLOSE_INTERVAL: Duration = Duration::from_millis(10);
+
+enum Phase {
+    /// The daemon serves the mount. Its main thread has exited if `dying_since` is set.
+    Served {
+        dying_since: Option<Instant>,
+    },
+    /// Requests wait in the kernel. `closes` is `None` while a crashed daemon may still have
+    /// requests, which must not be resent.
+    Waiting {
+        until: Instant,
+        closes: Option<Closes>,
+    },
+    Failing,
+}
+
+struct KeeperProcess {
+    greeting: Greeting,
+    shared: Shared,
+    link: UnixStream,
+    /// The daemon's pidfd, unless it was gone at the start.
+    daemon: Option<OwnedFd>,
+    /// Set once the daemon has left.
+    stand_in: Option<StandIn>,
+    socket: PathBuf,
+    listener: UnixListener,
+    clients: Vec<UnixStream>,
+    kernel: Arc<KernelNotifier>,
+    phase: Phase,
+    /// Disconnects when the attributes are invalidated.
+    invalidated: Option<Receiver<()>>,
+}
+
+/// Keeps a mount until it is unmounted or taken over. Standard input is the link to the daemon, and
+/// standard output listens at `socket`.
+pub(crate) fn run(socket: &Path) -> io::Result<()> {
+    // The daemon may have inherited a pipe or a lock, which must not outlive it.
+    // SAFETY: this process has opened nothing yet.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
+    let _ = rustix::process::setsid();
+    rustix::thread::set_name(&CString::new(super::NAME)?)?;
+
+    let Contact { greeting, shared, stream: link } =
+        Contact::receive(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    let listener = UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
+    listener.set_nonblocking(true)?;
+
+    let device = shared.device.try_clone()?.into();
+    let mut keeper = KeeperProcess {
+        kernel: Arc::new(KernelNotifier::resume(device, Ino(greeting.mount.root), false)),
+        daemon: processes::pidfd(greeting.daemon).ok(),
+        stand_in: None,
+        greeting,
+        shared,
+        link,
+        socket: socket.to_owned(),
+        listener,
+        clients: Vec::new(),
+        phase: Phase::Served { dying_since: None },
+        invalidated: None,
+    };
+    while keeper.kernel.is_connected() {
+        keeper.advance()?;
+        if keeper.serve_clients()?.is_break() {
+            break;
+        }
+        keeper.wait();
+    }
+    Ok(())
+}
+
+impl KeeperProcess {
+    fn wait(&self) {
+        let mut timeout = CHECK_INTERVAL;
+        let mut sources = vec![PollFd::new(&self.listener, PollFlags::IN)];
+        sources.extend(self.clients.iter().map(|client| PollFd::new(client, PollFlags::IN)));
+
+        // Polling the device of a served mount would wake this process for every request.
+        match &self.phase {
+            Phase::Served { .. } => sources.push(PollFd::new(&self.link, PollFlags::IN)),
+            Phase::Waiting { .. } => timeout = CLOSE_INTERVAL,
+            Phase::Failing => sources.push(PollFd::new(&self.shared.device, PollFlags::IN)),
+        }
+        let _ = poll(&mut sources, Timespec::try_from(timeout).ok().as_ref());
+    }
+
+    fn advance(&mut self) -> io::Result<()> {
+        match &mut self.phase {
+            Phase::Served { .. } if is_readable(&self.link) => {
+                let mut link = io::BufReader::new(&self.link);
+                let closes = bincode::decode_from_std_read(&mut link, bincode::config::standard());
+                self.start_waiting(closes.ok())?;
+            }
+            Phase::Served { dying_since: Some(since) } if since.elapsed() >= CHECK_INTERVAL => {
+                // A thread of the dead daemon is in an invalidation, which waits for a request.
+                // That request may already have taken effect, so no successor may get it.
+                self.start_waiting(None)?;
+                let _ = self.kernel.resend();
+                self.start_failing()?;
+            }
+            Phase::Served { dying_since } if processes::is_dying(self.greeting.daemon) => {
+                dying_since.get_or_insert_with(Instant::now);
+            }
+            Phase::Waiting { until, .. } if Instant::now() >= *until => self.start_failing()?,
+            Phase::Waiting { closes: closes @ None, .. } if self.daemon.iter().all(is_readable) => {
+                *closes = Some(Closes::default())
+            }
+            // Between two turns the requests are in the kernel's queue, where a signal can end
+            // them.
+            Phase::Waiting { closes: Some(closes), .. } if self.kernel.resend().is_ok() => {
+                self.stand_in.iter_mut().for_each(|stand_in| stand_in.serve(Some(closes)));
+                self.kernel.resend()?;
+            }
+            Phase::Failing => self.stand_in.iter_mut().for_each(|stand_in| stand_in.serve(None)),
+            Phase::Served { .. } | Phase::Waiting { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Invalidates all attributes. The kernel needs those of a directory to use a name in it, so no
+    /// path leads to cached data any more.
+    fn start_waiting(&mut self, closes: Option<Closes>) -> io::Result<()> {
+        let mount = &self.greeting.mount;
+        let _ = self.kernel.invalidate_inode(Ino(mount.root), Pages::Keep);
+        self.phase = Phase::Waiting { until: Instant::now() + mount.patience, closes };
+        self.stand_in = Some(StandIn::new(&self.shared)?);
+
+        let invalidate = self.invalidation(Pages::Keep);
+        let mut link = self.link.try_clone()?;
+        let socket = self.socket.clone();
+        let (done, invalidated) = bounded(0);
+        self.invalidated = Some(invalidated);
+
+        Ok(threads::detach("attributes", move || {
+            invalidate();
+            let _ = link.write_all(&[0]);
+            drop(done);
+            exit_when_removed(&socket);
+        })?)
+    }
+
+    /// Starts to fail requests. Only now can pages be dropped, because that may wait for a request.
+    fn start_failing(&mut self) -> io::Result<()> {
+        self.shared.notes.set_expired()?;
+        self.phase = Phase::Failing;
+
+        threads::detach("pages", self.invalidation(Pages::Invalidate))?;
+        self.advance()
+    }
+
+    /// Returns a function that invalidates every inode that the kernel holds now.
+    fn invalidation(&self, pages: Pages) -> impl FnOnce() + Send + use<> {
+        let held = self.stand_in.as_ref().map_or_else(Vec::new, StandIn::inodes);
+        let held = held.into_iter().chain([self.greeting.mount.root]);
+        let kernel = Arc::clone(&self.kernel);
+        move || held.for_each(|ino| drop(kernel.invalidate_inode(Ino(ino), pages)))
+    }
+
+    /// Greets new clients and executes their requests. Breaks if the keeper is retired.
+    fn serve_clients(&mut self) -> io::Result<ControlFlow<()>> {
+        while let Ok((client, _)) = self.listener.accept() {
+            if self.greet(&client).is_ok() {
+                self.clients.push(client);
+            }
+        }
+
+        for mut client in std::mem::take(&mut self.clients) {
+            match (receive(&client), &self.phase) {
+                (Ok(None), _) => {}
+                (_, Phase::Served { .. }) => continue,
+                (Ok(Some(EXPIRE)), phase) => {
+                    if matches!(phase, Phase::Waiting { .. }) {
+                        self.start_failing()?;
+                    }
+                    let _ = client.write_all(&[EXPIRE]);
+                }
+                (Ok(Some(RETIRE)), _) => {
+                    if let Some(invalidated) = &self.invalidated {
+                        let _ = invalidated.recv_timeout(INVALIDATION_TIMEOUT);
+                    }
+                    let _ = client.write_all(&[RETIRE]);
+                    return Ok(ControlFlow::Break(()));
+                }
+                _ => continue,
+            }
+            self.clients.push(client);
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn greet(&self, client: &UnixStream) -> io::Result<()> {
+        protocol::check_user(client)?;
+        client.set_nonblocking(true)?;
+
+        let patience_left = match &self.phase {
+            Phase::Served { .. } => None,
+            Phase::Waiting { until, .. } => Some(until.saturating_duration_since(Instant::now())),
+            Phase::Failing => Some(Duration::ZERO),
+        };
+        Greeting { patience_left, ..self.greeting.clone() }.send(client, &self.shared)
+    }
+}
+
+fn is_readable(source: impl AsFd) -> bool {
+    poll(&mut [PollFd::new(&source, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
+}
+
+/// Returns the next byte, or `None` if none has arrived. Fails at the end of the stream.
+fn receive(mut stream: &UnixStream) -> io::Result<Option<u8>> {
+    let mut byte = [0];
+    match stream.read_exact(&mut byte) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+        result => result.map(|()| Some(byte[0])),
+    }
+}
+
+/// Ends the process once its socket is gone, because no daemon could find it. May block on a disk.
+fn exit_when_removed(socket: &Path) {
+    while socket.try_exists().unwrap_or(true) {
+        std::thread::sleep(CHECK_INTERVAL);
+    }
+    std::process::exit(0);
+}

@@ -1,0 +1,185 @@
+//! The protocol of a keeper's socket, which daemons of different versions speak.
+//!
+//! The keeper sends one byte, the [`VERSION`], with the descriptors of [`Shared`] attached, and
+//! then a [`Greeting`] as one line of JSON. The client can send [`EXPIRE`] and [`RETIRE`]. The
+//! keeper echoes each when it is done.
+
+use super::notes::Notes;
+use crate::mount::options::Options;
+use crate::util::short_path::with_short_path;
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg, sockopt,
+};
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, ErrorKind, IoSlice, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The version of the protocol, of the journals and of the header of the notes.
+const VERSION: u8 = 1;
+/// Makes the keeper fail all requests from now on.
+pub(super) const EXPIRE: u8 = b'e';
+/// Makes the keeper exit.
+pub(super) const RETIRE: u8 = b'r';
+const DESCRIPTORS: usize = 4;
+const GREETING_BYTES_MAX: u64 = 1 << 20;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The descriptors that pass from daemon to keeper to daemon.
+pub(crate) struct Shared {
+    /// The connection. Nobody reads from this descriptor, only from clones of it.
+    pub device: File,
+    /// The journal of the lookup counts, by inode.
+    pub lookups: File,
+    /// The journal of the inodes that are open only for reading, by handle.
+    pub readers: File,
+    pub notes: Notes,
+}
+
+impl Shared {
+    /// Creates the files for a new connection.
+    pub fn new(device: File) -> io::Result<Shared> {
+        let create = |name: &str| memfd_create(name, MemfdFlags::CLOEXEC).map(File::from);
+        let notes = Notes(create("keepfs-notes")?);
+        notes.clear()?;
+
+        let lookups = create("keepfs-lookups")?;
+        let readers = create("keepfs-readers")?;
+        Ok(Shared { device, lookups, readers, notes })
+    }
+}
+
+/// The request by which mount(8) asks a replica for an additional mount.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct MountRequest {
+    /// The absolute path of the mount point.
+    pub point: PathBuf,
+    /// Mount options in `/etc/fstab` syntax.
+    options: String,
+    subtree: Option<String>,
+    source: Option<String>,
+}
+
+impl MountRequest {
+    pub fn options(&self) -> Result<Options, String> {
+        let mut options: Options = self.options.parse()?;
+        options.subtree = self.subtree.clone().or(options.subtree);
+        options.source = options.source.or(self.source.clone());
+        Ok(options)
+    }
+}
+
+/// What a successor must know about a mount.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub point: PathBuf,
+    /// The filesystem's `MAJOR:MINOR`.
+    pub device: String,
+    /// The inode of the mounted directory.
+    pub root: u64,
+    /// What cannot change while the filesystem is mounted.
+    pub fixed: Vec<String>,
+    /// `None` for the mount in the daemon's settings.
+    pub request: Option<MountRequest>,
+    /// The flags that were agreed at INIT.
+    pub capabilities: u64,
+    pub supports_inc_epoch: bool,
+    /// The number of daemons that have served the mount before.
+    pub generation: u64,
+    /// How long requests wait for a daemon.
+    pub patience: Duration,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Greeting {
+    pub mount: Description,
+    /// The pid of the daemon that started the keeper.
+    pub daemon: u32,
+    /// The time until requests fail. `None` while the daemon serves the mount.
+    pub patience_left: Option<Duration>,
+}
+
+impl Greeting {
+    pub(super) fn send(&self, mut stream: &UnixStream, shared: &Shared) -> io::Result<()> {
+        let files = [&shared.device, &shared.lookups, &shared.readers, &shared.notes.0];
+        let descriptors = files.map(File::as_fd);
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)));
+        sendmsg(stream, &[IoSlice::new(&[VERSION])], &mut control, SendFlags::NOSIGNAL)?;
+
+        writeln!(stream, "{}", serde_json::to_string(self)?)
+    }
+}
+
+/// A connection on which the greeting has arrived.
+pub(crate) struct Contact {
+    pub greeting: Greeting,
+    pub shared: Shared,
+    pub(super) stream: UnixStream,
+}
+
+impl Contact {
+    /// Connects to a keeper of this user.
+    pub fn open(socket: &Path) -> io::Result<Contact> {
+        let stream = with_short_path(socket, |short| UnixStream::connect(short))?;
+        check_user(&stream)?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        Contact::receive(stream)
+    }
+
+    pub(super) fn receive(stream: UnixStream) -> io::Result<Contact> {
+        let mut version = [0];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let bytes = &mut [IoSliceMut::new(&mut version)];
+        if recvmsg(&stream, bytes, &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes == 0 {
+            return Err(ErrorKind::ConnectionReset.into());
+        }
+
+        let files: Vec<File> = match control.drain().next() {
+            Some(RecvAncillaryMessage::ScmRights(all)) => all.map(File::from).collect(),
+            _ => Vec::new(),
+        };
+        let ([VERSION], Ok([device, lookups, readers, notes])) =
+            (version, <[File; DESCRIPTORS]>::try_from(files))
+        else {
+            return Err(io::Error::other(format!("it speaks protocol {}", version[0])));
+        };
+
+        let mut line = String::new();
+        BufReader::new((&stream).take(GREETING_BYTES_MAX)).read_line(&mut line)?;
+        let shared = Shared { device, lookups, readers, notes: Notes(notes) };
+        Ok(Contact { greeting: serde_json::from_str(&line)?, shared, stream })
+    }
+
+    /// Makes the keeper fail all requests, which tells jobs that their locks are lost.
+    pub fn expire(&self) -> io::Result<()> {
+        self.call(EXPIRE)
+    }
+
+    /// Ends the keeper. The connection ends too, once nobody has the returned descriptors.
+    pub fn retire(self) -> io::Result<Shared> {
+        self.call(RETIRE).map(|()| self.shared)
+    }
+
+    fn call(&self, request: u8) -> io::Result<()> {
+        let mut stream = &self.stream;
+        stream.write_all(&[request])?;
+        stream.read_exact(&mut [0])
+    }
+}
+
+/// Fails unless the peer has this process's user.
+pub(super) fn check_user(stream: &UnixStream) -> io::Result<()> {
+    if sockopt::socket_peercred(stream)?.uid != rustix::process::geteuid() {
+        return Err(io::Error::new(ErrorKind::PermissionDenied, "it belongs to another user"));
+    }
+    Ok(())
+}

@@ -1,0 +1,66 @@
+//! A mount's lock state across a handover.
+
+use super::Locks;
+use super::close_detection::SavedWatches;
+use super::dotlocks::SavedDotlocks;
+use super::holders::Holders;
+use super::request::Waits;
+use crate::cluster::release_queue::Key;
+use crate::tree::locks::Owner;
+use crate::tree::{LockOwner, SessionId, Tree};
+use bincode::{Decode, Encode};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Encode, Decode)]
+pub(crate) struct SavedLocks {
+    holders: Holders,
+    /// The holders that had a lock in the tree. The others had unlocked all their ranges.
+    held: BTreeSet<Key>,
+    waits: Waits,
+    polling_jobs: BTreeSet<u64>,
+    registrations: BTreeMap<u64, SessionId>,
+    watches: SavedWatches,
+    dotlocks: SavedDotlocks,
+}
+
+impl Locks {
+    pub(in crate::mount) fn owners(&self) -> BTreeSet<LockOwner> {
+        self.holders.lock().all().map(|(_, (_, owner))| owner).collect()
+    }
+
+    pub(in crate::mount) fn save(&self, tree: &Tree) -> SavedLocks {
+        let holders = self.holders.lock().clone();
+        let mut waits = self.waits.lock().clone();
+        waits.append(&mut self.inherited_waits.lock());
+
+        let watches = self.close_detector.save();
+        let dotlocks = self.save_dotlocks();
+        let polling_jobs = self.jobs.lock().handles.clone();
+        let registrations = self.registrations.0.lock().clone();
+        let held = held_in(&holders, tree);
+        SavedLocks { holders, held, waits, polling_jobs, registrations, watches, dotlocks }
+    }
+
+    /// Restores the state, and fences the holders whose locks were broken meanwhile.
+    pub(in crate::mount) fn restore(&self, saved: SavedLocks) {
+        let still_held = held_in(&saved.holders, &self.core.cluster.tree());
+
+        *self.holders.lock() = saved.holders;
+        *self.inherited_waits.lock() = saved.waits;
+        *self.registrations.0.lock() = saved.registrations;
+        self.jobs.lock().handles = saved.polling_jobs;
+        self.close_detector.restore(saved.watches);
+        self.restore_dotlocks(saved.dotlocks);
+
+        for (ino, owner) in saved.held.difference(&still_held) {
+            self.lock_broken(*ino, *owner);
+        }
+    }
+}
+
+fn held_in(holders: &Holders, tree: &Tree) -> BTreeSet<Key> {
+    let is_held = |&(session, (ino, owner)): &(SessionId, Key)| {
+        tree.lock_token(ino, Owner { session, owner }).is_some()
+    };
+    holders.all().filter(is_held).map(|(_, key)| key).collect()
+}

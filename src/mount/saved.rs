@@ -1,0 +1,138 @@
+//! The state that a daemon hands to its successor, and its encoding.
+//!
+//! The encoding is the [`VERSION`] and the CRC-32 of the rest, both little-endian, and then a
+//! [`SavedMount`] in bincode. Each part defines its own share. A change to any of those types needs
+//! a new version, and a decoder for the old one.
+
+use crate::cluster::kept_session::KeptSession;
+use crate::mount::Mount;
+use crate::mount::backup::snapshots::SavedSnapshotInodes;
+use crate::mount::ephemeral::saved::SavedEphemerals;
+use crate::mount::handles::HandleKind;
+use crate::mount::handles::saved::SavedHandles;
+use crate::mount::history::views::SavedView;
+use crate::mount::invalidate::catch_up::SavedCache;
+use crate::mount::kernel::SavedKernelState;
+use crate::mount::locks::saved::SavedLocks;
+use crate::mount::pending::waiters::WaiterInfo;
+use crate::mount::tickets::saved::SavedTickets;
+use crate::tree::{LockOwner, Tree};
+use bincode::config::standard;
+use bincode::{Decode, Encode};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+const VERSION: u32 = 1;
+
+/// Everything that a mount hands over, apart from its journals.
+#[derive(Encode, Decode)]
+pub(super) struct SavedMount {
+    pub session: Option<KeptSession>,
+    pub cache: SavedCache,
+    pub snapshot_inodes: SavedSnapshotInodes,
+    pub past_views: Vec<SavedView>,
+    pub files: SavedFiles,
+}
+
+/// The open files and what belongs to them. They are valid only if no request has failed since.
+#[derive(Encode, Decode)]
+pub(super) struct SavedFiles {
+    handles: SavedHandles,
+    kernel: SavedKernelState,
+    locks: SavedLocks,
+    tickets: SavedTickets,
+    ephemerals: SavedEphemerals,
+}
+
+/// What the keeper needs to answer a FLUSH as the successor would. It is empty after a crash.
+#[derive(Default, Encode, Decode)]
+pub(super) struct Closes {
+    /// The handles whose close succeeds.
+    pub valid: BTreeSet<u64>,
+    /// The openers of tickets and of deferred truncations, by handle.
+    openers: BTreeMap<u64, u32>,
+    lock_owners: BTreeSet<LockOwner>,
+}
+
+impl Closes {
+    /// Returns whether a close may unlock or truncate, so that only a daemon can answer it.
+    pub fn has_effect(&self, fh: u64, owner: LockOwner, thread: u32) -> bool {
+        self.lock_owners.contains(&owner) || self.openers.get(&fh) == Some(&thread)
+    }
+}
+
+impl SavedMount {
+    pub fn encode(&self) -> Vec<u8> {
+        let body = bincode::encode_to_vec(self, standard()).expect("encoding to memory succeeds");
+        [&VERSION.to_le_bytes(), &crc32fast::hash(&body).to_le_bytes(), &body[..]].concat()
+    }
+
+    pub fn decode(bytes: &[u8]) -> io::Result<SavedMount> {
+        let unusable = |why: &str| io::Error::other(format!("the previous daemon's state {why}"));
+        let (version, rest) = bytes.split_first_chunk().ok_or_else(|| unusable("was not saved"))?;
+        let version = u32::from_le_bytes(*version);
+        if version != VERSION {
+            return Err(unusable(&format!(
+                "has format {version}, and this keepfs reads {VERSION}"
+            )));
+        }
+
+        rest.split_first_chunk()
+            .filter(|(checksum, body)| u32::from_le_bytes(**checksum) == crc32fast::hash(body))
+            .and_then(|(_, body)| Some(bincode::decode_from_slice(body, standard()).ok()?.0))
+            .ok_or_else(|| unusable("is damaged"))
+    }
+}
+
+impl Mount {
+    /// Saves a mount whose only unanswered requests are `waiters`. All changes of `tree` must have
+    /// been processed.
+    pub(super) fn save(
+        &self,
+        session: Option<KeptSession>,
+        tree: &Tree,
+        waiters: &[WaiterInfo],
+    ) -> SavedMount {
+        SavedMount {
+            session,
+            cache: SavedCache::of(self, tree),
+            snapshot_inodes: self.snapshots.inodes.save(),
+            past_views: self.past_views.save(),
+            files: SavedFiles {
+                handles: self.core.handles.save(),
+                kernel: self.core.cache.save(),
+                locks: self.locks.save(tree),
+                tickets: self.tickets.save(waiters),
+                ephemerals: self.ephemerals.save(),
+            },
+        }
+    }
+
+    pub(super) fn closes(&self) -> Closes {
+        let handles = &self.core.handles;
+        let session = self.core.cluster.session();
+
+        let mut closes = Closes { lock_owners: self.locks.owners(), ..Closes::default() };
+        for handle in handles.all() {
+            let is_ticket = matches!(handle.kind, HandleKind::Ticket);
+            if is_ticket || handles.is_truncation_deferred_for(&handle) {
+                closes.openers.insert(handle.fh, handle.opener);
+            }
+            if is_ticket
+                || matches!(handle.kind, HandleKind::File) && !handle.lost_truncation(session)
+            {
+                closes.valid.insert(handle.fh);
+            }
+        }
+        closes
+    }
+
+    /// Restores the open files, before the first request and after subscribing to changes.
+    pub(super) fn restore_files(&self, files: SavedFiles) {
+        self.core.handles.restore(files.handles);
+        self.core.cache.restore(files.kernel);
+        self.locks.restore(files.locks);
+        self.tickets.restore(files.tickets);
+        self.ephemerals.restore(files.ephemerals);
+    }
+}

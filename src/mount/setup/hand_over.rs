@@ -1,0 +1,169 @@
+//! Leaves a persistent mount to the next daemon, with its open files and its session.
+//!
+//! The mount stops reading requests, and finishes those that can change the tree, so none is
+//! applied twice. The rest are waits and reads. They go back into the kernel's queue for the
+//! successor.
+
+use super::persistent::{Persistent, Requests};
+use super::{MountHandle, REPLAY_STOP_TIMEOUT, pin};
+use crate::mount::keeper::Progress;
+use crate::mount::kernel::{KernelNotifier, device};
+use crate::mount::pending::waiters::WaiterInfo;
+use crate::tree::Zxid;
+use crate::util::threads;
+use crossbeam_channel::{RecvTimeoutError, bounded};
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long the requests in progress may take.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A page invalidation that takes this long probably waits for a request that is not being read.
+const BLOCKED_AFTER: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+impl MountHandle {
+    /// Leaves a persistent mount to the next daemon, and unmounts any other. The process must exit
+    /// afterward. If the handover fails, the successor continues as after a crash.
+    pub(crate) fn hand_over(mut self) {
+        let is_mounted = pin(&self.mount, &self.mountpoint).is_some();
+        let Some(mut persistent) = self.persistent.take_if(|_| is_mounted) else {
+            return self.unmount();
+        };
+
+        let point = self.mountpoint.display();
+        let waiters = match persistent.ensure_keeper().and_then(|()| self.drain(&persistent)) {
+            Ok(waiters) => waiters,
+            Err(error) => {
+                log::warn!("{point}: cannot hand over its locks and writers: {error}");
+                self.mount.parking.release();
+                self.persistent = Some(persistent);
+                return self.leave_dead();
+            }
+        };
+
+        match self.save(&persistent, &waiters) {
+            Ok(()) => log::info!("{point} waits for the next start; `keepfs stop` unmounts it"),
+            Err(error) => log::warn!("{point}: cannot save its locks and writers: {error}"),
+        }
+        persistent.keeper.leave(&self.mount.closes());
+        self.mount.core.cluster.made_visible(Zxid::MAX);
+        std::mem::forget(self);
+    }
+
+    fn kernel(&self) -> &KernelNotifier {
+        self.mount.core.channel.kernel.get().expect("the mount is served")
+    }
+
+    /// Stops serving, and returns the waits that remain.
+    fn drain(&self, persistent: &Persistent) -> io::Result<Vec<WaiterInfo>> {
+        self.stop_replay()?;
+        self.mount.exit_watch.suspend();
+
+        let kernel = self.kernel();
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        while Instant::now() < deadline {
+            let Some(entries) = kernel.entries.wait_until_idle(deadline) else { break };
+            self.park(&persistent.requests, deadline)?;
+            // No stale name is used: its directory's attributes are invalidated, and not served.
+            entries.defer();
+
+            if let Some(waiters) = self.finish_requests(deadline) {
+                return Ok(waiters);
+            }
+            self.serve_again();
+            drop(kernel.pages.wait_until_idle(deadline));
+        }
+        Err(io::Error::other("requests are still in progress"))
+    }
+
+    /// Ends the inotify helper. The successor would take its requests for real changes.
+    fn stop_replay(&self) -> io::Result<()> {
+        let Some(replayer) = &self.replayer else { return Ok(()) };
+        let exits = |timeout| replayer.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected);
+
+        self.mount.inotify.replay.suspend();
+        if !exits(REPLAY_STOP_TIMEOUT) {
+            self.mount.inotify.replay.kill_helper();
+        }
+        if !exits(DRAIN_TIMEOUT) {
+            return Err(io::Error::other("the inotify helper does not exit"));
+        }
+        Ok(())
+    }
+
+    fn park(&self, requests: &Requests, deadline: Instant) -> io::Result<()> {
+        let pinned = pin(&self.mount, &self.mountpoint).ok_or(io::ErrorKind::NotConnected)?;
+        let mount = Arc::clone(&self.mount);
+        let round = mount.parking.round();
+        let count = requests.threads;
+
+        let (sender, parked) = bounded(1);
+        threads::detach("mount-park", move || {
+            let _ = sender.send(mount.parking.park(round, count, &pinned.root()));
+        })?;
+        parked.recv_deadline(deadline).or(Err(io::ErrorKind::TimedOut))?
+    }
+
+    /// Waits for the requests in progress, and then takes the waits out of their table. Returns
+    /// `None` at the deadline, or if an invalidation needs further requests to be served.
+    fn finish_requests(&self, deadline: Instant) -> Option<Vec<WaiterInfo>> {
+        let pending = &self.mount.core.pending;
+        // Steps and releases start each other, so the count is read on both sides.
+        let is_idle = || {
+            pending.in_flight.is_zero() && pending.releases.is_idle() && pending.in_flight.is_zero()
+        };
+
+        while Instant::now() < deadline {
+            let pages = self.kernel().pages.wait_until_idle(Instant::now() + BLOCKED_AFTER)?;
+            if let Some(waiters) = pending.waiters.abandon_if(is_idle) {
+                pages.defer();
+                return Some(waiters);
+            }
+
+            drop(pages);
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        None
+    }
+
+    fn serve_again(&self) {
+        let kernel = self.kernel();
+        let deferred = kernel.entries.resume();
+        let is_current = deferred.is_empty() || self.mount.core.try_invalidate_all_entries();
+
+        self.mount.parking.release();
+        for (directory, name) in deferred.iter().filter(|_| !is_current) {
+            let _ = kernel.invalidate_entry(*directory, name);
+        }
+    }
+
+    /// Returns the unanswered requests to the kernel, and writes the state for the successor.
+    fn save(&self, persistent: &Persistent, waiters: &[WaiterInfo]) -> io::Result<()> {
+        // Whatever fails below, the session stays open: jobs can no longer be told of its end.
+        let session = persistent.settings.client.keep_session();
+        let session = session.filter(|kept| Some(kept.session) != persistent.abandoned);
+
+        let null = File::options().read(true).write(true).open("/dev/null")?;
+        // SAFETY: the parked threads keep the number open. Late replies are discarded.
+        unsafe { device::redirect(persistent.requests.number, &null) }?;
+        if self.kernel().resend().is_err() && !waiters.is_empty() {
+            log::warn!("{} waiting calls fail; they carry on from Linux 6.9 on", waiters.len());
+        }
+
+        let core = &self.mount.core;
+        let tree = core.cluster.frozen();
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        while !core.invalidation.has_processed(tree.zxid()) {
+            if Instant::now() >= deadline {
+                return Err(io::Error::other("changes are still being invalidated"));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+
+        let state = self.mount.save(session, &tree, waiters).encode();
+        persistent.shared.notes.set_state(&state)?;
+        persistent.shared.notes.set_progress(Progress::of(&tree))
+    }
+}

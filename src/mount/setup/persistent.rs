@@ -1,0 +1,179 @@
+//! A mount that outlives its daemon: the first mount, and the upkeep while it is served.
+
+use super::{Connection, MountHandle, allows_other_users, is_root, pin};
+use crate::cluster::kept_session::KeepsSession;
+use crate::mount::adapter::Adapter;
+use crate::mount::journal::Journal;
+use crate::mount::keeper::{Description, Keeper, MountRequest, Progress, Shared};
+use crate::mount::kernel::device;
+use crate::mount::options::Options;
+use crate::mount::{Mount, MountConfig};
+use crate::procfs;
+use crate::tree::{Command, SessionId};
+use fuser::Session;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, RawFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// How long an inherited place in a lock's queue waits for the kernel to repeat its request.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The settings of a persistent mount, in addition to its [`MountConfig`].
+pub(crate) struct Persistence {
+    pub client: Arc<dyn KeepsSession>,
+    /// The daemon's data or state directory.
+    pub state: PathBuf,
+    /// How long requests wait for the next daemon.
+    pub patience: Duration,
+    /// `None` for the mount in the daemon's settings.
+    pub request: Option<MountRequest>,
+}
+
+/// What a persistent mount needs for its handover.
+pub(super) struct Persistent {
+    pub settings: Persistence,
+    pub description: Description,
+    pub shared: Shared,
+    pub keeper: Keeper,
+    pub requests: Requests,
+    /// The tree at an earlier tick. It is noted as the progress once it is visible.
+    pub next_progress: Option<Progress>,
+    /// A resumed session whose locks no handle knows of. It is closed once it is confirmed.
+    pub abandoned: Option<SessionId>,
+    pub started: Instant,
+}
+
+/// The descriptor from which all request threads read.
+pub(super) struct Requests {
+    /// A duplicate, which keeps the unanswered requests alive.
+    pub file: File,
+    /// The number under which fuser has it.
+    pub number: RawFd,
+    pub threads: usize,
+}
+
+impl Requests {
+    pub fn new(file: File, session: &Session<Adapter>, config: &MountConfig) -> Requests {
+        Requests { file, number: session.as_fd().as_raw_fd(), threads: config.threads.max(1) }
+    }
+}
+
+impl Persistence {
+    /// Answers INIT on a new mount's `device`, and starts the keeper.
+    pub(super) fn connect(
+        self,
+        mount: &Arc<Mount>,
+        config: &MountConfig,
+        point: &Path,
+        device: File,
+    ) -> io::Result<(Connection, Persistent)> {
+        let shared = Shared::new(device)?;
+        let core = &mount.core;
+        core.cache.inodes.start_journal(Journal::open(&shared.lookups)?);
+        core.handles.start_journal(Journal::open(&shared.readers)?, 0);
+        shared.notes.set_progress(Progress::of(&core.cluster.tree()))?;
+
+        let requests = device::clone(&shared.device)?;
+        let session = super::open_session(mount, config, requests.try_clone()?.into(), false)?;
+        let requests = Requests::new(requests, &session, config);
+        let connection = Connection::new(mount, session, shared.device.try_clone()?.into());
+
+        let unlisted = || io::Error::other("it is not in the mount table");
+        let description = Description {
+            point: point.to_owned(),
+            device: core.channel.device.get().ok_or_else(unlisted)?.clone(),
+            root: core.view.root.0,
+            fixed: fixed(&config.options),
+            request: self.request.clone(),
+            capabilities: core.channel.capabilities.load(Ordering::Relaxed),
+            supports_inc_epoch: connection.kernel.supports_inc_epoch,
+            generation: 0,
+            patience: self.patience,
+        };
+        let keeper = Keeper::start(&self.state, &description, &shared)?;
+        Ok((connection, Persistent::new(self, description, shared, keeper, requests)))
+    }
+}
+
+/// Returns what a successor must have in common with this daemon.
+pub(super) fn fixed(options: &Options) -> Vec<String> {
+    // Requests carry pids of the namespace in which the filesystem was mounted.
+    let mut fixed = Vec::from_iter(procfs::pid_scope());
+    fixed.extend(options.source.iter().chain(options.contexts()).cloned());
+
+    // Only root can remount.
+    let flags = [
+        ("allow_other", allows_other_users(options)),
+        ("ro", options.read_only && !is_root()),
+        ("noexec", options.no_exec && !is_root()),
+        ("nosymfollow", options.no_symfollow() && !is_root()),
+    ];
+    fixed.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
+    fixed
+}
+
+impl Persistent {
+    pub fn new(
+        settings: Persistence,
+        description: Description,
+        shared: Shared,
+        keeper: Keeper,
+        requests: Requests,
+    ) -> Persistent {
+        Persistent {
+            settings,
+            description,
+            shared,
+            keeper,
+            requests,
+            next_progress: None,
+            abandoned: None,
+            started: Instant::now(),
+        }
+    }
+
+    /// Starts another keeper if the current one has exited.
+    pub fn ensure_keeper(&mut self) -> io::Result<()> {
+        if self.keeper.has_exited() {
+            self.keeper = Keeper::start(&self.settings.state, &self.description, &self.shared)?;
+            log::warn!("{}: its keeper exited and was replaced", self.description.point.display());
+        }
+        Ok(())
+    }
+
+    fn note_progress(&mut self, mount: &Mount) {
+        let visible = mount.core.invalidation.watermark.reached();
+        if let Some(progress) = self.next_progress.take_if(|next| next.zxid <= visible) {
+            let _ = self.shared.notes.set_progress(progress);
+        }
+        self.next_progress.get_or_insert_with(|| Progress::of(&mount.core.cluster.tree()));
+    }
+}
+
+impl MountHandle {
+    /// Does the periodic work of a persistent mount. Call it several times a second.
+    pub(crate) fn tick(&mut self) {
+        let Some(persistent) = &mut self.persistent else { return };
+        persistent.note_progress(&self.mount);
+
+        if persistent.started.elapsed() > RESEND_TIMEOUT {
+            self.mount.locks.withdraw_inherited_waits();
+        }
+
+        let cluster = &self.mount.core.cluster;
+        if let Some(session) = persistent.abandoned.filter(|it| cluster.session() == Some(*it)) {
+            cluster.submit(session, Command::CloseSession, Box::new(drop));
+        }
+
+        if persistent.keeper.has_exited()
+            && pin(&self.mount, &self.mountpoint).is_some()
+            && let Err(error) = persistent.ensure_keeper()
+        {
+            log::debug!("cannot start a keeper: {error}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! A mount's ticket state across a handover.
+//!
+//! The kernel sends a waiting request again. An `flock` finds its ticket by its handle. An OPEN is
+//! expected like one that follows ESTALE, so its ticket is dropped if the caller has gone.
+
+use super::pending_opens::{Lookups, OpenerKey};
+use super::{Tickets, flocks};
+use crate::mount::pending::waiters::{Wait, WaiterInfo};
+use crate::tree::{Ino, SessionId};
+use bincode::{Decode, Encode};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+#[derive(Encode, Decode)]
+pub(crate) struct SavedTickets {
+    flocks: flocks::Table,
+    closed_by_exit: BTreeSet<u64>,
+    /// The process whose exit removes each ticket.
+    processes: BTreeMap<Ino, u32>,
+    opens: BTreeMap<Ino, SavedOpen>,
+    lookups: Lookups,
+}
+
+#[derive(Encode, Decode)]
+struct SavedOpen {
+    session: SessionId,
+    opener: OpenerKey,
+}
+
+impl Tickets {
+    pub(in crate::mount) fn save(&self, waiters: &[WaiterInfo]) -> SavedTickets {
+        let view_of = |ticket| self.core.cluster.tree().ticket(ticket);
+        let save_open = |waiter: &WaiterInfo| {
+            let (Wait::Ticket(ticket) | Wait::Reopen(ticket)) = waiter.id.0 else { return None };
+            let view = view_of(ticket).filter(|_| self.flocks.holder(ticket).is_none())?;
+            let opener = (waiter.thread, view.ino, view.ticket?.0);
+            Some((ticket, SavedOpen { session: view.session, opener }))
+        };
+        let opens = waiters.iter().filter_map(save_open).collect();
+
+        let watched = self.exit_watch.processes().into_iter().map(|(key, id)| (Ino(key), id));
+        let processes = watched.filter(|(ticket, _)| view_of(*ticket).is_some()).collect();
+
+        let flocks = self.flocks.0.lock().clone();
+        let closed_by_exit = self.closed_by_exit.lock().clone();
+        let lookups = self.pending_opens.replace_lookups(Lookups::new());
+        SavedTickets { flocks, closed_by_exit, processes, opens, lookups }
+    }
+
+    pub(in crate::mount) fn restore(self: &Arc<Self>, saved: SavedTickets) {
+        *self.flocks.0.lock() = saved.flocks;
+        *self.closed_by_exit.lock() = saved.closed_by_exit;
+        self.pending_opens.replace_lookups(saved.lookups);
+
+        for (ticket, process) in saved.processes {
+            let view = self.core.cluster.tree().ticket(ticket);
+            view.iter().for_each(|view| self.drop_at_exit(ticket, view, process));
+        }
+        for (ticket, SavedOpen { session, opener }) in saved.opens {
+            self.expect_opener(session, ticket, opener);
+        }
+    }
+}
