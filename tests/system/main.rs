@@ -10,6 +10,7 @@ mod jobs;
 mod monitoring;
 mod package;
 mod releases;
+mod restarts;
 #[path = "../support/runner/mod.rs"]
 mod runner;
 mod runner_checks;

@@ -1,0 +1,40 @@
+# After a crash, paths, readers and watches work again. Writers and waiters fail, and jobs stop.
+mkdir h/app volume
+for name in conf gone; do echo v1 >h/app/$name; done
+mount --bind h/app volume
+cat volume/{conf,gone} >/dev/null && never test -e volume/new
+exec 3<h/app/conf 4>>h/log 5>o/busy
+flock 5
+flock h/busy true 2>/dev/null & waiter=$!
+keepfs lock h/job -- sh -c 'trap "" TERM; echo $$ >job; exec sleep 300' 2>job.log & job=$!
+soon test -s job
+flock o/job sh -c '! grep -s VmRSS /proc/$(cat job)/status' & next=$!
+inotifywait -m -e close_write --format %f h/app >events.log 2>&1 &
+soon grep established events.log
+soon queued /busy 2
+soon queued /job 2
+
+crash
+never wait $waiter
+echo v2 >o/app/conf; echo v2 >o/app/new; rm o/app/gone
+start
+grep -q 'as after a crash' h.log
+wait $next || fail "the lock passed on while the job ran"
+never wait $job
+equal "$(cat <&3) $(cat volume/conf) $(cat volume/new) $(ls volume | xargs)" "v2 v2 v2 conf new"
+never test -e volume/gone
+fails_with 'Input/output error' eval 'echo lost >&4'
+fails_with 'Input/output error' flock 4
+soon grep conf events.log
+echo v3 >o/app/later
+soon grep later events.log
+
+# A state in an unknown format counts as a crash.
+exec 3<h/app/conf 4>>h/log
+stop
+notes=$(find "/proc/$(keeper)/fd" -lname '*keepfs-notes*')
+printf '\143' | dd of="$notes" bs=1 seek=64 conv=notrunc status=none
+start
+grep -q 'has format 99.*as after a crash' h.log
+equal "$(cat <&3)" v2
+fails_with 'Input/output error' eval 'echo lost >&4'

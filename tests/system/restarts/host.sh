@@ -1,0 +1,79 @@
+# Runs one scenario against host `h`, which has a persistent mount and the default settings.
+# Host `o` is another host of the same cluster. Both are mounted in the working directory.
+#
+# Usage: bash host.sh KEEPFS replica|observer SCENARIO
+set -Eeuo pipefail
+if [ $$ != 1 ]; then
+    work=$(mktemp -d)
+    trap 'rmdir "$work"' EXIT
+    unshare --net --pid --kill-child --mount-proc --propagation private bash "$0" "$@" "$work"
+    exit
+fi
+
+here=$(dirname "$(realpath "$0")") kind=$2 scenario=$3 work=$4
+ip link set lo up
+mount -t tmpfs -o mode=755 none /run
+mount -t tmpfs -o mode=755 none "$work"
+mkdir "$work/bin" && touch "$work/bin/keepfs" && mount --bind "$1" "$work/bin/keepfs"
+cd "$work"
+export PATH=$work/bin:$PATH LC_ALL=C work
+declare -A pid port=([h]=7001 [o]=7002 [p]=7003)
+
+trap 'echo "failed at ${BASH_SOURCE##*/}:$LINENO" >&2' ERR
+fail() { echo "FAILED: $*" >&2; exit 1; }
+finish() {
+    local code=$?
+    ((code == 0)) || tail -n 25 "$work"/*.log >&2
+    umount -cfl "$work/h" "$work/o" 2>/dev/null || :
+    exit $code
+}
+trap finish EXIT
+
+soon() {
+    local end=$((SECONDS + 60))
+    until "$@" >/dev/null 2>&1; do
+        ((SECONDS < end)) || fail "timed out: $*"
+        sleep 0.05
+    done
+}
+not() { ! "$@"; }
+never() { ! "$@" || fail "succeeded: $*"; }
+equal() { [ "$1" = "$2" ] || fail "got '$1', expected '$2'"; }
+holds() { [ "$(cat "$1")" = "$2" ]; }
+fails_with() {
+    local output
+    ! output=$("${@:2}" 2>&1) && [[ $output == *"$1"* ]] || fail "${*:2}: '$output' lacks '$1'"
+}
+# Succeeds if the lock at path $1 has $2 holders and waiters.
+queued() { [ "$(grep -cE "(^|\s)$1(/|\s)" o/.keepfs/locks)" = "$2" ]; }
+until_go="until [ -e $work/go ]; do sleep 0.1; done"
+keeper() { pgrep -f "mount-keeper $work/h.data"; }
+
+# Starts host $1 with further flags. It gets none of the scenario's descriptors.
+launch() {
+    local command=(serve --data "$1.data" --key key --listen "127.0.0.1:${port[$1]}"
+        --bootstrap "$members" --mount)
+    [ "$1.$kind" != h.observer ] || command=(mount --state h.data "$token")
+    keepfs "${command[@]}" "$work/$1" --name "$@" >>"$1.log" 2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- &
+    pid[$1]=$!
+}
+is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && touch -a "$1"; }
+start() { launch h --persistent-mount "$@"; soon is_ready h; }
+stop() { kill "${pid[h]}"; wait "${pid[h]}"; }
+crash() { kill -9 "${pid[h]}"; wait "${pid[h]}" 2>/dev/null || :; }
+restart() { stop; start "$@"; }
+
+(umask 077; keepfs key >key)
+members=o=127.0.0.1:7002
+if [ "$kind" = replica ]; then
+    members+=,h=127.0.0.1:7001,p=127.0.0.1:7003
+    launch o
+    launch p
+else
+    launch o
+    soon is_ready o
+    token=$(keepfs token --role mount --at o.data)
+fi
+start
+soon is_ready o
+. "$here/$scenario.sh"

@@ -1,0 +1,67 @@
+//! Tests of persistent mounts. Each scenario is a script beside this file, which `host.sh` runs.
+
+use crate::support::cluster::quoted;
+use crate::support::{
+    KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,
+};
+use std::path::Path;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(420);
+
+/// Runs a scenario on a replica, and then on an observer.
+fn run(scenario: &str) {
+    let programs = ["inotifywait", "ip", "pgrep", "python3"];
+    if !(has_linux([6, 9])
+        && can_mount()
+        && is_root()
+        && can_make_namespaces()
+        && has_programs(&programs))
+    {
+        return;
+    }
+
+    let host = quoted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/restarts/host.sh"));
+    for kind in ["replica", "observer"] {
+        let result = shell::try_sh(&format!("bash {host} {KEEPFS} {kind} {scenario}"), TIMEOUT);
+        assert_eq!(result.code, Some(0), "on a {kind}:\n{}{}", result.out, result.err);
+    }
+}
+
+/// K1, K3, K4.
+#[test]
+fn open_files_mounts_and_watches_carry_on() {
+    run("files");
+}
+
+/// K2.
+#[test]
+fn locks_queues_entries_and_jobs_carry_on() {
+    run("locks");
+}
+
+/// K1, K2, K3.
+#[test]
+fn a_hundred_restarts_go_unnoticed() {
+    if has_linux([6, 16]) {
+        run("load");
+    }
+}
+
+/// K5.
+#[test]
+fn after_a_crash_readers_work_and_writers_fail() {
+    run("crash");
+}
+
+/// K6.
+#[test]
+fn without_a_daemon_calls_fail_and_jobs_stop() {
+    run("absence");
+}
+
+/// K7.
+#[test]
+fn a_mount_ends_only_on_request_or_for_other_options() {
+    run("settings");
+}
