@@ -27,7 +27,8 @@ pub static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     let output = quoted(&directory);
     let binary = quoted(Path::new(KEEPFS));
     let script = format!(
-        "for n in 1 2; do .ci/build-deb --fast --binary {binary} --output {output} --revision $n; done"
+        "build() {{ .ci/build-deb --fast --binary {binary} --output {output} --revision $1; }}
+        build 1 & build 2 && wait $!"
     );
     let built = shell::try_sh(&script, TIMEOUT);
     assert_eq!(built.code, Some(0), "{built:#?}");
