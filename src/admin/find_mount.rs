@@ -94,8 +94,7 @@ pub fn create_mount_point(path: &Path) -> Result<PathBuf, Error> {
 /// on its own mount, or hang on the dead mount after a crash.
 pub fn check_not_nested(mount: &Path, data: &Path) -> Result<(), Error> {
     let refused = |text| Error::Configuration(format!("{text}; give each a directory of its own"));
-    let mount_path =
-        if mountinfo::is_automount_trigger(mount) { mount.to_owned() } else { resolved(mount)? };
+    let mount_path = resolved_mount_point(mount)?;
     let data_path = resolved(data)?;
     let (mount, data) = (mount.display(), data.display());
     if mount_path.starts_with(&data_path) {
@@ -106,6 +105,11 @@ pub fn check_not_nested(mount: &Path, data: &Path) -> Result<(), Error> {
     } else {
         Ok(())
     }
+}
+
+/// Like [`resolved`], but does not access an automounter's directory, which blocks until the mount.
+pub(crate) fn resolved_mount_point(mount: &Path) -> Result<PathBuf, Error> {
+    if mountinfo::is_automount_trigger(mount) { Ok(mount.to_owned()) } else { resolved(mount) }
 }
 
 /// Makes `path` absolute and resolves the links in its longest existing prefix.

@@ -65,6 +65,7 @@ use server::config;
 use server::init;
 use server::install;
 use server::key;
+use server::kill_leftovers;
 use server::mount;
 use server::mount_helper;
 use server::mount_keeper;
@@ -150,6 +151,8 @@ enum CliCommand {
     MountKeeper(mount_keeper::Args),
     #[command(hide = true)]
     Agent(agent::Args),
+    #[command(hide = true)]
+    KillLeftovers(kill_leftovers::Args),
 }
 
 /// Runs [`main`] as a build that supports other feature levels. Used to test upgrades.
@@ -209,6 +212,7 @@ pub fn main() -> ExitCode {
         CliCommand::Replay(args) => replay::run(&args),
         CliCommand::MountKeeper(args) => mount_keeper::run(&args),
         CliCommand::Agent(args) => agent::run(&args),
+        CliCommand::KillLeftovers(args) => kill_leftovers::run(&args),
     };
 
     log::logger().flush();

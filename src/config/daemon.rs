@@ -5,7 +5,6 @@ use crate::error::Error;
 use crate::util::input;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use toml::Table;
 
 /// The settings that could be read, and the problems found in them.
 pub(crate) struct Examined {
@@ -40,11 +39,13 @@ impl DaemonConfig {
         flags: Flags,
     ) -> Result<Examined, Error> {
         let mut problems = Problems::default();
-        let mut layers = match file {
-            Some(path) => layers::from_file(path, &mut problems)?,
-            None => Table::new(),
-        };
-        layers.extend(layers::from_environment(environment, &mut problems));
+        let environment = Vec::from_iter(environment);
+
+        let mut layers = layers::unit_defaults(&environment);
+        if let Some(path) = file {
+            layers.extend(layers::from_file(path, &mut problems)?);
+        }
+        layers.extend(layers::from_environment(environment.into_iter(), &mut problems));
         layers.extend(flags.0);
         let has_election_timeout = layers.contains_key("election_timeout");
         let mut config = DaemonConfig::from_table(layers)

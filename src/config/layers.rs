@@ -83,6 +83,13 @@ pub(super) fn from_environment(
     layer
 }
 
+/// Returns the defaults that the systemd units change. Unlike a setting's own variable, they do not
+/// override the file.
+pub(super) fn unit_defaults(variables: &[(String, String)]) -> Table {
+    let is_set = variables.contains(&("KEEPFS_PERSISTENT_MOUNT_DEFAULT".into(), "true".into()));
+    Table::from_iter(is_set.then(|| ("persistent_mount".to_owned(), true.into())))
+}
+
 pub(super) fn is_setting(name: &str) -> bool {
     DaemonConfig::has(name)
 }

@@ -165,7 +165,8 @@ pub const DEFAULT_FILE: &str = "/etc/keepfs.toml";
 
 /// The `KEEPFS_` variables that are not settings. keepfs sets them for the commands that it runs,
 /// or reads them in other subcommands.
-const OTHER_VARIABLES: [&str; 7] = ["CONFIG", "CLUSTER", "TOKEN", "LOCK", "NODE", "EVENT", "PATH"];
+const OTHER_VARIABLES: [&str; 8] =
+    ["CONFIG", "PERSISTENT_MOUNT_DEFAULT", "CLUSTER", "TOKEN", "LOCK", "NODE", "EVENT", "PATH"];
 
 /// Returns the names of the `KEEPFS_` variables that keepfs does not know. These are usually typos.
 pub fn unknown_variables(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {

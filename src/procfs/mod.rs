@@ -81,7 +81,16 @@ pub(crate) fn pid_scope() -> Option<String> {
 
 /// Returns this process's cgroup v2 path.
 pub fn own_cgroup() -> Option<PathBuf> {
-    let lines = fs::read_to_string("/proc/self/cgroup").ok()?;
+    read_cgroup("/proc/self/cgroup")
+}
+
+/// Like [`own_cgroup`], for another process.
+pub(crate) fn cgroup(id: u32) -> Option<PathBuf> {
+    read_cgroup(&format!("/proc/{id}/cgroup"))
+}
+
+fn read_cgroup(file: &str) -> Option<PathBuf> {
+    let lines = fs::read_to_string(file).ok()?;
     lines.lines().find_map(|line| line.strip_prefix("0::")).map(PathBuf::from)
 }
 

@@ -126,6 +126,13 @@ fn unescape(field: &[u8]) -> OsString {
     OsString::from_vec(bytes)
 }
 
+/// Returns the directory of this process's cgroup, or `None` if cgroup v2 is not mounted.
+pub(crate) fn own_cgroup_directory() -> Option<PathBuf> {
+    let own = super::own_cgroup()?;
+    let mut hierarchies = all().into_iter().filter(|mounted| mounted.kind == "cgroup2");
+    hierarchies.find_map(|it| Some(it.point.join(own.strip_prefix(it.root).ok()?)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

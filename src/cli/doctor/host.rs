@@ -77,6 +77,9 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
     };
     let mut findings = examine_replica(mount, &full);
     findings.extend(check_tree_limits(mount));
+    if full.local_stall().is_none() {
+        findings.extend(super::restarts::examine(mount, &full.status));
+    }
     if let Err(error) = find_mount::check_not_nested(mount, &full.status.data) {
         findings.push(Finding::new("data directory", mount, Severity::Wrong, error.to_string()));
     }

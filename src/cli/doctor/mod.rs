@@ -7,6 +7,7 @@ mod filesystems;
 mod host;
 mod kernel;
 mod probes;
+mod restarts;
 
 use super::at::{self, AtArgs};
 use super::cluster::status;

@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod init;
 pub(crate) mod install;
 pub(crate) mod key;
+pub(crate) mod kill_leftovers;
 pub(crate) mod mount;
 mod mount_background;
 pub(crate) mod mount_helper;

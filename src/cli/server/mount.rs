@@ -148,7 +148,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     refused_mount::clear(state.path());
     // A port that is in use must be reported before the enrollment spends a token.
     let port = HttpPort::open(&settings.http)?;
-    let point = find_mount::resolved(&mount)?;
+    let point = find_mount::resolved_mount_point(&mount)?;
     let kept = Predecessors::find(state.path(), settings.restarts.persistent_mount, Some(&point))?;
     let observer_config = observer_config(args, config, &state, relaxed)?;
     let certificate = observer_config.certificate.clone();

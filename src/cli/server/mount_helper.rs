@@ -35,7 +35,7 @@ Examples:
   mount -t keepfs 10.0.0.1:7411,10.0.0.2:7411 /srv/keep    the same, with a stored certificate
 
 In /etc/fstab:
-  web1:/app  /srv/app  keepfs  ro,nofail,_netdev,x-systemd.requires=keepfs.service  0  0
+  web1:/app  /srv/app  keepfs  ro,nofail,_netdev,x-systemd.after=keepfs.service  0  0
   10.0.0.1:7411,10.0.0.2:7411:/app  /srv/app  keepfs  nofail,_netdev  0  0
 
 Exit codes: 0 success; 2 invalid arguments; 32 the mount failed.")]

@@ -39,6 +39,11 @@ const DIRECTORY: &str = "mounts";
 /// How long a leaving daemon waits for its keeper to invalidate the kernel's attributes.
 const INVALIDATION_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Returns whether the daemon with the directory `state` has a keeper for the filesystem `device`.
+pub(crate) fn exists(state: &Path, device: &str) -> io::Result<bool> {
+    state.join(DIRECTORY).join(device).try_exists()
+}
+
 /// A daemon's handle on its keeper. The keeper runs on if this is dropped.
 pub(super) struct Keeper {
     process: Child,

@@ -36,11 +36,6 @@ pub(crate) fn seal_while_mounting<T>(
     mountpoint: &Path,
     mount: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<T> {
-    // An automounter never shows the bare directory, and would block the access.
-    if mountinfo::is_automount_trigger(mountpoint) {
-        return mount();
-    }
-
     let directory = BareDirectory::open(mountpoint)?;
     let mounted = mount()?;
 

@@ -3,6 +3,7 @@
 
 mod apt;
 mod kernels;
+mod seal;
 mod users;
 
 use crate::support::cluster::quoted;

@@ -121,7 +121,7 @@ impl Host {
     }
 
     pub fn stop_daemon(&self) {
-        self.sh("kill $(cat /var/lib/keepfs/pid); flock /var/lib/keepfs/lock true
+        self.sh("kill -INT $(cat /var/lib/keepfs/pid); flock /var/lib/keepfs/lock true
             while grep -qsx keepfs /proc/[0-9]*/comm; do sleep 0.1; done");
     }
 }

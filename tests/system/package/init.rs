@@ -92,7 +92,7 @@ fn a_failed_join_names_its_cause_and_can_be_repeated() {
     // The advice for another name works. A removed replica may have stopped by itself.
     web2.fails(&format!("{join} --name web3"), "`keepfs member remove web2`");
     let join = join_line(&web1.sh("keepfs member remove web2; keepfs init")).unwrap();
-    web2.sh("kill $(cat /var/lib/keepfs/pid) || true
+    web2.sh("keepfs stop /keep || true
         while grep -qsx keepfs /proc/[0-9]*/comm; do sleep 0.1; done
         mv /etc/keepfs.toml /var/lib/keepfs /srv");
     assert!(web2.sh(&format!("{join} --name web3")).contains("Replicas: web1, web3."));

@@ -49,5 +49,13 @@ keepfs init
 sha256sum --check sums
 grep kept /keep/file
 
+: a removal also unmounts what a failed restart has left
+echo 'mount_options = "typo"' >> /etc/keepfs.toml
+fails systemctl restart keepfs
+grep fuse.keepfs /proc/mounts
+dpkg --remove keepfs
+fails grep fuse.keepfs /proc/mounts
+fails grep -sx mount-keeper /proc/[0-9]*/comm
+
 echo all of it worked
 sleep 1

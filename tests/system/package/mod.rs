@@ -5,9 +5,10 @@ mod getting_started;
 mod init;
 mod schedule;
 
+use crate::hosts::run_in_namespace;
 use crate::support::cluster::quoted;
-use crate::support::has_programs;
 use crate::support::shell::try_sh;
+use crate::support::{free_address, has_programs};
 use crate::systemd;
 use fixture::{HERE, PACKAGES, Site, TIMEOUT, clean_root};
 
@@ -52,11 +53,43 @@ fn an_upgrade_keeps_the_daemon_and_a_purge_keeps_the_data() {
     assert!(!host.sh("keepfs status").contains("newer binary"));
 }
 
+/// Boots the clean root with `variables` for `boot_systemd.sh`, and waits for its checks to pass.
+/// Returns the console's later output, or `None` if the test must be skipped.
+fn run_under_systemd(variables: &str) -> Option<String> {
+    let root = quoted(&clean_root().filter(|_| systemd::can_boot())?);
+    let packages = quoted(&PACKAGES);
+
+    let init = format!("{HERE}/boot_systemd.sh debian={root} packages={packages} {variables}");
+    let console = systemd::boot(&init);
+    let Some((_, rest)) = console.split_once("\nall of it worked") else { panic!("{console}") };
+    Some(rest.to_owned())
+}
+
 #[test]
 fn install_init_upgrade_and_purge_work_under_systemd() {
-    let Some(root) = clean_root().filter(|_| systemd::can_boot()) else { return };
-    let (root, packages) = (quoted(&root), quoted(&PACKAGES));
-    let console =
-        systemd::boot(&format!("{HERE}/boot_systemd.sh debian={root} packages={packages}"));
-    assert!(console.contains("\nall of it worked"), "{console}");
+    run_under_systemd("goal=lifecycle.service");
+}
+
+#[test]
+fn a_host_boots_upgrades_and_shuts_down_under_running_programs() {
+    let variables = "goal=multi-user.target prepare=prepare_boot.sh";
+    let Some(shutdown) = run_under_systemd(variables) else { return };
+
+    for line in ["app stopped before keepfs", "the lock is free", "nothing is mounted", "reboot: "]
+    {
+        assert!(shutdown.contains(line), "{line}:\n{shutdown}");
+    }
+    assert!(!shutdown.contains("Waiting for process"), "{shutdown}");
+}
+
+#[test]
+fn the_guide_to_containers_works_with_podman() {
+    let Some(root) = clean_root().filter(|_| has_programs(&["podman", "runc"])) else { return };
+    let sources = env!("CARGO_MANIFEST_DIR");
+
+    run_in_namespace(&format!(
+        "sources='{sources}' debian={} replica={}; . '{HERE}/containers.sh'",
+        quoted(&root),
+        free_address()
+    ));
 }

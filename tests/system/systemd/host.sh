@@ -92,5 +92,10 @@ for point in app guest asked idle; do soon has_content /srv/$point/f again; done
 systemctl stop keepfs srv-guest.mount srv-idle.automount
 unit_has keepfs Result success
 [ -z "$(findmnt -t fuse.keepfs)" ]
+
+: the file overrides the default of the unit
+echo 'persistent_mount = false' >> /etc/keepfs.toml
+systemctl start keepfs
+keepfs doctor --at /srv/keep | grep -F 'set `persistent_mount = true`'
 echo all of it worked
 sleep 1

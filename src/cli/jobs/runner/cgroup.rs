@@ -3,7 +3,7 @@
 //! A cgroup can be killed atomically. That includes processes that fork faster than they can be
 //! found, and processes that have changed user.
 
-use crate::procfs::{self, mountinfo, processes};
+use crate::procfs::{mountinfo, processes};
 use crate::util::random;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -19,9 +19,7 @@ pub struct Cgroup(PathBuf);
 impl Cgroup {
     /// Chooses a path without creating the cgroup. Returns `None` if cgroup v2 is unavailable.
     pub fn choose() -> Option<Cgroup> {
-        let own = procfs::own_cgroup()?;
-        let mut all = mountinfo::all().into_iter().filter(|mounted| mounted.kind == "cgroup2");
-        let own = all.find_map(|it| Some(it.point.join(own.strip_prefix(it.root).ok()?)))?;
+        let own = mountinfo::own_cgroup_directory()?;
         let suffix = u32::from_le_bytes(random::bytes().ok()?);
         Some(Cgroup(own.join(format!("{PREFIX}{}-{suffix:08x}", std::process::id()))))
     }
