@@ -136,3 +136,27 @@ impl Mount {
         self.ephemerals.restore(files.ephemerals);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The states at the first stop of two scenarios in `tests/system/restarts`.
+    const GOLDEN: [&[u8]; 2] = [
+        include_bytes!("../../tests/golden/handover1/files"),
+        include_bytes!("../../tests/golden/handover1/locks"),
+    ];
+
+    #[test]
+    fn format_1_is_unchanged() {
+        for state in GOLDEN {
+            assert_eq!(SavedMount::decode(state).unwrap().encode(), state);
+        }
+    }
+
+    #[test]
+    fn a_state_that_was_cut_short_is_refused() {
+        let state = GOLDEN[1];
+        assert!((0..state.len()).all(|length| SavedMount::decode(&state[..length]).is_err()));
+    }
+}

@@ -4,6 +4,7 @@ use crate::admin::find_mount;
 use crate::error::Error;
 use crate::mount::clear_dead;
 use crate::mount::keeper::{self, Contact};
+use crate::mount::seal::{self, SealDefect};
 use crate::procfs::mountinfo::{self, MountInfo};
 use crate::procfs::{self, processes};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 ///
 /// The host's jobs are stopped and its locks are released. Programs that still use one of the
 /// daemon's mounts get errors. This also removes a persistent mount whose daemon has already
-/// exited. Run it as the daemon's user.
+/// exited; its locks then end with `session_timeout`. Run it as the daemon's user.
 ///
 /// To restart a daemon under running programs, send it SIGTERM instead (see --persistent-mount).
 #[derive(clap::Args)]
@@ -61,6 +62,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         return Err(Error::Other(format!("{point} is still mounted; run `umount -l {point}`")));
     }
     crate::cli::print_line(format_args!("{} is unmounted", point.display()));
+    if matches!(seal::inspect(point), Ok(None | Some(SealDefect::HasFiles))) {
+        crate::cli::print_line("The bare directory stays immutable; `chattr -i` undoes that.");
+    }
     Ok(ExitCode::SUCCESS)
 }
 

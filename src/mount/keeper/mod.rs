@@ -21,11 +21,11 @@ pub(super) use protocol::{Description, Shared};
 use crate::mount::saved::Closes;
 use crate::util::short_path::with_short_path;
 use protocol::Greeting;
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -62,6 +62,7 @@ impl Keeper {
         let temporary = socket.with_extension("new");
         let _ = fs::remove_file(&temporary);
         let listener = with_short_path(&temporary, |short| UnixListener::bind(short))?;
+        fs::set_permissions(&temporary, Permissions::from_mode(0o600))?;
 
         let (link, remote) = UnixStream::pair()?;
         Greeting { mount: mount.clone(), daemon: std::process::id(), patience_left: None }
@@ -83,6 +84,11 @@ impl Keeper {
 
     pub fn has_exited(&mut self) -> bool {
         !matches!(self.process.try_wait(), Ok(None))
+    }
+
+    /// Returns whether a successor would find the keeper. May block on the disk.
+    pub fn is_reachable(&mut self) -> bool {
+        !self.has_exited() && self.socket.exists()
     }
 
     /// Leaves the mount to the keeper.

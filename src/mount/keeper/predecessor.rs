@@ -1,6 +1,7 @@
 //! Finds the mounts that an earlier daemon has left with its keepers.
 
 use super::DIRECTORY;
+use super::process::CHECK_INTERVAL;
 use super::protocol::{Contact, Description, MountRequest};
 use crate::cluster::kept_session::KeptSession;
 use crate::error::Error;
@@ -102,6 +103,13 @@ impl Predecessor {
         loop {
             let contact = match Contact::open(socket) {
                 Err(error) if GONE.contains(&error.kind()) => return Ok(None),
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    log::warn!("{}: {error}; its mount is replaced", socket.display());
+                    // A keeper of any version exits without its socket.
+                    fs::remove_file(socket)?;
+                    std::thread::sleep(CHECK_INTERVAL);
+                    return Ok(None);
+                }
                 opened => opened?,
             };
 

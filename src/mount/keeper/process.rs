@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The interval between checks of the daemon and of the socket's file.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a retiring keeper waits for its invalidation of the attributes.
 const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -150,7 +150,8 @@ impl Contact {
         let ([VERSION], Ok([device, lookups, readers, notes])) =
             (version, <[File; DESCRIPTORS]>::try_from(files))
         else {
-            return Err(io::Error::other(format!("it speaks protocol {}", version[0])));
+            let why = format!("it speaks protocol {}, and this keepfs {VERSION}", version[0]);
+            return Err(io::Error::new(ErrorKind::InvalidData, why));
         };
 
         let mut line = String::new();

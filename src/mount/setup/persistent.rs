@@ -136,11 +136,15 @@ impl Persistent {
         }
     }
 
-    /// Starts another keeper if the current one has exited.
+    /// Starts another keeper if the current one cannot be reached.
     pub fn ensure_keeper(&mut self) -> io::Result<()> {
-        if self.keeper.has_exited() {
-            self.keeper = Keeper::start(&self.settings.state, &self.description, &self.shared)?;
-            log::warn!("{}: its keeper exited and was replaced", self.description.point.display());
+        if !self.keeper.is_reachable() {
+            let keeper = Keeper::start(&self.settings.state, &self.description, &self.shared)?;
+            std::mem::replace(&mut self.keeper, keeper).stop();
+            log::warn!(
+                "{}: its keeper was lost and was replaced",
+                self.description.point.display()
+            );
         }
         Ok(())
     }

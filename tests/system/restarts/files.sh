@@ -62,3 +62,21 @@ restart
 fails_with 'Input/output error' eval 'echo rest >&8'
 exec 8>&-
 equal "$(ls o/backup/node/n/snapshots | wc -l)" 1
+
+# A slow copy into a `backup` directory is not split into two snapshots.
+mkdir h/backup/node/d && rm -f h/backup/node/d/backup && mkdir h/backup/node/d/backup
+python3 - <<'END' & copier=$!
+import os, pathlib, time
+pathlib.Path("h/backup/node/d/backup/first").write_text("1")
+open("copying", "w").close()
+while not os.path.exists("restarted"):
+    time.sleep(0.1)
+time.sleep(4)
+pathlib.Path("h/backup/node/d/backup/second").write_text("2")
+END
+soon test -e copying
+restart
+touch restarted
+wait $copier
+soon grep suspect -r --include manifest o/backup/node/d/snapshots
+equal "$(cat o/backup/node/d/snapshots/*/files/{first,second})" 12

@@ -9,6 +9,10 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(420);
 
+fn script(name: &str) -> String {
+    quoted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/restarts").join(name))
+}
+
 /// Runs a scenario on a replica, and then on an observer.
 fn run(scenario: &str) {
     let programs = ["inotifywait", "ip", "pgrep", "python3"];
@@ -21,7 +25,7 @@ fn run(scenario: &str) {
         return;
     }
 
-    let host = quoted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/restarts/host.sh"));
+    let host = script("host.sh");
     for kind in ["replica", "observer"] {
         let result = shell::try_sh(&format!("bash {host} {KEEPFS} {kind} {scenario}"), TIMEOUT);
         assert_eq!(result.code, Some(0), "on a {kind}:\n{}{}", result.out, result.err);
@@ -58,6 +62,17 @@ fn after_a_crash_readers_work_and_writers_fail() {
 #[test]
 fn without_a_daemon_calls_fail_and_jobs_stop() {
     run("absence");
+}
+
+/// K1, K2, K5, K7, for `keepfs up` and an ordinary user.
+#[test]
+fn a_user_restarts_a_single_replica() {
+    if !(can_mount() && is_root() && can_make_namespaces() && has_programs(&["fusermount3"])) {
+        return;
+    }
+
+    let namespaces = "unshare --net --pid --kill-child --mount-proc";
+    shell::sh(&format!("{namespaces} bash {} {KEEPFS}", script("user.sh")));
 }
 
 /// K7.

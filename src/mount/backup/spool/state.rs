@@ -1,12 +1,16 @@
 //! Tracks the activity in one spooled backup, and decides when the copy is complete.
 
+use super::files;
 use crate::cluster::streams::StreamDone;
 use crate::mount::backup::stream::producers::Producers;
+use crate::procfs;
 use crate::procfs::acting_process::is_shell;
 use crate::procfs::processes::{self, CloseCause};
 use crate::tree::Ino;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +19,9 @@ use std::time::{Duration, Instant};
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// Idle time after which a writer that is still running is no longer waited for.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The start of the links in a spool that name its writers. Each points to the scope of its pid.
+const WRITER_PREFIX: &str = "writer-";
 
 /// The files being copied into one `backup` directory, which will become one snapshot.
 pub struct SpooledBackup {
@@ -88,10 +95,28 @@ impl SpooledBackup {
         match process {
             Some(shell) if is_shell(shell) => producers.trace(shell),
             Some(process) if writers.insert(process) => {
-                producers.written_by(process, self.directory)
+                producers.written_by(process, self.directory);
+
+                // If this fails, so does the first spooled file.
+                let record = self.spool.join(format!("{WRITER_PREFIX}{process}"));
+                let _ = files::make_directory(&self.spool);
+                let _ = symlink(procfs::pid_scope().unwrap_or_default(), record);
             }
             _ => {}
         }
+    }
+
+    /// Tracks the writers that an earlier daemon knew. Their remaining files would otherwise make a
+    /// snapshot of their own, which would pass for complete.
+    pub fn add_earlier_writers(&self) {
+        let scope = procfs::pid_scope().map(PathBuf::from);
+        let writer = |entry: fs::DirEntry| {
+            let process = entry.file_name().to_str()?.strip_prefix(WRITER_PREFIX)?.parse().ok()?;
+            (fs::read_link(entry.path()).ok() == scope).then_some(process)
+        };
+
+        let entries = fs::read_dir(&self.spool).into_iter().flatten().flatten();
+        entries.filter_map(writer).for_each(|process| self.add_writer(process));
     }
 
     /// Handles a close by the process that opened a file, before the reply.

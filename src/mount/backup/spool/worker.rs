@@ -42,6 +42,8 @@ fn run(this: &Weak<SpooledBackups>, backup: &Arc<SpooledBackup>) {
     // The directory lets a restarted daemon find this backup. If creating it fails, writing the
     // first file fails too.
     let _ = files::make_directory(&backup.spool);
+    backup.add_earlier_writers();
+
     let mut due = Instant::now();
     while Shutdown::current().sleep(POLL_INTERVAL) {
         let Some(this) = this.upgrade() else { return };
