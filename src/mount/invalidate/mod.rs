@@ -281,6 +281,8 @@ impl Invalidator {
                     if let Some(old) = self.session.replace(session).filter(|old| *old != session) {
                         self.mount.session_lost(old);
                     }
+                    // Files may have been unlinked in it before that, too.
+                    self.recheck_orphans();
                 }
                 Event::SessionLost(session) => {
                     self.session = None;

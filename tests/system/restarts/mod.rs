@@ -4,6 +4,7 @@ use crate::support::cluster::quoted;
 use crate::support::{
     KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,
 };
+use crate::systemd::{boot, can_boot};
 use std::path::Path;
 use std::time::Duration;
 
@@ -73,6 +74,15 @@ fn a_user_restarts_a_single_replica() {
 
     let namespaces = "unshare --net --pid --kill-child --mount-proc";
     shell::sh(&format!("{namespaces} bash {} {KEEPFS}", script("user.sh")));
+}
+
+/// K1, K5.
+#[test]
+fn a_restart_works_on_linux_6_1() {
+    if has_programs(&["fusermount3", "ip", "setpriv"]) && can_boot() {
+        let console = boot(&format!("{} program={KEEPFS}", script("old_kernel.sh")));
+        assert!(console.contains("\nall of it worked"), "{console}");
+    }
 }
 
 /// K7.
