@@ -205,8 +205,8 @@ fn control_file_error(mount: &Path, error: io::Error) -> Error {
     let path = mount.display();
     Error::Other(if is_dead_mount(&error) {
         format!(
-            "{path}: its keepfs daemon has died or was stopped; start it again, or run umount \
-             {path}"
+            "{path}: its keepfs daemon has died or was stopped; start it again, or run \
+             `keepfs stop {path}` or umount"
         )
     } else if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) {
         format!("{path} is not a keepfs mount; `grep fuse.keepfs /proc/mounts` lists the mounts")

@@ -127,7 +127,14 @@ fn default_mount() -> Result<Option<PathBuf>, Error> {
 }
 
 fn only_mount() -> Result<PathBuf, Error> {
-    match &find_mount::all()[..] {
+    // A volume of a directory or file is no candidate beside a whole mount, which it may outlive.
+    let mut mounts = find_mount::all();
+    let is_whole = |mount: &PathBuf| find_mount::root_mount(mount).as_ref() == Some(mount);
+    if mounts.iter().any(is_whole) {
+        mounts.retain(is_whole);
+    }
+
+    match &mounts[..] {
         [only] => Ok(only.clone()),
         [] if !Daemon::all().is_empty() || Daemon::denial().is_some() => Err(Error::Other(
             "no keepfs is mounted on this host, but a daemon runs; as root, mount its tree with \

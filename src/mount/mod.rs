@@ -95,12 +95,14 @@ use crate::cluster::snapshots::SnapshotStore;
 use crate::cluster::streams::StreamStore;
 use crate::error::Error;
 use crate::procfs::exit_watch::ProcessWatch;
+use crate::tree::SessionId;
 use crate::util::threads::Spawner;
 use backup::snapshots;
 use backup::spool;
 use bincode::{Decode, Encode};
 use fuser::Errno;
 use options::Options;
+use parking_lot::Mutex;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -195,6 +197,9 @@ pub(crate) struct MountCore {
     cache: kernel::KernelCache,
     invalidation: invalidate::Invalidation,
     pending: pending::PendingRequests,
+    /// A resumed session whose locks no handle knows of. It grants nothing, and is closed once it
+    /// is confirmed.
+    abandoned: Mutex<Option<SessionId>>,
     /// The group that the [`MountHandle`] owns.
     threads: Spawner,
     /// Set once the parts exist, before the first request.
@@ -286,6 +291,7 @@ impl MountCore {
             pending: pending::PendingRequests::start(threads, Arc::clone(&cluster), in_flight)?,
             threads: threads.clone(),
             hooks: OnceLock::new(),
+            abandoned: Mutex::default(),
             view: Arc::new(view),
             cluster,
         })

@@ -16,6 +16,7 @@ use crate::mount::kernel::SavedKernelState;
 use crate::mount::locks::saved::SavedLocks;
 use crate::mount::pending::waiters::WaiterInfo;
 use crate::mount::tickets::saved::SavedTickets;
+use crate::procfs::processes::process_of;
 use crate::tree::{LockOwner, Tree};
 use bincode::config::standard;
 use bincode::{Decode, Encode};
@@ -49,15 +50,22 @@ pub(super) struct SavedFiles {
 pub(super) struct Closes {
     /// The handles whose close succeeds.
     pub valid: BTreeSet<u64>,
-    /// The openers of tickets and of deferred truncations, by handle.
-    openers: BTreeMap<u64, u32>,
+    /// Whether the session will be resumed. If not, jobs are told at once that their locks are
+    /// lost.
+    pub keeps_jobs: bool,
+    /// The tickets that end if their last close is by an exit.
+    tickets: BTreeSet<u64>,
+    /// The processes that have deferred a truncation, by handle.
+    truncators: BTreeMap<u64, Option<u32>>,
     lock_owners: BTreeSet<LockOwner>,
 }
 
 impl Closes {
     /// Returns whether a close may unlock or truncate, so that only a daemon can answer it.
     pub fn has_effect(&self, fh: u64, owner: LockOwner, thread: u32) -> bool {
-        self.lock_owners.contains(&owner) || self.openers.get(&fh) == Some(&thread)
+        self.lock_owners.contains(&owner)
+            || self.tickets.contains(&fh)
+            || self.truncators.get(&fh).is_some_and(|opener| *opener == process_of(thread))
     }
 }
 
@@ -112,11 +120,15 @@ impl Mount {
         let handles = &self.core.handles;
         let session = self.core.cluster.session();
 
-        let mut closes = Closes { lock_owners: self.locks.owners(), ..Closes::default() };
+        let mut closes =
+            Closes { keeps_jobs: true, lock_owners: self.locks.owners(), ..Closes::default() };
         for handle in handles.all() {
             let is_ticket = matches!(handle.kind, HandleKind::Ticket);
-            if is_ticket || handles.is_truncation_deferred_for(&handle) {
-                closes.openers.insert(handle.fh, handle.opener);
+            if is_ticket && self.tickets.ends_with_closer(handle.ino).is_some() {
+                closes.tickets.insert(handle.fh);
+            }
+            if handles.is_truncation_deferred_for(&handle) {
+                closes.truncators.insert(handle.fh, process_of(handle.opener));
             }
             if is_ticket
                 || matches!(handle.kind, HandleKind::File) && !handle.lost_truncation(session)

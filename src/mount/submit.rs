@@ -201,8 +201,9 @@ impl MountCore {
         session: SessionId,
         callback: impl FnOnce(&Arc<O>, bool) + Send + 'static,
     ) {
+        let is_abandoned = *self.abandoned.lock() == Some(session);
         self.with_session(owner, caller, self.cluster.session(), move |owner, current| {
-            callback(owner, current == Ok(session));
+            callback(owner, current == Ok(session) && !is_abandoned);
         });
     }
 

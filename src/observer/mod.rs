@@ -223,11 +223,21 @@ impl Observer {
     /// # Errors
     /// Those of [`Observer::check`]; or no replica was reached in time, and there is no cache.
     pub fn wait_until_ready(&self, timeout: Duration) -> Result<bool, Error> {
+        self.wait_until_ready_within(timeout, Duration::MAX)
+    }
+
+    /// Like [`Observer::wait_until_ready`], but accepts an old tree from `patience` after the
+    /// start.
+    pub(crate) fn wait_until_ready_within(
+        &self,
+        timeout: Duration,
+        patience: Duration,
+    ) -> Result<bool, Error> {
         let Running { shared, started_at, was_cached, .. } = &*self.running;
         let readiness = shared.wait_until_current(timeout);
         shared.check()?;
         let limit = shared.config.op_timeout;
-        if readiness == Readiness::Current || started_at.elapsed() < limit {
+        if readiness == Readiness::Current || started_at.elapsed() < limit.min(patience) {
             return Ok(readiness == Readiness::Current);
         }
         let (view, connect_error) = (shared.seen.lock().clone(), shared.connect_error());
@@ -242,7 +252,7 @@ impl Observer {
             log::warn!("the tree may be old: {}", self.status().reason.unwrap_or_default());
             return Ok(true);
         }
-        match connect_error.filter(|_| is_disconnected) {
+        match connect_error.filter(|_| is_disconnected && started_at.elapsed() >= limit) {
             Some(error) => Err(Error::Other(format!("cannot connect to any replica: {error}"))),
             None => Ok(false),
         }

@@ -320,7 +320,8 @@ fn serve(
 ) -> Result<(), Error> {
     let mut memory = HeapTrimmer::new();
     let mut is_reload_due = false;
-    while !observer.wait_until_ready(POLL_INTERVAL)? {
+    let patience = predecessor.as_ref().and_then(Predecessor::time_left).unwrap_or(Duration::MAX);
+    while !observer.wait_until_ready_within(POLL_INTERVAL, patience)? {
         match stop.try_recv() {
             Ok(signal) if settings.is_reload_signal(signal) => is_reload_due = true,
             Ok(_) => return Ok(()),

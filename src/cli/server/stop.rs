@@ -62,6 +62,14 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         return Err(Error::Other(format!("{point} is still mounted; run `umount -l {point}`")));
     }
     crate::cli::print_line(format_args!("{} is unmounted", point.display()));
+    for left in
+        mountinfo::all().iter().filter(|it| it.device == mount.device && it.kind == mount.kind)
+    {
+        crate::cli::print_line(format_args!(
+            "{} is a dead bind mount of it; remove it with umount",
+            left.point.display()
+        ));
+    }
     if matches!(seal::inspect(point), Ok(None | Some(SealDefect::HasFiles))) {
         crate::cli::print_line("The bare directory stays immutable; `chattr -i` undoes that.");
     }
@@ -71,7 +79,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 /// Finds the mount without a call on it, which might block.
 fn find(dir: Option<&Path>) -> Result<MountInfo, Error> {
     let mut mounts = mountinfo::all();
-    mounts.retain(|mount| mount.kind == mountinfo::TYPE && mount.root == Path::new("/"));
+    mounts.retain(|mount| mount.kind == mountinfo::TYPE);
+    mounts.retain(|mount| dir.is_some() || mount.root == Path::new("/"));
     let points = Vec::from_iter(mounts.iter().map(|it| it.point.display().to_string())).join(", ");
 
     let problem = match dir {
@@ -81,7 +90,8 @@ fn find(dir: Option<&Path>) -> Result<MountInfo, Error> {
         Some(dir) => {
             let point = find_mount::resolved(dir)?;
             match mounts.into_iter().rfind(|mount| mount.point == point) {
-                Some(mount) => return Ok(mount),
+                Some(mount) if mount.root == Path::new("/") => return Ok(mount),
+                Some(_) => format!("{} is a bind mount; remove it with umount", dir.display()),
                 None => {
                     format!("{} is not a keepfs mount point; these are: {points}", dir.display())
                 }
@@ -117,6 +127,7 @@ fn daemon_of(point: &Path) -> Result<u32, Error> {
 fn interrupt(daemon: u32) -> io::Result<()> {
     let process = processes::pidfd(daemon)?;
     pidfd_send_signal(&process, Signal::INT)?;
+    let _ = pidfd_send_signal(&process, Signal::CONT);
 
     match poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&EXIT_TIMEOUT))? {
         0 => Err(io::Error::other(format!("process {daemon} has not exited after a minute"))),

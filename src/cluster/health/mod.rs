@@ -116,7 +116,7 @@ impl fmt::Display for Warning<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Warning::Mount(LostMount { host, path }) => {
-                write!(f, "the mount of {host} at {path} is lost; mount it again")
+                write!(f, "the mount of {host} at {path} is lost; restart its daemon")
             }
             Warning::Disk(DiskSpace { member, free_bytes, size_bytes, .. }) => write!(
                 f,

@@ -138,6 +138,13 @@ impl Invalidator {
             return;
         }
 
+        // Nothing else drops the names that the root has lost, so submounts must give way.
+        if directories.contains(&self.mount.core.view.root)
+            && self.kernel.invalidate_all_entries().is_ok()
+        {
+            return;
+        }
+
         for directory in directories {
             plan.names.extend(tree.names(directory).map(|name| (directory, name.into())));
             // Removed names are unknown, but are dropped with their directory's own entry.

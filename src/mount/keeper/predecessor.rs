@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 /// How long a start waits for the previous daemon to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time that a takeover reserves for itself before the keeper begins to fail requests.
+const MARGIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A mount that waits for a daemon.
@@ -25,7 +27,7 @@ pub(crate) struct Predecessor {
     /// The session that the mount's client must resume.
     pub session: Option<KeptSession>,
     /// When the keeper begins to fail requests.
-    pub(in crate::mount) expires: Instant,
+    expires: Instant,
 }
 
 /// The mounts that a starting daemon will take over.
@@ -141,6 +143,12 @@ impl Predecessor {
 
     pub(in crate::mount) fn mount(&self) -> &Description {
         &self.contact.greeting.mount
+    }
+
+    /// Returns how much longer the daemon may wait for the cluster, if no call is to fail. Returns
+    /// `None` if calls already do.
+    pub fn time_left(&self) -> Option<Duration> {
+        Some(self.expires.checked_duration_since(Instant::now())?.saturating_sub(MARGIN))
     }
 
     /// Returns the request for an additional mount, or `None` for the primary one.

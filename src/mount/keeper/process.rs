@@ -165,6 +165,19 @@ impl KeeperProcess {
         })?)
     }
 
+    /// Voids the saved locks, and tells the jobs. Other calls fail only if they cannot be resent.
+    fn expire(&mut self) -> io::Result<()> {
+        match &mut self.phase {
+            Phase::Waiting { closes: Some(closes), .. } if self.kernel.resend().is_ok() => {
+                *closes = Closes::default();
+                self.shared.notes.set_expired()?;
+                self.advance()
+            }
+            Phase::Waiting { .. } => self.start_failing(),
+            Phase::Served { .. } | Phase::Failing => Ok(()),
+        }
+    }
+
     /// Starts to fail requests. Only now can pages be dropped, because that may wait for a request.
     fn start_failing(&mut self) -> io::Result<()> {
         self.shared.notes.set_expired()?;
@@ -194,10 +207,8 @@ impl KeeperProcess {
             match (receive(&client), &self.phase) {
                 (Ok(None), _) => {}
                 (_, Phase::Served { .. }) => continue,
-                (Ok(Some(EXPIRE)), phase) => {
-                    if matches!(phase, Phase::Waiting { .. }) {
-                        self.start_failing()?;
-                    }
+                (Ok(Some(EXPIRE)), _) => {
+                    self.expire()?;
                     let _ = client.write_all(&[EXPIRE]);
                 }
                 (Ok(Some(RETIRE)), _) => {

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// The version of the protocol, of the journals and of the header of the notes.
 const VERSION: u8 = 1;
-/// Makes the keeper fail all requests from now on.
+/// Voids the saved handles and locks, and fails the calls with which jobs check their locks.
 pub(super) const EXPIRE: u8 = b'e';
 /// Makes the keeper exit.
 pub(super) const RETIRE: u8 = b'r';
@@ -160,7 +160,7 @@ impl Contact {
         Ok(Contact { greeting: serde_json::from_str(&line)?, shared, stream })
     }
 
-    /// Makes the keeper fail all requests, which tells jobs that their locks are lost.
+    /// Makes the keeper tell the jobs that their locks are lost.
     pub fn expire(&self) -> io::Result<()> {
         self.call(EXPIRE)
     }

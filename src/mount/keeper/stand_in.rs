@@ -18,6 +18,7 @@ const FORGET: u32 = 2;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
 const INTERRUPT: u32 = 36;
+const IOCTL: u32 = 39;
 const BATCH_FORGET: u32 = 42;
 /// The sizes of `struct fuse_in_header` and `struct fuse_out_header`.
 const IN_HEADER_BYTES: usize = 40;
@@ -85,6 +86,7 @@ impl StandIn {
                 let is_valid = closes.valid.contains(&fh) || self.readers.values.contains_key(&fh);
                 return Some(if is_valid { 0 } else { libc::EIO });
             }
+            (IOCTL, Some(closes)) if !closes.keeps_jobs => return Some(libc::ENOTCONN),
             (_, Some(_)) => {}
             (RELEASE, None) => {
                 self.readers.subtract(word(body, 0), u64::MAX);

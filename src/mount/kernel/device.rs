@@ -34,6 +34,16 @@ pub(crate) unsafe fn redirect(number: RawFd, file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// Makes the descriptor `number` refer to `/dev/null`.
+///
+/// # Safety
+/// As for [`redirect`].
+pub(crate) unsafe fn discard(number: RawFd) -> io::Result<()> {
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    // SAFETY: the caller guarantees it.
+    unsafe { redirect(number, &null) }
+}
+
 /// Calls `start` with a socket on which an INIT request offers `capabilities`. fuser begins every
 /// session with that request, but the kernel sends it only once.
 pub(crate) fn with_init<T>(

@@ -261,8 +261,13 @@ impl Locks {
     /// Releases an open file's `flock` at RELEASE, without waiting. Also releases the `fcntl` locks
     /// of handles that receive no FLUSH.
     pub(crate) fn unlock_at_last_close(self: &Arc<Self>, ino: Ino, fh: u64) {
-        self.unregister(fh);
         self.detect_closes_at_release(ino, fh);
+        self.unlock_handle(fh);
+    }
+
+    /// Releases the locks that are held through no other handle than `fh`.
+    pub(crate) fn unlock_handle(self: &Arc<Self>, fh: u64) {
+        self.unregister(fh);
         let keys = self.holders.lock().through(fh);
         for (_, key) in keys {
             let this = Arc::clone(self);

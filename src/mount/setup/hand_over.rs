@@ -12,7 +12,6 @@ use crate::mount::pending::waiters::WaiterInfo;
 use crate::tree::Zxid;
 use crate::util::threads;
 use crossbeam_channel::{RecvTimeoutError, bounded};
-use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -143,11 +142,11 @@ impl MountHandle {
     fn save(&self, persistent: &Persistent, waiters: &[WaiterInfo]) -> io::Result<()> {
         // Whatever fails below, the session stays open: jobs can no longer be told of its end.
         let session = persistent.settings.client.keep_session();
-        let session = session.filter(|kept| Some(kept.session) != persistent.abandoned);
+        let session =
+            session.filter(|kept| Some(kept.session) != *self.mount.core.abandoned.lock());
 
-        let null = File::options().read(true).write(true).open("/dev/null")?;
         // SAFETY: the parked threads keep the number open. Late replies are discarded.
-        unsafe { device::redirect(persistent.requests.number, &null) }?;
+        unsafe { device::discard(persistent.requests.number) }?;
         if self.kernel().resend().is_err() && !waiters.is_empty() {
             log::warn!("{} waiting calls fail; they carry on from Linux 6.9 on", waiters.len());
         }

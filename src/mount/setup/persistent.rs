@@ -9,7 +9,7 @@ use crate::mount::kernel::device;
 use crate::mount::options::Options;
 use crate::mount::{Mount, MountConfig};
 use crate::procfs;
-use crate::tree::{Command, SessionId};
+use crate::tree::Command;
 use fuser::Session;
 use std::fs::File;
 use std::io;
@@ -42,8 +42,6 @@ pub(super) struct Persistent {
     pub requests: Requests,
     /// The tree at an earlier tick. It is noted as the progress once it is visible.
     pub next_progress: Option<Progress>,
-    /// A resumed session whose locks no handle knows of. It is closed once it is confirmed.
-    pub abandoned: Option<SessionId>,
     pub started: Instant,
 }
 
@@ -131,7 +129,6 @@ impl Persistent {
             keeper,
             requests,
             next_progress: None,
-            abandoned: None,
             started: Instant::now(),
         }
     }
@@ -166,10 +163,12 @@ impl MountHandle {
 
         if persistent.started.elapsed() > RESEND_TIMEOUT {
             self.mount.locks.withdraw_inherited_waits();
+            self.mount.tickets.withdraw_inherited_flocks();
         }
 
         let cluster = &self.mount.core.cluster;
-        if let Some(session) = persistent.abandoned.filter(|it| cluster.session() == Some(*it)) {
+        let abandoned = *self.mount.core.abandoned.lock();
+        if let Some(session) = abandoned.filter(|it| cluster.session() == Some(*it)) {
             cluster.submit(session, Command::CloseSession, Box::new(drop));
         }
 

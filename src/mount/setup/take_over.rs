@@ -10,18 +10,17 @@ use crate::mount::keeper::{Description, Keeper, Predecessor, Shared};
 use crate::mount::kernel::{KernelNotifier, device};
 use crate::mount::saved::SavedMount;
 use crate::mount::{JobRegistry, Mount, MountConfig};
+use crate::procfs::{self, fd_scan, mountinfo, processes};
 use crate::tree::{Command, Ino, SessionId, Time};
 use crate::util::oneshot;
 use crate::util::threads::ThreadGroup;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a mount without a session to resume waits for a new one, and so for a current tree.
 const NEW_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time that a takeover reserves for itself before the keeper begins to fail requests.
-const MARGIN: Duration = Duration::from_millis(500);
 
 impl Persistence {
     /// Takes over the mount of `predecessor` if that is possible, and otherwise mounts anew. The
@@ -52,8 +51,8 @@ impl Persistence {
                 predecessor.contact.unmount().map_err(failed)?;
                 let abandoned = predecessor.session.map(|kept| abandon(&self, kept.session));
 
-                let mut mounted = super::start(client.clone(), config, Some(self))?;
-                mounted.persistent.iter_mut().for_each(|it| it.abandoned = abandoned);
+                let mounted = super::start(client.clone(), config, Some(self))?;
+                *mounted.mount.core.abandoned.lock() = abandoned;
                 mounted
             }
         };
@@ -65,11 +64,10 @@ impl Persistence {
 /// Waits for a session, because the tree then has everything that the predecessor has shown.
 /// Without a quorum, the mount is served anyway before its requests would fail.
 fn wait_for_session(cluster: &dyn Cluster, predecessor: &Predecessor) {
-    let left = predecessor.expires.saturating_duration_since(Instant::now());
-    let timeout = match predecessor.session {
-        _ if left.is_zero() => NEW_SESSION_TIMEOUT,
-        Some(_) => left.saturating_sub(MARGIN),
-        None => left.saturating_sub(MARGIN).min(NEW_SESSION_TIMEOUT),
+    let timeout = match predecessor.time_left() {
+        Some(left) if predecessor.session.is_some() => left,
+        Some(left) => left.min(NEW_SESSION_TIMEOUT),
+        None => NEW_SESSION_TIMEOUT,
     };
 
     let _ = oneshot::call(|done| cluster.await_session(done)).recv_timeout(timeout);
@@ -131,12 +129,13 @@ fn take_over(
     let shared = contact.retire()?;
     let is_expired = shared.notes.is_expired();
     let abandoned = session.filter(|_| is_expired).map(|kept| abandon(&settings, kept.session));
+    *mount.core.abandoned.lock() = abandoned;
+
     let point = description.point.clone();
     match &saved {
-        Some(_) if is_expired => log::warn!(
-            "{}: calls have failed while it had no daemon; its locks and writers are lost",
-            point.display()
-        ),
+        Some(_) if is_expired => {
+            log::warn!("{}: taken over too late; its locks and writers are lost", point.display())
+        }
         Some(_) => log::info!("{}: taken over with its open files", point.display()),
         None => {}
     }
@@ -149,11 +148,32 @@ fn take_over(
     let mut mounted = super::serve(&mount, config, &point, connection, events, threads)?;
     let sets_flags = settings.request.is_none() && is_root();
     let persistent = Persistent::new(settings, description, shared, keeper, requests);
-    mounted.persistent = Some(Persistent { abandoned, ..persistent });
+    mounted.persistent = Some(persistent);
+    close_inherited(&mount)?;
     if sets_flags {
         attach::change(&point, &config.options)?;
     }
     Ok(mounted)
+}
+
+/// Closes the files of this mount that the daemon has inherited from the script that started it.
+/// They would keep that script's locks.
+fn close_inherited(mount: &Mount) -> io::Result<()> {
+    let mut mounts = mountinfo::all();
+    mounts.retain(|it| Some(&it.device) == mount.core.channel.device.get());
+    let is_inherited = |info: String| {
+        let id = processes::field(&info, "mnt_id:").and_then(|id| id.parse().ok());
+        mounts.iter().any(|it| Some(it.id) == id)
+            && fd_scan::open_flags(&info).is_some_and(|flags| flags & libc::O_CLOEXEC == 0)
+    };
+
+    for descriptor in procfs::descriptors(std::process::id()).into_iter().flatten() {
+        if descriptor.info().is_some_and(is_inherited) {
+            // SAFETY: this process opens its own files with O_CLOEXEC, so nothing closes this one.
+            unsafe { device::discard(descriptor.number) }?;
+        }
+    }
+    Ok(())
 }
 
 /// Opens a FUSE session on a connection that is past its INIT.

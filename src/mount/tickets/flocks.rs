@@ -19,7 +19,7 @@ use crate::tree::{Attributes, Command, Ino, LockView, Name, SessionId};
 use bincode::{Decode, Encode};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,8 @@ pub(super) struct Table {
     by_handle: BTreeMap<u64, Flock>,
     /// The handle through which each ticket was locked. Closing it removes the ticket.
     holders: BTreeMap<Ino, u64>,
+    /// The handles whose `flock` waited under the previous daemon, and has not been sent again yet.
+    pub inherited_waits: BTreeSet<u64>,
 }
 
 /// An open file of a `lock` directory.
@@ -95,18 +97,24 @@ impl Flocks {
         flock.ticket = flock.ticket.filter(|had| *had != entry);
     }
 
-    /// Dissociates the ticket locked through the handle. Returns its directory and the ticket.
     fn unlock(&self, fh: u64) -> Option<(Ino, TicketRef)> {
-        let flock = self.get(fh)?;
-        let entry = flock.ticket.filter(|place| self.holder(place.ticket) == Some(fh))?;
-        self.unassign(fh, entry);
-        Some((flock.directory, entry))
+        self.0.lock().unlock(fh)
     }
 
     fn close(&self, fh: u64) -> Option<(Ino, TicketRef)> {
         let unlocked = self.unlock(fh);
         self.0.lock().by_handle.remove(&fh);
         unlocked
+    }
+}
+
+impl Table {
+    /// Dissociates the ticket locked through the handle. Returns its directory and the ticket.
+    fn unlock(&mut self, fh: u64) -> Option<(Ino, TicketRef)> {
+        let flock = self.by_handle.get_mut(&fh)?;
+        let entry = flock.ticket.take_if(|entry| self.holders.get(&entry.ticket) == Some(&fh))?;
+        self.holders.remove(&entry.ticket);
+        Some((flock.directory, entry))
     }
 }
 
@@ -193,6 +201,7 @@ impl Tickets {
     /// Handles `flock` on a file in a `lock` directory.
     pub(crate) fn flock(self: &Arc<Self>, caller: Caller, fh: u64, waits: bool, reply: ReplyEmpty) {
         let flocks = &self.flocks;
+        flocks.0.lock().inherited_waits.remove(&fh);
         let Some(flock) = flocks.get(fh) else { return reply.error(Errno::EBADF) };
         let request = FlockRequest { caller, fh, waits, reply };
         let Some(entry) = flock.ticket else { return self.join_for_flock(request, flock) };
@@ -211,6 +220,18 @@ impl Tickets {
         let command = Command::DropTicket { directory, ticket: entry.ticket };
         let on_done = Box::new(|| reply.ok());
         self.core.pending.releases.release(entry.session, (entry.ticket, 0), command, on_done);
+    }
+
+    /// Drops the tickets of the `flock` calls that were killed during a handover.
+    pub(in crate::mount) fn withdraw_inherited_flocks(&self) {
+        let mut table = self.flocks.0.lock();
+        let inherited = std::mem::take(&mut table.inherited_waits);
+        let unlocked = Vec::from_iter(inherited.into_iter().filter_map(|fh| table.unlock(fh)));
+        drop(table);
+
+        for (directory, entry) in unlocked {
+            self.drop_ticket(entry.session, directory, entry.ticket);
+        }
     }
 
     /// Removes the ticket locked through a handle, at RELEASE.

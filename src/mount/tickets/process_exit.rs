@@ -63,16 +63,19 @@ impl Tickets {
     /// removed if it was closed by its process exiting.
     pub(crate) fn on_release(&self, handle: &Handle) {
         let was_closed_by_exit = self.closed_by_exit.lock().remove(&handle.fh);
-        if !was_closed_by_exit || self.flocks.holder(handle.ino).is_some() {
-            return;
-        }
-        let (view, size) = {
-            let tree = self.core.cluster.tree();
-            (tree.ticket(handle.ino), tree.attributes(handle.ino).map(|attributes| attributes.size))
-        };
-        if let (Some(view), Some(0)) = (view, size) {
+        if was_closed_by_exit && let Some(view) = self.ends_with_closer(handle.ino) {
             self.drop_ticket(view.session, view.ino, handle.ino);
         }
+    }
+
+    /// Returns the ticket if it is empty and not held by `flock`.
+    pub(in crate::mount) fn ends_with_closer(&self, ticket: Ino) -> Option<LockView> {
+        if self.flocks.holder(ticket).is_some() {
+            return None;
+        }
+
+        let tree = self.core.cluster.tree();
+        tree.attributes(ticket).filter(|file| file.size == 0).and_then(|_| tree.ticket(ticket))
     }
 }
 

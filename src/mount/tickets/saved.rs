@@ -41,7 +41,12 @@ impl Tickets {
         let watched = self.exit_watch.processes().into_iter().map(|(key, id)| (Ino(key), id));
         let processes = watched.filter(|(ticket, _)| view_of(*ticket).is_some()).collect();
 
-        let flocks = self.flocks.0.lock().clone();
+        let mut flocks = self.flocks.0.lock().clone();
+        flocks.inherited_waits.extend(waiters.iter().filter_map(|waiter| match waiter.id.0 {
+            Wait::Ticket(ticket) => self.flocks.holder(ticket),
+            _ => None,
+        }));
+
         let closed_by_exit = self.closed_by_exit.lock().clone();
         let lookups = self.pending_opens.replace_lookups(Lookups::new());
         SavedTickets { flocks, closed_by_exit, processes, opens, lookups }

@@ -17,7 +17,9 @@ soon queued /job 2
 crash
 never wait $waiter
 echo v2 >o/app/conf; echo v2 >o/app/new; rm o/app/gone
+cat h/app/conf >paused.out &
 start
+soon holds paused.out v2
 grep -q 'as after a crash' h.log
 wait $next || fail "the lock passed on while the job ran"
 never wait $job

@@ -49,12 +49,12 @@ queued() { [ "$(grep -cE "(^|\s)$1(/|\s)" o/.keepfs/locks)" = "$2" ]; }
 until_go="until [ -e $work/go ]; do sleep 0.1; done"
 keeper() { pgrep -f "mount-keeper $work/h.data"; }
 
-# Starts host $1 with further flags. It gets none of the scenario's descriptors.
+# Starts host $1 with further flags.
 launch() {
     local command=(serve --data "$1.data" --key key --listen "127.0.0.1:${port[$1]}"
         --bootstrap "$members" --mount)
     [ "$1.$kind" != h.observer ] || command=(mount --state h.data "$token")
-    keepfs "${command[@]}" "$work/$1" --name "$@" >>"$1.log" 2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- &
+    keepfs "${command[@]}" "$work/$1" --name "$@" >>"$1.log" 2>&1 &
     pid[$1]=$!
 }
 is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && touch -a "$1"; }

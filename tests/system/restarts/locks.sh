@@ -1,5 +1,5 @@
 # Locks, places in queues, ephemeral entries and jobs carry on over a restart.
-mkdir h/web h/lock/{db,pid}
+mkdir h/web h/lock/{db,pid,shared} h/backup/node/n
 keepfs role h/web ephemeral --bind process >/dev/null
 touch h/{held,queue,granted,broken,killed}
 exec 3>>h/held 4>>h/broken
@@ -29,12 +29,19 @@ exec 5<o/granted 6<o/killed
 flock 5; flock 6
 flock h/granted touch granted 3>&- & waiting+=($!)
 flock h/killed true 3>&- & killed=$!
+exec 7>o/lock/shared/name
+exec 8<h/lock/shared/name
+flock 8 3>&- & impatient=$!
+soon queued /lock/shared 2
+# This handle is not carried over.
+sh -c "exec 9>>h/backup/node/n/run; flock 9; touch locked; $until_go" 3>&- &
+soon test -e locked
 soon queued /granted 2
 soon queued /killed 2
 
 stop
 never flock -n o/held true
-kill -9 $ends $killed
+kill -9 $ends $killed $impatient
 flock -u 5; flock -u 6
 keepfs unlock --break "$work/o/broken" >/dev/null
 start
@@ -46,6 +53,7 @@ echo protected >&3
 fails_with 'Input/output error' eval 'echo unprotected >&4'
 soon queued /killed 0
 soon queued /lock/pid 0
+soon queued /lock/shared 1
 soon test ! -e o/web/ends
 test -e o/web/stays
 
@@ -54,5 +62,6 @@ for process in "${waiting[@]}"; do wait $process; done
 equal "$(cat flock.order ticket.order | xargs)" "1 2 3 1 2 3"
 exec 3>&-
 soon flock -n o/held true
+soon flock -n o/backup/node/n/run true
 kill $stays
 soon test ! -e o/web/stays

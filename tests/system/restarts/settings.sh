@@ -30,6 +30,18 @@ start -o noexec
 soon grep " $work/h .*noexec" /proc/mounts
 never flock -n o/app/conf true
 
+if [ $kind = observer ]; then
+    # With no replica in reach, the cached tree is served before calls fail.
+    restart --cache cache
+    kill -9 "${pid[o]}"
+    stop
+    launch h --persistent-mount --cache cache
+    equal "$(cat h/app/conf)" v1
+    launch o
+    soon is_ready o
+    soon is_ready h
+fi
+
 # Another subtree needs a new mount.
 restart -o subtree=/app
 grep -q 'other options' h.log

@@ -289,7 +289,11 @@ impl Mount {
     /// Handles RELEASE, which follows the close of an open file's last descriptor.
     #[doc(hidden)]
     pub fn last_close(self: &Arc<Self>, fh: u64, reply: ReplyEmpty) {
-        let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
+        let Some(handle) = self.core.handles.get(fh) else {
+            // An earlier daemon may have handed over its locks, but not the handle.
+            self.locks.unlock_handle(fh);
+            return reply.ok();
+        };
         self.locks.unlock_at_last_close(handle.ino, fh);
         self.tickets.flock_closed(fh);
         match &handle.kind {
