@@ -12,6 +12,8 @@ pub enum Kind {
     Kill,
     /// SIGTERM, and a restart.
     Terminate,
+    /// SIGTERM for a host with a persistent mount, and a start as soon as it has exited.
+    Restart,
     /// SIGSTOP of the daemon. Its clients and jobs keep running.
     Pause,
     /// The victim neither sends nor receives.
@@ -52,6 +54,8 @@ impl Kind {
         Kind::Kill,
         Kind::Kill,
         Kind::Terminate,
+        Kind::Restart,
+        Kind::Restart,
         Kind::Pause,
         Kind::Pause,
         Kind::Pause,
@@ -78,7 +82,8 @@ impl Kind {
 
     /// Whether it needs every replica's process to be running, and so cannot overlap another fault.
     fn is_exclusive(self) -> bool {
-        matches!(self, Kind::Transfer | Kind::KillReplicas | Kind::KillAll) || self.hits_all_disks()
+        matches!(self, Kind::Restart | Kind::Transfer | Kind::KillReplicas | Kind::KillAll)
+            || self.hits_all_disks()
     }
 
     pub fn hits_one_disk(self) -> bool {
@@ -155,7 +160,7 @@ impl Plan {
         // A hung disk has its effects only after a second.
         let is_hang = matches!(kind, Kind::HangDisk | Kind::HangAllDisks);
         let duration = match self.dice.below(10) {
-            _ if kind == Kind::Transfer => Duration::ZERO,
+            _ if matches!(kind, Kind::Restart | Kind::Transfer) => Duration::ZERO,
             0..=6 if is_hang => self.millis(500, 5000),
             _ if is_hang => self.millis(12_000, 15_000),
             0..=3 => self.millis(50, 500),

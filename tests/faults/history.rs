@@ -31,6 +31,11 @@ impl Host {
         self.0 < Host::REPLICAS
     }
 
+    /// The last replica has an ordinary mount, so that the run covers both kinds.
+    pub fn has_persistent_mount(self) -> bool {
+        self.0 != Host::REPLICAS - 1
+    }
+
     /// Returns its name in the cluster: `a` to `e`.
     pub fn name(self) -> char {
         char::from(b'a' + self.0 as u8)

@@ -1,7 +1,7 @@
 //! The coordinator: starts the clients, injects the faults, and has the final state recorded.
 
 use crate::checkers::progress;
-use crate::faults::{Fault, Plan, Target};
+use crate::faults::{Fault, Kind, Plan, Target};
 use crate::history::{History, Host, Incident, InjectedFault, Recorder, Span, Stall, Time};
 use crate::options::{Length, Options};
 use crate::support::needs::announce;
@@ -133,9 +133,9 @@ impl Run {
     /// Injects the faults of one round and heals them. Returns whether the cluster recovered.
     fn play(&mut self, faults: &[Fault]) -> bool {
         self.restart_exited();
-        if faults.iter().any(|fault| fault.kind.hits_one_disk() || fault.kind.hits_all_disks())
-            && !self.wait_for_links()
-        {
+        let needs_links =
+            |kind: Kind| kind == Kind::Restart || kind.hits_one_disk() || kind.hits_all_disks();
+        if faults.iter().any(|fault| needs_links(fault.kind)) && !self.wait_for_links() {
             return false;
         }
 
@@ -146,7 +146,9 @@ impl Run {
                 Target::Leader => leader,
                 Target::Host(host) => host,
             };
-            if injected.iter().any(|earlier| earlier.victim == victim) {
+            if injected.iter().any(|earlier| earlier.victim == victim)
+                || (fault.kind == Kind::Restart && !victim.has_persistent_mount())
+            {
                 victim = Host((victim.0 + 1) % fault.kind.victims());
             }
             let (span, at) = (Span::until_now(Time::now()), jiff::Timestamp::now().to_string());
@@ -165,7 +167,7 @@ impl Run {
     }
 
     /// Waits until the replicas hear each other. Writes recover without the link between the
-    /// followers, but the promises about disks hold only if nothing else is broken.
+    /// followers, but the promises about disks and restarts hold only if nothing else is broken.
     fn wait_for_links(&mut self) -> bool {
         let since = Time::now();
         let mut hosts = Vec::from_iter(Host::replicas());

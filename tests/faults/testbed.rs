@@ -55,6 +55,10 @@ impl Testbed {
         let observers = addresses.split_off(Host::REPLICAS);
         let mut cluster = Cluster::prepare(program, addresses, &[]);
         let disks = cluster.add_disks();
+        // The observers get the first replica's settings.
+        for host in Host::replicas().filter(|host| host.has_persistent_mount()) {
+            cluster.replicas[host.0].settings = &[("KEEPFS_PERSISTENT_MOUNT", "true")];
+        }
         // A failed disk would lose the end of the log.
         for replica in &mut cluster.replicas {
             replica.log_file = Some(replica.mount.with_extension("log"));
@@ -126,7 +130,7 @@ impl Testbed {
             Kind::Kill => self.kill(vec![victim]),
             Kind::KillReplicas => self.kill(Host::replicas().collect()),
             Kind::KillAll => self.kill(Host::all().collect()),
-            Kind::Terminate => {
+            Kind::Terminate | Kind::Restart => {
                 self.daemon(victim).signal(libc::SIGTERM);
                 Effect::Stopping(victim)
             }

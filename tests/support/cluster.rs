@@ -77,8 +77,9 @@ pub struct Replica {
     pub http: Option<String>,
     /// Replaces the log in the data directory at the next start.
     pub log_file: Option<PathBuf>,
+    /// The environment of the next start.
+    pub settings: Settings,
     entry: StartMode,
-    settings: Settings,
     process: Option<Child>,
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// observer, because that may first have to leave the sick replica.
 const WRITE_LIMIT: Duration = Duration::from_secs(5);
 /// A machine that stalls this long during a fault may cause elections and end sessions by itself.
-const STALL_LIMIT: Duration = Duration::from_secs(2);
+pub const STALL_LIMIT: Duration = Duration::from_secs(2);
 
 /// A disk fault, and the writes that it must not disturb.
 pub struct Trial<'a> {
@@ -44,7 +44,7 @@ pub fn trials(history: &History) -> Vec<Trial<'_>> {
     trials
 }
 
-fn stalled_time(history: &History, span: Span) -> Duration {
+pub fn stalled_time(history: &History, span: Span) -> Duration {
     history.stalls.iter().filter(|it| it.0.overlaps(span)).map(|it| it.0.length()).sum()
 }
 

@@ -13,6 +13,7 @@ mod locks;
 pub mod progress;
 mod queue;
 mod registers;
+mod restarts;
 mod violation;
 mod visibility;
 mod zookeeper;
@@ -31,6 +32,7 @@ pub fn check(history: &History) -> Vec<Violation> {
         backups::check,
         zookeeper::check,
         disks::check,
+        restarts::check,
     ];
     let mut found = Violations::default();
     progress::check(history, &mut found);
@@ -59,6 +61,8 @@ fn every_checker_takes_part() {
     history.add(ok(0, 1, 2, SessionExpiry { timeout_ms: 4000 }));
     history.add(InjectedFault { kind: crate::faults::Kind::HangDisk, ..fault(100, 200) });
     history.add(failed(ok(1, 100, 200, HeldWrite { confirmed: Time(0) })));
+    history.add(InjectedFault { kind: crate::faults::Kind::Restart, ..fault(300, 400) });
+    history.add(failed(ok(0, 300, 400, Bulk)));
     history.add(final_state());
     let found = Vec::from_iter(check(&history).iter().map(|violation| violation.anomaly));
     let planted = [
@@ -72,6 +76,7 @@ fn every_checker_takes_part() {
         LostBackup,
         EarlyExpiry,
         StoppedByOneDisk,
+        FailedByRestart,
     ];
     assert_eq!(Vec::from_iter(planted.into_iter().filter(|it| !found.contains(it))), []);
 }

@@ -54,6 +54,8 @@ pub enum Anomaly {
     LostLock,
     /// A write failed or was late because of another host's disk (E7).
     StoppedByOneDisk,
+    /// A call failed during the orderly restart of a host with a persistent mount.
+    FailedByRestart,
     /// A workload completed no operation.
     NoProgress,
     /// A daemon exited, the cluster did not recover (E1), or a client hung or failed.

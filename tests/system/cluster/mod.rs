@@ -7,6 +7,7 @@ mod membership;
 mod memory;
 mod observers;
 mod replicas;
+mod resumed_sessions;
 mod rollback;
 mod scale;
 mod write_costs;
