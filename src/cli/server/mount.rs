@@ -24,6 +24,7 @@ use crate::observer::state::{State, no_certificate};
 use crate::observer::{Observer, ObserverConfig, ObserverKind};
 use crate::util::{input, secret_file};
 use crate::zookeeper::Server;
+use crate::zookeeper::reaper::Reaper;
 use crossbeam_channel::{Receiver, select};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -329,7 +330,8 @@ fn serve(
         }
     }
     let registration = register(observer, &mount_config.mountpoint);
-    let _listener = listen(observer, settings)?;
+    let listener = listen(observer, settings)?;
+    let mut reaper = listener.is_none().then(Reaper::default);
     let mut mounted = start_mount(observer, state, settings, mount_config, predecessor)?;
     observer.attach_mount(mounted.cache_control());
     let health = HealthMonitor::of_observer(registration, mounted.mountpoint().to_owned())?;
@@ -352,6 +354,9 @@ fn serve(
                     notifier.stopping();
                     http.enter(Phase::Stopping);
                     drop(agent);
+                    if signals::is_restart(signal) && settings.restarts.persistent_mount {
+                        observer.prepare_restart();
+                    }
                     health.stop(signal);
                     match signals::is_restart(signal) {
                         true => mounted.hand_over(),
@@ -376,6 +381,7 @@ fn serve(
         }
         mounted.tick();
         memory.tick(observer);
+        reaper.iter_mut().for_each(|reaper| reaper.tick_without_gateway(observer));
         save_replicas(observer, state, &mut saved_replicas);
     }
 }
