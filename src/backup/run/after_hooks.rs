@@ -22,7 +22,7 @@ use std::time::Duration;
 /// How long the `after` and `failed` hooks may run once their run is canceled or abandoned.
 pub const CLEANUP_GRACE: Duration = Duration::from_secs(120);
 /// How long a stopping daemon waits for its runs and their hooks. It is longer than the kill of a
-/// command, and leaves half of the units' `TimeoutStopSec` to the mounts.
+/// command, and leaves most of the units' `TimeoutStopSec` to the mounts.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The `after` hook of one run. Other releases read it, so only optional fields may be added.
