@@ -99,7 +99,6 @@ use crate::tree::SessionId;
 use crate::util::threads::Spawner;
 use backup::snapshots;
 use backup::spool;
-use bincode::{Decode, Encode};
 use fuser::Errno;
 use options::Options;
 use parking_lot::Mutex;
@@ -207,7 +206,7 @@ pub(crate) struct MountCore {
 }
 
 /// The credentials of the thread that made a FUSE request, as the kernel reports them.
-#[derive(Clone, Copy, Debug, Encode, Decode)]
+#[derive(Clone, Copy, Debug)]
 pub struct Caller {
     /// The filesystem user id.
     pub uid: u32,

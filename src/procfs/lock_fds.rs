@@ -26,11 +26,31 @@ const THREAD_SCANS_MAX: u32 = 8;
 type MountAndInode = (u64, u64);
 
 /// A read-only descriptor of another process.
-#[derive(Clone, Copy, Encode, Decode)]
+#[derive(Clone, Copy)]
 pub struct ReadOnlyFd {
     process: Process,
     number: RawFd,
     file: MountAndInode,
+}
+
+/// A [`ReadOnlyFd`] as it passes to the next daemon.
+#[derive(Encode, Decode)]
+pub(crate) struct SavedFd {
+    id: u32,
+    proc_ino: u64,
+    number: RawFd,
+    file: MountAndInode,
+}
+
+impl SavedFd {
+    pub fn of(&ReadOnlyFd { process, number, file }: &ReadOnlyFd) -> SavedFd {
+        SavedFd { id: process.id, proc_ino: process.proc_ino, number, file }
+    }
+
+    pub fn restore(self) -> ReadOnlyFd {
+        let SavedFd { id, proc_ino, number, file } = self;
+        ReadOnlyFd { process: Process { id, proc_ino }, number, file }
+    }
 }
 
 impl ReadOnlyFd {

@@ -24,7 +24,6 @@ pub mod processes;
 pub(crate) mod sighting;
 pub(crate) mod submounts;
 
-use bincode::{Decode, Encode};
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use std::fs;
 use std::io::{self, ErrorKind::NotFound, Read};
@@ -139,7 +138,7 @@ pub fn this_thread() -> u32 {
 /// directory.
 ///
 /// Under memory pressure, the kernel may assign the same process a new inode number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process {
     pub id: u32,
     proc_ino: u64,

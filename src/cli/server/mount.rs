@@ -354,14 +354,7 @@ fn serve(
                     notifier.stopping();
                     http.enter(Phase::Stopping);
                     drop(agent);
-                    if signals::is_restart(signal) && settings.restarts.persistent_mount {
-                        observer.prepare_restart();
-                    }
-                    health.stop(signal);
-                    match signals::is_restart(signal) {
-                        true => mounted.hand_over(),
-                        false => mounted.unmount(),
-                    }
+                    stop_mount(mounted, health, observer, settings, signal);
                     return Ok(());
                 }
             },
@@ -394,6 +387,23 @@ fn announce(mount: &Path) -> ServiceNotifier {
     let notifier = ServiceNotifier::from_env();
     notifier.ready();
     notifier
+}
+
+/// Hands the mount over if `signal` announces a restart, and otherwise unmounts.
+fn stop_mount(
+    mounted: MountHandle,
+    health: HealthMonitor,
+    observer: &Observer,
+    settings: &Settings<'_>,
+    signal: i32,
+) {
+    let hands_over = signals::is_restart(signal) && settings.restarts.persistent_mount;
+    if hands_over {
+        observer.prepare_restart();
+    }
+
+    health.stop(signal);
+    if hands_over { mounted.hand_over() } else { mounted.unmount() }
 }
 
 fn start_mount(

@@ -2,7 +2,6 @@
 
 use super::overlay::{Overlay, OverlayInode};
 use crate::tree::{Applied, Change, Ino, Kind, Name, Tree, Zxid};
-use bincode::{Decode, Encode};
 use std::collections::BTreeSet;
 
 /// Maximum number of hard links of one file that get an event when it changes.
@@ -14,7 +13,7 @@ pub type EntryKey = (Ino, Name);
 pub type Binding = (EntryKey, Option<Ino>);
 
 /// A filesystem change to report to local watchers.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     Made {
         at: EntryKey,

@@ -24,6 +24,7 @@ mod moved_directories;
 mod overlay;
 mod queue;
 mod renames;
+pub(crate) mod saved_events;
 pub(crate) mod saved_names;
 mod shared;
 mod snapshot_diff;

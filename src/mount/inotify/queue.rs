@@ -8,7 +8,6 @@ use super::event::{EntryKey, Event};
 use super::renames::Renames;
 use super::watchers::WatchSet;
 use crate::tree::Ino;
-use bincode::{Decode, Encode};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::mem::{Discriminant, discriminant};
 
@@ -18,7 +17,7 @@ const EVENTS_MAX: usize = 65_536;
 const EVENTS_PER_INODE: usize = 4;
 
 /// An event received from the invalidator.
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug)]
 pub enum ReplayInput {
     /// A change made by another host.
     Foreign(Event),

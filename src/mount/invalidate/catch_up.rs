@@ -7,8 +7,9 @@
 use super::plan::{InvalidationPlan, PlanContext};
 use super::{Invalidator, invalidate_once};
 use crate::mount::Mount;
+use crate::mount::inotify::saved_events::SavedEvent;
 use crate::mount::inotify::saved_names::SavedNames;
-use crate::mount::inotify::{EntryKey, Event, ReplayInput};
+use crate::mount::inotify::{EntryKey, Event};
 use crate::mount::kernel::Pages;
 use crate::tree::{Attributes, Change, Ino, SessionId, Time, Tree, Zxid};
 use bincode::{Decode, Encode};
@@ -26,7 +27,7 @@ pub(crate) struct SavedCache {
     names: SavedNames,
     stale_entries: Vec<EntryKey>,
     stale_pages: Vec<Ino>,
-    undelivered: Vec<ReplayInput>,
+    undelivered: Vec<SavedEvent>,
 }
 
 impl SavedCache {
@@ -38,7 +39,7 @@ impl SavedCache {
             names: SavedNames::of(tree, mount.core.cache.inodes.all().into_iter()),
             stale_entries: kernel.entries.take(),
             stale_pages: kernel.pages.take(),
-            undelivered,
+            undelivered: undelivered.into_iter().map(SavedEvent::of).collect(),
         }
     }
 }
@@ -165,7 +166,8 @@ impl Invalidator {
 
         let inotify = &self.mount.inotify;
         if inotify.replay.is_open() {
-            let mut input = gap.saved.take().map_or_else(Vec::new, |saved| saved.undelivered);
+            let undelivered = gap.saved.take().into_iter().flat_map(|saved| saved.undelivered);
+            let mut input = Vec::from_iter(undelivered.map(SavedEvent::restore));
             let missed = gap.zxid + 1..=tree.zxid();
             let is_touched = |inode: &Attributes| gap.has_new_attributes(inode);
             input.extend(inotify.events_of(missed, &tree, name_events, is_touched));

@@ -11,7 +11,7 @@
 use super::{Locks, Range};
 use crate::cluster::release_queue::Key;
 use crate::mount::Caller;
-use crate::procfs::lock_fds::{self, ReadOnlyFd};
+use crate::procfs::lock_fds::{self, ReadOnlyFd, SavedFd};
 use crate::tree::{Ino, LockMode, LockOwner};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,15 +40,18 @@ struct State {
 }
 
 /// The watches at a handover.
-pub(super) type SavedWatches = BTreeMap<Key, WatchedFds>;
+pub(super) type SavedWatches = BTreeMap<Key, Vec<SavedFd>>;
 
 impl CloseDetector {
     pub(super) fn save(&self) -> SavedWatches {
-        self.state.lock().watched.clone()
+        let watched = &self.state.lock().watched;
+        watched.iter().map(|(key, fds)| (*key, fds.iter().map(SavedFd::of).collect())).collect()
     }
 
     pub(super) fn restore(&self, saved: SavedWatches) {
-        self.state.lock().watched = saved;
+        for (key, fds) in saved {
+            self.watch(key, fds.into_iter().map(SavedFd::restore).collect());
+        }
     }
 
     /// Starts watching the descriptors of an owner that holds a lock.

@@ -25,7 +25,9 @@ pub(super) type Waits = BTreeMap<Zxid, RangeLockRequest>;
 
 #[derive(Clone, Copy, Encode, Decode)]
 pub(super) struct RangeLockRequest {
-    caller: Caller,
+    uid: u32,
+    gid: u32,
+    thread: u32,
     /// The caller's process id, or 0 if unknown.
     process: u32,
     range: Range,
@@ -33,6 +35,12 @@ pub(super) struct RangeLockRequest {
     session: SessionId,
     /// The tree's zxid when the request was proposed.
     before: Zxid,
+}
+
+impl RangeLockRequest {
+    fn caller(&self) -> Caller {
+        Caller { uid: self.uid, gid: self.gid, pid: self.thread }
+    }
 }
 
 impl Locks {
@@ -60,7 +68,9 @@ impl Locks {
                 let tree = this.core.cluster.tree();
                 let is_conversion = tree.has_claim(ino, Owner { session, owner }, range.span());
                 let before = tree.zxid();
-                let request = RangeLockRequest { caller, process, range, mode, session, before };
+                let Caller { uid, gid, pid: thread } = caller;
+                let request =
+                    RangeLockRequest { uid, gid, thread, process, range, mode, session, before };
                 drop(tree);
                 let (mut holders, key) = (this.holders.lock(), range.key());
                 match is_conversion {
@@ -112,7 +122,7 @@ impl Locks {
             Ok(Reply::Queued { waiter, .. }) => {
                 self.close_detector.unwatch(request.range.key());
                 let wait = move |this: &Arc<Locks>| this.wait_for_range(request, waiter, reply);
-                self.classify_lock(request.caller, (request.range, request.mode), wait);
+                self.classify_lock(request.caller(), (request.range, request.mode), wait);
             }
             Ok(_) => reply.error(Errno::EIO),
             Err(failure) => reply.error(errno::of_failure(failure)),
@@ -121,7 +131,7 @@ impl Locks {
 
     fn on_granted(self: &Arc<Self>, request: RangeLockRequest, reply: ReplyEmpty) {
         let granted = move |this: &Arc<Locks>, watch| this.complete_grant(request, watch, reply);
-        self.with_read_only_fds(request.caller, (request.range, request.mode), granted);
+        self.with_read_only_fds(request.caller(), (request.range, request.mode), granted);
     }
 
     /// Records a grant and replies. Rolls it back with EIO if the session lease is no longer valid.
@@ -131,8 +141,8 @@ impl Locks {
         watch: WatchedFds,
         reply: ReplyEmpty,
     ) {
-        let RangeLockRequest { caller, process, range, session, .. } = request;
-        self.core.confirm_session(self, caller, session, move |this, has_lease| {
+        let RangeLockRequest { process, range, session, .. } = request;
+        self.core.confirm_session(self, request.caller(), session, move |this, has_lease| {
             if !has_lease {
                 this.withdraw(request, None);
                 return reply.error(Errno::EIO);
@@ -155,7 +165,7 @@ impl Locks {
         reply: ReplyEmpty,
     ) -> Option<ReplyEmpty> {
         let is_repeated = |old: &RangeLockRequest| {
-            sleep && (old.caller.pid, old.range, old.mode) == (caller.pid, range, mode)
+            sleep && (old.thread, old.range, old.mode) == (caller.pid, range, mode)
         };
         let mut inherited = self.inherited_waits.lock();
         let waiter = inherited.iter().find(|(_, old)| is_repeated(old)).map(|(waiter, _)| *waiter);
@@ -202,7 +212,7 @@ impl Locks {
         };
 
         let deadline = self.core.pending.max_wait.map(|timeout| Instant::now() + timeout);
-        let (session, thread) = (Some(request.session), request.caller.pid);
+        let (session, thread) = (Some(request.session), request.thread);
         let entry = Waiter { session, thread, deadline, on_end: Box::new(on_end) };
         self.core.pending.waiters.register(Wait::Range(ino, waiter), entry);
         self.check_grant(ino, waiter);
