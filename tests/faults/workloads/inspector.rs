@@ -69,8 +69,14 @@ fn appended_files(client: &Client) -> io::Result<Vec<AppendedFile>> {
 }
 
 fn snapshots(client: &Client, node: Host) -> io::Result<Vec<Snapshot>> {
+    // In a short run, a host may not have made its first backup.
+    let directory = client.path(&backups::node_path(node)).join("snapshots");
+    if !directory.try_exists()? {
+        return Ok(Vec::new());
+    }
+
     let mut found = Vec::new();
-    for entry in fs::read_dir(client.path(&backups::node_path(node)).join("snapshots"))? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with('.') {
