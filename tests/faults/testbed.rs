@@ -208,11 +208,18 @@ impl Testbed {
             Effect::DisksFailed(hosts) => {
                 // A replica that has not written since the failure is still running.
                 hosts.iter().for_each(|host| self.daemon(*host).kill());
+                hosts.iter().for_each(|host| self.end_keeper(*host));
                 hosts.iter().for_each(|host| self.disks[host.0].repair());
                 self.heal(Effect::Killed(hosts));
             }
             Effect::None => {}
         }
+    }
+
+    /// Ends the host's keeper, whose socket keeps the data disk busy. The mount stays, dead.
+    fn end_keeper(&mut self, host: Host) {
+        let data = self.daemon(host).data.display();
+        shell::sh(&format!("pkill -f '^keepfs mount-keeper {data}/' || [ $? = 1 ]"));
     }
 
     pub fn netns(&self, host: Host) -> String {
