@@ -22,7 +22,7 @@ pub fn load_or_choose(file: &Path) -> Result<String, Error> {
         Ok(text) => Ok(format!("127.0.0.1:{}", text.trim())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let port = free_port()?;
-            permissions::write(file, format!("{port}\n").as_bytes())
+            permissions::replace_file(file, format!("{port}\n").as_bytes())
                 .map_err(Error::file("write", file))?;
             Ok(format!("127.0.0.1:{port}"))
         }

@@ -40,7 +40,7 @@ impl HttpPort {
         };
         let attachment = listener.attach(host()?)?;
         let line = listener.url().map(|url| format!("{url}\n")).unwrap_or_default();
-        permissions::write(&path, line.as_bytes()).map_err(Error::file("write", &path))?;
+        permissions::replace_file(&path, line.as_bytes()).map_err(Error::file("write", &path))?;
         Ok(HttpService(Some(attachment)))
     }
 }

@@ -272,7 +272,7 @@ impl PidFile {
     fn write(data: &Path) -> Result<PidFile, Error> {
         let path = data.join("pid");
         let pid = format!("{}\n", std::process::id());
-        permissions::write(&path, pid.as_bytes()).map_err(Error::file("write", &path))?;
+        permissions::replace_file(&path, pid.as_bytes()).map_err(Error::file("write", &path))?;
         Ok(PidFile(path))
     }
 }

@@ -7,6 +7,7 @@ use super::{fingerprint, permissions, replacement, seed};
 use crate::error::Error;
 use crate::replica::SnapshotMark;
 use crate::tree::{Incarnation, Tree};
+use crate::util::atomic_file;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -21,7 +22,7 @@ const ALLOWED_WITHOUT_IDENTITY: [&str; 12] = [
     "log",
     "snapshots",
     "backup",
-    "identity.new",
+    "identity",
     "console.url",
     "pid",
     "port",
@@ -167,14 +168,12 @@ impl DataDirectory {
     /// Durably writes a new fingerprint, which declares the directory up to date in this location.
     pub fn settle(&self) -> Result<(), Error> {
         let path = self.fingerprint_path();
-        fingerprint::write(&path, true).map_err(Error::file("write", &path))
+        fingerprint::write(&path).map_err(Error::file("write", &path))
     }
 
-    /// Like [`DataDirectory::settle`], but without a sync, for a directory whose fingerprint
-    /// already matches. At worst, a crash makes the replica check with its peers.
+    /// Forwards to [`DataDirectory::settle`], for programs written against an earlier release.
     pub fn stay(&self) -> Result<(), Error> {
-        let path = self.fingerprint_path();
-        fingerprint::write(&path, false).map_err(Error::file("write", &path))
+        self.settle()
     }
 
     fn fingerprint_path(&self) -> PathBuf {
@@ -208,7 +207,7 @@ fn reject_foreign(directory: &Path) -> Result<(), Error> {
     }
     for entry in fs::read_dir(directory).map_err(Error::file("list", directory))? {
         let name = entry.map_err(Error::file("list", directory))?.file_name();
-        if !ALLOWED_WITHOUT_IDENTITY.iter().any(|known| name == *known) {
+        if !is_allowed_without_identity(&name.to_string_lossy()) {
             return Err(Error::DataDirectory {
                 path: directory.to_path_buf(),
                 problem: format!(
@@ -219,6 +218,16 @@ fn reject_foreign(directory: &Path) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Returns whether keepfs writes this name, or has left it as a temporary file in a crash.
+fn is_allowed_without_identity(name: &str) -> bool {
+    let is_temporary = name.rsplit('.').next() == Some(atomic_file::EXTENSION);
+    let has_stem_of = |known: &str| name.split('.').next() == known.split('.').next();
+
+    ALLOWED_WITHOUT_IDENTITY
+        .iter()
+        .any(|known| name == *known || is_temporary && has_stem_of(known))
 }
 
 /// Takes the directory's lock and writes this process's pid to the lock file.

@@ -7,8 +7,7 @@
 //! A running replica recreates the file periodically. An older copy that is written over the
 //! existing files in place therefore does not match either.
 
-use super::permissions;
-use crate::util::fsync::sync_directory;
+use crate::util::atomic_file::{self, EXTENSION, PRIVATE};
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
@@ -26,19 +25,11 @@ pub(super) fn is_valid(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Replaces the fingerprint. Unless `durable` is set, it may be invalid after a crash.
-pub(super) fn write(path: &Path, durable: bool) -> io::Result<()> {
-    let temporary = path.with_extension("new");
+/// Durably replaces the fingerprint.
+pub(super) fn write(path: &Path) -> io::Result<()> {
     // The old file still exists, so the new one gets a different inode.
-    let mut file: File = permissions::create(&temporary)?;
-    let text = describe(&file.metadata()?);
-    file.write_all(text.as_bytes())?;
-    if !durable {
-        return fs::rename(&temporary, path);
-    }
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    sync_directory(path.parent().unwrap_or(Path::new("/")))
+    let fill = |file: &mut File| file.write_all(describe(&file.metadata()?).as_bytes());
+    atomic_file::stage(path.with_extension(EXTENSION), PRIVATE, fill)?.commit(path)
 }
 
 /// Returns the fingerprint's text. If the filesystem records no birth time, only the inode number
@@ -60,7 +51,7 @@ mod tests {
             (dir.path().join("old"), dir.path().join("new"), dir.path().join("copy"));
         fs::create_dir(&old).unwrap();
         assert!(!is_valid(&old.join("place")).unwrap());
-        write(&old.join("place"), true).unwrap();
+        write(&old.join("place")).unwrap();
         assert!(is_valid(&old.join("place")).unwrap());
         fs::rename(&old, &new).unwrap();
         assert!(is_valid(&new.join("place")).unwrap());
@@ -71,7 +62,7 @@ mod tests {
         fs::remove_dir_all(&new).unwrap();
         fs::rename(&copy, &new).unwrap();
         assert!(!is_valid(&new.join("place")).unwrap());
-        write(&new.join("place"), false).unwrap();
+        write(&new.join("place")).unwrap();
         assert!(is_valid(&new.join("place")).unwrap());
     }
 
@@ -79,11 +70,11 @@ mod tests {
     fn overwriting_with_an_older_copy_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let (path, copy) = (dir.path().join("place"), dir.path().join("copy"));
-        write(&path, true).unwrap();
+        write(&path).unwrap();
         fs::copy(&path, &copy).unwrap();
         // Keep the old file open, so that its inode number is not reused.
         let old = fs::File::open(&path).unwrap();
-        write(&path, false).unwrap();
+        write(&path).unwrap();
         drop(old);
         assert!(is_valid(&path).unwrap());
         fs::write(&path, fs::read(&copy).unwrap()).unwrap();

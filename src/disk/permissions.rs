@@ -6,6 +6,7 @@
 //! volume, which belongs to another user and is writable through a group.
 
 use crate::error::Error;
+use crate::util::atomic_file;
 use crate::util::fsync::sync_directory;
 use log::warn;
 use rustix::process::geteuid;
@@ -32,7 +33,7 @@ pub fn create(path: &Path) -> io::Result<File> {
     options().write(true).create(true).truncate(true).open(path)
 }
 
-/// Like [`fs::write`], with mode 0600.
+/// Like [`fs::write`], with mode 0600. It does not sync, so keepfs itself uses [`replace_file`].
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     create(path)?.write_all(bytes)
 }
@@ -40,26 +41,28 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Replaces the file at `path` atomically and durably. After a crash it has either the old or the
 /// new contents.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let path = std::path::absolute(path)?;
-    let temporary = path.with_extension("new");
-    let mut file = create(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, &path)?;
-    sync_directory(path.parent().unwrap_or(Path::new("/")))
+    atomic_file::replace(path, bytes)
 }
 
-/// Creates a directory with mode 0700 if it is missing. Missing parents get the default mode,
-/// because they may be shared.
+/// Durably creates a directory with mode 0700 if it is missing. Missing parents get the default
+/// mode, because they may be shared.
 pub fn create_directory(path: &Path) -> Result<(), Error> {
+    let absolute = std::path::absolute(path).map_err(Error::file("create", path))?;
+    let missing = absolute.ancestors().take_while(|it| !it.exists()).count();
+
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent).map_err(Error::file("create", parent))?;
     }
-    match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => {
-            Err(Error::file("create", path)(error))
-        }
-        _ => Ok(()),
+    if let Err(error) = DirBuilder::new().mode(DIRECTORY_MODE).create(path)
+        && (error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir())
+    {
+        return Err(Error::file("create", path)(error));
+    }
+
+    match absolute.ancestors().skip(1).take(missing).try_for_each(sync_directory) {
+        // A parent can be writable without being readable.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        synced => synced.map_err(Error::file("create", path)),
     }
 }
 

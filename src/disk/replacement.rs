@@ -56,7 +56,7 @@ pub(super) fn complete(data: &Path) -> Result<(), Error> {
         let start = LogWrite { restart_after, hard_state, ..LogWrite::default() };
         RaftLog::open(&log)?.write(&[start]).map_err(Error::file("write", &log))?;
         let fingerprint = data.join("place");
-        fingerprint::write(&fingerprint, true).map_err(Error::file("write", &fingerprint))?;
+        fingerprint::write(&fingerprint).map_err(Error::file("write", &fingerprint))?;
         let target = snapshots.join(staged.path.file_name().unwrap_or_default());
         fs::rename(&staged.path, target).map_err(Error::file("move", &staged.path))?;
     }

@@ -13,12 +13,11 @@
 //! A snapshot received from a peer keeps its temporary name until the replica installs it. Until
 //! then it is not listed, and no older snapshot is deleted for it.
 
-use super::permissions;
 use crate::error::Error;
 use crate::replica::SnapshotMark;
 use crate::tree::{Level, Tree};
+use crate::util::atomic_file::{self, PRIVATE, Staged};
 use crate::util::disk_reserve;
-use crate::util::fsync::sync_directory;
 use protobuf::Message;
 use raft::eraftpb::ConfState;
 use std::fs::{self, File};
@@ -160,16 +159,15 @@ impl Snapshots {
     ) -> io::Result<ReceivedSnapshot> {
         let number = self.next_temporary.fetch_add(1, Ordering::Relaxed);
         let path = self.path.join(format!("{index:020}-{term}.{number}.{PARTIAL}"));
-        let mut file =
-            SyncingFile { file: permissions::create(&path)?, path: path.clone(), unsynced: 0 };
-        // Removes the file if anything fails from here on.
-        let mut stored = ReceivedSnapshot { snapshots: self.clone(), index, term, path, bytes: 0 };
-        let with_path = |error: io::Error| {
-            io::Error::new(error.kind(), format!("{}: {error}", stored.path.display()))
+
+        let fill = |file: &mut File| {
+            fill(&mut SyncingFile { file: file.try_clone()?, path: path.clone(), unsynced: 0 })
         };
-        fill(&mut file).and_then(|()| file.file.sync_all()).map_err(with_path)?;
-        stored.bytes = file.file.metadata()?.len();
-        Ok(stored)
+        let staged = atomic_file::stage(path.clone(), PRIVATE, fill).map_err(|error| {
+            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+        })?;
+
+        Ok(ReceivedSnapshot { snapshots: self.clone(), index, term, staged })
     }
 
     fn prune(&self) -> io::Result<()> {
@@ -186,38 +184,36 @@ pub struct ReceivedSnapshot {
     snapshots: Snapshots,
     index: u64,
     term: u64,
-    path: PathBuf,
-    bytes: u64,
+    staged: Staged,
 }
 
 impl ReceivedSnapshot {
     /// Returns the path of the temporary file.
     pub fn path(&self) -> &Path {
-        &self.path
+        self.staged.path()
     }
 
     /// Durably renames the snapshot to its final name, and deletes the oldest snapshots beyond the
     /// number to keep.
     pub fn adopt(self) -> io::Result<SnapshotFile> {
-        let (index, term, bytes) = (self.index, self.term, self.bytes);
-        let path = self.snapshots.path.join(format!("{index:020}-{term}.snapshot"));
-        fs::rename(&self.path, &path)?;
-        // Only a provisional snapshot is replaced at its own index, possibly by a lower term.
-        for other in self.snapshots.list()? {
-            if other.index == index && other.term != term {
-                fs::remove_file(&other.path)?;
-            }
-        }
-        sync_directory(&self.snapshots.path)?;
-        self.snapshots.prune()?;
-        Ok(SnapshotFile { index, term, path, bytes })
-    }
-}
+        let ReceivedSnapshot { snapshots, index, term, staged } = self;
+        let bytes = staged.file.metadata()?.len();
+        let path = snapshots.path.join(format!("{index:020}-{term}.snapshot"));
 
-impl Drop for ReceivedSnapshot {
-    fn drop(&mut self) {
-        // This fails harmlessly after `adopt`. The next start removes any file that is left behind.
-        let _ = fs::remove_file(&self.path);
+        staged.commit_with(&path, |temporary| {
+            fs::rename(temporary, &path)?;
+
+            // Only a provisional snapshot is replaced at its own index, possibly by a lower term.
+            for other in snapshots.list()? {
+                if other.index == index && other.term != term {
+                    fs::remove_file(&other.path)?;
+                }
+            }
+            Ok(())
+        })?;
+
+        snapshots.prune()?;
+        Ok(SnapshotFile { index, term, path, bytes })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Small general helpers that know nothing of the tree or the cluster.
 
+pub(crate) mod atomic_file;
 pub(crate) mod clock;
 pub mod cow_map;
 pub(crate) mod disk_reserve;

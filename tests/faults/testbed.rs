@@ -6,7 +6,7 @@
 use crate::faults::Kind;
 use crate::history::{Host, Incident, MemorySample, Time};
 use crate::support::cluster::{Cluster, Replica, quoted};
-use crate::support::disk::{Disk, Frozen, Slowed};
+use crate::support::disk::{Disk, Filesystem, Frozen, Slowed};
 use crate::support::network::Network;
 use crate::support::{eventually, shell};
 use std::fs;
@@ -54,7 +54,7 @@ impl Testbed {
         let mut addresses = network.addresses();
         let observers = addresses.split_off(Host::REPLICAS);
         let mut cluster = Cluster::prepare(program, addresses, &[]);
-        let disks = cluster.add_disks();
+        let disks = cluster.add_disks(Filesystem::Ext4);
         // The observers get the first replica's settings.
         for host in Host::replicas().filter(|host| host.has_persistent_mount()) {
             cluster.replicas[host.0].settings = &[("KEEPFS_PERSISTENT_MOUNT", "true")];

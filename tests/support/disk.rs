@@ -14,7 +14,8 @@ use std::time::Duration;
 
 const FIFREEZE: u32 = 0xc004_5877;
 const FITHAW: u32 = 0xc004_5878;
-const EXT4_IOC_SHUTDOWN: u32 = 0x8004_587d;
+/// ext4 and XFS share this request and its flags.
+const FS_IOC_SHUTDOWN: u32 = 0x8004_587d;
 /// Makes a shutdown write neither data nor the journal.
 const NO_LOG_FLUSH: u32 = 2;
 
@@ -26,12 +27,19 @@ const STUTTER_GAP: Duration = Duration::from_millis(10);
 pub fn can_make_disks() -> bool {
     is_root()
         && needs("loop devices", File::open("/dev/loop-control").is_ok())
-        && has_programs(&["mkfs.ext4"])
+        && has_programs(&["mkfs.ext4", "mkfs.xfs"])
 }
 
-/// An ext4 filesystem in a sparse file.
+#[derive(Clone, Copy)]
+pub enum Filesystem {
+    Ext4,
+    Xfs,
+}
+
+/// A filesystem in a sparse file.
 pub struct Disk {
-    mount: PathBuf,
+    pub mount: PathBuf,
+    filesystem: Filesystem,
 }
 
 /// Keeps a disk hung. Drop it before the cluster: a process that waits for the disk cannot die.
@@ -45,9 +53,9 @@ pub struct Slowed {
 
 impl Cluster {
     /// Gives each replica a disk of its own. Call it before their first start.
-    pub fn add_disks(&mut self) -> Vec<Disk> {
+    pub fn add_disks(&mut self, filesystem: Filesystem) -> Vec<Disk> {
         let add = |replica: &mut Replica| {
-            let disk = Disk::new(replica.mount.with_extension("disk"));
+            let disk = Disk::new(replica.mount.with_extension("disk"), filesystem);
             replica.data = disk.mount.join("data");
             key::write_key(&replica.data);
             rustix::fs::syncfs(File::open(&disk.mount).unwrap()).unwrap();
@@ -58,12 +66,18 @@ impl Cluster {
 }
 
 impl Disk {
-    fn new(mount: PathBuf) -> Disk {
+    pub fn new(mount: PathBuf, filesystem: Filesystem) -> Disk {
         fs::create_dir(&mount).unwrap();
-        let disk = Disk { mount };
+        let disk = Disk { mount, filesystem };
 
-        let options = "-q -m 0 -J size=16 -E lazy_itable_init,lazy_journal_init";
-        shell::sh(&format!("mkfs.ext4 {options} {} 16G", disk.image()));
+        let format = match filesystem {
+            Filesystem::Ext4 => {
+                "mkfs.ext4 -q -m 0 -J size=16 -E lazy_itable_init,lazy_journal_init"
+            }
+            Filesystem::Xfs => "mkfs.xfs -q",
+        };
+        shell::sh(&format!("truncate -s 16G {0}; {format} {0}", disk.image()));
+
         disk.attach();
         disk
     }
@@ -73,9 +87,12 @@ impl Disk {
     }
 
     /// Without barriers a sync ends in the image's page cache, so the machine's own disk adds no
-    /// stalls.
+    /// stalls. Without `auto_da_alloc`, ext4 does not make up for a missing sync before a rename.
     fn attach(&self) {
-        let options = "loop,nobarrier,noinit_itable";
+        let options = match self.filesystem {
+            Filesystem::Ext4 => "loop,nobarrier,noinit_itable,noauto_da_alloc",
+            Filesystem::Xfs => "loop",
+        };
         shell::sh(&format!("mount -o {options} {} {}", self.image(), quoted(&self.mount)));
     }
 
@@ -101,7 +118,7 @@ impl Disk {
 
     /// Fails all I/O with EIO, and loses what was not synced, as in a power cut.
     pub fn fail(&self) {
-        control(&self.mount, EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH).unwrap();
+        control(&self.mount, FS_IOC_SHUTDOWN, NO_LOG_FLUSH).unwrap();
     }
 
     /// Mounts a failed disk again, once its users have exited.

@@ -7,13 +7,14 @@
 use super::direct_io;
 use crate::backup::file_id::FileId;
 use crate::error::Error;
+use crate::util::atomic_file::{self, PRIVATE};
 use crate::util::fsync;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{Advice, fadvise};
 use sha2::{Digest, Sha256};
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufRead};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -51,44 +52,34 @@ impl AtomicWriter {
         let directory = path.parent().expect("a repository file has a parent directory");
         make_directory(directory)?;
         make_directory(&self.directory)?;
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let temp_path = self.directory.join(number.to_string());
-        let written = self.write_temp(&temp_path, id, write).and_then(|file| {
-            let _guard = self.rename_lock.lock();
-            fs::rename(&temp_path, path)?;
-            file.metadata()
-        });
-        let metadata = written.map_err(|error| {
-            // If this fails, the next start deletes the temporary file.
-            let _ = fs::remove_file(&temp_path);
-            Error::file("write", path)(error)
-        })?;
-        sync_directory(directory)?;
-        Ok(metadata)
+
+        self.write_verified(path, id, write).map_err(Error::file("write", path))
     }
 
-    fn write_temp(
+    fn write_verified(
         &self,
-        temp_path: &Path,
+        path: &Path,
         id: Option<FileId>,
         write: &mut dyn FnMut(&mut File) -> io::Result<()>,
-    ) -> io::Result<File> {
-        let mut file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(temp_path)?;
-        write(&mut file)?;
-        file.sync_data()?;
-        match id {
-            Some(id) if digest(&mut file)? != id => {
-                let problem =
-                    format!("checksum mismatch: the data written as {id} has a different SHA-256");
-                Err(io::Error::new(io::ErrorKind::InvalidData, problem))
-            }
-            _ => Ok(file),
+    ) -> io::Result<Metadata> {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let mut staged =
+            atomic_file::stage(self.directory.join(number.to_string()), PRIVATE, write)?;
+
+        if let Some(id) = id
+            && digest(&mut staged.file)? != id
+        {
+            let problem =
+                format!("checksum mismatch: the data written as {id} has a different SHA-256");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
+
+        let file = staged.file.try_clone()?;
+        staged.commit_with(path, |temporary| {
+            let _guard = self.rename_lock.lock();
+            fs::rename(temporary, path)?;
+            file.metadata()
+        })
     }
 
     /// Blocks all renames by this writer until the guard is dropped.

@@ -153,6 +153,9 @@ impl Repositories {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => std::os::unix::fs::symlink(&target, &temporary),
         };
-        linked.and_then(|()| std::fs::rename(&temporary, &link)).map_err(Error::file("link", &link))
+        linked
+            .and_then(|()| std::fs::rename(&temporary, &link))
+            .map_err(Error::file("link", &link))?;
+        atomic_write::sync_directory(&links)
     }
 }

@@ -6,6 +6,7 @@
 //! down starts counting when it returns.
 
 use crate::backup::file_id::FileId;
+use crate::util::atomic_file;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -108,10 +109,7 @@ impl GraceTimers {
     /// Saves the timers. On failure, the unsaved time is waited again after a restart.
     fn save(&self, waited: &BTreeMap<FileId, Duration>) {
         let lines = waited.iter().map(|(id, waited)| format!("{id} {}\n", waited.as_secs()));
-        let temp_path = self.path.with_extension("new");
-        let saved = fs::write(&temp_path, lines.collect::<String>())
-            .and_then(|()| fs::rename(&temp_path, &self.path));
-        if let Err(error) = saved {
+        if let Err(error) = atomic_file::replace(&self.path, String::from_iter(lines).as_bytes()) {
             log::debug!("backup: cannot write {}: {error}", self.path.display());
         }
     }

@@ -7,10 +7,11 @@
 //! The ledger also remembers deleted files, so that they are not fetched again from a slower peer.
 //!
 //! On disk it is an append-only text file with lines `KIND ID SIZE INODE CHANGED AT CHECK`, where
-//! the last line for a file wins. It is not synced: a lost or corrupt line causes another read,
-//! never a false verification.
+//! the last line for a file wins. Appends are not synced: a lost or corrupt line causes another
+//! read, never a false verification.
 
 use crate::backup::file_id::{FileId, FileKind};
+use crate::util::atomic_file;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata, OpenOptions};
@@ -258,13 +259,8 @@ impl Ledger {
         let known = known.iter().map(|(key, proof)| format_line(*key, Entry::Known(*proof)));
         let removed = removed.iter().map(|(key, at)| format_line(*key, Entry::Removed(*at)));
         let text: String = known.chain(removed).collect();
-        let temp_path = self.path.with_extension("new");
-        let file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path);
-        let rewritten = file
-            .and_then(|mut file| file.write_all(text.as_bytes()))
-            .and_then(|()| fs::rename(&temp_path, &self.path));
-        if let Err(error) = rewritten {
+
+        if let Err(error) = atomic_file::replace(&self.path, text.as_bytes()) {
             log::debug!("backup: cannot compact {}: {error}", self.path.display());
         }
     }

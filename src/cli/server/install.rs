@@ -2,9 +2,11 @@
 
 use crate::config;
 use crate::error::Error;
+use crate::util::atomic_file::{self, PRIVATE};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use std::fs::{self, Permissions};
+use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -112,11 +114,12 @@ fn render_man_page(mut command: Command, section: &str) -> Vec<u8> {
 
 /// Replaces `path` atomically, so that a running binary is not disturbed, and prints the path.
 fn install_file(path: &Path, content: &[u8], mode: u32) -> Result<(), Error> {
-    let new = temp_path(path)?;
-    fs::write(&new, content).map_err(Error::file("write", &new))?;
-    fs::set_permissions(&new, Permissions::from_mode(mode))
-        .map_err(Error::file("change the mode of", &new))?;
-    fs::rename(&new, path).map_err(Error::file("write", path))?;
+    let staged = atomic_file::stage(temp_path(path)?, PRIVATE, |file| {
+        file.write_all(content)?;
+        file.set_permissions(Permissions::from_mode(mode))
+    });
+    staged.and_then(|staged| staged.commit(path)).map_err(Error::file("write", path))?;
+
     crate::cli::print_line(path.display());
     Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::disk::permissions;
 use crate::error::Error;
 use crate::peers::identity::{Keyring, Secret};
-use crate::util::fsync::sync_directory;
+use crate::util::atomic_file::{self, PRIVATE};
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -111,7 +111,7 @@ fn rotate(step: RotationStep, path: &Path) -> Result<ExitCode, Error> {
 pub fn create_if_missing(path: &Path) -> Result<(), Error> {
     match write_new(path) {
         Err(Error::File { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {
-            // A kill or a full disk between creating and writing the file leaves it empty.
+            // Releases up to 0.1.4 left the file empty after a kill or on a full disk.
             if path.metadata().is_ok_and(|file| file.len() == 0) {
                 std::fs::remove_file(path).map_err(Error::file("remove", path))?;
                 return write_new(path);
@@ -124,14 +124,8 @@ pub fn create_if_missing(path: &Path) -> Result<(), Error> {
 
 /// Writes a new key to `path` and syncs it. Fails if the file exists.
 fn write_new(path: &Path) -> Result<(), Error> {
-    let secret = Secret::generate()?;
-    let write = || {
-        let mut file = permissions::options().write(true).create_new(true).open(path)?;
-        io::Write::write_all(&mut file, format!("{}\n", &*secret.to_text()).as_bytes())?;
-        file.sync_all()?;
-        sync_directory(std::path::absolute(path)?.parent().unwrap_or(Path::new("/")))
-    };
-    write().map_err(Error::file("write", path))
+    let text = Keyring::new(Secret::generate()?, None).to_text();
+    atomic_file::create(path, PRIVATE, text.as_bytes()).map_err(Error::file("write", path))
 }
 
 /// Sets the mode of `output` to 0600 if it is a regular file. Shell redirection usually creates

@@ -8,12 +8,11 @@ use crate::cli::{print_error, print_line};
 use crate::cluster::saved_tree::SavedTree;
 use crate::cluster::tree_restore::TreePlace;
 use crate::error::Error;
-use crate::util::fsync::sync_directory;
+use crate::util::atomic_file::{self, PRIVATE};
 use crate::util::{escape, random};
 use serde_json::json;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// Write a consistent, checksummed copy of the tree to a file.
@@ -94,10 +93,5 @@ fn replace(path: &Path, write: impl Fn(&mut dyn Write) -> io::Result<()>) -> io:
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let suffix = hex::encode(random::bytes::<8>().map_err(io::Error::other)?);
     let temporary = path.with_file_name(format!(".keepfs-save-{suffix}"));
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    write(&mut file)
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&temporary, &path))
-        .inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    path.parent().map_or(Ok(()), sync_directory)
+    atomic_file::stage(temporary, PRIVATE, |file| write(file))?.commit(&path)
 }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each page has an equal share of the range of keys, so a key costs one read. An index is derived
-//! from its segment and is never synced. A reader that cannot use it reads the whole segment.
+//! from its segment. A reader that cannot use it reads the whole segment.
 
 use super::segment::{self, HEADER_BYTES, MAGIC, read_frame, write_frame};
 use crate::tree::history::{Block, Key, KeyFinder, Keys, Position, Posting};
@@ -143,10 +143,11 @@ impl Index {
         }
 
         let head = bincode::encode_to_vec(head, standard()).map_err(io::Error::other)?;
-        let mut file = segment::create(path, INDEX_MAGIC)?;
-        write_frame(&mut file, &head)?;
-        file.write_all(&body)?;
-        Ok((INDEX_MAGIC.len() + HEADER_BYTES + head.len() + body.len()) as u64)
+        segment::replace(path, |file| {
+            file.write_all(INDEX_MAGIC)?;
+            write_frame(file, &head)?;
+            file.write_all(&body)
+        })
     }
 }
 

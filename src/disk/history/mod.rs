@@ -11,17 +11,17 @@ pub(crate) use reader::{Directory, End};
 
 use crate::tree::history::{Block, Keys, Position};
 use index::{Index, Query};
-use segment::{HEADER_BYTES, INDEX_EXTENSION, MAGIC, Segment, create, list, write_frame};
+use segment::{
+    HEADER_BYTES, INDEX_EXTENSION, MAGIC, Segment, TEMPORARY, create, list, write_frame,
+};
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 
 /// The name of the directory in the data directory.
 pub(crate) const DIRECTORY: &str = "history";
-/// The file that becomes a segment when it is complete.
-const TEMPORARY: &str = "new";
 
 /// The writer's side of the directory. After an error, call [`Segments::clear`].
 pub(crate) struct Segments {
@@ -124,7 +124,7 @@ impl Segments {
     pub fn append(&mut self, from: Position, block: &[u8]) -> io::Result<()> {
         if self.open.is_none() {
             let segment = self.new_segment(from)?;
-            self.open = Some(create(&segment.path(&self.directory.path), MAGIC)?);
+            self.open = Some(create(&segment.path(&self.directory.path))?);
             self.all.push_back(segment);
         }
         if let (Some(file), Some(segment)) = (&mut self.open, self.all.back_mut()) {
@@ -167,8 +167,8 @@ impl Segments {
         *index = Index::default();
         drop(index);
 
-        file.sync_data()?;
-        File::open(&self.directory.path)?.sync_all()
+        // Storing the index has synced the directory.
+        file.sync_data()
     }
 
     pub fn remove_oldest(&mut self) -> io::Result<()> {
@@ -220,15 +220,13 @@ impl Segments {
 /// Makes `blocks` the content of a segment, atomically and durably.
 fn replace(directory: &Directory, segment: &mut Segment, blocks: &[Vec<u8>]) -> io::Result<()> {
     let directory = &directory.path;
-    let temporary = directory.join(TEMPORARY);
-    let mut file = create(&temporary, MAGIC)?;
-    blocks.iter().try_for_each(|block| write_frame(&mut file, block).map(drop))?;
-    file.sync_data()?;
-
-    segment.bytes = file.metadata()?.len();
     segment.index_bytes = Index::of(blocks).store(&segment.index_path(directory))?;
-    fs::rename(temporary, segment.path(directory))?;
-    File::open(directory)?.sync_all()
+
+    segment.bytes = segment::replace(&segment.path(directory), |file| {
+        file.write_all(MAGIC)?;
+        blocks.iter().try_for_each(|block| write_frame(file, block).map(drop))
+    })?;
+    Ok(())
 }
 
 fn unless_missing(removal: io::Result<()>) -> io::Result<()> {

@@ -6,6 +6,7 @@
 //! ```
 
 use crate::tree::{Stamp, Zxid};
+use crate::util::atomic_file::{self, PRIVATE};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -14,6 +15,8 @@ use std::path::{Path, PathBuf};
 pub(super) const MAGIC: &[u8] = b"keepfs history 1\n";
 pub(super) const HEADER_BYTES: usize = 12;
 pub(super) const INDEX_EXTENSION: &str = "index";
+/// The file that becomes a segment or an index when it is complete.
+pub(super) const TEMPORARY: &str = "new";
 
 /// One segment file.
 #[derive(Clone, Copy)]
@@ -59,10 +62,21 @@ pub(super) fn header(block: &[u8]) -> [u8; HEADER_BYTES] {
     header
 }
 
-pub(super) fn create(path: &Path, magic: &[u8]) -> io::Result<File> {
+pub(super) fn create(path: &Path) -> io::Result<File> {
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(magic).map(|()| file)
+    file.write_all(MAGIC).map(|()| file)
+}
+
+/// Creates or replaces a segment or an index, atomically and durably. Returns its size.
+pub(super) fn replace(
+    path: &Path,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<u64> {
+    let staged = atomic_file::stage(path.with_file_name(TEMPORARY), PRIVATE, fill)?;
+    let bytes = staged.file.metadata()?.len();
+
+    staged.commit(path).map(|()| bytes)
 }
 
 /// Writes a frame, and returns its header.

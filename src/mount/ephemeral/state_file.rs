@@ -1,13 +1,12 @@
 //! The file from which a daemon reregisters entries if its predecessor has handed nothing over.
-//!
-//! It is not synced, because no process survives a crash of its host.
 
 use super::saved::SavedEphemerals;
 use crate::mount::MountConfig;
 use crate::procfs;
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use crate::util::atomic_file;
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -79,10 +78,6 @@ impl StateFile {
         let directory = self.path.parent().expect("the file is in `registered`");
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
 
-        let temporary = self.path.with_extension("new");
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&bytes)?;
-        fs::rename(temporary, &self.path)
+        atomic_file::replace(&self.path, &bytes)
     }
 }

@@ -44,7 +44,7 @@ impl Driver {
             let alive = Arc::new(());
             let writer = Arc::downgrade(&alive);
             let started = self.shared.spawn("place", move |shared| {
-                log_failure(shared.services.directory.stay());
+                log_failure(shared.services.directory.settle());
                 drop(alive);
             });
             log_failure(started.map_err(Error::from));

@@ -1,8 +1,11 @@
-//! Tests that no acknowledged write is lost when all replicas are repeatedly killed under load.
+//! Tests that no acknowledged write is lost when all replicas are repeatedly killed under load,
+//! or lose their power.
 
 use crate::support::aging::{AGING, age};
 use crate::support::cluster::{Cluster, quoted};
-use crate::support::{self, KEEPFS, SetOnDrop, can_mount, shell};
+use crate::support::disk::{Disk, Filesystem, can_make_disks};
+use crate::support::{self, KEEPFS, SetOnDrop, can_mount, free_address, shell};
+use keepfs::disk::DataDirectory;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
@@ -92,7 +95,63 @@ fn killing_all_replicas_loses_no_acknowledged_write() {
     if !can_mount() {
         return;
     }
-    kill_all_under_load(&mut Cluster::start(3), kill_rounds(), false);
+    kill_all_under_load(&mut Cluster::start(3), &[], kill_rounds(), false);
+}
+
+/// F1, B1.
+#[test]
+fn power_cuts_on_ext4_lose_nothing_and_leave_any_two_a_quorum() {
+    cut_power(Filesystem::Ext4);
+}
+
+/// F1, B1.
+#[test]
+fn power_cuts_on_xfs_lose_nothing_and_leave_any_two_a_quorum() {
+    cut_power(Filesystem::Xfs);
+}
+
+fn cut_power(filesystem: Filesystem) {
+    if !can_mount() || !can_make_disks() {
+        return;
+    }
+    let addresses = (0..3).map(|_| (free_address(), None)).collect();
+    let mut cluster = Cluster::prepare(Path::new(KEEPFS), addresses, &[]);
+    let disks = cluster.add_disks(filesystem);
+    cluster.run(&[0, 1, 2]);
+    cluster.wait_ready();
+
+    cluster.sh("mkdir $a/backup/node/db; seq 100000 > $a/backup/node/db/backup");
+    crash(&cluster, &disks);
+    recover(&mut cluster, &disks, 0);
+    cluster.sh("seq 100000 | cmp - $b/backup/node/db/backup");
+
+    kill_all_under_load(&mut cluster, &disks, kill_rounds() / 4, false);
+}
+
+/// A replica renews its fingerprint once a minute, and does not vote if it finds it invalid.
+#[test]
+fn a_renewed_fingerprint_survives_a_power_cut() {
+    if !can_make_disks() {
+        return;
+    }
+
+    for filesystem in [Filesystem::Ext4, Filesystem::Xfs] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::new(dir.path().join("disk"), filesystem);
+        let data = disk.mount.join("data");
+        let directory = DataDirectory::open(&data).unwrap();
+        File::create(data.join("identity")).unwrap();
+        directory.settle().unwrap();
+
+        // Any later sync, such as the log's, commits the rename too.
+        directory.stay().unwrap();
+        File::open(&data).unwrap().sync_all().unwrap();
+        disk.fail();
+        drop(directory);
+        disk.repair();
+
+        assert!(!DataDirectory::open(&data).unwrap().is_displaced().unwrap());
+    }
 }
 
 /// Overwrites a large file until the mount fails or `stop` is set, so that kills also hit long
@@ -106,7 +165,30 @@ fn write_large(directory: &Path, stop: &AtomicBool) -> std::io::Result<()> {
     Ok(())
 }
 
-fn kill_all_under_load(cluster: &mut Cluster, kills: u32, with_large_writes: bool) {
+/// Kills all replicas. Their `disks` lose what was not synced, which a kill alone would keep.
+fn crash(cluster: &Cluster, disks: &[Disk]) {
+    if !disks.is_empty() {
+        cluster.replicas.iter().for_each(|replica| replica.signal(libc::SIGSTOP));
+        disks.iter().for_each(Disk::fail);
+    }
+    cluster.replicas.iter().for_each(|replica| replica.signal(libc::SIGKILL));
+}
+
+/// Starts the replicas after a crash. After a power cut, `last` waits until the others have a
+/// quorum without it.
+fn recover(cluster: &mut Cluster, disks: &[Disk], last: usize) {
+    cluster.replicas.iter_mut().for_each(|replica| replica.kill());
+    disks.iter().for_each(Disk::repair);
+
+    cluster.run(&[(last + 1) % 3, (last + 2) % 3]);
+    if !disks.is_empty() {
+        cluster.wait_ready();
+    }
+    cluster.run(&[last]);
+    cluster.wait_ready();
+}
+
+fn kill_all_under_load(cluster: &mut Cluster, disks: &[Disk], kills: u32, with_large_writes: bool) {
     let new = |number: usize| Writer {
         name: format!("w{number}"),
         mount: number % 3,
@@ -142,13 +224,11 @@ fn kill_all_under_load(cluster: &mut Cluster, kills: u32, with_large_writes: boo
             }
             // Allow hundreds of writes, and vary the kill time between rounds.
             std::thread::sleep(Duration::from_millis(300 + u64::from(round) * 37 % 400));
-            let pids: Vec<u32> = cluster.replicas.iter().map(|replica| replica.pid()).collect();
-            pids.iter().for_each(|pid| support::send(*pid, libc::SIGKILL));
+            crash(cluster, disks);
             drop(running);
         });
-        cluster.replicas.iter_mut().for_each(|replica| replica.kill());
-        cluster.run(&[0, 1, 2]);
-        cluster.wait_ready();
+
+        recover(cluster, disks, round as usize % 3);
         writers.iter_mut().for_each(|writer| check(writer, cluster, round));
     }
     assert!(
@@ -173,7 +253,7 @@ fn an_aged_cluster_survives_kills_of_all_and_its_last_replica_can_be_recovered()
     cluster.run(&[0, 1, 2]);
     cluster.wait_ready();
     assert!(fs::read(cluster.path(0, "last")).unwrap() == content);
-    kill_all_under_load(&mut cluster, kill_rounds().div_ceil(4), true);
+    kill_all_under_load(&mut cluster, &[], kill_rounds().div_ceil(4), true);
     aged.check(&cluster);
 
     cluster.replicas.iter_mut().for_each(|replica| replica.kill());

@@ -4,7 +4,7 @@
 
 use crate::support::cluster::{Cluster, quoted};
 use crate::support::console::{Role, WAIT_TIMEOUT, curl, prepare_cluster, run_cluster};
-use crate::support::disk::{Disk, can_make_disks};
+use crate::support::disk::{Disk, Filesystem, can_make_disks};
 use crate::support::shell::Background;
 use crate::support::zookeeper::{Client, Mode};
 use crate::support::{KEEPFS, can_mount, eventually, node};
@@ -26,7 +26,7 @@ struct Hosts {
 impl Hosts {
     fn start() -> Hosts {
         let mut cluster = prepare_cluster(3, &[]);
-        let disks = cluster.add_disks();
+        let disks = cluster.add_disks(Filesystem::Ext4);
         run_cluster(&mut cluster);
         cluster.add_observer(None, Vec::new());
 

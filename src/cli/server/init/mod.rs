@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::mount::seal;
 use crate::node::{KEY_FILE, NewReplica, NodeConfig, Start};
 use crate::peers::identity::{Keyring, Token};
-use crate::util::fsync::sync_directory;
+use crate::util::atomic_file;
 use crate::util::input;
 use error::InitError;
 use serde_json::json;
@@ -193,16 +193,5 @@ fn invite(node: &NodeConfig, members: usize, wanted: usize) -> Result<(), Error>
 
 /// Creates a file atomically and durably. Fails if it exists.
 fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
-    let temporary = path.with_extension(format!("init-{}", std::process::id()));
-    let write = || {
-        let mut file =
-            fs::File::options().mode(mode).write(true).create_new(true).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::hard_link(&temporary, path)
-    };
-    let written = write();
-    let _ = fs::remove_file(&temporary);
-    let directory = path.parent().unwrap_or(Path::new("/"));
-    written.and_then(|()| sync_directory(directory)).map_err(Error::file("write", path))
+    atomic_file::create(path, mode, text.as_bytes()).map_err(Error::file("write", path))
 }
