@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// The byte order mark that some Windows editors put at the start of UTF-8 files.
@@ -17,6 +18,15 @@ pub(crate) fn read(from: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     } else {
         Ok(bytes)
     }
+}
+
+/// Opens a file that a daemon reads again and again. Fails for a pipe, which would block it.
+pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
+    let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::new(ErrorKind::InvalidInput, "it is not a regular file"));
+    }
+    Ok(file)
 }
 
 /// Reads a UTF-8 file of at most `limit` bytes, without its byte order mark.
@@ -56,5 +66,10 @@ pub(crate) fn refuse_wide(bytes: &[u8]) -> Result<(), String> {
 
 /// Strips the whitespace, byte order mark and quotes that may surround a pasted value.
 pub(crate) fn pasted(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || "\u{feff}\u{200b}\"'‘’“”".contains(c))
+    text.trim_matches(is_wrapping)
+}
+
+/// Returns whether [`pasted`] strips this character.
+pub(crate) fn is_wrapping(character: char) -> bool {
+    character.is_whitespace() || "\u{feff}\u{200b}\"'‘’“”".contains(character)
 }

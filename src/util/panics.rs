@@ -4,8 +4,8 @@
 //! forever. The process therefore logs the reason and exits at once, to be restarted by its service
 //! manager. The mount is left dead (ENOTCONN), so that nothing writes to the directory under it.
 //!
-//! The exception is [`contained`], for calls into crates that panic on bad data from disk instead
-//! of returning an error. Threads started by such crates are unnamed, and their panics reach the
+//! The exception is [`contained`], for calls into crates that panic on bad input instead of
+//! returning an error. Threads started by such crates are unnamed, and their panics reach the
 //! caller, at the latest when it joins them. Every keepfs thread has a name, which a test enforces.
 //! The console contains its handlers too.
 
@@ -50,6 +50,11 @@ pub fn contained<T>(call: impl FnOnce() -> T) -> Result<T, String> {
     CONTAINED.set(CONTAINED.get() - 1);
     CALLS.fetch_sub(1, Ordering::AcqRel);
     result.map_err(|panic| escape::joined(text(&*panic)))
+}
+
+/// Contains all later panics of this thread. It is for a runtime that catches those of its tasks.
+pub(crate) fn contain_thread() {
+    CONTAINED.set(CONTAINED.get() + 1);
 }
 
 /// Returns the message of a panic payload.

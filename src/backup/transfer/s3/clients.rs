@@ -2,9 +2,11 @@
 
 use super::location::Location;
 use super::settings::Settings;
+use super::transport::Transport;
+use crate::util::panics::contained;
 use jiff::{Span, SpanRelativeTo};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::client::{HttpClient, HttpConnector};
+use object_store::client::HttpClient;
 use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, NoProxy, Proxy, redirect};
@@ -31,19 +33,12 @@ pub struct Clients {
     idle_timeout: Duration,
 }
 
-/// Gives the S3 client an HTTP client that is configured here. The default one would follow
-/// redirects and the environment's proxy variables.
-#[derive(Debug)]
-struct Connector(reqwest::Client);
-
-impl HttpConnector for Connector {
-    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
-    }
-}
-
 impl Clients {
     pub fn new(location: &Location, settings: Settings) -> Result<Clients, String> {
+        contained(|| Clients::build(location, settings))?
+    }
+
+    fn build(location: &Location, settings: Settings) -> Result<Clients, String> {
         let idle_timeout =
             duration(&settings, ClientConfigKey::Timeout)?.unwrap_or(DEFAULT_IDLE_TIMEOUT);
         let s3 = |http: reqwest::ClientBuilder, headers: HeaderMap| {
@@ -53,7 +48,7 @@ impl Clients {
             values
                 .fold(AmazonS3Builder::new(), |all, (key, value)| all.with_config(*key, value))
                 .with_client_options(ClientOptions::new().with_default_headers(headers))
-                .with_http_connector(Connector(http))
+                .with_http_connector(Transport(http))
                 .with_endpoint(&location.endpoint)
                 .with_bucket_name(&location.bucket)
                 .with_checksum_algorithm(Checksum::SHA256)
@@ -74,7 +69,7 @@ impl Clients {
             settings,
             store,
             uploads,
-            http: HttpClient::new(http),
+            http: HttpClient::new(Transport(http)),
             signing_region,
             idle_timeout,
         })

@@ -36,6 +36,11 @@ impl Location {
                     .into(),
             );
         };
+        if !bucket.is_ascii() || format!("{scheme}//{host}/{bucket}").parse::<hyper::Uri>().is_err()
+        {
+            return Err("the host or the bucket's name has a character that no URL can have".into());
+        }
+
         Ok(Location {
             url: url.to_owned(),
             endpoint: format!("{scheme}//{host}"),

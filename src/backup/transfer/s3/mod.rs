@@ -7,12 +7,14 @@ mod clients;
 mod location;
 mod object_lock;
 mod settings;
+mod transport;
 
 pub(crate) use object_lock::{DefaultRetention, Retention};
 
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::store::ledger::FileKey;
 use crate::error::Error;
+use crate::util::panics;
 use bytes::Bytes;
 use clients::{Clients, causes};
 use location::Location;
@@ -29,6 +31,8 @@ use tokio::runtime::{self, Runtime};
 
 /// An upper bound on the size of any repository file.
 const OBJECT_BYTES_MAX: u64 = 256 << 20;
+/// The most pages of one listing. A full page has 1,000 objects.
+const PAGES_MAX: usize = 50_000;
 /// A server's error message is cut after this many characters.
 const MESSAGE_MAX: usize = 1000;
 
@@ -82,6 +86,7 @@ impl Bucket {
         }
         let mut runtime = runtime::Builder::new_multi_thread();
         runtime.worker_threads(1).thread_name("backup s3").enable_all();
+        runtime.on_thread_start(panics::contain_thread);
         Ok(Bucket {
             location,
             credentials: credentials.map(Path::to_owned),
@@ -127,7 +132,7 @@ impl Bucket {
         loop {
             let options = PaginatedListOptions { page_token, ..Default::default() };
             let clients = self.clients();
-            let page = self.runtime.block_on(clients.store.list_paginated(Some(&below), options));
+            let page = self.run(clients.store.list_paginated(Some(&below), options))?;
             let page = page.map_err(|error| self.failed("list", &causes(&error)))?;
             found.extend(page.result.objects.iter().filter_map(|meta| {
                 Some((meta.location.as_ref().strip_prefix(&below)?.to_owned(), tag(meta)))
@@ -138,6 +143,9 @@ impl Bucket {
             };
             if !tokens.insert(token.clone()) {
                 return Err(self.failed("list", "the server repeats a continuation token"));
+            }
+            if tokens.len() > PAGES_MAX {
+                return Err(self.failed("list", &format!("the listing has over {PAGES_MAX} pages")));
             }
             page_token = Some(token);
         }
@@ -165,11 +173,11 @@ impl Bucket {
 
     fn fetch(&self, key: &ObjectPath) -> Result<Fetched, Error> {
         let clients = self.clients();
-        let fetched: object_store::Result<_> = self.runtime.block_on(async {
+        let fetched: object_store::Result<_> = self.run(async {
             let found = clients.store.get(key).await?;
             let (tag, fits) = (tag(&found.meta), found.meta.size <= OBJECT_BYTES_MAX);
             Ok(Fetched::Content(if fits { found.bytes().await? } else { Bytes::new() }, tag))
-        });
+        })?;
         fetched.or_else(|error| {
             let message = causes(&error);
             let is_archived = message.contains("<Code>InvalidObjectState</Code>");
@@ -182,7 +190,7 @@ impl Bucket {
     /// Returns whether an object exists.
     pub(crate) fn has(&self, name: &str) -> Result<bool, Error> {
         let clients = self.clients();
-        match self.runtime.block_on(clients.store.head(&self.location.key(name))) {
+        match self.run(clients.store.head(&self.location.key(name)))? {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
             Err(error) => Err(self.failed("read from", &causes(&error))),
@@ -194,7 +202,7 @@ impl Bucket {
         let (clients, key) = (self.clients(), self.location.key(name));
         let limit = clients.upload_timeout(content.len());
         let upload = clients.uploads.put(&key, content.into());
-        match self.runtime.block_on(async { tokio::time::timeout(limit, upload).await }) {
+        match self.run(async { tokio::time::timeout(limit, upload).await })? {
             Ok(result) => result.map(drop).map_err(|error| self.failed("copy to", &causes(&error))),
             Err(_) => {
                 let why = format!("the upload of {name} timed out after {} s", limit.as_secs());
@@ -207,11 +215,25 @@ impl Bucket {
     /// former version.
     pub fn remove(&self, name: &str) -> Result<(), Error> {
         let clients = self.clients();
-        let delete = |key| self.runtime.block_on(clients.store.delete(&key));
+        let delete = |key| {
+            let deleted = self.run(clients.store.delete(&key))?;
+            deleted.map_err(|error| self.failed("remove from", &causes(&error)))
+        };
+
         if let Some(Err(error)) = self.location.legacy_key(name).map(delete) {
-            log::debug!("backup: {}", causes(&error));
+            log::debug!("backup: {error}");
         }
-        delete(self.location.key(name)).map_err(|error| self.failed("remove from", &causes(&error)))
+        delete(self.location.key(name))
+    }
+
+    /// Waits for a request. A panic of the S3 client fails only that request.
+    fn run<T>(&self, request: impl Future<Output = T>) -> Result<T, Error> {
+        panics::contained(|| self.runtime.block_on(request)).map_err(|panic| {
+            self.failed(
+                "use",
+                &format!("the S3 client refuses the credentials or a reply: {panic}"),
+            )
+        })
     }
 
     /// Returns clients for the credentials file as it is now. While the file is invalid, as it may
@@ -284,6 +306,18 @@ pub(crate) fn has_size(tag: &str, size: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_panic_fails_only_its_request() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "AWS_ACCESS_KEY_ID=me\nAWS_SECRET_ACCESS_KEY=secret").unwrap();
+        let bucket = Bucket::new("http://127.0.0.1/b", Some(file.path())).unwrap();
+
+        let error = bucket.run::<()>(async { panic!("invalid header") }).unwrap_err();
+
+        assert!(error.to_string().contains("invalid header"), "{error}");
+        assert_eq!(bucket.run(async { 1 }).unwrap(), 1);
+    }
 
     #[test]
     fn invalid_settings_are_rejected_without_echoing_secrets() {

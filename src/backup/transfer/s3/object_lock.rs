@@ -133,8 +133,7 @@ impl Bucket {
             Ok(Reply { status: head.status, headers: head.headers, body })
         };
 
-        let reply: Result<_, Box<dyn std::error::Error + Send + Sync>> =
-            self.runtime.block_on(exchange);
+        let reply: Result<_, Box<dyn std::error::Error + Send + Sync>> = self.run(exchange)?;
         reply.map_err(|error| self.failed(attempt, &causes(&*error)))
     }
 

@@ -3,10 +3,9 @@
 //! No setting can change the destination, which is determined only by the bucket's URL.
 
 use crate::error::Error;
-use crate::util::secret_file;
+use crate::util::{input, secret_file};
 use object_store::ClientConfigKey;
 use object_store::aws::AmazonS3ConfigKey as Key;
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
@@ -43,7 +42,10 @@ impl Settings {
                 // HTTP client options, such as a proxy or relaxed TLS checks, are accepted only
                 // from the file.
                 Ok(Key::Client(_)) | Err(_) => {}
-                Ok(key) if name.starts_with("AWS_") => settings.add(name, key, value),
+                Ok(key) if name.starts_with("AWS_") => {
+                    check_value(name, key, value).map_err(Error::Configuration)?;
+                    settings.add(name, key, value);
+                }
                 Ok(_) => {}
             }
         }
@@ -115,9 +117,31 @@ fn read_lines(path: &Path) -> Result<Vec<Line>, Error> {
         let name = name.trim().to_ascii_uppercase();
         let key = (name != CA_BUNDLE).then(|| name.to_ascii_lowercase().parse());
         let key = key.transpose().map_err(|_| unknown())?;
-        Ok(Line { name, key, value: unquote(value.trim()).to_owned() })
+
+        let value = unquote(value.trim());
+        if let Some(key) = key {
+            check_value(&name, key, value)
+                .map_err(|why| invalid(&format!("line {number}: {why}")))?;
+        }
+        Ok(Line { name, key, value: value.to_owned() })
     };
     lines.map(parse).collect()
+}
+
+/// Refuses the characters that a request cannot carry, or that come from pasting. The error does
+/// not repeat the value.
+fn check_value(name: &str, key: Key, value: &str) -> Result<(), String> {
+    let wrong = match key {
+        Key::WebIdentityTokenFile | Key::ContainerAuthorizationTokenFile | Key::Client(_) => None,
+        // It is only hashed, and some servers take any text as a password.
+        Key::SecretAccessKey => value.chars().find(|it| !it.is_ascii() && input::is_wrapping(*it)),
+        _ => value.chars().find(|it| !it.is_ascii() || it.is_ascii_control()),
+    };
+
+    wrong.map_or(Ok(()), |character| {
+        let code = u32::from(character);
+        Err(format!("{name} has the character U+{code:04X}, which it cannot have: type it again"))
+    })
 }
 
 /// Removes the quotes around a value, and a comment after it.
@@ -130,7 +154,8 @@ fn unquote(value: &str) -> &str {
 
 fn read_limited(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
     let mut content = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut content));
+    let read =
+        input::open_regular(path).and_then(|file| file.take(limit + 1).read_to_end(&mut content));
     if read.map_err(Error::file("read", path))? as u64 > limit {
         let path = path.display();
         return Err(Error::Configuration(format!("{path}: the file is larger than {limit} bytes")));

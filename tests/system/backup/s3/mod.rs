@@ -6,7 +6,7 @@ pub(super) mod server;
 
 use super::fixture::{BackupFixture, SOON};
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
-use crate::support::{can_mount, eventually, has_programs};
+use crate::support::{KEEPFS, can_mount, eventually, has_programs, shell};
 use base64::Engine;
 use keepfs::backup::file_id::FileId;
 use keepfs::backup::transfer::s3::{Bucket, object};
@@ -45,12 +45,59 @@ fn changed_credentials_are_used_unless_they_are_invalid() {
     let (bucket, file) = client(&server, "b", "AWS_SESSION_TOKEN=first");
     let renewed = format!("\u{feff}{LOGIN}AWS_SESSION_TOKEN='second' # new\r\n");
     let no_key = format!("AWS_METADATA_ENDPOINT={}", server.url);
-    for text in [&renewed, "AWS_ACCESS_KEY_ID=half", "nonsense", &no_key] {
+    let pasted = format!("{LOGIN}AWS_SESSION_TOKEN=“third”");
+    for text in [&renewed, "AWS_ACCESS_KEY_ID=half", "nonsense", &no_key, &pasted] {
         fs::write(&file, text).unwrap();
         bucket.put("name", vec![1]).unwrap();
         let request = server.state().requests.pop().unwrap();
         assert!(request.lines().any(|it| it == "x-amz-security-token: second"), "{request}");
     }
+}
+
+#[test]
+fn a_check_and_a_start_name_a_pasted_character() {
+    let server = Server::start(None);
+    let dir = tempfile::tempdir().unwrap();
+    let file = NamedTempFile::new().unwrap();
+
+    for (bucket, line, expected) in [
+        ("b", "AWS_ACCESS_KEY_ID=“hidden”", "line 3: AWS_ACCESS_KEY_ID has the character U+201C"),
+        ("b", "AWS_SECRET_ACCESS_KEY=hidden\u{200b}", "U+200B"),
+        ("b", "AWS_SESSION_TOKEN=hidden\x1b[201~", "U+001B"),
+        ("b", "AWS_REGION=us–east–1", "U+2013"),
+        ("b”", "", "the bucket's name has a character"),
+    ] {
+        fs::write(&file, format!("{LOGIN}{line}")).unwrap();
+        for check in ["--check", ""] {
+            let serve = format!(
+                "KEEPFS_BUCKET={}/{bucket} KEEPFS_BUCKET_CREDENTIALS={} {KEEPFS} serve --data {} \
+                 --listen 127.0.0.1:7411 {check}",
+                server.url,
+                file.path().display(),
+                dir.path().display()
+            );
+            let ran = shell::try_sh(&serve, SOON);
+
+            assert_eq!(ran.code, Some(2), "{ran:?}");
+            assert!(ran.err.contains(expected) && !ran.err.contains("hidden"), "{ran:?}");
+        }
+    }
+}
+
+#[test]
+fn a_reply_that_announces_a_petabyte_fails_only_its_request() {
+    let server = Server::start(None);
+    let (bucket, _file) = client(&server, "b", "");
+
+    for status in [200, 403, 500] {
+        let reply = format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n<", 1_u64 << 50);
+        server.state().raw_reply = Some(reply);
+        bucket.list(REPOSITORY).unwrap_err();
+        bucket.remove("name").unwrap_err();
+    }
+
+    server.state().raw_reply = None;
+    bucket.put("name", vec![1]).unwrap();
 }
 
 #[test]

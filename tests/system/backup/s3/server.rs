@@ -25,6 +25,8 @@ pub struct State {
     pub pause: Duration,
     /// The continuation token of every page.
     pub token: &'static str,
+    /// The whole reply to every request, with its status line.
+    pub raw_reply: Option<String>,
     stopped: bool,
 }
 
@@ -90,6 +92,10 @@ fn serve(state: &Mutex<State>, stream: impl Read + Write) -> io::Result<()> {
         drop(state);
         return stream.read(&mut [0]).map(drop);
     }
+    if let Some(reply) = &state.raw_reply {
+        return stream.get_mut().write_all(reply.as_bytes());
+    }
+
     let location = state.redirect.iter().map(|to| format!("Location: {to}{target}\r\n"));
     let location: String = location.collect();
     let (status, body) = state.respond(method, target, body);
