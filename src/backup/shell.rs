@@ -19,6 +19,10 @@ const KILL_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A script prefix that makes a pipeline fail if any stage fails, in shells that support it.
 const PIPEFAIL: &str = "if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi\n";
+/// A script prefix that gives up the daemon's protection from the OOM killer. The shell does it,
+/// because code before `exec` would need a `fork` of the daemon with its whole tree.
+const UNPROTECT: &str = "{ read -r _oom </proc/self/oom_score_adj && [ $_oom -lt 0 ] && \
+                         echo 0 >/proc/self/oom_score_adj; unset _oom; } 2>/dev/null; ";
 /// Prefixes of environment variables that commands do not inherit: the bucket's credentials, the
 /// cluster's tokens and key, and the daemon's channels to systemd.
 const PRIVATE_VARIABLES: [&str; 9] = [
@@ -44,7 +48,7 @@ pub fn shell(node: &str, command: &str) -> Command {
         }
     }
     shell
-        .args(["-c", &format!("{PIPEFAIL}{command}")])
+        .args(["-c", &format!("{UNPROTECT}{PIPEFAIL}{command}")])
         .env("KEEPFS_NODE", node)
         .current_dir("/")
         .stdin(Stdio::null())

@@ -62,6 +62,11 @@ fn check_unit(mount: &Path, unit: &Unit) -> Vec<Finding> {
         report(Severity::Wrong, message, "set KillMode=process and RestartKillSignal=SIGTERM");
     }
 
+    if matches!(&*unit.property("OOMPolicy"), "stop" | "kill") {
+        let message = format!("{name} stops if a backup command runs out of memory");
+        report(Severity::Warning, message, "set OOMPolicy=continue");
+    }
+
     for dependent in ["RequiredBy", "BoundBy"].into_iter().flat_map(|list| unit.related(list)) {
         let message = format!("{} restarts whenever {name} does", dependent.0);
         report(Severity::Warning, message, "use Wants= and After=, or x-systemd.after= in fstab");

@@ -51,14 +51,20 @@ grep upgraded app.conf
 unit_processes | fails grep -x sleep
 [ "$(unit_processes | grep -c mount-keeper)" = 2 ]
 
+: the units outlive a greedy child, and any number of starts
+for setting in OOMPolicy=continue ManagedOOMPreference=omit TasksMax=infinity StartLimitIntervalUSec=0; do
+    [ "$(systemctl show -p "${setting%=*}" keepfs keepfs-mount | grep -cx "$setting")" = 2 ]
+done
+
 : doctor finds wrong units
 cd /run/systemd/system
 mkdir keepfs.service.d
-printf '%s\n' [Service] KillMode=mixed > keepfs.service.d/wrong.conf
+printf '%s\n' [Service] KillMode=mixed OOMPolicy=stop > keepfs.service.d/wrong.conf
 printf '%s\n' [Unit] {Requires,After}=keepfs.service [Path] PathChanged=/keep/x Unit=cron.service > wrong.path
 systemctl daemon-reload
 systemctl start wrong.path
 doctor_says 'a restart of keepfs.service ends the mount'
+doctor_says 'keepfs.service stops if a backup command'
 doctor_says 'wrong.path restarts whenever'
 doctor_says 'wrong.path and keepfs.service make an ordering cycle'
 systemctl stop wrong.path
