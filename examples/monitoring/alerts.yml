@@ -118,6 +118,16 @@ groups:
           description: >-
             Find the holder with `keepfs locks`. If it hangs, stop it or use `keepfs unlock`.
 
+      - alert: KeepfsKeyFileWrong
+        expr: max by (job) (keepfs_wrong_key_files) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replica's key file lacks the key in use"
+          description: >-
+            Read `keepfs status`, and put the cluster's key back.
+
       - alert: KeepfsMountLost
         expr: max by (job, host) (keepfs_mount_lost) > 0
         for: 1m

@@ -8,7 +8,7 @@ use crate::config::Span;
 use crate::console::token::{self, DEFAULT_TTL, Login, Role, TTL_MAX, USER_BYTES_MAX};
 use crate::daemon::http::{KEY_FILE, URL_FILE};
 use crate::error::Error;
-use crate::peers::identity::Keyring;
+use crate::node::key_file;
 use crate::util::{escape, input, terminal};
 use nix::unistd::{Uid, User};
 use serde_json::{Value, json};
@@ -78,7 +78,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 fn login(at: &AtArgs, args: &LoginArgs) -> Result<(), Error> {
     let status = find_daemon(at)?;
     let url = read_url(&status.data)?;
-    let keyring = Keyring::read(&status.key.unwrap_or_else(|| status.data.join(KEY_FILE)))?;
+    let key = status.key.unwrap_or_else(|| status.data.join(KEY_FILE));
+    let keyring = key_file::read(&key, &status.data)?;
     let login = Login::new(args.role, args.user.clone().unwrap_or_else(own_user), args.ttl.0)?;
     let line = if args.token { login.token(&keyring) } else { login.link(&keyring, &url) };
     super::print(format!("{line}\n").as_bytes())?;

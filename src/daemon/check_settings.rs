@@ -8,7 +8,7 @@ use crate::config::{self, Config, DaemonConfig, HttpConfig, Problems, ZooKeeperC
 use crate::disk::{DataDirectory, seed};
 use crate::error::Error;
 use crate::migration;
-use crate::node::{DirectoryMismatch, KEY_FILE, TOKEN_PREFIX, check_starts_alone};
+use crate::node::{DirectoryMismatch, KEY_FILE, TOKEN_PREFIX, check_starts_alone, key_file};
 use crate::peers::identity::{Keyring, Token};
 use crate::util::terminal;
 use crate::zookeeper::auth::Authenticator;
@@ -197,7 +197,12 @@ fn check_key(config: &Config) -> Result<(), Error> {
     let default_path = config.data.as_ref().map(|data| data.join(KEY_FILE));
     // A replica that joins with a token receives the key, so the file may be missing.
     let default_path = default_path.filter(|kept| token(config).is_none() || kept.exists());
-    config.key.clone().or(default_path).map_or(Ok(()), |path| Keyring::read(&path).map(drop))
+    let Some(path) = config.key.clone().or(default_path) else { return Ok(()) };
+
+    match &config.data {
+        Some(data) => key_file::read(&path, data).map(drop),
+        None => Keyring::read(&path).map(drop),
+    }
 }
 
 /// Returns the name of the replica that the data directory belongs to, or `None` if it is new.

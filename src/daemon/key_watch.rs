@@ -1,74 +1,102 @@
-//! Reloads the cluster key when its file changes, so that a rotation needs no restart.
+//! Reloads the cluster key when its file changes, so that a rotation needs no restart. Any other
+//! key is refused, as [`crate::node::key_file`] explains.
 
+use crate::backup::catalog::vault::Vault;
+use crate::cluster::Cluster;
+use crate::cluster::health::WrongKeyFile;
 use crate::node::Node;
+use crate::node::key_file::SAVED_KEY_FILE;
 use crate::peers::identity::Keyring;
+use crate::tree::Ino;
+use crate::util::atomic_file;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
 /// Detects changes of the key file by polling its metadata.
 pub struct KeyWatch {
-    path: PathBuf,
+    node: Node,
     version: Option<FileVersion>,
+    problem: Option<WrongKeyFile>,
 }
 
 /// Device, inode, and change time (seconds, nanoseconds) of a file.
 type FileVersion = (u64, u64, i64, i64);
 
 impl KeyWatch {
-    /// Watches `path`. A file that no longer holds `in_use` counts as changed: it was replaced
-    /// while the replica started.
-    pub fn new(path: PathBuf, in_use: &Keyring) -> KeyWatch {
-        let is_loaded = |_: &FileVersion| Keyring::read(&path).is_ok_and(|key| key == *in_use);
-        KeyWatch { version: file_version(&path).filter(is_loaded), path }
+    /// Examines the file at once, because it may have been replaced while the replica started.
+    pub fn new(node: &Node) -> KeyWatch {
+        let version = file_version(&node.key_file());
+        let mut watch = KeyWatch { node: node.clone(), version, problem: None };
+
+        watch.examine();
+        watch
     }
 
-    /// Returns whether the file exists and has changed since the last call.
-    fn take_change(&mut self) -> bool {
-        let previous = std::mem::replace(&mut self.version, file_version(&self.path));
-        self.version.is_some() && self.version != previous
-    }
-
-    /// Reloads the key if the file has changed. A missing or invalid file leaves the current key in
-    /// use.
-    pub fn poll(&mut self, node: &Node) {
-        if self.take_change() {
-            match node.read_key_again() {
-                Ok(()) => log::info!("the key file has changed; reloaded it"),
-                Err(error) => {
-                    log::warn!(
-                        "the key file has changed but cannot be loaded; keeping the old key: \
-                         {error}"
-                    )
-                }
-            }
+    /// Examines the file if it has changed. Returns a warning while it lacks the key in use.
+    pub fn poll(&mut self) -> Option<WrongKeyFile> {
+        let version = file_version(&self.node.key_file());
+        if version != self.version {
+            self.version = version;
+            self.examine();
         }
+        self.problem.clone()
+    }
+
+    fn examine(&mut self) {
+        let saved = self.node.data().join(SAVED_KEY_FILE);
+        let Err(mut reason) = self.reload() else {
+            self.problem = None;
+            let _ = fs::remove_file(saved);
+            return;
+        };
+
+        // A key that was taken off the disk is not put back on it.
+        if self.version.is_some() {
+            let written =
+                atomic_file::replace(&saved, self.node.bulk().keyring().to_text().as_bytes());
+            let saved = saved.display();
+            reason += &match written {
+                Ok(()) => format!("; copy {saved} over it"),
+                Err(error) => format!("; the key in use cannot be saved as {saved}: {error}"),
+            };
+        }
+
+        let path = self.node.key_file().display().to_string();
+        let problem = WrongKeyFile { host: self.node.name().to_owned(), path, reason };
+        log::warn!("{problem}");
+        self.problem = Some(problem);
+    }
+
+    /// Puts the file's keyring to use, or returns the reason not to.
+    fn reload(&self) -> Result<(), String> {
+        let keyring = Keyring::read(&self.node.key_file()).map_err(|error| error.to_string())?;
+        let in_use = self.node.bulk().keyring();
+        if keyring == in_use {
+            return Ok(());
+        }
+        if !keyring.continues(&in_use) && !self.corrects_wrong_start(&keyring) {
+            return Err("it holds a key that `keepfs key rotate` did not make".into());
+        }
+
+        self.node.set_keyring(keyring).map_err(|error| error.to_string())?;
+        log::info!("the key file has changed; reloaded it");
+        Ok(())
+    }
+
+    /// Returns whether nothing depends on the key in use: there is no cluster yet, or `keyring` is
+    /// the one that opens the backups.
+    fn corrects_wrong_start(&self, keyring: &Keyring) -> bool {
+        let sealed = self.node.tree().sealed(Ino::BACKUP).map(<[u8]>::to_vec);
+        let Some(sealed) = sealed else { return self.node.is_founding() };
+
+        let keyring = keyring.clone();
+        Vault::new(Arc::new(self.node.clone()), move || keyring.clone()).open_key(&sealed).is_some()
     }
 }
 
 fn file_version(path: &Path) -> Option<FileVersion> {
     let metadata = fs::metadata(path).ok()?;
     Some((metadata.dev(), metadata.ino(), metadata.ctime(), metadata.ctime_nsec()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::disk::permissions::replace_file;
-    use crate::peers::identity::Secret;
-
-    #[test]
-    fn a_file_that_was_replaced_during_the_start_is_reloaded_once() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("key");
-        replace_file(&path, Secret::generate().unwrap().to_text().as_bytes()).unwrap();
-        let in_use = Keyring::read(&path).unwrap();
-        assert!(!KeyWatch::new(path.clone(), &in_use).take_change());
-
-        let next = Keyring::read(&path).unwrap().begin().unwrap();
-        replace_file(&path, next.to_text().as_bytes()).unwrap();
-        let mut watch = KeyWatch::new(path, &in_use);
-        assert!(watch.take_change());
-        assert!(!watch.take_change());
-    }
 }

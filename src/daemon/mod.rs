@@ -154,17 +154,7 @@ fn serve(
 ) -> Result<(), Error> {
     let config = &settings.current;
     let _pid_file = PidFile::write(node.data())?;
-    let (scrub, grace) = (config.scrub.0, config.grace.0);
-    let location = config.location.clone().unwrap_or_default();
-    let bucket = check_settings::bucket(config)?.map(Arc::new);
-    let backup_config = BackupConfig { scrub, grace, location, bucket, ..BackupConfig::default() };
-    let backup =
-        Backup::start_with_key_file(replicas(node), node.data(), backup_config, node.key_file())?;
-    node.add_metrics(Arc::<Backup>::downgrade(&backup));
-    backup.back_up_tree(settings.history.tree_backup.0)?;
-    if let Some(address) = &config.restic_listen {
-        backup.serve_restic(RestListener::bind(address, config.restic_certificate.as_deref())?)?;
-    }
+    let backup = start_backup(settings, node)?;
     member_view::offer(node.bulk(), Arc::new(node.clone()));
     let http = port.attach(node.data(), || Ok(http::replica_host(node, &backup)))?;
     let mut zookeeper = ZooKeeperService::start(node, &backup, &settings.zookeeper)?;
@@ -173,20 +163,23 @@ fn serve(
     let admin_socket =
         AdminSocket::open(node, &backup, &mounts, zookeeper.listener(), config.run.as_deref())?;
     let outcome = mounts.start_all(config, kept).and_then(|()| {
-        let _health =
-            HealthMonitor::of_replica(node, mounts.primary_point(), zookeeper.listener())?;
+        let health = HealthMonitor::of_replica(node, mounts.primary_point(), zookeeper.listener())?;
         backup.start_abandoned_hooks()?;
         http.enter(Phase::Serving);
         announce();
         let mut notifier = ServiceNotifier::from_env();
         notifier.ready();
         let mut spare_key = migration::SpareKey::in_directory(node.data());
+        let mut key = KeyWatch::new(node);
         let outcome = supervise(node, &mounts, settings, stop, |node| {
+            health.set_wrong_key_file(key.poll());
             spare_key.remove_after(|| node.tree().zxid());
             memory.tick(node);
             notifier.tick(node, node.silent_for());
             zookeeper.tick(node)
         });
+        // A script can overwrite the key and restart the daemon between two ticks.
+        key.poll();
         notifier.stopping();
         http.enter(Phase::Stopping);
         if is_persistent && outcome.as_ref().is_ok_and(|signal| signals::is_restart(*signal)) {
@@ -214,6 +207,27 @@ fn serve(
     outcome.map(drop)
 }
 
+/// Starts the backup service, with the tree's own backup and the listener for restic.
+fn start_backup(settings: &Settings<'_>, node: &Node) -> Result<Arc<Backup>, Error> {
+    let config = &settings.current;
+    let backup_config = BackupConfig {
+        scrub: config.scrub.0,
+        grace: config.grace.0,
+        location: config.location.clone().unwrap_or_default(),
+        bucket: check_settings::bucket(config)?.map(Arc::new),
+        ..BackupConfig::default()
+    };
+    let backup =
+        Backup::start_with_key_file(replicas(node), node.data(), backup_config, node.key_file())?;
+
+    node.add_metrics(Arc::<Backup>::downgrade(&backup));
+    backup.back_up_tree(settings.history.tree_backup.0)?;
+    if let Some(address) = &config.restic_listen {
+        backup.serve_restic(RestListener::bind(address, config.restic_certificate.as_deref())?)?;
+    }
+    Ok(backup)
+}
+
 /// Handles signals and calls `on_tick` periodically, until the node fails or a stop signal, which
 /// it returns.
 fn supervise(
@@ -223,7 +237,6 @@ fn supervise(
     stop: &Receiver<i32>,
     mut on_tick: impl FnMut(&Node) -> Result<(), Error>,
 ) -> Result<i32, Error> {
-    let mut key = KeyWatch::new(node.key_file(), &node.bulk().keyring());
     loop {
         logging::register_members(node.members());
         select! {
@@ -241,7 +254,6 @@ fn supervise(
                 }
                 mounts.sweep();
                 on_tick(node)?;
-                key.poll(node);
             }
         }
     }

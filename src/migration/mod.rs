@@ -96,7 +96,7 @@ fn read_key(config: &NodeConfig) -> Result<Keyring, Error> {
     if config.key.is_none() && !default.exists() {
         return Err(Error::Configuration(format!(
             "no key: {} is of format 1, and its migration needs the cluster's key. Make one with \
-             `keepfs key > FILE`, copy that file to every host, and add `--key FILE`. Nothing \
+             `keepfs key --output FILE`, copy that file to every host, and add `--key FILE`. Nothing \
              was changed",
             config.data.display()
         )));

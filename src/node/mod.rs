@@ -42,6 +42,7 @@ mod driver;
 mod fanout;
 mod history;
 mod history_calls;
+pub(crate) mod key_file;
 mod known_peers;
 mod metrics;
 mod observer_link;
@@ -241,7 +242,11 @@ impl Node {
 
     /// Reloads the key file, for key rotation.
     pub fn read_key_again(&self) -> Result<(), Error> {
-        self.shared().services.peers.set_keyring(Keyring::read(&self.key_file())?)
+        self.set_keyring(Keyring::read(&self.key_file())?)
+    }
+
+    pub(crate) fn set_keyring(&self, keyring: Keyring) -> Result<(), Error> {
+        self.shared().services.peers.set_keyring(keyring)
     }
 
     /// Returns the channel for large transfers between replicas.

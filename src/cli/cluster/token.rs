@@ -99,6 +99,14 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         }
     };
     crate::cli::print(text.as_bytes())?;
+
+    if args.verb.is_none() && args.role == "replica" {
+        crate::cli::print_error(format_args!(
+            "made a new token, valid for {}: it admits a replica, which receives the cluster key; \
+             see also --role mount, `keepfs token list` and `keepfs token revoke`",
+            args.ttl
+        ));
+    }
     Ok(ExitCode::SUCCESS)
 }
 

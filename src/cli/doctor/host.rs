@@ -94,6 +94,10 @@ fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
         Finding::new("zookeeper", at, Severity::Wrong, listener.to_string())
             .with_remedy("free the port, or give this host another one and restart it")
     }));
+    findings.extend(full.health.wrong_key_files.iter().map(|file| {
+        Finding::new("key", at, Severity::Warning, file.to_string())
+            .with_remedy("put the cluster's key back; to change it, use `keepfs key rotate`")
+    }));
     if status.is_of_observer() {
         findings.extend(status.members.iter().filter_map(|member| check_reachable(at, member)));
         findings.extend(check_private("state directory", &status.data, "this host's certificate"));

@@ -11,7 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Generate a cluster key.
+/// Generate the key for a new cluster.
 ///
 /// Give the same key file to all initial replicas of a cluster. The key authenticates the replicas
 /// and protects their traffic from being read or modified. Anyone who has the file can act as any
@@ -19,8 +19,8 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs key > /etc/keepfs.key        generate the key once
-  scp -p /etc/keepfs.key web2:/etc/   copy it to each host, and pass --key /etc/keepfs.key")]
+  keepfs key --output /etc/keepfs.key   generate the key; fails if the file exists
+  scp -p /etc/keepfs.key web2:/etc/     copy it to each host, and pass --key /etc/keepfs.key")]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
@@ -75,6 +75,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             crate::cli::print(format!("{}\n", &*Secret::generate()?.to_text()).as_bytes())?;
         }
     }
+
+    crate::cli::print_error(
+        "made a new key, for a new cluster; to save the key of an existing one, copy its key file",
+    );
     Ok(ExitCode::SUCCESS)
 }
 

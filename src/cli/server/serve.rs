@@ -21,7 +21,7 @@ Exit codes: 0 stopped; 1 failed; 2 invalid settings; 3 the cluster refuses this 
 so starting it again will not help; 70 the daemon panicked.
 
 Examples:
-  Bootstrap a cluster of three. Run `keepfs key > /etc/keepfs.key` once and copy the file to each
+  Bootstrap a cluster of three. Run `keepfs key --output /etc/keepfs.key` once and copy the file to each
   host. Then run this on each host, with its own name and address:
     keepfs serve --name web1 --data /var/lib/keepfs --listen 10.0.0.1:7411 --mount /keep \\
       --key /etc/keepfs.key --bootstrap web1=10.0.0.1:7411,web2=10.0.0.2:7411,web3=10.0.0.3:7411

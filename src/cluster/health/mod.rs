@@ -31,6 +31,7 @@ pub(crate) trait HealthSource: Send + Sync {
 pub(crate) struct Health {
     pub disks: Vec<DiskSpace>,
     pub lost_mounts: Vec<LostMount>,
+    pub wrong_key_files: Vec<WrongKeyFile>,
     pub missing_observers: Vec<MissingObserver>,
     pub failed_jobs: Vec<FailedJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,6 +61,21 @@ pub(crate) struct LostMount {
     pub path: String,
 }
 
+/// A key file that does not hold the key that its replica uses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct WrongKeyFile {
+    pub host: String,
+    pub path: String,
+    pub reason: String,
+}
+
+impl fmt::Display for WrongKeyFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let WrongKeyFile { host, path, reason } = self;
+        write!(f, "{host} keeps its key and ignores the key file {path}: {reason}")
+    }
+}
+
 /// The ZooKeeper listener of this host, which cannot open its ports after a cut-over.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ClosedListener {
@@ -76,6 +92,7 @@ impl fmt::Display for ClosedListener {
 /// One condition. It is displayed with untrusted names, which the caller must escape.
 pub(crate) enum Warning<'a> {
     Listener(&'a ClosedListener),
+    Key(&'a WrongKeyFile),
     Mount(&'a LostMount),
     Disk(&'a DiskSpace),
     Observer(&'a MissingObserver),
@@ -87,6 +104,7 @@ impl Health {
     pub fn warnings(&self) -> impl Iterator<Item = Warning<'_>> {
         let listener = self.closed_listener.iter().map(Warning::Listener);
         listener
+            .chain(self.wrong_key_files.iter().map(Warning::Key))
             .chain(self.lost_mounts.iter().map(Warning::Mount))
             .chain(self.disks.iter().filter(|disk| disk.filling).map(Warning::Disk))
             .chain(self.missing_observers.iter().map(Warning::Observer))
@@ -115,6 +133,9 @@ impl Health {
         let values = self.observers.iter().map(|it| (it.as_str(), u8::from(missing.contains(it))));
         let help = "1 while an expected observer has no session.";
         page.gauges("observer_missing", help, "host", values);
+
+        let help = "Replicas whose key file lacks the key in use.";
+        page.gauge("wrong_key_files", help, self.wrong_key_files.len());
 
         page.gauge("failed_jobs", "Jobs in /once whose last run failed.", self.failed_jobs.len());
         page.finish()
@@ -146,6 +167,7 @@ impl fmt::Display for Warning<'_> {
                 "observer {host} ({path}) is missing; if it is retired, remove {record} in the tree"
             ),
             Warning::Listener(listener) => write!(f, "{listener}"),
+            Warning::Key(file) => write!(f, "{file}"),
             Warning::Job(job) => write!(f, "{job}"),
         }
     }

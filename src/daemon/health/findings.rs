@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::cluster::health::observers::{self, Expected};
 use crate::cluster::health::{
-    ClosedListener, DiskSpace, Health, HealthSource, LostMount, failed_jobs,
+    ClosedListener, DiskSpace, Health, HealthSource, LostMount, WrongKeyFile, failed_jobs,
 };
 use crate::cluster::metrics::MetricSource;
 use crate::procfs::mountinfo;
@@ -25,6 +25,7 @@ pub(super) const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 pub(super) struct Report {
     pub disk: Option<DiskSpace>,
     pub lost_mount: Option<LostMount>,
+    pub wrong_key_file: Option<WrongKeyFile>,
 }
 
 struct Received {
@@ -45,6 +46,7 @@ pub(super) type Listener = Arc<Mutex<ListenerState>>;
 
 pub(super) struct Findings {
     pub cluster: Arc<dyn Cluster>,
+    pub wrong_key_file: Mutex<Option<WrongKeyFile>>,
     name: String,
     mount: Option<PathBuf>,
     was_mount_lost: AtomicBool,
@@ -63,6 +65,7 @@ impl Findings {
         Findings {
             name: cluster.status().name,
             cluster,
+            wrong_key_file: Mutex::default(),
             mount,
             was_mount_lost: AtomicBool::new(false),
             listener,
@@ -144,6 +147,7 @@ impl HealthSource for Findings {
         for Received { report, .. } in reports.values() {
             health.disks.extend(report.disk.clone());
             health.lost_mounts.extend(report.lost_mount.clone());
+            health.wrong_key_files.extend(report.wrong_key_file.clone());
         }
         health
     }

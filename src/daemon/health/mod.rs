@@ -12,7 +12,7 @@ mod reports;
 pub(crate) use registration::Registration;
 
 use crate::cluster::Cluster;
-use crate::cluster::health::HealthSource;
+use crate::cluster::health::{HealthSource, WrongKeyFile};
 use crate::error::Error;
 use crate::node::Node;
 use crate::util::threads::{Shutdown, ThreadGroup};
@@ -73,6 +73,10 @@ impl HealthMonitor {
                 REGISTRATION_RETRY_DELAY
             }
         })
+    }
+
+    pub fn set_wrong_key_file(&self, problem: Option<WrongKeyFile>) {
+        *self.findings.wrong_key_file.lock() = problem;
     }
 
     pub fn source(&self) -> Weak<dyn HealthSource> {

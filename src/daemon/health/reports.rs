@@ -30,7 +30,11 @@ impl Reporter {
 
     /// Adds this replica's report to `findings`, and sends it to the reachable peers.
     pub fn report(&mut self, findings: &Findings) {
-        let report = Report { disk: self.disk_space(), lost_mount: findings.lost_mount() };
+        let report = Report {
+            disk: self.disk_space(),
+            lost_mount: findings.lost_mount(),
+            wrong_key_file: findings.wrong_key_file.lock().clone(),
+        };
         let text = serde_json::to_string(&report).expect("a report is plain data");
         findings.add_report(self.node.name(), report);
 

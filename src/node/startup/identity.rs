@@ -4,7 +4,7 @@ use super::address;
 use crate::disk::{DataDirectory, Disk, Identity, LogState, RaftLog, permissions};
 use crate::error::Error;
 use crate::limits::REPLICAS_MAX;
-use crate::node::{KEY_FILE, NodeConfig, Start};
+use crate::node::{KEY_FILE, NodeConfig, Start, key_file};
 use crate::peers::identity::{Keyring, Token};
 use crate::peers::{self, Listener};
 use crate::tree::{Incarnation, Member, ReplicaId};
@@ -118,12 +118,12 @@ fn redeem_token(
 /// Reads the cluster's keyring from the configured file, or else from the data directory.
 fn read_key(config: &NodeConfig) -> Result<Keyring, Error> {
     match &config.key {
-        Some(path) => Keyring::read(path),
+        Some(path) => key_file::read(path, &config.data),
         None => match config.data.join(KEY_FILE) {
-            key_path if key_path.exists() => Keyring::read(&key_path),
+            key_path if key_path.exists() => key_file::read(&key_path, &config.data),
             _ => Err(Error::Configuration(
-                "no key: give --key FILE, the same file on every host; `keepfs key > FILE` \
-                 creates one, once per cluster"
+                "no key: give --key FILE, the same file on every host; `keepfs key --output \
+                 FILE` creates one, once per cluster"
                     .into(),
             )),
         },

@@ -176,6 +176,12 @@ impl Keyring {
         Ok(self)
     }
 
+    /// Returns whether this keyring still has the secret with which `earlier` encrypts, as it does
+    /// after any steps of a rotation.
+    pub(crate) fn continues(&self, earlier: &Keyring) -> bool {
+        self.known().any(|secret| secret == earlier.signs())
+    }
+
     fn ensure_rotating(&self) -> Result<(), Error> {
         match self.trusted.len() {
             2 => Ok(()),
@@ -216,7 +222,7 @@ fn check_key_file(metadata: &Metadata) -> Result<(), String> {
     let euid = geteuid().as_raw();
     if !metadata.is_file() {
         return Err(
-            "the key FILE is not a regular file; create one with `keepfs key > FILE`".into()
+            "the key FILE is not a regular file; create one with `keepfs key --output FILE`".into(),
         );
     }
     if metadata.uid() != 0 && metadata.uid() != euid {

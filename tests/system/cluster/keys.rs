@@ -79,6 +79,81 @@ fn the_key_is_rotated_under_write_load() {
     assert_eq!(cluster.sh("echo on > $a/h; cat $b/h"), "on");
 }
 
+/// O5
+#[test]
+fn an_overwritten_key_file_is_reported_and_loses_no_backup() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    let file = quoted(&cluster.replicas[0].data.join("key"));
+    cluster.sh("mkdir $a/backup/node/db; echo dump > $a/backup/node/db/backup");
+    assert_eq!(cluster.try_sh(&format!("{KEEPFS} key --output {file}"), SOON).code, Some(1));
+
+    // The shell empties the file even if the command fails.
+    for flags in ["", "--mistyped"] {
+        let overwrite = format!("{KEEPFS} key {flags} > {file} || true");
+        let repair = format!("cp {file}-in-use {file}");
+
+        cluster.sh(&overwrite);
+        await_key_warnings(&cluster, 1);
+        for report in ["status $a", "doctor"] {
+            cluster
+                .sh(&format!("({KEEPFS} {report} || true) | grep 'ignores the key file '{file}"));
+        }
+        cluster.sh(&repair);
+        await_key_warnings(&cluster, 0);
+
+        cluster.sh(&format!("test ! -e {file}-in-use; {overwrite}"));
+        assert_eq!(cluster.replicas[0].stop(), Some(0));
+        cluster.run(&[0]);
+        cluster.wait_ready();
+        await_key_warnings(&cluster, 1);
+        cluster.sh(&repair);
+        await_key_warnings(&cluster, 0);
+    }
+}
+
+#[test]
+fn a_replica_that_started_with_a_wrong_key_takes_the_right_one() {
+    if !can_mount() {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    let file = cluster.replicas[0].data.join("key");
+    cluster.sh("mkdir $a/backup/node/db; echo dump > $a/backup/node/db/backup");
+
+    assert_eq!(cluster.replicas[0].stop(), Some(0));
+    cluster.sh(&format!("{KEEPFS} key > {}", quoted(&file)));
+    cluster.run(&[0]);
+    cluster.wait_ready();
+
+    fs::write(file, key::KEY).unwrap();
+    cluster.replicas[0].wait_for_log("changed; reloaded it");
+    await_key_warnings(&cluster, 0);
+}
+
+/// Waits for `count` warnings of a wrong key file, and asserts that the backup opens then.
+fn await_key_warnings(cluster: &Cluster, count: usize) {
+    let sample = format!("\nkeepfs_wrong_key_files {count}\n");
+    eventually(&sample, SOON, || cluster.sh("cat $a/.keepfs/metrics").contains(&sample));
+
+    assert_eq!(cluster.sh("cat $a/backup/node/db/backup"), "dump");
+}
+
+#[test]
+fn key_and_token_say_what_they_have_made() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+
+    for (command, notice) in [("key", "a new key"), ("token --at $a", "receives the cluster key")] {
+        let ran = cluster.try_sh(&format!("{KEEPFS} {command}"), SOON);
+        assert!(ran.out.lines().count() == 1 && ran.err.contains(notice), "{ran:?}");
+    }
+}
+
 #[test]
 fn a_token_is_all_that_a_new_replica_needs() {
     if !can_mount() {
@@ -190,7 +265,7 @@ fn a_missing_or_insecure_key_file_is_explained() {
     };
     let ran = serve("");
     assert_eq!(ran.code, Some(1));
-    assert!(ran.err.contains("keepfs key > FILE"), "{ran:?}");
+    assert!(ran.err.contains("keepfs key --output FILE"), "{ran:?}");
     shell::sh(&format!("umask 022; {KEEPFS} key > {}", quoted(&file)));
     assert_eq!(shell::sh(&format!("stat -c %a {}", quoted(&file))), "600");
     shell::sh(&format!("chmod 644 {}", quoted(&file)));

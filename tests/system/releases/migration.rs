@@ -244,7 +244,7 @@ fn serve_without_a_key_changes_nothing() {
     let files = || shell::sh(&format!("find {} -printf '%p %m %s %C@\n' | sort", quoted(data)));
     let before = files();
     let ran = release.migrate(B, "");
-    assert!(ran.code != Some(0) && ran.err.contains("`keepfs key > FILE`"), "{ran:?}");
+    assert!(ran.code != Some(0) && ran.err.contains("`keepfs key --output FILE`"), "{ran:?}");
     assert_eq!(files(), before);
 }
 
