@@ -27,11 +27,12 @@ use std::time::SystemTime;
 /// The filesystem that fuser calls for each request.
 pub struct Adapter(pub Arc<Mount>);
 
-fn caller(req: &Request) -> Caller {
-    Caller { uid: req.uid(), gid: req.gid(), pid: req.pid() }
-}
-
 impl Adapter {
+    fn caller(&self, req: &Request) -> Caller {
+        self.0.core.pending.deadlines.note(req.unique().0, req.pid());
+        Caller { uid: req.uid(), gid: req.gid(), pid: req.pid() }
+    }
+
     /// Waits at the read gate until all early-acknowledged entries are applied, then translates a
     /// FUSE node id to the tree's inode number.
     fn admit(&self, ino: INodeNo) -> Ino {
@@ -49,9 +50,14 @@ impl Filesystem for Adapter {
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         if self.0.inotify.is_helper(req.pid()) {
-            return self.0.replayed_lookup(caller(req), self.admit(parent), name.as_bytes(), reply);
+            return self.0.replayed_lookup(
+                self.caller(req),
+                self.admit(parent),
+                name.as_bytes(),
+                reply,
+            );
         }
-        self.0.lookup_in_turn(caller(req), self.admit(parent), name.as_bytes(), reply);
+        self.0.lookup_in_turn(self.caller(req), self.admit(parent), name.as_bytes(), reply);
     }
     fn forget(&self, _: &Request, ino: INodeNo, lookups: u64) {
         self.0.forget(self.admit(ino), lookups);
@@ -62,7 +68,7 @@ impl Filesystem for Adapter {
             return self.0.inotify.helper_attributes(ino, reply);
         }
 
-        let caller = caller(req);
+        let caller = self.caller(req);
         let fh = fh.map(u64::from);
         if self.0.inotify.is_helper(caller.pid) {
             return self.0.getattr(caller, ino, fh, reply);
@@ -91,10 +97,10 @@ impl Filesystem for Adapter {
             return self.0.inotify.helper_attributes(self.admit(ino), reply);
         }
         let args = ops::SetattrArgs { mode, uid, gid, size, atime, mtime };
-        self.0.setattr(caller(req), self.admit(ino), args, fh.map(u64::from), reply);
+        self.0.setattr(self.caller(req), self.admit(ino), args, fh.map(u64::from), reply);
     }
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
-        self.0.readlink(caller(req), self.admit(ino), reply);
+        self.0.readlink(self.caller(req), self.admit(ino), reply);
     }
     fn access(&self, _: &Request, _: INodeNo, _: AccessFlags, reply: ReplyEmpty) {
         reply.error(Errno::ENOSYS); // `default_permissions`: the kernel decides
@@ -113,7 +119,7 @@ impl Filesystem for Adapter {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_create(reply);
         }
-        self.0.mknod(caller(req), self.admit(parent), name.as_bytes(), mode, rdev, reply);
+        self.0.mknod(self.caller(req), self.admit(parent), name.as_bytes(), mode, rdev, reply);
     }
     fn mkdir(
         &self,
@@ -127,7 +133,7 @@ impl Filesystem for Adapter {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_create(reply);
         }
-        self.0.mkdir(caller(req), self.admit(parent), name.as_bytes(), mode, reply);
+        self.0.mkdir(self.caller(req), self.admit(parent), name.as_bytes(), mode, reply);
     }
     fn symlink(
         &self,
@@ -141,7 +147,7 @@ impl Filesystem for Adapter {
             return self.0.inotify.helper_create(reply);
         }
         self.0.symlink(
-            caller(req),
+            self.caller(req),
             self.admit(parent),
             name.as_bytes(),
             target.as_os_str().as_bytes(),
@@ -150,19 +156,19 @@ impl Filesystem for Adapter {
     }
     fn link(&self, req: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (ino, parent) = (self.admit(ino), self.admit(parent));
-        self.0.link(caller(req), ino, parent, name.as_bytes(), reply);
+        self.0.link(self.caller(req), ino, parent, name.as_bytes(), reply);
     }
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_remove_or_rename(reply);
         }
-        self.0.unlink(caller(req), self.admit(parent), name.as_bytes(), reply);
+        self.0.unlink(self.caller(req), self.admit(parent), name.as_bytes(), reply);
     }
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_remove_or_rename(reply);
         }
-        self.0.rmdir(caller(req), self.admit(parent), name.as_bytes(), reply);
+        self.0.rmdir(self.caller(req), self.admit(parent), name.as_bytes(), reply);
     }
     fn rename(
         &self,
@@ -178,7 +184,7 @@ impl Filesystem for Adapter {
             return self.0.inotify.helper_remove_or_rename(reply);
         }
         self.0.rename(
-            caller(req),
+            self.caller(req),
             (self.admit(from), name.as_bytes()),
             (self.admit(to), new_name.as_bytes()),
             flags,
@@ -196,14 +202,14 @@ impl Filesystem for Adapter {
         flags: i32,
         reply: ReplyCreate,
     ) {
-        self.0.create(caller(req), self.admit(parent), name.as_bytes(), mode, flags, reply);
+        self.0.create(self.caller(req), self.admit(parent), name.as_bytes(), mode, flags, reply);
     }
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_open(reply);
         }
 
-        let caller = caller(req);
+        let caller = self.caller(req);
         let ino = self.admit(ino);
         if flags.0 & libc::O_ACCMODE != libc::O_RDWR {
             return self.0.open_in_turn(caller, ino, flags.0, reply);
@@ -242,7 +248,7 @@ impl Filesystem for Adapter {
         reply: ReplyWrite,
     ) {
         let args = ops::WriteArgs { offset, data, write_flags, flags: flags.0 };
-        self.0.write(caller(req), self.admit(ino), fh.into(), args, reply);
+        self.0.write(self.caller(req), self.admit(ino), fh.into(), args, reply);
     }
     fn flush(
         &self,
@@ -252,7 +258,7 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        self.0.flush(caller(req), fh.into(), owner.0, reply);
+        self.0.flush(self.caller(req), fh.into(), owner.0, reply);
     }
     fn release(
         &self,
@@ -267,10 +273,10 @@ impl Filesystem for Adapter {
         self.0.last_close(fh.into(), reply);
     }
     fn fsync(&self, req: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.0.fsync(caller(req), self.admit(ino), reply);
+        self.0.fsync(self.caller(req), self.admit(ino), reply);
     }
     fn fsyncdir(&self, req: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.0.fsync(caller(req), self.admit(ino), reply);
+        self.0.fsync(self.caller(req), self.admit(ino), reply);
     }
     fn fallocate(
         &self,
@@ -282,7 +288,14 @@ impl Filesystem for Adapter {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        self.0.fallocate(caller(req), self.admit(ino), fh.into(), (offset, length), mode, reply);
+        self.0.fallocate(
+            self.caller(req),
+            self.admit(ino),
+            fh.into(),
+            (offset, length),
+            mode,
+            reply,
+        );
     }
     fn lseek(
         &self,
@@ -325,7 +338,7 @@ impl Filesystem for Adapter {
         offset: u64,
         reply: ReplyDirectory,
     ) {
-        let caller = caller(req);
+        let caller = self.caller(req);
         let ino = self.admit(ino);
         self.0.when_current(ino, Needs::Pages, move |mount| {
             mount.readdir(caller, ino, offset, reply)
@@ -339,7 +352,7 @@ impl Filesystem for Adapter {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        let caller = caller(req);
+        let caller = self.caller(req);
         let ino = self.admit(ino);
         self.0.when_current(ino, Needs::Pages, move |mount| {
             mount.readdirplus(caller, ino, offset, reply)
@@ -360,10 +373,10 @@ impl Filesystem for Adapter {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        self.0.setxattr(caller(req), self.admit(ino), name.as_bytes(), value, flags, reply);
+        self.0.setxattr(self.caller(req), self.admit(ino), name.as_bytes(), value, flags, reply);
     }
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        let caller = caller(req);
+        let caller = self.caller(req);
         let ino = self.admit(ino);
         if !self.0.core.is_uncached() {
             return self.0.getxattr(caller, ino, name.as_bytes(), size, reply);
@@ -375,13 +388,13 @@ impl Filesystem for Adapter {
         });
     }
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
-        let caller = caller(req);
+        let caller = self.caller(req);
         let ino = self.admit(ino);
         self.0
             .when_current(ino, Needs::Tree, move |mount| mount.listxattr(caller, ino, size, reply));
     }
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.0.removexattr(caller(req), self.admit(ino), name.as_bytes(), reply);
+        self.0.removexattr(self.caller(req), self.admit(ino), name.as_bytes(), reply);
     }
 
     fn getlk(
@@ -413,7 +426,7 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let range = Range { ino: self.admit(ino), fh: fh.0, owner: owner.0, start, end };
-        self.0.locks.setlk(caller(req), range, typ, sleep, reply);
+        self.0.locks.setlk(self.caller(req), range, typ, sleep, reply);
     }
 
     fn ioctl(
@@ -428,10 +441,15 @@ impl Filesystem for Adapter {
         reply: ReplyIoctl,
     ) {
         if ino.0 == REQUEST_FILE.0 {
-            return self.0.start_history_request(caller(request), fh.0, (command, data), reply);
+            return self.0.start_history_request(
+                self.caller(request),
+                fh.0,
+                (command, data),
+                reply,
+            );
         }
         self.0.locks.serve_ioctl(
-            caller(request),
+            self.caller(request),
             (self.0.core.view.ino(ino), fh.0),
             (command, data),
             reply,

@@ -14,7 +14,8 @@ use crate::mount::history::views::SavedView;
 use crate::mount::invalidate::catch_up::SavedCache;
 use crate::mount::kernel::SavedKernelState;
 use crate::mount::locks::saved::SavedLocks;
-use crate::mount::pending::waiters::WaiterInfo;
+use crate::mount::pending::request_timeout::TimeLeft;
+use crate::mount::pending::waiters::{Wait, WaiterInfo};
 use crate::mount::tickets::saved::SavedTickets;
 use crate::procfs::processes::process_of;
 use crate::tree::{LockOwner, Tree};
@@ -45,7 +46,7 @@ pub(super) struct SavedFiles {
     ephemerals: SavedEphemerals,
 }
 
-/// What the keeper needs to answer a FLUSH as the successor would. It is empty after a crash.
+/// What the keeper needs to answer requests as the successor would. It is empty after a crash.
 #[derive(Default, Encode, Decode)]
 pub(super) struct Closes {
     /// The handles whose close succeeds.
@@ -53,6 +54,8 @@ pub(super) struct Closes {
     /// Whether the session will be resumed. If not, jobs are told at once that their locks are
     /// lost.
     pub keeps_jobs: bool,
+    /// Of the waits that the daemon has returned to the kernel.
+    pub time_left: TimeLeft,
     /// The tickets that end if their last close is by an exit.
     tickets: BTreeSet<u64>,
     /// The processes that have deferred a truncation, by handle.
@@ -116,7 +119,7 @@ impl Mount {
         }
     }
 
-    pub(super) fn closes(&self) -> Closes {
+    pub(super) fn closes(&self, waiters: &[WaiterInfo]) -> Closes {
         let handles = &self.core.handles;
         let session = self.core.cluster.session();
 
@@ -135,6 +138,10 @@ impl Mount {
             {
                 closes.valid.insert(handle.fh);
             }
+        }
+
+        for waiter in waiters.iter().filter(|it| !matches!(it.id.0, Wait::Reopen(_))) {
+            closes.time_left.add(waiter.thread, waiter.deadline);
         }
         closes
     }

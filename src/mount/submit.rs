@@ -153,6 +153,8 @@ impl MountCore {
             deadline,
             result_type: PhantomData,
         });
+
+        let deadline = deadline.into_iter().chain(self.pending.deadlines.of(thread)).min();
         let id = self.pending.replies.register(thread, should_cancel, deadline, callback.clone());
         PendingReply { core: Arc::clone(self), owner: Arc::clone(owner), callback, id, _step: None }
     }

@@ -16,7 +16,7 @@ mod stand_in;
 pub(super) use notes::Progress;
 pub(crate) use predecessor::{Predecessor, Predecessors};
 pub(crate) use protocol::{Contact, MountRequest};
-pub(super) use protocol::{Description, Shared};
+pub(super) use protocol::{Description, Retired, Shared};
 
 use crate::mount::saved::Closes;
 use crate::util::short_path::with_short_path;

@@ -1,8 +1,9 @@
 //! The main loop of a keeper process.
 
 use super::protocol::{self, Contact, EXPIRE, Greeting, RETIRE, Shared};
-use super::stand_in::StandIn;
+use super::stand_in::{REVIEW_INTERVAL, StandIn};
 use crate::mount::kernel::{KernelNotifier, Pages};
+use crate::mount::pending::request_timeout;
 use crate::mount::saved::Closes;
 use crate::procfs::processes;
 use crate::tree::Ino;
@@ -23,16 +24,13 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a retiring keeper waits for its invalidation of the attributes.
 const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The interval at which the waiting requests are searched for closes.
-const CLOSE_INTERVAL: Duration = Duration::from_millis(10);
-
 enum Phase {
     /// The daemon serves the mount. Its main thread has exited if `dying_since` is set.
     Served {
         dying_since: Option<Instant>,
     },
-    /// Requests wait in the kernel. `closes` is `None` while a crashed daemon may still have
-    /// requests, which must not be resent.
+    /// Requests wait. With `closes`, the stand-in holds them. They stay in the kernel's queue if it
+    /// cannot resend, and while a crashed daemon may still have requests, which must not be resent.
     Waiting {
         until: Instant,
         closes: Option<Closes>,
@@ -104,7 +102,12 @@ impl KeeperProcess {
         // Polling the device of a served mount would wake this process for every request.
         match &self.phase {
             Phase::Served { .. } => sources.push(PollFd::new(&self.link, PollFlags::IN)),
-            Phase::Waiting { .. } => timeout = CLOSE_INTERVAL,
+            Phase::Waiting { closes, .. } => {
+                timeout = REVIEW_INTERVAL;
+                if closes.is_some() {
+                    sources.push(PollFd::new(&self.shared.device, PollFlags::IN));
+                }
+            }
             Phase::Failing => sources.push(PollFd::new(&self.shared.device, PollFlags::IN)),
         }
         let _ = poll(&mut sources, Timespec::try_from(timeout).ok().as_ref());
@@ -128,14 +131,13 @@ impl KeeperProcess {
                 dying_since.get_or_insert_with(Instant::now);
             }
             Phase::Waiting { until, .. } if Instant::now() >= *until => self.start_failing()?,
-            Phase::Waiting { closes: closes @ None, .. } if self.daemon.iter().all(is_readable) => {
+            Phase::Waiting { closes: closes @ None, .. }
+                if self.daemon.iter().all(is_readable) && can_resend(&self.kernel) =>
+            {
                 *closes = Some(Closes::default())
             }
-            // Between two turns the requests are in the kernel's queue, where a signal can end
-            // them.
-            Phase::Waiting { closes: Some(closes), .. } if self.kernel.resend().is_ok() => {
+            Phase::Waiting { closes: Some(closes), .. } => {
                 self.stand_in.iter_mut().for_each(|stand_in| stand_in.serve(Some(closes)));
-                self.kernel.resend()?;
             }
             Phase::Failing => self.stand_in.iter_mut().for_each(|stand_in| stand_in.serve(None)),
             Phase::Served { .. } | Phase::Waiting { .. } => {}
@@ -148,8 +150,14 @@ impl KeeperProcess {
     fn start_waiting(&mut self, closes: Option<Closes>) -> io::Result<()> {
         let mount = &self.greeting.mount;
         let _ = self.kernel.invalidate_inode(Ino(mount.root), Pages::Keep);
-        self.phase = Phase::Waiting { until: Instant::now() + mount.patience, closes };
-        self.stand_in = Some(StandIn::new(&self.shared)?);
+
+        let mut closes = closes.filter(|_| can_resend(&self.kernel));
+        let waits = closes.as_mut().map(|closes| std::mem::take(&mut closes.time_left));
+        let max_wait = mount.request_timeout.map(request_timeout::max_wait);
+        self.stand_in = Some(StandIn::new(&self.shared, max_wait, waits.unwrap_or_default())?);
+
+        let patience = mount.patience.min(max_wait.unwrap_or(Duration::MAX));
+        self.phase = Phase::Waiting { until: Instant::now() + patience, closes };
 
         let invalidate = self.invalidation(Pages::Keep);
         let mut link = self.link.try_clone()?;
@@ -168,9 +176,10 @@ impl KeeperProcess {
     /// Voids the saved locks, and tells the jobs. Other calls fail only if they cannot be resent.
     fn expire(&mut self) -> io::Result<()> {
         match &mut self.phase {
-            Phase::Waiting { closes: Some(closes), .. } if self.kernel.resend().is_ok() => {
+            Phase::Waiting { closes: Some(closes), .. } => {
                 *closes = Closes::default();
                 self.shared.notes.set_expired()?;
+                self.stand_in.iter_mut().for_each(|stand_in| stand_in.review(Some(closes)));
                 self.advance()
             }
             Phase::Waiting { .. } => self.start_failing(),
@@ -212,10 +221,7 @@ impl KeeperProcess {
                     let _ = client.write_all(&[EXPIRE]);
                 }
                 (Ok(Some(RETIRE)), _) => {
-                    if let Some(invalidated) = &self.invalidated {
-                        let _ = invalidated.recv_timeout(INVALIDATION_TIMEOUT);
-                    }
-                    let _ = client.write_all(&[RETIRE]);
+                    self.retire(client)?;
                     return Ok(ControlFlow::Break(()));
                 }
                 _ => continue,
@@ -223,6 +229,19 @@ impl KeeperProcess {
             self.clients.push(client);
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    fn retire(&mut self, mut successor: UnixStream) -> io::Result<()> {
+        if let Some(invalidated) = &self.invalidated {
+            let _ = invalidated.recv_timeout(INVALIDATION_TIMEOUT);
+        }
+
+        let stand_in = self.stand_in.as_mut().expect("the daemon has left");
+        let time_left = stand_in.hand_over(&self.kernel)?;
+        let time_left = bincode::encode_to_vec(time_left, bincode::config::standard());
+
+        successor.set_nonblocking(false)?;
+        successor.write_all(&[&[RETIRE], &time_left.unwrap_or_default()[..]].concat())
     }
 
     fn greet(&self, client: &UnixStream) -> io::Result<()> {
@@ -236,6 +255,11 @@ impl KeeperProcess {
         };
         Greeting { patience_left, ..self.greeting.clone() }.send(client, &self.shared)
     }
+}
+
+/// Asks the kernel by trying. No process may hold a request, so that none is moved.
+fn can_resend(kernel: &KernelNotifier) -> bool {
+    kernel.resend().is_ok()
 }
 
 fn is_readable(source: impl AsFd) -> bool {

@@ -2,10 +2,12 @@
 //!
 //! The keeper sends one byte, the [`VERSION`], with the descriptors of [`Shared`] attached, and
 //! then a [`Greeting`] as one line of JSON. The client can send [`EXPIRE`] and [`RETIRE`]. The
-//! keeper echoes each when it is done.
+//! keeper echoes each when it is done. From 0.1.5 on, the echo of the latter is followed by the
+//! [`TimeLeft`] of the resent requests, in bincode.
 
 use super::notes::Notes;
 use crate::mount::options::Options;
+use crate::mount::pending::request_timeout::{self, TimeLeft};
 use crate::util::short_path::with_short_path;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{
@@ -94,6 +96,9 @@ pub(crate) struct Description {
     pub generation: u64,
     /// How long requests wait for a daemon.
     pub patience: Duration,
+    /// The kernel's timeout for this connection. Release 0.1.4 did not record it.
+    #[serde(default = "request_timeout::current")]
+    pub request_timeout: Option<Duration>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -123,6 +128,12 @@ pub(crate) struct Contact {
     pub greeting: Greeting,
     pub shared: Shared,
     pub(super) stream: UnixStream,
+}
+
+/// What a keeper leaves to the next daemon.
+pub(crate) struct Retired {
+    pub shared: Shared,
+    pub time_left: TimeLeft,
 }
 
 impl Contact {
@@ -166,8 +177,12 @@ impl Contact {
     }
 
     /// Ends the keeper. The connection ends too, once nobody has the returned descriptors.
-    pub fn retire(self) -> io::Result<Shared> {
-        self.call(RETIRE).map(|()| self.shared)
+    pub fn retire(self) -> io::Result<Retired> {
+        self.call(RETIRE)?;
+
+        let mut rest = BufReader::new(&self.stream);
+        let time_left = bincode::decode_from_std_read(&mut rest, bincode::config::standard());
+        Ok(Retired { shared: self.shared, time_left: time_left.unwrap_or_default() })
     }
 
     fn call(&self, request: u8) -> io::Result<()> {

@@ -3,20 +3,28 @@
 //! At first that is only FLUSH. Each child of a process closes the descriptors that it inherits, so
 //! a script with an open file could otherwise run no command, not even the next daemon. Later every
 //! request fails with ENOTCONN.
+//!
+//! The other requests are read and held, and the kernel resends them once, for the successor. In
+//! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
 use crate::mount::journal::Journal;
+use crate::mount::kernel::KernelNotifier;
 use crate::mount::kernel::device::{self, WRITE_BYTES_MAX};
+use crate::mount::pending::request_timeout::{RESENT, TimeLeft};
 use crate::mount::saved::Closes;
+use crate::procfs::processes::is_being_killed;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::time::{Duration, Instant};
 
 // `enum fuse_opcode` of `include/uapi/linux/fuse.h`.
 const FORGET: u32 = 2;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
+const RELEASEDIR: u32 = 29;
 const INTERRUPT: u32 = 36;
 const IOCTL: u32 = 39;
 const BATCH_FORGET: u32 = 42;
@@ -25,6 +33,8 @@ const IN_HEADER_BYTES: usize = 40;
 const OUT_HEADER_BYTES: u32 = 16;
 /// The most requests in one turn, so that busy callers cannot lock out a successor.
 const TURN_MAX: usize = 1 << 14;
+/// How often the held requests are examined again.
+pub(super) const REVIEW_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The server of a mount without a daemon. It keeps the journals current.
 pub(super) struct StandIn {
@@ -32,10 +42,41 @@ pub(super) struct StandIn {
     buffer: Vec<u8>,
     lookups: Table,
     readers: Table,
+    /// At most one for each blocked thread, and the kernel's background requests.
+    held: Vec<Request>,
+    next_review: Instant,
+    max_wait: Option<Duration>,
+    /// The deadlines of the daemon's waits, by thread.
+    inherited: BTreeMap<u32, Instant>,
+}
+
+/// What is needed to answer a request.
+struct Request {
+    id: u64,
+    opcode: u32,
+    thread: u32,
+    /// Valid for FLUSH and RELEASE.
+    handle: u64,
+    /// Valid for FLUSH.
+    lock_owner: u64,
+    deadline: Option<Instant>,
+}
+
+impl Request {
+    /// Returns whether the call must end without a daemon. A close never does: it may unlock.
+    fn is_interrupted(&self) -> bool {
+        let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        !matches!(self.opcode, FLUSH | RELEASE | RELEASEDIR)
+            && (is_late || self.thread != 0 && is_being_killed(self.thread))
+    }
 }
 
 impl StandIn {
-    pub fn new(shared: &Shared) -> io::Result<StandIn> {
+    pub fn new(
+        shared: &Shared,
+        max_wait: Option<Duration>,
+        waits: TimeLeft,
+    ) -> io::Result<StandIn> {
         let requests = device::clone(&shared.device)?;
         fcntl_setfl(&requests, OFlags::NONBLOCK)?;
 
@@ -44,6 +85,10 @@ impl StandIn {
             buffer: vec![0; 2 * WRITE_BYTES_MAX as usize],
             lookups: Table::open(&shared.lookups)?,
             readers: Table::open(&shared.readers)?,
+            held: Vec::new(),
+            next_review: Instant::now(),
+            max_wait,
+            inherited: waits.into_deadlines(),
         })
     }
 
@@ -52,49 +97,98 @@ impl StandIn {
         self.lookups.values.keys().copied().collect()
     }
 
-    /// Reads the waiting requests. With `closes`, it answers only those, and the caller must have
-    /// the kernel resend the rest. Without, it fails all.
+    /// Reads the waiting requests. With `closes`, it answers only those, and holds the rest.
+    /// Without, it fails all.
     pub fn serve(&mut self, closes: Option<&Closes>) {
         for _ in 0..TURN_MAX {
             let Ok(length @ IN_HEADER_BYTES..) = self.requests.read(&mut self.buffer) else {
-                return;
+                break;
             };
-            if let Some(errno) = self.handle(length, closes) {
-                let id = &self.buffer[8..16];
-                let reply = [&OUT_HEADER_BYTES.to_ne_bytes(), &(-errno).to_ne_bytes(), id];
-                let _ = self.requests.write_all(&reply.concat());
+            if let Some(request) = self.receive(length) {
+                self.answer_or_hold(request, closes);
             }
+        }
+
+        if closes.is_none() || Instant::now() >= self.next_review {
+            self.review(closes);
         }
     }
 
-    /// Returns the errno with which to answer the request in the buffer, if any. 0 is success.
-    fn handle(&mut self, length: usize, closes: Option<&Closes>) -> Option<i32> {
+    /// Answers the held requests that need not, or cannot, wait any longer.
+    pub fn review(&mut self, closes: Option<&Closes>) {
+        for request in std::mem::take(&mut self.held) {
+            self.answer_or_hold(request, closes);
+        }
+        self.next_review = Instant::now() + REVIEW_INTERVAL;
+    }
+
+    /// Returns the held requests to the kernel's queue.
+    pub fn hand_over(&mut self, kernel: &KernelNotifier) -> io::Result<TimeLeft> {
+        if !self.held.is_empty() {
+            kernel.resend()?;
+        }
+
+        let mut time_left = TimeLeft::default();
+        self.held.drain(..).for_each(|request| time_left.add(request.thread, request.deadline));
+        Ok(time_left)
+    }
+
+    /// Parses the request in the buffer. Executes it and returns `None` if it takes no reply.
+    fn receive(&mut self, length: usize) -> Option<Request> {
         let (header, body) = self.buffer[..length].split_at(IN_HEADER_BYTES);
-        let word = |bytes: &[u8], index: usize| u64::from_ne_bytes(bytes.as_chunks().0[index]);
+        let word = |bytes: &[u8], index: usize| {
+            bytes.as_chunks().0.get(index).copied().map_or(0, u64::from_ne_bytes)
+        };
+        let id = word(header, 1);
         let opcode = u32::from_ne_bytes(header.as_chunks().0[1]);
         let thread = u32::from_ne_bytes(header.as_chunks().0[8]);
 
-        match (opcode, closes) {
-            (FORGET, _) => self.lookups.subtract(word(header, 2), word(body, 0)),
-            (BATCH_FORGET, _) => {
-                let forget = |one| self.lookups.subtract(word(one, 0), word(one, 1));
-                body[8..].chunks_exact(16).for_each(forget);
-            }
-            (INTERRUPT, _) => return Some(libc::ENOSYS),
-            (FLUSH, Some(closes)) if !closes.has_effect(word(body, 0), word(body, 2), thread) => {
-                let fh = word(body, 0);
-                let is_valid = closes.valid.contains(&fh) || self.readers.values.contains_key(&fh);
-                return Some(if is_valid { 0 } else { libc::EIO });
-            }
-            (IOCTL, Some(closes)) if !closes.keeps_jobs => return Some(libc::ENOTCONN),
-            (_, Some(_)) => {}
-            (RELEASE, None) => {
-                self.readers.subtract(word(body, 0), u64::MAX);
-                return Some(0);
-            }
-            (_, None) => return Some(libc::ENOTCONN),
+        if opcode == FORGET {
+            self.lookups.subtract(word(header, 2), word(body, 0));
+            return None;
         }
-        None
+        if opcode == BATCH_FORGET {
+            let forget = |one| self.lookups.subtract(word(one, 0), word(one, 1));
+            body[8..].chunks_exact(16).for_each(forget);
+            return None;
+        }
+
+        let deadline = match self.inherited.get(&thread) {
+            Some(deadline) if id & RESENT != 0 => Some(*deadline),
+            _ => self.max_wait.map(|wait| Instant::now() + wait),
+        };
+        Some(Request {
+            id,
+            opcode,
+            thread,
+            handle: word(body, 0),
+            lock_owner: word(body, 2),
+            deadline,
+        })
+    }
+
+    fn answer_or_hold(&mut self, request: Request, closes: Option<&Closes>) {
+        let Request { handle, lock_owner, thread, .. } = request;
+        let errno = match (request.opcode, closes) {
+            (INTERRUPT, _) => libc::ENOSYS,
+            (FLUSH, Some(closes)) if !closes.has_effect(handle, lock_owner, thread) => {
+                let is_valid =
+                    closes.valid.contains(&handle) || self.readers.values.contains_key(&handle);
+                if is_valid { 0 } else { libc::EIO }
+            }
+            (IOCTL, Some(closes)) if !closes.keeps_jobs => libc::ENOTCONN,
+            (_, Some(_)) if request.is_interrupted() => libc::EINTR,
+            (_, Some(_)) => return self.held.push(request),
+            (RELEASE, None) => {
+                self.readers.subtract(handle, u64::MAX);
+                0
+            }
+            (_, None) => libc::ENOTCONN,
+        };
+
+        let id = request.id.to_ne_bytes();
+        let reply = [&OUT_HEADER_BYTES.to_ne_bytes(), &(-errno).to_ne_bytes(), &id[..]];
+        let _ = self.requests.write_all(&reply.concat());
     }
 }
 

@@ -18,7 +18,6 @@ use bincode::{Decode, Encode};
 use fuser::{Errno, ReplyEmpty};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// The queued requests, by the zxid at which each was queued.
 pub(super) type Waits = BTreeMap<Zxid, RangeLockRequest>;
@@ -211,7 +210,7 @@ impl Locks {
             }
         };
 
-        let deadline = self.core.pending.max_wait.map(|timeout| Instant::now() + timeout);
+        let deadline = self.core.pending.deadlines.of(request.thread);
         let (session, thread) = (Some(request.session), request.thread);
         let entry = Waiter { session, thread, deadline, on_end: Box::new(on_end) };
         self.core.pending.waiters.register(Wait::Range(ino, waiter), entry);

@@ -111,22 +111,6 @@ fn signal_state(waiter: &WaiterInfo) -> Interruption {
     }
 }
 
-/// Returns how long a request may stay unanswered before the kernel aborts the whole mount, or
-/// `None` for no limit. Set by `fs.fuse.*_request_timeout` since Linux 6.14.
-pub fn request_timeout() -> Option<Duration> {
-    let read = |name: &str| {
-        let text = std::fs::read_to_string(format!("/proc/sys/fs/fuse/{name}_request_timeout"));
-        text.ok().and_then(|text| text.trim().parse::<u64>().ok()).filter(|&secs| secs != 0)
-    };
-    let (default, max) = (read("default"), read("max"));
-    [default, max].into_iter().flatten().min().map(Duration::from_secs)
-}
-
-/// Returns how long a reply may be delayed, with a safe margin to [`request_timeout`].
-pub fn max_wait() -> Option<Duration> {
-    request_timeout().map(|timeout| timeout * 3 / 4)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,6 +9,7 @@
 pub(crate) mod blocking_pool;
 pub(crate) mod interrupts;
 pub(crate) mod replies;
+pub(crate) mod request_timeout;
 pub(crate) mod waiters;
 
 use crate::cluster::Cluster;
@@ -19,6 +20,7 @@ use crate::util::threads::Spawner;
 use blocking_pool::{BlockingPool, THREADS_MAX};
 use parking_lot::Mutex;
 use replies::PendingReplies;
+use request_timeout::RequestDeadlines;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -45,9 +47,7 @@ pub struct PendingRequests {
     pub pool: BlockingPool,
     /// The requests that wait for a result from the cluster.
     pub replies: Arc<PendingReplies>,
-    /// How long a reply may be delayed without risking that the kernel aborts the mount. `None`
-    /// means no limit.
-    pub max_wait: Option<Duration>,
+    pub(crate) deadlines: RequestDeadlines,
     /// The number of command-line reads in progress.
     command_line_reads: Arc<AtomicUsize>,
     /// Recently read command lines, so that a process that locks in a loop is read only once.
@@ -69,7 +69,7 @@ impl PendingRequests {
             pool: BlockingPool::counted(threads, in_flight.clone()),
             in_flight,
             replies: PendingReplies::start(threads)?,
-            max_wait: interrupts::max_wait(),
+            deadlines: RequestDeadlines::default(),
             command_line_reads: Arc::default(),
             command_line_cache: Arc::default(),
         })

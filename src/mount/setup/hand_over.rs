@@ -46,7 +46,7 @@ impl MountHandle {
             Ok(()) => log::info!("{point} waits for the next start; `keepfs stop` unmounts it"),
             Err(error) => log::warn!("{point}: cannot save its locks and writers: {error}"),
         }
-        persistent.keeper.leave(&self.mount.closes());
+        persistent.keeper.leave(&self.mount.closes(&waiters));
         self.mount.core.cluster.made_visible(Zxid::MAX);
         std::mem::forget(self);
     }

@@ -25,7 +25,7 @@ use crate::mount::invalidate::{Invalidator, MountSubscriber};
 use crate::mount::kernel::device::WRITE_BYTES_MAX;
 use crate::mount::kernel::{KernelNotifier, features};
 use crate::mount::options::Options;
-use crate::mount::pending::interrupts;
+use crate::mount::pending::request_timeout::{self, TimeLeft};
 use crate::mount::uncached::MountCache;
 use crate::mount::view::View;
 use crate::mount::{Mount, MountConfig, MountCore};
@@ -99,7 +99,6 @@ pub(crate) fn start(
         Some(_) => config.mountpoint.clone(),
         None => mountpoint::prepare(&config.mountpoint)?,
     };
-    warn_of_request_timeout();
     let failed = |source: io::Error| mount_error(&mountpoint, &source);
     let root = subtree::find(&*cluster, config.options.subtree.as_deref())
         .map_err(|problem| Error::Mount { path: mountpoint.clone(), problem })?;
@@ -107,6 +106,7 @@ pub(crate) fn start(
     let threads = ThreadGroup::default();
     let mount = create(cluster, &config, root, &threads).map_err(failed)?;
     *mount.core.abandoned.lock() = abandoned;
+    mount.core.pending.deadlines.start(request_timeout::current(), TimeLeft::default());
     let events = subscribe(&mount, &config).map_err(failed)?;
     // The kernel has cached nothing yet, so everything applied so far is visible.
     let applied = mount.core.cluster.tree().zxid();
@@ -300,17 +300,6 @@ impl MountCore {
             && config.set_max_background(BACKGROUND_MAX).is_ok();
         debug_assert!(in_bounds);
         Ok(())
-    }
-}
-
-fn warn_of_request_timeout() {
-    if let Some(timeout) = interrupts::request_timeout() {
-        log::warn!(
-            "fs.fuse.max_request_timeout or default_request_timeout is {} s: the kernel aborts a \
-             mount when a request takes longer. Lock waits fail with EINTR before that; set both \
-             to 0 to allow unlimited waits",
-            timeout.as_secs()
-        );
     }
 }
 

@@ -91,6 +91,7 @@ impl Persistence {
             supports_inc_epoch: connection.kernel.supports_inc_epoch,
             generation: 0,
             patience: self.patience,
+            request_timeout: core.pending.deadlines.timeout(),
         };
         let keeper = Keeper::start(&self.state, &description, &shared)?;
         Ok((connection, Persistent::new(self, description, shared, keeper, requests)))

@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::mount::invalidate::catch_up::Gap;
 use crate::mount::journal::Journal;
-use crate::mount::keeper::{Description, Keeper, Predecessor, Shared};
+use crate::mount::keeper::{Description, Keeper, Predecessor, Retired, Shared};
 use crate::mount::kernel::{KernelNotifier, device};
 use crate::mount::saved::SavedMount;
 use crate::mount::{JobRegistry, Mount, MountConfig};
@@ -124,7 +124,8 @@ fn take_over(
     }
 
     let keeper = Keeper::start(&settings.state, &description, &contact.shared)?;
-    let shared = contact.retire()?;
+    let Retired { shared, time_left } = contact.retire()?;
+    mount.core.pending.deadlines.start(description.request_timeout, time_left);
     let is_expired = shared.notes.is_expired();
     let abandoned = session.filter(|_| is_expired).map(|kept| abandon(&settings, kept.session));
     *mount.core.abandoned.lock() = abandoned;

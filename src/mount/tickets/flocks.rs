@@ -21,7 +21,7 @@ use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The association between open files in `lock` directories and tickets.
 #[derive(Default)]
@@ -314,7 +314,7 @@ impl Tickets {
             }
             end => reply.error(this.errno_of_lost_ticket(session, end)),
         };
-        let deadline = self.core.pending.max_wait.map(|timeout| Instant::now() + timeout);
+        let deadline = self.core.pending.deadlines.of(caller.pid);
         let (wait, on_end) = (Wait::Ticket(ticket), Box::new(on_end));
         let waiter = Waiter { session: Some(session), thread: caller.pid, deadline, on_end };
         self.core.pending.waiters.register(wait, waiter);

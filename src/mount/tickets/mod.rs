@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use pending_opens::PendingOpens;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A mount's local ticket state, in addition to that in the tree.
 pub(crate) struct Tickets {
@@ -249,7 +249,7 @@ impl Tickets {
             }
             end => reply.error(this.errno_of_lost_ticket(session, end)),
         };
-        let deadline = self.core.pending.max_wait.map(|timeout| Instant::now() + timeout);
+        let deadline = self.core.pending.deadlines.of(caller.pid);
         let wait = Wait::Ticket(ticket);
         let (session, thread, on_end) = (Some(session), caller.pid, Box::new(on_end));
         self.core.pending.waiters.register(wait, Waiter { session, thread, deadline, on_end });

@@ -16,7 +16,7 @@ fn script(name: &str) -> String {
 
 /// Runs a scenario on a replica, and then on an observer.
 fn run(scenario: &str) {
-    let programs = ["inotifywait", "ip", "pgrep", "python3"];
+    let programs = ["inotifywait", "ip", "pgrep", "python3", "strace"];
     if !(has_linux([6, 9])
         && can_mount()
         && is_root()
@@ -51,6 +51,16 @@ fn a_hundred_restarts_go_unnoticed() {
     if has_linux([6, 16]) {
         run("load");
     }
+}
+
+#[test]
+fn a_waiting_call_is_resent_once_and_can_be_killed() {
+    run("resend");
+}
+
+#[test]
+fn a_wait_keeps_its_age_and_the_mount_its_request_timeout() {
+    run("request_timeout");
 }
 
 /// K5.

@@ -21,7 +21,6 @@ use fuser::{Errno, ReplyWrite};
 use rustix::process::geteuid;
 use std::io;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
 
 /// The part of a mount that serves writes to backup control files and strategies.
 pub(crate) struct BackupControls {
@@ -91,7 +90,7 @@ impl BackupControls {
             _ => reply.error(errno_of_unfinished(end)),
         };
         let wait = Wait::BackupRequest(handle.fh);
-        let deadline = self.core.pending.max_wait.map(|max_wait| Instant::now() + max_wait);
+        let deadline = self.core.pending.deadlines.of(caller.pid);
         let on_end = Box::new(on_end);
         self.core
             .pending

@@ -279,7 +279,7 @@ impl Streams {
             (WaitOutcome::Done, Some(Err(errno))) => reply.error(Errno::from_i32(errno)),
             _ => reply.error(errno_of_unfinished(end)),
         };
-        let deadline = self.core.pending.max_wait.map(|max_wait| Instant::now() + max_wait);
+        let deadline = self.core.pending.deadlines.of(thread);
         let waiter = Waiter { session: None, thread, deadline, on_end: Box::new(on_end) };
         self.core.pending.waiters.register(Wait::Close(fh), waiter);
         let (waiters, store) = (Arc::clone(&self.core.pending.waiters), self.store.clone());
