@@ -4,8 +4,10 @@
 //! which users of git, restic and tar anchor such a pattern, and matches if any rule does.
 
 use crate::backup::model::origin::{Root, Scope};
+use crate::backup::model::path_pattern;
 use crate::backup::model::walk_notes::Notes;
 use crate::error::Error;
+use crate::util::panics::contained;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::path::{Path, PathBuf};
 
@@ -41,6 +43,8 @@ impl Excludes {
     ) -> Result<Excludes, Error> {
         let (mut all, mut each) = (Vec::new(), Vec::new());
         for (index, pattern) in from_files.iter().chain(patterns).enumerate() {
+            path_pattern::check(pattern).map_err(Error::Backup)?;
+
             let (sign, body) =
                 pattern.strip_prefix('!').map_or(("", &**pattern), |rest| ("!", rest));
             let rules = rules(&normalized(body), root, named)?;
@@ -138,7 +142,7 @@ fn compile(rules: &[String]) -> Result<Gitignore, Error> {
     for rule in rules {
         builder.add_line(None, rule).map_err(invalid)?;
     }
-    builder.build().map_err(invalid)
+    contained(|| builder.build()).map_err(Error::Backup)?.map_err(invalid)
 }
 
 /// Returns a warning for each pattern that matched nothing and is probably mistyped. It is normal

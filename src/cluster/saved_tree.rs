@@ -9,6 +9,7 @@ use super::graft::{current_tree, explain};
 use crate::error::Error;
 use crate::tree::{Ino, LEVEL, Refusal, Tree};
 use crate::util::escape;
+use crate::util::panics::contained;
 use sha2::{Digest, Sha256};
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -65,7 +66,11 @@ impl SavedTree {
         if magic != MAGIC {
             return Err(io::Error::other("it was not written by `keepfs tree save`"));
         }
-        SavedTree::read_body(hashed).map_err(|error| match error.kind() {
+
+        // The tree is decoded before its checksum is known.
+        let body = contained(|| SavedTree::read_body(hashed))
+            .unwrap_or_else(|panic| Err(io::Error::new(ErrorKind::InvalidData, panic)));
+        body.map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof => io::Error::other("it is damaged: its end is missing"),
             ErrorKind::InvalidData => io::Error::other(format!("it is damaged: {error}")),
             _ => error,

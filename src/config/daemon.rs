@@ -3,6 +3,7 @@
 use super::{DEFAULT_FILE, DaemonConfig, Flags, Problems, Span, layers};
 use crate::error::Error;
 use crate::util::input;
+use crate::util::panics::contained;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -43,7 +44,9 @@ impl DaemonConfig {
 
         let mut layers = layers::unit_defaults(&environment);
         if let Some(path) = file {
-            layers.extend(layers::from_file(path, &mut problems)?);
+            let layer = contained(|| layers::from_file(path, &mut problems))
+                .map_err(|why| Error::Configuration(format!("{}: {why}", path.display())))?;
+            layers.extend(layer?);
         }
         layers.extend(layers::from_environment(environment.into_iter(), &mut problems));
         layers.extend(flags.0);

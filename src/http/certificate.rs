@@ -1,12 +1,13 @@
 //! A server's TLS certificate, which is read again when its file changes.
 
 use crate::error::Error;
+use crate::util::input;
+use crate::util::panics::contained;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,7 +66,8 @@ impl Certificate {
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     let mut pem = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut pem));
+    let read =
+        input::open_regular(path).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut pem));
     if read.map_err(|error| error.to_string())? as u64 > FILE_MAX {
         return Err(format!("the file is larger than {FILE_MAX} bytes"));
     }
@@ -76,6 +78,10 @@ fn configure(
     pem: &[u8],
     clients: Arc<dyn ClientCertVerifier>,
 ) -> Result<Arc<ServerConfig>, String> {
+    contained(|| parse(pem, clients))?
+}
+
+fn parse(pem: &[u8], clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, String> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| format!("cannot parse the certificates: {error}"))?;
     let key = PrivateKeyDer::from_pem_slice(pem)

@@ -299,7 +299,7 @@ const WIDTH_MAX: usize = 256;
 /// There may be very many rows, so they are not stored: `row` is called twice per item, to measure
 /// and to write.
 pub fn table<T>(heading: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
-    let mut widths: Vec<usize> = heading.iter().map(|name| name.len()).collect();
+    let mut widths: Vec<usize> = heading.iter().map(|name| name.len().min(WIDTH_MAX)).collect();
     for item in items {
         for (width, cell) in widths.iter_mut().zip(row(item)) {
             *width = (*width).max(escape::line(cell).chars().count().min(WIDTH_MAX));

@@ -295,7 +295,7 @@ impl Manifest {
     /// Returns the exact time at which the snapshot was finished, or `None` if it is malformed.
     pub(crate) fn finished_at(&self) -> Option<jiff::Timestamp> {
         let second: jiff::Timestamp = self.finished.parse().ok()?;
-        Some(second + jiff::SignedDuration::from_nanos(self.finished_nanos.into()))
+        second.checked_add(jiff::SignedDuration::from_nanos(self.finished_nanos.into())).ok()
     }
 
     /// Returns whether the snapshot is *whole*: complete or pending. Other snapshots are restored

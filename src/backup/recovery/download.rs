@@ -99,7 +99,11 @@ impl<'a> Inventory<'a> {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.0.values().flat_map(BTreeMap::values).map(|places| places[0].1.size).sum()
+        self.0
+            .values()
+            .flat_map(BTreeMap::values)
+            .map(|places| places[0].1.size)
+            .fold(0, u64::saturating_add)
     }
 
     /// Copies the records of all repositories. Returns the files that no source could supply.

@@ -1,5 +1,6 @@
 //! Patterns that select the entries of a snapshot for a restore or a search.
 
+use crate::backup::model::path_pattern;
 use crate::error::Error;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::path::{Path, PathBuf};
@@ -21,6 +22,8 @@ impl Patterns {
         let base = globset::escape(top.to_string_lossy().trim_end_matches('/'));
         let base = base.replace('\\', "\\\\");
         for pattern in patterns {
+            path_pattern::check(pattern).map_err(Error::Backup)?;
+
             let (sign, body) = pattern.split_at(usize::from(pattern.starts_with('!')));
             let rules = match body.strip_prefix("./") {
                 _ if body.trim().is_empty() => {

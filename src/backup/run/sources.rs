@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 /// The most matches of one `path`. A walk compares each entry with all of them.
 const MATCHES_MAX: usize = 1000;
-/// The limit for the number of paths times the number of patterns in exclude files. The patterns
+/// The limit for the number of paths times the number of exclude patterns. The patterns
 /// are compiled for each path.
 const COMPILED_PATTERNS_MAX: usize = 100_000;
 
@@ -44,12 +44,12 @@ impl Sources {
             sources.rules.patterns.extend(file.patterns);
             sources.warnings.extend(file.warning.map(|fault| in_file(fault.to_string())));
         }
-        sources.check_size(strategy.paths.len())?;
+        sources.check_size(strategy, strategy.paths.len())?;
         for path in &strategy.paths {
             let matches = sources.expand(path, &strategy.exclude)?;
             sources.matches.push(matches);
         }
-        sources.check_size(sources.matches.iter().map(Vec::len).sum())?;
+        sources.check_size(strategy, sources.matches.iter().map(Vec::len).sum())?;
         Ok(sources)
     }
 
@@ -68,11 +68,11 @@ impl Sources {
         }
     }
 
-    fn check_size(&self, paths: usize) -> Result<(), Error> {
-        let patterns = self.rules.patterns.len();
+    fn check_size(&self, strategy: &Strategy, paths: usize) -> Result<(), Error> {
+        let patterns = self.rules.patterns.len() + strategy.exclude.len();
         match paths * patterns > COMPILED_PATTERNS_MAX {
             true => Err(Error::Backup(format!(
-                "{paths} paths times {patterns} patterns in exclude files exceed the limit of \
+                "{paths} paths times {patterns} exclude patterns exceed the limit of \
                  {COMPILED_PATTERNS_MAX}"
             ))),
             false => Ok(()),

@@ -3,6 +3,7 @@
 //! Messages name a line by its number only. Every user can read them, but maybe not the file.
 
 use super::{Fault, syntax};
+use crate::backup::model::path_pattern;
 use ignore::gitignore::GitignoreBuilder;
 
 /// The patterns of an exclude file, and the first line that probably does not work as intended.
@@ -19,6 +20,7 @@ impl ExcludeFile {
         for line in syntax::lines(text)? {
             // borg's shell style is the syntax that applies anyway.
             let pattern = line.text.strip_prefix("sh:").unwrap_or(line.text);
+            path_pattern::check(pattern).map_err(|why| Fault::new(line.number, why))?;
             if GitignoreBuilder::new("/").add_line(None, pattern).is_err() {
                 return Err(Fault::new(line.number, "this is not a valid .gitignore pattern"));
             }

@@ -7,8 +7,12 @@ use super::{KEYS, Kind, STREAM, Strategy};
 use crate::limits::TASKS_MAX;
 use crate::tree::{Ino, Tree};
 use crate::util::escape;
+use crate::util::panics::contained;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+/// The most text that the entries of one node take from strategy files. Each keeps its own copy.
+const SHARED_BYTES_MAX: usize = 16 << 20;
 
 /// An error in a strategy, with its line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +140,12 @@ fn resolve_tasks(
             Err(EntryError::Invalid(Fault { line: task.line, why }))
         }
     };
-    entries.into_iter().map(|entry| reject_duplicate(resolve_task(entry, find)?)).collect()
+
+    let mut budget = SHARED_BYTES_MAX;
+    entries
+        .into_iter()
+        .map(|entry| reject_duplicate(resolve_task(entry, find, &mut budget)?))
+        .collect()
 }
 
 /// Returns whether `text` ends in a block of `key = value` lines that only lacks its source. A
@@ -196,8 +205,13 @@ fn parse_entry(line: &Line<'_>) -> Entry {
     }
 }
 
-/// Resolves an entry against its strategy file. The built-in names need no file.
-fn resolve_task(entry: Entry, find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Result<Task, EntryError> {
+/// Resolves an entry against its strategy file. The built-in names need no file. The file's size
+/// is taken from `budget`.
+fn resolve_task(
+    entry: Entry,
+    find: &dyn Fn(&str) -> Option<Vec<u8>>,
+    budget: &mut usize,
+) -> Result<Task, EntryError> {
     let (number, overrides) = (entry.line, entry.settings.map_err(Fault::from)?);
     let fault = |why: String| Fault::new(number, why);
     let lower = entry.name.to_lowercase();
@@ -208,6 +222,10 @@ fn resolve_task(entry: Entry, find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Result<
         }
         None => return Err(fault(format!("there is no /backup/strategy/{}", entry.name)).into()),
     };
+    *budget = budget.checked_sub(text.len()).ok_or_else(|| {
+        fault(format!("a node's strategies add up to more than {} MiB", SHARED_BYTES_MAX >> 20))
+    })?;
+
     let in_strategy_file = |inner: Fault| {
         fault(format!("/backup/strategy/{name}, line {}: {}", inner.line, inner.why))
     };
@@ -245,7 +263,9 @@ fn build_task(name: &str, settings: &[Setting], overrides: &[Setting]) -> Result
     let kept = settings.iter().filter(|setting| !replaced.contains(setting.key.as_str()));
     let mut seen = BTreeSet::new();
     for Setting { line, key, value } in kept.chain(overrides) {
-        task.set(key, value).map_err(|why| Fault::new(*line, why))?;
+        contained(|| task.set(key, value))
+            .unwrap_or_else(Err)
+            .map_err(|why| Fault::new(*line, why))?;
         let repeats = KEYS.iter().any(|known| known.name == key && known.repeats);
         if !seen.insert(key) && !repeats {
             return Err(Fault::new(*line, format!("{key} is given twice")));
@@ -289,6 +309,20 @@ mod tests {
         assert_eq!((tasks[2].strategy.kind, tasks[2].id()), (Kind::Full, "full /a".into()));
         let stream = super::parse_tasks(b"stream alarm=26h", &find).remove(0).unwrap();
         assert!(stream.is_of_streams() && stream.id() == "stream");
+    }
+
+    #[test]
+    fn input_that_would_exhaust_the_stack_or_the_memory_is_refused() {
+        let nested = format!("/{}a{}", "{".repeat(100_000), "}".repeat(100_000));
+        for key in ["path", "exclude"] {
+            let fault = check_strategy("x", format!("{key} = {nested}").as_bytes()).unwrap_err();
+            assert!(fault.why.contains("at most 100 `{`"), "{fault}");
+        }
+        super::super::ExcludeFile::parse(nested.as_bytes()).unwrap_err();
+
+        let large = |_: &str| Some("#".repeat(1 << 20).into_bytes());
+        let lines = String::from_iter((0..17).map(|number| format!("large path=/{number}\n")));
+        assert_eq!(check_lines(lines.as_bytes(), &large).unwrap_err().line, 17);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::task::Task;
 use super::{KeyOwner, Kind, Strategy, Timeouts, WalkSettings};
+use crate::backup::model::path_pattern;
 use crate::limits::REPLICAS_MAX;
 use crate::util::units::duration;
 use ignore::gitignore::GitignoreBuilder;
@@ -211,6 +212,7 @@ impl Strategy {
             "path" => self.paths.push(parse_path(value)?),
             "command" => self.command = Some(value.to_owned()),
             "exclude" => {
+                path_pattern::check(value).map_err(|why| format!("exclude: {why}"))?;
                 let mut patterns = GitignoreBuilder::new("/");
                 patterns.add_line(None, value).map_err(|error| format!("exclude: {error}"))?;
                 self.exclude.push(value.to_owned());
@@ -277,6 +279,8 @@ fn timeout(value: &str) -> Result<Timeouts, String> {
 }
 
 fn parse_path(value: &str) -> Result<PathBuf, String> {
+    path_pattern::check(value).map_err(|why| format!("path: {why}"))?;
+
     let path = Path::new(value);
     let is_plain = |part| matches!(part, Component::RootDir | Component::Normal(_));
     if !path.is_absolute() || !path.components().all(is_plain) {

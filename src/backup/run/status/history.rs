@@ -234,7 +234,7 @@ impl TaskRecord {
         self.ended = Some(timestamp(Timestamp::now()));
         self.failed = Some(INTERRUPTED.into());
         self.is_source_loss = Some(false);
-        self.failures += 1;
+        self.failures = self.failures.saturating_add(1);
     }
 
     pub fn is_running(&self) -> bool {

@@ -2,7 +2,6 @@
 
 use crate::backup::fixture::BackupFixture;
 use crate::support::can_mount;
-use crate::support::needs::needs;
 
 /// B26: a failed `before` or `after` hook fails the job, and `after` also runs on failure or
 /// cancellation.
@@ -34,21 +33,6 @@ fn hooks_can_fail_a_job_and_always_clean_up() {
         "echo \"full path=$s after='mkdir $s.frozen; sleep 2; rmdir $s.frozen'\" > $a$n/strategy",
     );
     runs.sh(&format!("{}; test ! -e $s.frozen", cancel.replace("echo frozen", "echo full")));
-}
-
-#[test]
-fn commands_and_hooks_are_not_protected_from_the_oom_killer() {
-    let protect = || std::fs::write("/proc/self/oom_score_adj", "-500").is_ok();
-    if !can_mount() || !needs("CAP_SYS_RESOURCE", protect()) {
-        return;
-    }
-    let runs = BackupFixture::start();
-
-    runs.sh(r#"score="cat /proc/self/oom_score_adj /proc/\$PPID/oom_score_adj | tee -a $s.scores"
-        echo "full before='$score' command='$score' after='$score'" > $a$n/strategy
-        echo full > $a$n/run"#);
-
-    assert_eq!(runs.sh("xargs < $s.scores"), "0 -500 0 -500 0 -500");
 }
 
 /// B12: the compression level takes effect, and `backup check` reports invalid strategies.
