@@ -8,12 +8,13 @@ use crate::config::{self, Config, DaemonConfig, HttpConfig, Problems, ZooKeeperC
 use crate::disk::{DataDirectory, seed};
 use crate::error::Error;
 use crate::migration;
-use crate::node::{DirectoryMismatch, KEY_FILE, TOKEN_PREFIX, check_starts_alone, key_file};
+use crate::node::{DirectoryMismatch, KEY_FILE, TOKEN_PREFIX, check_seed, check_start, key_file};
 use crate::peers::identity::{Keyring, Token};
 use crate::util::terminal;
 use crate::zookeeper::auth::Authenticator;
 use crate::zookeeper::auth::tls::Tls;
-use std::net::{SocketAddr, ToSocketAddrs};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -27,25 +28,19 @@ pub fn run(all: &DaemonConfig, mut problems: Problems) -> ExitCode {
     if let Some(data) = config.data.as_ref().filter(|_| !problems.has("data")) {
         problems.check(&["data", "mount"], check_paths(config));
         problems.check(&["data", "name", "bootstrap", "join"], check_identity(config, data));
+        problems.check(&["data"], check_writable(data));
+        problems.check(&["mount", "mount_options"], check_mount(config));
     }
     problems.check(&["key"], check_key(config));
     if let Ok(node) = config.node() {
         problems.check(&[], super::loopback::check(&node));
     }
-    for (name, address) in [("listen", &config.listen), ("advertise", &config.advertise)] {
-        if let Some(address) = address.as_ref().filter(|_| !problems.has(name)) {
-            problems.check(
-                &[name],
-                address.to_socket_addrs().map_err(|error| format!("{address}: {error}")),
-            );
-        }
-    }
-    let http = all.http.listener();
-    let http = http.iter().map(|listener| ("http", &listener.address));
-    for (name, address) in all.zookeeper.addresses().chain(http) {
+    if let Some(address) = config.advertise.as_ref().filter(|_| !problems.has("advertise")) {
         let resolved = address.to_socket_addrs();
-        problems.check(&[name], resolved.map_err(|error| format!("{name} ({address}): {error}")));
+        problems.check(&["advertise"], resolved.map_err(|error| format!("{address}: {error}")));
     }
+    super::check_ports::check(all, &mut problems);
+
     unknown_variable_warnings().for_each(terminal::print_error);
     report(&problems).unwrap_or_else(|| {
         terminal::print_line(format_args!(
@@ -155,6 +150,25 @@ pub fn check_paths(config: &Config) -> Result<(), Error> {
     DataDirectory::check(data)
 }
 
+/// Fails unless this user can create `directory`, or write to it.
+fn check_writable(directory: &Path) -> Result<(), Error> {
+    let absolute = std::path::absolute(directory).map_err(Error::file("find", directory))?;
+    let existing =
+        absolute.ancestors().find(|it| it.symlink_metadata().is_ok()).unwrap_or(&absolute);
+
+    let attempt = if existing == absolute { "write to" } else { "create" };
+    accessat(CWD, existing.join("."), Access::WRITE_OK, AtFlags::EACCESS)
+        .map_err(|errno| Error::file(attempt, directory)(errno.into()))
+}
+
+fn check_mount(config: &Config) -> Result<(), Error> {
+    let Some(mount) = &config.mount else { return Ok(()) };
+    let point = find_mount::resolved(mount)?;
+    crate::mount::check_mountable(&point, &served_mounts::options(config)?)?;
+
+    if find_mount::is_mounted(&point) || point.exists() { Ok(()) } else { check_writable(&point) }
+}
+
 /// Returns the configured S3 bucket, if any.
 pub fn bucket(config: &Config) -> Result<Option<Bucket>, Error> {
     let credentials = config.bucket_credentials.as_deref();
@@ -181,7 +195,8 @@ fn check_restic_address(config: &Config, address: &str) -> Result<(), String> {
     if port.parse::<u16>().is_err() || address.contains('/') {
         return Err(format!("restic_listen ({address}) is neither PORT nor HOST:PORT"));
     }
-    let is_public = address.parse::<SocketAddr>().is_ok_and(|socket| !socket.ip().is_loopback());
+    let is_public =
+        address.to_socket_addrs().is_ok_and(|mut all| all.all(|it| !it.ip().is_loopback()));
     if is_public && config.restic_certificate.is_none() {
         Err(format!(
             "restic_listen ({address}) is open to other hosts, which would send passwords \
@@ -219,10 +234,11 @@ fn check_identity(config: &Config, data: &Path) -> Result<(), Error> {
         Some(stored) if stored != config.name() => {
             Err(DirectoryMismatch::OtherReplica { stored, configured: config.name() }.at(data))
         }
-        None if seed::exists(data) => config.node().iter().try_for_each(check_starts_alone),
+        Some(_) if migration::pending(data)?.is_some() => Ok(()),
+        None if seed::exists(data) => config.node().iter().try_for_each(check_seed),
         None if config.bootstrap.is_empty() && config.join.is_empty() => {
             Err(DirectoryMismatch::Empty.at(data))
         }
-        _ => Ok(()),
+        _ => config.node().iter().try_for_each(check_start),
     }
 }

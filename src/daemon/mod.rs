@@ -3,6 +3,7 @@
 //! The daemon starts the HTTP port, the node, the backup service, the ZooKeeper listener, the admin
 //! socket and the mounts, in that order. On a stop signal it transfers leadership and stops them.
 
+mod check_ports;
 pub(crate) mod check_settings;
 pub(crate) mod default_address;
 pub(crate) mod health;

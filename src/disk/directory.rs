@@ -125,10 +125,17 @@ impl DataDirectory {
     /// Reads the identity. Returns `None` for a new directory, and fails if there is a log without
     /// an identity.
     pub fn identity(&self) -> Result<Option<Identity>, Error> {
-        let identity = Identity::read(&self.path.join("identity"))?;
-        if identity.is_none() && self.has_log_files() {
+        DataDirectory::checked_identity_in(&self.path)
+    }
+
+    /// Like [`DataDirectory::identity`], without taking the lock.
+    pub(crate) fn checked_identity_in(path: &Path) -> Result<Option<Identity>, Error> {
+        let identity = DataDirectory::identity_in(path)?;
+        let has_log = || fs::read_dir(path.join("log")).is_ok_and(|mut all| all.next().is_some());
+
+        if identity.is_none() && has_log() {
             return Err(Error::DataDirectory {
-                path: self.path.clone(),
+                path: path.to_owned(),
                 problem: format!(
                     "has a log but no `identity` file; restore that file if you can. {}",
                     super::REPLACEMENT_ADVICE
@@ -185,10 +192,6 @@ impl DataDirectory {
         let log = self.log();
         fs::remove_dir_all(&log).map_err(Error::file("remove", &log))?;
         permissions::create_directory(&log)
-    }
-
-    fn has_log_files(&self) -> bool {
-        fs::read_dir(self.log()).is_ok_and(|mut entries| entries.next().is_some())
     }
 }
 

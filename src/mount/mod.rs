@@ -110,8 +110,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) use locks::job_ioctl::{make_job_directory, register_job};
 pub use locks::{JobRegistry, LockStatus};
 pub(crate) use setup::persistent::Persistence;
-pub(crate) use setup::seal;
 pub use setup::{MountHandle, change_flags, clear_dead};
+pub(crate) use setup::{check_mountable, seal};
 
 /// The configuration of a mount, passed to [`Mount::start`].
 #[derive(Clone)]

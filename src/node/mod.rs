@@ -71,10 +71,10 @@ pub use api::clients::NodeClient;
 pub use client_state::DetachedClient;
 pub(crate) use history::HistoryLimits;
 pub use startup::address::check_own as check_reachable;
-pub(crate) use startup::identity::DirectoryMismatch;
 pub use startup::identity::members_of as founders;
+pub(crate) use startup::identity::{DirectoryMismatch, check_start};
 pub(crate) use startup::new_replica::NewReplica;
-pub(crate) use startup::single_member::check_starts_alone;
+pub(crate) use startup::single_member::check_seed;
 
 use crate::cluster::CacheSubscriber;
 use crate::cluster::activity::Activity;

@@ -54,10 +54,7 @@ impl RestListener {
     /// it, only loopback addresses are allowed.
     pub fn bind(address: &str, certificate: Option<&Path>) -> Result<RestListener, Error> {
         let attempt = "serve restic at";
-        let full = match address.parse::<u16>() {
-            Ok(port) => format!("127.0.0.1:{port}"),
-            Err(_) => address.to_owned(),
-        };
+        let full = RestListener::full_address(address);
         let socket = TcpListener::bind(&full).map_err(Error::network(attempt, &full))?;
         let local = socket.local_addr().map_err(Error::network(attempt, &full))?;
         if certificate.is_none() && !local.ip().is_loopback() {
@@ -67,6 +64,13 @@ impl RestListener {
             )));
         }
         Ok(RestListener { socket, tls: certificate.map(load_certificate).transpose()? })
+    }
+
+    /// Returns `HOST:PORT` for the argument of [`RestListener::bind`].
+    pub(crate) fn full_address(address: &str) -> String {
+        address
+            .parse::<u16>()
+            .map_or_else(|_| address.to_owned(), |port| format!("127.0.0.1:{port}"))
     }
 
     /// Fails if [`RestListener::bind`] could not use this PEM file.

@@ -92,9 +92,7 @@ pub(crate) fn start(
     abandoned: Option<SessionId>,
 ) -> Result<MountHandle, Error> {
     let allow_other_users = allows_other_users(&config.options);
-    features::check_mount(allow_other_users && !config.options.read_only).map_err(|missing| {
-        Error::Mount { path: config.mountpoint.clone(), problem: missing.to_string() }
-    })?;
+    check_features(&config.mountpoint, &config.options)?;
     let mountpoint = match config.options.trigger {
         Some(_) => config.mountpoint.clone(),
         None => mountpoint::prepare(&config.mountpoint)?,
@@ -142,6 +140,17 @@ pub(crate) fn start(
         }
         failed(error)
     })
+}
+
+/// Finds what this host lacks for a mount at the resolved path `point`. Changes nothing.
+pub(crate) fn check_mountable(point: &Path, options: &Options) -> Result<(), Error> {
+    check_features(point, options)?;
+    mountpoint::check(point)
+}
+
+fn check_features(point: &Path, options: &Options) -> Result<(), Error> {
+    features::check_mount(allows_other_users(options) && !options.read_only)
+        .map_err(|missing| Error::Mount { path: point.to_owned(), problem: missing.to_string() })
 }
 
 fn allows_other_users(options: &Options) -> bool {

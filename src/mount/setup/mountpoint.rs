@@ -18,19 +18,8 @@ pub fn prepare(mountpoint: &Path) -> Result<PathBuf, Error> {
     check_device(mountpoint)?;
     let absolute = ensure_directory(mountpoint)?;
     let problem = |problem: String| Error::Mount { path: absolute.clone(), problem };
-    if let Some(mounted) = at(&absolute) {
-        let MountInfo { kind, source, .. } = mounted;
-        return Err(problem(if kind == TYPE {
-            "a keepfs is mounted here already; `umount` it, or mount elsewhere".into()
-        } else {
-            format!("{source} ({kind}) is mounted here; `umount` it, or mount elsewhere")
-        }));
-    }
-    if let Some(kind) = pseudo_filesystem(&absolute) {
-        return Err(problem(format!(
-            "it is inside {kind}, a kernel pseudo-filesystem; mount elsewhere"
-        )));
-    }
+    check_vacant(&absolute)?;
+
     let metadata = fs::metadata(&absolute).map_err(|error| problem(error.to_string()))?;
     if !metadata.is_dir() {
         return Err(problem("it is not a directory".into()));
@@ -39,6 +28,31 @@ pub fn prepare(mountpoint: &Path) -> Result<PathBuf, Error> {
         log::warn!("{}: its own files are hidden while mounted", absolute.display());
     }
     Ok(absolute)
+}
+
+/// Finds what would fail [`prepare`], and changes nothing. A keepfs at `point` is no obstacle,
+/// because a restart takes its place.
+pub fn check(point: &Path) -> Result<(), Error> {
+    check_device(point)?;
+    if at(point).is_some_and(|mounted| mounted.kind == TYPE) { Ok(()) } else { check_vacant(point) }
+}
+
+fn check_vacant(point: &Path) -> Result<(), Error> {
+    let problem = |problem: String| Error::Mount { path: point.to_owned(), problem };
+    if let Some(mounted) = at(point) {
+        let MountInfo { kind, source, .. } = mounted;
+        return Err(problem(if kind == TYPE {
+            "a keepfs is mounted here already; `umount` it, or mount elsewhere".into()
+        } else {
+            format!("{source} ({kind}) is mounted here; `umount` it, or mount elsewhere")
+        }));
+    }
+    if let Some(kind) = pseudo_filesystem(point) {
+        return Err(problem(format!(
+            "it is inside {kind}, a kernel pseudo-filesystem; mount elsewhere"
+        )));
+    }
+    Ok(())
 }
 
 fn check_device(mountpoint: &Path) -> Result<(), Error> {

@@ -54,6 +54,11 @@ pub fn check_own(address: &str) -> Result<(), String> {
     }
 }
 
+/// Like [`check_own`], for the address in the settings.
+pub fn check_advertised(config: &NodeConfig) -> Result<(), Error> {
+    check_own(config.advertise.as_ref().unwrap_or(&config.listen)).map_err(Error::Configuration)
+}
+
 /// Starts announcing this replica's address if the membership records a different one. Peers cannot
 /// reach the replica until they learn it.
 pub fn announce_if_changed(shared: &Arc<Shared>) -> Result<(), Error> {

@@ -37,6 +37,26 @@ impl DirectoryMismatch {
     }
 }
 
+/// Checks that the data directory fits the replica's name and its way to start. Changes nothing.
+pub(crate) fn check_start(config: &NodeConfig) -> Result<(), Error> {
+    let identity = DataDirectory::checked_identity_in(&config.data)?;
+    if let Some(other) = identity.as_ref().filter(|it| it.name != config.name) {
+        let mismatch = DirectoryMismatch::OtherReplica {
+            stored: other.name.clone(),
+            configured: config.name.clone(),
+        };
+        return Err(mismatch.at(&config.data));
+    }
+
+    match (identity.filter(|it| it.id != UNASSIGNED), &config.start) {
+        (Some(member), Start::Bootstrap(list)) => check_bootstrap_list(&member, list)
+            .map_err(|problem| Error::DataDirectory { path: config.data.clone(), problem }),
+        (Some(_), _) | (None, Start::Bootstrap(_)) => Ok(()),
+        (None, Start::Existing) => Err(DirectoryMismatch::Empty.at(&config.data)),
+        (None, Start::Join(_) | Start::JoinByToken(_)) => address::check_advertised(config),
+    }
+}
+
 /// Returns the directory's identity and the cluster's keyring, creating the identity if needed.
 ///
 /// Fails if an existing identity contradicts `config`.
@@ -45,19 +65,12 @@ pub fn load_or_create(
     directory: &DataDirectory,
     listener: &Listener,
 ) -> Result<(Identity, Keyring), Error> {
+    check_start(config)?;
+
     let problem = |problem: String| Error::DataDirectory { path: config.data.clone(), problem };
     let keyring = || read_key(config);
     let mut stored_incarnation = None;
     if let Some(identity) = directory.identity()? {
-        if identity.name != config.name {
-            let (stored, configured) = (identity.name, config.name.clone());
-            return Err(DirectoryMismatch::OtherReplica { stored, configured }.at(&config.data));
-        }
-        if let Start::Bootstrap(list) = &config.start
-            && identity.id != UNASSIGNED
-        {
-            check_bootstrap_list(&identity, list).map_err(problem)?;
-        }
         if identity.id != UNASSIGNED
             && identity.cluster.is_none()
             && let Some(joined) = join_instead(config, &identity, listener, &keyring()?)
@@ -72,9 +85,6 @@ pub fn load_or_create(
             return Ok((identity, keyring));
         }
         stored_incarnation = Some(identity.incarnation);
-    }
-    if let Start::Existing = &config.start {
-        return Err(DirectoryMismatch::Empty.at(&config.data));
     }
     let incarnation = stored_incarnation.map_or_else(DataDirectory::new_incarnation, Ok)?;
     let keyring = match &config.start {

@@ -38,8 +38,15 @@ pub fn adopt_seed(
     seed::remove(&config.data)
 }
 
+/// Finds what would keep [`adopt_seed`] from creating a cluster. Changes nothing.
+pub fn check_seed(config: &NodeConfig) -> Result<(), Error> {
+    check_starts_alone(config)?;
+    address::check_advertised(config)?;
+    seed::load(&config.data, config.program.level).map(drop)
+}
+
 /// Checks that the settings name no other replicas, which would not have the imported tree.
-pub fn check_starts_alone(config: &NodeConfig) -> Result<(), Error> {
+fn check_starts_alone(config: &NodeConfig) -> Result<(), Error> {
     match &config.start {
         Start::Existing => Ok(()),
         Start::Bootstrap(members) if members.len() == 1 => Ok(()),

@@ -402,6 +402,37 @@ fn unusable_paths_fail_both_the_check_and_the_start() {
 }
 
 #[test]
+fn the_check_finds_what_a_start_finds_and_accepts_a_running_replica() {
+    if !can_mount() {
+        return;
+    }
+    let running = support::cluster::Cluster::start(1);
+    let taken = &running.replicas[0].address;
+    let free = support::free_port();
+
+    for (command, expected) in [
+        ("$serve --data keepfs.toml/data".to_owned(), "ot a directory"),
+        ("$serve --mount /proc/sys/fs".to_owned(), "mount elsewhere"),
+        (format!("$serve --http {taken}"), "in use"),
+        (format!("$serve --zookeeper {taken}"), "in use"),
+        (format!("KEEPFS_RESTIC_LISTEN={free} $serve --http {free}"), "restic"),
+        ("mkdir data/log; touch data/log/1; $serve".to_owned(), "no `identity` file"),
+    ] {
+        for (check, code) in [("--check", WRONG_SETTINGS), ("", 1)] {
+            let daemon = Daemon::new();
+            let serve = format!("{} --key data/key {check}", daemon.command());
+            let script = format!("cd {}; {command}", quoted(daemon.dir.path()));
+
+            fails_with(code, &try_sh(&script.replace("$serve", &serve), SOON), expected);
+        }
+    }
+
+    let data = quoted(&running.replicas[0].data);
+    running
+        .sh(&format!("{KEEPFS} serve --check --name a --data {data} --listen {taken} --mount $a"));
+}
+
+#[test]
 fn logs_and_listings_identify_members_by_name() {
     if !can_mount() {
         return;
