@@ -55,6 +55,17 @@ unit_processes | fails grep -x sleep
 for setting in OOMPolicy=continue ManagedOOMPreference=omit TasksMax=infinity StartLimitIntervalUSec=0; do
     [ "$(systemctl show -p "${setting%=*}" keepfs keepfs-mount | grep -cx "$setting")" = 2 ]
 done
+daemon=$(systemctl show -P MainPID keepfs)
+echo $(($(< $cgroup/memory.current) + 200000000)) > $cgroup/memory.max
+mkdir backup/node/greedy
+echo 'full before="cat /proc/self/oom_score_adj > /run/score" command="tail /dev/zero"' > backup/node/greedy/strategy
+fails keepfs backup run greedy --at /keep
+echo max > $cgroup/memory.max
+grep -x 'oom_kill [1-9]' $cgroup/memory.events
+[ "$(< /run/score) $(< /proc/$daemon/oom_score_adj)" = '0 -500' ]
+soon sh -c 'journalctl -u keepfs | grep "OOM killer"'
+unit_has keepfs ActiveState active
+unit_has keepfs MainPID "$daemon"
 
 : doctor finds wrong units
 cd /run/systemd/system
