@@ -259,9 +259,12 @@ impl Cluster {
     /// replica of commit 2c98fab can fail `echo x > f` with EROFS.
     pub fn transfer_leadership(&self, index: usize) {
         let name = self.replicas[index].name;
-        self.sh(&format!("{KEEPFS} member transfer {name} --at ${name}"));
-        eventually("every replica reports the new leader", ELECTION_WAIT, || {
-            (0..self.replicas.len()).all(|reporter| self.leader(reporter) == index)
+        let transfer = format!("{KEEPFS} member transfer {name} --at ${name}");
+
+        // On a busy machine, a transfer can be refused or be followed by an election.
+        eventually(&transfer, ELECTION_WAIT, || {
+            (self.leader(index) == index || self.try_sh(&transfer, ELECTION_WAIT).code == Some(0))
+                && (0..self.replicas.len()).all(|reporter| self.leader(reporter) == index)
         });
     }
 }

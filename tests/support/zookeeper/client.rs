@@ -17,6 +17,9 @@ const EVENT_XID: i32 = -1;
 /// The ids of the sessions that ZooKeeper opens start with the server's id. keepfs's are lower.
 const ZOOKEEPER_SESSION_MIN: i64 = 1 << 56;
 const WAKE_UP_DELAY: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+/// No ping can wake ZooKeeper before the handshake is answered. As with real clients, the next
+/// attempt does.
+const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A session, as a client asks for it or a server grants it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,7 +102,13 @@ impl Client {
             out.long(session.id).buffer(Some(&session.password));
             if *has_read_only_flag { out.flag(false) } else { out }
         });
+
+        if super::ensemble::ADDRESSES.lock().iter().any(|it| it == address) {
+            client.socket().set_read_timeout(Some(ZOOKEEPER_HANDSHAKE_TIMEOUT))?;
+        }
         client.read_frame()?;
+        client.socket().set_read_timeout(Some(WAIT_TIMEOUT))?;
+
         let mut answer = Decoder(&client.frame);
         let (_version, timeout) = (answer.int()?, Duration::from_millis(answer.int()? as u64));
         let (id, password) = (answer.long()?, answer.buffer()?.unwrap_or_default());

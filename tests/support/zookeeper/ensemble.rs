@@ -5,6 +5,7 @@ use super::super::needs::needs;
 use super::super::server::Server;
 use super::super::{eventually, free_port, has_programs};
 use super::{WAIT_TIMEOUT, leader_among, server_mode};
+use parking_lot::Mutex;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,6 +28,9 @@ extendedTypesEnabled=true
 admin.enableServer=false
 clientPortAddress=127.0.0.1
 ";
+
+/// The client addresses of all the servers that this process has started.
+pub(super) static ADDRESSES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 pub fn has_zookeeper() -> bool {
     needs("libzookeeper-java", Path::new(ZOOKEEPER_JAR).exists()) && has_programs(&["java"])
@@ -87,6 +91,8 @@ impl Ensemble {
             ensemble.servers.push(Server::start(command, &data.join("log")).unwrap());
             ensemble.addresses.push(format!("127.0.0.1:{port}"));
         }
+        ADDRESSES.lock().extend(ensemble.addresses.clone());
+
         ensemble.wait_ready();
         ensemble
     }

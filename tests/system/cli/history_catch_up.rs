@@ -48,8 +48,7 @@ fn a_replica_that_was_away_or_is_new_can_undo_what_came_before() {
         test -z "$(grep -rl hunter2 data/*/history)""#;
     sh(&cluster, after);
     for replica in &cluster.replicas[2..] {
-        let log = std::fs::read_to_string(replica.log()).unwrap();
-        assert!(log.contains("caught up by a Raft snapshot"), "{log}");
+        replica.wait_for_log("caught up by a Raft snapshot");
         assert_eq!(replica.status().unwrap()["history"]["zxid"], 0);
     }
 

@@ -319,6 +319,7 @@ fn assert_fast_failover(cluster: &mut Cluster) {
     cluster.replicas[killed].kill();
     let ran = cluster.try_sh(&format!("echo on > ${}/f", cluster.replicas[other].name), SOON);
     assert_eq!(ran.code, Some(0), "{ran:?}");
+    cluster.replicas[other].wait_for_log(", is down");
     let log = std::fs::read_to_string(cluster.replicas[other].log()).unwrap();
     let reports_loss = |line: &str| line.contains("the leader, ") && line.contains(", is down");
     assert!(log.lines().any(reports_loss), "{log}");

@@ -1,6 +1,6 @@
 //! The HTTP port's settings, the health checks, and the overview of the cluster.
 
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
 use crate::support::console::{Api, Role, WAIT_TIMEOUT, curl, start_cluster, start_cluster_with};
 use crate::support::guest::{self, ObserverProcess};
 use crate::support::shell::try_sh;
@@ -15,22 +15,25 @@ fn await_overview(api: &Api, description: &str, holds: impl Fn(&Value) -> bool) 
     eventually(description, WAIT_TIMEOUT, || holds(&api.get("overview", &[]).ok()));
 }
 
-/// Silence alone would count only after two election timeouts.
+/// Silence alone would count only after two election timeouts, which are 20 s here.
 #[test]
 fn a_replica_is_unreachable_once_its_connection_closes() {
     if !can_mount() {
         return;
     }
-    let mut cluster = start_cluster_with(3, &[("KEEPFS_ELECTION_TIMEOUT", "2s")]);
+    let mut cluster = start_cluster_with(3, LONG_TIMEOUTS);
     cluster.transfer_leadership(0);
     let api = cluster.console(1, Role::Viewer);
     await_overview(&api, "c is up", |it| it["members"][2]["reachable"] == true);
 
     cluster.replicas[2].kill();
     for replica in &cluster.replicas[..2] {
-        let member = || replica.status().unwrap()["members"][2].clone();
-        eventually("c is unreachable", WAIT_TIMEOUT, || member()["reachable"] == false);
-        assert!(member()["heard_secs_ago"].as_f64() < Some(4.0), "{}", member());
+        let mut member = Value::Null;
+        eventually("c is unreachable", WAIT_TIMEOUT, || {
+            member = replica.status().unwrap_or_default()["members"][2].clone();
+            member["reachable"] == false
+        });
+        assert!(member["heard_secs_ago"].as_f64() < Some(20.0), "{member}");
     }
 
     assert_eq!(api.get("overview", &[]).ok()["members"][2]["reachable"], false);
@@ -50,10 +53,8 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
         await_overview(api, "the cluster is healthy", |it| it["health"] == "healthy");
     }
 
-    eventually("a leads", WAIT_TIMEOUT, || {
-        cluster.try_sh(&format!("{KEEPFS} member transfer a --at $a"), WAIT_TIMEOUT);
-        apis[0].get("overview", &[]).ok()["leader"] == "a"
-    });
+    cluster.transfer_leadership(0);
+    await_overview(&apis[0], "a leads", |it| it["leader"] == "a");
     await_overview(&apis[0], "c has answered a", |it| it["members"][2]["lag_entries"] == 0);
     let term = apis[0].get("overview", &[]).ok()["term"].clone();
     cluster.replicas[2].kill();

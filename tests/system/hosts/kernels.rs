@@ -76,8 +76,8 @@ impl OldHost {
     fn assert_streams_are_refused(&self, reason: &str) {
         let output = self.sh("(echo x > $n/backup) 2>&1 || true");
         assert!(output.contains("not supported"), "{output}");
-        let log = fs::read_to_string(self.cluster.replicas[0].log()).unwrap();
-        assert!(log.contains(reason) && self.doctor().contains(reason), "{log}");
+        self.cluster.replicas[0].wait_for_log(reason);
+        assert!(self.doctor().contains(reason));
     }
 }
 

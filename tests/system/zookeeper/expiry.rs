@@ -82,12 +82,7 @@ fn a_dead_observers_session_expires_in_spite_of_elections() {
     observer.kill();
     let mut leaders = (0..3).cycle();
     holder.wait_for_expiry(cluster.zookeeper(0), || {
-        // On a busy machine, a transfer can be refused or be followed by an election.
-        let name = cluster.replicas[leaders.next().unwrap()].name;
-        let transfer = format!("{KEEPFS} member transfer {name} --at ${name}");
-        eventually(&transfer, WAIT_TIMEOUT, || {
-            cluster.try_sh(&transfer, WAIT_TIMEOUT).code == Some(0)
-        });
+        cluster.transfer_leadership(leaders.next().unwrap());
     });
 }
 

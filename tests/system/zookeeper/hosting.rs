@@ -210,7 +210,7 @@ fn an_observer_serves_clients_and_its_mount_shows_their_writes() {
     let address = free_address();
     cluster.add_observer(None, vec!["--zookeeper".into(), address.clone()]);
     let mut client = Client::connect(&address);
-    assert_eq!(server_mode(&address).unwrap(), "observer");
+    assert!(four_letter_word(&address, "srvr").unwrap().contains("Mode: observer\n"));
     client.create("/value", b"", Mode::Ephemeral);
     for value in (0..300).map(|number| number.to_string()) {
         client.set("/value", value.as_bytes());

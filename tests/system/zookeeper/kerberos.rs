@@ -163,8 +163,7 @@ fn the_java_client_gets_the_same_identities_and_refusals_as_from_zookeeper() {
     assert_eq!(realm.start_java(&zookeeper.addresses[0], &logins).finish(), expected);
     assert_eq!(realm.start_java(keepfs.zookeeper(0), &logins).finish(), expected);
 
-    let log = fs::read_to_string(keepfs.replicas[0].log()).unwrap();
-    assert!(log.contains("zookeeper/stale@KEEP.TEST"), "the log names the cause: {log}");
+    keepfs.replicas[0].wait_for_log("zookeeper/stale@KEEP.TEST");
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn clients_read_without_a_quorum_and_keep_their_sessions() {
 
     cluster.replicas[1..].iter_mut().for_each(|replica| replica.kill());
     wait_for_mode("ro");
-    assert_eq!(server_mode(&address).as_deref(), Some("read-only"));
+    assert!(four_letter_word(&address, "srvr").unwrap().contains("Mode: read-only\n"));
     assert!(Client::try_connect(&address, &Handshake::default()).is_err());
     advance(&mut programs, "has read");
 
