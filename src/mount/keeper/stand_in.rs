@@ -25,6 +25,8 @@ const FORGET: u32 = 2;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
 const RELEASEDIR: u32 = 29;
+const SETLK: u32 = 32;
+const SETLKW: u32 = 33;
 const INTERRUPT: u32 = 36;
 const IOCTL: u32 = 39;
 const BATCH_FORGET: u32 = 42;
@@ -63,11 +65,14 @@ struct Request {
 }
 
 impl Request {
+    fn is_late(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
     /// Returns whether the call must end without a daemon. A close never does: it may unlock.
     fn is_interrupted(&self) -> bool {
-        let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
         !matches!(self.opcode, FLUSH | RELEASE | RELEASEDIR)
-            && (is_late || self.thread != 0 && is_being_killed(self.thread))
+            && (self.is_late() || self.thread != 0 && is_being_killed(self.thread))
     }
 }
 
@@ -177,6 +182,7 @@ impl StandIn {
                 if is_valid { 0 } else { libc::EIO }
             }
             (IOCTL, Some(closes)) if !closes.keeps_jobs => libc::ENOTCONN,
+            (SETLK | SETLKW, Some(_)) if request.is_late() => libc::ETIME,
             (_, Some(_)) if request.is_interrupted() => libc::EINTR,
             (_, Some(_)) => return self.held.push(request),
             (RELEASE, None) => {

@@ -202,7 +202,7 @@ impl Locks {
                 WaitOutcome::Granted(_) => this.on_granted(request, reply),
                 WaitOutcome::Interrupted | WaitOutcome::TimedOut => {
                     this.withdraw(request, Some(waiter));
-                    reply.error(Errno::EINTR);
+                    reply.error(end.errno_of_lock_call());
                 }
                 WaitOutcome::Done | WaitOutcome::Cancelled | WaitOutcome::SessionLost => {
                     reply.error(Errno::EIO)

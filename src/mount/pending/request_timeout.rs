@@ -60,7 +60,7 @@ impl RequestDeadlines {
 
         log::warn!(
             "fs.fuse.max_request_timeout or default_request_timeout is {} s for this mount: the \
-             kernel aborts it when a request takes longer. Lock waits fail with EINTR before that; \
+             kernel aborts it when a request takes longer. Lock waits fail before that; \
              for unlimited waits, set both to 0 and mount again",
             timeout.as_secs()
         );

@@ -6,6 +6,7 @@
 
 use crate::mount::in_flight::InFlight;
 use crate::tree::{Ino, SessionId, Zxid};
+use fuser::Errno;
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -42,6 +43,14 @@ pub enum WaitOutcome {
     TimedOut,
     /// The session ended, and with it the position in the queue.
     SessionLost,
+}
+
+impl WaitOutcome {
+    /// Returns the errno for an `flock` or `fcntl` that is given up. The kernel turns their EINTR
+    /// into ERESTARTSYS, which a caller without a signal would see as the unknown error 512.
+    pub(crate) fn errno_of_lock_call(self) -> Errno {
+        if self == WaitOutcome::TimedOut { Errno::from_i32(libc::ETIME) } else { Errno::EINTR }
+    }
 }
 
 /// The callback of a wait. It runs once, on any thread, and must not block.

@@ -310,7 +310,7 @@ impl Tickets {
                     this.flocks.unassign(fh, entry);
                     this.drop_ticket(session, directory, ticket);
                 }
-                reply.error(Errno::EINTR);
+                reply.error(end.errno_of_lock_call());
             }
             end => reply.error(this.errno_of_lost_ticket(session, end)),
         };

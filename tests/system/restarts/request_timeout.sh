@@ -16,18 +16,26 @@ file = os.open("h/lck", os.O_RDONLY)
 start = time.monotonic()
 ctypes.CDLL(None, use_errno=True).flock(file, 2)
 result = errno.errorcode[ctypes.get_errno()], time.monotonic() - start
-assert result[0] == "EINTR" and 11 < result[1] < 16, result' 5<&-
+assert result[0] == "ETIME" and 11 < result[1] < 16, result' 5<&-
 }
 
+exec 6>o/job
+flock 6
+keepfs lock h/job -- true 5<&- 6>&- & job=$!
+soon queued /job 2
 wait_for_lock & first=$!
 soon queued /lck 2
-sleep 5
+sleep 4
 restart
-wait_for_lock & second=$!
-soon queued /lck 3
 restart
 wait $first
+flock -u 6
+wait $job
 
-# The keeper ends this one.
+# The keeper ends this one, before `op_timeout` would.
+soon queued /lck 1
+wait_for_lock & second=$!
+soon queued /lck 2
+sleep 7
 stop
 wait $second

@@ -89,7 +89,9 @@ impl LockRequest {
             match lockable.lock(self.shared, waits) {
                 // The request was dropped with the host's session, or the daemon interrupted it
                 // before the kernel would time out the mount.
-                Err(Errno::IO | Errno::INTR) if waits => std::thread::sleep(RETRY_DELAY),
+                Err(Errno::IO | Errno::INTR | Errno::TIME) if waits => {
+                    std::thread::sleep(RETRY_DELAY)
+                }
                 other => return other,
             }
         }
