@@ -18,4 +18,8 @@ fi
 if command -v apt-get >/dev/null; then
     "$checkout/.ci/install-packages" fuse3 gcc libc6-dev
 fi
-exec cargo run --release --locked --manifest-path "$checkout/Cargo.toml" -- playground "$@"
+
+# With an example, Cargo chooses the same features as for the tests, so they reuse this build.
+target=$(realpath -m "${CARGO_TARGET_DIR:-$checkout/target}")
+(cd "$checkout" && cargo build --locked --target-dir "$target" --bin keepfs --example tree)
+exec "$target/debug/keepfs" playground "$@"

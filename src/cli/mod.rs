@@ -159,6 +159,13 @@ enum CliCommand {
     KillLeftovers(kill_leftovers::Args),
 }
 
+/// What a build of the `dev` profile tells those who may judge keepfs by its speed.
+const QUICK_BUILD_NOTE: Option<&str> = if cfg!(debug_assertions) {
+    Some("This is a quick build. To measure speed, use `cargo build --release` or the package.")
+} else {
+    None
+};
+
 /// Runs [`main`] as a build that supports other feature levels. Used to test upgrades.
 pub fn main_as(program: Program) -> ExitCode {
     crate::daemon::PROGRAM.get_or_init(|| program);

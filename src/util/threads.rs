@@ -26,6 +26,9 @@ thread_local! {
     static CURRENT: OnceCell<Spawner> = const { OnceCell::new() };
 }
 
+/// A thread's closure. It is boxed, so that the code that starts threads is compiled only once.
+type Work<'a, T = ()> = Box<dyn FnOnce() -> T + Send + 'a>;
+
 /// The system has no resources for another thread.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start a thread: {0}")]
@@ -216,7 +219,7 @@ impl Drop for ThreadGroup {
 impl Spawner {
     /// Starts a cooperative thread: one that ends when it is told to, and may have to clean up.
     pub fn spawn(&self, name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), SpawnError> {
-        self.add(name, Kind::Cooperative, run)
+        self.add(name, Kind::Cooperative, Box::new(run))
     }
 
     /// Starts a thread whose work may not be interruptible, such as a call to a peer or a user's
@@ -226,7 +229,7 @@ impl Spawner {
         name: &str,
         run: impl FnOnce() + Send + 'static,
     ) -> Result<(), SpawnError> {
-        self.add(name, Kind::Blocking, run)
+        self.add(name, Kind::Blocking, Box::new(run))
     }
 
     pub fn shutdown(&self) -> &Shutdown {
@@ -251,12 +254,7 @@ impl Spawner {
         });
     }
 
-    fn add(
-        &self,
-        name: &str,
-        kind: Kind,
-        run: impl FnOnce() + Send + 'static,
-    ) -> Result<(), SpawnError> {
+    fn add(&self, name: &str, kind: Kind, run: Work<'static>) -> Result<(), SpawnError> {
         let (alive, ended) = Shutdown::channel();
         let group = self.clone();
         let handle = start(name, move || {
@@ -316,10 +314,10 @@ pub fn spawn_scoped<'scope>(
     run: impl FnOnce() + Send + 'scope,
 ) -> Result<(), SpawnError> {
     let group = current_group();
-    let run = move || {
+    let run: Work<'scope> = Box::new(move || {
         group.iter().for_each(Spawner::adopt_children);
         run();
-    };
+    });
     Builder::new().name(name.into()).spawn_scoped(scope, run).map(drop).map_err(SpawnError)
 }
 
@@ -337,6 +335,7 @@ fn start<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, SpawnError> {
+    let run: Work<'static, T> = Box::new(run);
     Builder::new().name(name.into()).spawn(run).map_err(SpawnError)
 }
 
@@ -386,7 +385,7 @@ mod tests {
                 drop(given.recv());
                 done.send(()).unwrap();
             };
-            group.add("owner", kind, run).unwrap();
+            group.add("owner", kind, Box::new(run)).unwrap();
 
             give.send(group).unwrap();
             dropped.recv().unwrap();

@@ -94,6 +94,8 @@ struct Report {
     /// time of the write.
     #[serde(skip_serializing_if = "Option::is_none")]
     event_per_write: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<&'static str>,
 }
 
 /// Call count and latency of one operation. Times are in microseconds.
@@ -149,8 +151,14 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let p50 = |name| bench.measurements.iter().find(|it| it.operation == name).map(|it| it.p50_us);
     let event_per_write = p50(EVENT).zip(p50(WATCHED)).map(|(event, write)| event / write);
     let keepfs = env!("BUILD_VERSION");
-    let report = Report { keepfs, dir, operations: bench.measurements, event_per_write };
-    let text = if args.json { report.json() } else { report.table() };
+    let note = crate::cli::QUICK_BUILD_NOTE;
+    let report = Report { keepfs, dir, operations: bench.measurements, event_per_write, note };
+
+    let text = if args.json {
+        report.json()
+    } else {
+        report.table() + &note.map(|note| format!("{note}\n")).unwrap_or_default()
+    };
     print(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -28,6 +28,7 @@ fn bench_reports_latencies_as_a_table_and_as_json() {
 
     let table = bench(&["--each", "20ms"]);
     assert!(operations.iter().all(|name| table.contains(name)), "{table}");
+    assert_eq!(table.contains("This is a quick build."), cfg!(debug_assertions));
     let table = bench(&["locks", "--each", "20ms"]);
     let is_listed_correctly = |name: &&str| table.contains(name) == name.contains("lock");
     assert!(operations.iter().all(is_listed_correctly), "{table}");

@@ -158,6 +158,8 @@ fn the_tour_of_the_readme_works_as_written() {
     let dir = tempfile::Builder::new().prefix("keepfs-test-").tempdir().unwrap();
     let playground = Playground::start(&dir.path().join("k"));
 
+    assert_eq!(playground.output().contains("This is a quick build."), cfg!(debug_assertions));
+
     let output = playground.sh(&format!("cd $k\n{tour}"));
     let files = shell::sh("find /usr/share/doc | wc -l");
     assert!(output.starts_with("v1\nbusy\n") && output.contains("/lock/deploy"), "{output}");

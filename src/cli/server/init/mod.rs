@@ -26,8 +26,6 @@ use error::InitError;
 use serde_json::json;
 use settings::{KEY_PATH, NewSettings};
 use std::fs;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;

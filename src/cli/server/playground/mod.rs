@@ -115,6 +115,7 @@ fn print_welcome(layout: &Layout) -> Result<(), Error> {
     }
     text += &http::welcome(layout)?;
     text += &stream_warning(&layout.replicas[0]);
+    text.extend(crate::cli::QUICK_BUILD_NOTE.map(|note| format!("\n{note}\n")));
     let (first, last) = (&layout.replicas[0], &layout.replicas[layout.replicas.len() - 1]);
     text += &format!(
         "\nTry, in another shell:\n\n  \
