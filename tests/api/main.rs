@@ -15,6 +15,7 @@ mod lists;
 mod outputs;
 #[path = "../support/runner/mod.rs"]
 mod runner;
+mod services;
 mod settings;
 mod shapes;
 #[path = "../support/mod.rs"]

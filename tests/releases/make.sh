@@ -70,7 +70,7 @@ level3() (
 # has entries that were never committed.
 clean
 zookeeper=
-[ "$kind" != level3 ] || zookeeper=127.0.41.1:9414
+[[ $kind != level* ]] || zookeeper=127.0.41.1:9414
 start a --bootstrap "a=127.0.41.1:${port[a]}" ${zookeeper:+--zookeeper "$zookeeper"}
 start b --join "127.0.41.1:${port[a]}"
 start c --join "127.0.41.1:${port[a]}"
@@ -78,7 +78,8 @@ sleep 3
 files "$work/b/app/first"
 mkdir "$work/a/backup/node/db"
 seq 1000 >"$work/c/backup/node/db/backup"
-[ "$kind" != level3 ] || level3 "$work/a"
+[[ $kind != level* ]] || level3 "$work/a"
+[ "$kind" != level4 ] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
 hold "$work/a" web
 crash c
 files "$work/a/app/second"

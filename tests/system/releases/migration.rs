@@ -322,10 +322,19 @@ fn format_2_opens_intact() {
 
 #[test]
 fn level_3_opens_intact() {
+    assert_opens_with_znodes_and_history("level3-cluster");
+}
+
+#[test]
+fn level_4_opens_intact() {
+    assert_opens_with_znodes_and_history("level4-cluster");
+}
+
+fn assert_opens_with_znodes_and_history(archive: &str) {
     if !can_run() || !has_kazoo() || !has_programs(&["faketime", "jq"]) {
         return;
     }
-    let mut release = Archive::unpack("level3-cluster");
+    let mut release = Archive::unpack(archive);
     release.use_archived_key();
     release.turn_back_clocks();
     for replica in &mut release.cluster.replicas {

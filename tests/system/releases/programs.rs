@@ -18,8 +18,9 @@ pub struct Release {
 impl Release {
     pub const V0_1_2: Release = Release { commit: "2c98fab", reported_version: "0.1.0", level: 2 };
     pub const V0_1_3: Release = Release { commit: "22364b9", reported_version: "0.1.0", level: 3 };
+    pub const V0_1_4: Release = Release { commit: "1101a77", reported_version: "0.1.4", level: 4 };
 
-    fn program(self) -> PathBuf {
+    pub fn program(self) -> PathBuf {
         Path::new(KEEPFS).with_file_name(format!("keepfs-{}", self.commit))
     }
 

@@ -2,6 +2,7 @@
 # Host `o` is another host of the same cluster. Both are mounted in the working directory.
 #
 # Usage: bash host.sh KEEPFS replica|observer SCENARIO
+# If $RELEASE names a binary, all hosts start with it, and `h` is upgraded by its first restart.
 set -Eeuo pipefail
 if [ $$ != 1 ]; then
     work=$(mktemp -d)
@@ -54,7 +55,7 @@ launch() {
     local command=(serve --data "$1.data" --key key --listen "127.0.0.1:${port[$1]}"
         --bootstrap "$members" --mount)
     [ "$1.$kind" != h.observer ] || command=(mount --state h.data "$token")
-    keepfs "${command[@]}" "$work/$1" --name "$@" >>"$1.log" 2>&1 &
+    "${RELEASE:-keepfs}" "${command[@]}" "$work/$1" --name "$@" >>"$1.log" 2>&1 &
     pid[$1]=$!
 }
 is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && touch -a "$1"; }
@@ -76,4 +77,5 @@ else
 fi
 start
 soon is_ready o
+unset RELEASE
 . "$here/$scenario.sh"

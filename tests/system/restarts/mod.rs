@@ -1,5 +1,6 @@
 //! Tests of persistent mounts. Each scenario is a script beside this file, which `host.sh` runs.
 
+use crate::releases::Release;
 use crate::support::cluster::quoted;
 use crate::support::{
     KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,
@@ -16,6 +17,11 @@ fn script(name: &str) -> String {
 
 /// Runs a scenario on a replica, and then on an observer.
 fn run(scenario: &str) {
+    run_from(None, scenario);
+}
+
+/// Like [`run`]. With a `release`, the first restart is an upgrade from it.
+fn run_from(release: Option<Release>, scenario: &str) {
     let programs = ["inotifywait", "ip", "pgrep", "python3", "strace"];
     if !(has_linux([6, 9])
         && can_mount()
@@ -27,8 +33,10 @@ fn run(scenario: &str) {
     }
 
     let host = script("host.sh");
+    let release = quoted(&release.map(Release::program).unwrap_or_default());
     for kind in ["replica", "observer"] {
-        let result = shell::try_sh(&format!("bash {host} {KEEPFS} {kind} {scenario}"), TIMEOUT);
+        let command = format!("RELEASE={release} bash {host} {KEEPFS} {kind} {scenario}");
+        let result = shell::try_sh(&command, TIMEOUT);
         assert_eq!(result.code, Some(0), "on a {kind}:\n{}{}", result.out, result.err);
     }
 }
@@ -43,6 +51,15 @@ fn open_files_mounts_and_watches_carry_on() {
 #[test]
 fn locks_queues_entries_and_jobs_carry_on() {
     run("locks");
+}
+
+/// K1, K2, U4.
+#[test]
+fn a_mount_of_0_1_4_is_upgraded_with_its_files_and_locks() {
+    if Release::V0_1_4.is_built() {
+        run_from(Some(Release::V0_1_4), "files");
+        run_from(Some(Release::V0_1_4), "locks");
+    }
 }
 
 /// K1, K2, K3.
