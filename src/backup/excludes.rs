@@ -4,8 +4,8 @@
 //! which users of git, restic and tar anchor such a pattern, and matches if any rule does.
 
 use crate::backup::model::origin::{Root, Scope};
-use crate::backup::model::path_pattern;
 use crate::backup::model::walk_notes::Notes;
+use crate::backup::strategy::path_pattern;
 use crate::error::Error;
 use crate::util::panics::contained;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};

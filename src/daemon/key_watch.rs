@@ -48,7 +48,9 @@ impl KeyWatch {
         let saved = self.node.data().join(SAVED_KEY_FILE);
         let Err(mut reason) = self.reload() else {
             self.problem = None;
-            let _ = fs::remove_file(saved);
+            if saved.exists() {
+                let _ = fs::remove_file(saved);
+            }
             return;
         };
 
@@ -76,7 +78,7 @@ impl KeyWatch {
         if keyring == in_use {
             return Ok(());
         }
-        if !keyring.continues(&in_use) && !self.corrects_wrong_start(&keyring) {
+        if !keyring.continues(&in_use) && !self.corrects_wrong_start(&keyring, &in_use) {
             return Err("it holds a key that `keepfs key rotate` did not make".into());
         }
 
@@ -87,12 +89,15 @@ impl KeyWatch {
 
     /// Returns whether nothing depends on the key in use: there is no cluster yet, or `keyring` is
     /// the one that opens the backups.
-    fn corrects_wrong_start(&self, keyring: &Keyring) -> bool {
+    fn corrects_wrong_start(&self, keyring: &Keyring, in_use: &Keyring) -> bool {
         let sealed = self.node.tree().sealed(Ino::BACKUP).map(<[u8]>::to_vec);
         let Some(sealed) = sealed else { return self.node.is_founding() };
 
-        let keyring = keyring.clone();
-        Vault::new(Arc::new(self.node.clone()), move || keyring.clone()).open_key(&sealed).is_some()
+        let opens = |keyring: Keyring| {
+            let vault = Vault::new(Arc::new(self.node.clone()), move || keyring.clone());
+            vault.open_key(&sealed).is_some()
+        };
+        opens(keyring.clone()) && !opens(in_use.clone())
     }
 }
 

@@ -34,6 +34,7 @@ fn a_released_level_gains_no_variant() {
         let released: Vec<String> = released.split(", ").map(str::to_owned).collect();
 
         let files = golden::files_below(sources.join(module)).into_iter();
+        let files = files.filter(|file| file.extension().is_some_and(|it| it == "rs"));
         let found = files.flat_map(|file| declarations(&fs::read_to_string(file).unwrap(), name));
         match found.filter(|variants| variants.starts_with(&released)).max_by_key(Vec::len) {
             None => breaks.push(format!("no enum {name} in {module} starts with {released:?}")),

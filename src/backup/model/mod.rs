@@ -5,7 +5,6 @@ pub mod entry;
 pub mod manifest;
 pub(crate) mod origin;
 pub(crate) mod owner_names;
-pub(crate) mod path_pattern;
 pub mod progress;
 pub(crate) mod stored_text;
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use super::details::SavedFiles;
 use crate::backup::excludes::Excludes;
 use crate::backup::model::origin::{Root, Scope};
-use crate::backup::model::path_pattern::covers;
 use crate::backup::model::walk_rules::WalkRules;
+use crate::backup::strategy::path_pattern::covers;
 use crate::error::Error;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -8,7 +8,7 @@ use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::origin::Origin;
-use crate::backup::model::path_pattern::{covers, overlaps};
+use crate::backup::strategy::path_pattern::{covers, overlaps};
 use crate::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

@@ -1,6 +1,6 @@
 //! Patterns that select the entries of a snapshot for a restore or a search.
 
-use crate::backup::model::path_pattern;
+use crate::backup::strategy::path_pattern;
 use crate::error::Error;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::path::{Path, PathBuf};

@@ -3,10 +3,10 @@
 
 use super::requests::restore::is_in_keepfs;
 use crate::backup::excludes::Excludes;
-use crate::backup::model::path_pattern::wildcard;
 use crate::backup::model::walk_notes::{Notes, PathList};
 use crate::backup::model::walk_rules::WalkRules;
 use crate::backup::restic::write::filter::is_virtual;
+use crate::backup::strategy::path_pattern::wildcard;
 use crate::backup::strategy::{ExcludeFile, Strategy, WalkSettings};
 use crate::error::Error;
 use crate::limits::STRATEGY_BYTES_MAX;

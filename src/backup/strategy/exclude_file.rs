@@ -2,8 +2,8 @@
 //!
 //! Messages name a line by its number only. Every user can read them, but maybe not the file.
 
+use super::path_pattern;
 use super::{Fault, syntax};
-use crate::backup::model::path_pattern;
 use ignore::gitignore::GitignoreBuilder;
 
 /// The patterns of an exclude file, and the first line that probably does not work as intended.

@@ -1,8 +1,8 @@
 //! The settings of a strategy: their names, descriptions and value parsers.
 
+use super::path_pattern;
 use super::task::Task;
 use super::{KeyOwner, Kind, Strategy, Timeouts, WalkSettings};
-use crate::backup::model::path_pattern;
 use crate::limits::REPLICAS_MAX;
 use crate::util::units::duration;
 use ignore::gitignore::GitignoreBuilder;

@@ -31,7 +31,7 @@ pub(crate) fn max_wait(timeout: Duration) -> Duration {
 pub(crate) struct TimeLeft(BTreeMap<u32, Duration>);
 
 impl TimeLeft {
-    /// Adds a request. The threads of other PID namespaces are all 0, and get the earliest deadline.
+    /// Adds a request. All threads of other PID namespaces are 0, and get the earliest deadline.
     pub fn add(&mut self, thread: u32, deadline: Option<Instant>) {
         let Some(deadline) = deadline else { return };
         let left = self.0.entry(thread).or_insert(Duration::MAX);

@@ -127,16 +127,17 @@ fn redeem_token(
 
 /// Reads the cluster's keyring from the configured file, or else from the data directory.
 fn read_key(config: &NodeConfig) -> Result<Keyring, Error> {
+    let has_own =
+        [KEY_FILE, key_file::SAVED_KEY_FILE].iter().any(|it| config.data.join(it).exists());
+
     match &config.key {
         Some(path) => key_file::read(path, &config.data),
-        None => match config.data.join(KEY_FILE) {
-            key_path if key_path.exists() => key_file::read(&key_path, &config.data),
-            _ => Err(Error::Configuration(
-                "no key: give --key FILE, the same file on every host; `keepfs key --output \
-                 FILE` creates one, once per cluster"
-                    .into(),
-            )),
-        },
+        None if has_own => key_file::read(&config.data.join(KEY_FILE), &config.data),
+        None => Err(Error::Configuration(
+            "no key: give --key FILE, the same file on every host; `keepfs key --output FILE` \
+             creates one, once per cluster"
+                .into(),
+        )),
     }
 }
 
