@@ -124,7 +124,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A replica's key file lacks the key in use"
+          summary: "A replica's key file lacks the cluster's key"
           description: >-
             Read `keepfs status`, and put the cluster's key back.
 

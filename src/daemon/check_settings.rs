@@ -29,7 +29,7 @@ pub fn run(all: &DaemonConfig, mut problems: Problems) -> ExitCode {
         problems.check(&["data", "mount"], check_paths(config));
         problems.check(&["data", "name", "bootstrap", "join"], check_identity(config, data));
         problems.check(&["data"], check_writable(data));
-        problems.check(&["mount", "mount_options"], check_mount(config));
+        problems.check(&["mount", "mount_options"], check_mount(config, data));
     }
     problems.check(&["key"], check_key(config));
     if let Ok(node) = config.node() {
@@ -161,10 +161,11 @@ fn check_writable(directory: &Path) -> Result<(), Error> {
         .map_err(|errno| Error::file(attempt, directory)(errno.into()))
 }
 
-fn check_mount(config: &Config) -> Result<(), Error> {
+fn check_mount(config: &Config, data: &Path) -> Result<(), Error> {
     let Some(mount) = &config.mount else { return Ok(()) };
     let point = find_mount::resolved(mount)?;
-    crate::mount::check_mountable(&point, &served_mounts::options(config)?)?;
+    let is_restart = !matches!(stored_name(data), Ok(None));
+    crate::mount::check_mountable(&point, &served_mounts::options(config)?, is_restart)?;
 
     if find_mount::is_mounted(&point) || point.exists() { Ok(()) } else { check_writable(&point) }
 }
@@ -214,10 +215,17 @@ fn check_key(config: &Config) -> Result<(), Error> {
     let default_path = default_path.filter(|kept| token(config).is_none() || kept.exists());
     let Some(path) = config.key.clone().or(default_path) else { return Ok(()) };
 
-    match &config.data {
-        Some(data) => key_file::read(&path, data).map(drop),
-        None => Keyring::read(&path).map(drop),
+    let in_file = Keyring::read(&path);
+    let Some(data) = &config.data else { return in_file.map(drop) };
+
+    if in_file.ok() != Some(key_file::read(&path, data)?) {
+        terminal::print_error(format_args!(
+            "the key file {} is wrong; a start uses {}: copy that over it",
+            path.display(),
+            data.join(key_file::SAVED_KEY_FILE).display()
+        ));
     }
+    Ok(())
 }
 
 /// Returns the name of the replica that the data directory belongs to, or `None` if it is new.

@@ -34,19 +34,25 @@ impl KeyWatch {
         watch
     }
 
-    /// Examines the file if it has changed. Returns a warning while it lacks the key in use.
+    /// Examines the file if it has changed. Returns a warning while it lacks the cluster's key.
     pub fn poll(&mut self) -> Option<WrongKeyFile> {
         let version = file_version(&self.node.key_file());
         if version != self.version {
             self.version = version;
             self.examine();
         }
+
+        if self.opens_backups(&self.node.bulk().keyring()) == Some(false) {
+            let reason = "the replica has started with a key that does not open the backups; put \
+                          the cluster's key back";
+            return Some(self.warning(reason.into()));
+        }
         self.problem.clone()
     }
 
     fn examine(&mut self) {
         let saved = self.node.data().join(SAVED_KEY_FILE);
-        let Err(mut reason) = self.reload() else {
+        let Err(reason) = self.reload() else {
             self.problem = None;
             if saved.exists() {
                 let _ = fs::remove_file(saved);
@@ -55,20 +61,25 @@ impl KeyWatch {
         };
 
         // A key that was taken off the disk is not put back on it.
-        if self.version.is_some() {
-            let written =
-                atomic_file::replace(&saved, self.node.bulk().keyring().to_text().as_bytes());
-            let saved = saved.display();
-            reason += &match written {
-                Ok(()) => format!("; copy {saved} over it"),
-                Err(error) => format!("; the key in use cannot be saved as {saved}: {error}"),
-            };
+        let in_use = self.node.bulk().keyring().to_text();
+        if self.version.is_some()
+            && let Err(error) = atomic_file::replace(&saved, in_use.as_bytes())
+        {
+            log::warn!("cannot save the key in use as {}: {error}", saved.display());
         }
 
-        let path = self.node.key_file().display().to_string();
-        let problem = WrongKeyFile { host: self.node.name().to_owned(), path, reason };
+        let problem = self.warning(if saved.exists() {
+            format!("{reason}; the replica keeps its key: copy {} over the file", saved.display())
+        } else {
+            format!("{reason}; the replica keeps its key only until it stops")
+        });
         log::warn!("{problem}");
         self.problem = Some(problem);
+    }
+
+    fn warning(&self, reason: String) -> WrongKeyFile {
+        let path = self.node.key_file().display().to_string();
+        WrongKeyFile { host: self.node.name().to_owned(), path, reason }
     }
 
     /// Puts the file's keyring to use, or returns the reason not to.
@@ -90,14 +101,19 @@ impl KeyWatch {
     /// Returns whether nothing depends on the key in use: there is no cluster yet, or `keyring` is
     /// the one that opens the backups.
     fn corrects_wrong_start(&self, keyring: &Keyring, in_use: &Keyring) -> bool {
-        let sealed = self.node.tree().sealed(Ino::BACKUP).map(<[u8]>::to_vec);
-        let Some(sealed) = sealed else { return self.node.is_founding() };
+        match self.opens_backups(in_use) {
+            None => self.node.is_founding(),
+            Some(is_right) => !is_right && self.opens_backups(keyring) == Some(true),
+        }
+    }
 
-        let opens = |keyring: Keyring| {
-            let vault = Vault::new(Arc::new(self.node.clone()), move || keyring.clone());
-            vault.open_key(&sealed).is_some()
-        };
-        opens(keyring.clone()) && !opens(in_use.clone())
+    /// Returns `None` before the first backup.
+    fn opens_backups(&self, keyring: &Keyring) -> Option<bool> {
+        let sealed = self.node.tree().sealed(Ino::BACKUP)?.to_vec();
+        let keyring = keyring.clone();
+
+        let vault = Vault::new(Arc::new(self.node.clone()), move || keyring.clone());
+        Some(vault.open_key(&sealed).is_some())
     }
 }
 

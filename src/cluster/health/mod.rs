@@ -61,7 +61,7 @@ pub(crate) struct LostMount {
     pub path: String,
 }
 
-/// A key file that does not hold the key that its replica uses.
+/// A key file that does not hold the cluster's key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct WrongKeyFile {
     pub host: String,
@@ -72,7 +72,7 @@ pub(crate) struct WrongKeyFile {
 impl fmt::Display for WrongKeyFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let WrongKeyFile { host, path, reason } = self;
-        write!(f, "{host} keeps its key and ignores the key file {path}: {reason}")
+        write!(f, "the key file {path} of {host} is wrong: {reason}")
     }
 }
 
@@ -134,7 +134,7 @@ impl Health {
         let help = "1 while an expected observer has no session.";
         page.gauges("observer_missing", help, "host", values);
 
-        let help = "Replicas whose key file lacks the key in use.";
+        let help = "Replicas whose key file lacks the cluster's key.";
         page.gauge("wrong_key_files", help, self.wrong_key_files.len());
 
         page.gauge("failed_jobs", "Jobs in /once whose last run failed.", self.failed_jobs.len());

@@ -143,9 +143,13 @@ pub(crate) fn start(
 }
 
 /// Finds what this host lacks for a mount at the resolved path `point`. Changes nothing.
-pub(crate) fn check_mountable(point: &Path, options: &Options) -> Result<(), Error> {
+pub(crate) fn check_mountable(
+    point: &Path,
+    options: &Options,
+    is_restart: bool,
+) -> Result<(), Error> {
     check_features(point, options)?;
-    mountpoint::check(point)
+    mountpoint::check(point, is_restart)
 }
 
 fn check_features(point: &Path, options: &Options) -> Result<(), Error> {

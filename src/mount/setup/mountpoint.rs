@@ -30,11 +30,16 @@ pub fn prepare(mountpoint: &Path) -> Result<PathBuf, Error> {
     Ok(absolute)
 }
 
-/// Finds what would fail [`prepare`], and changes nothing. A keepfs at `point` is no obstacle,
-/// because a restart takes its place.
-pub fn check(point: &Path) -> Result<(), Error> {
+/// Finds what would fail [`prepare`], and changes nothing. A keepfs at `point` is no obstacle if it
+/// is stale, or for a restart, which takes its place.
+pub fn check(point: &Path, is_restart: bool) -> Result<(), Error> {
     check_device(point)?;
-    if at(point).is_some_and(|mounted| mounted.kind == TYPE) { Ok(()) } else { check_vacant(point) }
+
+    let has_keepfs = at(point).is_some_and(|mounted| mounted.kind == TYPE);
+    if has_keepfs && (is_restart || probe(point) == MountHealth::Stale) {
+        return Ok(());
+    }
+    check_vacant(point)
 }
 
 fn check_vacant(point: &Path) -> Result<(), Error> {

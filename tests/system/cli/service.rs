@@ -413,6 +413,7 @@ fn the_check_finds_what_a_start_finds_and_accepts_a_running_replica() {
     for (command, expected) in [
         ("$serve --data keepfs.toml/data".to_owned(), "ot a directory"),
         ("$serve --mount /proc/sys/fs".to_owned(), "mount elsewhere"),
+        (format!("$serve --mount {}", quoted(&running.replicas[0].mount)), "mounted here already"),
         (format!("$serve --http {taken}"), "in use"),
         (format!("$serve --zookeeper {taken}"), "in use"),
         (format!("KEEPFS_RESTIC_LISTEN={free} $serve --http {free}"), "restic"),

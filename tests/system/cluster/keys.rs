@@ -98,8 +98,7 @@ fn an_overwritten_key_file_is_reported_and_loses_no_backup() {
         cluster.sh(&overwrite);
         await_key_warnings(&cluster, 1);
         for report in ["status $a", "doctor"] {
-            cluster
-                .sh(&format!("({KEEPFS} {report} || true) | grep 'ignores the key file '{file}"));
+            cluster.sh(&format!("({KEEPFS} {report} || true) | grep 'the key file '{file}"));
         }
         cluster.sh(&repair);
         await_key_warnings(&cluster, 0);
@@ -127,6 +126,10 @@ fn a_replica_that_started_with_a_wrong_key_takes_the_right_one() {
     cluster.sh(&format!("{KEEPFS} key > {}", quoted(&file)));
     cluster.run(&[0]);
     cluster.wait_ready();
+
+    eventually("the status names the cause", SOON, || {
+        cluster.sh("cat $a/.keepfs/status").contains("does not open the backups")
+    });
 
     fs::write(file, key::KEY).unwrap();
     cluster.replicas[0].wait_for_log("changed; reloaded it");
