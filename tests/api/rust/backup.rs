@@ -236,6 +236,8 @@ pin!(fn f<AnyImpl: Browsed>() { let _: fn(&AnyImpl, FileId) -> Result<Found, Err
 pin!(fn f<AnyImpl: Browsed>() { let _: fn(&AnyImpl, &Found) -> Result<Vec<Found>, Error> = <AnyImpl as Browsed>::list; });
 pin!(fn f<AnyImpl: Browsed>() { let _: fn(&AnyImpl, FileId) -> Result<Vec<u8>, Error> = <AnyImpl as Browsed>::piece; });
 pin!(fn f<AnyImpl: Browsed>() { let _: fn(&AnyImpl, FileId) -> u64 = <AnyImpl as Browsed>::length; });
+pin!(fn f<AnyImpl: Browsed>() { let _: fn(&AnyImpl, &Found) -> Result<Vec<Found>, Error> = <AnyImpl as Browsed>::list_with_owner_names; });
+pin!(fn f<AnyImpl: Browsed>() { let _: fn(&AnyImpl, FileId) -> Result<_, Error> = <AnyImpl as Browsed>::origin; });
 pin!(fn f<AnyImpl: Browsed>(it: AnyImpl) -> impl Send + Sync { it });
 pin!(fn f(_: &dyn Browsed) {  });
 impl<T> Browsed for Implementor<T> where Self: Send + Sync {

@@ -48,6 +48,7 @@ pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl, Vec<Ino>, Box<dyn FnOnce() +
 pin!(fn f<'s, AnyImpl: Cluster>(a0: &'s AnyImpl) { let _: Option<&'s _> = <AnyImpl as Cluster>::history(a0); });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl) -> Activity = <AnyImpl as Cluster>::activity; });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl) -> Status = <AnyImpl as Cluster>::status; });
+pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl) -> bool = <AnyImpl as Cluster>::has_quorum; });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl, Refusal) = <AnyImpl as Cluster>::note_refusal; });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl) -> String = <AnyImpl as Cluster>::metrics; });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl, Weak<dyn MetricSource>) = <AnyImpl as Cluster>::add_metrics; });

@@ -47,7 +47,7 @@ use keepfs::peers::IntakeReader as _;
 pin!(fn f() { same!(keepfs::peers::IntakeReader, PeerReader) });
 pin!(Listener::bind: fn(&str) -> Result<Listener, Error>);
 pin!(Listener::address: fn(&Listener) -> SocketAddr);
-pin!(fn f(it: Listener) -> impl Send + Sync + Unpin { it });
+pin!(fn f(it: Listener) -> impl Send + Sync + Unpin + UnwindSafe { it });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, ReplicaId, Vec<PeerMessage>) = <AnyImpl as PeerHandler>::received; });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, ReplicaId) = <AnyImpl as PeerHandler>::unreachable; });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, ReplicaId) = <AnyImpl as PeerHandler>::deserted; });
