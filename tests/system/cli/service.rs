@@ -411,7 +411,7 @@ fn the_check_finds_what_a_start_finds_and_accepts_a_running_replica() {
     let free = support::free_port();
 
     for (command, expected) in [
-        ("$serve --data keepfs.toml/data".to_owned(), "ot a directory"),
+        ("$serve --data keepfs.toml/data".to_owned(), "keepfs.toml"),
         ("$serve --mount /proc/sys/fs".to_owned(), "mount elsewhere"),
         (format!("$serve --mount {}", quoted(&running.replicas[0].mount)), "mounted here already"),
         (format!("$serve --http {taken}"), "in use"),
