@@ -340,11 +340,10 @@ impl Peers {
         Ok(())
     }
 
-    /// Closes the connections of mounts whose token `admits` no longer accepts.
+    /// Closes the connections of mounts whose token `admits` no longer accepts. One that is in its
+    /// handshake is left to that, or to the next call.
     pub fn review_mounts(&self, admits: impl Fn(u64) -> bool) {
-        self.shared.listener.retain_connections(
-            |remote| !matches!(remote, Remote::Mount(token) if !admits(*token)),
-        );
+        self.shared.listener.retain_mounts(admits);
     }
 
     /// Forwards to [`Bulk::keyring`], for programs written against an earlier release.

@@ -58,6 +58,8 @@ struct State {
 struct OpenConnection {
     stream: Arc<TcpStream>,
     remote: Remote,
+    /// Whether its handshake has succeeded.
+    is_admitted: bool,
 }
 
 /// The identity of a connection's remote end.
@@ -216,12 +218,12 @@ fn serve(context: &Context, inbound: InboundConnection) -> io::Result<()> {
     state.last_connection_id += 1;
     let id = state.last_connection_id;
     let stream = inbound.wire.stream().clone();
-    state.open.insert(id, OpenConnection { stream, remote });
+    state.open.insert(id, OpenConnection { stream, remote, is_admitted: false });
     let threads = &context.shared.threads;
     let context = context.clone();
     threads.spawn("from-peer", move || {
         let address = inbound.from;
-        let result = handle_connection(&context, inbound);
+        let result = handle_connection(&context, id, inbound);
         context.shared.listener.state.lock().open.remove(&id);
         match result {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
@@ -236,7 +238,7 @@ fn serve(context: &Context, inbound: InboundConnection) -> io::Result<()> {
 }
 
 /// Completes the handshake and serves the connection until it closes.
-fn handle_connection(context: &Context, inbound: InboundConnection) -> io::Result<()> {
+fn handle_connection(context: &Context, id: u64, inbound: InboundConnection) -> io::Result<()> {
     let InboundConnection { wire, first, from } = inbound;
     let hello = match first {
         FirstFrame::Hello(hello) => hello,
@@ -253,6 +255,7 @@ fn handle_connection(context: &Context, inbound: InboundConnection) -> io::Resul
             if hello.purpose == Purpose::Messages {
                 context.shared.listener.admit(&subject.name, &hello)?;
             }
+            context.shared.listener.mark_admitted(id);
             Ok((welcome, permissions))
         });
     frames.send(kind::WELCOME, &verdict.as_ref().map(|(welcome, _)| welcome))?;
@@ -312,6 +315,21 @@ impl Listener {
     pub(super) fn retain_connections(&self, keep: impl Fn(&Remote) -> bool) {
         let state = self.state.lock();
         state.open.values().filter(|open| !keep(&open.remote)).for_each(OpenConnection::close);
+    }
+
+    fn mark_admitted(&self, id: u64) {
+        let mut state = self.state.lock();
+        state.open.get_mut(&id).expect("only its own thread removes it").is_admitted = true;
+    }
+
+    /// Closes the connections of mounts whose token `admits` rejects. A handshake runs to its end,
+    /// because the mount would take a closed connection for a network fault.
+    pub(super) fn retain_mounts(&self, admits: impl Fn(u64) -> bool) {
+        for open in self.state.lock().open.values().filter(|open| open.is_admitted) {
+            if matches!(open.remote, Remote::Mount(token) if !admits(token)) {
+                open.close();
+            }
+        }
     }
 
     /// Records a message from this process. Fails if another process has taken over the replica id,

@@ -42,6 +42,8 @@ struct RecordingHandler {
     redeemed: Mutex<BTreeMap<u64, u64>>,
     /// Tokens that no longer admit mounts.
     revoked: Mutex<BTreeSet<u64>>,
+    /// Number of calls of `admits_mounts` that have begun.
+    token_checks: AtomicI64,
     observers: Mutex<Vec<Frames>>,
     /// Number of upcoming token redemptions to answer with "try later".
     deferrals: AtomicI64,
@@ -81,6 +83,8 @@ impl PeerHandler for RecordingHandler {
     }
 
     fn admits_mounts(&self, token: u64) -> bool {
+        self.token_checks.fetch_add(1, Ordering::Relaxed);
+
         let used = self.redeemed.lock().values().any(|redeemed| *redeemed == token);
         used && !self.revoked.lock().contains(&token)
     }

@@ -106,6 +106,29 @@ fn a_mount_is_disconnected_when_its_token_is_revoked() {
 }
 
 #[test]
+fn a_review_during_its_handshake_does_not_keep_the_reason_from_a_revoked_mount() {
+    let (_one, two) = pair(identity(1), identity(2));
+    let token = mount_token(&two);
+    let mount = redeem_mount(&token, "web1").unwrap();
+
+    let refused = std::thread::scope(|scope| {
+        // The handshake waits for this lock.
+        let mut revoked = two.events.revoked.lock();
+        revoked.insert(token.sealed.claims.id);
+        let fetching = scope.spawn(|| fetch(&two, &mount).unwrap_err().to_string());
+        crate::eventually("the handshake has begun", || {
+            two.events.token_checks.load(Ordering::Relaxed) > 0
+        });
+
+        two.peers.review_mounts(|_| false);
+        drop(revoked);
+        fetching.join().unwrap()
+    });
+
+    assert!(refused.contains("revoked"), "{refused}");
+}
+
+#[test]
 fn a_mount_does_not_crowd_out_replicas() {
     let (one, two) = pair(identity(1), identity(2));
     let mount = redeem_mount(&mount_token(&two), "web1").unwrap();
