@@ -18,9 +18,11 @@ use std::path::{Path, PathBuf};
 
 /// The most matches of one `path`. A walk compares each entry with all of them.
 const MATCHES_MAX: usize = 1000;
-/// The limit for the number of paths times the number of exclude patterns. The patterns
+/// The limit for the number of paths times the number of patterns in exclude files. The patterns
 /// are compiled for each path.
-const COMPILED_PATTERNS_MAX: usize = 100_000;
+const FILE_PATTERNS_MAX: usize = 100_000;
+/// The same for `exclude` lines. Releases had no limit, so this one only protects the memory.
+const INLINE_PATTERNS_MAX: usize = 1_000_000;
 
 /// The paths and rules of one walk.
 #[derive(Default)]
@@ -69,14 +71,15 @@ impl Sources {
     }
 
     fn check_size(&self, strategy: &Strategy, paths: usize) -> Result<(), Error> {
-        let patterns = self.rules.patterns.len() + strategy.exclude.len();
-        match paths * patterns > COMPILED_PATTERNS_MAX {
+        let check = |patterns: usize, what: &str, limit: usize| match paths * patterns > limit {
             true => Err(Error::Backup(format!(
-                "{paths} paths times {patterns} exclude patterns exceed the limit of \
-                 {COMPILED_PATTERNS_MAX}"
+                "{paths} paths times {patterns} {what} exceed the limit of {limit}"
             ))),
             false => Ok(()),
-        }
+        };
+
+        check(self.rules.patterns.len(), "patterns in exclude files", FILE_PATTERNS_MAX)?;
+        check(strategy.exclude.len(), "`exclude` patterns", INLINE_PATTERNS_MAX)
     }
 
     /// Returns the paths that `pattern` stands for. That is the pattern itself if it exists, and

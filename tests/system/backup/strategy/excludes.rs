@@ -30,6 +30,26 @@ fn excludes_are_previewed_and_applied_and_mistyped_ones_are_warned_of() {
     assert_eq!(stored_files(&runs, "$s.link"), "./one ./sub/absolute ./sub/two");
 }
 
+#[test]
+fn exclude_lines_have_a_wider_limit_than_exclude_files() {
+    let Some(runs) = BackupFixture::single_replica() else { return };
+    runs.sh("mkdir $s/home{1..1000}; seq 101 > $s/patterns");
+    let run_with = |lines: &str| {
+        runs.sh(&format!(
+            "(echo \"path = $s/home*\"; {lines}) > $a/backup/strategy/own
+            echo own > $a$n/strategy; {RUN} 2>&1 && echo succeeded || true"
+        ))
+    };
+
+    let report = run_with("seq -f 'exclude = *.%g' 101");
+    assert!(report.ends_with("succeeded"), "{report}");
+
+    for lines in ["seq -f 'exclude = *.%g' 1001", "echo exclude_file = $s/patterns"] {
+        let report = run_with(lines);
+        assert!(report.contains("exceed the limit") && !report.ends_with("succeeded"), "{report}");
+    }
+}
+
 /// B30: copies of the cluster key are skipped, unless a `path` names them explicitly.
 #[test]
 fn the_key_file_is_stored_only_if_it_is_named() {
