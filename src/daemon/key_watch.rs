@@ -54,16 +54,19 @@ impl KeyWatch {
         let saved = self.node.data().join(SAVED_KEY_FILE);
         let Err(reason) = self.reload() else {
             self.problem = None;
-            if saved.exists() {
+            // A copy that cannot be read may still hold the only right key.
+            if Keyring::read(&saved).is_ok() {
                 let _ = fs::remove_file(saved);
             }
             return;
         };
 
-        // A key that was taken off the disk is not put back on it.
-        let in_use = self.node.bulk().keyring().to_text();
+        // A key that was taken off the disk is not put back on it. Nor is a wrong one saved: the
+        // next start would prefer it to the right one.
+        let in_use = self.node.bulk().keyring();
         if self.version.is_some()
-            && let Err(error) = atomic_file::replace(&saved, in_use.as_bytes())
+            && self.opens_backups(&in_use) != Some(false)
+            && let Err(error) = atomic_file::replace(&saved, in_use.to_text().as_bytes())
         {
             log::warn!("cannot save the key in use as {}: {error}", saved.display());
         }

@@ -13,14 +13,18 @@ pub(crate) const SAVED_KEY_FILE: &str = "key-in-use";
 
 /// Returns the keyring of the replica with the key file `path` and the data directory `data`.
 pub(crate) fn read(path: &Path, data: &Path) -> Result<Keyring, Error> {
+    let given = Keyring::read(path);
     let saved = data.join(SAVED_KEY_FILE);
     if !saved.exists() {
-        return Keyring::read(path);
+        return given;
     }
 
-    let saved = Keyring::read(&saved)?;
-    match Keyring::read(path) {
-        Ok(keyring) if keyring.continues(&saved) => Ok(keyring),
-        _ => Ok(saved),
+    match (given, Keyring::read(&saved)) {
+        (Ok(given), Ok(saved)) if given.continues(&saved) => Ok(given),
+        (_, Ok(saved)) => Ok(saved),
+        (given, Err(error)) => {
+            log::warn!("ignoring the saved key: {error}");
+            given
+        }
     }
 }

@@ -131,8 +131,19 @@ fn a_replica_that_started_with_a_wrong_key_takes_the_right_one() {
         cluster.sh("cat $a/.keepfs/status").contains("does not open the backups")
     });
 
+    let saved = file.with_file_name("key-in-use");
+    fs::write(&file, "another slip").unwrap();
+    cluster.replicas[0].wait_for_log("the replica keeps its key");
+    assert!(!saved.exists(), "the next start would take the wrong key");
+
     fs::write(file, key::KEY).unwrap();
     cluster.replicas[0].wait_for_log("changed; reloaded it");
+    await_key_warnings(&cluster, 0);
+
+    assert_eq!(cluster.replicas[0].stop(), Some(0));
+    fs::write(saved, "damaged").unwrap();
+    cluster.run(&[0]);
+    cluster.wait_ready();
     await_key_warnings(&cluster, 0);
 }
 
