@@ -3,9 +3,12 @@
 use crate::backup::rest::RestListener;
 use crate::config::{DaemonConfig, Problems};
 use crate::disk::{DataDirectory, seed};
+use crate::procfs;
 use crate::util::terminal;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 /// A setting with an address to listen on.
 struct Port {
@@ -15,16 +18,45 @@ struct Port {
     may_wait: bool,
 }
 
+/// The ports of the replica that runs on the data directory. A restart frees them.
+enum OwnPorts {
+    Known(Vec<u16>),
+    /// Its process cannot be inspected, so any port may be its own.
+    Hidden,
+}
+
+impl OwnPorts {
+    fn of(data: &Path) -> OwnPorts {
+        let Ok(Some(pid)) = DataDirectory::user_of(data) else {
+            return OwnPorts::Known(Vec::new());
+        };
+
+        if let Ok(pid) = pid.parse()
+            && let Ok(lock) = data.join("lock").metadata()
+            && let Some(ports) = procfs::listening_ports(pid, lock.ino())
+        {
+            return OwnPorts::Known(ports);
+        }
+        OwnPorts::Hidden
+    }
+
+    fn may_include(&self, address: &SocketAddr) -> bool {
+        match self {
+            OwnPorts::Known(ports) => ports.contains(&address.port()),
+            OwnPorts::Hidden => true,
+        }
+    }
+}
+
 /// Adds a problem for each address on which a start could not listen.
 pub(super) fn check(all: &DaemonConfig, problems: &mut Problems) {
-    let user = all.core.data.as_deref().map(DataDirectory::user_of);
-    let is_running = matches!(user, Some(Ok(Some(_))));
+    let own = all.core.data.as_deref().map_or(OwnPorts::Known(Vec::new()), OwnPorts::of);
 
     let mut taken = Vec::new();
     for port in ports(all) {
         let Port { setting, address, .. } = &port;
         if !problems.has(setting) {
-            let tried = port.try_bind(&mut taken, is_running);
+            let tried = port.try_bind(&mut taken, &own);
             problems
                 .check(&[setting], tried.map_err(|why| format!("{setting} ({address}): {why}")));
         }
@@ -51,11 +83,10 @@ fn ports(all: &DaemonConfig) -> Vec<Port> {
 }
 
 impl Port {
-    /// Binds and releases the address, and adds it to `taken`. While the replica `is_running`, a
-    /// port in use counts as its own.
-    fn try_bind(&self, taken: &mut Vec<SocketAddr>, is_running: bool) -> Result<(), String> {
+    /// Binds and releases the address, and adds it to `taken`.
+    fn try_bind(&self, taken: &mut Vec<SocketAddr>, own: &OwnPorts) -> Result<(), String> {
         let sockets = Vec::from_iter(self.address.to_socket_addrs().map_err(|it| it.to_string())?);
-        if sockets.iter().all(|own| taken.iter().any(|other| overlap(own, other))) {
+        if sockets.iter().all(|one| taken.iter().any(|other| overlap(one, other))) {
             return Err("it needs a port of its own".into());
         }
         taken.extend(sockets.first());
@@ -66,7 +97,7 @@ impl Port {
                 Err("this host has no such address".into())
             }
             Err(error) if error.kind() != ErrorKind::AddrInUse => Err(error.to_string()),
-            Err(_) if is_running => Ok(()),
+            Err(_) if sockets.iter().any(|socket| own.may_include(socket)) => Ok(()),
             Err(_) if self.may_wait => {
                 terminal::print_error(format_args!(
                     "{} is in use; that is right only while the cluster follows ZooKeeper",

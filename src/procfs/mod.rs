@@ -228,6 +228,32 @@ pub fn descriptors(id: u32) -> io::Result<impl Iterator<Item = Descriptor>> {
     }))
 }
 
+/// Returns the TCP ports on which a process listens. Returns `None` if its descriptors are hidden,
+/// or if none is the file with the inode `proof`: then `id` may be of another pid namespace.
+pub(crate) fn listening_ports(id: u32, proof: u64) -> Option<Vec<u16>> {
+    const LISTEN: &str = "0A";
+
+    let inode = |descriptor: Descriptor| {
+        descriptor.info()?.lines().find_map(|line| line.strip_prefix("ino:")?.trim().parse().ok())
+    };
+    let inodes: Vec<u64> = descriptors(id).ok()?.filter_map(inode).collect();
+    if !inodes.contains(&proof) {
+        return None;
+    }
+
+    let port = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+        [_, local, _, LISTEN, _, _, _, _, _, inode, ..]
+            if inodes.contains(&inode.parse().ok()?) =>
+        {
+            u16::from_str_radix(local.rsplit(':').next()?, 16).ok()
+        }
+        _ => None,
+    };
+    let ipv4 = read_text(&format!("/proc/{id}/net/tcp")).ok()?;
+    let ipv6 = read_text(&format!("/proc/{id}/net/tcp6")).unwrap_or_default();
+    Some(ipv4.lines().chain(ipv6.lines()).filter_map(port).collect())
+}
+
 // These reads can block on the process's memory: on a change of its mappings, or on a page fault
 // served by any filesystem, including this one. Do not use them on a thread that serves requests.
 
