@@ -4,10 +4,10 @@
 //! compared and checked without the key.
 
 use crate::error::Error;
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sha2::{Digest, Sha256};
-use std::fmt;
 use std::str::FromStr;
+use std::{fmt, io};
 
 /// The SHA-256 of a file or blob, or the id of a repository (32 random bytes).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,12 +16,46 @@ pub struct FileId(pub [u8; 32]);
 impl FileId {
     /// Returns the SHA-256 of `content`.
     pub fn of(content: &[u8]) -> FileId {
-        FileId(Sha256::digest(content).into())
+        let mut hasher = Hasher::default();
+        hasher.update(content);
+        hasher.finish()
     }
 
     /// Returns the first eight hexadecimal digits, restic's short id.
     pub fn short(self) -> String {
         self.to_string()[..8].to_owned()
+    }
+}
+
+/// Computes a [`FileId`] piece by piece. It uses ring, because sha2 has no vector code for
+/// processors without SHA instructions.
+#[derive(Clone)]
+pub(crate) struct Hasher(Context);
+
+impl Default for Hasher {
+    fn default() -> Hasher {
+        Hasher(Context::new(&SHA256))
+    }
+}
+
+impl Hasher {
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    pub fn finish(self) -> FileId {
+        FileId(self.0.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    }
+}
+
+impl io::Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@
 //! The engine treats a read error as the end of the stream, so a [`StreamDigest`] records what was
 //! really delivered and how the stream ended.
 
-use crate::backup::file_id::FileId;
+use crate::backup::file_id::{FileId, Hasher};
 use crate::backup::metrics::Metrics;
 use crate::backup::truncation::TruncationChecker;
 use crate::cluster::streams::{StoredStream, StreamDone, StreamSink};
@@ -15,7 +15,6 @@ use crate::error::Error;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, Sender, select_biased};
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -101,7 +100,7 @@ impl StreamSink for Sink {
 #[derive(Default)]
 pub struct StreamDigest {
     pub bytes: u64,
-    digest: Sha256,
+    digest: Hasher,
     /// The reason why the stream may be incomplete.
     pub flaw: Option<String>,
     /// `None` while the stream is open.
@@ -119,7 +118,7 @@ pub enum StreamEnd {
 impl StreamDigest {
     /// Returns the SHA-256 of all bytes delivered so far.
     pub fn digest(&self) -> FileId {
-        FileId(self.digest.clone().finalize().into())
+        self.digest.clone().finish()
     }
 }
 

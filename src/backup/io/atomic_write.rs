@@ -5,13 +5,12 @@
 //! its final name was therefore complete and correct on the disk at least once.
 
 use super::direct_io;
-use crate::backup::file_id::FileId;
+use crate::backup::file_id::{FileId, Hasher};
 use crate::error::Error;
 use crate::util::atomic_file::{self, PRIVATE};
 use crate::util::fsync;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{Advice, fadvise};
-use sha2::{Digest, Sha256};
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufRead};
 use std::os::unix::fs::DirBuilderExt;
@@ -95,14 +94,16 @@ pub fn digest(file: &mut File) -> io::Result<FileId> {
         let _ = fadvise(file, 0, None, Advice::DontNeed);
     };
     drop_cache(file);
-    let (mut digest, mut reader) = (Sha256::new(), direct_io::Reader::new(file)?);
+
+    let mut digest = Hasher::default();
+    let mut reader = direct_io::Reader::new(file)?;
     while let bytes @ [_, ..] = reader.fill_buf()? {
         let count = bytes.len();
         digest.update(bytes);
         reader.consume(count);
     }
     drop_cache(file);
-    Ok(FileId(digest.finalize().into()))
+    Ok(digest.finish())
 }
 
 /// Creates a directory and its missing parents durably, with mode 0700.

@@ -1,8 +1,7 @@
 //! Writes a restored file sparsely: blocks of zeros become holes.
 
-use crate::backup::file_id::FileId;
+use crate::backup::file_id::{FileId, Hasher};
 use rustix::fs::{Advice, fadvise};
-use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -20,14 +19,14 @@ pub struct SparseWriter {
     pub lost: u64,
     /// The reason for the first loss.
     pub loss_reason: String,
-    hash: Option<Sha256>,
+    hash: Option<Hasher>,
 }
 
 impl SparseWriter {
     /// Creates a writer for an empty file. With `hashes`, it also computes the SHA-256 of the data.
     pub fn new(file: File, hashes: bool) -> SparseWriter {
         let (offset, lost, loss_reason) = (0, 0, String::new());
-        SparseWriter { file, offset, lost, loss_reason, hash: hashes.then(Sha256::new) }
+        SparseWriter { file, offset, lost, loss_reason, hash: hashes.then(Hasher::default) }
     }
 
     /// Appends `data`, skipping the blocks that are all zero.
@@ -69,7 +68,7 @@ impl SparseWriter {
     /// Sets the file's final length, and returns its digest if one was requested.
     pub fn finish(&mut self) -> io::Result<Option<FileId>> {
         self.file.set_len(self.offset)?;
-        Ok(self.hash.take().map(|hash| FileId(hash.finalize().into())))
+        Ok(self.hash.take().map(Hasher::finish))
     }
 
     pub fn length(&self) -> u64 {
@@ -81,9 +80,9 @@ impl SparseWriter {
 pub fn digest_on_disk(mut file: File) -> io::Result<FileId> {
     // Drop the cached pages, or the read would not reach the disk.
     fadvise(&file, 0, None, Advice::DontNeed)?;
-    let mut hash = Sha256::new();
+    let mut hash = Hasher::default();
     io::copy(&mut file, &mut hash)?;
-    Ok(FileId(hash.finalize().into()))
+    Ok(hash.finish())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 mod check_command;
 
 use crate::backup::catalog::Catalog;
-use crate::backup::file_id::FileId;
+use crate::backup::file_id::{FileId, Hasher};
 use crate::backup::model::manifest::{Manifest, State, Verified, timestamp};
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::repository::Repositories;
@@ -15,7 +15,6 @@ use crate::error::Error;
 use check_command::CheckCommand;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -113,7 +112,7 @@ impl Verifier {
         let start = |check| CheckCommand::start(&target.node, &opened, check, is_stream);
         let check = options.check.as_deref().map(start).transpose()?;
         let is_whole = target.path.is_none() && sample.is_none();
-        let digest = (is_stream && is_whole).then(Sha256::new);
+        let digest = (is_stream && is_whole).then(Hasher::default);
         let (digest, check_error) = read(&opened, depth, digest, check, progress)?;
         let missing = progress.missing();
         let mut lost: Vec<String> =
@@ -171,7 +170,7 @@ impl Verifier {
 fn read(
     opened: &OpenedTarget,
     depth: Depth,
-    mut digest: Option<Sha256>,
+    mut digest: Option<Hasher>,
     mut check: Option<CheckCommand>,
     progress: &ProgressTracker,
 ) -> Result<(Option<FileId>, Option<String>), Error> {
@@ -198,5 +197,5 @@ fn read(
     progress.go_on()?;
     walked.map_err(Error::file("read", &opened.snapshot))?;
     let check_error = check.map(|check| check.finish(progress)).transpose()?;
-    Ok((digest.map(|digest| FileId(digest.finalize().into())), check_error.flatten()))
+    Ok((digest.map(Hasher::finish), check_error.flatten()))
 }
