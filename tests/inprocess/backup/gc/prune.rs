@@ -2,15 +2,18 @@
 //! needs, despite concurrent writes and faults.
 
 use crate::backup::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
-use crate::support::has_programs;
+use crate::support::cluster::quoted;
 use crate::support::needs::needs;
+use crate::support::{has_programs, shell};
 use keepfs::backup::catalog::{Catalog, RecordError};
 use keepfs::backup::file_id::{FileId, FileKind};
 use keepfs::backup::model::manifest::{Note, PruneRecord};
 use keepfs::cluster::streams::StreamStore;
 use keepfs::error::Error;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::Duration;
 
 pub const NO_GRACE: Duration = Duration::from_millis(1);
@@ -59,6 +62,16 @@ pub fn assert_restic_check_passes(world: &BackupCluster, replica: usize, passwor
 
     // restic runs without a lock, so the files must not change meanwhile.
     let _paused = world.replicas[replica].backup.pause_rounds();
+
+    // Each start of restic derives a key, so equal copies are checked once.
+    static CHECKED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let checksums = shell::sh(&format!(
+        "cd {}; find config data index keys snapshots -type f -exec cksum {{}} + | sort",
+        quoted(&world.repository(replica))
+    ));
+    if !CHECKED.lock().unwrap().insert(checksums + password) {
+        return;
+    }
 
     let output = Command::new("restic")
         .args(["--no-cache", "--no-lock", "check", "--read-data", "-r"])
