@@ -51,6 +51,7 @@ fn any_matches(filters: &[Filter], test: &TestName) -> bool {
 #[serde(default, deny_unknown_fields)]
 pub struct Plan {
     quick: Vec<Filter>,
+    any_user: Vec<Filter>,
     shipped: Vec<Filter>,
     long: Vec<Filter>,
     process_events: Vec<Filter>,
@@ -60,7 +61,7 @@ pub struct Plan {
 impl Plan {
     /// Fails if a filter matches nothing, as it does after its test has been renamed.
     pub fn assert_matches(&self, tests: &[TestName]) {
-        let lists = [&self.quick, &self.shipped, &self.long, &self.process_events];
+        let lists = [&self.quick, &self.any_user, &self.shipped, &self.long, &self.process_events];
         for filter in lists.into_iter().flatten().chain(self.slots.keys()) {
             let is_used = tests.iter().any(|test| filter.matches(test));
             assert!(is_used, "tests/plan.toml: no test matches {:?}", filter.0);
@@ -69,6 +70,10 @@ impl Plan {
 
     pub fn is_quick(&self, test: &TestName) -> bool {
         any_matches(&self.quick, test)
+    }
+
+    pub fn needs_root(&self, test: &TestName) -> bool {
+        !self.is_quick(test) && !any_matches(&self.any_user, test)
     }
 
     pub fn is_in_selected_tier(&self, test: &TestName) -> bool {

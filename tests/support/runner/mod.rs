@@ -98,7 +98,7 @@ fn public_directory(parent: &Path) -> TempDir {
 
 impl Run {
     fn test(&self, test: &TestName) -> Result<Completion, Failed> {
-        if self.namespaces == Namespaces::None && !PLAN.is_quick(test) {
+        if self.namespaces == Namespaces::None && PLAN.needs_root(test) {
             skip_test(test.as_str(), "it needs root and unshare");
             return Ok(Completion::ignored());
         }
