@@ -1,6 +1,7 @@
 //! The data directory: its lock, its layout, and the checks made when it is opened.
 
 use super::boot_ids::{self, BootIds};
+use super::file_lock::FileLock;
 use super::identity::Identity;
 use super::snapshots::{self, SnapshotFile, Snapshots};
 use super::{fingerprint, permissions, replacement, seed};
@@ -8,10 +9,9 @@ use crate::error::Error;
 use crate::replica::SnapshotMark;
 use crate::tree::{Incarnation, Tree};
 use crate::util::atomic_file;
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
+use rustix::fs::FlockOperation;
 use std::fs::{self, File};
-use std::io::{Read, Seek, Write};
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -35,7 +35,7 @@ const ALLOWED_WITHOUT_IDENTITY: [&str; 12] = [
 /// A data directory, locked by this process until it is dropped.
 pub struct DataDirectory {
     path: PathBuf,
-    lock: File,
+    lock: FileLock,
     is_unlocked: AtomicBool,
 }
 
@@ -61,8 +61,7 @@ impl DataDirectory {
     /// Releases the lock before the drop. All writers must have ended.
     pub(crate) fn unlock(&self) -> Result<(), Error> {
         self.is_unlocked.store(true, Ordering::Release);
-        let unlocked = flock(&self.lock, FlockOperation::Unlock).map_err(std::io::Error::from);
-        unlocked.map_err(Error::file("unlock", &self.path))
+        self.lock.release().map_err(Error::file("unlock", &self.path))
     }
 
     /// Replaces the identity, log and snapshots of an older format. After a crash, either the old
@@ -111,14 +110,14 @@ impl DataDirectory {
     pub fn user_of(path: &Path) -> Result<Option<String>, Error> {
         let path = path.join("lock");
         let file = match File::open(&path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             other => other.map_err(Error::file("open", &path))?,
         };
-        // The probe's lock is released when the file is closed.
-        if flock(&file, FlockOperation::NonBlockingLockShared).is_ok() {
+
+        if FileLock::take(file, FlockOperation::NonBlockingLockShared).is_ok() {
             return Ok(None);
         }
-        let holder = std::io::read_to_string(&file).map_err(Error::file("read", &path))?;
+        let holder = fs::read_to_string(&path).map_err(Error::file("read", &path))?;
         Ok(Some(holder.trim().to_owned()))
     }
 
@@ -234,34 +233,30 @@ fn is_allowed_without_identity(name: &str) -> bool {
 }
 
 /// Takes the directory's lock and writes this process's pid to the lock file.
-fn lock(directory: &Path) -> Result<File, Error> {
+fn lock(directory: &Path) -> Result<FileLock, Error> {
     let path = directory.join("lock");
-    let mut file = permissions::options()
+    let file = permissions::options()
         .read(true)
         .write(true)
         .create(true)
         .truncate(false)
         .open(&path)
         .map_err(Error::file("open", &path))?;
-    if let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        if error != Errno::WOULDBLOCK {
-            return Err(Error::File { attempt: "lock", path, source: error.into() });
-        }
-        let mut holder = String::new();
-        let _ = file.read_to_string(&mut holder);
-        return Err(Error::DataDirectory {
-            path: directory.to_path_buf(),
-            problem: format!(
+
+    let lock = match FileLock::take(file, FlockOperation::NonBlockingLockExclusive) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            let holder = fs::read_to_string(&path).unwrap_or_default();
+            let problem = format!(
                 "in use by process {}; stop it first, or give this one a directory of its own",
                 holder.trim()
-            ),
-        });
-    }
-    let write_pid = |file: &mut File| -> std::io::Result<()> {
-        file.set_len(0)?;
-        file.rewind()?;
-        writeln!(file, "{}", std::process::id())
+            );
+            return Err(Error::DataDirectory { path: directory.to_path_buf(), problem });
+        }
+        other => other.map_err(Error::file("lock", &path))?,
     };
-    write_pid(&mut file).map_err(Error::file("write", &path))?;
-    Ok(file)
+
+    let mut file = lock.file();
+    let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+    written.map_err(Error::file("write", &path))?;
+    Ok(lock)
 }

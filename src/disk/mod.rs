@@ -21,6 +21,7 @@
 
 mod boot_ids;
 mod directory;
+mod file_lock;
 mod fingerprint;
 pub(crate) mod history;
 mod identity;

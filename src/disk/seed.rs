@@ -4,12 +4,13 @@
 //! is written as `imported.new` and then renamed. A replica refuses a directory that has only the
 //! former, so an interrupted import never starts as an empty cluster.
 
+use super::file_lock::FileLock;
 use super::permissions;
 use super::snapshots::{self, SnapshotReader, Snapshots};
 use crate::error::Error;
 use crate::tree::{Level, Tree};
 use crate::util::fsync::sync_directory;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::FlockOperation;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -67,7 +68,7 @@ fn unexpected_entry(data: &Path, allowed: &[&str]) -> Result<Option<OsString>, E
 /// recovery can go on.
 pub(crate) struct RecoveredSeed {
     data: PathBuf,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl RecoveredSeed {
@@ -87,11 +88,11 @@ impl RecoveredSeed {
     /// Creates and locks the directory at the absolute path `data`. Withdraws an earlier seed.
     pub fn begin(data: &Path) -> Result<RecoveredSeed, Error> {
         permissions::create_directory(data)?;
-        let _lock = File::open(data).map_err(Error::file("open", data))?;
-        if flock(&_lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+        let file = File::open(data).map_err(Error::file("open", data))?;
+        let Ok(_lock) = FileLock::take(file, FlockOperation::NonBlockingLockExclusive) else {
             let problem = "is being filled by another command".into();
             return Err(Error::DataDirectory { path: data.to_owned(), problem });
-        }
+        };
         RecoveredSeed::check(data)?;
 
         let staging = data.join(STAGING);
@@ -122,7 +123,7 @@ pub(crate) struct StagedSeed {
     data: PathBuf,
     /// The directories that were missing, innermost first.
     created: Vec<PathBuf>,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl StagedSeed {
@@ -130,9 +131,10 @@ impl StagedSeed {
     pub fn write(data: &Path, tree: &Tree) -> Result<StagedSeed, Error> {
         let created = data.ancestors().take_while(|it| !it.exists()).map(Path::to_owned).collect();
         permissions::create_directory(data)?;
-        let _lock = File::open(data).map_err(Error::file("open", data))?;
-        let locked = flock(&_lock, FlockOperation::LockExclusive);
-        locked.map_err(|errno| Error::file("lock", data)(errno.into()))?;
+        let file = File::open(data).map_err(Error::file("open", data))?;
+        let locked = FileLock::take(file, FlockOperation::LockExclusive);
+        let _lock = locked.map_err(Error::file("lock", data))?;
+
         check_vacant(data)?;
         let staged = StagedSeed { data: data.to_owned(), created, _lock };
         let staging = data.join(STAGING);

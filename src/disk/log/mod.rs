@@ -6,6 +6,7 @@ mod format;
 mod torn_tail;
 mod zero_fill;
 
+use super::file_lock::FileLock;
 use super::{Disk, LogState, LogWrite, REPLACEMENT_ADVICE, permissions};
 use crate::error::Error;
 use crate::util::panics::contained;
@@ -16,6 +17,7 @@ use raft::eraftpb::{Entry, HardState};
 use raft_engine::{
     Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode, Version,
 };
+use rustix::fs::FlockOperation;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,6 +26,8 @@ use std::path::{Path, PathBuf};
 const GROUP: u64 = 1;
 const HARD_STATE: &[u8] = b"hard_state";
 const BASE: &[u8] = b"base";
+/// The file that raft-engine locks.
+const ENGINE_LOCK: &str = "LOCK";
 /// Target size of a log file. It is small enough that compaction soon frees whole files, and large
 /// enough that rotation (a truncation and two syncs) is rare.
 const FILE_BYTES: u64 = 8 << 20;
@@ -40,6 +44,8 @@ pub struct RaftLog {
     metadata: Mutex<LogMetadata>,
     /// The emptied batch of the last write. A new buffer costs a fault for each page.
     spare_batch: Mutex<Option<LogBatch>>,
+    /// Declared last, so that it outlasts the engine.
+    _lock: FileLock,
 }
 
 /// The durable hard state and base index. They are kept in memory because clearing the log erases
@@ -60,9 +66,24 @@ impl MessageExt for Entries {
     }
 }
 
+/// Locks the log's directory. The engine never releases its own lock explicitly, so a forked child
+/// may still hold that of a closed log. Such a lock file is removed.
+fn lock(directory: &Path) -> io::Result<FileLock> {
+    let take = |path: &Path| {
+        FileLock::take(fs::File::open(path)?, FlockOperation::NonBlockingLockExclusive)
+    };
+    let lock = take(directory)?;
+
+    let engine_lock = directory.join(ENGINE_LOCK);
+    if take(&engine_lock).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        fs::remove_file(engine_lock)?;
+    }
+    Ok(lock)
+}
+
 /// Restricts the mode of the `LOCK` file, which raft-engine creates according to the umask.
 fn make_lock_private(directory: &Path) -> Result<(), Error> {
-    let path = directory.join("LOCK");
+    let path = directory.join(ENGINE_LOCK);
     permissions::restrict_file(&path).map_err(Error::file("restrict the mode of", &path))
 }
 
@@ -87,7 +108,13 @@ impl RaftLog {
             problem: format!("{problem}. {REPLACEMENT_ADVICE}"),
         };
         let failed = || Error::file("open the log in", directory);
+
+        if !directory.exists() {
+            fs::create_dir(directory).map_err(failed())?;
+        }
+        let _lock = lock(directory).map_err(Error::file("lock the log in", directory))?;
         torn_tail::remove_headerless_files(directory).map_err(failed())?;
+
         // The engine panics on a corrupt log or a failed sync.
         let opened =
             contained(|| Engine::open_with_file_system(config(directory), files.clone().into()));
@@ -119,6 +146,7 @@ impl RaftLog {
             path: directory.to_path_buf(),
             metadata,
             spare_batch: Mutex::default(),
+            _lock,
         })
     }
 

@@ -10,8 +10,10 @@ use keepfs::replica::SnapshotMark;
 use keepfs::tree::{Member, ReplicaId};
 use raft::eraftpb::{Entry, HardState};
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -463,4 +465,28 @@ fn a_snapshot_that_is_never_adopted_replaces_none() {
     assert_eq!(indexes(), [3, 2]);
     receive().adopt().unwrap();
     assert_eq!(indexes(), [1 << 50, 3], "the previous snapshot should be kept");
+}
+
+#[test]
+fn a_directory_and_its_log_reopen_while_a_child_shares_their_descriptors() {
+    let data = tempfile::tempdir().unwrap();
+    let directory = DataDirectory::open(data.path()).unwrap();
+    let log = RaftLog::open(&directory.log()).unwrap();
+    assert!(DataDirectory::open(data.path()).is_err());
+    assert!(RaftLog::open(&directory.log()).is_err());
+
+    let (mut parent, mut child) = UnixStream::pair().unwrap();
+    let pause = move || child.write_all(&[0]).and_then(|()| child.read_exact(&mut [0]));
+    let mut command = std::process::Command::new("true");
+    // SAFETY: `pause` only makes async-signal-safe system calls.
+    unsafe { command.pre_exec(pause) };
+    let spawner = std::thread::spawn(move || command.status());
+    parent.read_exact(&mut [0]).unwrap();
+
+    drop((log, directory));
+    let reopened = DataDirectory::open(data.path()).and_then(|it| RaftLog::open(&it.log()));
+
+    parent.write_all(&[0]).unwrap();
+    assert!(spawner.join().unwrap().unwrap().success());
+    reopened.unwrap();
 }
