@@ -71,7 +71,7 @@ impl KeyWatch {
             log::warn!("cannot save the key in use as {}: {error}", saved.display());
         }
 
-        let problem = self.warning(if saved.exists() {
+        let problem = self.warning(if Keyring::read(&saved).is_ok() {
             format!("{reason}; the replica keeps its key: copy {} over the file", saved.display())
         } else {
             format!("{reason}; the replica keeps its key only until it stops")

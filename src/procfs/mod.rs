@@ -233,9 +233,8 @@ pub fn descriptors(id: u32) -> io::Result<impl Iterator<Item = Descriptor>> {
 pub(crate) fn listening_ports(id: u32, proof: u64) -> Option<Vec<u16>> {
     const LISTEN: &str = "0A";
 
-    let inode = |descriptor: Descriptor| {
-        descriptor.info()?.lines().find_map(|line| line.strip_prefix("ino:")?.trim().parse().ok())
-    };
+    let inode =
+        |descriptor: Descriptor| processes::field(&descriptor.info()?, "ino:")?.parse().ok();
     let inodes: Vec<u64> = descriptors(id).ok()?.filter_map(inode).collect();
     if !inodes.contains(&proof) {
         return None;

@@ -433,6 +433,10 @@ fn the_check_finds_what_a_start_finds_and_accepts_a_running_replica() {
         format!("{KEEPFS} serve --check --name a --data {data} --listen {taken} --mount $a");
     running.sh(&check);
 
+    // Earlier kernels do not show a descriptor's inode.
+    if !support::needs::linux_is_at_least([5, 14]) {
+        return;
+    }
     let other_program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let changed = format!("{check} --http {}", other_program.local_addr().unwrap());
     fails_with(WRONG_SETTINGS, &running.try_sh(&changed, SOON), "in use");
