@@ -36,8 +36,8 @@ pub type Predicate<Found> = Box<dyn FnMut(Found) -> bool + Send>;
 struct Search<Item, Found> {
     items: Items<Item>,
     predicate: Predicate<Found>,
-    /// The current worker's generation and thread id.
-    worker: (u32, u32),
+    /// The thread id of the current worker. `None` until it has started: it cannot be blocked yet.
+    worker: Option<u32>,
     /// Number of items inspected so far.
     inspected: u64,
 }
@@ -154,7 +154,8 @@ fn any_within<Item: 'static, Found: 'static>(
     inspect: fn(Item) -> Option<Found>,
     predicate: Predicate<Found>,
 ) -> bool {
-    let search = Arc::new(Mutex::new(Search { items, predicate, worker: (0, 0), inspected: 0 }));
+    let search = Search { items, predicate, worker: None, inspected: 0 };
+    let search = Arc::new(Mutex::new(search));
     let (sender, receiver) = channel();
     let mut inspected = 0;
     let mut has_worker = spawn_worker(&search, inspect, &sender);
@@ -167,8 +168,10 @@ fn any_within<Item: 'static, Found: 'static>(
         let mut state = search.lock();
         let is_stalled = state.inspected == inspected;
         inspected = state.inspected;
-        if is_stalled && processes::thread_state(state.worker.1) != ThreadState::Running {
-            state.worker.0 += 1;
+
+        let is_blocked = |worker| processes::thread_state(worker) != ThreadState::Running;
+        if is_stalled && state.worker.is_some_and(is_blocked) {
+            state.worker = None;
             drop(state);
             has_worker = spawn_worker(&search, inspect, &sender);
         }
@@ -184,10 +187,11 @@ fn spawn_worker<Item: 'static, Found: 'static>(
     sender: &Sender<bool>,
 ) -> bool {
     let (search, sender) = (Arc::clone(search), sender.clone());
-    let generation = search.lock().worker.0;
     let work = move || {
-        search.lock().worker.1 = super::this_thread();
-        while search.lock().worker.0 == generation {
+        let this = Some(super::this_thread());
+        search.lock().worker = this;
+
+        while search.lock().worker == this {
             let Some(item) = search.lock().items.next() else {
                 let _ = sender.send(false);
                 return;
