@@ -344,7 +344,8 @@ mod tests {
             socket_path::create_run_directory(run).unwrap();
             run.join("a.sock")
         });
-        drop(socket_path::bind(&usual).unwrap());
+        rustix::net::shutdown(socket_path::bind(&usual).unwrap(), rustix::net::Shutdown::Both)
+            .unwrap();
         assert_eq!(find_socket(&runs, Path::new("a")), Some(usual));
         let _listener = socket_path::bind(&set).unwrap();
         assert_eq!(find_socket(&runs, Path::new("a")), Some(set));

@@ -69,7 +69,7 @@ mod tests {
         let link = dir.path().join("control");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         assert!(is_alive(&link));
-        drop(listener);
+        rustix::net::shutdown(listener, rustix::net::Shutdown::Both).unwrap();
         assert!(!is_alive(&path));
         let _again = bind(&path).unwrap();
         assert!(is_alive(&path));

@@ -5,10 +5,11 @@
 
 use crate::disk::permissions;
 use crate::error::Error;
+use rustix::net::{Shutdown, shutdown};
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::TcpListener;
+use std::net::{TcpListener, ToSocketAddrs};
 use std::path::Path;
 
 /// Candidate ports. They are below Linux's ephemeral range (from 32768), so no outgoing connection
@@ -42,11 +43,19 @@ impl Reservations {
 
     /// Like [`load_or_choose`], but replaces a saved port that is in use.
     pub fn replaceable(&mut self, file: &Path) -> Result<String, Error> {
-        if TcpListener::bind(load_or_choose(file)?).is_err() {
+        if !is_free(load_or_choose(file)?) {
             fs::remove_file(file).map_err(Error::file("remove", file))?;
         }
         self.permanent(file)
     }
+}
+
+fn is_free(address: impl ToSocketAddrs) -> bool {
+    let Ok(probe) = TcpListener::bind(address) else { return false };
+
+    // A close alone leaves the port taken while a forked child shares the descriptor.
+    let _ = shutdown(probe, Shutdown::Both);
+    true
 }
 
 /// Returns a free port in [`PORTS`]. The search starts at a random port, so that two playgrounds
@@ -56,7 +65,7 @@ fn free_port() -> Result<u16, Error> {
     let first = (RandomState::new().hash_one(std::process::id()) % u64::from(count)) as u16;
     (0..count)
         .map(|step| PORTS.start + (first + step) % count)
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+        .find(|port| is_free(("127.0.0.1", *port)))
         .ok_or_else(|| Error::Other("no free port on 127.0.0.1 between 20000 and 32000".into()))
 }
 

@@ -121,7 +121,11 @@ mod tests {
         let last = sleep().stdin(reads).spawn().unwrap();
         let other = sleep().stdout(Stdio::piped()).spawn().unwrap();
         let pipe = stdin_pipe(last.id()).expect("its stdin is a pipe");
-        assert_eq!(upstream_writers(pipe, last.id()), [first.id()]);
+
+        // The child of another test shares the pipe until its exec.
+        let mut found = upstream_writers(pipe, last.id());
+        found.retain(|id| [first.id(), last.id(), other.id(), std::process::id()].contains(id));
+        assert_eq!(found, [first.id()]);
         assert!(writers(pipe, vec![last.id(), other.id()]).is_empty());
         assert_eq!(stdin_pipe(first.id()), None);
         [first, last, other].into_iter().for_each(kill);

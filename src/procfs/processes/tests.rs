@@ -12,10 +12,17 @@ fn this_process_is_known() {
     let me = std::process::id();
     assert_eq!(process_of(me), Some(me));
     assert_eq!(translate_pid(me, me), Some(me));
-    assert_eq!(interruption(me), Interruption::None);
     assert_eq!(close_cause(me), CloseCause::NotEnding);
     assert!(!command_line(me).is_empty());
     assert_eq!(with_ancestors(me).nth(1), Some(std::os::unix::process::parent_id()));
+}
+
+#[test]
+fn a_process_without_signals_is_not_interrupted() {
+    // This process may have a pending SIGCHLD from another test.
+    let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    assert_eq!(interruption(child.id()), Interruption::None);
+    child.wait().unwrap();
 }
 
 #[test]
@@ -46,7 +53,7 @@ fn arguments_are_joined_by_spaces() {
     // The parent resumes slightly before the kernel has set up the child's arguments.
     let mut command = command_line(child.id());
     for _ in 0..500 {
-        if !command.is_empty() {
+        if &*command == b"sleep 30" {
             break;
         }
         std::thread::sleep(std::time::Duration::from_millis(10));

@@ -164,7 +164,7 @@ fn check_files(cluster: &Cluster, reader: &Host, writer: &Host, squashed: &Host)
 
     let as_nobody = format!(
         "echo 1 > tmp/a; echo 1 | far put /tmp/b; stat -c %u tmp/a tmp/b
-        for _ in 1 2; do {KEEPFS} once tmp/daily --per day --at . -- echo ran; done"
+        for _ in 1 2; do {KEEPFS} once tmp/job --per 36500d --at . -- echo ran; done"
     );
     assert_eq!(squashed.runs(cluster, &as_nobody), "65534\n65534\nran");
     squashed.is_denied(cluster, &["cat etc/key", "far cat /etc/key", "chown 0 tmp/a"]);

@@ -173,15 +173,15 @@ mod tests {
 
     #[test]
     fn an_open_writer_is_found_by_inode() {
-        let holder = holder();
+        let mut holder = holder();
         let file = OpenFile { device: None, ino: holder.ino };
         let candidates = holder.candidates.clone();
         assert!(has_open_writer(file.clone(), candidates.clone()));
-        assert!(!has_open_writer(
-            OpenFile { ino: Ino(holder.ino.0 + 1), ..file.clone() },
-            candidates
-        ));
-        drop(holder);
+        assert!(!has_open_writer(OpenFile { ino: Ino(u64::MAX), ..file.clone() }, candidates));
+
+        // The file stays, so that no other test gets its inode.
+        holder.child.kill().unwrap();
+        holder.child.wait().unwrap();
         assert!(!has_open_writer(file, Candidates::of_opener(None)));
     }
 

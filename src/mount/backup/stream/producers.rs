@@ -284,13 +284,14 @@ mod tests {
 
     #[test]
     fn a_failure_in_any_pipeline_stage_is_reported() {
-        let last = writer("cat > /dev/null", "exit 0");
+        // Once a line has arrived, every stage has connected its pipes.
+        let last = format!("{{ read -r _; exec {}; }}", writer("cat > /dev/null", "exit 0"));
         let (fault, _) = close(&format!("(echo x; {WAIT}; exit 3) | cat | cat | {last}"));
         let fault = fault.expect("the first stage failed");
         assert!(fault.ends_with("failed with exit code 3"), "{fault}");
         let (fault, _) = close(&format!("(echo x; {WAIT}; kill -9 $BASHPID) | {last}"));
         assert!(fault.unwrap().ends_with("was killed by signal 9"));
-        let (fault, later) = close(&format!("(false; {WAIT}; (exit 4) || true) | {last}"));
+        let (fault, later) = close(&format!("(echo x; false; {WAIT}; (exit 4) || true) | {last}"));
         assert_eq!((fault, later), (None, None));
     }
 
@@ -298,9 +299,9 @@ mod tests {
     fn a_part_that_connects_its_input_late_is_traced_at_the_first_write() {
         let directory = tempfile::tempdir().unwrap();
         let script = format!(
-            "mkfifo end; (read -r _ < end; exit 3) |
+            "mkfifo end closed; (read -r _ < end; exit 3) |
              {{ exec 9<&0 </dev/null; touch started; {WAIT}; exec <&9; touch connected; cat; }} |
-             bash -c 'echo $$ > pid; mv pid writer; cat; touch closes; read -r _ < end'"
+             bash -c 'echo $$ > pid; mv pid writer; cat; touch closes; read -r _ < closed'"
         );
         let mut shell = Command::new("bash");
         shell.current_dir(&directory).args(["-c", &script]).stdin(Stdio::null());
@@ -320,7 +321,7 @@ mod tests {
         std::fs::write(here("end"), "\n").unwrap();
         wait_for("closes");
         let fault = producers.at_close(Some(writer));
-        std::fs::write(here("end"), "\n").unwrap();
+        std::fs::write(here("closed"), "\n").unwrap();
         shell.wait().unwrap();
         assert!(fault.or_else(|| producers.after_close()).unwrap().ends_with("exit code 3"));
     }

@@ -26,7 +26,13 @@ pub fn voters(count: u64) -> Vec<EnsembleMember> {
         is_voter: true,
         config: None,
     };
-    (0..count).map(voter).collect()
+    let voters = (0..count).map(voter).collect();
+
+    // The child of another test may share the descriptors.
+    for port in ports {
+        rustix::net::shutdown(port, rustix::net::Shutdown::Both).unwrap();
+    }
+    voters
 }
 
 pub struct MockReplica {
