@@ -18,9 +18,11 @@ mod lease;
 mod proposals;
 #[cfg(test)]
 mod tests;
+mod transition;
 
 pub(crate) use breaker::Breaker;
 pub(crate) use lease::KeptSession;
+pub(crate) use transition::{LeaseChange, Transition, has_ended};
 
 #[doc(hidden)]
 pub use crate::compat::session::*;

@@ -1,4 +1,4 @@
-//! Tests of sessions that pass from one process to the next, against a real tree.
+//! Tests of sessions that pass to another process or replica, against a real tree.
 
 use super::*;
 use crate::tree::{Command, Create, Ino, NewNode, Proposal, ReplicaId, SessionId, Tree};
@@ -23,35 +23,13 @@ fn sessionless(command: Command) -> Proposal {
 
 /// Returns the request for a lease that a client makes when its own tree is `local`.
 fn request(client: &mut Client, local: &Tree, now: u64) -> Proposal {
-    let replica = ReplicaId(1);
     client.find_kept(local, now);
-
-    sessionless(match client.need(now).expect("a request is due") {
-        LeaseAction::Open { nonce } => Command::OpenSession {
-            host: client.host().clone(),
-            client: client.name().clone(),
-            replica,
-            nonce,
-            timeout_ms: client.timeout_ms(),
-            seen: local.zxid(),
-        },
-        LeaseAction::Move { session, nonce, moves } => {
-            Command::MoveSession { session, nonce, moves, replica }
-        }
-    })
+    sessionless(client.session_command(ReplicaId(1), local.zxid(), now).expect("a request is due"))
 }
 
 /// Applies a request for a lease, and returns the client's session afterwards.
 fn commit(client: &mut Client, log: &mut Tree, request: &Proposal) -> Option<SessionId> {
-    match (apply(log, request), &request.command) {
-        (Ok(Reply::Session { session }), Command::OpenSession { nonce, .. }) => {
-            client.opened(session, *nonce);
-        }
-        (Ok(Reply::Session { session }), Command::MoveSession { moves, .. }) => {
-            client.moved(session, *moves);
-        }
-        _ => {}
-    }
+    client.on_session_command(&request.command, &apply(log, request), 0);
     client.session()
 }
 
@@ -149,4 +127,41 @@ fn a_resumed_session_has_its_own_timeout_and_may_hold_locks() {
 
     let next = connect(&mut client, &mut log, SECOND + TIMEOUT);
     assert_eq!(log.session_timeout_ms(next), Some(90_000));
+}
+
+#[test]
+fn a_result_from_a_snapshot_is_held_until_the_session_has_moved() {
+    let mut log = Tree::new();
+    let mut client = start(None, TIMEOUT, 0);
+    connect(&mut client, &mut log, 0);
+    let reply = apply(&mut log, &create(&mut client, "f")).unwrap();
+
+    // The new replica restores a snapshot from before the session, and then a current one.
+    client.depart(Vec::new());
+    for tree in [&Tree::new(), &log] {
+        for transition in client.catch_up(tree) {
+            assert_eq!(transition.lease, LeaseChange::Unchanged);
+            assert!(transition.results.is_empty());
+        }
+    }
+
+    let request = request(&mut client, &log, SECOND);
+    let applied = apply(&mut log, &request);
+    let moved = client.on_session_command(&request.command, &applied, SECOND).unwrap();
+    assert_eq!(moved.lease, LeaseChange::Moved);
+    assert_eq!(Vec::from_iter(moved.results.into_iter().map(|it| it.answer)), [Ok(reply)]);
+}
+
+#[test]
+fn a_snapshot_without_the_session_ends_it_once_and_fails_its_changes() {
+    let mut log = Tree::new();
+    let mut client = start(None, TIMEOUT, 0);
+    let session = connect(&mut client, &mut log, 0);
+    create(&mut client, "lost");
+    apply(&mut log, &sessionless(Command::ExpireSessions { sessions: vec![session] })).unwrap();
+
+    let ended = client.catch_up(&log).pop().unwrap();
+    assert_eq!(ended.lease, LeaseChange::Lost);
+    assert_eq!(Vec::from_iter(ended.into_answers()), [(1, Err(Failure::SessionLost))]);
+    assert!(client.on_session_ended(session).is_none());
 }

@@ -28,12 +28,13 @@ impl Driver {
     pub(super) fn apply(&mut self, first: Zxid, entries: &[Vec<u8>]) {
         let shared = Arc::clone(&self.shared);
         let mut tree = shared.tree.write();
+        let now = clock::now();
         let mut applied = Vec::new();
         for (zxid, bytes) in (first..).zip(entries) {
             if zxid <= tree.zxid() {
                 continue;
             }
-            match self.apply_entry(&mut tree, zxid, bytes) {
+            match self.apply_entry(&mut tree, zxid, bytes, now) {
                 Ok(batch_item) => {
                     applied.extend(batch_item);
                     if shared.config.cache.is_some() {
@@ -73,6 +74,7 @@ impl Driver {
         tree: &mut Tree,
         zxid: Zxid,
         bytes: &[u8],
+        now: u64,
     ) -> Result<Option<Applied>, EntryError> {
         if zxid != tree.zxid() + 1 {
             return Err(EntryError::Damaged(format!("the tree is at index {}", tree.zxid())));
@@ -85,12 +87,17 @@ impl Driver {
         self.shared.apply_hook.call(tree, &proposal);
         let Outcome { reply, changes } = tree.apply(zxid, stamp, &proposal);
         self.complete_request(zxid, &proposal, &reply, &changes);
+
         for change in &changes {
-            if let Change::SessionEnded { session } = change {
-                self.session_ended(*session);
+            if let Change::SessionEnded { session } = change
+                && let Some(transition) = self.client.on_session_ended(*session)
+            {
+                self.carry_out(transition);
             }
         }
-        self.handle_session_command(&proposal.command, &reply);
+        if let Some(transition) = self.client.on_session_command(&proposal.command, &reply, now) {
+            self.carry_out(transition);
+        }
 
         let is_own = self.client.sessions().any(|own| own == proposal.session);
         if is_own {
@@ -179,7 +186,10 @@ impl Driver {
             return;
         }
         let old = std::mem::replace(&mut *tree, new);
-        self.recover_from_snapshot(&tree);
+        for transition in self.client.catch_up(&tree) {
+            self.carry_out(transition);
+        }
+
         let subscribers = self.subscriber.iter().filter_map(|mount| mount.audience.as_ref());
         subscribers.for_each(|audience| audience.jumps(&old, &tree));
         drop(tree);

@@ -3,8 +3,7 @@
 use super::Driver;
 use crate::cluster::clock;
 use crate::peers::rpc::observer::Request;
-use crate::session::LeaseAction;
-use crate::tree::{Command, Proposal, SessionId, Zxid};
+use crate::tree::{Proposal, SessionId, Zxid};
 
 /// Maximum bytes of proposals in one frame. A larger proposal is sent alone.
 const FRAME_BYTES: usize = 1 << 20;
@@ -100,19 +99,7 @@ impl Driver {
             self.client.find_kept(&self.shared.tree.read(), now);
         }
 
-        let command = match self.client.need(now)? {
-            LeaseAction::Open { nonce } => Command::OpenSession {
-                host: self.client.host().clone(),
-                client: self.client.name().clone(),
-                replica,
-                nonce,
-                timeout_ms: self.client.timeout_ms(),
-                seen: self.published,
-            },
-            LeaseAction::Move { session, nonce, moves } => {
-                Command::MoveSession { session, nonce, moves, replica }
-            }
-        };
+        let command = self.client.session_command(replica, self.published, now)?;
         Some(Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command })
     }
 

@@ -5,10 +5,10 @@
 //! leader does not expire it earlier, and no other client proposes in it.
 
 use super::{Driver, Health, ObserverKind, Upstream};
-use crate::cluster::{Event, Failure, clock};
+use crate::cluster::{Event, clock};
 use crate::peers::rpc::observer::Standing;
-use crate::session::{PendingResult, revoke_grant};
-use crate::tree::{Command, Refusal, Reply, SessionId, Tree};
+use crate::session::{LeaseChange, Transition, revoke_grant};
+use crate::tree::SessionId;
 use std::time::Instant;
 
 impl Driver {
@@ -52,82 +52,20 @@ impl Driver {
         }
     }
 
-    /// Handles an applied command that opened or moved a session.
-    pub(super) fn handle_session_command(
-        &mut self,
-        command: &Command,
-        reply: &Result<Reply, Refusal>,
-    ) {
-        let session = match (reply, command) {
-            (Ok(Reply::Session { session }), _) => *session,
-            // The log has a session of this client that it did not know of. It has applied that
-            // entry now, so retry.
-            (Err(Refusal::SessionExpired), Command::OpenSession { nonce, .. }) => {
-                return self.client.ask_again(*nonce);
-            }
-            _ => return,
-        };
-        let now = clock::now();
-        match *command {
-            Command::OpenSession { nonce, .. } if self.client.opened(session, nonce) => {
-                let (awaiting, dropped) = self.client.settle(session, now);
+    pub(super) fn carry_out(&mut self, mut transition: Transition) {
+        let session = transition.session;
+        match transition.lease {
+            LeaseChange::Unchanged => {}
+            LeaseChange::Began => {
                 self.shared.lease.begin(session, self.client.deadline());
-                self.fail_all(dropped);
                 self.notify(Event::SessionOpened(session));
-                self.reply_with_session(awaiting, session);
             }
-            Command::MoveSession { moves, .. } => {
-                let was_resuming = self.client.is_resuming();
-                if let Some((awaiting, results)) = self.client.moved(session, moves) {
-                    if was_resuming {
-                        self.shared.lease.begin(session, self.client.deadline());
-                        self.notify(Event::SessionOpened(session));
-                    }
-                    self.extend_lease();
-                    self.reply_with_session(awaiting, session);
-                    results.into_iter().for_each(|told| self.deliver(told));
-                }
-            }
-            _ => {}
+            LeaseChange::Moved => self.extend_lease(),
+            LeaseChange::Lost => self.lose_session(session),
         }
-    }
 
-    fn reply_with_session(&mut self, awaiting: Vec<u64>, session: SessionId) {
-        awaiting.into_iter().for_each(|id| self.queue_reply(id, Ok(Reply::Session { session })));
-    }
-
-    fn fail_all(&mut self, dropped: Vec<u64>) {
-        dropped.into_iter().for_each(|id| self.queue_reply(id, Err(Failure::SessionLost)));
-    }
-
-    /// Handles the end of a session in the log. Sessions of other clients are ignored.
-    pub(super) fn session_ended(&mut self, session: SessionId) {
-        if !self.client.sessions().any(|own| own == session) {
-            return;
-        }
-        let had_lease = self.client.ended(session);
-        let (dropped, results) = self.client.drop_pending(session);
-        if had_lease {
-            self.lose_session(session);
-        }
-        results.into_iter().for_each(|result| self.deliver(result));
-        self.fail_all(dropped);
-    }
-
-    /// Recovers the results of pending proposals and the session's state from a snapshot, whose
-    /// entries were not applied one by one.
-    pub(super) fn recover_from_snapshot(&mut self, tree: &Tree) {
-        let Some(session) = self.client.sessions().last() else { return };
-        for (id, answer) in self.client.look_up(tree) {
-            let visible_at = answer.is_ok().then_some(tree.zxid());
-            let results =
-                self.client.check(session, PendingResult { id, shows: visible_at, answer });
-            results.into_iter().for_each(|told| self.deliver(told));
-        }
-        let own_sessions: Vec<SessionId> = self.client.sessions().collect();
-        for session in own_sessions.into_iter().filter(|session| tree.session(*session).is_none()) {
-            self.session_ended(session);
-        }
+        transition.results.drain(..).for_each(|result| self.deliver(result));
+        transition.into_answers().for_each(|(id, answer)| self.queue_reply(id, answer));
     }
 
     /// Starts following a replica. All unanswered proposals will be sent to it again.

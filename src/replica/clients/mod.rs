@@ -13,8 +13,10 @@ use super::coherence::{Coherence, PendingReply};
 use super::context::Context;
 use super::outbox::Outbox;
 use super::{Answer, Failure, SessionEvent};
-use crate::session::{Breaker, Client, ClientId, LeaseAction, PendingResult, revoke_grant};
-use crate::tree::{Command, Proposal, Refusal, ReplicaId, Reply, SessionId, Tree, Zxid};
+use crate::session::{
+    Breaker, Client, ClientId, LeaseChange, PendingResult, Transition, has_ended, revoke_grant,
+};
+use crate::tree::{Command, Proposal, Refusal, Reply, SessionId, Tree, Zxid};
 use crate::util::splitmix::mix;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -184,14 +186,8 @@ impl Clients {
     ) {
         client.arrive(ctx.now.monotonic, ctx.config.name.as_bytes().into());
         self.insert(id, client);
-        let sessions: Vec<SessionId> =
-            self.client(id).into_iter().flat_map(Client::sessions).collect();
-        self.recover_results(ctx, coherence, id, tree);
-        for session in sessions {
-            if tree.session(session).is_none() && session.0 <= tree.zxid() {
-                self.session_ended(ctx, outbox, coherence, session);
-            }
-        }
+        self.catch_up(ctx, outbox, coherence, id, tree);
+        self.by_session.retain(|session, owner| *owner != id || !has_ended(tree, *session));
     }
 
     /// Removes and returns a client, with its undelivered replies. Returns `None` if it is not
@@ -244,23 +240,11 @@ impl Clients {
         if ctx.leadership.leader.is_none() {
             return Vec::new();
         }
-        let (replica, seen) = (ctx.config.id, ctx.applied);
+
         for client in self.by_id.values_mut() {
-            let command = match client.need(now) {
-                None => continue,
-                Some(LeaseAction::Open { nonce }) => Command::OpenSession {
-                    host: client.host().clone(),
-                    client: client.name().clone(),
-                    replica,
-                    nonce,
-                    timeout_ms: client.timeout_ms(),
-                    seen,
-                },
-                Some(LeaseAction::Move { session, nonce, moves }) => {
-                    Command::MoveSession { session, nonce, moves, replica }
-                }
-            };
-            outbox.propose(command);
+            if let Some(command) = client.session_command(ctx.config.id, ctx.applied, now) {
+                outbox.propose(command);
+            }
         }
         self.keep_alive(now)
     }
@@ -333,23 +317,18 @@ impl Clients {
         }
     }
 
-    /// Answers a client's proposals from the results stored in the tree. Needed when their entries
-    /// were not applied here for it: after a snapshot restore or a session move.
-    fn recover_results(
+    fn catch_up(
         &mut self,
         ctx: &Context,
+        outbox: &mut Outbox,
         coherence: &mut Coherence,
-        client_id: ClientId,
+        id: ClientId,
         tree: &Tree,
     ) {
-        let Some(client) = self.by_id.get_mut(&client_id) else { return };
-        let Some(session) = client.sessions().last() else { return };
-        let mut results = Vec::new();
-        for (id, answer) in client.look_up(tree) {
-            let shows = answer.is_ok().then_some(tree.zxid());
-            results.extend(client.check(session, PendingResult { id, shows, answer }));
+        let client = self.by_id.get_mut(&id).expect("the client is attached");
+        for transition in client.catch_up(tree) {
+            self.carry_out(ctx, outbox, coherence, id, transition);
         }
-        self.deliver(ctx, coherence, (client_id, session), results);
     }
 
     /// Reconciles all clients with a restored tree.
@@ -360,12 +339,10 @@ impl Clients {
         coherence: &mut Coherence,
         tree: &Tree,
     ) {
-        let clients: Vec<ClientId> = self.by_id.keys().copied().collect();
-        clients.into_iter().for_each(|id| self.recover_results(ctx, coherence, id, tree));
-        let known: Vec<SessionId> = self.by_session.keys().copied().collect();
-        for session in known.into_iter().filter(|session| tree.session(*session).is_none()) {
-            self.session_ended(ctx, outbox, coherence, session);
+        for id in Vec::from_iter(self.by_id.keys().copied()) {
+            self.catch_up(ctx, outbox, coherence, id, tree);
         }
+        self.by_session.retain(|session, _| !has_ended(tree, *session));
     }
 
     /// Handles the end of a session in the log, and fails its pending requests.
@@ -377,14 +354,11 @@ impl Clients {
         session: SessionId,
     ) {
         let Some((id, client)) = self.owner_of(session) else { return };
-        let was_current = client.ended(session);
-        let (dropped, withheld) = client.drop_pending(session);
-        self.by_session.remove(&session);
-        if was_current {
-            self.on_session_lost(outbox, coherence, id, session);
+
+        if let Some(transition) = client.on_session_ended(session) {
+            self.carry_out(ctx, outbox, coherence, id, transition);
         }
-        self.deliver(ctx, coherence, (id, session), withheld);
-        fail_all(outbox, dropped);
+        self.by_session.remove(&session);
     }
 
     /// Updates local clients after an entry has opened or moved a session.
@@ -396,89 +370,55 @@ impl Clients {
         command: &Command,
         reply: &Result<Reply, Refusal>,
     ) {
-        let session = match (reply, command) {
-            (Ok(Reply::Session { session }), _) => *session,
-            // The client has a session that this replica had not seen when it asked. It has now
-            // applied that entry, so a retry can succeed.
-            (Err(Refusal::SessionExpired), Command::OpenSession { replica, nonce, .. })
-                if *replica == ctx.config.id =>
-            {
-                return self.by_id.values_mut().for_each(|client| client.ask_again(*nonce));
-            }
-            _ => return,
+        let offer = |id: ClientId, client: &mut Client| {
+            Some((id, client.on_session_command(command, reply, ctx.now.monotonic)?))
         };
-        match *command {
-            Command::OpenSession { replica, nonce, .. } if replica == ctx.config.id => {
-                self.on_session_opened(ctx, outbox, session, nonce);
+        let accepted = match *command {
+            Command::OpenSession { replica, .. } if replica == ctx.config.id => {
+                self.by_id.iter_mut().find_map(|(id, client)| offer(*id, client))
             }
-            Command::MoveSession { replica, moves, .. } => {
-                self.on_session_moved(ctx, outbox, coherence, session, moves, replica);
+            Command::MoveSession { session, replica, .. } if replica == ctx.config.id => {
+                self.owner_of(session).and_then(|(id, client)| offer(id, client))
             }
-            _ => {}
+            Command::MoveSession { session, moves, .. } if reply.is_ok() => {
+                // If the session has moved away without `depart`, the local client is stale.
+                if let Some((id, client)) = self.owner_of(session)
+                    && client.moved_on(session, moves)
+                {
+                    self.session_ended(ctx, outbox, coherence, session);
+                    self.remove(id);
+                }
+                None
+            }
+            _ => None,
+        };
+
+        if let Some((id, transition)) = accepted {
+            self.carry_out(ctx, outbox, coherence, id, transition);
         }
     }
 
-    fn on_session_opened(
-        &mut self,
-        ctx: &Context,
-        outbox: &mut Outbox,
-        session: SessionId,
-        nonce: u64,
-    ) {
-        let now = ctx.now.monotonic;
-        let mut clients = self.by_id.iter_mut();
-        let opened = clients.find_map(|(id, client)| {
-            client.opened(session, nonce).then(|| (*id, client.settle(session, now)))
-        });
-        let Some((id, (awaiting, dropped))) = opened else { return };
-        self.by_session.insert(session, id);
-        self.busy.insert(id);
-        fail_all(outbox, dropped);
-        self.activate_session(outbox, id, session, awaiting);
-    }
-
-    /// Reports a session as open and replies to the requests that waited for it.
-    fn activate_session(
-        &mut self,
-        outbox: &mut Outbox,
-        id: ClientId,
-        session: SessionId,
-        awaiting: Vec<u64>,
-    ) {
-        let deadline = self.client(id).map_or(0, Client::deadline);
-        self.next_expiry = self.next_expiry.min(deadline);
-        outbox.report(SessionEvent::Opened(id, session));
-        awaiting.into_iter().for_each(|id| outbox.answer(id, Ok(Reply::Session { session })));
-    }
-
-    fn on_session_moved(
+    fn carry_out(
         &mut self,
         ctx: &Context,
         outbox: &mut Outbox,
         coherence: &mut Coherence,
-        session: SessionId,
-        moves: u64,
-        to: ReplicaId,
+        id: ClientId,
+        mut transition: Transition,
     ) {
-        let Some((id, client)) = self.owner_of(session) else { return };
-        if to == ctx.config.id {
-            if let Some((awaiting, results)) = client.moved(session, moves) {
+        let session = transition.session;
+        match transition.lease {
+            LeaseChange::Unchanged => {}
+            LeaseChange::Began | LeaseChange::Moved => {
+                self.by_session.insert(session, id);
                 self.busy.insert(id);
-                self.activate_session(outbox, id, session, awaiting);
-                self.deliver(ctx, coherence, (id, session), results);
+                self.next_expiry = self.next_expiry.min(self.by_id[&id].deadline());
+                outbox.report(SessionEvent::Opened(id, session));
             }
-        } else if client.moved_on(session, moves) {
-            // The session moved elsewhere without `depart`, so the local client is stale.
-            let (dropped, withheld) = client.drop_pending(session);
-            self.on_session_lost(outbox, coherence, id, session);
-            self.deliver(ctx, coherence, (id, session), withheld);
-            fail_all(outbox, dropped);
-            self.remove(id);
+            LeaseChange::Lost => self.on_session_lost(outbox, coherence, id, session),
         }
-    }
-}
 
-/// Fails the `dropped` requests of a lost session.
-fn fail_all(outbox: &mut Outbox, dropped: Vec<u64>) {
-    dropped.into_iter().for_each(|id| outbox.answer(id, Err(Failure::SessionLost)));
+        self.deliver(ctx, coherence, (id, session), transition.results.drain(..));
+        transition.into_answers().for_each(|(request, answer)| outbox.answer(request, answer));
+    }
 }

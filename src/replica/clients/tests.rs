@@ -1,6 +1,7 @@
 //! Tests of the client table.
 
 use super::*;
+use crate::session::LeaseAction;
 
 #[test]
 fn staggered_sessions_share_keep_alive_messages() {
