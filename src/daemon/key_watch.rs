@@ -11,13 +11,15 @@ use crate::tree::Ino;
 use crate::util::atomic_file;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Detects changes of the key file by polling its metadata.
 pub struct KeyWatch {
     node: Node,
     version: Option<FileVersion>,
+    /// The saved key as the last examination left it.
+    saved_version: Option<FileVersion>,
     problem: Option<WrongKeyFile>,
 }
 
@@ -28,7 +30,8 @@ impl KeyWatch {
     /// Examines the file at once, because it may have been replaced while the replica started.
     pub fn new(node: &Node) -> KeyWatch {
         let version = file_version(&node.key_file());
-        let mut watch = KeyWatch { node: node.clone(), version, problem: None };
+        let mut watch =
+            KeyWatch { node: node.clone(), version, saved_version: None, problem: None };
 
         watch.examine();
         watch
@@ -37,7 +40,9 @@ impl KeyWatch {
     /// Examines the file if it has changed. Returns a warning while it lacks the cluster's key.
     pub fn poll(&mut self) -> Option<WrongKeyFile> {
         let version = file_version(&self.node.key_file());
-        if version != self.version {
+        let has_copy_changed =
+            self.problem.is_some() && file_version(&self.saved()) != self.saved_version;
+        if version != self.version || has_copy_changed {
             self.version = version;
             self.examine();
         }
@@ -50,8 +55,12 @@ impl KeyWatch {
         self.problem.clone()
     }
 
+    fn saved(&self) -> PathBuf {
+        self.node.data().join(SAVED_KEY_FILE)
+    }
+
     fn examine(&mut self) {
-        let saved = self.node.data().join(SAVED_KEY_FILE);
+        let saved = self.saved();
         let Err(reason) = self.reload() else {
             self.problem = None;
             // A copy that cannot be read may still hold the only right key.
@@ -64,17 +73,26 @@ impl KeyWatch {
         // A key that was taken off the disk is not put back on it. Nor is a wrong one saved: the
         // next start would prefer it to the right one.
         let in_use = self.node.bulk().keyring();
+        let is_right = self.opens_backups(&in_use);
         if self.version.is_some()
-            && self.opens_backups(&in_use) != Some(false)
+            && is_right != Some(false)
             && let Err(error) = atomic_file::replace(&saved, in_use.to_text().as_bytes())
         {
             log::warn!("cannot save the key in use as {}: {error}", saved.display());
         }
+        self.saved_version = file_version(&saved);
 
-        let problem = self.warning(if Keyring::read(&saved).is_ok() {
-            format!("{reason}; the replica keeps its key: copy {} over the file", saved.display())
-        } else {
+        let copy = saved.display();
+        let problem = self.warning(if Keyring::read(&saved).is_err() {
             format!("{reason}; the replica keeps its key only until it stops")
+        } else if is_right == Some(true) {
+            format!("{reason}; the replica keeps its key: copy {copy} over the file")
+        } else {
+            format!(
+                "{reason}; the replica keeps its key. If the file was overwritten by mistake, \
+                 copy {copy} over it. If it holds the cluster's key, stop the replica, remove \
+                 that copy, and start it"
+            )
         });
         log::warn!("{problem}");
         self.problem = Some(problem);

@@ -121,6 +121,14 @@ impl DataDirectory {
         Ok(Some(holder.trim().to_owned()))
     }
 
+    /// Fails like [`DataDirectory::open`] if another process holds the lock, but changes nothing.
+    pub(crate) fn check_unused(path: &Path) -> Result<(), Error> {
+        match DataDirectory::user_of(path)? {
+            Some(holder) => Err(in_use(path, &holder)),
+            None => Ok(()),
+        }
+    }
+
     /// Reads the identity. Returns `None` for a new directory, and fails if there is a log without
     /// an identity.
     pub fn identity(&self) -> Result<Option<Identity>, Error> {
@@ -246,11 +254,7 @@ fn lock(directory: &Path) -> Result<FileLock, Error> {
     let lock = match FileLock::take(file, FlockOperation::NonBlockingLockExclusive) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             let holder = fs::read_to_string(&path).unwrap_or_default();
-            let problem = format!(
-                "in use by process {}; stop it first, or give this one a directory of its own",
-                holder.trim()
-            );
-            return Err(Error::DataDirectory { path: directory.to_path_buf(), problem });
+            return Err(in_use(directory, holder.trim()));
         }
         other => other.map_err(Error::file("lock", &path))?,
     };
@@ -259,4 +263,11 @@ fn lock(directory: &Path) -> Result<FileLock, Error> {
     let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
     written.map_err(Error::file("write", &path))?;
     Ok(lock)
+}
+
+fn in_use(directory: &Path, holder: &str) -> Error {
+    let problem = format!(
+        "in use by process {holder}; stop it first, or give this one a directory of its own"
+    );
+    Error::DataDirectory { path: directory.to_path_buf(), problem }
 }

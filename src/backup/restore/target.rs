@@ -226,6 +226,14 @@ impl Target {
     /// Explains why no snapshot can be used.
     pub(super) fn not_found(&self, catalog: &dyn Catalog) -> Error {
         let node = &self.node;
+        let has_readable = newest_first(catalog, node).into_iter().flatten().next().is_some();
+        if !has_readable
+            && let Some(newest) = catalog.snapshots(node).unwrap_or_default().last()
+            && let Err(error) = catalog.manifest(node, newest)
+        {
+            return error;
+        }
+
         let selected = self.readable(catalog);
         if selected.is_empty()
             && let Ok(Selector::Period(period)) = self.selector()
@@ -246,9 +254,7 @@ impl Target {
             (Some(selector), _) if selected.is_empty() => {
                 format!("{node} has no snapshot {selector}")
             }
-            _ if selected.is_empty()
-                && newest_first(catalog, node).into_iter().flatten().next().is_some() =>
-            {
+            _ if selected.is_empty() && has_readable => {
                 format!(
                     "{node} has only streams of outsiders; name one of those that {list} shows: \
                  {node}@SNAPSHOT"

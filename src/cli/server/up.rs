@@ -5,7 +5,7 @@ use crate::admin::find_mount;
 use crate::config::{self, Flags};
 use crate::daemon::reload::Settings;
 use crate::daemon::{self, check_settings, default_address};
-use crate::disk::permissions;
+use crate::disk::{DataDirectory, permissions};
 use crate::error::Error;
 use crate::node::KEY_FILE;
 use std::path::{Path, PathBuf};
@@ -80,6 +80,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     };
     find_mount::check_not_nested(&mount, &data)?;
     permissions::create_directory(&data)?;
+
+    // The running replica's next start would take a key or port that is written here.
+    DataDirectory::check_unused(&data)?;
+
     let listen = match config.listen.take() {
         Some(listen) => listen,
         None => default_address::load_or_choose(&data.join("port"))?,

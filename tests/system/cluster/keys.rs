@@ -130,6 +130,8 @@ fn a_replica_that_started_with_a_wrong_key_takes_the_right_one() {
     eventually("the status names the cause", SOON, || {
         cluster.sh("cat $a/.keepfs/status").contains("does not open the backups")
     });
+    let restore = cluster.try_sh(&format!("{KEEPFS} backup restore --at $a db -"), SOON);
+    assert!(restore.err.contains("put the cluster's key back"), "{restore:?}");
 
     let saved = file.with_file_name("key-in-use");
     fs::write(&file, "another slip").unwrap();
@@ -145,6 +147,37 @@ fn a_replica_that_started_with_a_wrong_key_takes_the_right_one() {
     cluster.run(&[0]);
     cluster.wait_ready();
     await_key_warnings(&cluster, 0);
+}
+
+#[test]
+fn a_saved_key_is_kept_intact_and_not_called_right_without_a_backup() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let file = cluster.replicas[0].data.join("key");
+    let saved = file.with_file_name("key-in-use");
+
+    fs::write(&file, "a slip").unwrap();
+    cluster.replicas[0].wait_for_log("stop the replica, remove that copy");
+    let key = fs::read(&saved).unwrap();
+
+    fs::remove_file(&saved).unwrap();
+    eventually("the copy is back", SOON, || fs::read(&saved).is_ok_and(|copy| copy == key));
+}
+
+#[test]
+fn up_writes_no_key_into_a_directory_in_use() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let data = &cluster.replicas[0].data;
+    fs::remove_file(data.join("key")).unwrap();
+
+    let ran = cluster.try_sh(&format!("{KEEPFS} up $a-other --data {}", quoted(data)), SOON);
+    assert!(ran.code == Some(1) && ran.err.contains("in use by process"), "{ran:?}");
+    assert!(!data.join("key").exists());
 }
 
 /// Waits for `count` warnings of a wrong key file, and asserts that the backup opens then.

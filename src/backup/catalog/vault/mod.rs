@@ -89,7 +89,8 @@ impl Vault {
         let Some((sealed_by, text)) = keyring.known().find_map(opens) else {
             return Err(Error::Backup(
                 "the backup key is encrypted with a secret that is not in the cluster's key \
-                 file: add a line with `retired` followed by the previous secret"
+                 file: put the cluster's key back. Only if that key was rotated, add a line with \
+                 `retired` followed by the previous secret"
                     .into(),
             ));
         };
