@@ -90,7 +90,7 @@ impl Pipe {
 
 /// Returns whether `fdinfo` describes an anonymous pipe, by comparing its mount id with that of
 /// pipefs.
-fn is_pipe(fdinfo: &str) -> bool {
+pub(crate) fn is_pipe(fdinfo: &str) -> bool {
     static MOUNT: OnceLock<Option<String>> = OnceLock::new();
     let mount = MOUNT.get_or_init(|| {
         let (end, _other) = std::io::pipe().ok()?;

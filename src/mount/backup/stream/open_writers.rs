@@ -12,7 +12,7 @@
 //! namespaces have their own ids, so that needs the mount table of a process that sees the mount.
 
 use crate::procfs::processes::{self, field};
-use crate::procfs::{self, Process, fd_scan, mountinfo};
+use crate::procfs::{self, Process, fd_scan, mountinfo, pipes};
 use crate::tree::Ino;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,8 +115,13 @@ impl WriterSearch {
     }
 
     fn is_writing(&mut self, process: u32, fdinfo: &str) -> bool {
+        // A stream refuses `O_RDWR`, which is the mode of sockets and the console. No table lists
+        // their mounts, nor that of pipes.
+        let is_write_only = |flags| flags & libc::O_ACCMODE == libc::O_WRONLY;
+
         field(fdinfo, "ino:").is_some_and(|text| text.parse() == Ok(self.file.ino.0))
-            && fd_scan::is_for_writing(fdinfo)
+            && fd_scan::open_flags(fdinfo).is_some_and(is_write_only)
+            && !pipes::is_pipe(fdinfo)
             && field(fdinfo, "mnt_id:")
                 .and_then(|text| text.parse().ok())
                 .is_none_or(|mount| self.is_same_filesystem(process, mount))
@@ -145,6 +150,7 @@ impl WriterSearch {
 mod tests {
     use super::*;
     use std::fs;
+    use std::os::fd::AsRawFd;
     use std::os::unix::fs::MetadataExt;
     use std::process::{Child, Command};
 
@@ -230,9 +236,25 @@ mod tests {
             search.is_writing(0, &format!("pos:\t0\nflags:\t{flags}\nmnt_id:\t29\nino:\t{ino}\n"))
         };
         assert!(counts("0100001", 77));
-        assert!(counts("0100002", 77));
+        assert!(!counts("0100002", 77));
         assert!(!counts("0100000", 77));
         assert!(!counts("0100001", 78));
+    }
+
+    #[test]
+    fn a_pipe_or_socket_with_the_same_inode_number_is_no_writer() {
+        let (_reader, pipe) = std::io::pipe().unwrap();
+        let socket = std::os::unix::net::UnixDatagram::unbound().unwrap();
+
+        for descriptor in [pipe.as_raw_fd(), socket.as_raw_fd()] {
+            let info = procfs::own_descriptor(descriptor).unwrap();
+            let ino = Ino(field(&info, "ino:").unwrap().parse().unwrap());
+            let file = OpenFile { device: Some("0:0".into()), ino };
+            let candidates = Candidates::of_opener(None);
+
+            let mut search = WriterSearch { file, candidates, mount_matches: BTreeMap::new() };
+            assert!(!search.is_writing(std::process::id(), &info), "{info}");
+        }
     }
 
     #[test]
