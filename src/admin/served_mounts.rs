@@ -242,22 +242,19 @@ pub fn fixed_option_message(point: &Path) -> String {
 
 /// Parses the mount options in the settings.
 pub fn options(config: &Config) -> Result<Options, Error> {
-    options_with(config, &[], &[])
+    options_with(config, &[])
 }
 
 /// Parses the mount options in the settings, followed by those in `given`. Unknown options are
-/// rejected, except those in `allowed`, which the caller interprets.
-pub fn options_with(config: &Config, given: &[String], allowed: &[&str]) -> Result<Options, Error> {
+/// rejected.
+pub fn options_with(config: &Config, given: &[String]) -> Result<Options, Error> {
     let setting = if config.mount_options.is_some() { "mount_options: " } else { "" };
     let refuse = |problem| Error::Configuration(format!("{setting}{problem}"));
     let text = Vec::from_iter(config.mount_options.iter().chain(given).cloned()).join(",");
-    let mut options: Options = text.parse().map_err(refuse)?;
-    let extracted: Vec<String> =
-        options.others.extract_if(.., |option| allowed.contains(&option.as_str())).collect();
+    let options: Options = text.parse().map_err(refuse)?;
     options.refuse_others().map_err(refuse)?;
     if options.remount {
         return Err(refuse("remount is for mount(8): `mount -o remount,ro DIR`".into()));
     }
-    options.others.extend(extracted);
     Ok(Options { allow_other: options.allow_other.or(config.allow_other), ..options })
 }

@@ -59,6 +59,7 @@ pub(crate) mod kept_session;
 mod limit_hits;
 #[doc(hidden)]
 pub mod metrics;
+pub(crate) mod mount_host;
 pub(crate) mod mounted_inode;
 pub(crate) mod orphan_rounds;
 pub(crate) mod pipelining;
@@ -88,6 +89,7 @@ use crate::util::oneshot;
 use activity::Activity;
 use history::HistoryStore;
 use metrics::MetricSource;
+use mount_host::MountHostRef;
 use parking_lot::RwLockReadGuard;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
@@ -241,6 +243,12 @@ pub trait Cluster: Send + Sync {
     /// served: the local tree then contains every acknowledged change to them.
     fn follow(&self, _inos: Vec<Ino>, callback: Box<dyn FnOnce() + Send>) {
         callback();
+    }
+
+    /// Returns what a mount needs to hold leases. Without it, a mount's reads are relaxed. A type
+    /// that wraps another cluster should forward this call.
+    fn mount_host(&self) -> Option<MountHostRef<'_>> {
+        None
     }
 
     /// Returns the source of the tree's history, if the host has one.

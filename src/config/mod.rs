@@ -112,10 +112,9 @@ settings! {
     /// The interval between an idle leader's heartbeats. A shorter interval allows a shorter
     /// `election_timeout`, but sends more messages. 10ms to 10s.
     heartbeat: Span = Span::millis(100);
-    /// How long a write waits to become visible on the other mounts. A slower mount counts as
-    /// lagging: writes stop waiting for it, and it may serve stale data until it catches up. A
-    /// longer timeout tolerates slower mounts, but lets one of them delay a write for longer. 10ms
-    /// to 10s, and at most `op_timeout`.
+    /// How long a write waits for a slow mount that holds no read lease. Paths are current with any
+    /// value. A longer timeout also keeps the open files and mappings of a slower mount current,
+    /// but lets it delay a write for longer. 10ms to 10s, and at most `op_timeout`.
     visibility_timeout: Span = Span::millis(200);
     /// The maximum size of a file in the tree. Larger writes fail with EFBIG. Files are replicated
     /// through the Raft log, where one large entry delays all others. 4KiB to 16MiB. Read only when

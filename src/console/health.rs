@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const STARTING: &str = "keepfs is starting";
+const OFFLINE: &str = "this host is offline";
 /// The number of entries by which a host may lag and still count as current.
 pub(super) const LAG_MAX: u64 = 10_000;
 /// The stall of the thread that updates the tree after which the daemon counts as hung.
@@ -36,7 +37,10 @@ pub(super) async fn readiness(state: Option<Arc<State>>) -> Reply {
         let full = FullStatus::of(&*state.host.cluster);
         let disk = full.local_stall().map(ToString::to_string);
         let listener = full.health.closed_listener.as_ref().map(ToString::to_string);
-        Ok(verdict(unready_reason(&state, &full.status).or(disk).or(listener)))
+        let offline = (!full.health.offline_mounts.is_empty()).then(|| OFFLINE.to_owned());
+
+        let cause = unready_reason(&state, &full.status).or(disk).or(listener);
+        Ok(verdict(cause.into_iter().chain(offline).reduce(|cause, more| cause + "; " + &more)))
     };
     pool.run(check).await
 }

@@ -169,7 +169,7 @@ fn serve(
         http.enter(Phase::Serving);
         announce();
         let mut notifier = ServiceNotifier::from_env();
-        notifier.ready();
+        notifier.ready(node);
         let mut spare_key = migration::SpareKey::in_directory(node.data());
         let mut key = KeyWatch::new(node);
         let outcome = supervise(node, &mounts, settings, stop, |node| {

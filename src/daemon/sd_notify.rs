@@ -23,6 +23,7 @@ pub struct ServiceNotifier {
     last_keepalive: Instant,
     last_status_check: Option<Instant>,
     status: String,
+    is_ready: bool,
 }
 
 impl ServiceNotifier {
@@ -38,12 +39,18 @@ impl ServiceNotifier {
             last_keepalive: Instant::now(),
             last_status_check: None,
             status: String::new(),
+            is_ready: false,
         }
     }
 
-    /// Reports that the tree is mounted and readable.
-    pub fn ready(&self) {
-        self.send("READY=1");
+    /// Reports readiness if each mount is current or offline. If not, a later tick does.
+    pub fn ready(&mut self, cluster: &dyn Cluster) {
+        let mounts = || cluster.mount_host().into_iter().flat_map(|host| host.0.mounts().all());
+
+        if !self.is_ready && mounts().all(|mount| mount.is_ready()) {
+            self.is_ready = true;
+            self.send("READY=1");
+        }
     }
 
     /// Reports that shutdown has begun.
@@ -60,6 +67,8 @@ impl ServiceNotifier {
         if self.socket.is_none() {
             return;
         }
+        self.ready(cluster);
+
         let timeout = self.watchdog.unwrap_or(Duration::MAX);
         if self.last_keepalive.elapsed() > timeout / 4 && stalled_for < timeout / 4 {
             self.send("WATCHDOG=1");
@@ -74,6 +83,8 @@ impl ServiceNotifier {
                     .extend(full.stalled_disks.iter().map(|it| format!("; {}", escape::line(it))));
             }
 
+            let offline = full.health.offline_mounts.iter();
+            status.extend(offline.map(|it| format!("; {}", escape::line(it))));
             if status != self.status {
                 self.send(&format!("STATUS={status}"));
                 self.status = status;

@@ -2,11 +2,12 @@
 //! [`Mount`].
 //!
 //! The adapter makes two decisions. Requests from the inotify helper, which re-enacts remote
-//! changes, go to separate handlers that submit nothing to the cluster. And while caching is
-//! suspended, reads first catch up with the replica.
+//! changes, go to separate handlers that submit nothing to the cluster. And other reads wait
+//! until their answer is current.
 
 use crate::mount::history::REQUEST_FILE;
 use crate::mount::locks::Range;
+use crate::mount::read_lease::{Read, Scope};
 use crate::mount::uncached::Needs;
 use crate::mount::{Caller, Mount, ops};
 use crate::tree::Ino;
@@ -33,12 +34,10 @@ impl Adapter {
         Caller { uid: req.uid(), gid: req.gid(), pid: req.pid() }
     }
 
-    /// Waits at the read gate until all early-acknowledged entries are applied, then translates a
-    /// FUSE node id to the tree's inode number.
+    /// Translates a FUSE node id to the tree's inode number.
     fn admit(&self, ino: INodeNo) -> Ino {
         // fuser has no hook for the start of its threads.
         self.0.core.threads.adopt_children();
-        self.0.core.invalidation.read_gate.enter();
         self.0.core.view.ino(ino)
     }
 }
@@ -57,7 +56,8 @@ impl Filesystem for Adapter {
                 reply,
             );
         }
-        self.0.lookup_in_turn(self.caller(req), self.admit(parent), name.as_bytes(), reply);
+        let name = name.as_bytes().into();
+        self.0.lookup_under_lease(self.caller(req), self.admit(parent), name, reply);
     }
     fn forget(&self, _: &Request, ino: INodeNo, lookups: u64) {
         self.0.forget(self.admit(ino), lookups);
@@ -73,7 +73,13 @@ impl Filesystem for Adapter {
         if self.0.inotify.is_helper(caller.pid) {
             return self.0.getattr(caller, ino, fh, reply);
         }
-        self.0.when_current(ino, Needs::Names, move |mount| mount.getattr(caller, ino, fh, reply));
+
+        let scope = if ino == self.0.core.view.root { Scope::Root } else { Scope::Cache };
+        let read = Read { ino, thread: caller.pid, scope, is_open: fh.is_some() };
+        self.0.when_current(read, Needs::Names, move |mount, admitted| match admitted {
+            Ok(()) => mount.getattr(caller, ino, fh, reply),
+            Err(errno) => reply.error(errno),
+        });
     }
     fn setattr(
         &self,
@@ -211,14 +217,19 @@ impl Filesystem for Adapter {
 
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        if flags.0 & libc::O_ACCMODE != libc::O_RDWR {
-            return self.0.open_in_turn(caller, ino, flags.0, reply);
+        let read = Read { ino, thread: caller.pid, scope: Scope::Cache, is_open: false };
+        let open = move |mount: &Arc<Mount>, admitted| match admitted {
+            Ok(()) => mount.open_in_turn(caller, ino, flags.0, reply),
+            Err(errno) => reply.error(errno),
+        };
+
+        match flags.0 & libc::O_ACCMODE {
+            // Before Linux 6.6, writes through such a descriptor fill the page cache.
+            libc::O_RDWR => self.0.when_current(read, Needs::Pages, open),
+            _ => self.0.under_lease(read, open),
         }
-        // Before Linux 6.6, writes through such a descriptor fill the page cache.
-        self.0.when_current(ino, Needs::Pages, move |mount| {
-            mount.open_in_turn(caller, ino, flags.0, reply)
-        });
     }
+
     fn read(
         &self,
         req: &Request,
@@ -233,7 +244,11 @@ impl Filesystem for Adapter {
         let args = ops::ReadArgs { offset, size, thread: req.pid(), into_cache: owner.is_none() };
         let needs = if args.into_cache { Needs::Pages } else { Needs::Tree };
         let ino = self.admit(ino);
-        self.0.when_current(ino, needs, move |mount| mount.read(ino, fh.into(), args, reply));
+        let read = Read { ino, thread: req.pid(), scope: Scope::Tree, is_open: true };
+        self.0.when_current(read, needs, move |mount, admitted| match admitted {
+            Ok(()) => mount.read(ino, fh.into(), args, reply),
+            Err(errno) => reply.error(errno),
+        });
     }
     fn write(
         &self,
@@ -299,7 +314,7 @@ impl Filesystem for Adapter {
     }
     fn lseek(
         &self,
-        _: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         offset: i64,
@@ -307,8 +322,10 @@ impl Filesystem for Adapter {
         reply: ReplyLseek,
     ) {
         let ino = self.admit(ino);
-        self.0.when_current(ino, Needs::Tree, move |mount| {
-            mount.lseek(ino, fh.into(), offset, whence, reply)
+        let read = Read { ino, thread: req.pid(), scope: Scope::Tree, is_open: true };
+        self.0.when_current(read, Needs::Tree, move |mount, admitted| match admitted {
+            Ok(()) => mount.lseek(ino, fh.into(), offset, whence, reply),
+            Err(errno) => reply.error(errno),
         });
     }
     fn copy_file_range(
@@ -340,8 +357,10 @@ impl Filesystem for Adapter {
     ) {
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        self.0.when_current(ino, Needs::Pages, move |mount| {
-            mount.readdir(caller, ino, offset, reply)
+        let read = Read { ino, thread: caller.pid, scope: Scope::Tree, is_open: false };
+        self.0.when_current(read, Needs::Pages, move |mount, admitted| match admitted {
+            Ok(()) => mount.readdir(caller, ino, offset, reply),
+            Err(errno) => reply.error(errno),
         });
     }
     fn readdirplus(
@@ -354,8 +373,10 @@ impl Filesystem for Adapter {
     ) {
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        self.0.when_current(ino, Needs::Pages, move |mount| {
-            mount.readdirplus(caller, ino, offset, reply)
+        let read = Read { ino, thread: caller.pid, scope: Scope::Tree, is_open: false };
+        self.0.when_current(read, Needs::Pages, move |mount, admitted| match admitted {
+            Ok(()) => mount.readdirplus(caller, ino, offset, reply),
+            Err(errno) => reply.error(errno),
         });
     }
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
@@ -383,15 +404,16 @@ impl Filesystem for Adapter {
         }
 
         let name = name.as_bytes().to_vec();
-        self.0.when_current(ino, Needs::Tree, move |mount| {
+        self.0.when_caught_up(ino, Needs::Tree, move |mount| {
             mount.getxattr(caller, ino, &name, size, reply)
         });
     }
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        self.0
-            .when_current(ino, Needs::Tree, move |mount| mount.listxattr(caller, ino, size, reply));
+        self.0.when_caught_up(ino, Needs::Tree, move |mount| {
+            mount.listxattr(caller, ino, size, reply)
+        });
     }
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         self.0.removexattr(self.caller(req), self.admit(ino), name.as_bytes(), reply);

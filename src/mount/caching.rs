@@ -37,17 +37,16 @@ impl MountCore {
 
     /// Returns how long the kernel may cache the inode's attributes, and records it if it may.
     pub(super) fn attr_ttl(&self, ino: Ino) -> Duration {
-        let may_cache = self.handles.may_cache_attributes(ino)
-            && !self.invalidation.read_gate.is_closed()
-            && !self.is_uncached();
+        let may_cache = self.handles.may_cache_attributes(ino) && !self.is_uncached();
         if may_cache {
             self.cache.inodes.mark_attributes_cached(ino);
-            return TTL;
+            return self.read_lease.ttl();
         }
         TTL_NONE
     }
 
-    /// Returns how long the kernel may cache this entry, and records it if it may.
+    /// Returns how long the kernel may cache this entry, and records it if it may. The reply must
+    /// limit that to the read lease.
     pub(super) fn entry_ttl(&self, tree: &Tree, directory: Ino, name: &[u8]) -> Duration {
         if !attr::may_cache_entries(tree, directory) || self.cache.dir_locks.is_contested(directory)
         {
@@ -66,6 +65,7 @@ impl MountCore {
         entry_ttl: Duration,
     ) {
         self.cache.inodes.count_lookup(attributes.ino);
+        let entry_ttl = entry_ttl.min(self.read_lease.ttl());
         let attr_ttl = self.attr_ttl(attributes.ino).min(entry_ttl);
         let mut attr = self.view.attr(attributes);
         attr.ino = self.view.node(attributes.ino);

@@ -143,6 +143,7 @@ impl Mount {
 
     /// Ends every wait, so that no request hangs once the mount stops serving.
     pub(super) fn end_all_waits(&self) {
+        self.core.read_lease.end_waits();
         self.core.pending.waiters.close();
         self.core.pending.replies.close();
         self.listings.close();

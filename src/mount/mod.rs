@@ -23,7 +23,7 @@
 //! # Reads and writes
 //!
 //! A read is served from the local copy of the tree, on the thread that received the request. It
-//! needs no quorum and no network.
+//! needs no network while the mount has a read lease, and otherwise waits for one (`read_lease`).
 //!
 //! A write becomes a command, which is submitted to the cluster with a callback that owns the FUSE
 //! reply. The callback sends the reply once the command is committed and visible, so errors are
@@ -32,7 +32,7 @@
 //!
 //! # Cache coherence
 //!
-//! The kernel caches names, attributes and pages with long timeouts, and the mount tracks which
+//! The kernel caches names, attributes and pages under that lease, and the mount tracks which
 //! inodes it holds. One thread, the invalidator, follows the change feed. For each batch it
 //!
 //! 1. waits for replies that were built from an older tree,
@@ -67,6 +67,7 @@ mod ephemeral;
 mod handles;
 pub(crate) mod history;
 mod hooks;
+mod hosted;
 mod in_flight;
 #[doc(hidden)]
 pub mod inotify;
@@ -80,6 +81,7 @@ mod ops;
 pub mod options;
 mod parking;
 mod pending;
+mod read_lease;
 pub(crate) mod released;
 mod saved;
 mod setup;
@@ -197,6 +199,7 @@ pub(crate) struct MountCore {
     channel: kernel::FuseChannel,
     cache: kernel::KernelCache,
     invalidation: invalidate::Invalidation,
+    read_lease: read_lease::ReadLease,
     pending: pending::PendingRequests,
     /// A resumed session whose locks no handle knows of. It grants nothing, and is closed once it
     /// is confirmed.
@@ -238,7 +241,7 @@ impl Mount {
         config: &MountConfig,
         threads: &Spawner,
     ) -> io::Result<Mount> {
-        let core = Arc::new(MountCore::new(cluster, view, threads)?);
+        let core = Arc::new(MountCore::new(cluster, view, config, threads)?);
         handles::orphans::start(&core)?;
         let exit_watch = Arc::new(ProcessWatch::start_in(threads)?);
         let listings = control::Listings::for_view(
@@ -279,6 +282,7 @@ impl MountCore {
     fn new(
         cluster: Arc<dyn Cluster>,
         view: view::View,
+        config: &MountConfig,
         threads: &Spawner,
     ) -> io::Result<MountCore> {
         let in_flight = in_flight::InFlight::default();
@@ -290,6 +294,7 @@ impl MountCore {
             channel: Default::default(),
             cache: kernel::KernelCache::new(view.root),
             invalidation: invalidate::Invalidation::new(in_flight.clone()),
+            read_lease: read_lease::ReadLease::new(&*cluster, config),
             pending: pending::PendingRequests::start(threads, Arc::clone(&cluster), in_flight)?,
             threads: threads.clone(),
             hooks: OnceLock::new(),

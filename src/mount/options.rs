@@ -101,6 +101,8 @@ const IGNORED: &[&str] = &[
 
 const NO_SYMFOLLOW: &str = "nosymfollow";
 const TRUST_PRODUCERS: &str = "trust_producers";
+const RELAXED: &str = "relaxed";
+const OFFLINE_FAIL: &str = "offline=fail";
 /// SELinux labels, which the kernel interprets.
 const CONTEXTS: [&str; 4] = ["context", "fscontext", "defcontext", "rootcontext"];
 
@@ -119,7 +121,7 @@ fn is_context(option: &str) -> bool {
 
 /// Returns whether an entry of [`Options::others`] is one that every mount supports.
 fn is_known(option: &str) -> bool {
-    [NO_SYMFOLLOW, TRUST_PRODUCERS].contains(&option) || is_context(option)
+    [NO_SYMFOLLOW, TRUST_PRODUCERS, RELAXED, OFFLINE_FAIL].contains(&option) || is_context(option)
 }
 
 impl Options {
@@ -140,6 +142,16 @@ impl Options {
         self.others.iter().any(|option| option == TRUST_PRODUCERS)
     }
 
+    /// Returns whether `relaxed` is set: reads then never wait, and may be stale.
+    pub(crate) fn is_relaxed(&self) -> bool {
+        self.others.iter().any(|option| option == RELAXED)
+    }
+
+    /// Returns whether `offline=fail` is set, instead of the default `offline=serve`.
+    pub(crate) fn fails_offline(&self) -> bool {
+        self.others.iter().any(|option| option == OFFLINE_FAIL)
+    }
+
     /// Returns `context=` and the related SELinux options, verbatim.
     pub(crate) fn contexts(&self) -> impl Iterator<Item = &String> {
         self.others.iter().filter(|option| is_context(option))
@@ -154,8 +166,8 @@ impl Options {
             None => Ok(()),
             Some(option) => Err(format!(
                 "unknown mount option {option:?}; the options are ro, noexec, allow_other, uid=, \
-                 gid=, umask=, subtree=, noinotify, direct_io, nosymfollow, context= and \
-                 trust_producers"
+                 gid=, umask=, subtree=, noinotify, direct_io, nosymfollow, context=, relaxed, \
+                 offline= and trust_producers"
             )),
         }
     }
@@ -186,6 +198,9 @@ impl Options {
             ("ro", None | Some("vfs" | "fs" | "recursive")) => self.read_only = true,
             ("rw", None | Some("vfs" | "fs" | "recursive")) => self.read_only = false,
             ("symfollow", None) => self.others.retain(|option| option != NO_SYMFOLLOW),
+            ("offline", Some("fail")) => self.others.push(OFFLINE_FAIL.to_owned()),
+            ("offline", Some("serve")) => self.others.retain(|option| option != OFFLINE_FAIL),
+            ("offline", _) => return Err(format!("{option:?}: use offline=serve or offline=fail")),
             ("noexec", None) => self.no_exec = true,
             ("exec", None) => self.no_exec = false,
             ("noinotify", None) => self.no_inotify = true,
@@ -221,6 +236,10 @@ impl FromStr for Options {
     fn from_str(text: &str) -> Result<Options, String> {
         let mut options = Options::default();
         split(text).try_for_each(|option| options.apply_option(option.trim()))?;
+
+        if options.is_relaxed() && options.fails_offline() {
+            return Err("a relaxed mount is never offline: drop relaxed or offline=fail".into());
+        }
         Ok(options)
     }
 }
@@ -316,7 +335,9 @@ mod tests {
     #[test]
     fn rejects_invalid_values() {
         let invalid = ["uid=nobody-has-this-name", "umask=8", "umask=1777", "subtree=a", "gid="];
-        for text in invalid.into_iter().chain(["subtree=/a/../b"]) {
+        for text in
+            invalid.into_iter().chain(["subtree=/a/../b", "offline=no", "relaxed,offline=fail"])
+        {
             assert!(text.parse::<Options>().is_err(), "{text}");
         }
         // An unexpected or missing value makes the option an unknown one.

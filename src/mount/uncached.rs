@@ -10,8 +10,10 @@
 use crate::cluster::cache_control::{CacheControl, OnDropped};
 use crate::mount::invalidate::{INSERT_WINDOW, invalidate_once};
 use crate::mount::kernel::{Pages, WasCached};
+use crate::mount::read_lease::Read;
 use crate::mount::{Mount, ops};
 use crate::tree::Ino;
+use fuser::Errno;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -31,9 +33,20 @@ pub(super) enum Needs {
 }
 
 impl Mount {
+    /// Like [`Mount::when_caught_up`], and then waits for the read lease. An observer that cannot
+    /// catch up loses that.
+    pub(super) fn when_current(
+        self: &Arc<Self>,
+        read: Read,
+        needs: Needs,
+        serve: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
+    ) {
+        self.when_caught_up(read.ino, needs, move |mount| mount.under_lease(read, serve));
+    }
+
     /// Calls `serve` for a request on `ino`: at once if the mount caches, and otherwise when it has
     /// caught up with the replica.
-    pub(super) fn when_current(
+    pub(super) fn when_caught_up(
         self: &Arc<Self>,
         ino: Ino,
         needs: Needs,

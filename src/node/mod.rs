@@ -82,6 +82,7 @@ use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
 use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::metrics::MetricSource;
+use crate::cluster::mount_host::MountHostRef;
 use crate::disk::FaultInjector;
 use crate::error::Error;
 use crate::peers::identity::{Keyring, Token};
@@ -283,7 +284,7 @@ impl Node {
     }
 
     /// Transfers leadership to another replica, if this one leads and another can take over. Waits
-    /// for at most one election timeout.
+    /// for at most one election timeout, and until the observers' read leases have run out.
     ///
     /// Call this at shutdown, before closing anything that other hosts wait for.
     pub fn hand_over(&self) {
@@ -331,6 +332,10 @@ impl Cluster for Node {
     fn time_limit(&self) -> Option<Duration> {
         let config = &self.shared().config;
         Some(crate::cluster::time_limit(config.op_timeout, config.visibility_timeout))
+    }
+
+    fn mount_host(&self) -> Option<MountHostRef<'_>> {
+        Some(MountHostRef(self))
     }
 
     fn barrier(&self, done: Done) {

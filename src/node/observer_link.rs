@@ -9,11 +9,11 @@ use super::queues::Job;
 use super::send_queue::{EntryFrame, Outbound, SendQueue};
 use super::shared::Shared;
 use crate::peers::identity::Subject;
-use crate::peers::rpc::observer::{Request, Standing, Update, update_frame};
+use crate::peers::rpc::observer::{LEASE_FLAG, Request, Standing, Update, update_frame};
 use crate::peers::wire::framed::Frames;
 use crate::peers::{ReadHalf, WriteHalf};
 use crate::replica::clients::observers::{Observer, may_propose};
-use crate::replica::{ClientId, Input};
+use crate::replica::{ClientId, Failure, Input};
 use crate::session::observer_name;
 use crate::tree::{Proposal, SessionId, Zxid};
 use crate::util::mailbox::Taken;
@@ -176,11 +176,16 @@ impl RequestHandler {
     /// Runs a read barrier and replies with the published zxid, or with `None` if it fails.
     fn barrier(&self, id: u64) {
         let (queue, shared) = (Arc::clone(&self.queue), Arc::downgrade(&self.shared));
-        let done = move |answer: crate::replica::Answer| {
+        let done = move |answer: Result<bool, Failure>| {
+            let id = if answer == Ok(false) { id & !LEASE_FLAG } else { id };
             let published = shared.upgrade().map(|shared| shared.queues.send_queues.published());
             queue.push_update(Update::Barrier { id, zxid: published.filter(|_| answer.is_ok()) });
         };
-        self.shared.queues.send_job(Job::Barrier { done: Box::new(done) });
+
+        self.shared.queues.send_job(match id & LEASE_FLAG {
+            0 => Job::Barrier { done: Box::new(move |answer| done(answer.map(|_| false))) },
+            _ => Job::ReadLease { client: self.client, done: Box::new(done) },
+        });
     }
 }
 

@@ -8,6 +8,7 @@ use super::unsynced::UnsyncedEntries;
 use crate::cluster::CacheSubscriber;
 use crate::cluster::feed::{Feed, Reader};
 use crate::cluster::kept_session::KeptSession;
+use crate::cluster::mount_host::LeaseCallback;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::rpc::observer::PREPARE_RESTART_TIMEOUT;
 use crate::replica::{ClientId, Failure, Input, MembersAnswer, PeerMessage, Persist, SnapshotMark};
@@ -83,6 +84,10 @@ pub enum Job {
     /// Removes a client and ends its session, unless that is kept.
     CloseClient {
         client: ClientId,
+    },
+    ReadLease {
+        client: ClientId,
+        done: LeaseCallback,
     },
     AwaitSession {
         client: ClientId,
@@ -199,6 +204,7 @@ pub fn fail_job(job: Job) {
         Job::Submit { done, .. } | Job::AwaitSession { done, .. } | Job::Barrier { done } => {
             done(Err(Failure::Stopping));
         }
+        Job::ReadLease { done, .. } => done(Err(Failure::Stopping)),
         Job::AddMember { reply, .. }
         | Job::RemoveMember { reply, .. }
         | Job::TransferLeadership { reply, .. } => {

@@ -4,7 +4,7 @@
 //! (like AFS callbacks). Before the mount serves an inode for the first time, it registers the
 //! inode and waits until the local tree is as new as the replica's.
 //!
-//! If there is no replica, or it does not reply in time, the mount serves its local tree.
+//! If there is no replica, or it does not reply in time, the mount loses its read lease.
 
 use crate::session::Interest;
 use crate::session::interest::{Mark, mark};

@@ -60,6 +60,7 @@ mod interest;
 mod journal_buffer;
 mod link;
 mod metrics;
+mod mount_host;
 mod pins;
 mod rejections;
 mod restart;
@@ -80,6 +81,7 @@ use crate::cluster::health::HealthSource;
 use crate::cluster::history::HistoryStore;
 use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::metrics::MetricSource;
+use crate::cluster::mount_host::MountHostRef;
 use crate::cluster::pipelining::{ApplyHook, PipelinedCluster, Submission};
 use crate::cluster::{CacheSubscriber, Cluster, Done, SessionCallback, Status, clock, time_limit};
 use crate::error::Error;
@@ -439,8 +441,12 @@ impl Cluster for Observer {
         self.running.shared.send_job(Job::Submit { session, command, done });
     }
 
+    fn mount_host(&self) -> Option<MountHostRef<'_>> {
+        Some(MountHostRef(self))
+    }
+
     fn barrier(&self, done: Done) {
-        self.running.shared.send_job(Job::Barrier { done });
+        self.running.shared.send_job(Job::Barrier { done, is_lease: false });
     }
 
     fn subscribe(&self, audience: Option<Arc<dyn CacheSubscriber>>) -> Reader {

@@ -113,6 +113,7 @@ pub enum Job {
     },
     Barrier {
         done: Done,
+        is_lease: bool,
     },
     /// The mount is about to serve these inodes.
     RegisterInterest {
@@ -285,9 +286,9 @@ impl Shared {
 /// Fails a job that arrived after the driver stopped.
 pub fn reject_job(job: Job) {
     match job {
-        Job::Submit { done, .. } | Job::Barrier { done } | Job::RegisterInterest { done, .. } => {
-            done(Err(Failure::Stopping))
-        }
+        Job::Submit { done, .. }
+        | Job::Barrier { done, .. }
+        | Job::RegisterInterest { done, .. } => done(Err(Failure::Stopping)),
         Job::AwaitSession { callback } => callback(Err(Failure::Stopping)),
         Job::Connected(upstream) => upstream.writer.close(),
         _ => {}

@@ -252,7 +252,7 @@ impl Replica {
             ));
         }
         let ids: BTreeSet<ReplicaId> = tree.members().iter().map(|member| member.id).collect();
-        self.coherence.retain_members(&ids);
+        self.coherence.retain_members(&ids, self.ctx.now.monotonic);
         self.divergence.retain_members(&ids);
         self.proposer.retain_members(&ids);
     }

@@ -28,7 +28,7 @@
 //!    disk has it.
 //! 4. The originating replica holds the reply until all in-sync mounts have invalidated their
 //!    caches or acknowledged the entry early ([`ReadGate`]). A mount that takes longer than
-//!    `visibility_timeout` is marked as lagging and is no longer waited for.
+//!    `visibility_timeout` is marked as lagging, and is waited for only until its read lease ends.
 //!
 //! # Other responsibilities
 //!
@@ -52,6 +52,7 @@ pub(crate) mod log;
 mod membership;
 mod message;
 mod outbox;
+mod read_leases;
 mod ready;
 mod retired;
 mod rng;

@@ -167,6 +167,11 @@ impl Replica {
         }
         let retry_interval = READ_RETRY_HEARTBEATS * self.ctx.config.heartbeat;
         for context in self.reads.due(self.ctx.config.id, self.ctx.now.monotonic, retry_interval) {
+            self.coherence.peer_leases.on_request(
+                self.ctx.config.id,
+                &context,
+                self.ctx.now.monotonic,
+            );
             self.ctx.raw.read_index(context);
         }
     }
@@ -188,6 +193,11 @@ impl Replica {
     /// Sends the replies and notices that became due because entries were applied or became
     /// visible.
     fn send_due_replies(&mut self) {
+        if self.ctx.leadership.is_local {
+            let committed = self.ctx.raw.raft.raft_log.committed;
+            self.coherence.peer_leases.cover_as_leader(committed, self.ctx.now.monotonic);
+        }
+
         self.answer_reads();
         self.relay.release_visible_replies(&self.ctx, &mut self.outbox, &mut self.coherence);
         self.relay.notify_observers(&self.ctx, &mut self.outbox, &mut self.coherence);
@@ -229,6 +239,7 @@ impl Replica {
         let is_leader = self.ctx.raw.raft.state == StateRole::Leader;
         let mut messages = ready.take_messages();
         messages.extend(ready.take_persisted_messages());
+        self.coherence.peer_leases.mark(&mut messages, self.ctx.now.monotonic);
         for state in ready.take_read_states() {
             self.reads.confirm(&state.request_ctx, state.index);
         }

@@ -35,7 +35,7 @@ impl Replica {
             Input::EndSession { client, id } => {
                 self.clients.end_session(&self.ctx, &mut self.outbox, client, id)
             }
-            Input::Barrier { id } => self.on_barrier(id),
+            Input::Barrier { id } => self.on_barrier(id, false),
             Input::Persisted { number } => self.persisted(number),
             Input::Visible { client, zxid } => self.coherence.record_local(client, zxid, now),
             Input::Watches { client, watches } => self.coherence.set_mount(client, watches),
@@ -77,6 +77,7 @@ impl Replica {
                 self.members.request(Requester::Local { id }, MemberRequest::Leave { member }, now)
             }
             Input::Resign => {
+                self.coherence.stop_leasing();
                 self.members.begin_resigning(&self.ctx);
                 self.resign();
             }
@@ -220,6 +221,7 @@ impl Replica {
             self.failover.on_leader_message(message.term);
         }
         self.coherence.extract_early_ack(&self.ctx, &message);
+        self.coherence.peer_leases.on_message(&message, self.ctx.now.monotonic);
         let Some(message) = self.early_commit.intercept(&self.ctx, message) else { return };
         probing::before_step(&mut self.ctx.raw.raft, &message);
         if let Err(error) = self.last_ack.step(&mut self.ctx.raw, message) {
@@ -290,6 +292,7 @@ impl Replica {
         self.members.leader_changed();
         if self.ctx.leadership.is_local {
             self.sessions.elected(now);
+            self.coherence.peer_leases.elected(now);
         } else if previous.is_local {
             self.reads.drop_keep_alives();
             self.proposer.on_leadership_lost();
@@ -341,11 +344,11 @@ impl Replica {
         }
     }
 
-    fn on_barrier(&mut self, id: u64) {
+    pub(super) fn on_barrier(&mut self, id: u64, is_lease: bool) {
         if self.clients.fails_fast(&self.ctx) {
             self.outbox.answer(id, Err(Failure::NoQuorum));
         } else {
-            self.early_commit.start_barrier(&self.ctx, &mut self.reads, id);
+            self.early_commit.start_barrier(&self.ctx, &mut self.reads, id, is_lease);
         }
     }
 

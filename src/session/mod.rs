@@ -48,6 +48,13 @@ pub fn is_of_observer(client: &[u8], observer: &[u8]) -> bool {
 /// The delay before an unanswered request is resent, in nanoseconds.
 pub const RETRY_AFTER: u64 = 1_000_000_000;
 
+/// The length of a read lease, in nanoseconds from the start of its barrier. Readers and writers
+/// must agree on it, so it is part of the protocol and not a setting.
+pub(crate) const READ_LEASE: u64 = 400_000_000;
+
+/// The part of a read lease that its holder uses. The rest allows for clocks of different speeds.
+pub(crate) const USABLE_READ_LEASE: u64 = READ_LEASE / 20 * 19;
+
 /// The reason why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {

@@ -92,8 +92,8 @@ pub struct Args {
     #[arg(long, visible_alias = "relay", value_name = "HOST:PORT")]
     feed: Option<String>,
     /// Mount options as in /etc/fstab, such as `ro`, `uid=`, `gid=`, `umask=` and `subtree=/DIR`;
-    /// applied after the `mount_options` setting. With `relaxed`, other hosts' writes do not wait
-    /// until they are visible here.
+    /// applied after the `mount_options` setting. With `relaxed`, reads never wait and may be
+    /// stale. With `offline=fail`, they fail after `op_timeout` without contact.
     #[arg(short = 'o', long, visible_alias = "mount-options", value_name = "OPTION,...")]
     options: Vec<String>,
     /// Source to show in the mount table.
@@ -117,8 +117,6 @@ pub struct Args {
 
 /// Interval between checks of the observer's readiness and health.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The mount option that exempts this mount from the wait for visibility of other hosts' writes.
-const RELAXED: &str = "relaxed";
 /// The size limit of a token file, in bytes.
 const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -133,7 +131,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
     let stop = signals::subscribe(settings.loader.is_some())?;
     let options = options(args, config)?;
-    let relaxed = options.others.iter().any(|option| option == RELAXED);
+    let relaxed = options.is_relaxed();
     // A single operand is the mount point.
     let dir = args.dir.as_deref().unwrap_or(Path::new(&args.cluster));
     let mount = find_mount::create_mount_point(dir)?;
@@ -219,7 +217,7 @@ fn warn_of_unused(config: &Config) {
 
 /// Returns the mount options. Their `others` list the observer-only options in mount(8) syntax.
 fn options(args: &Args, config: &Config) -> Result<Options, Error> {
-    let mut options = served_mounts::options_with(config, &args.options, &[RELAXED])?;
+    let mut options = served_mounts::options_with(config, &args.options)?;
     options.source = options.source.or_else(|| args.source.clone());
     let observer_options = [
         args.name.as_ref().map(|name| format!("name={name}")),
@@ -343,7 +341,7 @@ fn serve(
     // Hooks may use the mount, so the agent starts after it and stops before it.
     let agent = agent.map(Agent::start).transpose()?;
     http.enter(Phase::Serving);
-    let mut notifier = announce(mounted.mountpoint());
+    let mut notifier = announce(observer, mounted.mountpoint());
 
     let mut saved_replicas = Vec::new();
     loop {
@@ -384,12 +382,12 @@ fn serve(
 }
 
 /// Tells the user, waiting scripts and systemd that the tree is mounted.
-fn announce(mount: &Path) -> ServiceNotifier {
+fn announce(observer: &Observer, mount: &Path) -> ServiceNotifier {
     crate::cli::print_line(format_args!("{} is mounted. Ctrl-C unmounts it.", mount.display()));
     crate::cli::print_line("ready");
 
-    let notifier = ServiceNotifier::from_env();
-    notifier.ready();
+    let mut notifier = ServiceNotifier::from_env();
+    notifier.ready(observer);
     notifier
 }
 

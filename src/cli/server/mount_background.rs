@@ -32,8 +32,7 @@ pub fn is_cluster(source: &str) -> bool {
 pub fn arguments(text: &str, options: &mut Options) -> Vec<String> {
     let is_observer_option = |option: &mut String| {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        name == "relaxed"
-            || option == "backups"
+        option == "backups"
             || (["name", "state", "cache", "feed", "http", "zookeeper", "token-file"]
                 .contains(&name)
                 && !value.is_empty())
@@ -44,10 +43,7 @@ pub fn arguments(text: &str, options: &mut Options) -> Vec<String> {
     };
     let common = split(text).filter(is_common).filter(|option| !option.is_empty());
     let common = common.map(|option| format!("-o{option}"));
-    let observer_arguments = observer_options.iter().map(|option| match option != "relaxed" {
-        true => format!("--{option}"),
-        false => format!("-o{option}"),
-    });
+    let observer_arguments = observer_options.iter().map(|option| format!("--{option}"));
     common.chain(observer_arguments).collect()
 }
 

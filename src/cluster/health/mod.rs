@@ -1,7 +1,7 @@
 //! Conditions that need an operator although the cluster can commit.
 //!
 //! A daemon's monitor (`daemon/health/`) decides them, and [`Health`] carries them to the status,
-//! the metrics and the console. Only closed ZooKeeper ports affect readiness.
+//! the metrics and the console. Only closed ZooKeeper ports and offline mounts affect readiness.
 
 pub(crate) mod failed_jobs;
 pub(crate) mod observers;
@@ -31,6 +31,7 @@ pub(crate) trait HealthSource: Send + Sync {
 pub(crate) struct Health {
     pub disks: Vec<DiskSpace>,
     pub lost_mounts: Vec<LostMount>,
+    pub offline_mounts: Vec<OfflineMount>,
     pub wrong_key_files: Vec<WrongKeyFile>,
     pub missing_observers: Vec<MissingObserver>,
     pub failed_jobs: Vec<FailedJob>,
@@ -59,6 +60,20 @@ pub(crate) struct DiskSpace {
 pub(crate) struct LostMount {
     pub host: String,
     pub path: String,
+}
+
+/// A mount of this host that has not been current for `op_timeout`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OfflineMount {
+    pub path: String,
+    pub fails_reads: bool,
+}
+
+impl fmt::Display for OfflineMount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let effect = if self.fails_reads { "fail" } else { "may be stale" };
+        write!(f, "{} is offline: reads {effect} until it is current again", self.path)
+    }
 }
 
 /// A key file that does not hold the cluster's key.
@@ -94,6 +109,7 @@ pub(crate) enum Warning<'a> {
     Listener(&'a ClosedListener),
     Key(&'a WrongKeyFile),
     Mount(&'a LostMount),
+    Offline(&'a OfflineMount),
     Disk(&'a DiskSpace),
     Observer(&'a MissingObserver),
     Job(&'a FailedJob),
@@ -104,6 +120,7 @@ impl Health {
     pub fn warnings(&self) -> impl Iterator<Item = Warning<'_>> {
         let listener = self.closed_listener.iter().map(Warning::Listener);
         listener
+            .chain(self.offline_mounts.iter().map(Warning::Offline))
             .chain(self.wrong_key_files.iter().map(Warning::Key))
             .chain(self.lost_mounts.iter().map(Warning::Mount))
             .chain(self.disks.iter().filter(|disk| disk.filling).map(Warning::Disk))
@@ -167,6 +184,7 @@ impl fmt::Display for Warning<'_> {
                 "observer {host} ({path}) is missing; if it is retired, remove {record} in the tree"
             ),
             Warning::Listener(listener) => write!(f, "{listener}"),
+            Warning::Offline(mount) => write!(f, "{mount}"),
             Warning::Key(file) => write!(f, "{file}"),
             Warning::Job(job) => write!(f, "{job}"),
         }

@@ -12,6 +12,7 @@ pub(crate) use latency::LatencyHistogram;
 use super::Status;
 use super::activity::Activity;
 use super::health::HealthSource;
+use super::mount_host::HostedMounts;
 use crate::tree::{Program, ReplicaId, Tree};
 use crate::util::memory::resident_bytes;
 use crate::util::prometheus::Page;
@@ -37,6 +38,7 @@ pub trait MetricSource: Send + Sync {
 pub(crate) struct HostMetrics {
     /// The times from the submission of a change to its answer.
     pub changes: LatencyHistogram,
+    pub mounts: HostedMounts,
     locks: LockMetrics,
     /// The start of this host, as time since the Unix epoch.
     started: Duration,
@@ -56,6 +58,7 @@ impl Default for HostMetrics {
     fn default() -> HostMetrics {
         HostMetrics {
             changes: LatencyHistogram::new(CHANGE_BOUNDS),
+            mounts: HostedMounts::default(),
             locks: LockMetrics::default(),
             started: UNIX_EPOCH.elapsed().unwrap_or_default(),
             sources: Mutex::default(),
@@ -78,8 +81,11 @@ impl HostMetrics {
     /// Returns the activity of a host without a log.
     pub fn activity(&self, round_trips: BTreeMap<ReplicaId, Duration>) -> Activity {
         let source = self.health.lock().as_ref().and_then(Weak::upgrade);
+        let mut health = source.map(|source| source.health()).unwrap_or_default();
+        self.mounts.all().iter().for_each(|mount| mount.report(&mut health));
+
         Activity {
-            health: source.map(|source| source.health()).unwrap_or_default(),
+            health,
             changes: self.changes.count(),
             change_time: self.changes.sum(),
             round_trips,
@@ -102,6 +108,8 @@ impl HostMetrics {
         page.gauge("resident_memory_bytes", "Resident memory.", activity.resident_bytes);
         let is_mounted = status.mounted && !activity.health.is_own_mount_lost;
         page.gauge("is_mounted", "1 while the tree is mounted here.", u8::from(is_mounted));
+        let is_offline = !activity.health.offline_mounts.is_empty();
+        page.gauge("is_offline", "1 while reads here may be stale or fail.", u8::from(is_offline));
         let can_commit = status.quorum && activity.disks.outage.is_none();
         page.gauge("has_quorum", "1 while changes can commit.", u8::from(can_commit));
         let help = "Time from the submission of a change on this host to its answer.";

@@ -22,7 +22,6 @@ pub(crate) mod catch_up;
 mod entries;
 mod indeterminate;
 mod plan;
-mod read_gate;
 mod watermark;
 
 use crate::cluster::feed::Reader;
@@ -36,7 +35,6 @@ use entries::EntryInvalidator;
 use indeterminate::IndeterminateOps;
 use parking_lot::{Mutex, RwLock};
 use plan::{InvalidationPlan, PlanContext};
-use read_gate::RequestGate;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -49,7 +47,6 @@ use watermark::Watermark;
 pub struct Invalidation {
     pub watermark: Watermark,
     pub indeterminate: IndeterminateOps,
-    pub read_gate: RequestGate,
     /// Whether reads bypass the kernel's cache, because writers may not wait for this mount.
     pub(super) is_uncached: AtomicBool,
     /// Whether an inherited cache is still out of date. No later batch is visible before it.
@@ -178,15 +175,12 @@ impl CacheSubscriber for MountSubscriber {
         let Some(mount) = self.0.upgrade() else { return false };
         let invalidation = &mount.core.invalidation;
         let is_cached = |file: &Ino| mount.core.cache.inodes.may_be_cached(*file);
-        if !invalidation.read_gate.is_idle() || files.iter().any(is_cached) {
+        if files.iter().any(is_cached) {
             return false;
         }
-        // Close the gate, then check again: later requests wait, and earlier ones were counted. If
-        // no reply is in flight, everything read earlier is in the lookup counts. The exception is
-        // attributes that the cluster's thread sends later, and `MountCore::attr_ttl` makes those
-        // uncacheable.
-        invalidation.read_gate.close_until(zxid, until);
-        invalidation.read_gate.is_idle()
+        // Suspend the lease, then check again: later requests wait, and later replies are not
+        // cached. If no reply is in flight, everything read earlier is in the lookup counts.
+        mount.core.read_lease.acknowledge_early(zxid, until)
             && invalidation.reply_lock.try_write().is_some()
             && !files.iter().any(is_cached)
     }
@@ -205,7 +199,7 @@ impl CacheSubscriber for MountSubscriber {
     }
 
     fn applied(&self, zxid: Zxid) {
-        self.0.upgrade().inspect(|mount| mount.core.invalidation.read_gate.applied(zxid));
+        self.0.upgrade().inspect(|mount| mount.core.read_lease.on_entry_applied(zxid));
     }
 
     fn tell_shown(&self, report: &mut dyn FnMut(&[Ino])) {

@@ -4,10 +4,8 @@ use crate::tree::{Attributes, Ino, Kind, Role, Time, TimeOrStamp, Tree};
 use fuser::{FileAttr, FileType, Generation, INodeNo, TimeOrNow};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How long the kernel may cache entries, negative entries and attributes.
-///
-/// Every change is invalidated explicitly, so the timeout only limits how long a bug could leave
-/// stale data.
+/// How long the kernel may cache what needs no read lease: the entries and attributes of a relaxed
+/// mount, and of immutable files.
 pub const TTL: Duration = Duration::from_secs(3600);
 /// The timeout that disables caching.
 pub const TTL_NONE: Duration = Duration::ZERO;

@@ -6,6 +6,7 @@ use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::history::{PastInode, is_history_inode};
 use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
+use crate::mount::read_lease::{Read, Scope};
 use crate::mount::{Caller, Mount};
 use crate::tree::{Ino, Name, Refusal};
 use fuser::{Errno, ReplyData, ReplyEntry};
@@ -46,7 +47,7 @@ impl Mount {
                 drop((tree, reply_lock));
                 let name: Name = name.into();
                 self.core.after_subscribing(self, vec![ino], move |mount| {
-                    mount.lookup(caller, parent, &name, reply);
+                    mount.lookup_under_lease(caller, parent, name, reply);
                 });
             }
             Ok(ino) => {
@@ -69,6 +70,7 @@ impl Mount {
                 if let Some(attr) = virtual_entry.flatten() {
                     return reply.entry(&TTL_NONE, &attr, GENERATION);
                 }
+                let reply_ttl = reply_ttl.min(self.core.read_lease.ttl());
                 reply.entry_with_ttls(&TTL_NONE, &reply_ttl, &attr::negative_entry(), GENERATION);
             }
             // The directory is deleted. ESTALE makes the kernel resolve the path again and find any
@@ -166,6 +168,25 @@ impl Mount {
             Ok(target) => reply.data(&target),
             Err(refusal) => reply.error(errno::of_refusal(refusal)),
         }
+    }
+
+    /// Handles a LOOKUP once its answer is current. `.keepfs` and the inotify helper never wait.
+    pub(in crate::mount) fn lookup_under_lease(
+        self: &Arc<Self>,
+        caller: Caller,
+        parent: Ino,
+        name: Name,
+        reply: ReplyEntry,
+    ) {
+        if self.is_reserved(parent, &name) || self.inotify.is_helper(caller.pid) {
+            return self.lookup(caller, parent, &name, reply);
+        }
+
+        let read = Read { ino: parent, thread: caller.pid, scope: Scope::Tree, is_open: false };
+        self.under_lease(read, move |mount, admitted| match admitted {
+            Ok(()) => mount.lookup_in_turn(caller, parent, &name, reply),
+            Err(errno) => reply.error(errno),
+        });
     }
 
     /// Handles a LOOKUP from any process but the inotify helper.

@@ -69,7 +69,7 @@ impl Mount {
             return reply.ok();
         }
 
-        self.core.cache.inodes.mark_pages_cached(directory);
+        self.core.mark_listed(directory);
         let _reply_lock = self.core.lock_replies();
         let tree = self.core.cluster.tree();
         let parent = self.dot_dot(directory, &tree);
@@ -130,7 +130,7 @@ impl Mount {
             return reply.ok();
         }
 
-        self.core.cache.inodes.mark_pages_cached(directory);
+        self.core.mark_listed(directory);
         let reply_lock = self.core.lock_replies();
         let tree = self.core.cluster.tree();
         let listed = self.fill_readdirplus(&tree, directory, offset, &mut reply);

@@ -116,7 +116,8 @@ impl MountHandle {
 
         while Instant::now() < deadline {
             let pages = self.kernel().pages.wait_until_idle(Instant::now() + BLOCKED_AFTER)?;
-            if let Some(waiters) = pending.waiters.abandon_if(is_idle) {
+            let abandon_reads = || self.mount.core.read_lease.abandon_if(is_idle);
+            if let Some(waiters) = pending.waiters.abandon_if(abandon_reads) {
                 pages.defer();
                 return Some(waiters);
             }

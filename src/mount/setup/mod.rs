@@ -221,6 +221,8 @@ fn serve(
     threads.on_stop(move || feed.close());
     threads.spawn("mount-notify", move || notifier.run(&events))?;
 
+    mount.core.join_host()?;
+
     let (ended_sender, ended) = bounded(1);
     let mounted = Arc::clone(mount);
     mounted.core.cluster.set_mounted(true);

@@ -7,6 +7,7 @@ use crate::cluster::feed::Reader;
 use crate::cluster::history::HistoryStore;
 use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::metrics::MetricSource;
+use crate::cluster::mount_host::MountHostRef;
 use crate::cluster::pipelining::{ApplyHook, PipelinedCluster, Submission};
 use crate::node::client_state::{ClientState, DetachedClient};
 use crate::node::queues::{Job, fail_job};
@@ -23,8 +24,8 @@ use std::time::Instant;
 ///
 /// Dropping the client ends the session.
 pub struct NodeClient {
-    node: Node,
-    state: Arc<ClientState>,
+    pub(super) node: Node,
+    pub(super) state: Arc<ClientState>,
     is_detached: bool,
 }
 
@@ -87,6 +88,10 @@ impl Cluster for NodeClient {
 
     fn time_limit(&self) -> Option<std::time::Duration> {
         self.node.time_limit()
+    }
+
+    fn mount_host(&self) -> Option<MountHostRef<'_>> {
+        Some(MountHostRef(self))
     }
 
     fn barrier(&self, done: Done) {

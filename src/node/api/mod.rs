@@ -3,5 +3,6 @@
 pub(crate) mod clients;
 mod limits;
 pub(crate) mod metrics_page;
+mod mount_host;
 pub(crate) mod status;
 pub(crate) mod tokens;

@@ -31,6 +31,7 @@ impl Driver {
     }
 
     pub(super) fn close_client(&mut self, now: Moment, client: ClientId) {
+        self.forward_visible(now);
         self.clients.remove(&client);
         self.awaiting_mount.remove(&client);
 

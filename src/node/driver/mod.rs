@@ -87,6 +87,11 @@ pub struct Driver {
 impl Driver {
     pub fn new(shared: Arc<Shared>, mut replica: Replica) -> Driver {
         replica.restored(&shared.tree.read());
+        // A daemon that has not crashed removes this file, and outlasts its leases.
+        if shared.data.join("pid").exists() {
+            replica.inherit_read_leases(clock::now());
+        }
+
         let snapshot_trigger = SnapshotTrigger::new(&shared);
         Driver {
             replica,
@@ -131,6 +136,7 @@ impl Driver {
             self.advance_shutdown(now);
             self.forward_visible(now);
         }
+        self.outlast_read_leases();
         if self.is_shutdown_complete() {
             self.release_visibility_waits();
             // The disk may take seconds more, and observers must renew their sessions elsewhere.
@@ -182,6 +188,7 @@ impl Driver {
                 let id = self.register_request(done);
                 self.replica.step(now, Input::Barrier { id });
             }
+            Job::ReadLease { client, done } => self.request_read_lease(now, client, done),
             Job::Received { from, messages } => {
                 for message in messages {
                     self.receive(now, from, message);

@@ -3,7 +3,7 @@
 //! Leadership can also be transferred earlier, before the caller closes anything that other hosts
 //! wait for.
 
-use super::Driver;
+use super::{Driver, clock};
 use crate::replica::{Input, Moment, PeerMessage};
 use crate::tree::Zxid;
 use crossbeam_channel::Sender;
@@ -67,7 +67,8 @@ impl Driver {
     /// out.
     pub(super) fn advance_shutdown(&mut self, now: Moment) {
         let is_finished = |transfer: &mut LeaderTransfer| {
-            !self.replica.is_resigning() || Instant::now() >= transfer.deadline
+            let has_resigned = !self.replica.is_resigning() || Instant::now() >= transfer.deadline;
+            has_resigned && !self.replica.has_observer_leases(now)
         };
         drop(self.leader_transfer.take_if(is_finished));
         let Some(shutdown) = &mut self.shutdown else { return };
@@ -79,9 +80,19 @@ impl Driver {
         }
     }
 
+    /// Waits until no read lease is left of which the next process would not know. After an orderly
+    /// stop of the mounts, none is.
+    pub(super) fn outlast_read_leases(&self) {
+        std::thread::sleep(Duration::from_nanos(self.replica.read_leases_left(clock::now())));
+    }
+
     /// Reports every zxid as visible to the other members, so that no reply waits for this replica
     /// to time out. It serves no more reads.
     pub(super) fn release_visibility_waits(&self) {
+        if let Some((leader, message)) = self.replica.return_read_leases(clock::now()) {
+            self.shared.queue(leader, message);
+        }
+
         let members = self.shared.tree.read().members().to_vec();
         for member in members.iter().filter(|member| member.id != self.shared.id) {
             self.shared.queue(member.id, PeerMessage::Visible { zxid: Zxid::MAX });

@@ -5,7 +5,8 @@ use super::{ClientState, Driver, clock};
 use crate::cluster::CacheSubscriber;
 use crate::cluster::Event;
 use crate::cluster::feed::{Reader, ReaderId};
-use crate::replica::{ClientId, Input, Moment, ReadGate};
+use crate::cluster::mount_host::LeaseCallback;
+use crate::replica::{Answer, ClientId, Input, Moment, ReadGate};
 use crate::tree::{Batch, Ino, Zxid};
 use crossbeam_channel::Sender;
 use std::collections::BTreeMap;
@@ -69,6 +70,19 @@ impl Driver {
         let _ = reader.send(feed_reader);
     }
 
+    pub(super) fn request_read_lease(
+        &mut self,
+        now: Moment,
+        client: ClientId,
+        done: LeaseCallback,
+    ) {
+        let id = self.next_id + 1;
+        let is_granted = self.replica.request_read_lease(now, client, id);
+
+        let done = Box::new(move |answer: Answer| done(answer.map(|_| is_granted)));
+        assert_eq!(self.register_request(done), id, "requests are numbered in order");
+    }
+
     /// Sends a session event to the client's subscription, if it has one.
     pub(super) fn notify(&self, client: ClientId, event: Event) {
         if let Some(subscription) = self.subscriptions.get(&client) {
@@ -78,6 +92,9 @@ impl Driver {
 
     /// Removes subscriptions whose reader was dropped, so that writes no longer wait for them.
     pub(super) fn remove_dropped_readers(&mut self) {
+        // The last report of a mount ends its read lease.
+        self.forward_visible(clock::now());
+
         let feed = &self.shared.queues.feed;
         let dropped =
             self.subscriptions.iter().filter(|(_, subscription)| !feed.has(subscription.reader));

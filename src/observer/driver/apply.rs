@@ -3,7 +3,7 @@
 use super::{DeferredReply, Driver};
 use crate::cluster::{Failure, clock};
 use crate::observer::ObserverKind;
-use crate::session::PendingResult;
+use crate::session::{PendingResult, READ_LEASE};
 use crate::tree::entry::{self, EntryError};
 use crate::tree::{
     Applied, Batch, Change, Command, Outcome, Proposal, Refusal, Reply, SetAttributes, TimeOrStamp,
@@ -164,14 +164,14 @@ impl Driver {
     /// Sends the deferred replies whose changes are now visible on all mounts.
     ///
     /// The replica reports that, and stops waiting for lagging mounts. In case the replica itself
-    /// fails, a reply is deferred for at most twice the visibility timeout.
+    /// fails, a reply is deferred for at most twice the visibility timeout, or one read lease.
     pub(super) fn release_visible_replies(&mut self) {
         let (now, visible_everywhere, visible_locally) =
             (clock::now(), self.visible_everywhere, self.shared.poll_visible());
         let max_delay = 2 * self.shared.config.visibility_timeout.as_nanos() as u64;
         let due = |reply: &mut DeferredReply| {
             reply.zxid <= visible_everywhere && reply.local_zxid <= visible_locally
-                || now >= reply.since + max_delay
+                || now >= reply.since + max_delay.max(READ_LEASE)
         };
         let released: Vec<DeferredReply> = self.deferred_replies.extract_if(.., due).collect();
         released.into_iter().for_each(|reply| self.queue_reply(reply.id, reply.answer));

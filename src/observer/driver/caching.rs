@@ -91,7 +91,7 @@ impl Driver {
         self.caching = Caching::Suspended(std::mem::take(pins));
 
         // The whole set still grows with each lookup, but only locally.
-        self.shared.interest.unregister();
+        self.unregister_interest();
         self.interest_requests.registration_id = None;
     }
 

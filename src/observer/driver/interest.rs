@@ -38,7 +38,7 @@ impl Driver {
             self.complete_ready_reads();
         } else if self.interest_requests.registration_id == Some(id) && as_of.is_none() {
             self.interest_requests.registration_id = None;
-            self.shared.interest.unregister();
+            self.unregister_interest();
         }
     }
 
@@ -60,6 +60,10 @@ impl Driver {
     }
 
     fn complete_read(&mut self, read: &PendingRead) {
+        if read.as_of.is_none_or(|as_of| as_of > self.published) {
+            self.revoke_read_lease();
+        }
+
         self.shared.interest.add(&read.inos);
         if let Some(pins) = self.caching.pins() {
             pins.add(&read.inos);
@@ -67,11 +71,20 @@ impl Driver {
         self.queue_reply(read.id, Ok(Reply::Done));
     }
 
-    /// Discards the registration after the connection is lost, and serves pending reads from the
-    /// local tree.
+    /// Lets the mount serve any inode without asking first. Its lease does not cover those.
+    pub(super) fn unregister_interest(&self) {
+        self.revoke_read_lease();
+        self.shared.interest.unregister();
+    }
+
+    pub(super) fn revoke_read_lease(&self) {
+        self.shared.metrics.host.mounts.all().iter().for_each(|mount| mount.revoke_read_lease());
+    }
+
+    /// Discards the registration after the connection is lost. Pending reads then need a barrier.
     pub(super) fn reset_interest(&mut self) {
         self.interest_requests.registration_id = None;
-        self.shared.interest.unregister();
+        self.unregister_interest();
         self.slowness.disconnected();
         self.complete_reads(|_| true);
     }
@@ -85,7 +98,7 @@ impl Driver {
             if self.caching.is_on() { config.visibility_timeout } else { config.op_timeout };
         let timeout = timeout.as_nanos() as u64;
 
-        // A read that times out is served from the local tree, but the set stays registered. The
+        // A read that times out waits for a barrier instead, but the set stays registered. The
         // replica still receives that read's marks, whereas it would never learn of inodes served
         // while unregistered.
         self.complete_reads(|read| now >= read.since + timeout);

@@ -24,7 +24,7 @@ use crate::cluster::kept_session::KeptSession;
 use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::error::Error;
-use crate::peers::rpc::observer::{Standing, Update};
+use crate::peers::rpc::observer::{LEASE_FLAG, Request, Standing, Update};
 use crate::session::interest::DELAY_REPORT;
 use crate::session::{Breaker, Client, observer_name};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
@@ -101,6 +101,7 @@ struct DeferredReply {
 /// A pending read barrier.
 struct Barrier {
     since: u64,
+    is_lease: bool,
     /// The number of the connection it was sent on; 0 if it must be sent (again).
     connection: u64,
     /// Whether the replica failed to answer it.
@@ -213,14 +214,14 @@ impl Driver {
                     None => self.client.await_session(id, now),
                 }
             }
-            Job::Barrier { done } if self.fails_fast(now) => {
+            Job::Barrier { done, .. } if self.fails_fast(now) => {
                 self.ready_replies.push((done, Err(Failure::NoQuorum)));
             }
-            Job::Barrier { done } => {
+            Job::Barrier { done, is_lease } => {
                 let id = self.register_callback(done);
                 self.barriers.insert(
                     id,
-                    Barrier { since: now, connection: 0, has_failed: false, up_to: None },
+                    Barrier { since: now, is_lease, connection: 0, has_failed: false, up_to: None },
                 );
             }
             Job::RegisterInterest { inos, done } => self.register_interest(inos, done),
@@ -284,8 +285,11 @@ impl Driver {
                 self.release_visible_replies();
             }
             Update::Barrier { id, zxid: Some(zxid) } => {
-                if let Some(barrier) = self.barriers.get_mut(&id) {
+                if let Some(barrier) = self.barriers.get_mut(&(id & !LEASE_FLAG)) {
                     barrier.up_to = Some(zxid);
+                    if barrier.is_lease && id & LEASE_FLAG == 0 {
+                        self.revoke_read_lease();
+                    }
                 }
                 self.health.pass_barrier(zxid, clock::now());
                 self.breaker.reset();
@@ -295,7 +299,7 @@ impl Driver {
             }
             // The replica may fail it again immediately, so the retry waits for the next tick.
             Update::Barrier { id, zxid: None } => {
-                if let Some(barrier) = self.barriers.get_mut(&id) {
+                if let Some(barrier) = self.barriers.get_mut(&(id & !LEASE_FLAG)) {
                     barrier.has_failed = true;
                 }
             }
@@ -427,6 +431,10 @@ impl Driver {
     fn shut_down(mut self) {
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.lease.end();
+        if self.shared.poll_visible() == Zxid::MAX {
+            // The mount has dropped its cache, so writers need not wait for its read lease.
+            self.request(&Request::Visible { zxid: Zxid::MAX });
+        }
         if let Some(upstream) = self.upstream.take() {
             upstream.writer.close();
         }

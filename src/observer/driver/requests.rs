@@ -2,7 +2,8 @@
 
 use super::Driver;
 use crate::cluster::clock;
-use crate::peers::rpc::observer::Request;
+use crate::peers::rpc::observer::{LEASE_FLAG, Request};
+use crate::session::READ_LEASE;
 use crate::tree::{Proposal, SessionId, Zxid};
 
 /// Maximum bytes of proposals in one frame. A larger proposal is sent alone.
@@ -66,7 +67,8 @@ impl Driver {
         let ids: Vec<u64> = unsent
             .map(|(id, barrier)| {
                 barrier.connection = connection;
-                *id
+                let asks_for_lease = barrier.is_lease && clock::now() < barrier.since + READ_LEASE;
+                if asks_for_lease { id | LEASE_FLAG } else { *id }
             })
             .collect();
         ids.into_iter().for_each(|id| self.request(&Request::Barrier { id }));

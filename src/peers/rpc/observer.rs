@@ -22,6 +22,10 @@ pub(crate) const PREPARE_RESTART: &str = "prepare-restart";
 /// How long a daemon that is about to restart waits for a snapshot.
 pub(crate) const PREPARE_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Set in the id of a barrier that asks for a read lease. A replica that grants none clears it in
+/// its reply.
+pub(crate) const LEASE_FLAG: u64 = 1 << 63;
+
 /// A message from an observer to its replica. The order of the variants is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Request {

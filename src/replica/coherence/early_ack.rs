@@ -6,10 +6,9 @@
 //! response, and from then on blocks local reads until the entry is applied ([`ReadGate`]). An
 //! observer that is about to cache a new inode waits too.
 //!
-//! * An early ack is a lease that lasts `visibility_timeout` from when it is given. The leader
-//!   relies on it for half that time, counted from when it proposed the entry. It therefore always
-//!   expires on the leader first. A host that pauses for longer becomes lagging, as it would
-//!   anyway.
+//! * The leader relies on an early ack for half of `visibility_timeout`, counted from when it
+//!   proposed the entry. Any later barrier includes the entry, so the follower is bound only until
+//!   the read leases from before that time have run out.
 //! * It is valid for one term and its leader. In another term, the index may hold another entry.
 //! * It covers all entries up to its index, so it is given only if all earlier ones are visible or
 //!   acknowledged early.
@@ -23,6 +22,7 @@ use crate::replica::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
 use crate::replica::session_table::SessionTable;
+use crate::session::READ_LEASE;
 use crate::tree::{Ino, ReplicaId, Zxid, entry};
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -99,7 +99,7 @@ impl Coherence {
         self.early_acks.given.1 = last;
         let (now, (leased, until)) = (ctx.now.monotonic, self.early_acks.lease);
         let leased = if now < until { leased.max(last) } else { last };
-        self.early_acks.lease = (leased, now + ctx.config.visibility_timeout);
+        self.early_acks.lease = (leased, now + ctx.config.visibility_timeout + READ_LEASE);
     }
 
     /// Attaches the early ack to its append response, and drops the responses for earlier entries.

@@ -6,6 +6,10 @@
 //! not waited for until it has reached the index applied at that time. It thus costs writers one
 //! timeout in total, not one per change.
 //!
+//! That wait keeps open descriptors current while all is well. Safety rests on read leases: a reply
+//! also waits for every mount that may hold one ([`local_leases`], [`peer_leases`]), for at most
+//! one lease. A lease that began after the commit includes the change.
+//!
 //! An observer registers the inodes that it may cache ([`Interest`]). It is waited for only when
 //! one of them changes, and is then asked to confirm ([`Coherence::take_confirm_requests`]). For
 //! all other inodes it counts as up to date, because it asks this replica before it caches a new
@@ -13,16 +17,20 @@
 
 mod delays;
 pub(crate) mod early_ack;
+mod local_leases;
+mod peer_leases;
 
 use super::context::Context;
 use super::effects::Notice;
 use super::outbox::Outbox;
 use super::{Answer, PeerMessage, ReplicaConfig};
 use crate::session::interest::{DELAY_REPORT, Mark, mark};
-use crate::session::{ClientId, Interest, PendingResult, revoke_grant};
+use crate::session::{ClientId, Interest, PendingResult, READ_LEASE, revoke_grant};
 use crate::tree::{Change, Ino, ReplicaId, SessionId, Zxid};
 use delays::ObserverDelays;
 use early_ack::EarlyAcks;
+use local_leases::AbandonedLease;
+use peer_leases::PeerLeases;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The maximum number of entries tracked for peers. It is reached only if a mount is stuck. The
@@ -31,6 +39,7 @@ const AWAITED_MAX: usize = 65_536;
 
 /// The visible index of every mount and peer, and the replies that wait for them.
 pub(crate) struct Coherence {
+    id: ReplicaId,
     timeout: u64,
     /// The progress reported by each peer.
     peers: BTreeMap<ReplicaId, MountProgress>,
@@ -47,6 +56,9 @@ pub(crate) struct Coherence {
     announce_at: u64,
     early_acks: EarlyAcks,
     delays: ObserverDelays,
+    pub(super) peer_leases: PeerLeases,
+    abandoned: Vec<AbandonedLease>,
+    is_stopping: bool,
 }
 
 /// The invalidation progress of a local mount, an observer, or all mounts of a peer.
@@ -60,6 +72,10 @@ struct MountProgress {
     early_ack: (Zxid, u64),
     /// Set only for an observer.
     observer: Option<ObserverCache>,
+    /// The end of its read lease.
+    leased_until: Option<u64>,
+    /// The last entry that was acknowledged early before this mount came, and so without it.
+    acked_before: Zxid,
 }
 
 /// The replica's view of an observer's cache.
@@ -131,6 +147,7 @@ impl PendingReply {
 impl Coherence {
     pub(super) fn new(config: &ReplicaConfig) -> Coherence {
         Coherence {
+            id: config.id,
             timeout: config.visibility_timeout,
             peers: BTreeMap::new(),
             held: VecDeque::new(),
@@ -142,6 +159,9 @@ impl Coherence {
             announce_at: 0,
             early_acks: EarlyAcks::default(),
             delays: ObserverDelays::default(),
+            peer_leases: PeerLeases::default(),
+            abandoned: Vec::new(),
+            is_stopping: false,
         }
     }
 
@@ -251,7 +271,8 @@ impl Coherence {
     fn is_observed(&self, files: &[Ino]) -> bool {
         let has_one = |interest: &Interest| files.iter().any(|file| interest.has(mark(*file)));
         let mut caches = self.mounts.values().filter_map(|mount| mount.observer.as_ref());
-        caches.any(|cache| cache.interest.as_ref().is_none_or(has_one))
+        !self.abandoned.is_empty()
+            || caches.any(|cache| cache.interest.as_ref().is_none_or(has_one))
     }
 
     /// Takes the observers to ask for a confirmation, each with the index that it must reach.
@@ -266,15 +287,19 @@ impl Coherence {
 
     /// Registers or unregisters a client's mount. A new mount starts at the applied index.
     pub(super) fn set_mount(&mut self, client: ClientId, watches: bool) {
-        match watches {
-            true => {
-                self.mounts.insert(client, MountProgress::new(self.applied, 0));
-            }
-            false => {
-                self.mounts.remove(&client);
-                self.delays.remove(client);
-            }
+        if let Some(mount) = self.mounts.remove(&client) {
+            self.abandon_lease(&mount);
         }
+        self.delays.remove(client);
+
+        if watches {
+            self.insert_mount(client, MountProgress::new(self.applied, 0));
+        }
+    }
+
+    fn insert_mount(&mut self, client: ClientId, mount: MountProgress) {
+        let (acked_before, _) = self.early_ack_lease();
+        self.mounts.insert(client, MountProgress { acked_before, ..mount });
     }
 
     /// Registers an observer that is at index `visible`. It is waited for once it has caught up.
@@ -282,7 +307,7 @@ impl Coherence {
         let applied = self.applied;
         let mut new = MountProgress::new(visible.min(applied), applied);
         new.observer = Some(ObserverCache { interest: None, touched: applied, own: applied });
-        self.mounts.insert(client, new);
+        self.insert_mount(client, new);
         self.confirm_requests.insert(client, applied);
     }
 
@@ -291,9 +316,10 @@ impl Coherence {
         self.held.retain(|held| held.client != client);
     }
 
-    /// Records a local mount's visible index. `Zxid::MAX` unregisters the mount.
+    /// Records a local mount's visible index. `Zxid::MAX` unregisters it, and ends its lease.
     pub(super) fn record_local(&mut self, client: ClientId, index: Zxid, now: u64) {
         if index == Zxid::MAX {
+            self.mounts.remove(&client);
             return self.set_mount(client, false);
         }
         if let Some(mount) = self.mounts.get_mut(&client) {
@@ -325,12 +351,12 @@ impl Coherence {
         }
     }
 
-    /// Returns the index that is visible on all in-sync local mounts.
+    /// Returns the index that is visible on all local mounts that are in sync or hold a lease.
     fn visible_index(&mut self) -> Zxid {
         let in_sync = self.mounts.values().filter(|mount| mount.in_sync);
         let least =
             in_sync.map(|mount| mount.visible_index(self.applied)).min().unwrap_or(self.applied);
-        self.visible = self.visible.max(least);
+        self.visible = self.visible.max(least.min(self.min_leased_locally(None)));
         self.visible
     }
 
@@ -368,7 +394,8 @@ impl Coherence {
     }
 
     /// Drops the state of former members.
-    pub(super) fn retain_members(&mut self, members: &BTreeSet<ReplicaId>) {
+    pub(super) fn retain_members(&mut self, members: &BTreeSet<ReplicaId>, now: u64) {
+        self.peer_leases.set_members(members, now);
         self.peers.retain(|id, _| members.contains(id));
     }
 
@@ -391,13 +418,27 @@ impl Coherence {
         }
         let on_peers = self.min_visible_on_peers(now);
         let due = self.held.partition_point(|held| held.index <= on_peers);
-        let (mounts, applied) = (&self.mounts, self.applied);
-        let waits =
-            |held: &PendingReply| min_visible_locally(mounts, applied, held.client) < held.index;
-        let (waiting, delivered): (Vec<PendingReply>, Vec<PendingReply>) =
-            self.held.drain(..due).partition(waits);
+        let due = Vec::from_iter(self.held.drain(..due));
+
+        let waits = |held: &PendingReply| {
+            min_visible_locally(&self.mounts, self.applied, held.client) < held.index
+                || now < held.since + READ_LEASE && self.min_leased(held.client, now) < held.index
+        };
+        let (waiting, delivered): (Vec<_>, Vec<_>) = due.into_iter().partition(waits);
         waiting.into_iter().rev().for_each(|held| self.held.push_front(held));
         delivered
+    }
+
+    /// Returns the index that is visible under every read lease in the cluster except `client`'s.
+    fn min_leased(&self, client: ClientId, now: u64) -> Zxid {
+        let shown_by = |(id, covered): (ReplicaId, Zxid)| {
+            // `Zxid::MAX` announces a stop, and says nothing of the next process.
+            let peer = self.peers.get(&id).filter(|peer| peer.visible != Zxid::MAX);
+            peer.map_or(covered, |peer| peer.acked_index(now).max(covered))
+        };
+
+        let peers = self.peer_leases.covered().filter(|(id, _)| *id != self.id);
+        peers.map(shown_by).fold(self.min_leased_locally(Some(client)), Zxid::min)
     }
 
     /// Returns the index that is visible on all in-sync mounts except `client`'s own.
@@ -413,6 +454,7 @@ impl Coherence {
 
     /// Checks for lagging local mounts, and broadcasts the visible index once per heartbeat.
     pub(super) fn tick(&mut self, ctx: &Context, outbox: &mut Outbox) {
+        self.expire_leases(ctx.now.monotonic);
         self.check_local_lag(ctx.now.monotonic);
         self.report_delays(ctx, outbox);
 

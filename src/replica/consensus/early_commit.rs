@@ -128,8 +128,14 @@ impl EarlyCommit {
     }
 
     /// Starts a barrier of this replica or of one of its observers.
-    pub(crate) fn start_barrier(&self, ctx: &Context, reads: &mut ReadIndexQueue, id: u64) {
-        let barrier = ReadRequest::Barrier { id, since: ctx.now.monotonic };
+    pub(crate) fn start_barrier(
+        &self,
+        ctx: &Context,
+        reads: &mut ReadIndexQueue,
+        id: u64,
+        is_lease: bool,
+    ) {
+        let barrier = ReadRequest::Barrier { id, since: ctx.now.monotonic, is_lease };
         match self.uncommitted_offer(ctx) {
             Some(offered) => reads.defer(offered, barrier),
             None => reads.push(barrier),

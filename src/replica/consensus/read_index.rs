@@ -4,6 +4,7 @@
 //! leader changes or a message is lost, so an unanswered round is retried with the same context.
 //! That is safe, because any response was confirmed after the round's requests arrived.
 
+use crate::session::READ_LEASE;
 use crate::tree::{ReplicaId, SessionId, Zxid};
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ const ROUNDS_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ReadRequest {
     /// A barrier that a local caller started at `since`.
-    Barrier { id: u64, since: u64 },
+    Barrier { id: u64, since: u64, is_lease: bool },
     /// A keep-alive for sessions of replica `from`.
     KeepAlive { from: ReplicaId, sessions: Vec<SessionId>, sent: u64 },
 }
@@ -34,10 +35,58 @@ pub(crate) struct ReadIndexQueue {
 }
 
 struct Round {
-    context: Vec<u8>,
+    id: RoundId,
     /// When to send the round next.
     send_at: u64,
     requests: Vec<ReadRequest>,
+}
+
+impl Round {
+    /// A round that is too old to yield a lease must not make writers wait.
+    fn context(&self, now: u64) -> Vec<u8> {
+        let takes_lease = self.requests.iter().any(|request| match *request {
+            ReadRequest::Barrier { since, is_lease, .. } => is_lease && now < since + READ_LEASE,
+            ReadRequest::KeepAlive { .. } => false,
+        });
+
+        self.id.encode(takes_lease.then_some(LeaseMark::Take))
+    }
+}
+
+/// The start of a request's context, which the leader echoes.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct RoundId {
+    pub replica: ReplicaId,
+    pub process: u64,
+    pub number: u64,
+}
+
+/// The optional last byte of a request's context.
+#[derive(Clone, Copy)]
+pub(crate) enum LeaseMark {
+    Take = 1,
+    /// The process holds no read lease, and will take none.
+    Return = 2,
+}
+
+impl RoundId {
+    pub fn encode(self, mark: Option<LeaseMark>) -> Vec<u8> {
+        let words = [self.replica.0, self.process, self.number];
+        words.into_iter().flat_map(u64::to_le_bytes).chain(mark.map(|mark| mark as u8)).collect()
+    }
+
+    pub fn decode(context: &[u8]) -> Option<RoundId> {
+        let words: [[u8; 8]; 3] = context.as_chunks().0.try_into().ok()?;
+        let [replica, process, number] = words.map(u64::from_le_bytes);
+        Some(RoundId { replica: ReplicaId(replica), process, number })
+    }
+}
+
+impl LeaseMark {
+    pub fn of(context: &[u8]) -> Option<LeaseMark> {
+        let (_, rest) = context.as_chunks::<8>();
+        [LeaseMark::Take, LeaseMark::Return].into_iter().find(|mark| rest == [*mark as u8])
+    }
 }
 
 impl ReadIndexQueue {
@@ -73,21 +122,21 @@ impl ReadIndexQueue {
         if !self.waiting.is_empty() && self.rounds.len() < ROUNDS_MAX {
             self.counter += 1;
             let requests = std::mem::take(&mut self.waiting);
-            let parts = [id.0, self.process_id, self.counter];
-            let context = parts.iter().flat_map(|part| part.to_le_bytes()).collect();
-            self.rounds.push_back(Round { context, send_at: now, requests });
+            let id = RoundId { replica: id, process: self.process_id, number: self.counter };
+            self.rounds.push_back(Round { id, send_at: now, requests });
         }
         let mut contexts = Vec::new();
         for round in self.rounds.iter_mut().filter(|round| now >= round.send_at) {
             round.send_at = now + retry_interval;
-            contexts.push(round.context.clone());
+            contexts.push(round.context(now));
         }
         contexts
     }
 
     /// Records that a quorum confirmed the round with this `context` at `index`.
     pub(crate) fn confirm(&mut self, context: &[u8], index: Zxid) {
-        if let Some(position) = self.rounds.iter().position(|round| round.context == context)
+        let id = RoundId::decode(context);
+        if let Some(position) = self.rounds.iter().position(|round| Some(round.id) == id)
             && let Some(round) = self.rounds.remove(position)
         {
             self.confirmed.push_back((index, round.requests));
@@ -124,7 +173,7 @@ impl ReadIndexQueue {
     pub(crate) fn expire(&mut self, now: u64, limit: u64) -> Vec<u64> {
         let mut expired = Vec::new();
         let mut keep = |request: &ReadRequest| match *request {
-            ReadRequest::Barrier { id, since } if now.saturating_sub(since) >= limit => {
+            ReadRequest::Barrier { id, since, .. } if now.saturating_sub(since) >= limit => {
                 expired.push(id);
                 false
             }

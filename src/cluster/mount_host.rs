@@ -1,0 +1,54 @@
+//! What the mounts of this crate and their replica or observer need from each other, beyond the
+//! released [`super::Cluster`] and [`super::CacheSubscriber`].
+
+use super::Failure;
+use super::health::Health;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// Receives whether a barrier has also given a read lease. It runs like [`super::Done`].
+pub(crate) type LeaseCallback = Box<dyn FnOnce(Result<bool, Failure>) + Send>;
+
+/// The opaque result of [`super::Cluster::mount_host`].
+pub struct MountHostRef<'a>(pub(crate) &'a dyn MountHost);
+
+/// The client of a mount. No method blocks.
+pub(crate) trait MountHost {
+    /// Returns the time without contact after which a mount is offline, or `None` if its reads are
+    /// relaxed.
+    fn offline_after(&self) -> Option<Duration>;
+
+    /// Runs a barrier, and asks that writers wait for this client for one read lease from now.
+    fn request_read_lease(&self, done: LeaseCallback);
+
+    fn mounts(&self) -> &HostedMounts;
+}
+
+/// A mount, as its host sees it.
+pub(crate) trait HostedMount: Send + Sync {
+    /// Ends the read lease, and the one that is being requested, because writers may not wait for
+    /// all that the mount serves from now on.
+    fn revoke_read_lease(&self);
+
+    /// Returns whether the mount has had a current tree since its start, or needs none.
+    fn is_ready(&self) -> bool;
+
+    fn report(&self, health: &mut Health);
+}
+
+/// The mounts of one replica or observer.
+#[derive(Default)]
+pub(crate) struct HostedMounts(Mutex<Vec<Weak<dyn HostedMount>>>);
+
+impl HostedMounts {
+    pub fn add(&self, mount: Weak<dyn HostedMount>) {
+        let mut mounts = self.0.lock();
+        mounts.retain(|known| known.strong_count() > 0);
+        mounts.push(mount);
+    }
+
+    pub fn all(&self) -> Vec<Arc<dyn HostedMount>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}

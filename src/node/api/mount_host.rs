@@ -1,0 +1,49 @@
+//! A node's clients as the hosts of mounts.
+
+use super::clients::NodeClient;
+use crate::cluster::mount_host::{HostedMounts, LeaseCallback, MountHost};
+use crate::node::Node;
+use crate::node::client_state::ClientState;
+use crate::node::queues::Job;
+use crate::node::shared::Shared;
+use std::time::Duration;
+
+/// The node's own client, or another one.
+trait LocalClient {
+    fn node(&self) -> &Shared;
+    fn state(&self) -> &ClientState;
+}
+
+impl LocalClient for Node {
+    fn node(&self) -> &Shared {
+        self.shared()
+    }
+
+    fn state(&self) -> &ClientState {
+        &self.shared().own_client
+    }
+}
+
+impl LocalClient for NodeClient {
+    fn node(&self) -> &Shared {
+        self.node.shared()
+    }
+
+    fn state(&self) -> &ClientState {
+        &self.state
+    }
+}
+
+impl<C: LocalClient> MountHost for C {
+    fn offline_after(&self) -> Option<Duration> {
+        Some(self.node().config.op_timeout)
+    }
+
+    fn request_read_lease(&self, done: LeaseCallback) {
+        self.node().queues.send_job(Job::ReadLease { client: self.state().id, done });
+    }
+
+    fn mounts(&self) -> &HostedMounts {
+        &self.node().published.metrics.host.mounts
+    }
+}

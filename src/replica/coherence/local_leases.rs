@@ -1,0 +1,76 @@
+//! The read leases of a replica's own mounts and of its observers.
+//!
+//! While a mount has a lease, the replica reports no index as visible that the mount does not show,
+//! even if the mount lags or has gone. Its kernel may still answer from its cache.
+
+use super::{Coherence, MountProgress};
+use crate::session::{ClientId, READ_LEASE};
+use crate::tree::Zxid;
+
+/// A lease whose holder confirms no more changes.
+pub(super) struct AbandonedLease {
+    visible: Zxid,
+    until: u64,
+}
+
+impl Coherence {
+    /// Starts a lease for a barrier that begins now. Returns `false` if the client may have none.
+    pub(crate) fn grant_lease(&mut self, client: ClientId, now: u64) -> bool {
+        let (_, early_acks_until) = self.early_ack_lease();
+        let Some(mount) = self.mounts.get_mut(&client) else { return false };
+
+        let misses_early_ack = self.applied < mount.acked_before && now < early_acks_until;
+        if misses_early_ack || self.is_stopping && mount.observer.is_some() {
+            return false;
+        }
+
+        mount.leased_until = Some(now + READ_LEASE);
+        true
+    }
+
+    /// Lets the observers' leases run out, so that this replica's stop delays no writer.
+    pub(crate) fn stop_leasing(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Assumes that a process which has crashed had granted leases.
+    pub(crate) fn inherit_leases(&mut self, now: u64) {
+        assert_eq!(self.visible, 0, "leases are inherited before the first report");
+        self.abandoned.push(AbandonedLease { visible: 0, until: now + READ_LEASE });
+    }
+
+    pub(crate) fn has_observer_leases(&self, now: u64) -> bool {
+        let mut observers = self.mounts.values().filter(|mount| mount.observer.is_some());
+        observers.any(|observer| observer.leased_until > Some(now))
+    }
+
+    /// Returns when the last lease ends.
+    pub(crate) fn leased_until(&self) -> u64 {
+        let held = self.mounts.values().filter_map(|mount| mount.leased_until);
+        held.chain(self.abandoned.iter().map(|lease| lease.until)).max().unwrap_or(0)
+    }
+
+    /// Keeps the lease of a mount that has left without dropping its cache.
+    pub(super) fn abandon_lease(&mut self, mount: &MountProgress) {
+        let visible = mount.visible_index(self.applied);
+        self.abandoned.extend(mount.leased_until.map(|until| AbandonedLease { visible, until }));
+    }
+
+    pub(super) fn expire_leases(&mut self, now: u64) {
+        self.peer_leases.expire(now);
+        self.abandoned.retain(|lease| now < lease.until);
+
+        for mount in self.mounts.values_mut() {
+            mount.leased_until.take_if(|until| *until <= now);
+        }
+    }
+
+    /// Returns the index that all holders of a lease show, apart from the mount of `caller`.
+    pub(super) fn min_leased_locally(&self, caller: Option<ClientId>) -> Zxid {
+        let others = self.mounts.iter().filter(|(client, _)| Some(**client) != caller);
+        let holders = others.filter(|(_, mount)| mount.leased_until.is_some());
+        let shown = holders.map(|(_, mount)| mount.visible_index(self.applied));
+
+        shown.chain(self.abandoned.iter().map(|lease| lease.visible)).min().unwrap_or(Zxid::MAX)
+    }
+}

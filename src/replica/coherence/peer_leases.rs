@@ -1,0 +1,187 @@
+//! Tells a writer's replica which of its peers may hold a read lease.
+//!
+//! A lease is a marked read index request, so the leader sees each one. Its appends and heartbeats
+//! name the replicas that may hold one. Any other replica shows that message's commit index to all
+//! later reads, because its next barrier includes the index. A new leader knows nothing of earlier
+//! leases, and names every replica until they have run out.
+//!
+//! Older releases ignore both marks, and name nobody.
+
+use crate::replica::consensus::read_index::{LeaseMark, RoundId};
+use crate::session::READ_LEASE;
+use crate::tree::{ReplicaId, Zxid};
+use raft::eraftpb::{Message, MessageType};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A set of replicas, one bit each. Replicas that share a bit only make writers wait for longer.
+#[derive(Clone, Copy, Default)]
+struct Holders(u64);
+
+impl Holders {
+    fn with(self, replica: ReplicaId) -> Holders {
+        Holders(self.0 | 1 << (replica.0 % 64))
+    }
+
+    fn may_have(self, replica: ReplicaId) -> bool {
+        self.with(replica).0 == self.0
+    }
+}
+
+/// The leases that this replica has granted as the leader, and what leaders have said of its peers.
+#[derive(Default)]
+pub(crate) struct PeerLeases {
+    /// When each lease ends.
+    granted: BTreeMap<Grantee, u64>,
+    members: BTreeMap<ReplicaId, Member>,
+    /// Until when a member that joins may hold a lease of an earlier leader.
+    unknown_until: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Grantee {
+    replica: ReplicaId,
+    /// `None` for a lease that an earlier leader may have granted.
+    process: Option<u64>,
+}
+
+#[derive(Default)]
+struct Member {
+    /// Every lease that it holds, or will get, includes this index.
+    covered: Zxid,
+    removed_at: Option<u64>,
+}
+
+impl PeerLeases {
+    /// Follows the member list. A former member counts until its last lease has run out.
+    pub(super) fn set_members(&mut self, ids: &BTreeSet<ReplicaId>, now: u64) {
+        for &replica in ids {
+            self.members.entry(replica).or_insert_with(|| {
+                self.granted.insert(Grantee { replica, process: None }, self.unknown_until);
+                Member::default()
+            });
+        }
+
+        for (id, member) in &mut self.members {
+            member.removed_at = (!ids.contains(id)).then(|| member.removed_at.unwrap_or(now));
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: u64) {
+        self.granted.retain(|_, until| now < *until);
+        self.members.retain(|_, member| member.removed_at.is_none_or(|at| now < at + READ_LEASE));
+    }
+
+    /// A quorum confirmed each earlier lease before it elected this replica.
+    pub(crate) fn elected(&mut self, now: u64) {
+        self.unknown_until = now + READ_LEASE;
+
+        for &replica in self.members.keys() {
+            self.granted.insert(Grantee { replica, process: None }, self.unknown_until);
+        }
+    }
+
+    /// Records a read index request. Call it before Raft gives that request its index.
+    pub(crate) fn on_request(&mut self, replica: ReplicaId, context: &[u8], now: u64) {
+        let Some(round) = RoundId::decode(context) else { return };
+        let grantee = Grantee { replica, process: Some(round.process) };
+
+        match LeaseMark::of(context) {
+            Some(LeaseMark::Take) => drop(self.granted.insert(grantee, now + READ_LEASE)),
+            Some(LeaseMark::Return) => {
+                self.granted.remove(&grantee);
+                self.granted.remove(&Grantee { replica, process: None });
+            }
+            None => {}
+        }
+    }
+
+    /// Reads the marks of a peer's message. What a deposed leader has said stays true, because the
+    /// barriers of later leaders include all that it has committed.
+    pub(crate) fn on_message(&mut self, message: &Message, now: u64) {
+        if names_holders(message) {
+            self.cover(message.commit, Holders(message.commit_term));
+        } else if message.get_msg_type() == MessageType::MsgReadIndex
+            && let [request] = message.entries.as_slice()
+        {
+            self.on_request(ReplicaId(message.from), &request.data, now);
+        }
+    }
+
+    /// Names the holders in a leader's messages, in a field that Raft uses only for votes.
+    pub(crate) fn mark(&self, messages: &mut [Message], now: u64) {
+        for message in messages.iter_mut().filter(|message| names_holders(message)) {
+            message.commit_term = self.holders(now).0;
+        }
+    }
+
+    /// On the leader, notes what it would tell its followers now.
+    pub(crate) fn cover_as_leader(&mut self, committed: Zxid, now: u64) {
+        self.cover(committed, self.holders(now));
+    }
+
+    /// Returns each member with the index that all of its leases include.
+    pub(super) fn covered(&self) -> impl Iterator<Item = (ReplicaId, Zxid)> {
+        self.members.iter().map(|(id, member)| (*id, member.covered))
+    }
+
+    fn holders(&self, now: u64) -> Holders {
+        let current = self.granted.iter().filter(|(_, until)| now < **until);
+        current.fold(Holders::default(), |holders, (grantee, _)| holders.with(grantee.replica))
+    }
+
+    fn cover(&mut self, committed: Zxid, holders: Holders) {
+        for (_, member) in self.members.iter_mut().filter(|(id, _)| !holders.may_have(**id)) {
+            member.covered = member.covered.max(committed);
+        }
+    }
+}
+
+/// An append with a context is an offer, which does not pass through Raft.
+fn names_holders(message: &Message) -> bool {
+    match message.get_msg_type() {
+        MessageType::MsgAppend => message.context.is_empty(),
+        kind => kind == MessageType::MsgHeartbeat,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PEER: ReplicaId = ReplicaId(2);
+
+    fn leader() -> PeerLeases {
+        let mut leases = PeerLeases::default();
+        leases.elected(0);
+        leases.set_members(&[PEER].into(), 0);
+        leases
+    }
+
+    fn send(leases: &mut PeerLeases, process: u64, mark: Option<LeaseMark>, now: u64) {
+        leases.on_request(PEER, &RoundId { replica: PEER, process, number: 1 }.encode(mark), now);
+    }
+
+    #[test]
+    fn a_peer_counts_for_one_lease_after_an_election_or_a_marked_request() {
+        let mut leases = leader();
+        assert!(leases.holders(READ_LEASE - 1).may_have(PEER));
+
+        send(&mut leases, 7, None, READ_LEASE);
+        assert!(!leases.holders(READ_LEASE).may_have(PEER));
+
+        send(&mut leases, 7, Some(LeaseMark::Take), READ_LEASE);
+        assert!(leases.holders(2 * READ_LEASE - 1).may_have(PEER));
+        assert!(!leases.holders(2 * READ_LEASE).may_have(PEER));
+    }
+
+    #[test]
+    fn a_process_returns_no_lease_of_its_successor() {
+        let mut leases = leader();
+        send(&mut leases, 8, Some(LeaseMark::Take), 1);
+        send(&mut leases, 7, Some(LeaseMark::Return), 2);
+        assert!(leases.holders(2).may_have(PEER));
+
+        send(&mut leases, 8, Some(LeaseMark::Return), 3);
+        assert!(!leases.holders(3).may_have(PEER));
+    }
+}
