@@ -5,6 +5,7 @@
 
 use crate::backup::Backup;
 use crate::cluster::kept_session::{KeepsSession, KeptSession};
+use crate::cluster::mount_host::LostLock;
 use crate::cluster::snapshots::SnapshotStore;
 use crate::cluster::streams::StreamStore;
 use crate::config::Config;
@@ -27,6 +28,7 @@ pub struct ServedMounts {
     inotify: bool,
     /// How long requests wait for the next daemon. `None` unless the mounts are persistent.
     patience: Option<Duration>,
+    lost_lock: LostLock,
     state: Mutex<MountsState>,
 }
 
@@ -51,12 +53,14 @@ impl ServedMounts {
         backup: &Arc<Backup>,
         config: &Config,
         is_persistent: bool,
+        lost_lock: LostLock,
     ) -> Arc<ServedMounts> {
         Arc::new(ServedMounts {
             node: node.clone(),
             backup: Arc::clone(backup),
             inotify: config.inotify,
             patience: is_persistent.then_some(config.op_timeout.0),
+            lost_lock,
             state: Mutex::default(),
         })
     }
@@ -172,9 +176,11 @@ impl ServedMounts {
         config.roll = Some(JobRegistry::within(self.node.data()));
         config.spool = Some(self.node.data().join("backup/spool"));
 
-        let Some(patience) = self.patience else { return Mount::start(client, config) };
+        let Some(patience) = self.patience else {
+            return Mount::start_with(client, config, self.lost_lock);
+        };
         let state = self.node.data().to_owned();
-        Persistence { client, state, patience, request }.mount(config, predecessor)
+        Persistence { client, state, patience, request }.mount(config, self.lost_lock, predecessor)
     }
 
     /// Drops the mounts that were unmounted externally. The daemon keeps running, because a replica

@@ -70,12 +70,12 @@ use server::key;
 use server::kill_leftovers;
 use server::mount;
 use server::mount_helper;
-use server::mount_keeper;
 use server::playground;
 use server::replay;
 use server::serve;
 use server::stop;
 use server::up;
+use server::{lock_guard, mount_keeper};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -154,6 +154,8 @@ enum CliCommand {
     #[command(hide = true)]
     MountKeeper(mount_keeper::Args),
     #[command(hide = true)]
+    LockGuard(lock_guard::Args),
+    #[command(hide = true)]
     Agent(agent::Args),
     #[command(hide = true)]
     KillLeftovers(kill_leftovers::Args),
@@ -224,6 +226,7 @@ pub fn main() -> ExitCode {
         CliCommand::Doctor(args) => doctor::run(&args),
         CliCommand::Replay(args) => replay::run(&args),
         CliCommand::MountKeeper(args) => mount_keeper::run(&args),
+        CliCommand::LockGuard(args) => lock_guard::run(&args),
         CliCommand::Agent(args) => agent::run(&args),
         CliCommand::KillLeftovers(args) => kill_leftovers::run(&args),
     };

@@ -3,12 +3,22 @@
 
 use super::Failure;
 use super::health::Health;
+use super::session_lease::SessionLease;
+use crate::tree::LockView;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Receives whether a barrier has also given a read lease. It runs like [`super::Done`].
 pub(crate) type LeaseCallback = Box<dyn FnOnce(Result<bool, Failure>) + Send>;
+
+/// What happens to the holders of locks when their session's lease ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LostLock {
+    Ignore,
+    Stop,
+}
 
 /// The opaque result of [`super::Cluster::mount_host`].
 pub struct MountHostRef<'a>(pub(crate) &'a dyn MountHost);
@@ -21,6 +31,14 @@ pub(crate) trait MountHost {
 
     /// Runs a barrier, and asks that writers wait for this client for one read lease from now.
     fn request_read_lease(&self, done: LeaseCallback);
+
+    fn session_lease(&self) -> &SessionLease;
+
+    /// Resumes the session after an expired lease, for as long as the subscription lasts.
+    fn outlast_lease(&self);
+
+    /// Fails this host's pending changes and barriers, as if they had timed out.
+    fn fail_pending(&self);
 
     fn mounts(&self) -> &HostedMounts;
 }
@@ -35,6 +53,9 @@ pub(crate) trait HostedMount: Send + Sync {
     fn is_ready(&self) -> bool;
 
     fn report(&self, health: &mut Health);
+
+    /// Replaces the process of each of its locks that another process has inherited. May block.
+    fn name_holders(&self, locks: &mut [LockView]);
 }
 
 /// The mounts of one replica or observer.

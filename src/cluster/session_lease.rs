@@ -23,6 +23,15 @@ impl SessionLease {
         self.session_at(clock::now())
     }
 
+    /// Returns the session until it is known to have ended, even if its lease has expired.
+    pub(crate) fn last_session(&self) -> Option<SessionId> {
+        Some(SessionId(self.session.load(Ordering::Acquire))).filter(|it| *it != SessionId::NONE)
+    }
+
+    pub(crate) fn deadline(&self) -> u64 {
+        self.deadline.load(Ordering::Acquire)
+    }
+
     /// Returns the nanoseconds until the lease expires unless it is renewed; 0 without a valid
     /// lease.
     pub fn left(&self) -> u64 {
@@ -48,7 +57,9 @@ impl SessionLease {
 
     /// Starts the lease of a new session. `deadline` is on the scale of [`clock::now`].
     pub fn begin(&self, session: SessionId, deadline: u64) {
-        self.end();
+        if self.session.load(Ordering::Acquire) != session.0 {
+            self.end();
+        }
         self.deadline.store(deadline, Ordering::Release);
         self.session.store(session.0, Ordering::Release);
     }

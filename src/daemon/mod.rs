@@ -160,7 +160,8 @@ fn serve(
     let http = port.attach(node.data(), || Ok(http::replica_host(node, &backup)))?;
     let mut zookeeper = ZooKeeperService::start(node, &backup, &settings.zookeeper)?;
     let is_persistent = settings.restarts.persistent_mount;
-    let mounts = ServedMounts::new(node, &backup, config, is_persistent);
+    let mounts =
+        ServedMounts::new(node, &backup, config, is_persistent, settings.restarts.lost_lock);
     let admin_socket =
         AdminSocket::open(node, &backup, &mounts, zookeeper.listener(), config.run.as_deref())?;
     let outcome = mounts.start_all(config, kept).and_then(|()| {

@@ -124,6 +124,8 @@ impl Mount {
                 "session {session} is lost: its locks, tickets and ephemeral entries are gone"
             );
         }
+        // The guard may not have seen those of this session yet.
+        self.core.handles.holdings().forget_before(session);
         self.locks.session_lost(session);
         self.core.pending.releases.session_lost(session);
         self.core.pending.waiters.session_lost(session);

@@ -1,11 +1,23 @@
-//! A mount's side of [`crate::cluster::mount_host`], and the thread that keeps its leases.
+//! A mount's side of [`crate::cluster::mount_host`], and the thread that tends its leases.
 
-use crate::cluster::health::Health;
+use crate::cluster::clock;
+use crate::cluster::health::{Health, SignalEffect, SignaledProcess};
+use crate::cluster::kept_session::KeptSession;
 use crate::cluster::mount_host::HostedMount;
+use crate::mount::holdings::holders::Census;
+use crate::mount::holdings::{FileLock, HoldingsFile, LockKind};
 use crate::mount::{MountCore, read_lease};
+use crate::procfs::open_files::FileSet;
+use crate::procfs::processes;
+use crate::tree::{LockView, SessionId};
+use crate::util::escape;
 use crate::util::threads::Shutdown;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+
+/// The nanoseconds for which the status names a process that was killed or warned.
+const SIGNAL_SHOWN_FOR: u64 = 600_000_000_000;
 
 impl MountCore {
     /// Registers a mount that has subscribed to the change feed, and starts its thread.
@@ -13,11 +25,80 @@ impl MountCore {
         let Some(host) = self.cluster.mount_host() else { return Ok(()) };
         let core = Arc::downgrade(self);
         host.0.mounts().add(core.clone());
+        host.0.outlast_lease();
 
-        Ok(self.threads.spawn("mount-leases", move || {
-            let tick = || core.upgrade().map(|core| core.tick_read_lease());
-            while tick().is_some() && Shutdown::current().sleep(read_lease::TICK) {}
-        })?)
+        let tick = move || {
+            let Some(core) = core.upgrade() else { return false };
+            core.tick_read_lease();
+            core.publish_lease();
+            core.log_signals();
+            true
+        };
+        let run = move || while tick() && Shutdown::current().sleep(read_lease::TICK) {};
+        Ok(self.threads.spawn("mount-leases", run)?)
+    }
+
+    /// Returns the session that owns this mount's locks, even while it has no lease. A change in it
+    /// then waits until it has resumed or ended.
+    pub(super) fn last_session(&self) -> Option<SessionId> {
+        match self.cluster.mount_host() {
+            Some(host) => host.0.session_lease().last_session(),
+            None => self.cluster.session(),
+        }
+    }
+
+    pub(super) fn holdings_file(&self) -> Option<Arc<HoldingsFile>> {
+        self.handles.holdings().file.clone()
+    }
+
+    /// Tells the guard and the next daemon of the session and its lease. Returns `false` once the
+    /// holders are being killed, and a new one would be missed.
+    pub(super) fn publish_lease(&self) -> bool {
+        let Some((host, file)) = self.cluster.mount_host().zip(self.holdings_file()) else {
+            return true;
+        };
+        let lease = host.0.session_lease();
+        let deadline = lease.deadline();
+        let kept = lease.last_session().and_then(|session| {
+            Some(KeptSession { session, nonce: self.cluster.tree().session_nonce(session)? })
+        });
+
+        let mut is_ending = false;
+        file.update_header(|header| {
+            is_ending = header.is_ending;
+            let known = header.session.map(|known| (known.session, header.deadline));
+            if kept.map(|kept| (kept.session, deadline)) > known {
+                header.session = kept;
+                header.deadline = deadline;
+            }
+        });
+        !is_ending
+    }
+
+    /// Logs what the guard has done since the last call.
+    pub(super) fn log_signals(&self) {
+        let Some(file) = self.holdings_file() else { return };
+        let mut signals = file.signals();
+        let Some(newest) = signals.iter().map(|signal| signal.at).max() else { return };
+
+        file.update_header(|header| {
+            signals.retain(|signal| signal.at > header.logged_until);
+            header.logged_until = header.logged_until.max(newest);
+        });
+        signals.iter().for_each(|signal| log::warn!("{}", escape::line(signal)));
+    }
+
+    /// Returns the record of a whole-file lock that this mount holds through a descriptor.
+    fn record_of(&self, view: &LockView) -> Option<FileLock> {
+        view.token?;
+        let subject = view.ticket.as_ref().map_or(view.ino, |(_, ticket)| *ticket);
+        let is_same = |lock: &FileLock| match lock.kind {
+            LockKind::Range(owner) => owner == view.owner,
+            LockKind::Ticket { .. } => view.ticket.is_some(),
+        };
+
+        let found = self.handles.holdings().about(subject).filter_map(|it| it.lock()).find(is_same);
+        found.filter(|lock| lock.is_whole && lock.session == view.session && lock.locker != 0)
     }
 }
 
@@ -32,5 +113,38 @@ impl HostedMount for MountCore {
 
     fn report(&self, health: &mut Health) {
         health.offline_mounts.extend(self.read_lease.offline());
+
+        let is_shown = |signal: &SignaledProcess| match signal.effect {
+            SignalEffect::Stopped => true,
+            SignalEffect::Continued => false,
+            _ => clock::now() < signal.at + SIGNAL_SHOWN_FOR,
+        };
+        let signals = self.holdings_file().into_iter().flat_map(|file| file.signals());
+        health.signaled_processes.extend(signals.filter(is_shown));
+    }
+
+    fn name_holders(&self, locks: &mut [LockView]) {
+        let mut own =
+            Vec::from_iter(locks.iter_mut().filter_map(|it| Some((self.record_of(it)?, it))));
+        let Some(device) = self.channel.device.get().filter(|_| !own.is_empty()) else { return };
+        let inodes = own.iter().map(|(lock, _)| lock.ino.0).collect();
+        let files = Arc::new(FileSet { device: device.clone(), inodes });
+
+        let open = files.open_in(own.iter().map(|(_, view)| view.pid).collect());
+        let open = BTreeSet::from_iter(open.iter().map(|it| (it.process, it.ino)));
+        own.retain(|(lock, view)| !open.contains(&(view.pid, lock.ino.0)));
+        if own.is_empty() {
+            return;
+        }
+
+        let census = Census::take(&files, std::process::id(), || self.handles.holdings().all());
+        for (lock, view) in own {
+            let holders = census.holders(&lock).into_iter();
+            if let Some(eldest) = holders.min_by_key(|pid| processes::with_ancestors(*pid).count())
+            {
+                view.pid = eldest;
+                view.command = processes::command_line(eldest);
+            }
+        }
     }
 }

@@ -49,13 +49,14 @@
 //! `flock` and `fcntl` locks, tickets in lock directories and ephemeral entries belong to the
 //! mount's session and end with it. A request that waits for a lock keeps its reply in a table and
 //! occupies no thread. The wait ends with a grant, a signal, a deadline or the loss of the session.
-//! If a lock is lost, writes through the handle that held it fail with `EIO`.
+//! If a lock is lost, writes through the handle that held it fail with `EIO`. A `guard` process
+//! can also stop its holders.
 //!
 //! # Restarts
 //!
 //! The `keepfs` daemon can make a mount persistent. A `keeper` process then holds the connection
 //! between two daemons. Each part saves its state for the successor (`saved`), and what is needed
-//! after a crash is kept current in shared memory (`journal`).
+//! after a crash is kept current in shared memory (`journal`, `holdings`).
 
 mod adapter;
 mod backup;
@@ -64,8 +65,10 @@ mod commands;
 #[doc(hidden)]
 pub mod control;
 mod ephemeral;
+pub(crate) mod guard;
 mod handles;
 pub(crate) mod history;
+mod holdings;
 mod hooks;
 mod hosted;
 mod in_flight;
@@ -82,6 +85,7 @@ pub mod options;
 mod parking;
 mod pending;
 mod read_lease;
+mod recovery;
 pub(crate) mod released;
 mod saved;
 mod setup;
@@ -94,6 +98,7 @@ mod view;
 pub use crate::compat::mount::*;
 
 use crate::cluster::Cluster;
+use crate::cluster::mount_host::LostLock;
 use crate::cluster::snapshots::SnapshotStore;
 use crate::cluster::streams::StreamStore;
 use crate::error::Error;
@@ -204,6 +209,8 @@ pub(crate) struct MountCore {
     /// A resumed session whose locks no handle knows of. It grants nothing, and is closed once it
     /// is confirmed.
     abandoned: Mutex<Option<SessionId>>,
+    /// Set until the leftovers of a resumed session are released. It takes no new lock meanwhile.
+    cleanup: Mutex<Option<recovery::Cleanup>>,
     /// The group that the [`MountHandle`] owns.
     threads: Spawner,
     /// Set once the parts exist, before the first request.
@@ -230,7 +237,16 @@ impl Mount {
     /// Mounts the tree and serves it on background threads, until [`MountHandle::unmount`] or an
     /// external `umount`.
     pub fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<MountHandle, Error> {
-        setup::start(cluster, config, None, None)
+        Mount::start_with(cluster, config, LostLock::Ignore)
+    }
+
+    /// Like [`Mount::start`]. Only the `keepfs` program can start a guard.
+    pub(crate) fn start_with(
+        cluster: Arc<dyn Cluster>,
+        config: MountConfig,
+        lost_lock: LostLock,
+    ) -> Result<MountHandle, Error> {
+        setup::start(cluster, config, lost_lock, None, None)
     }
 
     /// Creates the state and starts its worker threads. Fails if the process is out of threads or
@@ -299,6 +315,7 @@ impl MountCore {
             threads: threads.clone(),
             hooks: OnceLock::new(),
             abandoned: Mutex::default(),
+            cleanup: Mutex::default(),
             view: Arc::new(view),
             cluster,
         })

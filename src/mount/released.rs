@@ -184,7 +184,10 @@ impl Mount {
 
     #[doc(hidden)]
     pub fn flock_ticket(self: &Arc<Self>, caller: Caller, fh: u64, waits: bool, reply: ReplyEmpty) {
-        self.tickets.flock(caller, fh, waits, reply)
+        match self.core.handles.get(fh) {
+            Some(handle) => self.tickets.flock(caller, handle.ino, fh, waits, reply),
+            None => reply.error(fuser::Errno::EBADF),
+        }
     }
 
     #[doc(hidden)]

@@ -11,6 +11,7 @@ use crate::mount::ephemeral::saved::SavedEphemerals;
 use crate::mount::handles::HandleKind;
 use crate::mount::handles::saved::SavedHandles;
 use crate::mount::history::views::SavedView;
+use crate::mount::holdings::{HoldingsFile, LockKind, Record};
 use crate::mount::invalidate::catch_up::SavedCache;
 use crate::mount::kernel::SavedKernelState;
 use crate::mount::locks::saved::SavedLocks;
@@ -46,7 +47,7 @@ pub(super) struct SavedFiles {
     ephemerals: SavedEphemerals,
 }
 
-/// What the keeper needs to answer requests as the successor would. It is empty after a crash.
+/// What the keeper needs to answer requests as the successor would.
 #[derive(Default, Encode, Decode)]
 pub(super) struct Closes {
     /// The handles whose close succeeds.
@@ -64,6 +65,19 @@ pub(super) struct Closes {
 }
 
 impl Closes {
+    /// Returns what the holdings say, in place of a daemon.
+    pub fn after_crash(holdings: &HoldingsFile) -> Closes {
+        let keeps_jobs = holdings.header().session.is_some();
+        let mut closes = Closes { keeps_jobs, ..Closes::default() };
+
+        for lock in holdings.records().into_iter().filter_map(Record::lock) {
+            if let LockKind::Range(owner) = lock.kind {
+                closes.lock_owners.insert(owner);
+            }
+        }
+        closes
+    }
+
     /// Returns whether a close may unlock or truncate, so that only a daemon can answer it.
     pub fn has_effect(&self, fh: u64, owner: LockOwner, thread: u32) -> bool {
         self.lock_owners.contains(&owner)
@@ -121,7 +135,7 @@ impl Mount {
 
     pub(super) fn closes(&self, waiters: &[WaiterInfo]) -> Closes {
         let handles = &self.core.handles;
-        let session = self.core.cluster.session();
+        let session = self.core.last_session();
 
         let mut closes =
             Closes { keeps_jobs: true, lock_owners: self.locks.owners(), ..Closes::default() };

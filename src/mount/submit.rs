@@ -205,8 +205,9 @@ impl MountCore {
         callback: impl FnOnce(&Arc<O>, bool) + Send + 'static,
     ) {
         let is_abandoned = *self.abandoned.lock() == Some(session);
+        let core = Arc::clone(self);
         self.with_session(owner, caller, self.cluster.session(), move |owner, current| {
-            callback(owner, current == Ok(session) && !is_abandoned);
+            callback(owner, current == Ok(session) && !is_abandoned && core.publish_lease());
         });
     }
 
@@ -253,6 +254,9 @@ impl MountCore {
         if caller.pid == 0 && ephemeral.as_ref().is_some_and(|(_, entry)| entry.terms.bound) {
             // The exit of a process without a pid in this namespace cannot be observed.
             return on_result(owner, Err(Failure::Refused(Refusal::NotPermitted)));
+        }
+        if (ephemeral.is_some() || takes_lock(&command)) && self.cleanup.lock().is_some() {
+            return on_result(owner, Err(Failure::NoQuorum));
         }
         let command = self.with_owner_check(caller, command);
         let command = self.for_the_log(caller, issuer, command);
@@ -415,5 +419,12 @@ impl MountCore {
         let pid = processes::process_of(caller.pid).unwrap_or(0);
         let on_command = move |command| callback(&owner, TicketInfo { pid, uid, command });
         self.pending.command_line(pid, on_command);
+    }
+}
+
+fn takes_lock(command: &Command) -> bool {
+    match command {
+        Command::Create(create) => create.ticket.is_some(),
+        command => matches!(command, Command::Lock(_) | Command::JoinQueue { .. }),
     }
 }

@@ -85,6 +85,10 @@ pub enum Job {
     CloseClient {
         client: ClientId,
     },
+    OutlastLease {
+        client: ClientId,
+    },
+    FailPending,
     ReadLease {
         client: ClientId,
         done: LeaseCallback,

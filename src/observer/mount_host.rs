@@ -4,6 +4,7 @@ use super::Observer;
 use super::shared::Job;
 use crate::cluster::Answer;
 use crate::cluster::mount_host::{HostedMounts, LeaseCallback, MountHost};
+use crate::cluster::session_lease::SessionLease;
 use std::time::Duration;
 
 impl MountHost for Observer {
@@ -16,6 +17,18 @@ impl MountHost for Observer {
     fn request_read_lease(&self, done: LeaseCallback) {
         let done = Box::new(move |answer: Answer| done(answer.map(|_| true)));
         self.running.shared.send_job(Job::Barrier { done, is_lease: true });
+    }
+
+    fn session_lease(&self) -> &SessionLease {
+        &self.running.shared.lease
+    }
+
+    fn outlast_lease(&self) {
+        self.running.shared.send_job(Job::OutlastLease);
+    }
+
+    fn fail_pending(&self) {
+        self.running.shared.send_job(Job::FailPending);
     }
 
     fn mounts(&self) -> &HostedMounts {

@@ -128,6 +128,8 @@ pub enum Job {
         reply: Sender<Option<KeptSession>>,
     },
     HastenKeepAlive,
+    OutlastLease,
+    FailPending,
     CloseSessionAtStop,
     AttachMount(Box<dyn CacheControl>),
     /// The mount has dropped what it was asked to, except for the pages of these inodes.

@@ -20,9 +20,11 @@ pub(crate) mod fd_scan;
 pub(crate) mod hidden;
 pub(crate) mod lock_fds;
 pub mod mountinfo;
+pub(crate) mod open_files;
 mod pidfd;
 pub(crate) mod pipes;
 pub mod processes;
+pub(crate) mod shells;
 pub(crate) mod sighting;
 pub(crate) mod submounts;
 

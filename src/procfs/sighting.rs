@@ -13,7 +13,7 @@ const TICK_MS: u64 = 10;
 ///
 /// Unlike the start time, this can be recorded without a read that may block. It is valid within
 /// one [`super::pid_scope`].
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, bincode::Encode, bincode::Decode)]
 pub(crate) struct Sighting {
     pub pid: u32,
     /// The time since boot.

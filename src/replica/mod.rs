@@ -88,6 +88,7 @@ use clients::Clients;
 use clients::observers::Relay;
 use coherence::Coherence;
 use consensus::commit_notice::LastAck;
+use consensus::detour::Detour;
 use consensus::early_commit::EarlyCommit;
 use consensus::fast_failover::Failover;
 use consensus::propose::Proposer;
@@ -121,6 +122,7 @@ pub struct Replica {
     early_commit: EarlyCommit,
     last_ack: LastAck,
     failover: Failover,
+    detour: Detour,
 
     clients: Clients,
     relay: Relay,
@@ -169,6 +171,7 @@ impl Replica {
             early_commit: EarlyCommit::default(),
             last_ack: LastAck::default(),
             failover: Failover::default(),
+            detour: Detour::default(),
             clients: Clients::default(),
             relay: Relay::default(),
             sessions: SessionTable::default(),
@@ -239,6 +242,11 @@ impl Replica {
         is_kept: bool,
     ) -> Option<KeptSession> {
         self.clients.set_kept(client, is_kept)
+    }
+
+    /// See [`Client::set_outlasts_lease`].
+    pub(crate) fn set_outlasts_lease(&mut self, client: ClientId, outlasts: bool) {
+        self.clients.set_outlasts_lease(client, outlasts);
     }
 
     /// Makes the client's next keep-alive due at the next tick.

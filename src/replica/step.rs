@@ -9,7 +9,7 @@ use super::log::slabs;
 use super::membership::Requester;
 use super::membership::plan::MemberRequest;
 use super::membership::recovery::{self, RecoveredTerm};
-use super::{Failure, Input, Moment, PeerMessage, Replica, SnapshotMark};
+use super::{Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
 use crate::session::{Client, ClientId};
 use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
 use protobuf::Message as _;
@@ -136,12 +136,7 @@ impl Replica {
                 recovery::on_log_query(&self.ctx, &mut self.outbox, &self.members, from, process)
             }
             PeerMessage::Log { process, term, log_term, index } => {
-                let end = (log_term, index);
-                if let Some(recovered) =
-                    self.recovery.on_log_reply(&self.ctx, &self.inbound, from, process, term, end)
-                {
-                    self.adopt_term(recovered);
-                }
+                self.on_log_reply(from, process, term, (log_term, index))
             }
             PeerMessage::MayStop { applied } => {
                 self.members.on_may_stop(&self.ctx, &mut self.outbox, from, applied)
@@ -150,6 +145,18 @@ impl Replica {
                 self.failover.on_failure_report(&self.ctx, from, term, (log_term, index));
                 self.tick_failover();
             }
+        }
+    }
+
+    fn on_log_reply(&mut self, from: ReplicaId, process: u64, term: u64, end: (u64, u64)) {
+        if self.recovery.is_none() && self.health() == Health::default() {
+            self.detour.on_reply(&self.ctx, &mut self.outbox, &self.inbound, from);
+        }
+
+        if let Some(recovered) =
+            self.recovery.on_log_reply(&self.ctx, &self.inbound, from, process, term, end)
+        {
+            self.adopt_term(recovered);
         }
     }
 
@@ -219,6 +226,9 @@ impl Replica {
     pub(super) fn step_raft(&mut self, message: Message) {
         if matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             self.failover.on_leader_message(message.term);
+        }
+        if message.get_msg_type() == MessageType::MsgRequestPreVote {
+            self.detour.on_vote_request(&self.ctx, &mut self.outbox, ReplicaId(message.from));
         }
         self.coherence.extract_early_ack(&self.ctx, &message);
         self.coherence.peer_leases.on_message(&message, self.ctx.now.monotonic);

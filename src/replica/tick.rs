@@ -24,7 +24,7 @@ impl Replica {
         self.levels.tick(&self.ctx, &mut self.outbox, &self.inbound);
         self.coherence.tick(&self.ctx, &mut self.outbox);
         self.proposer.broadcast_clock(&self.ctx, &mut self.outbox);
-        self.expire();
+        self.expire(self.ctx.is_leader_overdue());
         if self.ctx.leadership.is_local {
             self.sessions.expire(self.ctx.now.monotonic, &mut self.outbox);
             self.proposer.propose_deferred_work(&self.ctx, &mut self.outbox);
@@ -99,11 +99,11 @@ impl Replica {
         self.ctx.raw.tick();
     }
 
-    /// Fails the requests that have timed out.
-    fn expire(&mut self) {
+    /// Fails the requests that have timed out, or all changes and barriers.
+    pub(crate) fn expire(&mut self, fail_all: bool) {
         let (now, limit) = (self.ctx.now.monotonic, self.ctx.config.op_timeout);
-        let barriers = self.reads.expire(now, if self.ctx.is_leader_overdue() { 0 } else { limit });
-        self.clients.expire_requests(&self.ctx, &mut self.outbox, barriers);
+        let barriers = self.reads.expire(now, if fail_all { 0 } else { limit });
+        self.clients.expire_requests(&self.ctx, &mut self.outbox, barriers, fail_all);
         self.members.expire_requests(&self.ctx, &mut self.outbox);
     }
 

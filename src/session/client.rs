@@ -101,6 +101,12 @@ impl Client {
         Some(session)
     }
 
+    /// Sets whether the session lasts for as long as the cluster keeps it. Other clients take an
+    /// expired lease for the end of their locks, and so would never release them.
+    pub(crate) fn set_outlasts_lease(&mut self, outlasts: bool) {
+        self.lease.outlasts_lease = outlasts;
+    }
+
     /// Returns whether the predecessor's session has neither moved here nor been seen to end.
     pub(crate) fn is_resuming(&self) -> bool {
         self.lease.is_resuming()

@@ -35,6 +35,8 @@ pub(super) struct Lease {
     opens_at: u64,
     /// The predecessor's session, until it has moved here or is known to have ended.
     resuming: Option<KeptSession>,
+    /// Whether a session whose lease has expired is resumed, by a move, instead of being given up.
+    pub(super) outlasts_lease: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +90,7 @@ impl Lease {
             locked_in: None,
             opens_at: 0,
             resuming: None,
+            outlasts_lease: false,
         }
     }
 
@@ -162,9 +165,14 @@ impl Lease {
         self.locked_in = Some(session);
     }
 
-    /// Gives up the session if its lease has expired, and returns it.
+    /// Ends a lease that has expired. Returns the session if that is given up too.
     pub(super) fn expire(&mut self, now: u64) -> Option<SessionId> {
         let session = self.leased().filter(|_| now >= self.deadline())?;
+        if self.outlasts_lease {
+            self.depart();
+            return None;
+        }
+
         self.delay_reopen_for_locks();
         self.start_opening();
         Some(session)
@@ -301,7 +309,7 @@ impl Lease {
 
     /// Abandons a moving session and returns it. One that is being resumed has no lease to lose.
     pub(super) fn give_up(&mut self) -> Option<SessionId> {
-        let session = self.moving().filter(|_| !self.is_resuming())?;
+        let session = self.moving().filter(|_| !self.is_resuming() && !self.outlasts_lease)?;
         self.start_opening();
         Some(session)
     }

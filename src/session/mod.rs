@@ -10,12 +10,14 @@
 //! * A client proposes through one replica, and can move to another without losing its session. See
 //!   [`Client::depart`].
 //! * A client can leave its session open for the next process, which resumes it by such a move.
+//! * A mount's client resumes its session in the same way after its lease has expired.
 
 mod breaker;
 mod client;
 pub mod interest;
 mod lease;
 mod proposals;
+pub(crate) mod read_lease;
 #[cfg(test)]
 mod tests;
 mod transition;
@@ -51,9 +53,6 @@ pub const RETRY_AFTER: u64 = 1_000_000_000;
 /// The length of a read lease, in nanoseconds from the start of its barrier. Readers and writers
 /// must agree on it, so it is part of the protocol and not a setting.
 pub(crate) const READ_LEASE: u64 = 400_000_000;
-
-/// The part of a read lease that its holder uses. The rest allows for clocks of different speeds.
-pub(crate) const USABLE_READ_LEASE: u64 = READ_LEASE / 20 * 19;
 
 /// The reason why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

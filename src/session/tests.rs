@@ -130,6 +130,22 @@ fn a_resumed_session_has_its_own_timeout_and_may_hold_locks() {
 }
 
 #[test]
+fn a_mounts_session_outlasts_its_lease_until_the_log_ends_it() {
+    let mut log = Tree::new();
+    let mut client = start(None, TIMEOUT, 0);
+    client.set_outlasts_lease(true);
+    let session = connect(&mut client, &mut log, 0);
+
+    assert_eq!(client.lapse(TIMEOUT), None);
+    assert!(client.session().is_none() && client.give_up().is_none());
+    assert_eq!(connect(&mut client, &mut log, 100 * TIMEOUT), session);
+
+    client.lapse(200 * TIMEOUT);
+    assert_eq!(client.on_session_ended(session).unwrap().lease, LeaseChange::Lost);
+    assert_ne!(connect(&mut client, &mut log, 200 * TIMEOUT), session);
+}
+
+#[test]
 fn a_result_from_a_snapshot_is_held_until_the_session_has_moved() {
     let mut log = Tree::new();
     let mut client = start(None, TIMEOUT, 0);

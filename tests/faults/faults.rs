@@ -28,6 +28,10 @@ pub enum Kind {
     CutFromReplicas,
     /// No replica reaches another.
     SplitReplicas,
+    /// No host reaches another.
+    CutAll,
+    /// The victim loses a tenth of the packets that it is sent.
+    LosePackets,
     /// The victim's link carries 2 Mbit/s.
     SlowLink,
     /// The leader transfers leadership to the next replica.
@@ -66,6 +70,8 @@ impl Kind {
         Kind::CutLink,
         Kind::CutFromReplicas,
         Kind::SplitReplicas,
+        Kind::CutAll,
+        Kind::LosePackets,
         Kind::SlowLink,
         Kind::Transfer,
         Kind::KillReplicas,

@@ -36,6 +36,12 @@ impl Host {
         self.0 != Host::REPLICAS - 1
     }
 
+    /// Whether it has `lost_lock = "stop"`: a replica with a persistent mount, one without, and an
+    /// observer.
+    pub fn stops_holders(self) -> bool {
+        [1, 2, 4].contains(&self.0)
+    }
+
     /// Returns its name in the cluster: `a` to `e`.
     pub fn name(self) -> char {
         char::from(b'a' + self.0 as u8)
@@ -257,6 +263,12 @@ pub struct Heartbeat {
     pub token: u64,
 }
 
+/// A command under plain `flock` runs at the start of the call.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FlockBeat {
+    pub began: Time,
+}
+
 /// Writes the backup stream that is generated from this id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Backup {
@@ -397,6 +409,7 @@ records! {
     finishes: Finish(Call<Finish>),
     once_runs: OnceRun(Call<OnceRun>),
     heartbeats: Heartbeat(Call<Heartbeat>),
+    flock_beats: FlockBeat(Call<FlockBeat>),
     backups: Backup(Call<Backup>),
     bulk_writes: Bulk(Call<Bulk>),
     znode_accesses: ZnodeAccess(Call<ZnodeAccess>),

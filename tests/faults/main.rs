@@ -42,7 +42,7 @@ fn promises_hold_under_faults() {
     }
     if !can_mount()
         || !can_make_namespaces()
-        || !has_programs(&["tc", "setfattr"])
+        || !has_programs(&["nft", "tc", "setfattr"])
         || !has_kazoo()
         || !can_make_disks()
     {

@@ -52,7 +52,7 @@ pub fn run(options: &Options, directory: &Path) {
     let _stall_detector = record_stalls(Recorder::open(directory));
     let mut run = Run { testbed, clients: Vec::new(), stage, recorder, interrupted };
     for role in Role::ON_EVERY_HOST {
-        Host::all().for_each(|host| run.start_client(role, host));
+        Host::all().filter(|host| role.suits(*host)).for_each(|host| run.start_client(role, host));
     }
     Role::ON_ONE_HOST.into_iter().for_each(|role| run.start_client(role, Host(0)));
     if run.wait_for_progress() && run.inject_faults(options) {

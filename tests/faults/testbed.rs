@@ -19,6 +19,9 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// No interface has this address, so frames that are sent to it vanish without an error.
 const UNUSED_MAC: &str = "02:00:00:00:00:ff";
 
+/// Earlier releases lack this flag. They run without it, to show what the checkers find.
+const GUARD: [&str; 2] = ["--lost-lock", "stop"];
+
 /// One direction between two hosts.
 #[derive(Clone, Copy)]
 pub struct Link {
@@ -33,6 +36,7 @@ pub enum Effect {
     Paused(Host),
     Dropping(Vec<Link>),
     Throttled(Host),
+    Losing(Host),
     DisksHung(Vec<Frozen>),
     DisksSlow(Vec<Slowed>),
     DisksFailed(Vec<Host>),
@@ -56,8 +60,16 @@ impl Testbed {
         let mut cluster = Cluster::prepare(program, addresses, &[]);
         let disks = cluster.add_disks(Filesystem::Ext4);
         // The observers get the first replica's settings.
-        for host in Host::replicas().filter(|host| host.has_persistent_mount()) {
-            cluster.replicas[host.0].settings = &[("KEEPFS_PERSISTENT_MOUNT", "true")];
+        let has_leases = shell::sh(&format!("{} serve --help", quoted(program))).contains(GUARD[0]);
+        for host in Host::replicas() {
+            let settings = [
+                host.has_persistent_mount().then_some(("KEEPFS_PERSISTENT_MOUNT", "true")),
+                // An offline mount is otherwise allowed to be stale.
+                has_leases.then_some(("KEEPFS_MOUNT_OPTIONS", "offline=fail")),
+                (has_leases && host.stops_holders()).then_some(("KEEPFS_LOST_LOCK", "stop")),
+            ];
+            cluster.replicas[host.0].settings =
+                Vec::from_iter(settings.into_iter().flatten()).leak();
         }
         // A failed disk would lose the end of the log.
         for replica in &mut cluster.replicas {
@@ -78,6 +90,9 @@ impl Testbed {
         let options = [Vec::new(), vec!["--cache".to_owned(), cache]];
         for ((_, namespace), mut options) in observers.into_iter().zip(options) {
             options.extend(listeners.next().map(|address| format!("--zookeeper={address}")));
+            if has_leases && Host(cluster.replicas.len()).stops_holders() {
+                options.extend(GUARD.map(str::to_owned));
+            }
             cluster.add_observer(namespace, options);
         }
         testbed
@@ -146,6 +161,8 @@ impl Testbed {
             }
             Kind::CutFromReplicas => self.cut(|link| between(link, victim, &Host::is_replica)),
             Kind::SplitReplicas => self.cut(|link| link.from.is_replica() && link.to.is_replica()),
+            Kind::CutAll => self.cut(|_| true),
+            Kind::LosePackets => self.lose_packets(victim),
             Kind::SlowLink => {
                 let shaper = "tbf rate 2mbit burst 16kb latency 400ms";
                 shell::sh(&format!(
@@ -170,6 +187,19 @@ impl Testbed {
         hosts.iter().for_each(|host| self.daemon(*host).signal(libc::SIGKILL));
         hosts.iter().for_each(|host| self.daemon(*host).kill());
         Effect::Killed(hosts)
+    }
+
+    fn lose_packets(&self, victim: Host) -> Effect {
+        self.nft(
+            victim,
+            "add table inet loss; add chain inet loss in { type filter hook input priority 0; }
+            add rule inet loss in iifname eth0 numgen random mod 10 == 0 drop",
+        );
+        Effect::Losing(victim)
+    }
+
+    fn nft(&self, host: Host, commands: &str) {
+        shell::sh(&format!("nsenter --net=/run/netns/{} nft '{commands}'", self.netns(host)));
     }
 
     /// Drops all packets on the selected links, by a wrong neighbour entry at the sender.
@@ -203,6 +233,7 @@ impl Testbed {
             Effect::Throttled(host) => {
                 shell::sh(&format!("tc -n {} qdisc del dev eth0 root", self.netns(host)));
             }
+            Effect::Losing(host) => self.nft(host, "flush ruleset"),
             Effect::DisksHung(frozen) => drop(frozen),
             Effect::DisksSlow(slowed) => drop(slowed),
             Effect::DisksFailed(hosts) => {

@@ -1,9 +1,9 @@
-//! Checks that a mount is safe over a restart and a boot: its keeper, its seal and its unit.
+//! Checks that a mount is safe over a restart and a boot: its keeper, guard, seal and unit.
 
 use super::{Finding, Severity};
 use crate::cluster::Status;
-use crate::mount::keeper;
 use crate::mount::seal::{self, SealDefect};
+use crate::mount::{guard, keeper};
 use crate::procfs::{self, mountinfo};
 use std::path::Path;
 use std::process::Command;
@@ -19,14 +19,26 @@ pub fn examine(mount: &Path, status: &Status) -> Vec<Finding> {
         let message = "a restart of the daemon ends this mount, with its locks and open files";
         let remedy = "set `persistent_mount = true`, or start it with --persistent-mount";
         let finding = Finding::new("restarts", mount, Severity::Warning, message.into());
-        return vec![finding.with_remedy(remedy)];
+        return vec![finding.with_remedy(remedy), check_guard(mount, &mounted.device)];
     }
 
     let message = "the mount is persistent: it outlives its daemon".into();
     let mut findings = vec![Finding::new("restarts", mount, Severity::Ok, message)];
+    findings.push(check_guard(mount, &mounted.device));
     findings.extend(check_seal(mount));
     findings.extend(Unit::of(status.pid).iter().flat_map(|unit| check_unit(mount, unit)));
     findings
+}
+
+fn check_guard(mount: &Path, device: &str) -> Finding {
+    if guard::exists(device) {
+        let message = "their holders are stopped before they pass on".into();
+        return Finding::new("lost locks", mount, Severity::Ok, message);
+    }
+
+    let message = "a command under `flock` runs on after its lock has passed on".into();
+    let remedy = "set `lost_lock = \"stop\"`, or start it with --lost-lock stop";
+    Finding::new("lost locks", mount, Severity::Warning, message).with_remedy(remedy)
 }
 
 /// Returns `None` if the bare directory is never exposed, or this user cannot inspect it.

@@ -4,7 +4,7 @@
 //! the backup commands of a crashed daemon must not run on beside those of the next.
 
 use crate::error::Error;
-use crate::mount::keeper;
+use crate::mount::{guard, keeper};
 use crate::procfs::{mountinfo, processes};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
@@ -34,15 +34,15 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             return Ok(ExitCode::SUCCESS);
         }
 
-        found.retain(|process| !is_keeper(*process));
+        found.retain(|process| !outlives_daemon(*process));
         for pid in found.into_iter().filter_map(|process| Pid::from_raw(process as i32)) {
             let _ = kill_process(pid, Signal::KILL);
         }
     }
 }
 
-fn is_keeper(process: u32) -> bool {
-    processes::name(process).as_deref() == Some(keeper::NAME)
+fn outlives_daemon(process: u32) -> bool {
+    matches!(processes::name(process).as_deref(), Some(keeper::NAME | guard::NAME))
 }
 
 /// Returns the processes of `cgroup` and of the cgroups below it.

@@ -5,6 +5,7 @@ pub(crate) mod init;
 pub(crate) mod install;
 pub(crate) mod key;
 pub(crate) mod kill_leftovers;
+pub(crate) mod lock_guard;
 pub(crate) mod mount;
 mod mount_background;
 pub(crate) mod mount_helper;

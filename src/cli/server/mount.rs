@@ -103,6 +103,10 @@ pub struct Args {
     /// restart. `keepfs stop` and Ctrl-C unmount it.
     #[arg(long)]
     persistent_mount: bool,
+    /// With `stop`, the holders of locks are stopped before their locks can pass on, and killed
+    /// if they have [default: ignore].
+    #[arg(long, value_name = "ACTION", value_parser = ["ignore", "stop"])]
+    lost_lock: Option<String>,
     /// Serve health checks, metrics and the web console on this address. A bare port means
     /// 127.0.0.1.
     #[arg(long, value_name = "[HOST:]PORT")]
@@ -189,6 +193,7 @@ impl Args {
         Flags::default()
             .set("name", self.name.as_ref())
             .set("persistent_mount", self.persistent_mount.then_some(true))
+            .set("lost_lock", self.lost_lock.as_ref())
             .set("http", self.http.as_ref())
             .set("zookeeper", self.zookeeper.as_ref())
     }
@@ -416,13 +421,14 @@ fn start_mount(
     predecessor: Option<Predecessor>,
 ) -> Result<MountHandle, Error> {
     let client = Arc::new(observer.clone());
+    let lost_lock = settings.restarts.lost_lock;
     if !settings.restarts.persistent_mount {
-        return Mount::start(client, config);
+        return Mount::start_with(client, config, lost_lock);
     }
 
     let state = state.path().to_owned();
     let patience = settings.current.op_timeout.0;
-    Persistence { client, state, patience, request: None }.mount(config, predecessor)
+    Persistence { client, state, patience, request: None }.mount(config, lost_lock, predecessor)
 }
 
 /// Stores the replicas' addresses for the next start, if they differ from `saved`.

@@ -72,6 +72,10 @@ pub struct Args {
     /// restart. `keepfs stop` and Ctrl-C unmount it.
     #[arg(long)]
     persistent_mount: bool,
+    /// With `stop`, the holders of locks are stopped before their locks can pass on, and killed
+    /// if they have [default: ignore].
+    #[arg(long, value_name = "ACTION", value_parser = ["ignore", "stop"])]
+    lost_lock: Option<String>,
     /// Serve health checks, metrics and the web console on this address. A bare port means
     /// 127.0.0.1.
     #[arg(long, value_name = "[HOST:]PORT")]
@@ -125,6 +129,7 @@ impl Args {
             .set("mount", self.mount.as_ref())
             .set("mount_options", self.options.as_ref())
             .set("persistent_mount", self.persistent_mount.then_some(true))
+            .set("lost_lock", self.lost_lock.as_ref())
             .set("http", self.http.as_ref())
             .set("zookeeper", self.zookeeper.as_ref())
     }

@@ -44,6 +44,10 @@ pub struct Args {
     /// restart. `keepfs stop` and Ctrl-C unmount it.
     #[arg(long)]
     persistent_mount: bool,
+    /// With `stop`, the holders of locks are stopped before their locks can pass on, and killed
+    /// if they have [default: ignore].
+    #[arg(long, value_name = "ACTION", value_parser = ["ignore", "stop"])]
+    lost_lock: Option<String>,
     /// Serve health checks, metrics and the web console on this address. A bare port means
     /// 127.0.0.1.
     #[arg(long, value_name = "[HOST:]PORT")]
@@ -65,6 +69,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         .set("mount", Some(&args.dir))
         .set("mount_options", args.options.as_ref())
         .set("persistent_mount", args.persistent_mount.then_some(true))
+        .set("lost_lock", args.lost_lock.as_ref())
         .set("http", args.http.as_ref())
         .set("zookeeper", args.zookeeper.as_ref());
     let mut loaded = check_settings::load_for_process(args.config.as_deref(), flags)?;

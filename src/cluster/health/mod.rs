@@ -8,6 +8,7 @@ pub(crate) mod observers;
 
 use crate::util::prometheus::Page;
 use crate::util::size::bytes;
+use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
 use observers::MissingObserver;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,7 @@ pub(crate) struct Health {
     pub disks: Vec<DiskSpace>,
     pub lost_mounts: Vec<LostMount>,
     pub offline_mounts: Vec<OfflineMount>,
+    pub signaled_processes: Vec<SignaledProcess>,
     pub wrong_key_files: Vec<WrongKeyFile>,
     pub missing_observers: Vec<MissingObserver>,
     pub failed_jobs: Vec<FailedJob>,
@@ -76,6 +78,40 @@ impl fmt::Display for OfflineMount {
     }
 }
 
+/// A process of this host that ran under a lock when the session's lease ended.
+#[derive(Clone, Debug, Serialize, Deserialize, Encode, Decode)]
+pub(crate) struct SignaledProcess {
+    pub pid: u32,
+    pub name: String,
+    pub effect: SignalEffect,
+    /// Nanoseconds of `CLOCK_BOOTTIME`.
+    #[serde(skip)]
+    pub at: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum SignalEffect {
+    Stopped,
+    Continued,
+    Killed,
+    Warned,
+    Refused,
+}
+
+impl fmt::Display for SignaledProcess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let effect = match self.effect {
+            SignalEffect::Stopped => "is stopped until the cluster confirms its lock",
+            SignalEffect::Continued => "continues: its lock is confirmed",
+            SignalEffect::Killed => "was killed because it has lost its lock",
+            SignalEffect::Warned => "is an interactive shell, and was warned about its lock",
+            SignalEffect::Refused => "may have lost its lock, and this daemon may not signal it",
+        };
+        write!(f, "process {} ({}) {effect}", self.pid, self.name)
+    }
+}
+
 /// A key file that does not hold the cluster's key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct WrongKeyFile {
@@ -110,6 +146,7 @@ pub(crate) enum Warning<'a> {
     Key(&'a WrongKeyFile),
     Mount(&'a LostMount),
     Offline(&'a OfflineMount),
+    Holder(&'a SignaledProcess),
     Disk(&'a DiskSpace),
     Observer(&'a MissingObserver),
     Job(&'a FailedJob),
@@ -125,6 +162,7 @@ impl Health {
             .chain(self.lost_mounts.iter().map(Warning::Mount))
             .chain(self.disks.iter().filter(|disk| disk.filling).map(Warning::Disk))
             .chain(self.missing_observers.iter().map(Warning::Observer))
+            .chain(self.signaled_processes.iter().map(Warning::Holder))
             .chain(self.failed_jobs.iter().map(Warning::Job))
     }
 
@@ -185,6 +223,7 @@ impl fmt::Display for Warning<'_> {
             ),
             Warning::Listener(listener) => write!(f, "{listener}"),
             Warning::Offline(mount) => write!(f, "{mount}"),
+            Warning::Holder(process) => write!(f, "{process}"),
             Warning::Key(file) => write!(f, "{file}"),
             Warning::Job(job) => write!(f, "{job}"),
         }

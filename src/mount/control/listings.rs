@@ -134,8 +134,10 @@ fn render_all(
                 let text = match file {
                     ControlFile::Sessions => text::sessions(&jobs::sessions(&tree), own, now),
                     ControlFile::SessionsJson => rows::sessions(&jobs::sessions(&tree), own),
-                    ControlFile::LocksJson => rows::locks(&describe_locks(&tree, view, below), uid),
-                    _ => text::locks(&describe_locks(&tree, view, below), now, uid),
+                    ControlFile::LocksJson => {
+                        rows::locks(&describe_locks(cluster, &tree, view, below), uid)
+                    }
+                    _ => text::locks(&describe_locks(cluster, &tree, view, below), now, uid),
                 };
                 let text = Text::new(text.into_bytes());
                 quota.add(uid, &text);
@@ -147,7 +149,12 @@ fn render_all(
 }
 
 /// Returns the locks within the mounted subtree, with their paths and hosts.
-fn describe_locks(tree: &Tree, mounted: &View, below: Option<Ino>) -> Vec<text::Lock> {
+fn describe_locks(
+    cluster: &dyn Cluster,
+    tree: &Tree,
+    mounted: &View,
+    below: Option<Ino>,
+) -> Vec<text::Lock> {
     let mut paths: BTreeMap<Ino, Option<Arc<[u8]>>> = BTreeMap::new();
     let is_selected =
         |ino| below.is_none_or(|top| ino == top || tree.above(ino).any(|at| at == top));
@@ -155,7 +162,13 @@ fn describe_locks(tree: &Tree, mounted: &View, below: Option<Ino>) -> Vec<text::
         true => Some(mounted.path(ino, tree).unwrap_or_default().into()),
         false => None,
     };
-    let locks = tree.locks().into_iter().filter(|view| view.ino != jobs::REGISTRY);
+
+    let mut locks = tree.locks();
+    for mount in cluster.mount_host().into_iter().flat_map(|host| host.0.mounts().all()) {
+        mount.name_holders(&mut locks);
+    }
+
+    let locks = locks.into_iter().filter(|view| view.ino != jobs::REGISTRY);
     let described = locks.filter_map(|view| {
         let path = paths.entry(view.ino).or_insert_with(|| path_of(view.ino)).clone()?;
         let host = tree.host_or_address(view.session).unwrap_or_default().into();

@@ -5,6 +5,8 @@
 
 use super::copy::{BYTES_MAX, EntryCopy, INODES_MAX};
 use crate::cluster::Cluster;
+use crate::mount::handles::Handles;
+use crate::mount::holdings::{EntryOwner, Record, RecordId};
 use crate::procfs::exit_watch::ProcessWatch;
 use crate::procfs::sighting::Sighting;
 use crate::tree::{Batch, Change, Ino, Name, SessionId, Tree, Zxid};
@@ -96,6 +98,7 @@ pub(super) struct Bindings {
     pub needs_reconciling: bool,
     /// Whether a binding with a copy has changed since the state file was written.
     pub needs_storing: bool,
+    handles: Arc<Handles>,
     /// Whether the next daemon has taken over the table.
     pub is_handed_over: bool,
     /// Shared with `Tickets`; see [`FIRST_KEY`].
@@ -107,13 +110,14 @@ pub(super) struct Bindings {
 }
 
 impl Bindings {
-    pub fn new(exit_watch: &Arc<ProcessWatch>) -> Bindings {
+    pub fn new(handles: &Arc<Handles>, exit_watch: &Arc<ProcessWatch>) -> Bindings {
         Bindings {
             entries: BTreeMap::new(),
             ended: VecDeque::new(),
             inherited: Vec::new(),
             needs_reconciling: false,
             needs_storing: false,
+            handles: Arc::clone(handles),
             is_handed_over: false,
             exit_watch: Arc::clone(exit_watch),
             by_source: HashMap::new(),
@@ -130,7 +134,7 @@ impl Bindings {
     pub fn remove(&mut self, entry: &Entry) {
         self.set_copy(entry, None, Vec::new());
         for owner in self.entries.remove(entry).into_iter().flat_map(|binding| binding.owners) {
-            self.exit_watch.forget(owner.key);
+            self.unwatch(owner.key);
         }
     }
 
@@ -141,6 +145,9 @@ impl Bindings {
 
         let binding = self.entries.get_mut(entry).expect("only a bound entry gets an owner");
         binding.owners.push(owner);
+        let ino = binding.occupant.ino;
+        let record = EntryOwner { key: owner.key, parent: entry.parent, ino, process };
+        self.handles.holdings().set(Record::Owner(record));
         self.needs_storing |= binding.copy.is_some();
         owner
     }
@@ -148,7 +155,7 @@ impl Bindings {
     /// Removes the owner with `key`. If that was the last one, ends the binding and returns the
     /// occupant, which the caller must remove from the tree.
     pub fn remove_owner(&mut self, entry: &Entry, key: u64) -> Option<Occupant> {
-        self.exit_watch.forget(key);
+        self.unwatch(key);
         let binding = self.entries.get_mut(entry)?;
         binding.owners.retain(|owner| owner.key != key);
         if !binding.owners.is_empty() {
@@ -160,6 +167,11 @@ impl Bindings {
         self.ended.truncate(ENDED_MAX - 1);
         self.ended.push_front((entry.clone(), occupant));
         Some(occupant)
+    }
+
+    pub fn unwatch(&self, key: u64) {
+        self.exit_watch.forget(key);
+        self.handles.holdings().remove(RecordId::Owner(key));
     }
 
     pub fn has_just_ended(&self, ino: Ino) -> bool {

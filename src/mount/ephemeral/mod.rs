@@ -79,7 +79,7 @@ impl Ephemerals {
         let this = Arc::new(Ephemerals {
             core: Arc::clone(core),
             has_lease_thread: Mutex::default(),
-            bound: Mutex::new(Bindings::new(exit_watch)),
+            bound: Mutex::new(Bindings::new(&core.handles, exit_watch)),
             reconciler: Mutex::default(),
             state_file: StateFile::of(config),
         });
@@ -207,15 +207,18 @@ impl Ephemerals {
     fn rebind(self: &Arc<Self>, entry: &Entry, ino: Ino, process: u32) -> bool {
         let ancestors: Vec<u32> = processes::with_ancestors(process).collect();
         let mut bound = self.bound.lock();
-        let Bindings { entries, exit_watch, .. } = &mut *bound;
-        let Some(Binding { owners, .. }) = entries.get_mut(entry) else {
+
+        let Some(Binding { owners, .. }) = bound.entries.get_mut(entry) else {
             // An entry created before `--bind process` was set has no process.
             return !bound.has_just_ended(ino);
         };
 
         let former = owners.extract_if(.., |owner| !ancestors.contains(&owner.process.pid));
-        former.for_each(|owner| exit_watch.forget(owner.key));
-        if owners.iter().all(|owner| owner.process.pid != process) {
+        let former = Vec::from_iter(former);
+        let is_new = owners.iter().all(|owner| owner.process.pid != process);
+
+        former.iter().for_each(|owner| bound.unwatch(owner.key));
+        if is_new {
             self.add_owner(bound, entry, Sighting::now(process));
         }
         true

@@ -6,9 +6,11 @@
 use super::Ephemerals;
 use super::bindings::{Binding, Bindings, Entry, Occupant};
 use super::copy::EntryCopy;
+use crate::mount::holdings::EntryOwner;
 use crate::procfs::sighting::Sighting;
-use crate::tree::{Ino, SessionId};
+use crate::tree::{Ino, SessionId, Tree};
 use bincode::{Decode, Encode};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +38,7 @@ struct SavedOccupant {
     session: u64,
 }
 
-#[derive(Encode, Decode)]
+#[derive(Clone, Encode, Decode)]
 struct SavedOwner {
     pid: u32,
     /// A time since boot at which the process was running.
@@ -44,6 +46,33 @@ struct SavedOwner {
 }
 
 impl Ephemerals {
+    /// Binds the entries of a resumed session to the processes in its holdings. An entry without
+    /// one is removed: its creator got no reply, or has exited.
+    pub(in crate::mount) fn recover(
+        self: &Arc<Self>,
+        tree: &Tree,
+        session: SessionId,
+        owners: &[EntryOwner],
+    ) {
+        let mut by_entry: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for EntryOwner { parent, ino, process, .. } in owners {
+            let owner = SavedOwner { pid: process.pid, seen_at: process.at };
+            by_entry.entry((*parent, *ino)).or_default().push(owner);
+        }
+
+        let mut saved = SavedEphemerals::default();
+        for (parent, name) in tree.bound_entries(session) {
+            let entry = Entry { parent, name };
+            let occupant = entry.occupant(tree).expect("the session owns the entry");
+            if self.bound.lock().entries.get(&entry).is_none_or(|it| it.occupant != occupant) {
+                let owners = by_entry.get(&(parent, occupant.ino)).cloned().unwrap_or_default();
+                let binding = SavedBinding::of(&entry, &Binding::new(occupant, tree.zxid()));
+                saved.bindings.push(SavedBinding { owners, ..binding });
+            }
+        }
+        self.restore(saved);
+    }
+
     /// Returns the state for the next daemon. This one reregisters nothing afterward.
     pub(in crate::mount) fn save(&self) -> SavedEphemerals {
         let mut bound = self.bound.lock();

@@ -54,7 +54,7 @@ impl Ephemerals {
             return self.has_just_ended(file.ino);
         }
         let is_foreign = |entry: EphemeralEntry| {
-            entry.terms.bound || Some(entry.owner) != self.core.cluster.session()
+            entry.terms.bound || Some(entry.owner) != self.core.last_session()
         };
         // The entry may have ended since `file` was read.
         let has_ended = || {

@@ -1,9 +1,12 @@
 //! Tracking of the locks held through handles, so that their writes can be fenced after a session
 //! is lost.
 
-use super::Handles;
+use super::{Handle, Handles, NEVER, Table};
+use crate::mount::holdings::{FileLock, Holdings, OpenFile, Record, RecordId};
+use crate::procfs::processes;
 use crate::tree::{Ino, SessionId};
 use bincode::{Decode, Encode};
+use parking_lot::{MappedMutexGuard, MutexGuard};
 use std::sync::atomic::Ordering;
 
 /// A lock that is held through a handle.
@@ -15,7 +18,55 @@ pub(super) struct HeldLock {
     processes: [u32; 2],
 }
 
+impl Table {
+    pub(super) fn has_open_file_records(&self, ino: Ino) -> bool {
+        self.holdings.about(ino).any(|record| record.file().is_some())
+    }
+
+    pub(super) fn record_open_file(&mut self, &Handle { fh, ino, flags, opener, .. }: &Handle) {
+        if self.holdings.get(RecordId::Handle(fh, None)).is_none() {
+            let opener = processes::process_of(opener).unwrap_or(0);
+            self.holdings.set(Record::File(OpenFile { fh, ino, flags, opener, is_job: false }));
+        }
+    }
+}
+
 impl Handles {
+    /// Locks the table, and returns its holdings.
+    pub(crate) fn holdings(&self) -> MappedMutexGuard<'_, Holdings> {
+        MutexGuard::map(self.table.lock(), |table| &mut table.holdings)
+    }
+
+    /// Records a grant, for fencing and in the holdings.
+    pub(crate) fn record_grant(&self, lock: FileLock) {
+        self.record_lock(lock.fh, lock.session, lock.locker);
+        self.add_holding(lock);
+    }
+
+    /// Adds a lock to the holdings, with all handles of its file, which tell its holders apart.
+    pub(crate) fn add_holding(&self, mut lock: FileLock) {
+        let mut table = self.table.lock();
+        let Some(handle) = table.handles.get(&lock.fh).cloned() else { return };
+
+        if table.open[&handle.ino].handles > 1 && !table.has_open_file_records(handle.ino) {
+            let all = table.handles.values().filter(|other| other.ino == handle.ino);
+            Vec::from_iter(all.cloned()).iter().for_each(|other| table.record_open_file(other));
+        }
+        table.record_open_file(&handle);
+
+        let earlier = table.holdings.get(Record::Lock(lock).id()).and_then(Record::lock);
+        lock.is_whole |= earlier.is_some_and(|it| it.is_whole && it.session == lock.session);
+        table.holdings.set(Record::Lock(lock));
+    }
+
+    /// Records that `keepfs lock` watches the lock of handle `fh`.
+    pub(crate) fn record_job(&self, fh: u64) {
+        let mut holdings = self.holdings();
+        if let Some(Record::File(file)) = holdings.get(RecordId::Handle(fh, None)) {
+            holdings.set(Record::File(OpenFile { is_job: true, ..file }));
+        }
+    }
+
     /// Records that `process` holds a lock through handle `fh` in `session`.
     pub fn record_lock(&self, fh: u64, session: SessionId, process: u32) {
         let mut table = self.table.lock();
@@ -33,11 +84,11 @@ impl Handles {
     pub fn break_lock(&self, fh: u64) {
         let mut table = self.table.lock();
         let Some(handle) = table.handles.get(&fh).cloned() else { return };
-        let never = SessionId(u64::MAX);
-        handle.lock_session.store(never.0, Ordering::Release);
+        table.holdings.unlock(fh);
+        handle.lock_session.store(NEVER.0, Ordering::Release);
         if let Some(open) = table.open.get_mut(&handle.ino) {
             let of_handle = open.locks.iter_mut().filter(|guard| guard.fh == fh);
-            of_handle.for_each(|guard| guard.session = never);
+            of_handle.for_each(|guard| guard.session = NEVER);
         }
     }
 
@@ -45,6 +96,7 @@ impl Handles {
     pub fn clear_lock(&self, fh: u64) {
         let mut table = self.table.lock();
         let Some(handle) = table.handles.get(&fh).cloned() else { return };
+        table.holdings.unlock(fh);
         handle.lock_session.store(0, Ordering::Release);
         if let Some(open) = table.open.get_mut(&handle.ino) {
             open.locks.retain(|lock| lock.fh != fh);
@@ -66,7 +118,7 @@ impl Handles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mount::handles::{Handle, HandleKind};
+    use crate::mount::handles::HandleKind;
 
     fn file() -> Handle {
         Handle::new(Ino(20), 0, None, HandleKind::File)

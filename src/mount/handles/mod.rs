@@ -13,6 +13,7 @@ pub(crate) mod reply;
 pub(crate) mod saved;
 pub(crate) mod strategy_save;
 
+use crate::mount::holdings::Holdings;
 use crate::mount::journal::Journal;
 use crate::tree::{Ino, Name, SessionId};
 use bincode::{Decode, Encode};
@@ -45,6 +46,7 @@ struct Table {
     barriers: VecDeque<(u32, Instant)>,
     /// The readers, while a persistent mount is served.
     journal: Option<Journal>,
+    holdings: Holdings,
 }
 
 #[derive(Default)]
@@ -66,6 +68,9 @@ struct FreshHandle {
     handle: Arc<Handle>,
     since: Instant,
 }
+
+/// A session that never exists. Whatever is assigned to it counts as lost.
+const NEVER: SessionId = SessionId(u64::MAX);
 
 /// The number of threads whose last barrier is remembered.
 const BARRIERS_MAX: usize = 128;
@@ -134,6 +139,7 @@ impl Handles {
     /// passed to [`Handles::try_release`] again.
     pub fn close(&self, fh: u64) -> Option<Ino> {
         let mut table = self.table.lock();
+        table.holdings.close(fh);
         let handle = table.handles.remove(&fh)?;
         table.record(&handle);
 
@@ -194,6 +200,8 @@ impl Handles {
         let mut table = self.table.lock();
         let truncation = table.open.get_mut(&ino)?.truncation.take()?;
         if truncation.session.is_some() && truncation.session != session {
+            // The session may resume, but a later write would lack the truncation.
+            table.bind_truncators(ino, truncation.session, Some(NEVER));
             return None;
         }
         table.bind_truncators(ino, truncation.session, None);
@@ -314,6 +322,9 @@ impl Table {
         let handle = Arc::new(handle);
         self.handles.insert(handle.fh, Arc::clone(&handle));
         self.record(&handle);
+        if self.has_open_file_records(handle.ino) {
+            self.record_open_file(&handle);
+        }
         handle
     }
 
@@ -404,6 +415,7 @@ mod tests {
         assert_eq!(handles.take_truncation(Ino(20), Some(SessionId(9))), None);
         assert!(!handles.has_deferred_truncation(Ino(20)));
         assert!(writer.is_lost(Some(SessionId(9))));
+        assert!(writer.is_lost(Some(SessionId(7))), "even if its own session resumes");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use crate::cluster::{Cluster, Failure};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::mount::MountCore;
-use crate::tree::{Command, Ino};
+use crate::tree::{Command, Ino, SessionId};
 use crate::util::oneshot;
 use crate::util::threads::Shutdown;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
@@ -117,8 +117,9 @@ fn run(core: &Weak<MountCore>, queued: &Receiver<(Instant, Ino)>) {
 
         // A wait for a quorum must not keep the FUSE connection open.
         let cluster = Arc::clone(&core.cluster);
+        let session = core.last_session();
         drop(core);
-        if !inodes.is_empty() && !submit_release(&*cluster, &inodes) {
+        if !inodes.is_empty() && !submit_release(&*cluster, session, &inodes) {
             return;
         }
     }
@@ -164,9 +165,9 @@ fn take_due(waiting: &mut BTreeSet<(Instant, Ino)>, now: Instant) -> Vec<Ino> {
 ///
 /// All its entries are in flight together. One per round trip would fall behind a client that
 /// pipelines deletions.
-fn submit_release(cluster: &dyn Cluster, inodes: &[Ino]) -> bool {
+fn submit_release(cluster: &dyn Cluster, session: Option<SessionId>, inodes: &[Ino]) -> bool {
     // The end of a session releases all its orphans, so there is nothing to do without one.
-    let Some(session) = cluster.session() else { return true };
+    let Some(session) = session else { return true };
     let submit = |batch: &[Ino]| {
         let command = Command::LetGo { inodes: batch.to_vec() };
         oneshot::call(|done| cluster.submit(session, command, done))

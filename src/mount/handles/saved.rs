@@ -5,14 +5,16 @@
 
 use super::held_locks::HeldLock;
 use super::strategy_save::{SaveProgress, StrategySave};
-use super::{FreshHandle, Handle, HandleKind, Handles, Table, Truncation};
+use super::{FreshHandle, Handle, HandleKind, Handles, NEVER, Table, Truncation};
 use crate::mount::control::Text;
 use crate::mount::ephemeral::takeover::Takeover;
 use crate::mount::history::REQUEST_FILE;
+use crate::mount::holdings::OpenFile;
 use crate::mount::journal::Journal;
 use crate::tree::{Ino, Name, SessionId, Tree};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -74,6 +76,7 @@ impl Handles {
     pub(crate) fn save(&self) -> SavedHandles {
         let mut table = self.table.lock();
         table.journal = None;
+        table.holdings.file = None;
         SavedHandles(table.handles.values().filter_map(|handle| table.save(handle)).collect())
     }
 
@@ -92,14 +95,33 @@ impl Handles {
 
     /// Reopens the files that a crashed daemon had open for reading. Tickets are left out, because
     /// `flock` on one would no longer join its queue.
-    pub(crate) fn recover(&self, journal: &Journal, tree: &Tree) {
+    pub(crate) fn recover(&self, journal: &Journal, tree: &Tree, session: Option<SessionId>) {
+        let kept = BTreeSet::from_iter(session.into_iter().flat_map(|it| tree.kept_for(it)));
+
         for (fh, ino) in journal.read() {
             let ino = Ino(ino);
             let is_linked = tree.attributes(ino).is_some_and(|file| file.links > 0);
-            if is_linked && tree.ticket(ino).is_none() {
+            if (is_linked || kept.contains(&ino)) && tree.ticket(ino).is_none() {
                 self.reopen(fh, Handle::new(ino, libc::O_RDONLY, None, HandleKind::File));
             }
         }
+    }
+
+    /// Reopens a file through which a lock is held. Its writes fail like those of any other,
+    /// because a deferred truncation or the state of a mapping may be lost.
+    pub(crate) fn recover_locked(&self, file: OpenFile, kind: HandleKind) {
+        let mode = if file.flags & libc::O_ACCMODE == libc::O_RDONLY {
+            libc::O_RDONLY
+        } else {
+            libc::O_WRONLY
+        };
+        let mut handle = Handle::new(file.ino, mode, None, kind);
+        handle.opener = file.opener;
+        if handle.is_writable() {
+            handle.truncation_session = NEVER.0.into();
+        }
+
+        self.reopen(file.fh, handle);
     }
 
     /// Journals the readers from now on. New handles get numbers that no earlier `generation` used.

@@ -157,13 +157,13 @@ impl CacheSubscriber for MountSubscriber {
             return false;
         }
 
-        let plan = plan(&mount, mount.core.cluster.session(), &batch.applied);
+        let plan = plan(&mount, mount.core.last_session(), &batch.applied);
         invalidate_inline(&mount, &plan)
     }
 
     fn takes(&self, batch: &Batch) -> bool {
         let Some(mount) = self.0.upgrade() else { return false };
-        let session = mount.core.cluster.session();
+        let session = mount.core.last_session();
         mount.inotify.replay.receive(inotify_input(&mount, session, batch));
         mount.dispatch_batch(session, batch);
         mount.core.invalidation.watermark.advance(batch.last);

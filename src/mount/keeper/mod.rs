@@ -1,6 +1,6 @@
 //! The keeper: a process that holds a persistent mount's FUSE connection while no daemon runs.
 //!
-//! A daemon starts one keeper per mount, and shares with it the connection and three files in
+//! A daemon starts one keeper per mount, and shares with it the connection and four files in
 //! memory ([`Shared`]). The keeper is idle until the daemon leaves. It then lets requests wait for
 //! `op_timeout`, and fails them after that (`process`).
 //!
@@ -79,6 +79,7 @@ impl Keeper {
             .stderr(Stdio::null())
             .spawn()?;
         fs::rename(&temporary, &socket)?;
+        shared.holdings.update_header(|header| header.keeper = Some(process.id()));
         Ok(Keeper { process, link, socket })
     }
 

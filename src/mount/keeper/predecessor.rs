@@ -5,8 +5,8 @@ use super::process::CHECK_INTERVAL;
 use super::protocol::{Contact, Description, MountRequest};
 use crate::cluster::kept_session::KeptSession;
 use crate::error::Error;
-use crate::mount::JobRegistry;
 use crate::mount::saved::SavedMount;
+use crate::mount::{JobRegistry, guard};
 use crate::procfs::{mountinfo, processes};
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -85,6 +85,7 @@ impl Predecessors {
         if resumed == 0 || resumed < sockets.len() {
             jobs.wait_for_all();
         }
+        guard::log_earlier_kills(state);
         found.extra.sort_by_key(|kept| kept.mount().point.clone());
         Ok(found)
     }
@@ -138,6 +139,7 @@ impl Predecessor {
         });
 
         let session = saved.as_ref().ok().filter(|_| !notes.is_expired()).and_then(|it| it.session);
+        let session = session.or(contact.shared.holdings.header().session);
         Predecessor { contact, saved: saved.ok(), session, expires }
     }
 

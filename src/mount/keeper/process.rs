@@ -58,11 +58,7 @@ struct KeeperProcess {
 /// Keeps a mount until it is unmounted or taken over. Standard input is the link to the daemon, and
 /// standard output listens at `socket`.
 pub(crate) fn run(socket: &Path) -> io::Result<()> {
-    // The daemon may have inherited a pipe or a lock, which must not outlive it.
-    // SAFETY: this process has opened nothing yet.
-    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
-    let _ = rustix::process::setsid();
-    rustix::thread::set_name(&CString::new(super::NAME)?)?;
+    detach(super::NAME)?;
 
     let Contact { greeting, shared, stream: link } =
         Contact::receive(io::stdin().as_fd().try_clone_to_owned()?.into())?;
@@ -91,6 +87,16 @@ pub(crate) fn run(socket: &Path) -> io::Result<()> {
         keeper.wait();
     }
     Ok(())
+}
+
+/// Prepares a child of the daemon to outlive it. Call it before opening anything.
+pub(in crate::mount) fn detach(name: &str) -> io::Result<()> {
+    // The daemon may have inherited a pipe or a lock, which must not outlive it.
+    // SAFETY: this process has opened nothing yet.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
+
+    let _ = rustix::process::setsid();
+    Ok(rustix::thread::set_name(&CString::new(name)?)?)
 }
 
 impl KeeperProcess {
@@ -134,7 +140,7 @@ impl KeeperProcess {
             Phase::Waiting { closes: closes @ None, .. }
                 if self.daemon.iter().all(is_readable) && can_resend(&self.kernel) =>
             {
-                *closes = Some(Closes::default())
+                *closes = Some(Closes::after_crash(&self.shared.holdings))
             }
             Phase::Waiting { closes: Some(closes), .. } => {
                 self.stand_in.iter_mut().for_each(|stand_in| stand_in.serve(Some(closes)));
@@ -159,7 +165,7 @@ impl KeeperProcess {
         let patience = mount.patience.min(max_wait.unwrap_or(Duration::MAX));
         self.phase = Phase::Waiting { until: Instant::now() + patience, closes };
 
-        let invalidate = self.invalidation(Pages::Keep);
+        let invalidate = self.invalidation();
         let mut link = self.link.try_clone()?;
         let socket = self.socket.clone();
         let (done, invalidated) = bounded(0);
@@ -173,11 +179,11 @@ impl KeeperProcess {
         })?)
     }
 
-    /// Voids the saved locks, and tells the jobs. Other calls fail only if they cannot be resent.
+    /// Voids the saved handles. Calls fail only if they cannot be resent.
     fn expire(&mut self) -> io::Result<()> {
         match &mut self.phase {
             Phase::Waiting { closes: Some(closes), .. } => {
-                *closes = Closes::default();
+                *closes = Closes::after_crash(&self.shared.holdings);
                 self.shared.notes.set_expired()?;
                 self.stand_in.iter_mut().for_each(|stand_in| stand_in.review(Some(closes)));
                 self.advance()
@@ -187,21 +193,22 @@ impl KeeperProcess {
         }
     }
 
-    /// Starts to fail requests. Only now can pages be dropped, because that may wait for a request.
+    /// Starts to fail requests. Cached pages stay, so that programs in the mount run on.
     fn start_failing(&mut self) -> io::Result<()> {
         self.shared.notes.set_expired()?;
-        self.phase = Phase::Failing;
 
-        threads::detach("pages", self.invalidation(Pages::Invalidate))?;
+        let holds_reads = matches!(self.phase, Phase::Waiting { closes: Some(_), .. });
+        self.stand_in.iter_mut().for_each(|stand_in| stand_in.holds_reads = holds_reads);
+        self.phase = Phase::Failing;
         self.advance()
     }
 
-    /// Returns a function that invalidates every inode that the kernel holds now.
-    fn invalidation(&self, pages: Pages) -> impl FnOnce() + Send + use<> {
+    /// Returns a function that invalidates the attributes of every inode that the kernel holds now.
+    fn invalidation(&self) -> impl FnOnce() + Send + use<> {
         let held = self.stand_in.as_ref().map_or_else(Vec::new, StandIn::inodes);
         let held = held.into_iter().chain([self.greeting.mount.root]);
         let kernel = Arc::clone(&self.kernel);
-        move || held.for_each(|ino| drop(kernel.invalidate_inode(Ino(ino), pages)))
+        move || held.for_each(|ino| drop(kernel.invalidate_inode(Ino(ino), Pages::Keep)))
     }
 
     /// Greets new clients and executes their requests. Breaks if the keeper is retired.

@@ -6,6 +6,7 @@
 //! [`TimeLeft`] of the resent requests, in bincode.
 
 use super::notes::Notes;
+use crate::mount::holdings::HoldingsFile;
 use crate::mount::options::Options;
 use crate::mount::pending::request_timeout::{self, TimeLeft};
 use crate::util::short_path::with_short_path;
@@ -21,15 +22,17 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// The version of the protocol, of the journals and of the header of the notes.
-const VERSION: u8 = 1;
-/// Voids the saved handles and locks, and fails the calls with which jobs check their locks.
+/// The version of the protocol, the journals, the holdings and the header of the notes. Version 1
+/// lacks the holdings.
+const VERSION: u8 = 2;
+/// Voids the saved handles. Without holdings, also fails the calls with which jobs check locks.
 pub(super) const EXPIRE: u8 = b'e';
 /// Makes the keeper exit.
 pub(super) const RETIRE: u8 = b'r';
-const DESCRIPTORS: usize = 4;
+const DESCRIPTORS: usize = 5;
 const GREETING_BYTES_MAX: u64 = 1 << 20;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -42,6 +45,7 @@ pub(crate) struct Shared {
     /// The journal of the inodes that are open only for reading, by handle.
     pub readers: File,
     pub notes: Notes,
+    pub holdings: Arc<HoldingsFile>,
 }
 
 impl Shared {
@@ -53,7 +57,8 @@ impl Shared {
 
         let lookups = create("keepfs-lookups")?;
         let readers = create("keepfs-readers")?;
-        Ok(Shared { device, lookups, readers, notes })
+        let holdings = Arc::new(HoldingsFile::create()?);
+        Ok(Shared { device, lookups, readers, notes, holdings })
     }
 }
 
@@ -112,7 +117,13 @@ pub(crate) struct Greeting {
 
 impl Greeting {
     pub(super) fn send(&self, mut stream: &UnixStream, shared: &Shared) -> io::Result<()> {
-        let files = [&shared.device, &shared.lookups, &shared.readers, &shared.notes.0];
+        let files = [
+            &shared.device,
+            &shared.lookups,
+            &shared.readers,
+            &shared.notes.0,
+            &shared.holdings.file,
+        ];
         let descriptors = files.map(File::as_fd);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS))];
         let mut control = SendAncillaryBuffer::new(&mut space);
@@ -154,11 +165,14 @@ impl Contact {
             return Err(ErrorKind::ConnectionReset.into());
         }
 
-        let files: Vec<File> = match control.drain().next() {
+        let mut files: Vec<File> = match control.drain().next() {
             Some(RecvAncillaryMessage::ScmRights(all)) => all.map(File::from).collect(),
             _ => Vec::new(),
         };
-        let ([VERSION], Ok([device, lookups, readers, notes])) =
+        if version == [1] {
+            files.push(HoldingsFile::create()?.file);
+        }
+        let ([1 | VERSION], Ok([device, lookups, readers, notes, holdings])) =
             (version, <[File; DESCRIPTORS]>::try_from(files))
         else {
             let why = format!("it speaks protocol {}, and this keepfs {VERSION}", version[0]);
@@ -167,11 +181,12 @@ impl Contact {
 
         let mut line = String::new();
         BufReader::new((&stream).take(GREETING_BYTES_MAX)).read_line(&mut line)?;
-        let shared = Shared { device, lookups, readers, notes: Notes(notes) };
+        let holdings = Arc::new(HoldingsFile::new(holdings));
+        let shared = Shared { device, lookups, readers, notes: Notes(notes), holdings };
         Ok(Contact { greeting: serde_json::from_str(&line)?, shared, stream })
     }
 
-    /// Makes the keeper tell the jobs that their locks are lost.
+    /// See [`EXPIRE`].
     pub fn expire(&self) -> io::Result<()> {
         self.call(EXPIRE)
     }

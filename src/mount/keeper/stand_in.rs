@@ -2,18 +2,21 @@
 //!
 //! At first that is only FLUSH. Each child of a process closes the descriptors that it inherits, so
 //! a script with an open file could otherwise run no command, not even the next daemon. Later every
-//! request fails with ENOTCONN.
+//! request fails with ENOTCONN, except the reads of open files: a shell would take a failed read
+//! for the end of its script.
 //!
 //! The other requests are read and held, and the kernel resends them once, for the successor. In
 //! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
+use crate::mount::holdings::{HeldTicket, Holdings, Record, RecordId};
 use crate::mount::journal::Journal;
 use crate::mount::kernel::KernelNotifier;
 use crate::mount::kernel::device::{self, WRITE_BYTES_MAX};
 use crate::mount::pending::request_timeout::{RESENT, TimeLeft};
 use crate::mount::saved::Closes;
 use crate::procfs::processes::is_being_killed;
+use crate::tree::Ino;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,6 +25,8 @@ use std::time::{Duration, Instant};
 
 // `enum fuse_opcode` of `include/uapi/linux/fuse.h`.
 const FORGET: u32 = 2;
+const GETATTR: u32 = 3;
+const READ: u32 = 15;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
 const RELEASEDIR: u32 = 29;
@@ -30,6 +35,8 @@ const SETLKW: u32 = 33;
 const INTERRUPT: u32 = 36;
 const IOCTL: u32 = 39;
 const BATCH_FORGET: u32 = 42;
+/// The flag of a GETATTR that a read causes.
+const GETATTR_FH: u32 = 1;
 /// The sizes of `struct fuse_in_header` and `struct fuse_out_header`.
 const IN_HEADER_BYTES: usize = 40;
 const OUT_HEADER_BYTES: u32 = 16;
@@ -44,6 +51,9 @@ pub(super) struct StandIn {
     buffer: Vec<u8>,
     lookups: Table,
     readers: Table,
+    holdings: Holdings,
+    /// Whether reads go on waiting when other requests fail. That needs a kernel that can resend.
+    pub holds_reads: bool,
     /// At most one for each blocked thread, and the kernel's background requests.
     held: Vec<Request>,
     next_review: Instant,
@@ -56,6 +66,8 @@ pub(super) struct StandIn {
 struct Request {
     id: u64,
     opcode: u32,
+    ino: Ino,
+    is_read: bool,
     thread: u32,
     /// Valid for FLUSH and RELEASE.
     handle: u64,
@@ -90,6 +102,8 @@ impl StandIn {
             buffer: vec![0; 2 * WRITE_BYTES_MAX as usize],
             lookups: Table::open(&shared.lookups)?,
             readers: Table::open(&shared.readers)?,
+            holdings: Holdings::open(&shared.holdings),
+            holds_reads: false,
             held: Vec::new(),
             next_review: Instant::now(),
             max_wait,
@@ -162,9 +176,12 @@ impl StandIn {
             Some(deadline) if id & RESENT != 0 => Some(*deadline),
             _ => self.max_wait.map(|wait| Instant::now() + wait),
         };
+        let flags = body.first_chunk().copied().map_or(0, u32::from_ne_bytes);
         Some(Request {
             id,
             opcode,
+            ino: Ino(word(header, 2)),
+            is_read: opcode == READ || opcode == GETATTR && flags & GETATTR_FH != 0,
             thread,
             handle: word(body, 0),
             lock_owner: word(body, 2),
@@ -172,8 +189,22 @@ impl StandIn {
         })
     }
 
+    /// Records a last close, so that the next daemon releases what was held through the handle.
+    fn release(&mut self, handle: u64, ino: Ino) {
+        let ticket = self.holdings.get(RecordId::Ticket(ino));
+        if matches!(ticket, Some(Record::Ticket(HeldTicket { process: None, .. })))
+            && !self.holdings.locks_of(handle).is_empty()
+        {
+            self.holdings.end_ticket(ino);
+        }
+
+        self.holdings.close(handle);
+        self.readers.subtract(handle, u64::MAX);
+    }
+
     fn answer_or_hold(&mut self, request: Request, closes: Option<&Closes>) {
         let Request { handle, lock_owner, thread, .. } = request;
+        let may_wait = closes.is_some() || self.holds_reads && request.is_read;
         let errno = match (request.opcode, closes) {
             (INTERRUPT, _) => libc::ENOSYS,
             (FLUSH, Some(closes)) if !closes.has_effect(handle, lock_owner, thread) => {
@@ -183,13 +214,17 @@ impl StandIn {
             }
             (IOCTL, Some(closes)) if !closes.keeps_jobs => libc::ENOTCONN,
             (SETLK | SETLKW, Some(_)) if request.is_late() => libc::ETIME,
-            (_, Some(_)) if request.is_interrupted() => libc::EINTR,
-            (_, Some(_)) => return self.held.push(request),
+            _ if may_wait && request.is_interrupted() => libc::EINTR,
+            _ if may_wait => return self.held.push(request),
             (RELEASE, None) => {
-                self.readers.subtract(handle, u64::MAX);
+                self.release(handle, request.ino);
                 0
             }
-            (_, None) => libc::ENOTCONN,
+            (FLUSH, None) => {
+                self.holdings.end_owner(request.ino, lock_owner);
+                libc::ENOTCONN
+            }
+            _ => libc::ENOTCONN,
         };
 
         let id = request.id.to_ne_bytes();

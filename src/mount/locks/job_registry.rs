@@ -47,7 +47,7 @@ impl JobRegistry {
     }
 
     /// Registers the process of `thread`. May block on the disk.
-    pub(super) fn register(&self, thread: u32) -> io::Result<()> {
+    pub(in crate::mount) fn register(&self, thread: u32) -> io::Result<()> {
         self.remove_exited();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         let path = self.pid_file(processes::process_of(thread).unwrap_or(UNKNOWN_PID));

@@ -206,7 +206,7 @@ impl Locks {
         }
         if range.is_whole() && self.tickets.is_in_queue(range.fh) {
             return match mode {
-                Some(_) => self.tickets.flock(caller, range.fh, sleep, reply),
+                Some(_) => self.tickets.flock(caller, range.ino, range.fh, sleep, reply),
                 None => self.tickets.unflock(range.fh, reply),
             };
         }
@@ -338,6 +338,9 @@ impl Locks {
     /// Removes an owner's locks on a file from the local state. Returns their session.
     fn remove_owner(&self, key: Key) -> Option<SessionId> {
         let (session, freed) = self.holders.lock().forget(key);
+        if session.is_some() {
+            self.core.handles.holdings().end_owner(key.0, key.1);
+        }
         freed.into_iter().for_each(|fh| self.core.handles.clear_lock(fh));
         session
     }

@@ -9,6 +9,7 @@ use super::{Locks, Range};
 use crate::cluster::Answer;
 use crate::cluster::release_queue::KeyPermit;
 use crate::mount::Caller;
+use crate::mount::holdings::{FileLock, LockKind};
 use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
@@ -149,7 +150,14 @@ impl Locks {
             this.close_detector.unwatch(range.key());
             this.holders.lock().add(session, range.key(), range.fh);
             this.close_detector.watch(range.key(), watch);
-            this.core.handles.record_lock(range.fh, session, process);
+            this.core.handles.record_grant(FileLock {
+                fh: range.fh,
+                ino: range.ino,
+                kind: LockKind::Range(range.owner),
+                session,
+                locker: process,
+                is_whole: range.is_whole(),
+            });
             reply.ok();
         });
     }

@@ -96,6 +96,7 @@ impl Locks {
         if code as Opcode != GET_STATUS {
             return reply.error(Errno::ENOTTY);
         }
+        self.core.handles.record_job(fh);
         if !self.jobs.lock().handles.insert(fh) {
             return self.reply_lock_status(fh, reply);
         }

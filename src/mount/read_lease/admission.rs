@@ -1,12 +1,12 @@
 //! Holds a FUSE request until its answer is current.
 
 use super::WaitingRead;
-use super::state::{Admission, Scope};
 use crate::cluster::Failure;
 use crate::mount::invalidate::invalidate_once;
 use crate::mount::kernel::Pages;
 use crate::mount::{Mount, MountCore, ops};
 use crate::procfs::processes::is_being_killed;
+use crate::session::read_lease::{Admission, Scope};
 use crate::tree::Ino;
 use fuser::Errno;
 use std::sync::Arc;

@@ -5,25 +5,24 @@
 //! next barrier. After `op_timeout` without one, the mount is offline.
 
 mod admission;
-mod state;
 
+pub(super) use crate::session::read_lease::Scope;
 pub(super) use admission::Read;
-pub(super) use state::Scope;
 
 use crate::cluster::health::OfflineMount;
 use crate::cluster::{Cluster, Failure, clock};
 use crate::mount::kernel::attr::TTL;
 use crate::mount::{MountConfig, MountCore};
 use crate::session::READ_LEASE;
+use crate::session::read_lease::{self, Admission, Barrier, LeaseState};
 use crate::tree::Zxid;
 use parking_lot::Mutex;
-use state::{Admission, Barrier, LeaseState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 /// The interval between two calls of [`MountCore::tick_read_lease`].
-pub(super) const TICK: Duration = Duration::from_nanos(state::TICK);
+pub(super) const TICK: Duration = Duration::from_nanos(read_lease::TICK);
 /// The kernel rounds a timeout up by at most two of its ticks.
 const KERNEL_ROUNDING: Duration = Duration::from_millis(20);
 

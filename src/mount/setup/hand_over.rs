@@ -16,7 +16,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long the requests in progress may take.
+/// How long the requests in progress may take, if the host has no quorum, before they are failed.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that the failed requests get to end.
+const FAILING_TIME: Duration = Duration::from_secs(1);
+/// How long the requests in progress may take in any case.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A page invalidation that takes this long probably waits for a request that is not being read.
 const BLOCKED_AFTER: Duration = Duration::from_millis(20);
@@ -35,7 +39,7 @@ impl MountHandle {
         let waiters = match persistent.ensure_keeper().and_then(|()| self.drain(&persistent)) {
             Ok(waiters) => waiters,
             Err(error) => {
-                log::warn!("{point}: cannot hand over its locks and writers: {error}");
+                log::warn!("{point}: cannot hand over its writers: {error}");
                 self.mount.parking.release();
                 self.persistent = Some(persistent);
                 return self.leave_dead();
@@ -44,7 +48,7 @@ impl MountHandle {
 
         match self.save(&persistent, &waiters) {
             Ok(()) => log::info!("{point} waits for the next start; `keepfs stop` unmounts it"),
-            Err(error) => log::warn!("{point}: cannot save its locks and writers: {error}"),
+            Err(error) => log::warn!("{point}: cannot save its writers: {error}"),
         }
         persistent.keeper.leave(&self.mount.closes(&waiters));
         self.mount.core.cluster.made_visible(Zxid::MAX);
@@ -61,14 +65,18 @@ impl MountHandle {
         self.mount.exit_watch.suspend();
 
         let kernel = self.kernel();
-        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let is_unclean = self.mount.core.cleanup.lock().is_some();
+        persistent.shared.holdings.update_header(|header| header.needs_cleanup = is_unclean);
+
+        let started = Instant::now();
+        let deadline = started + DRAIN_TIMEOUT + FAILING_TIME;
         while Instant::now() < deadline {
             let Some(entries) = kernel.entries.wait_until_idle(deadline) else { break };
             self.park(&persistent.requests, deadline)?;
             // No stale name is used: its directory's attributes are invalidated, and not served.
             entries.defer();
 
-            if let Some(waiters) = self.finish_requests(deadline) {
+            if let Some(waiters) = self.finish_requests(persistent, started, deadline) {
                 return Ok(waiters);
             }
             self.serve_again();
@@ -107,14 +115,30 @@ impl MountHandle {
 
     /// Waits for the requests in progress, and then takes the waits out of their table. Returns
     /// `None` at the deadline, or if an invalidation needs further requests to be served.
-    fn finish_requests(&self, deadline: Instant) -> Option<Vec<WaiterInfo>> {
+    fn finish_requests(
+        &self,
+        persistent: &Persistent,
+        started: Instant,
+        deadline: Instant,
+    ) -> Option<Vec<WaiterInfo>> {
         let pending = &self.mount.core.pending;
-        // Steps and releases start each other, so the count is read on both sides.
-        let is_idle = || {
-            pending.in_flight.is_zero() && pending.releases.is_idle() && pending.in_flight.is_zero()
-        };
+        let cluster = &self.mount.core.cluster;
 
         while Instant::now() < deadline {
+            // A call that cannot finish fails alone. The successor releases what it leaves behind.
+            let patience = if cluster.has_quorum() { DRAIN_TIMEOUT } else { QUORUM_TIMEOUT };
+            let gives_up = started.elapsed() >= patience;
+            if gives_up {
+                persistent.shared.holdings.update_header(|header| header.needs_cleanup = true);
+                cluster.mount_host().into_iter().for_each(|host| host.0.fail_pending());
+            }
+
+            // Steps and releases start each other, so the count is read on both sides.
+            let is_idle = || {
+                pending.in_flight.is_zero()
+                    && (gives_up || pending.releases.is_idle())
+                    && pending.in_flight.is_zero()
+            };
             let pages = self.kernel().pages.wait_until_idle(Instant::now() + BLOCKED_AFTER)?;
             let abandon_reads = || self.mount.core.read_lease.abandon_if(is_idle);
             if let Some(waiters) = pending.waiters.abandon_if(abandon_reads) {
@@ -162,6 +186,7 @@ impl MountHandle {
             std::thread::sleep(POLL_INTERVAL);
         }
 
+        core.publish_lease();
         let state = self.mount.save(session, &tree, waiters).encode();
         persistent.shared.notes.set_state(&state)?;
         persistent.shared.notes.set_progress(Progress::of(&tree))

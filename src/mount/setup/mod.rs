@@ -8,6 +8,7 @@
 
 mod attach;
 mod chown_root;
+mod guarded;
 mod hand_over;
 mod mountpoint;
 pub(crate) mod persistent;
@@ -18,8 +19,10 @@ mod take_over;
 use crate::cluster::Cluster;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::Reader;
+use crate::cluster::mount_host::LostLock;
 use crate::error::Error;
 use crate::mount::adapter::Adapter;
+use crate::mount::guard::Guard;
 use crate::mount::invalidate::catch_up::Gap;
 use crate::mount::invalidate::{Invalidator, MountSubscriber};
 use crate::mount::kernel::device::WRITE_BYTES_MAX;
@@ -68,6 +71,7 @@ pub struct MountHandle {
     /// Whether [`MountHandle::settle`] has closed the session.
     is_settled: bool,
     persistent: Option<Persistent>,
+    guard: Option<Guard>,
 }
 
 /// A FUSE connection that is past its INIT, and not served yet.
@@ -88,6 +92,7 @@ impl Connection {
 pub(crate) fn start(
     cluster: Arc<dyn Cluster>,
     config: MountConfig,
+    lost_lock: LostLock,
     persistence: Option<Persistence>,
     abandoned: Option<SessionId>,
 ) -> Result<MountHandle, Error> {
@@ -125,12 +130,13 @@ pub(crate) fn start(
         let Some(persistence) = persistence else {
             let session = open_session(&mount, &config, device.try_clone()?, true)?;
             let connection = Connection::new(&mount, session, device);
-            return serve(&mount, &config, &mountpoint, connection, events, threads);
+            return serve(&mount, &config, lost_lock, &mountpoint, connection, events, threads);
         };
 
         let (connection, persistent) =
             persistence.connect(&mount, &config, &mountpoint, device.into())?;
-        let mut handle = serve(&mount, &config, &mountpoint, connection, events, threads)?;
+        let mut handle =
+            serve(&mount, &config, lost_lock, &mountpoint, connection, events, threads)?;
         handle.persistent = Some(persistent);
         Ok(handle)
     };
@@ -201,6 +207,7 @@ fn subscribe(mount: &Arc<Mount>, config: &MountConfig) -> io::Result<Reader> {
 fn serve(
     mount: &Arc<Mount>,
     config: &MountConfig,
+    lost_lock: LostLock,
     mountpoint: &Path,
     Connection { session, kernel, gap }: Connection,
     events: Reader,
@@ -221,6 +228,7 @@ fn serve(
     threads.on_stop(move || feed.close());
     threads.spawn("mount-notify", move || notifier.run(&events))?;
 
+    let guard = guarded::start(mount, config, lost_lock, mountpoint)?;
     mount.core.join_host()?;
 
     let (ended_sender, ended) = bounded(1);
@@ -244,6 +252,7 @@ fn serve(
         replayer: None,
         is_settled: false,
         persistent: None,
+        guard,
     };
     if let Some(program) = config.replayer.clone() {
         handle.replayer = mount.inotify.start(program, mountpoint.to_owned())?;
@@ -370,8 +379,9 @@ impl MountHandle {
             return;
         }
         self.mount.locks.stop_jobs(true);
+        self.end_holders();
         let cluster = &self.mount.core.cluster;
-        self.is_settled = cluster.session().is_none_or(|session| {
+        self.is_settled = self.mount.core.last_session().is_none_or(|session| {
             let closed = cluster.submit_and_wait(session, Command::CloseSession);
             !closed.is_err_and(|failure| failure.may_take_effect())
         });
@@ -398,9 +408,14 @@ impl MountHandle {
 
     /// Fails waiting requests and leaves the mount in place. After this process exits it returns
     /// ENOTCONN, so that no process writes into the underlying directory.
-    pub fn leave_dead(self) {
+    pub fn leave_dead(mut self) {
         self.mount.locks.stop_jobs(self.has_ended(Duration::ZERO));
         self.mount.end_all_waits();
+
+        match &self.persistent {
+            Some(persistent) => _ = persistent.settings.client.keep_session(),
+            None => self.end_holders(),
+        }
         std::mem::forget(self);
     }
 
@@ -418,6 +433,7 @@ impl MountHandle {
         let Some(threads) = self.threads.take() else { return };
         self.mount.locks.stop_jobs(self.has_ended(Duration::ZERO));
         self.mount.end_all_waits();
+        self.end_holders();
         self.mount.inotify.replay.close();
         // Wait for the helper, which keeps the filesystem busy.
         if let Some(replayer) = self.replayer.take()

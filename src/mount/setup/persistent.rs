@@ -3,6 +3,7 @@
 use super::{Connection, MountHandle, allows_other_users, is_root, pin};
 use crate::cluster::kept_session::KeepsSession;
 use crate::mount::adapter::Adapter;
+use crate::mount::guard::Guard;
 use crate::mount::journal::Journal;
 use crate::mount::keeper::{Description, Keeper, MountRequest, Progress, Shared};
 use crate::mount::kernel::device;
@@ -73,6 +74,7 @@ impl Persistence {
         let core = &mount.core;
         core.cache.inodes.start_journal(Journal::open(&shared.lookups)?);
         core.handles.start_journal(Journal::open(&shared.readers)?, 0);
+        mount.continue_holdings(&shared.holdings);
         shared.notes.set_progress(Progress::of(&core.cluster.tree()))?;
 
         let requests = device::clone(&shared.device)?;
@@ -157,8 +159,11 @@ impl Persistent {
 }
 
 impl MountHandle {
-    /// Does the periodic work of a persistent mount. Call it several times a second.
+    /// Does the periodic work of a persistent or guarded mount. Call it several times a second.
     pub(crate) fn tick(&mut self) {
+        self.guard.iter_mut().for_each(Guard::ensure_running);
+        self.mount.try_cleanup();
+
         let Some(persistent) = &mut self.persistent else { return };
         persistent.note_progress(&self.mount);
 

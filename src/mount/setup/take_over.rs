@@ -3,13 +3,14 @@
 use super::persistent::{Persistence, Persistent, Requests, fixed};
 use super::{Connection, MountHandle, attach, is_root, subtree};
 use crate::cluster::Cluster;
+use crate::cluster::mount_host::LostLock;
 use crate::error::Error;
 use crate::mount::invalidate::catch_up::Gap;
 use crate::mount::journal::Journal;
 use crate::mount::keeper::{Description, Keeper, Predecessor, Retired, Shared};
 use crate::mount::kernel::{KernelNotifier, device};
 use crate::mount::saved::SavedMount;
-use crate::mount::{JobRegistry, Mount, MountConfig};
+use crate::mount::{JobRegistry, Mount, MountConfig, guard};
 use crate::procfs::{self, fd_scan, mountinfo, processes};
 use crate::tree::{Command, Ino, SessionId, Time};
 use crate::util::oneshot;
@@ -28,11 +29,12 @@ impl Persistence {
     pub(crate) fn mount(
         self,
         config: MountConfig,
+        lost_lock: LostLock,
         predecessor: Option<Predecessor>,
     ) -> Result<MountHandle, Error> {
         let client = Arc::clone(&self.client);
         let Some(predecessor) = predecessor else {
-            return super::start(client, config, Some(self), None);
+            return super::start(client, config, lost_lock, Some(self), None);
         };
 
         let point = predecessor.mount().point.clone();
@@ -45,13 +47,13 @@ impl Persistence {
             .map_err(|problem| Error::Mount { path: point.clone(), problem })?;
 
         let mounted = match obstacle(&*client, &config, root, &predecessor).map_err(failed)? {
-            None => take_over(self, &config, predecessor).map_err(failed)?,
+            None => take_over(self, &config, lost_lock, predecessor).map_err(failed)?,
             Some(obstacle) => {
                 log::warn!("{}: {obstacle}; its users get errors", point.display());
                 predecessor.contact.unmount().map_err(failed)?;
                 let abandoned = predecessor.session.map(|kept| abandon(&self, kept.session));
 
-                super::start(client.clone(), config, Some(self), abandoned)?
+                super::start(client.clone(), config, lost_lock, Some(self), abandoned)?
             }
         };
         client.close_session_at_stop();
@@ -96,6 +98,7 @@ fn obstacle(
 /// because it cannot be closed before it is confirmed.
 fn abandon(settings: &Persistence, session: SessionId) -> SessionId {
     JobRegistry::within(&settings.state).wait_for_all();
+    guard::log_earlier_kills(&settings.state);
     if settings.client.session() == Some(session) {
         let _ = settings.client.submit_and_wait(session, Command::CloseSession);
     }
@@ -105,6 +108,7 @@ fn abandon(settings: &Persistence, session: SessionId) -> SessionId {
 fn take_over(
     settings: Persistence,
     config: &MountConfig,
+    lost_lock: LostLock,
     predecessor: Predecessor,
 ) -> io::Result<MountHandle> {
     let Predecessor { contact, saved, session, .. } = predecessor;
@@ -127,13 +131,16 @@ fn take_over(
     let Retired { shared, time_left } = contact.retire()?;
     mount.core.pending.deadlines.start(description.request_timeout, time_left);
     let is_expired = shared.notes.is_expired();
-    let abandoned = session.filter(|_| is_expired).map(|kept| abandon(&settings, kept.session));
+    let mut session = session.map(|kept| kept.session);
+    let has_holdings = shared.holdings.header().session.is_some();
+    let abandoned = session.take_if(|_| is_expired && !has_holdings);
+    let abandoned = abandoned.map(|session| abandon(&settings, session));
     *mount.core.abandoned.lock() = abandoned;
 
     let point = description.point.clone();
     match &saved {
         Some(_) if is_expired => {
-            log::warn!("{}: taken over too late; its locks and writers are lost", point.display())
+            log::warn!("{}: taken over too late; continuing as after a crash", point.display())
         }
         Some(_) => log::info!("{}: taken over with its open files", point.display()),
         None => {}
@@ -142,9 +149,10 @@ fn take_over(
     mount.core.cache.inodes.start_journal(Journal::open(&shared.lookups)?);
     mount.core.invalidation.is_catching_up.store(true, Ordering::SeqCst);
     let events = super::subscribe(&mount, config)?;
-    connection.gap = Some(restore(&mount, &shared, saved, description.generation)?);
+    connection.gap = Some(restore(&mount, &shared, saved, session, description.generation)?);
+    mount.try_cleanup();
 
-    let mut mounted = super::serve(&mount, config, &point, connection, events, threads)?;
+    let mut mounted = super::serve(&mount, config, lost_lock, &point, connection, events, threads)?;
     let sets_flags = settings.request.is_none() && is_root();
     let persistent = Persistent::new(settings, description, shared, keeper, requests);
     mounted.persistent = Some(persistent);
@@ -198,6 +206,7 @@ fn restore(
     mount: &Mount,
     shared: &Shared,
     saved: Option<SavedMount>,
+    session: Option<SessionId>,
     generation: u64,
 ) -> io::Result<Gap> {
     let core = &mount.core;
@@ -206,21 +215,33 @@ fn restore(
     shared.notes.clear()?;
 
     let time = Time::of(progress.stamp);
-    let mut gap = Gap { zxid: progress.zxid, time, saved: None, session: None };
+    let mut gap = Gap { zxid: progress.zxid, time, saved: None, session };
     let mut files = None;
     if let Some(saved) = saved {
         mount.snapshots.inodes.restore(saved.snapshot_inodes);
         mount.past_views.restore(saved.past_views);
         gap.saved = Some(saved.cache);
-        gap.session = saved.session.filter(|_| !is_expired).map(|kept| kept.session);
         files = (!is_expired).then_some(saved.files);
     }
 
+    let header = shared.holdings.header();
+    let needs_cleanup = files.is_none() || header.needs_cleanup;
+    let owners = mount.continue_holdings(&shared.holdings);
     let readers = Journal::open(&shared.readers)?;
     match files {
         Some(files) => mount.restore_files(files),
-        None => core.handles.recover(&readers, &core.cluster.frozen()),
+        None => {
+            mount.recover_locks();
+            core.handles.recover(&readers, &core.cluster.frozen(), session);
+        }
     }
+
+    match session {
+        Some(session) if needs_cleanup => mount.plan_cleanup(session, owners),
+        Some(session) if header.session.is_none() => mount.rebuild_holdings(session),
+        _ => {}
+    }
+
     core.handles.start_journal(readers, generation);
 
     for name in core.cluster.tree().names(core.view.root) {

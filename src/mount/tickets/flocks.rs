@@ -12,6 +12,7 @@ use super::{QueueRequest, Tickets};
 use crate::mount::Caller;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::holdings::{FileLock, LockKind};
 use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
@@ -31,7 +32,7 @@ pub struct Flocks(pub(super) Mutex<Table>);
 pub(super) struct Table {
     by_handle: BTreeMap<u64, Flock>,
     /// The handle through which each ticket was locked. Closing it removes the ticket.
-    holders: BTreeMap<Ino, u64>,
+    pub holders: BTreeMap<Ino, u64>,
     /// The handles whose `flock` waited under the previous daemon, and has not been sent again yet.
     pub inherited_waits: BTreeSet<u64>,
 }
@@ -70,7 +71,7 @@ impl Flocks {
 
     /// Locks the handle's own ticket through it. Returns `false` if another handle has locked it:
     /// two open files exclude each other even within one process.
-    fn hold(&self, fh: u64, entry: TicketRef) -> bool {
+    pub(super) fn hold(&self, fh: u64, entry: TicketRef) -> bool {
         *self.0.lock().holders.entry(entry.ticket).or_insert(fh) == fh
     }
 
@@ -121,6 +122,8 @@ impl Table {
 /// An `flock` request and its pending reply.
 struct FlockRequest {
     caller: Caller,
+    /// The inode of the descriptor, which may be an earlier ticket of that name.
+    ino: Ino,
     fh: u64,
     /// Whether to wait for the lock instead of failing with EAGAIN.
     waits: bool,
@@ -199,11 +202,18 @@ impl Tickets {
     }
 
     /// Handles `flock` on a file in a `lock` directory.
-    pub(crate) fn flock(self: &Arc<Self>, caller: Caller, fh: u64, waits: bool, reply: ReplyEmpty) {
+    pub(crate) fn flock(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        fh: u64,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
         let flocks = &self.flocks;
         flocks.0.lock().inherited_waits.remove(&fh);
         let Some(flock) = flocks.get(fh) else { return reply.error(Errno::EBADF) };
-        let request = FlockRequest { caller, fh, waits, reply };
+        let request = FlockRequest { caller, ino, fh, waits, reply };
         let Some(entry) = flock.ticket else { return self.join_for_flock(request, flock) };
         if self.is_live_ticket(entry) && flocks.hold(fh, entry) {
             self.exit_watch.forget(entry.ticket.0);
@@ -254,7 +264,7 @@ impl Tickets {
     }
 
     fn is_live_ticket(&self, entry: TicketRef) -> bool {
-        self.core.cluster.session() == Some(entry.session)
+        self.core.last_session() == Some(entry.session)
             && self.core.cluster.tree().ticket(entry.ticket).is_some()
     }
 
@@ -282,7 +292,7 @@ impl Tickets {
     /// Replies to an `flock` once its ticket is granted. Drops an ungranted ticket if the caller
     /// does not wait or is interrupted.
     fn wait_for_flock(self: &Arc<Self>, request: FlockRequest, directory: Ino, entry: TicketRef) {
-        let FlockRequest { caller, fh, waits, reply } = request;
+        let FlockRequest { caller, ino, fh, waits, reply } = request;
         let TicketRef { session, ticket } = entry;
         let current = self.core.cluster.tree().ticket(ticket);
         let is_held = current.is_some_and(|view| view.token.is_some());
@@ -300,8 +310,19 @@ impl Tickets {
                         this.drop_ticket(session, directory, ticket);
                         return reply.error(Errno::EIO);
                     }
-                    let process = processes::process_of(caller.pid).unwrap_or(0);
-                    this.core.handles.record_lock(fh, session, process);
+
+                    let locker = processes::process_of(caller.pid).unwrap_or(0);
+                    let kind = LockKind::Ticket { directory, ticket, by_flock: true };
+                    let is_whole = this.is_lock(directory);
+                    this.core.handles.holdings().end_ticket(ticket);
+                    this.core.handles.record_grant(FileLock {
+                        fh,
+                        ino,
+                        kind,
+                        session,
+                        locker,
+                        is_whole,
+                    });
                     reply.ok();
                 })
             }

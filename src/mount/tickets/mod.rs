@@ -17,6 +17,7 @@ pub(crate) mod saved;
 use crate::cluster::Failure;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::holdings::{FileLock, HeldTicket, LockKind, Record, RecordId};
 use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::mount::{Caller, MountCore};
@@ -196,6 +197,40 @@ impl Tickets {
         self.core.pending.waiters.end(Wait::Ticket(ticket), WaitOutcome::Cancelled);
         self.core.pending.waiters.end(Wait::Reopen(ticket), WaitOutcome::Cancelled);
         self.exit_watch.forget(ticket.0);
+
+        // The guard must still find the holders of a ticket that has ended with its session.
+        let records = Vec::from_iter(self.core.handles.holdings().about(ticket));
+        let has_ended = |session| self.core.cluster.tree().client_of(session).is_none();
+        if records.iter().filter_map(Record::session).any(|session| !has_ended(session)) {
+            self.core.handles.holdings().end_ticket(ticket);
+        }
+    }
+
+    /// Returns whether the directory's tickets exclude others, unlike those of a barrier.
+    fn is_lock(&self, directory: Ino) -> bool {
+        self.core.cluster.tree().attributes(directory).is_some_and(|it| it.role == Role::Lock)
+    }
+
+    /// Adds a granted ticket to the holdings, unless it ends with a descriptor.
+    fn record_ticket(&self, ticket: Ino, session: SessionId) {
+        let has_flock = self.flocks.holder(ticket).is_some();
+
+        let mut holdings = self.core.handles.holdings();
+        if !has_flock && holdings.get(RecordId::Ticket(ticket)).is_none() {
+            let held = HeldTicket { ticket, session, process: None, is_guarded: false };
+            holdings.set(Record::Ticket(held));
+        }
+    }
+
+    fn lock_of(&self, handle: &Handle, view: &LockView, ticket: Ino, by_flock: bool) -> FileLock {
+        FileLock {
+            fh: handle.fh,
+            ino: handle.ino,
+            kind: LockKind::Ticket { directory: view.ino, ticket, by_flock },
+            session: view.session,
+            locker: view.pid,
+            is_whole: self.is_lock(view.ino),
+        }
     }
 
     /// Returns whether the ticket was taken by the process of `thread`, or by an `flock` command
@@ -209,7 +244,7 @@ impl Tickets {
                     is_taker(process) || self.runs_under_flock(ino, ticket.pid, process)
                 })
         };
-        Some(ticket.session) == self.core.cluster.session()
+        Some(ticket.session) == self.core.last_session()
             && (self.pending_opens.expects(ino, thread) || belongs_to_process())
     }
 
@@ -332,7 +367,8 @@ impl Tickets {
             return reply.error(Errno::ECANCELED);
         };
         self.closed_by_exit.lock().insert(handle.fh);
-        self.core.handles.record_lock(handle.fh, view.session, view.pid);
+        self.record_ticket(ticket, view.session);
+        self.core.handles.record_grant(self.lock_of(&handle, &view, ticket, false));
         let flock = Flock {
             directory: view.ino,
             name: view.ticket.map(|(name, _)| name).unwrap_or_default(),
@@ -353,6 +389,8 @@ impl Tickets {
 
     /// Removes one of this mount's tickets, whether queued or granted.
     fn drop_ticket(&self, session: SessionId, directory: Ino, ticket: Ino) {
+        self.core.handles.holdings().end_ticket(ticket);
+
         let command = Command::DropTicket { directory, ticket };
         self.core.pending.releases.release(session, (ticket, 0), command, Box::new(|| ()));
     }

@@ -6,7 +6,9 @@
 use super::Tickets;
 use crate::mount::Caller;
 use crate::mount::handles::Handle;
+use crate::mount::holdings::{HeldTicket, Record};
 use crate::procfs::processes;
+use crate::procfs::sighting::Sighting;
 use crate::tree::{Ino, LockView};
 use std::sync::Arc;
 
@@ -31,13 +33,31 @@ impl Tickets {
         let number = content.and_then(|content| parse_pid(&content));
         let process = number.and_then(|number| processes::translate_pid(view.pid, number));
         self.exit_watch.forget(ticket.0);
-        if let Some(process) = process {
-            self.drop_at_exit(ticket, &view, process);
+        match process {
+            Some(process) => self.drop_at_exit(ticket, &view, process),
+            None => self.record_process(ticket, &view, None),
         }
     }
 
+    /// Records the process that a ticket names. It is guarded if the ticket's user may signal it.
+    fn record_process(&self, ticket: Ino, view: &LockView, process: Option<u32>) {
+        let may_signal = |pid| view.uid == 0 || processes::user(pid) == Some(view.uid);
+        let is_guarded = process.is_some_and(may_signal) && self.is_lock(view.ino);
+
+        let process = process.map(Sighting::now);
+        let held = HeldTicket { ticket, session: view.session, process, is_guarded };
+        self.core.handles.holdings().set(Record::Ticket(held));
+    }
+
     /// Removes the ticket when `process` exits, or at once if it has.
-    pub(super) fn drop_at_exit(self: &Arc<Self>, ticket: Ino, view: &LockView, process: u32) {
+    pub(in crate::mount) fn drop_at_exit(
+        self: &Arc<Self>,
+        ticket: Ino,
+        view: &LockView,
+        process: u32,
+    ) {
+        self.record_process(ticket, view, Some(process));
+
         let LockView { session, ino: directory, .. } = *view;
         let this = Arc::downgrade(self);
         let on_exit = move || {

@@ -1,12 +1,16 @@
-//! A mount's ticket state across a handover.
+//! A mount's ticket state across a handover or a crash.
 //!
 //! The kernel sends a waiting request again. An `flock` finds its ticket by its handle. An OPEN is
 //! expected like one that follows ESTALE, so its ticket is dropped if the caller has gone.
 
+use super::flocks::{Flock, TicketRef};
 use super::pending_opens::{Lookups, OpenerKey};
 use super::{Tickets, flocks};
+use crate::mount::handles::HandleKind;
+use crate::mount::holdings::{FileLock, LockKind};
 use crate::mount::pending::waiters::{Wait, WaiterInfo};
-use crate::tree::{Ino, SessionId};
+use crate::mount::recovery::Accounts;
+use crate::tree::{Ino, LockView, SessionId};
 use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +32,45 @@ struct SavedOpen {
 }
 
 impl Tickets {
+    /// Restores a ticket's lock of the holdings, whose handle is open again.
+    pub(in crate::mount) fn recover(&self, &FileLock { fh, kind, session, .. }: &FileLock) {
+        let LockKind::Ticket { directory, ticket, by_flock } = kind else { return };
+        let entry = TicketRef { session, ticket };
+
+        let named = self.core.cluster.tree().ticket(ticket).and_then(|view| view.ticket);
+        let name = named.map(|(name, _)| name).unwrap_or_default();
+        self.flocks.insert(fh, Flock { directory, name, mode: 0o644, ticket: Some(entry) });
+
+        if by_flock {
+            self.flocks.hold(fh, entry);
+        } else {
+            self.closed_by_exit.lock().insert(fh);
+        }
+    }
+
+    /// Adds a restored ticket to the holdings.
+    pub(in crate::mount) fn add_holding(&self, view: &LockView, ticket: Ino) {
+        self.record_ticket(ticket, view.session);
+
+        let holder = self.flocks.holder(ticket);
+        for handle in self.core.handles.all() {
+            let by_flock = holder == Some(handle.fh);
+            if by_flock || handle.ino == ticket && matches!(handle.kind, HandleKind::Ticket) {
+                self.core.handles.add_holding(self.lock_of(&handle, view, ticket, by_flock));
+            }
+        }
+    }
+
+    pub(in crate::mount) fn account(&self, accounts: &mut Accounts) {
+        accounts.tickets.extend(self.flocks.0.lock().holders.keys());
+
+        for wait in self.core.pending.waiters.waits() {
+            if let Wait::Reopen(ticket) = wait {
+                accounts.tickets.insert(ticket);
+            }
+        }
+    }
+
     pub(in crate::mount) fn save(&self, waiters: &[WaiterInfo]) -> SavedTickets {
         let view_of = |ticket| self.core.cluster.tree().ticket(ticket);
         let save_open = |waiter: &WaiterInfo| {

@@ -2,6 +2,7 @@
 
 use super::clients::NodeClient;
 use crate::cluster::mount_host::{HostedMounts, LeaseCallback, MountHost};
+use crate::cluster::session_lease::SessionLease;
 use crate::node::Node;
 use crate::node::client_state::ClientState;
 use crate::node::queues::Job;
@@ -41,6 +42,18 @@ impl<C: LocalClient> MountHost for C {
 
     fn request_read_lease(&self, done: LeaseCallback) {
         self.node().queues.send_job(Job::ReadLease { client: self.state().id, done });
+    }
+
+    fn session_lease(&self) -> &SessionLease {
+        &self.state().lease
+    }
+
+    fn outlast_lease(&self) {
+        self.node().queues.send_job(Job::OutlastLease { client: self.state().id });
+    }
+
+    fn fail_pending(&self) {
+        self.node().queues.send_job(Job::FailPending);
     }
 
     fn mounts(&self) -> &HostedMounts {

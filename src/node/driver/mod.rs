@@ -188,6 +188,8 @@ impl Driver {
                 let id = self.register_request(done);
                 self.replica.step(now, Input::Barrier { id });
             }
+            Job::OutlastLease { client } => self.replica.set_outlasts_lease(client, true),
+            Job::FailPending => self.replica.expire(true),
             Job::ReadLease { client, done } => self.request_read_lease(now, client, done),
             Job::Received { from, messages } => {
                 for message in messages {

@@ -100,6 +100,7 @@ impl Driver {
             self.subscriptions.iter().filter(|(_, subscription)| !feed.has(subscription.reader));
         for client in dropped.map(|(client, _)| *client).collect::<Vec<_>>() {
             self.subscriptions.remove(&client);
+            self.replica.set_outlasts_lease(client, false);
             self.replica.step(clock::now(), Input::Watches { client, watches: false });
         }
     }

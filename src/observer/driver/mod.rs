@@ -228,6 +228,8 @@ impl Driver {
             Job::Subscribe { audience, reader } => self.subscribe(audience, &reader),
             Job::KeepSession { reply } => _ = reply.send(self.client.set_kept(true)),
             Job::HastenKeepAlive => self.client.hasten_keep_alive(),
+            Job::OutlastLease => self.client.set_outlasts_lease(true),
+            Job::FailPending => self.expire_requests(now, true),
             Job::CloseSessionAtStop => _ = self.client.set_kept(false),
             Job::AttachMount(mount) => self.mount = Some(mount),
             Job::CacheDropped { kept } => self.handle_cache_dropped(&kept),
@@ -381,19 +383,15 @@ impl Driver {
         }
     }
 
-    /// Fails requests that have timed out, and does the periodic maintenance.
-    fn tick(&mut self) {
-        self.next_tick = Instant::now() + TICK;
-        let (now, limit) = (clock::now(), self.shared.config.op_timeout.as_nanos() as u64);
-        self.shared.ticked_at.store(now, Ordering::Relaxed);
-        let quorum_overdue = self.is_quorum_overdue(now);
+    /// Fails the changes and barriers that have timed out, or all of them.
+    fn expire_requests(&mut self, now: u64, fail_all: bool) {
+        let limit = self.shared.config.op_timeout.as_nanos() as u64;
         let leader_known = self.upstream.is_some() && self.cluster_status.leader.is_some();
-        for (id, failure) in self.client.expire(now, limit, leader_known, quorum_overdue) {
+        for (id, failure) in self.client.expire(now, limit, leader_known, fail_all) {
             self.breaker.trip(now);
             self.queue_reply(id, Err(failure));
         }
-        let is_expired =
-            |barrier: &Barrier| quorum_overdue || now.saturating_sub(barrier.since) >= limit;
+        let is_expired = |barrier: &Barrier| fail_all || now.saturating_sub(barrier.since) >= limit;
         let expired: Vec<u64> = self
             .barriers
             .iter()
@@ -405,12 +403,22 @@ impl Driver {
             self.breaker.trip(now);
             self.queue_reply(id, Err(Failure::NoQuorum));
         }
+    }
+
+    /// Fails requests that have timed out, and does the periodic maintenance.
+    fn tick(&mut self) {
+        self.next_tick = Instant::now() + TICK;
+        let now = clock::now();
+        self.shared.ticked_at.store(now, Ordering::Relaxed);
+
+        self.expire_requests(now, self.is_quorum_overdue(now));
         for barrier in self.barriers.values_mut().filter(|barrier| barrier.has_failed) {
             (barrier.connection, barrier.has_failed) = (0, false);
         }
         self.release_visible_replies();
         if self.subscriber.as_ref().is_some_and(|mount| !self.shared.feed.has(mount.reader)) {
             self.subscriber = None;
+            self.client.set_outlasts_lease(false);
         }
         self.maintain_caching(now);
         self.maintain_interest(now);

@@ -174,6 +174,21 @@ pub fn ignores(signal: i32) -> bool {
         .is_some_and(|status| status.signals("SigIgn:") & bit(signal) != 0)
 }
 
+/// Returns whether a process ignores or catches `signal`.
+pub(crate) fn handles(process: u32, signal: i32) -> bool {
+    Status::read(process)
+        .is_some_and(|it| (it.signals("SigIgn:") | it.signals("SigCgt:")) & bit(signal) != 0)
+}
+
+pub(crate) fn is_stopped(process: u32) -> bool {
+    Status::read(process).is_some_and(|it| field(&it.0, "State:") == Some("T (stopped)"))
+}
+
+/// Returns the real user id of a process.
+pub(crate) fn user(process: u32) -> Option<u32> {
+    Status::read(process)?.numbers("Uid:").first().copied()
+}
+
 /// Whether a blocked request should be interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {

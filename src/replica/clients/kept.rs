@@ -24,6 +24,10 @@ impl Clients {
         });
     }
 
+    pub(crate) fn set_outlasts_lease(&mut self, id: ClientId, outlasts: bool) {
+        self.by_id.get_mut(&id).into_iter().for_each(|client| client.set_outlasts_lease(outlasts));
+    }
+
     pub(crate) fn set_kept(&mut self, id: ClientId, is_kept: bool) -> Option<KeptSession> {
         self.by_id.get_mut(&id)?.set_kept(is_kept)
     }

@@ -61,10 +61,10 @@ impl Clients {
         ctx: &Context,
         outbox: &mut Outbox,
         barriers: Vec<u64>,
+        fail_all: bool,
     ) {
         let (now, limit) = (ctx.now.monotonic, ctx.config.op_timeout);
         let leader_known = ctx.leadership.leader.is_some();
-        let fail_all = ctx.is_leader_overdue();
         let mut failed = self.expire(now, limit, leader_known, fail_all);
         failed.extend(barriers.into_iter().map(|id| (id, Failure::NoQuorum)));
         if !failed.is_empty() {

@@ -5,6 +5,7 @@ pub(crate) mod append_fix;
 mod cluster_time;
 pub(crate) mod commit_notice;
 mod deferred;
+pub(crate) mod detour;
 pub(crate) mod early_commit;
 pub(crate) mod fast_failover;
 mod gather;

@@ -1,6 +1,7 @@
-//! A simulated mount: its visible index and its early acks.
+//! A simulated mount: its visible index, its early acks and its read lease.
 
 use crate::replica::ReadGate;
+use crate::session::read_lease::{Barrier, LeaseState};
 use crate::sim::MILLISECOND;
 use crate::tree::{Ino, Zxid};
 use std::cell::RefCell;
@@ -19,6 +20,11 @@ pub(crate) struct Mount {
     /// The file written by each entry that was acknowledged early. Reads are blocked until `until`.
     early_acks: BTreeMap<Zxid, Ino>,
     until: u64,
+    pub lease: LeaseState,
+    /// The barrier in flight.
+    pub barrier: Option<Barrier>,
+    /// The barrier that is applied, with the index that must become visible.
+    pub applied_barrier: Option<(Barrier, Zxid)>,
 }
 
 /// The read gate for one call of `Replica::ready`, which records the early acks given.
@@ -63,6 +69,18 @@ impl Mount {
     pub fn set_visible(&mut self, zxid: Zxid) {
         self.visible = self.visible.max(zxid);
         self.early_acks = self.early_acks.split_off(&(self.visible + 1));
+    }
+
+    /// Starts the lease of a barrier that has become visible. `now` is on the host's clock.
+    pub fn finish_barrier(&mut self, now: u64) {
+        if let Some((barrier, _)) = self.applied_barrier.take_if(|(_, at)| *at <= self.visible) {
+            self.lease.on_visible(barrier, now);
+        }
+    }
+
+    /// Returns whether a plain read would miss the write at `at` without waiting.
+    pub fn serves_stale(&self, (at, file): (Zxid, Ino), now: u64) -> bool {
+        self.lease.left(now) > 0 && at > self.visible && self.early_acks.get(&at) != Some(&file)
     }
 
     /// Returns whether a read of `file` now would see the write at index `at`, given the `applied`

@@ -1,5 +1,6 @@
 //! The simulated driver: steps a host's replica and turns its effects into events.
 
+use super::coherence::LEASE_REQUEST;
 use super::{Event, World};
 use crate::replica::{
     Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, SessionEvent,
@@ -79,6 +80,10 @@ impl World {
         }
         for (id, answer) in effects.answers {
             self.trace.record(self.now, format_args!("h{host} answers {id}: {answer:?}"));
+            if id == LEASE_REQUEST {
+                self.on_lease_answer(host, &answer);
+                continue;
+            }
             if self.zookeeper.take_answer(host, id, &answer) {
                 continue;
             }

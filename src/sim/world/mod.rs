@@ -263,6 +263,7 @@ impl World {
         }
         match event {
             Event::Tick { host, boot } if self.is_up(host, boot) => {
+                self.tick_read_lease(host);
                 self.step(host, Input::Tick);
                 self.schedule(HEARTBEAT / 2, Event::Tick { host, boot });
             }

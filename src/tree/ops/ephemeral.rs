@@ -188,6 +188,19 @@ impl Tree {
         leased.collect()
     }
 
+    /// Returns the directory and name of each entry of a session that ends with a process.
+    pub(crate) fn bound_entries(&self, session: SessionId) -> Vec<(Ino, Name)> {
+        let Some(session) = self.sessions.get(session) else { return Vec::new() };
+
+        let bound = session.ephemerals.iter().filter_map(|((parent, cookie), ())| {
+            let directory = self.inodes.get(parent)?.directory()?;
+            let entry = directory.entries.get(cookie)?;
+            let is_bound = directory.state.terms.bound || self.is_claimed(entry.ino);
+            is_bound.then(|| (parent, entry.name.as_bytes().into()))
+        });
+        bound.collect()
+    }
+
     /// Returns the inode and owning session of an entry, or `None` if it is missing or has no
     /// owner.
     pub fn owned(&self, parent: Ino, name: &[u8]) -> Option<(Ino, SessionId)> {

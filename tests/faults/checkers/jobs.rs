@@ -1,4 +1,4 @@
-//! Jobs: `once` runs at most once in a period, and `elect` runs one command at a time.
+//! Jobs: `once` runs at most once in a period, and `elect` and `flock` run one command at a time.
 
 use super::violation::{Anomaly, Violations};
 use crate::history::{Call, Heartbeat, History};
@@ -17,6 +17,22 @@ pub fn check(history: &History, found: &mut Violations) {
         }
     }
     check_leaders(history, found);
+    check_flock(history, found);
+}
+
+/// The guard has as long as a supervisor to stop a command.
+fn check_flock(history: &History, found: &mut Violations) {
+    let starts = BTreeSet::from_iter(history.flock_beats.iter().map(|beat| beat.op.began));
+    let mut reported = BTreeSet::new();
+
+    for beat in &history.flock_beats {
+        if let Some(next) = starts.range(beat.op.began..=beat.span.start).nth(1)
+            && !history.has_stall_in(beat.span.with_lead(KILL_WINDOW))
+            && reported.insert(beat.op.began)
+        {
+            found.add(Anomaly::TwoJobs, format!("{beat:?}, and another began at {next:?}"));
+        }
+    }
 }
 
 /// Tokens grow with each leader, so a heartbeat with a smaller one comes from a former leader.
@@ -43,7 +59,7 @@ fn check_leaders(history: &History, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, ok, span};
     use super::*;
-    use crate::history::{OnceRun, Record, Stall};
+    use crate::history::{FlockBeat, OnceRun, Record, Stall};
     use Anomaly::*;
 
     #[test]
@@ -51,6 +67,13 @@ mod tests {
         let runs = |periods: [i64; 2]| periods.map(|period| ok(0, 1, 2, OnceRun { period }).into());
         assert_eq!(anomalies(check, runs([4, 5])), []);
         assert_eq!(anomalies(check, runs([4, 4])), [RanTwice]);
+    }
+
+    #[test]
+    fn a_command_that_runs_after_the_next_has_begun_is_found() {
+        let beat = |began, at| ok(0, at, at, FlockBeat { began: span(began, at).start }).into();
+        assert_eq!(anomalies(check, [beat(10, 19), beat(20, 30)]), []);
+        assert_eq!(anomalies(check, [beat(10, 21), beat(20, 30)]), [TwoJobs]);
     }
 
     #[test]

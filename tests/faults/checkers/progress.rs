@@ -20,13 +20,14 @@ pub enum Workload {
     Queue,
     Once,
     Elect,
+    Flock,
     Backups,
     Znodes,
     ZnodeLock,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 15] = [
+    pub const ALL: [Workload; 16] = [
         Workload::Writes,
         Workload::BarrierReads,
         Workload::Probes,
@@ -39,6 +40,7 @@ impl Workload {
         Workload::Queue,
         Workload::Once,
         Workload::Elect,
+        Workload::Flock,
         Workload::Backups,
         Workload::Znodes,
         Workload::ZnodeLock,
@@ -63,6 +65,7 @@ impl Workload {
             Workload::Queue => ends(&history.finishes, Call::is_ok),
             Workload::Once => ends(&history.once_runs, Call::is_ok),
             Workload::Elect => ends(&history.heartbeats, Call::is_ok),
+            Workload::Flock => ends(&history.flock_beats, Call::is_ok),
             Workload::Backups => ends(&history.backups, Call::is_ok),
             Workload::Znodes => ends(&history.znode_accesses, Call::is_ok),
             Workload::ZnodeLock => ends(&history.znode_increments, Call::is_ok),
@@ -122,6 +125,7 @@ mod tests {
             ok(0, at, at, Finish { job: 1, claim: 1 }).into(),
             ok(0, at, at, OnceRun { period: 1 }).into(),
             ok(0, at, at, Heartbeat { token: 1 }).into(),
+            ok(0, at, at, FlockBeat { began: Time(0) }).into(),
             ok(0, at, at, Backup { stream: 1 }).into(),
         ]
     }

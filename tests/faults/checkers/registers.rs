@@ -1,4 +1,5 @@
-//! Registers: every read returns a written value, and reads after `fsync` are linearizable.
+//! Registers: every read returns a written value that no finished write has replaced, and reads
+//! after `fsync` are linearizable.
 //!
 //! Values are unique, so no search is needed (the zone test of Gibbons and Korach). A value has
 //! been stored by the earliest end of an operation on it, and is still current at the latest start
@@ -27,6 +28,8 @@ pub fn check(history: &History, found: &mut Violations) {
                 found.add(Anomaly::UnwrittenValue, format!("{read:?}"));
             } else if read.op.after_fsync {
                 barrier_reads.push(read);
+            } else if let Some(missed) = missed_write(read, &writes) {
+                found.add(Anomaly::StaleRead, format!("{read:?} after {missed:?}"));
             }
         }
         check_zones(register, zones(&writes, &barrier_reads), found);
@@ -44,6 +47,25 @@ fn was_written(read: &Call<Read>, writes: &BTreeMap<u64, &Call<Write>>) -> bool 
         }
         Content::Empty | Content::Garbage(_) => false,
     }
+}
+
+/// Returns a write that lies wholly between the one that `read` has seen and the read itself.
+fn missed_write<'a>(
+    read: &Call<Read>,
+    writes: &BTreeMap<u64, &'a Call<Write>>,
+) -> Option<&'a Call<Write>> {
+    let value = read.op.content.number()?;
+    let stored = match writes.get(&value) {
+        // A failed write may take effect at any later time.
+        Some(write) => write.is_ok().then_some(write.span.end)?,
+        None => Time(0),
+    };
+
+    // Values grow with time.
+    let mut later = writes.range(value..).map(|(_, write)| *write);
+    later.find(|write| {
+        write.is_ok() && stored < write.span.start && write.span.end < read.span.start
+    })
 }
 
 fn zones(writes: &BTreeMap<u64, &Call<Write>>, reads: &[&Call<Read>]) -> Vec<Zone> {
@@ -112,12 +134,21 @@ mod tests {
     }
 
     #[test]
+    fn a_plain_read_may_miss_only_a_write_that_has_not_returned() {
+        let reads_old_value_at = |start| {
+            let writes = [write(1, 2, 7).into(), write(10, 20, 8).into()];
+            anomalies(check, writes.into_iter().chain([read(start, false, Content::Number(7))]))
+        };
+        assert_eq!(reads_old_value_at(19), []);
+        assert_eq!(reads_old_value_at(21), [StaleRead]);
+    }
+
+    #[test]
     fn a_stale_read_is_found_only_after_fsync() {
         let with = |read| anomalies(check, [write(1, 2, 1).into(), write(3, 4, 2).into(), read]);
         assert_eq!(with(synced(5, 2)), []);
         assert_eq!(with(synced(5, 1)), [NotLinearizable]);
         assert_eq!(with(synced(5, 0)), [NotLinearizable, NotLinearizable]);
-        assert_eq!(with(read(5, false, Content::Number(1))), []);
     }
 
     #[test]

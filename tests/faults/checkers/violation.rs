@@ -8,7 +8,9 @@ pub enum Anomaly {
     UnwrittenValue,
     /// No order of the writes explains the reads after `fsync` (F1, C3) or ZooKeeper's `sync`.
     NotLinearizable,
-    /// A mount that was connected and in sync missed acknowledged writes (C1).
+    /// A plain read missed a write that had returned before it began (C1).
+    StaleRead,
+    /// An open file on a mount that was connected and in sync missed acknowledged writes (C1).
     StaleMount,
     /// An acknowledged append is missing (F1, F5).
     LostAppend,
@@ -36,6 +38,8 @@ pub enum Anomaly {
     RanTwice,
     /// The commands of two `elect`s ran at the same time (J3, J10).
     TwoLeaders,
+    /// Two commands ran at the same time under one `flock` (L13).
+    TwoJobs,
     /// An acknowledged stream cannot be read back (B1).
     LostBackup,
     /// A snapshot is marked complete but does not match any stream (B3, B15).

@@ -1,4 +1,4 @@
-//! Checks reads without a barrier (C1).
+//! Checks reads through a descriptor that is already open, which no lease covers (C1).
 //!
 //! A mount may miss a write if it is disconnected, or lags by `visibility_timeout`. A probe
 //! therefore counts only if it overlaps no fault, begins with the mount caught up, and neither it

@@ -1,16 +1,18 @@
-//! `keepfs once` and `keepfs elect` on every host, and the commands that they run.
+//! `keepfs once`, `keepfs elect` and `flock`, and the commands that they run.
 
 use super::client::Client;
 use super::process::Role;
-use crate::history::{Heartbeat, OnceRun};
+use crate::history::{FlockBeat, Heartbeat, OnceRun, Time};
 use crate::support::send;
 use jiff::Timestamp;
 use std::io::{self, ErrorKind};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const ONCE_FILE: &str = "run/once";
 const ELECT_FILE: &str = "run/elect";
+const FLOCK_FILE: &str = "run/flock";
 const PERIOD_MS: i64 = 4000;
 /// An elected command resigns after this time. It is longer than the session timeout, so a command
 /// that is not killed in time meets its successor.
@@ -71,5 +73,20 @@ pub fn elect_command(client: &Client) {
     while began.elapsed() < TERM {
         client.call(Heartbeat { token }, |_| Ok(()));
         sleep(HEARTBEAT_EVERY);
+    }
+}
+
+pub fn run_under_flock(client: &Client) {
+    let command = client.assignment.with_role(Role::FlockCommand);
+    // The command inherits the request to stop.
+    command.command_under_flock(client.path(FLOCK_FILE)).stdin(Stdio::inherit()).status().unwrap();
+}
+
+/// Makes no call on the mount, so that only the guard can stop it.
+pub fn flock_command(client: &Client) {
+    let began = Time::now();
+
+    while Time::now().since(began) < TERM && !client.stops_within(HEARTBEAT_EVERY) {
+        client.call(FlockBeat { began }, |_| Ok(()));
     }
 }

@@ -4,6 +4,7 @@
 use super::client::{Client, read_number, write_number};
 use crate::history::{Content, HeldWrite, Increment, Lock, Span, Time, Trespass};
 use crate::support::system::fgetxattr;
+use nix::fcntl::{FcntlArg, fcntl};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -32,10 +33,19 @@ fn open_counter(client: &Client, lock: Lock) -> io::Result<File> {
     File::options().read(true).write(true).open(client.path(counter_path(lock)))
 }
 
+/// Waits for a lock whose holder no guard signals.
+fn lock_first_byte(file: &File) -> io::Result<()> {
+    let range =
+        libc::flock { l_type: libc::F_WRLCK as _, l_whence: 0, l_start: 0, l_len: 1, l_pid: 0 };
+    fcntl(file, FcntlArg::F_SETLKW(&range))?;
+    Ok(())
+}
+
 pub fn increment_under_file_lock(client: &Client) {
     client.call(increment(Lock::File), |op| {
         let counter = open_counter(client, Lock::File)?;
         match client.roll(3) {
+            _ if client.host().stops_holders() => lock_first_byte(&counter)?,
             0 => fcntl_lock(&counter, FlockOperation::LockExclusive)?,
             _ => flock(&counter, FlockOperation::LockExclusive)?,
         }
@@ -82,7 +92,7 @@ pub fn hold_and_write(client: &Client) {
     let Ok(file) = File::options().create(true).truncate(false).write(true).open(path) else {
         return;
     };
-    if flock(&file, FlockOperation::LockExclusive).is_err() {
+    if lock_first_byte(&file).is_err() {
         return;
     }
 

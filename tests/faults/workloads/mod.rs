@@ -73,6 +73,8 @@ pub fn perform(assignment: Assignment) {
         Role::OnceCommand => jobs::once_command(client),
         Role::Elect => client.repeat(300, jobs::stand_for_election),
         Role::ElectCommand => jobs::elect_command(client),
+        Role::Flock => client.repeat(300, jobs::run_under_flock),
+        Role::FlockCommand => jobs::flock_command(client),
         Role::Backups => client.repeat(8000, backups::back_up),
         Role::ZooKeeper => zookeeper::become_kazoo(client),
         Role::Inspector => inspector::record_final_state(client),

@@ -28,6 +28,9 @@ pub enum Role {
     Elect,
     /// The command that `keepfs elect` runs.
     ElectCommand,
+    Flock,
+    /// The command that `flock` runs.
+    FlockCommand,
     Backups,
     ZooKeeper,
     /// Records the final state.
@@ -35,7 +38,7 @@ pub enum Role {
 }
 
 impl Role {
-    pub const ON_EVERY_HOST: [Role; 11] = [
+    pub const ON_EVERY_HOST: [Role; 12] = [
         Role::Registers,
         Role::Appends,
         Role::FileLock,
@@ -45,11 +48,22 @@ impl Role {
         Role::Consumer,
         Role::Once,
         Role::Elect,
+        Role::Flock,
         Role::Backups,
         Role::ZooKeeper,
     ];
     /// These use all mounts from one process.
     pub const ON_ONE_HOST: [Role; 2] = [Role::Visibility, Role::Bulk];
+
+    /// Only a guard keeps plain jobs apart. It would kill a client that tests the fence by writing
+    /// under a lost ticket.
+    pub fn suits(self, host: Host) -> bool {
+        match self {
+            Role::Flock => host.stops_holders(),
+            Role::TicketLock => !host.stops_holders(),
+            _ => true,
+        }
+    }
 }
 
 /// The facts about a run that all of its clients share.
@@ -96,6 +110,13 @@ impl Assignment {
     pub fn command_under_keepfs(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.stage.program);
         command.args(arguments).arg("--").arg(&self.stage.test_program);
+        self.complete(command)
+    }
+
+    /// Returns `flock -w 2 FILE COMMAND`, where the command performs this assignment.
+    pub fn command_under_flock(&self, file: PathBuf) -> Command {
+        let mut command = Command::new("flock");
+        command.args(["-w", "2"]).arg(file).arg(&self.stage.test_program);
         self.complete(command)
     }
 

@@ -1,12 +1,13 @@
 # Runs on the host of prepare_boot.sh once it has booted. Its success shuts the host down.
 set -Eeux
-trap 'journalctl --no-pager -n 60; sleep 1' ERR
+trap 'echo "failed at line $LINENO: $BASH_COMMAND"; journalctl --no-pager -n 60; sleep 1' ERR
 soon() { for _ in $(seq 300); do "$@" && return; sleep 0.2; done 2>/dev/null; false; }
 unit_has() { [ "$(systemctl show -P "$2" "$1")" = "$3" ]; }
 fails() { ! "$@"; }
 is_locked() { flock -n -E 0 "$1" false; }
 doctor_says() { keepfs doctor --at /keep | grep -F "$1"; }
 unit_processes() { for pid in $(< $cgroup/cgroup.procs); do cat /proc/$pid/comm || true; done; }
+has_two() { [ "$(unit_processes | grep -cx "$1")" = 2 ]; }
 cgroup=/sys/fs/cgroup/system.slice/keepfs.service
 
 : everything has started, in order
@@ -49,7 +50,9 @@ soon unit_has keepfs NRestarts 1
 soon unit_has keepfs ActiveState active
 grep upgraded app.conf
 unit_processes | fails grep -x sleep
-[ "$(unit_processes | grep -c mount-keeper)" = 2 ]
+# The old helpers exit, and the new ones name themselves, while the daemon already serves.
+soon has_two mount-keeper
+soon has_two lock-guard
 
 : the units outlive a greedy child, and any number of starts
 for setting in OOMPolicy=continue ManagedOOMPreference=omit TasksMax=infinity StartLimitIntervalUSec=0; do

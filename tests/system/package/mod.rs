@@ -61,7 +61,12 @@ fn run_under_systemd(variables: &str) -> Option<String> {
 
     let init = format!("{HERE}/boot_systemd.sh debian={root} packages={packages} {variables}");
     let console = systemd::boot(&init);
-    let Some((_, rest)) = console.split_once("\nall of it worked") else { panic!("{console}") };
+    let Some((_, rest)) = console.split_once("\nall of it worked") else {
+        // A report may show only the start of this message.
+        let cause = console.find("\nfailed at line").map_or("", |at| &console[at..]);
+        let last = Vec::from_iter(console.lines().rev().take(10));
+        panic!("{cause}\nlast lines, backward: {last:#?}\n{console}")
+    };
     Some(rest.to_owned())
 }
 

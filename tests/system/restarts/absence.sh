@@ -1,6 +1,9 @@
 # Without a daemon, calls fail after `op_timeout`, and the session ends after its jobs.
 echo v1 >h/conf && cat h/conf >/dev/null
 exec 3<h/conf
+{ echo "touch began; $until_go"; printf '# %.0s........\n' {1..30000}; echo touch ended; } >o/script
+dash h/script 3>&- & script=$!
+soon test -e began
 keepfs lock h/job -- sh -c 'trap "" TERM; echo $$ >job; exec sleep 300' 2>job.log 3>&- & job=$!
 soon test -s job
 flock o/job sh -c '! grep -s VmRSS /proc/$(cat job)/status' 3>&- & next=$!
@@ -8,7 +11,7 @@ soon queued /job 2
 
 stop
 fails_with 'not connected' timeout 20 stat h/conf
-soon not python3 -c 'import os; os.pread(3, 1, 0)'
+touch go
 fails_with 'not connected' touch h/new
 fails_with 'not connected' flock h/conf true
 wait $next || fail "the lock passed on while the job ran"
@@ -17,3 +20,5 @@ never wait $job
 echo v2 >o/conf
 start
 equal "$(cat <&3) $(flock h/job cat h/conf)" "v2 v2"
+wait $script
+test -e ended || fail "the script stopped halfway"

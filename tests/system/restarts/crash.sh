@@ -1,4 +1,4 @@
-# After a crash, paths, readers and watches work again. Writers and waiters fail, and jobs stop.
+# After a crash, locks stay, and paths, readers and watches work again. Writers and waiters fail.
 mkdir h/app volume
 for name in conf gone; do echo v1 >h/app/$name; done
 mount --bind h/app volume
@@ -6,23 +6,36 @@ cat volume/{conf,gone} >/dev/null && never test -e volume/new
 exec 3<h/app/conf 4>>h/log 5>o/busy
 flock 5
 flock h/busy true 2>/dev/null & waiter=$!
-keepfs lock h/job -- sh -c 'trap "" TERM; echo $$ >job; exec sleep 300' 2>job.log & job=$!
-soon test -s job
-flock o/job sh -c '! grep -s VmRSS /proc/$(cat job)/status' & next=$!
+mkdir h/lock/{named,flocked} h/registry && keepfs role h/registry ephemeral --bind process
+keepfs lock h/job -- sh -c "touch began; $until_go" 3>&- 4>&- 5>&- & job=$!
+flock h/plain flock h/lock/flocked/me sh -c \
+    "echo \$\$ >h/lock/named/me; echo >h/registry/me; touch held; $until_go" 4>&- 5>&- & holder=$!
+flock -F h/short sh -c 'echo >h/registry/short; touch short; exec sleep 300' 4>&- 5>&- & short=$!
+soon ls began held short
 inotifywait -m -e close_write --format %f h/app >events.log 2>&1 &
 soon grep established events.log
 soon queued /busy 2
-soon queued /job 2
 
 crash
 never wait $waiter
+kill $short
 echo v2 >o/app/conf; echo v2 >o/app/new; rm o/app/gone
 cat h/app/conf >paused.out &
 start
 soon holds paused.out v2
 grep -q 'as after a crash' h.log
-wait $next || fail "the lock passed on while the job ran"
-never wait $job
+
+soon queued /busy 1
+soon queued /short 0
+soon not test -e o/registry/short
+for lock in /job /plain /lock/named /lock/flocked; do queued $lock 1; done
+test -e o/registry/me
+touch go
+wait $job
+wait $holder
+for lock in /job /plain /lock/named /lock/flocked; do soon queued $lock 0; done
+soon not test -e o/registry/me
+
 equal "$(cat <&3) $(cat volume/conf) $(cat volume/new) $(ls volume | xargs)" "v2 v2 v2 conf new"
 never test -e volume/gone
 fails_with 'Input/output error' eval 'echo lost >&4'

@@ -63,6 +63,9 @@ start() { launch h --persistent-mount "$@"; soon is_ready h; }
 stop() { kill "${pid[h]}"; wait "${pid[h]}"; }
 crash() { kill -9 "${pid[h]}"; wait "${pid[h]}" 2>/dev/null || :; }
 restart() { stop; start "$@"; }
+# Sends signal $1 to the daemons of all other hosts.
+signal_others() { kill "-$1" "${pid[o]}" ${pid[p]-}; }
+in_state() { grep -qE "^State:\s[$1]" "/proc/$2/status"; }
 
 (umask 077; keepfs key >key)
 members=o=127.0.0.1:7002

@@ -1,4 +1,4 @@
-//! Tests of persistent mounts. Each scenario is a script beside this file, which `host.sh` runs.
+//! Tests of restarts and outages. Each scenario is a script beside this file, which `host.sh` runs.
 
 use crate::releases::Release;
 use crate::support::cluster::quoted;
@@ -82,7 +82,7 @@ fn a_wait_keeps_its_age_and_the_mount_its_request_timeout() {
 
 /// K5.
 #[test]
-fn after_a_crash_readers_work_and_writers_fail() {
+fn after_a_crash_locks_stay_readers_work_and_writers_fail() {
     run("crash");
 }
 
@@ -121,4 +121,22 @@ fn a_restart_works_on_linux_6_1() {
 #[test]
 fn a_mount_ends_only_on_request_or_for_other_options() {
     run("settings");
+}
+
+/// C1, C4, C5, C7.
+#[test]
+fn a_read_waits_until_it_is_current_or_the_host_is_offline() {
+    run("reads");
+}
+
+/// L5, L13.
+#[test]
+fn a_holder_is_stopped_before_its_lock_passes_on() {
+    run("guard");
+}
+
+/// K1, L4, L13.
+#[test]
+fn a_session_outlasts_an_outage_of_the_whole_cluster() {
+    run("outage");
 }

@@ -29,9 +29,6 @@ if [ $$ = 1 ]; then
     exit
 fi
 
-# Three replicas share one emulated processor, so a mount can lag by more than the default allows.
-export KEEPFS_VISIBILITY_TIMEOUT=3s
-
 start() {
     rm -f /tmp/output
     keepfs playground /mnt/k > /tmp/output &

@@ -142,6 +142,8 @@ fn poll_session(locked: &Lockable, granted: &LockStatus, updates: &Sender<LeaseU
             // The daemon is paused. Its last answer stays valid until the lease it reported
             // expires.
             Ok(None) => continue,
+            // It has crashed during the call. The next call shows whether the mount is kept.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(_) => Err(LockLoss::Daemon),
         };
         if updates.send(update).is_err() || update.is_err_and(|loss| loss != LockLoss::Session) {

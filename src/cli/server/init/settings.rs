@@ -2,6 +2,7 @@
 
 use super::args::{Args, DEFAULT_PORT};
 use super::error::InitError;
+use crate::cluster::mount_host::LostLock;
 use crate::config::{self, Config, DEFAULT_FILE, DaemonConfig, Flags, HttpConfig};
 use crate::daemon::{check_settings, loopback};
 use crate::error::Error;
@@ -35,6 +36,7 @@ pub(super) struct NewSettings {
     data: PathBuf,
     mount: PathBuf,
     persistent_mount: bool,
+    lost_lock: LostLock,
     key: &'static str,
     http: String,
     join: Option<Vec<String>>,
@@ -53,6 +55,7 @@ impl NewSettings {
             data: absolute(&args.data, "/var/lib/keepfs")?,
             mount: absolute(&args.mount, "/keep")?,
             persistent_mount: true,
+            lost_lock: LostLock::Stop,
             key: KEY_PATH,
             http: args.http.clone().unwrap_or_else(|| HTTP_PORT.to_owned()),
             join: token.map(|token| token.addresses.clone()),

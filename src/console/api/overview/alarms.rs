@@ -120,7 +120,7 @@ fn health_alarm(warning: Warning<'_>) -> Alarm {
         Warning::Mount(_) | Warning::Offline(_) => Kind::Mount,
         Warning::Disk(_) => Kind::Disk,
         Warning::Observer(_) => Kind::Observer,
-        Warning::Job(_) => Kind::Job,
+        Warning::Job(_) | Warning::Holder(_) => Kind::Job,
     };
     kind.alarm(warning.to_string())
 }

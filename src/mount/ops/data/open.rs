@@ -229,7 +229,7 @@ impl Mount {
     #[doc(hidden)]
     pub fn flush(self: &Arc<Self>, caller: Caller, fh: u64, owner: LockOwner, reply: ReplyEmpty) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
-        let (ino, session) = (handle.ino, self.core.cluster.session());
+        let (ino, session) = (handle.ino, self.core.last_session());
         let mount = Arc::clone(self);
         match &handle.kind {
             HandleKind::Stream(stream) if handle.is_lost(session) => {
@@ -297,6 +297,7 @@ impl Mount {
         let Some(handle) = self.core.handles.get(fh) else {
             // An earlier daemon may have handed over its locks, but not the handle.
             self.locks.unlock_handle(fh);
+            self.core.remove_handle(fh);
             return reply.ok();
         };
         self.locks.unlock_at_last_close(handle.ino, fh);
@@ -313,7 +314,7 @@ impl Mount {
         }
         // No process waits for this reply, but a deferred truncation is still applied.
         reply.ok();
-        let session = self.core.cluster.session();
+        let session = self.core.last_session();
         if !self.core.handles.is_truncation_deferred_for(&handle) || handle.is_lost(session) {
             return self.core.remove_handle(fh);
         }

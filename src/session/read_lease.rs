@@ -2,13 +2,14 @@
 //!
 //! It reads no clock. Times are nanoseconds of `CLOCK_BOOTTIME`, which includes a suspend.
 
-use crate::cluster::Failure;
-use crate::session::{READ_LEASE, USABLE_READ_LEASE};
+use super::{Failure, READ_LEASE};
 use crate::tree::Zxid;
 
 const MILLISECOND: u64 = 1_000_000;
+/// The part of a lease that its holder uses. The rest allows for clocks of different speeds.
+const USABLE_READ_LEASE: u64 = READ_LEASE / 20 * 19;
 /// The interval between two calls of [`LeaseState::tick`].
-pub(super) const TICK: u64 = 100 * MILLISECOND;
+pub(crate) const TICK: u64 = 100 * MILLISECOND;
 /// A longer gap between ticks is a pause of this process, in which it has not tried the cluster.
 const PAUSE_MIN: u64 = 5 * TICK;
 /// The age at which a lease that is in use is renewed.
@@ -38,7 +39,7 @@ pub(crate) enum Admission {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Barrier {
+pub(crate) struct Barrier {
     pub started: u64,
     pub is_lease: bool,
 }
@@ -52,7 +53,7 @@ struct EarlyAck {
 }
 
 #[derive(Default)]
-pub(super) struct LeaseState {
+pub(crate) struct LeaseState {
     offline_after: u64,
     valid_until: u64,
     revoked_at: u64,

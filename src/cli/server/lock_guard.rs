@@ -1,0 +1,18 @@
+//! `keepfs lock-guard`: the process that stops the holders of locks when their lease ends.
+
+use crate::error::Error;
+use crate::mount::guard::{self, Assignment};
+use std::process::ExitCode;
+
+/// Stop the holders of a mount's locks when their lease ends (internal; started by the daemon).
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    assignment: Assignment,
+}
+
+pub fn run(args: &Args) -> Result<ExitCode, Error> {
+    guard::process::run(&args.assignment)
+        .map_err(|error| Error::Other(format!("{}: {error}", guard::NAME)))?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,173 @@
+//! Continues a session whose daemon has crashed, or has left before its calls were finished.
+//!
+//! The holdings say what processes were granted and have not given back. They keep that. Whatever
+//! else the session has in the tree belongs to a call that has failed, or to a release that was
+//! never committed, and is released.
+
+use crate::cluster::release_queue::Key;
+use crate::mount::Mount;
+use crate::mount::handles::HandleKind;
+use crate::mount::holdings::{
+    EntryOwner, HeldTicket, Holdings, HoldingsFile, LockKind, Record, RecordId,
+};
+use crate::session::Failure;
+use crate::tree::locks::Owner;
+use crate::tree::{Command, Ino, LockView, SessionId, Tree, Zxid};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What the handles and waits of a mount account for, before it serves its first request.
+#[derive(Default)]
+pub(super) struct Accounts {
+    pub owners: BTreeSet<Key>,
+    pub waiters: BTreeSet<Zxid>,
+    pub tickets: BTreeSet<Ino>,
+}
+
+/// The work that waits until a session has resumed.
+pub(super) struct Cleanup {
+    session: SessionId,
+    accounts: Accounts,
+    owners: Vec<EntryOwner>,
+}
+
+impl Accounts {
+    /// Returns the command that releases a lock or a place in a queue, unless it is accounted for.
+    fn release(&self, view: &LockView) -> Option<(Key, Command)> {
+        let LockView { ino, owner, start, end, waiter, .. } = *view;
+        if let Some((_, ticket)) = view.ticket {
+            let command = Command::DropTicket { directory: ino, ticket };
+            return (!self.tickets.contains(&ticket)).then_some(((ticket, 0), command));
+        }
+
+        let command = match (view.token, self.owners.contains(&(ino, owner))) {
+            _ if self.waiters.contains(&waiter) => return None,
+            (Some(_), true) => return None,
+            (Some(_), false) => Command::Unlock { ino, owner, start, end },
+            (None, true) => Command::LeaveQueue { ino, waiter },
+            (None, false) => Command::CancelWait { ino, waiter },
+        };
+        Some(((ino, owner), command))
+    }
+}
+
+impl Mount {
+    /// Keeps the holdings in `file` from now on. Takes out and returns its owners of entries, whose
+    /// keys are those of another daemon.
+    pub(super) fn continue_holdings(&self, file: &Arc<HoldingsFile>) -> Vec<EntryOwner> {
+        let mut inherited = Holdings::open(file);
+        let mut owners = Vec::new();
+        for record in inherited.all() {
+            if let Record::Owner(owner) = record {
+                inherited.remove(record.id());
+                owners.push(owner);
+            }
+        }
+
+        let mut holdings = self.core.handles.holdings();
+        holdings.all().into_iter().for_each(|record| inherited.set(record));
+        *holdings = inherited;
+        owners
+    }
+
+    /// Records the locks that release 0.1.4 has handed over, which kept no holdings.
+    pub(super) fn rebuild_holdings(&self, session: SessionId) {
+        let locks = self.core.cluster.frozen().locks();
+
+        for view in locks.iter().filter(|it| it.session == session && it.token.is_some()) {
+            match view.ticket {
+                Some((_, ticket)) => self.tickets.add_holding(view, ticket),
+                None => self.locks.add_holding(view),
+            }
+        }
+    }
+
+    /// Reopens the handles that hold locks, in place of a saved state.
+    pub(super) fn recover_locks(&self) {
+        let handles = &self.core.handles;
+        let records = handles.holdings().all();
+
+        for lock in records.into_iter().filter_map(Record::lock) {
+            let file = handles.holdings().get(RecordId::Handle(lock.fh, None));
+            let Some(Record::File(file)) = file else { continue };
+            let kind = match lock.kind {
+                LockKind::Ticket { by_flock: false, .. } => HandleKind::Ticket,
+                _ => HandleKind::File,
+            };
+
+            handles.recover_locked(file, kind);
+            handles.record_lock(lock.fh, lock.session, lock.locker);
+            self.locks.recover(&lock, file.is_job);
+            self.tickets.recover(&lock);
+        }
+    }
+
+    /// Notes what `session` keeps. Call it after the handles are restored.
+    pub(super) fn plan_cleanup(&self, session: SessionId, owners: Vec<EntryOwner>) {
+        let mut accounts = Accounts::default();
+        self.locks.account(&mut accounts);
+        self.tickets.account(&mut accounts);
+
+        // The kernel was told that the predecessor's last changes have failed.
+        self.core.invalidation.indeterminate.failed(Failure::Unknown);
+        *self.core.cleanup.lock() = Some(Cleanup { session, accounts, owners });
+    }
+
+    /// Carries out a planned cleanup, if the mount has a lease. May block for `op_timeout`.
+    pub(super) fn try_cleanup(&self) {
+        let cluster = &self.core.cluster;
+        let is_planned = self.core.cleanup.lock().is_some();
+        let Some(current) = cluster.session().filter(|_| is_planned) else { return };
+
+        // Once a later proposal has committed, those of the predecessor no longer can.
+        if cluster.submit_and_wait(current, Command::LetGo { inodes: Vec::new() }).is_err() {
+            return;
+        }
+
+        let tree = cluster.frozen();
+        let mut cleanup = self.core.cleanup.lock();
+        if let Some(cleanup) = cleanup.take().filter(|it| it.session == current) {
+            self.clean_up(cleanup, &tree);
+        }
+    }
+
+    fn clean_up(&self, Cleanup { session, mut accounts, owners }: Cleanup, tree: &Tree) {
+        let records = self.core.handles.holdings().all();
+        for record in records.into_iter().filter(|record| record.session() == Some(session)) {
+            self.compare_with_tree(record, tree, &mut accounts);
+        }
+
+        let locks = tree.locks().into_iter().filter(|view| view.session == session);
+        for (key, command) in locks.filter_map(|view| accounts.release(&view)) {
+            self.core.pending.releases.release(
+                session,
+                key,
+                tree.lowered(command),
+                Box::new(|| ()),
+            );
+        }
+        self.ephemerals.recover(tree, session, &owners);
+    }
+
+    /// Watches the process of a ticket again, and notices what an operator has broken meanwhile.
+    fn compare_with_tree(&self, record: Record, tree: &Tree, accounts: &mut Accounts) {
+        match record {
+            Record::Ticket(HeldTicket { ticket, process, .. }) => {
+                let Some(view) = tree.ticket(ticket) else {
+                    return self.tickets.on_unlinked(ticket);
+                };
+                accounts.tickets.insert(ticket);
+                process.iter().for_each(|seen| self.tickets.drop_at_exit(ticket, &view, seen.pid));
+            }
+            Record::Lock(lock) => {
+                if let LockKind::Range(owner) = lock.kind
+                    && lock.is_whole
+                    && tree.lock_token(lock.ino, Owner { session: lock.session, owner }).is_none()
+                {
+                    self.locks.lock_broken(lock.ino, owner);
+                }
+            }
+            Record::File(_) | Record::Owner(_) => {}
+        }
+    }
+}

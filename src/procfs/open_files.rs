@@ -1,0 +1,75 @@
+//! Finds the descriptors that processes have on files of a mount, without a request to that mount.
+
+use super::fd_scan::{self, open_flags};
+use super::mountinfo;
+use super::processes::field;
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use std::collections::BTreeSet;
+use std::os::fd::RawFd;
+use std::sync::Arc;
+
+/// `enum kcmp_type` of `include/uapi/linux/kcmp.h`.
+const KCMP_FILE: libc::c_long = 0;
+
+/// Some files of one filesystem.
+pub(crate) struct FileSet {
+    /// `MAJOR:MINOR`.
+    pub device: String,
+    pub inodes: BTreeSet<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct OpenDescriptor {
+    pub process: u32,
+    number: RawFd,
+    pub ino: u64,
+    pub access_mode: i32,
+}
+
+impl FileSet {
+    /// Finds nothing before Linux 5.14, or in a process that this one may not inspect. May block.
+    pub fn open_in(self: &Arc<Self>, processes: BTreeSet<u32>) -> BTreeSet<OpenDescriptor> {
+        let files = Arc::clone(self);
+        let descriptors = processes.into_iter().flat_map(super::descriptors).flatten();
+        let items = Box::new(descriptors.map(move |descriptor| (Arc::clone(&files), descriptor)));
+
+        fd_scan::all(items, |(files, it)| files.inspect(it.process, it.number))
+            .into_iter()
+            .collect()
+    }
+
+    fn inspect(&self, process: u32, number: RawFd) -> Option<OpenDescriptor> {
+        let info = fd_scan::try_fdinfo(process, number).ok()?;
+        let ino = field(&info, "ino:")?.parse().ok().filter(|ino| self.inodes.contains(ino))?;
+        let flags = open_flags(&info).filter(|flags| flags & libc::O_PATH == 0)?;
+
+        let id: u32 = field(&info, "mnt_id:")?.parse().ok()?;
+        let listed = mountinfo::seen_by(process).into_iter().find(|mount| mount.id == id);
+        let device = listed.map(|it| it.device).or_else(|| detached_device(process, number))?;
+
+        let access_mode = flags & libc::O_ACCMODE;
+        (device == self.device).then_some(OpenDescriptor { process, number, ino, access_mode })
+    }
+}
+
+/// Returns the device of a file whose mount is in no table. Waits for the process's `execve`.
+fn detached_device(process: u32, number: RawFd) -> Option<String> {
+    let path = format!("/proc/{process}/fd/{number}");
+    let status = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::empty()).ok()?;
+    Some(format!("{}:{}", status.stx_dev_major, status.stx_dev_minor))
+}
+
+impl OpenDescriptor {
+    /// Returns whether the kernel says that two calls of `open` have made the descriptors.
+    pub fn is_distinct_from(self, other: OpenDescriptor) -> bool {
+        // The comparison waits for an `execve` of either process.
+        let orders = fd_scan::all(Box::new([[self, other]].into_iter()), |pair| {
+            let [first, second] = pair.map(|it| it.process as libc::c_long);
+            let [one, other] = pair.map(|it| libc::c_long::from(it.number));
+            // SAFETY: the call takes no pointer.
+            Some(unsafe { libc::syscall(libc::SYS_kcmp, first, second, KCMP_FILE, one, other) })
+        });
+
+        orders.iter().any(|order| *order > 0)
+    }
+}
