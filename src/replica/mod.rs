@@ -276,6 +276,7 @@ impl Replica {
     fn advance_clock(&mut self, now: Moment) {
         if self.ctx.now == Moment::default() {
             self.ctx.leadership.since = now.monotonic;
+            self.coherence.peer_leases.start(now.monotonic);
         }
         self.ctx.now.monotonic = self.ctx.now.monotonic.max(now.monotonic);
         self.ctx.now.wall = now.wall;

@@ -302,7 +302,6 @@ impl Replica {
         self.members.leader_changed();
         if self.ctx.leadership.is_local {
             self.sessions.elected(now);
-            self.coherence.peer_leases.elected(now);
         } else if previous.is_local {
             self.reads.drop_keep_alives();
             self.proposer.on_leadership_lost();

@@ -2,10 +2,12 @@
 //!
 //! A lease is a marked read index request, so the leader sees each one. Its appends and heartbeats
 //! name the replicas that may hold one. Any other replica shows that message's commit index to all
-//! later reads, because its next barrier includes the index. A new leader knows nothing of earlier
-//! leases, and names every replica until they have run out.
+//! later reads, because its next barrier includes the index.
 //!
-//! Older releases ignore both marks, and name nobody.
+//! A lease needs a quorum to answer a heartbeat that names its holder. Each vote repeats the names
+//! that the voter has heard within one lease, so a new leader learns of every earlier lease.
+//!
+//! Older releases ignore these marks. As leaders they name nobody, and their votes name everybody.
 
 use crate::replica::consensus::read_index::{LeaseMark, RoundId};
 use crate::session::READ_LEASE;
@@ -14,10 +16,12 @@ use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A set of replicas, one bit each. Replicas that share a bit only make writers wait for longer.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Holders(u64);
 
 impl Holders {
+    const ALL: Holders = Holders(u64::MAX);
+
     fn with(self, replica: ReplicaId) -> Holders {
         Holders(self.0 | 1 << (replica.0 % 64))
     }
@@ -33,15 +37,14 @@ pub(crate) struct PeerLeases {
     /// When each lease ends.
     granted: BTreeMap<Grantee, u64>,
     members: BTreeMap<ReplicaId, Member>,
-    /// Until when a member that joins may hold a lease of an earlier leader.
-    unknown_until: u64,
+    /// Until when each set may hold leases of other leaders.
+    heard: BTreeMap<Holders, u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Grantee {
     replica: ReplicaId,
-    /// `None` for a lease that an earlier leader may have granted.
-    process: Option<u64>,
+    process: u64,
 }
 
 #[derive(Default)]
@@ -55,10 +58,7 @@ impl PeerLeases {
     /// Follows the member list. A former member counts until its last lease has run out.
     pub(super) fn set_members(&mut self, ids: &BTreeSet<ReplicaId>, now: u64) {
         for &replica in ids {
-            self.members.entry(replica).or_insert_with(|| {
-                self.granted.insert(Grantee { replica, process: None }, self.unknown_until);
-                Member::default()
-            });
+            self.members.entry(replica).or_default();
         }
 
         for (id, member) in &mut self.members {
@@ -68,28 +68,25 @@ impl PeerLeases {
 
     pub(super) fn expire(&mut self, now: u64) {
         self.granted.retain(|_, until| now < *until);
+        self.heard.retain(|_, until| now < *until);
         self.members.retain(|_, member| member.removed_at.is_none_or(|at| now < at + READ_LEASE));
     }
 
-    /// A quorum confirmed each earlier lease before it elected this replica.
-    pub(crate) fn elected(&mut self, now: u64) {
-        self.unknown_until = now + READ_LEASE;
-
-        for &replica in self.members.keys() {
-            self.granted.insert(Grantee { replica, process: None }, self.unknown_until);
-        }
+    /// The previous process may have answered any heartbeat.
+    pub(crate) fn start(&mut self, now: u64) {
+        self.hear(Holders::ALL, now + READ_LEASE);
     }
 
     /// Records a read index request. Call it before Raft gives that request its index.
     pub(crate) fn on_request(&mut self, replica: ReplicaId, context: &[u8], now: u64) {
         let Some(round) = RoundId::decode(context) else { return };
-        let grantee = Grantee { replica, process: Some(round.process) };
+        let grantee = Grantee { replica, process: round.process };
 
         match LeaseMark::of(context) {
             Some(LeaseMark::Take) => drop(self.granted.insert(grantee, now + READ_LEASE)),
             Some(LeaseMark::Return) => {
                 self.granted.remove(&grantee);
-                self.granted.remove(&Grantee { replica, process: None });
+                self.forget_heard(replica);
             }
             None => {}
         }
@@ -98,19 +95,32 @@ impl PeerLeases {
     /// Reads the marks of a peer's message. What a deposed leader has said stays true, because the
     /// barriers of later leaders include all that it has committed.
     pub(crate) fn on_message(&mut self, message: &Message, now: u64) {
+        let named = Holders(message.commit_term);
         if names_holders(message) {
-            self.cover(message.commit, Holders(message.commit_term));
-        } else if message.get_msg_type() == MessageType::MsgReadIndex
-            && let [request] = message.entries.as_slice()
-        {
-            self.on_request(ReplicaId(message.from), &request.data, now);
+            self.cover(message.commit, named);
+        }
+
+        match (message.get_msg_type(), message.entries.as_slice()) {
+            (MessageType::MsgHeartbeat, _) => self.hear(named, now + READ_LEASE),
+            (MessageType::MsgRequestVoteResponse, _) => {
+                let bits = message.context[..].try_into().map(u64::from_le_bytes);
+                self.hear(bits.map_or(Holders::ALL, Holders), now + READ_LEASE);
+            }
+            (MessageType::MsgReadIndex, [request]) => {
+                self.on_request(ReplicaId(message.from), &request.data, now);
+            }
+            _ => {}
         }
     }
 
-    /// Names the holders in a leader's messages, in a field that Raft uses only for votes.
+    /// Names the holders in votes and in a leader's messages, in fields that Raft leaves unused.
     pub(crate) fn mark(&self, messages: &mut [Message], now: u64) {
-        for message in messages.iter_mut().filter(|message| names_holders(message)) {
-            message.commit_term = self.holders(now).0;
+        for message in messages {
+            if names_holders(message) {
+                message.commit_term = self.holders(now).0;
+            } else if message.get_msg_type() == MessageType::MsgRequestVoteResponse {
+                message.context = self.holders(now).0.to_le_bytes().to_vec().into();
+            }
         }
     }
 
@@ -125,8 +135,27 @@ impl PeerLeases {
     }
 
     fn holders(&self, now: u64) -> Holders {
-        let current = self.granted.iter().filter(|(_, until)| now < **until);
-        current.fold(Holders::default(), |holders, (grantee, _)| holders.with(grantee.replica))
+        let heard = self.heard.iter().filter(|(_, until)| now < **until);
+        let heard = Holders(heard.fold(0, |all, (holders, _)| all | holders.0));
+
+        let granted = self.granted.iter().filter(|(_, until)| now < **until);
+        granted.fold(heard, |holders, (grantee, _)| holders.with(grantee.replica))
+    }
+
+    fn hear(&mut self, holders: Holders, until: u64) {
+        let known = self.heard.entry(holders).or_default();
+        *known = until.max(*known);
+    }
+
+    fn forget_heard(&mut self, replica: ReplicaId) {
+        let bit = Holders::default().with(replica);
+        if self.members.keys().any(|other| *other != replica && bit.may_have(*other)) {
+            return;
+        }
+
+        for (holders, until) in std::mem::take(&mut self.heard) {
+            self.hear(Holders(holders.0 & !bit.0), until);
+        }
     }
 
     fn cover(&mut self, committed: Zxid, holders: Holders) {
@@ -152,7 +181,7 @@ mod tests {
 
     fn leader() -> PeerLeases {
         let mut leases = PeerLeases::default();
-        leases.elected(0);
+        leases.start(0);
         leases.set_members(&[PEER].into(), 0);
         leases
     }
@@ -162,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_counts_for_one_lease_after_an_election_or_a_marked_request() {
+    fn a_peer_counts_for_one_lease_after_a_start_or_a_marked_request() {
         let mut leases = leader();
         assert!(leases.holders(READ_LEASE - 1).may_have(PEER));
 
@@ -172,6 +201,28 @@ mod tests {
         send(&mut leases, 7, Some(LeaseMark::Take), READ_LEASE);
         assert!(leases.holders(2 * READ_LEASE - 1).may_have(PEER));
         assert!(!leases.holders(2 * READ_LEASE).may_have(PEER));
+    }
+
+    #[test]
+    fn a_new_leader_learns_of_a_lease_from_a_voter() {
+        let pass = |from: &PeerLeases, kind, now| {
+            let mut messages = [Message::default()];
+            messages[0].set_msg_type(kind);
+            from.mark(&mut messages, now);
+
+            let mut receiver = leader();
+            receiver.on_message(&messages[0], now);
+            receiver
+        };
+
+        let mut old = leader();
+        send(&mut old, 7, Some(LeaseMark::Take), READ_LEASE);
+        let voter = pass(&old, MessageType::MsgHeartbeat, READ_LEASE);
+
+        for now in [2 * READ_LEASE - 1, 2 * READ_LEASE] {
+            let new = pass(&voter, MessageType::MsgRequestVoteResponse, now);
+            assert_eq!(new.holders(now).may_have(PEER), now < 2 * READ_LEASE);
+        }
     }
 
     #[test]
