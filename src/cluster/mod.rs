@@ -79,6 +79,7 @@ pub(crate) mod tree_restore;
 pub use crate::compat::cluster::*;
 
 pub use crate::session::{Answer, Failure};
+pub(crate) use crate::session::{READ_LEASE, read_lease};
 pub use event::Event;
 pub use limit_hits::LimitHits;
 pub(crate) use status::UNHEALTHY;

@@ -75,7 +75,9 @@ impl Filesystem for Adapter {
         }
 
         let scope = if ino == self.0.core.view.root { Scope::Root } else { Scope::Cache };
-        let read = Read { ino, thread: caller.pid, scope, is_open: fh.is_some() };
+        // `fstat` sends no handle.
+        let is_open = self.0.core.handles.is_open(ino);
+        let read = Read { ino, thread: caller.pid, scope, is_open };
         self.0.when_current(read, Needs::Names, move |mount, admitted| match admitted {
             Ok(()) => mount.getattr(caller, ino, fh, reply),
             Err(errno) => reply.error(errno),

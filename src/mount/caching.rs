@@ -72,6 +72,12 @@ impl MountCore {
         reply.entry_with_ttls(&attr_ttl, &entry_ttl, &attr, GENERATION);
     }
 
+    /// Inode number zero, unlike ENOENT, lets the kernel cache that a name does not exist.
+    pub(super) fn reply_negative_entry(&self, reply: ReplyEntry, ttl: Duration) {
+        let ttl = ttl.min(self.read_lease.ttl());
+        reply.entry_with_ttls(&TTL_NONE, &ttl, &attr::negative_entry(), GENERATION);
+    }
+
     /// Invalidates the inode's cached attributes, but not its pages.
     pub(super) fn invalidate_attributes(&self, ino: Ino) {
         if let Some(kernel) = self.channel.kernel.get()

@@ -103,7 +103,7 @@ use crate::cluster::snapshots::SnapshotStore;
 use crate::cluster::streams::StreamStore;
 use crate::error::Error;
 use crate::procfs::exit_watch::ProcessWatch;
-use crate::tree::SessionId;
+use crate::tree::{Ino, SessionId};
 use crate::util::threads::Spawner;
 use backup::snapshots;
 use backup::spool;
@@ -320,6 +320,12 @@ impl MountCore {
             cluster,
         })
     }
+}
+
+/// Returns whether the inode is synthesized by the mount: a control file or part of a backup
+/// snapshot or of the history.
+fn is_virtual(ino: Ino) -> bool {
+    control::is_control(ino) || snapshots::is_snapshot_inode(ino) || history::is_history_inode(ino)
 }
 
 fn reply_empty<T>(reply: fuser::ReplyEmpty, result: Result<T, Errno>) {

@@ -4,13 +4,14 @@
 //! else the session has in the tree belongs to a call that has failed, or to a release that was
 //! never committed, and is released.
 
+use crate::cluster::Failure;
 use crate::cluster::release_queue::Key;
 use crate::mount::Mount;
 use crate::mount::handles::HandleKind;
 use crate::mount::holdings::{
     EntryOwner, HeldTicket, Holdings, HoldingsFile, LockKind, Record, RecordId,
 };
-use crate::session::Failure;
+use crate::procfs::fd_scan;
 use crate::tree::locks::Owner;
 use crate::tree::{Command, Ino, LockView, SessionId, Tree, Zxid};
 use std::collections::BTreeSet;
@@ -108,6 +109,11 @@ impl Mount {
         self.locks.account(&mut accounts);
         self.tickets.account(&mut accounts);
 
+        // Another restart may come first. Bindings use no keys as low as these.
+        for (key, owner) in (0..).zip(&owners) {
+            self.core.handles.holdings().set(Record::Owner(EntryOwner { key, ..*owner }));
+        }
+
         // The kernel was told that the predecessor's last changes have failed.
         self.core.invalidation.indeterminate.failed(Failure::Unknown);
         *self.core.cleanup.lock() = Some(Cleanup { session, accounts, owners });
@@ -124,11 +130,27 @@ impl Mount {
             return;
         }
 
+        self.forget_tickets_of_exited();
         let tree = cluster.frozen();
-        let mut cleanup = self.core.cleanup.lock();
-        if let Some(cleanup) = cleanup.take().filter(|it| it.session == current) {
+        let mut planned = self.core.cleanup.lock();
+        let Some(cleanup) = planned.take() else { return };
+
+        let owner_keys = 0..cleanup.owners.len() as u64;
+        if cleanup.session == current {
             self.clean_up(cleanup, &tree);
         }
+        owner_keys.for_each(|key| self.core.handles.holdings().remove(RecordId::Owner(key)));
+    }
+
+    /// Their pids may belong to other processes by now.
+    fn forget_tickets_of_exited(&self) {
+        let records = self.core.handles.holdings().all();
+        let ended = fd_scan::all(Box::new(records.into_iter()), |record| match record {
+            Record::Ticket(held) if !held.process?.is_running_may_wait() => Some(held.ticket),
+            _ => None,
+        });
+
+        ended.into_iter().for_each(|ticket| self.core.handles.holdings().end_ticket(ticket));
     }
 
     fn clean_up(&self, Cleanup { session, mut accounts, owners }: Cleanup, tree: &Tree) {
@@ -152,10 +174,15 @@ impl Mount {
     /// Watches the process of a ticket again, and notices what an operator has broken meanwhile.
     fn compare_with_tree(&self, record: Record, tree: &Tree, accounts: &mut Accounts) {
         match record {
-            Record::Ticket(HeldTicket { ticket, process, .. }) => {
+            Record::Ticket(HeldTicket { ticket, process, closed_by_exit, .. }) => {
                 let Some(view) = tree.ticket(ticket) else {
                     return self.tickets.on_unlinked(ticket);
                 };
+                let is_left = closed_by_exit && !self.core.handles.is_open(ticket);
+                if is_left && self.tickets.ends_with_closer(ticket).is_some() {
+                    return;
+                }
+
                 accounts.tickets.insert(ticket);
                 process.iter().for_each(|seen| self.tickets.drop_at_exit(ticket, &view, seen.pid));
             }

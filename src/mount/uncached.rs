@@ -11,7 +11,7 @@ use crate::cluster::cache_control::{CacheControl, OnDropped};
 use crate::mount::invalidate::{INSERT_WINDOW, invalidate_once};
 use crate::mount::kernel::{Pages, WasCached};
 use crate::mount::read_lease::Read;
-use crate::mount::{Mount, ops};
+use crate::mount::{Mount, is_virtual};
 use crate::tree::Ino;
 use fuser::Errno;
 use std::sync::atomic::Ordering;
@@ -52,7 +52,7 @@ impl Mount {
         needs: Needs,
         serve: impl FnOnce(&Arc<Mount>) + Send + 'static,
     ) {
-        if !self.core.is_uncached() || ops::is_virtual(ino) {
+        if !self.core.is_uncached() || is_virtual(ino) {
             return serve(self);
         }
 

@@ -221,6 +221,11 @@ pub fn descriptor(id: u32, number: RawFd) -> io::Result<String> {
     read_text(&format!("/proc/{id}/fdinfo/{number}"))
 }
 
+/// Returns the link to a descriptor's file. Following it waits for the process's `execve`.
+fn descriptor_path(id: u32, number: RawFd) -> PathBuf {
+    format!("/proc/{id}/fd/{number}").into()
+}
+
 /// Lists the descriptors of a process in ascending order. Fails with `PermissionDenied` if the
 /// daemon may not inspect it.
 pub fn descriptors(id: u32) -> io::Result<impl Iterator<Item = Descriptor>> {

@@ -54,7 +54,7 @@ impl FileSet {
 
 /// Returns the device of a file whose mount is in no table. Waits for the process's `execve`.
 fn detached_device(process: u32, number: RawFd) -> Option<String> {
-    let path = format!("/proc/{process}/fd/{number}");
+    let path = super::descriptor_path(process, number);
     let status = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::empty()).ok()?;
     Some(format!("{}:{}", status.stx_dev_major, status.stx_dev_minor))
 }

@@ -20,7 +20,7 @@ pub(crate) fn terminal_may_wait(process: u32) -> Option<File> {
     }
 
     [libc::STDERR_FILENO, libc::STDIN_FILENO].into_iter().find_map(|number| {
-        let path = format!("/proc/{process}/fd/{number}");
+        let path = super::descriptor_path(process, number);
         fs::read_link(&path).ok().filter(|target| target.starts_with("/dev"))?;
 
         let flags = libc::O_NOCTTY | libc::O_NONBLOCK;

@@ -52,6 +52,7 @@ pub(crate) mod log;
 mod membership;
 mod message;
 mod outbox;
+mod read_context;
 mod read_leases;
 mod ready;
 mod retired;

@@ -1,8 +1,8 @@
 //! The calls by which a driver takes and ends read leases. [`super::Input`] is released, and cannot
 //! gain them as variants.
 
-use super::consensus::read_index::{LeaseMark, RoundId};
 use super::log::persistence::encode_message;
+use super::read_context::{LeaseMark, RoundId};
 use super::{ClientId, Moment, PeerMessage, Replica};
 use crate::tree::ReplicaId;
 use raft::eraftpb::{Entry, Message, MessageType};

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 /// The most that one gap between ticks adds to a session's silence. After a longer one, the leader
 /// may not have read its keep-alives yet.
 const SILENCE_STEP_MAX: u64 = 250_000_000;
+/// The most that such a gap counts toward a session's timeout.
+const TIMEOUT_STEP_MAX: u64 = 1_000_000_000;
 
 /// All sessions that are open in the applied log.
 #[derive(Default)]
@@ -123,7 +125,11 @@ impl SessionTable {
     /// Proposes the expiry of the sessions that have timed out. Called on the leader.
     pub(crate) fn expire(&mut self, now: u64, outbox: &mut Outbox) {
         let step = now.saturating_sub(std::mem::replace(&mut self.counted_at, now));
-        self.live.values_mut().for_each(|live| live.silence += step.min(SILENCE_STEP_MAX));
+        let pause = step.saturating_sub(TIMEOUT_STEP_MAX);
+        for live in self.live.values_mut() {
+            live.silence += step.min(SILENCE_STEP_MAX);
+            live.last_keep_alive = now.min(live.last_keep_alive + pause);
+        }
 
         let sessions = self.take_expired(now);
         if !sessions.is_empty() {

@@ -40,7 +40,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("console", &["client", "cluster", "http", "peers", "report", "tree"]),
     ("migration", &["backup", "disk", "node", "peers", "replica", "tree"]),
     ("sim", &["replica", "session", "tree", "zookeeper"]),
-    ("config", &["console", "node", "tree", "zookeeper"]),
+    ("config", &["cluster", "console", "node", "tree", "zookeeper"]),
     (
         "admin",
         &[

@@ -22,7 +22,9 @@ use crate::procfs::acting_process::acting_process;
 use crate::procfs::exit_watch::ProcessWatch;
 use crate::procfs::processes;
 use crate::procfs::sighting::Sighting;
-use crate::tree::{Batch, Command, EphemeralOptions, Ino, Leased, Reply, SessionId, Time, Zxid};
+use crate::tree::{
+    Batch, Command, EphemeralOptions, Ino, Leased, Name, Reply, SessionId, Time, Zxid,
+};
 use crate::util::threads::Shutdown;
 use bindings::{Binding, Bindings, Entry, Occupant, Owner};
 use crossbeam_channel::Sender;
@@ -291,6 +293,11 @@ impl Ephemerals {
     /// Updates the bindings for a batch of the change feed.
     pub(super) fn follow(self: &Arc<Self>, batch: &Batch) {
         self.update(|bound| bound.follow(batch, &*self.core.cluster));
+    }
+
+    /// Returns a job to its queue, because its worker has got an error.
+    pub(super) fn return_claim(&self, session: SessionId, parent: Ino, name: Name, ino: Ino) {
+        self.end_entry(Entry { parent, name }, Occupant { ino, session });
     }
 
     /// Submits the removal of the entry, retrying until it commits or the session ends.

@@ -11,22 +11,14 @@ use super::Ephemerals;
 use super::bindings::Entry;
 use crate::cluster::Failure;
 use crate::mount::Caller;
+use crate::mount::handles::Takeover;
 use crate::procfs::acting_process::acting_process;
 use crate::tree::{
     Attributes, Command, EphemeralOptions, Ino, Name, Refusal, RenameMode, SessionId,
 };
-use bincode::{Decode, Encode};
 use std::sync::Arc;
 
 const STALE: Failure = Failure::Refused(Refusal::Stale);
-
-/// A takeover that is due at the first write through a handle.
-#[derive(Clone, Copy, Debug, Default, Encode, Decode)]
-pub struct Takeover {
-    /// The process on whose behalf the file was opened, or `None` to use the writing process. They
-    /// differ in `date >> entry`, where the script opens the file and `date` writes.
-    pub process: Option<u32>,
-}
 
 /// An entry in an `ephemeral` directory that is the only link of its file.
 struct EphemeralEntry {

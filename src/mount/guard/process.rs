@@ -4,7 +4,7 @@ use super::Assignment;
 use super::stopped::{StoppedProcesses, Verdict};
 use crate::cluster::clock;
 use crate::cluster::health::SignaledProcess;
-use crate::disk::permissions;
+
 use crate::mount::holdings::holders::Census;
 use crate::mount::holdings::{Header, HoldingsFile, Record, RecordId};
 use crate::procfs::open_files::FileSet;
@@ -12,9 +12,11 @@ use crate::procfs::{fd_scan, processes};
 use crate::tree::SessionId;
 use crate::util::escape;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MARGIN: u64 = 200_000_000;
 /// The most scans for holders that were started during the previous scan.
 const SCANS_MAX: usize = 8;
+/// A scan skips a process that is slow to inspect, so one without a result is repeated.
+const RESCAN_AFTER: u64 = 500_000_000;
 
 struct GuardProcess<'a> {
     assignment: &'a Assignment,
@@ -31,6 +35,8 @@ struct GuardProcess<'a> {
     session: SessionId,
     /// The locks whose holders are stopped. What a warned user starts afterward is left alone.
     handled: BTreeSet<RecordId>,
+    /// When to scan again for each lock of which no holder was found.
+    missed: BTreeMap<RecordId, u64>,
     stopped: StoppedProcesses,
 }
 
@@ -42,7 +48,7 @@ struct Guarded {
 
 /// Guards a mount until it ends or has another daemon. Standard input is its holdings.
 pub(crate) fn run(assignment: &Assignment) -> io::Result<()> {
-    crate::mount::keeper::process::detach(super::NAME)?;
+    processes::detach_self(super::NAME)?;
     // Each stopped process takes a descriptor.
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -50,7 +56,14 @@ pub(crate) fn run(assignment: &Assignment) -> io::Result<()> {
     let holdings = HoldingsFile::new(io::stdin().as_fd().try_clone_to_owned()?.into());
     let session = session_of(&holdings.header());
     let stopped = StoppedProcesses::new(&assignment.point);
-    let mut guard = GuardProcess { assignment, holdings, session, handled: [].into(), stopped };
+    let mut guard = GuardProcess {
+        assignment,
+        holdings,
+        session,
+        handled: [].into(),
+        missed: [].into(),
+        stopped,
+    };
 
     loop {
         let mut header = guard.holdings.header();
@@ -90,7 +103,11 @@ impl GuardProcess<'_> {
         if verdict(self.session) != Verdict::Run {
             let mut locks = guarded(&self.holdings.records());
             locks.retain(|it| it.session >= self.session && verdict(it.session) != Verdict::Run);
-            locks.retain(|it| self.handled.insert(it.record.id()));
+            locks.retain(|it| !self.handled.contains(&it.record.id()));
+
+            self.missed
+                .retain(|_, due| clock::now() < *due && verdict(self.session) == Verdict::Stop);
+            locks.retain(|it| !self.missed.contains_key(&it.record.id()));
 
             for _ in 0..SCANS_MAX {
                 if locks.is_empty() || !self.stop_holders(&locks, header) {
@@ -101,6 +118,7 @@ impl GuardProcess<'_> {
 
         if is_leased || self.session != current {
             self.handled.clear();
+            self.missed.clear();
         }
         self.session = current;
         self.stopped.settle(verdict)
@@ -121,7 +139,12 @@ impl GuardProcess<'_> {
                 }),
                 Record::File(_) | Record::Owner(_) => Vec::new(),
             };
-            has_found |= self.stopped.stop(holders, *session, header);
+            if holders.is_empty() {
+                self.missed.insert(record.id(), clock::now() + RESCAN_AFTER);
+            } else {
+                self.handled.insert(record.id());
+                has_found |= self.stopped.stop(holders, *session, &self.holdings);
+            }
         }
         has_found
     }
@@ -146,6 +169,7 @@ fn guarded(records: &[Record]) -> Vec<Guarded> {
 fn leave_for_the_log(assignment: &Assignment, signals: &[SignaledProcess]) -> io::Result<()> {
     let text = String::from_iter(signals.iter().map(|signal| escape::line(signal) + "\n"));
 
-    let mut file = permissions::options().create(true).append(true).open(&assignment.unlogged)?;
+    let mut file =
+        File::options().mode(0o600).create(true).append(true).open(&assignment.unlogged)?;
     file.write_all(text.as_bytes())
 }

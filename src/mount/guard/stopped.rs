@@ -2,7 +2,7 @@
 
 use crate::cluster::clock;
 use crate::cluster::health::{SignalEffect, SignaledProcess};
-use crate::mount::holdings::Header;
+use crate::mount::holdings::HoldingsFile;
 use crate::procfs::{self, fd_scan, processes, shells};
 use crate::tree::SessionId;
 use crate::util::escape;
@@ -55,10 +55,12 @@ impl StoppedProcesses {
     /// Stops `holders` and their descendants. Returns whether one of them is new.
     ///
     /// A process with a pending stop cannot fork, so its children are listed after the signal.
-    pub fn stop(&mut self, mut holders: Vec<u32>, session: SessionId, header: &Header) -> bool {
+    pub fn stop(&mut self, mut holders: Vec<u32>, session: SessionId, file: &HoldingsFile) -> bool {
+        let header = file.header();
+        let signals = file.signals();
         let known = self.by_pid.len();
         // A holder may have started the daemon, which must run for the session to resume.
-        let mut seen = BTreeSet::from([1, std::process::id(), header.daemon]);
+        let mut seen = BTreeSet::from([1, std::process::id(), header.daemon, header.successor]);
         seen.extend(header.keeper);
 
         while let Some(pid) = holders.pop() {
@@ -66,8 +68,9 @@ impl StoppedProcesses {
                 continue;
             }
 
-            let holder = self.by_pid.remove(&pid).or_else(|| Holder::of(pid, session));
-            let Some(holder) = holder else { continue };
+            let holder = self.by_pid.remove(&pid).or_else(|| Holder::of(pid, session, &signals));
+            let Some(mut holder) = holder else { continue };
+            holder.notice_continuation(pid);
             if let Control::Signals { pidfd, .. } = &holder.control
                 && pidfd_send_signal(pidfd, Signal::STOP) != Err(Errno::SRCH)
             {
@@ -83,6 +86,7 @@ impl StoppedProcesses {
         let mut changes = Vec::new();
 
         self.by_pid.retain(|&pid, holder| {
+            holder.notice_continuation(pid);
             let verdict = verdict_on(holder.session);
             let is_new = std::mem::replace(&mut holder.verdict, verdict) != verdict;
             let effect = match &mut holder.control {
@@ -101,14 +105,24 @@ impl StoppedProcesses {
 }
 
 impl Holder {
-    fn of(pid: u32, session: SessionId) -> Option<Holder> {
+    /// `earlier` has the signals of all guards of this mount.
+    fn of(pid: u32, session: SessionId, earlier: &[SignaledProcess]) -> Option<Holder> {
         let pidfd = processes::pidfd(pid).ok()?;
         let name = procfs::name(pid)?;
 
         let terminal = fd_scan::all(Box::new([pid].into_iter()), shells::terminal_may_wait).pop();
-        let signals = Control::Signals { pidfd, was_running: !processes::is_stopped(pid) };
+        let was_running =
+            earlier.iter().any(|it| it.pid == pid && it.effect == SignalEffect::Stopped);
+        let signals = Control::Signals { pidfd, was_running };
         let control = terminal.map_or(signals, Control::Terminal);
         Some(Holder { name, session, control, verdict: Verdict::Run })
+    }
+
+    /// Whoever has stopped a process may continue it. The guard then takes over.
+    fn notice_continuation(&mut self, pid: u32) {
+        if let Control::Signals { was_running, .. } = &mut self.control {
+            *was_running = *was_running || !processes::is_stopped(pid);
+        }
     }
 }
 

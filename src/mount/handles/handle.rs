@@ -7,12 +7,20 @@ use crate::mount::backup::spool::state::BusyGuard;
 use crate::mount::backup::stream::OpenStream;
 use crate::mount::commands::Opener;
 use crate::mount::control::Text;
-use crate::mount::ephemeral::takeover::Takeover;
 use crate::tree::{Ino, Name, SessionId};
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
+
+/// The takeover of an ephemeral entry that is due at the first write through a handle.
+#[derive(Clone, Copy, Debug, Default, Encode, Decode)]
+pub struct Takeover {
+    /// The process on whose behalf the file was opened, or `None` to use the writing process. They
+    /// differ in `date >> entry`, where the script opens the file and `date` writes.
+    pub process: Option<u32>,
+}
 
 /// The mask of the open flags that determine how a file is read and written.
 pub const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;

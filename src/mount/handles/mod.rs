@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-pub use handle::{ACCESS, Handle, HandleKind, OpenSpooled, SnapshotFile};
+pub use handle::{ACCESS, Handle, HandleKind, OpenSpooled, SnapshotFile, Takeover};
 
 /// The open-file table.
 #[derive(Default)]
@@ -252,6 +252,10 @@ impl Handles {
         let table = self.table.lock();
         let Some(open) = table.open.get(&ino) else { return true };
         open.truncation.is_none() && !open.fresh.iter().any(FreshHandle::is_fresh)
+    }
+
+    pub(crate) fn is_open(&self, ino: Ino) -> bool {
+        self.table.lock().open.get(&ino).is_some_and(|open| open.handles > 0)
     }
 
     /// Returns whether the inode is open for writing on this mount.

@@ -7,7 +7,7 @@ use super::held_locks::HeldLock;
 use super::strategy_save::{SaveProgress, StrategySave};
 use super::{FreshHandle, Handle, HandleKind, Handles, NEVER, Table, Truncation};
 use crate::mount::control::Text;
-use crate::mount::ephemeral::takeover::Takeover;
+use crate::mount::handles::Takeover;
 use crate::mount::history::REQUEST_FILE;
 use crate::mount::holdings::OpenFile;
 use crate::mount::journal::Journal;

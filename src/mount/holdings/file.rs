@@ -38,6 +38,8 @@ pub(crate) struct Header {
     /// The processes that keep the mount alive.
     pub daemon: u32,
     pub keeper: Option<u32>,
+    /// The last daemon that has begun to take the mount over.
+    pub successor: u32,
     /// Whether the session is about to be closed.
     pub is_ending: bool,
     /// Whether the session may own more in the tree than a saved state accounts for.

@@ -12,6 +12,7 @@ use crate::procfs::sighting::Sighting;
 use crate::tree::{Ino, LockOwner, SessionId};
 use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
@@ -68,6 +69,8 @@ pub(crate) struct HeldTicket {
     pub process: Option<Sighting>,
     /// Whether that process may be signaled. Any user can write any pid.
     pub is_guarded: bool,
+    /// Whether the last close that a keeper has answered was by an exit.
+    pub closed_by_exit: bool,
 }
 
 /// A process whose exit removes an ephemeral entry.
@@ -171,8 +174,8 @@ impl Holdings {
 
     /// Returns the locks of a handle.
     pub fn locks_of(&self, fh: u64) -> Vec<FileLock> {
-        let ids = RecordId::Handle(fh, None)..RecordId::Handle(fh + 1, None);
-        self.records.range(ids).filter_map(|(_, stored)| stored.record.lock()).collect()
+        let following = self.records.range((Excluded(RecordId::Handle(fh, None)), Unbounded));
+        following.map_while(|(_, stored)| stored.record.lock().filter(|it| it.fh == fh)).collect()
     }
 
     pub fn set(&mut self, record: Record) {

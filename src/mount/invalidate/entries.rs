@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long to wait for one batch. Lookups and listings also take directory locks, untracked, but
-/// they are answered at once.
+/// under a read lease they are answered at once.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The entries of one batch, as directory and name.

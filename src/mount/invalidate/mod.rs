@@ -166,6 +166,7 @@ impl CacheSubscriber for MountSubscriber {
         let session = mount.core.last_session();
         mount.inotify.replay.receive(inotify_input(&mount, session, batch));
         mount.dispatch_batch(session, batch);
+        mount.core.read_lease.on_entry_applied(batch.last);
         mount.core.invalidation.watermark.advance(batch.last);
         mount.core.invalidation.indeterminate.on_visible(batch.last);
         true
@@ -196,10 +197,6 @@ impl CacheSubscriber for MountSubscriber {
         let mut jump = mount.core.invalidation.jump.lock();
         let before = jump.take().map_or_else(|| before.clone(), |earlier| earlier.before);
         *jump = Some(inotify::SnapshotDiff { before, after: after.clone() });
-    }
-
-    fn applied(&self, zxid: Zxid) {
-        self.0.upgrade().inspect(|mount| mount.core.read_lease.on_entry_applied(zxid));
     }
 
     fn tell_shown(&self, report: &mut dyn FnMut(&[Ino])) {
@@ -313,6 +310,7 @@ impl Invalidator {
             self.mount.inotify.replay.receive(inotify_input(&self.mount, self.session, batch));
         }
         self.mount.dispatch_batch(self.session, batch);
+        self.mount.core.read_lease.on_entry_applied(batch.last);
         self.mount.core.invalidation.watermark.advance(batch.last);
         if batch.reset {
             self.mount.recheck_grants();
@@ -355,6 +353,11 @@ impl Invalidator {
 
     /// Invalidates entries one by one, or all entries of the mount if that would block.
     fn invalidate_entries(&mut self, names: entries::EntrySet) {
+        // A request that waits for the read lease may hold a directory's lock.
+        if self.mount.core.read_lease.holds_back_all_names() {
+            return self.entries.enqueue(names);
+        }
+
         let is_unlocked = self
             .mount
             .core

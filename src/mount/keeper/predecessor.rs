@@ -131,6 +131,8 @@ impl Predecessor {
     }
 
     fn new(contact: Contact, expires: Instant) -> Predecessor {
+        contact.shared.holdings.update_header(|header| header.successor = std::process::id());
+
         let notes = &contact.shared.notes;
         let saved = notes.state().and_then(|state| SavedMount::decode(&state));
         let saved = saved.inspect_err(|error| {

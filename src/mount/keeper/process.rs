@@ -10,7 +10,7 @@ use crate::tree::Ino;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, bounded};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use std::ffi::CString;
+
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::ControlFlow;
 use std::os::fd::{AsFd, OwnedFd};
@@ -58,7 +58,7 @@ struct KeeperProcess {
 /// Keeps a mount until it is unmounted or taken over. Standard input is the link to the daemon, and
 /// standard output listens at `socket`.
 pub(crate) fn run(socket: &Path) -> io::Result<()> {
-    detach(super::NAME)?;
+    processes::detach_self(super::NAME)?;
 
     let Contact { greeting, shared, stream: link } =
         Contact::receive(io::stdin().as_fd().try_clone_to_owned()?.into())?;
@@ -87,16 +87,6 @@ pub(crate) fn run(socket: &Path) -> io::Result<()> {
         keeper.wait();
     }
     Ok(())
-}
-
-/// Prepares a child of the daemon to outlive it. Call it before opening anything.
-pub(in crate::mount) fn detach(name: &str) -> io::Result<()> {
-    // The daemon may have inherited a pipe or a lock, which must not outlive it.
-    // SAFETY: this process has opened nothing yet.
-    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
-
-    let _ = rustix::process::setsid();
-    Ok(rustix::thread::set_name(&CString::new(name)?)?)
 }
 
 impl KeeperProcess {

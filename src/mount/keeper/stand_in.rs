@@ -15,7 +15,7 @@ use crate::mount::kernel::KernelNotifier;
 use crate::mount::kernel::device::{self, WRITE_BYTES_MAX};
 use crate::mount::pending::request_timeout::{RESENT, TimeLeft};
 use crate::mount::saved::Closes;
-use crate::procfs::processes::is_being_killed;
+use crate::procfs::processes::{self, is_being_killed};
 use crate::tree::Ino;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
@@ -24,6 +24,7 @@ use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
 // `enum fuse_opcode` of `include/uapi/linux/fuse.h`.
+const LOOKUP: u32 = 1;
 const FORGET: u32 = 2;
 const GETATTR: u32 = 3;
 const READ: u32 = 15;
@@ -190,16 +191,17 @@ impl StandIn {
     }
 
     /// Records a last close, so that the next daemon releases what was held through the handle.
-    fn release(&mut self, handle: u64, ino: Ino) {
-        let ticket = self.holdings.get(RecordId::Ticket(ino));
-        if matches!(ticket, Some(Record::Ticket(HeldTicket { process: None, .. })))
-            && !self.holdings.locks_of(handle).is_empty()
-        {
-            self.holdings.end_ticket(ino);
-        }
-
+    fn release(&mut self, handle: u64) {
         self.holdings.close(handle);
         self.readers.subtract(handle, u64::MAX);
+    }
+
+    fn record_flush(&mut self, ino: Ino, thread: u32) {
+        if let Some(Record::Ticket(held)) = self.holdings.get(RecordId::Ticket(ino)) {
+            let closed_by_exit =
+                !matches!(processes::close_cause(thread), processes::CloseCause::NotEnding);
+            self.holdings.set(Record::Ticket(HeldTicket { closed_by_exit, ..held }));
+        }
     }
 
     fn answer_or_hold(&mut self, request: Request, closes: Option<&Closes>) {
@@ -217,15 +219,20 @@ impl StandIn {
             _ if may_wait && request.is_interrupted() => libc::EINTR,
             _ if may_wait => return self.held.push(request),
             (RELEASE, None) => {
-                self.release(handle, request.ino);
+                self.release(handle);
                 0
             }
             (FLUSH, None) => {
                 self.holdings.end_owner(request.ino, lock_owner);
                 libc::ENOTCONN
             }
+            // After any other error, the kernel would detach what is mounted below the name.
+            (LOOKUP, _) => libc::EINTR,
             _ => libc::ENOTCONN,
         };
+        if request.opcode == FLUSH {
+            self.record_flush(request.ino, thread);
+        }
 
         let id = request.id.to_ne_bytes();
         let reply = [&OUT_HEADER_BYTES.to_ne_bytes(), &(-errno).to_ne_bytes(), &id[..]];

@@ -1,10 +1,10 @@
 //! GETATTR and SETATTR: `stat`, `chmod`, `chown`, `truncate` and `utimensat`.
 
-use super::control::is_virtual;
 use crate::cluster::{Answer, Failure};
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::handles::{Handle, HandleKind, Truncation};
 use crate::mount::history::is_history_inode;
+use crate::mount::is_virtual;
 use crate::mount::kernel::attr::{self, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, control};

@@ -9,12 +9,6 @@ use fuser::{FileAttr, FileType, INodeNo};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Returns whether the inode is synthesized by the mount: a control file or part of a backup
-/// snapshot or of the history.
-pub(in crate::mount) fn is_virtual(ino: Ino) -> bool {
-    control::is_control(ino) || snapshots::is_snapshot_inode(ino) || is_history_inode(ino)
-}
-
 impl Mount {
     /// Returns whether the name is `.keepfs` in the mount root, or is inside that directory.
     pub(super) fn is_reserved(&self, parent: Ino, name: &[u8]) -> bool {

@@ -9,7 +9,7 @@ use crate::tree::{Attributes, Command, Create, Ino, Kind, Name, NewNode, Refusal
 use fuser::{Errno, FileHandle, FopenFlags, ReplyCreate, ReplyEntry};
 use std::sync::Arc;
 
-use super::control::is_virtual;
+use crate::mount::is_virtual;
 
 impl Mount {
     #[doc(hidden)]

@@ -4,7 +4,7 @@ use crate::cluster::Failure;
 use crate::limits::NAME_BYTES_MAX;
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::history::{PastInode, is_history_inode};
-use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_NONE};
+use crate::mount::kernel::attr::{GENERATION, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::read_lease::{Read, Scope};
 use crate::mount::{Caller, Mount};
@@ -62,7 +62,6 @@ impl Mount {
                 self.core.cache.retries.reset(caller.pid, name);
                 self.core.reply_entry(reply, &attributes, reply_ttl);
             }
-            // Inode number zero, unlike ENOENT, lets the kernel cache a negative entry.
             Err(Refusal::NotFound) => {
                 drop(tree);
                 let virtual_entry =
@@ -70,8 +69,7 @@ impl Mount {
                 if let Some(attr) = virtual_entry.flatten() {
                     return reply.entry(&TTL_NONE, &attr, GENERATION);
                 }
-                let reply_ttl = reply_ttl.min(self.core.read_lease.ttl());
-                reply.entry_with_ttls(&TTL_NONE, &reply_ttl, &attr::negative_entry(), GENERATION);
+                self.core.reply_negative_entry(reply, reply_ttl);
             }
             // The directory is deleted. ESTALE makes the kernel resolve the path again and find any
             // replacement. If the deletion was already invalidated, the caller did not come by

@@ -27,6 +27,6 @@ mod xattr;
 
 pub use attributes::SetattrArgs;
 pub(crate) use backup::{BackupControls, Streams};
-pub(super) use control::is_virtual;
+
 pub use data::read::ReadArgs;
 pub use data::write::WriteArgs;

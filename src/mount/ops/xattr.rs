@@ -1,7 +1,6 @@
 //! Extended attributes. `user.*` is stored in the tree, `user.keepfs.*` is computed, and other
 //! namespaces are not supported.
 
-use super::control::is_virtual;
 use crate::cluster::Failure;
 use crate::cluster::history::Viewer;
 use crate::cluster::mounted_inode::MountedInode;
@@ -9,6 +8,7 @@ use crate::cluster::snapshots::SnapshotEntry;
 use crate::mount::backup::snapshots::{is_snapshot_inode, part};
 use crate::mount::control::{ControlFile, Text};
 use crate::mount::history::PastInode;
+use crate::mount::is_virtual;
 use crate::mount::kernel::errno;
 use crate::mount::kernel::unlinked_attrs::UnlinkedAttrs;
 use crate::mount::{Caller, Mount, reply_empty};

@@ -2,11 +2,11 @@
 
 use super::WaitingRead;
 use crate::cluster::Failure;
+use crate::cluster::read_lease::{Admission, Scope};
 use crate::mount::invalidate::invalidate_once;
 use crate::mount::kernel::Pages;
-use crate::mount::{Mount, MountCore, ops};
+use crate::mount::{Mount, MountCore, is_virtual};
 use crate::procfs::processes::is_being_killed;
-use crate::session::read_lease::{Admission, Scope};
 use crate::tree::Ino;
 use fuser::Errno;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Mount {
         read: Read,
         serve: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
     ) {
-        if ops::is_virtual(read.ino) || self.core.read_lease.covers_read() {
+        if is_virtual(read.ino) || self.core.read_lease.covers_read() {
             return serve(self, Ok(()));
         }
         self.wait_for_lease(read, Box::new(serve));

@@ -6,15 +6,15 @@
 
 mod admission;
 
-pub(super) use crate::session::read_lease::Scope;
+pub(super) use crate::cluster::read_lease::Scope;
 pub(super) use admission::Read;
 
+use crate::cluster::READ_LEASE;
 use crate::cluster::health::OfflineMount;
+use crate::cluster::read_lease::{self, Admission, Barrier, LeaseState};
 use crate::cluster::{Cluster, Failure, clock};
 use crate::mount::kernel::attr::TTL;
 use crate::mount::{MountConfig, MountCore};
-use crate::session::READ_LEASE;
-use crate::session::read_lease::{self, Admission, Barrier, LeaseState};
 use crate::tree::Zxid;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -42,6 +42,8 @@ struct Inner {
     /// Set at a handover, which leaves the waiting requests to the next daemon.
     is_abandoned: bool,
     has_logged_offline: bool,
+    /// When the last name expires that the kernel has got.
+    names_expire_at: u64,
 }
 
 struct WaitingRead {
@@ -54,7 +56,13 @@ impl ReadLease {
     pub fn new(cluster: &dyn Cluster, config: &MountConfig) -> ReadLease {
         let offline_after = cluster.mount_host().and_then(|host| host.0.offline_after());
         let state = LeaseState::new(offline_after.unwrap_or(TTL).as_nanos() as u64, clock::now());
-        let waiting = Vec::new();
+        let inner = Inner {
+            state,
+            waiting: Vec::new(),
+            is_abandoned: false,
+            has_logged_offline: false,
+            names_expire_at: clock::now() + READ_LEASE,
+        };
 
         ReadLease {
             is_relaxed: offline_after.is_none() || config.options.is_relaxed(),
@@ -62,7 +70,7 @@ impl ReadLease {
                 path: config.mountpoint.display().to_string(),
                 fails_reads: config.options.fails_offline(),
             },
-            inner: Inner { state, waiting, is_abandoned: false, has_logged_offline: false }.into(),
+            inner: inner.into(),
             // An earlier daemon may have sent one.
             root_listings: AtomicU64::new(1),
             dropped_root_listings: AtomicU64::new(0),
@@ -75,8 +83,17 @@ impl ReadLease {
             return TTL;
         }
 
-        let left = self.inner.lock().state.left(clock::now());
+        let mut inner = self.inner.lock();
+        let now = clock::now();
+        let left = inner.state.left(now);
+        inner.names_expire_at = inner.names_expire_at.max(now + left);
         Duration::from_nanos(left).saturating_sub(KERNEL_ROUNDING)
+    }
+
+    /// Returns whether requests wait, while the kernel uses no name without a new lookup.
+    pub fn holds_back_all_names(&self) -> bool {
+        let inner = self.inner.lock();
+        !inner.waiting.is_empty() && clock::now() >= inner.names_expire_at
     }
 
     /// Counts a read, and returns whether the lease covers it.

@@ -381,10 +381,17 @@ impl MountHandle {
         self.mount.locks.stop_jobs(true);
         self.end_holders();
         let cluster = &self.mount.core.cluster;
-        self.is_settled = self.mount.core.last_session().is_none_or(|session| {
-            let closed = cluster.submit_and_wait(session, Command::CloseSession);
-            !closed.is_err_and(|failure| failure.may_take_effect())
-        });
+        self.is_settled = match self.mount.core.last_session() {
+            Some(session) => {
+                let closed = cluster.submit_and_wait(session, Command::CloseSession);
+                !closed.is_err_and(|failure| failure.may_take_effect())
+            }
+            // An inherited session can be closed only after it has resumed.
+            None => {
+                let inherited = self.mount.core.holdings_file().and_then(|it| it.header().session);
+                inherited.is_none_or(|it| cluster.tree().session_nonce(it.session).is_none())
+            }
+        };
     }
 
     /// Returns whether the filesystem was unmounted externally and its session is closed.

@@ -153,6 +153,11 @@ fn take_over(
     mount.try_cleanup();
 
     let mut mounted = super::serve(&mount, config, lost_lock, &point, connection, events, threads)?;
+    if !has_holdings {
+        // The names that release 0.1.4 has sent do not expire with a read lease.
+        mount.core.try_invalidate_all_entries();
+    }
+
     let sets_flags = settings.request.is_none() && is_root();
     let persistent = Persistent::new(settings, description, shared, keeper, requests);
     mounted.persistent = Some(persistent);

@@ -217,7 +217,13 @@ impl Tickets {
 
         let mut holdings = self.core.handles.holdings();
         if !has_flock && holdings.get(RecordId::Ticket(ticket)).is_none() {
-            let held = HeldTicket { ticket, session, process: None, is_guarded: false };
+            let held = HeldTicket {
+                ticket,
+                session,
+                process: None,
+                is_guarded: false,
+                closed_by_exit: false,
+            };
             holdings.set(Record::Ticket(held));
         }
     }

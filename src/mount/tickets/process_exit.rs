@@ -45,7 +45,13 @@ impl Tickets {
         let is_guarded = process.is_some_and(may_signal) && self.is_lock(view.ino);
 
         let process = process.map(Sighting::now);
-        let held = HeldTicket { ticket, session: view.session, process, is_guarded };
+        let held = HeldTicket {
+            ticket,
+            session: view.session,
+            process,
+            is_guarded,
+            closed_by_exit: false,
+        };
         self.core.handles.holdings().set(Record::Ticket(held));
     }
 

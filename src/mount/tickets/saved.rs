@@ -7,7 +7,7 @@ use super::flocks::{Flock, TicketRef};
 use super::pending_opens::{Lookups, OpenerKey};
 use super::{Tickets, flocks};
 use crate::mount::handles::HandleKind;
-use crate::mount::holdings::{FileLock, LockKind};
+use crate::mount::holdings::{FileLock, LockKind, Record, RecordId};
 use crate::mount::pending::waiters::{Wait, WaiterInfo};
 use crate::mount::recovery::Accounts;
 use crate::tree::{Ino, LockView, SessionId};
@@ -41,9 +41,10 @@ impl Tickets {
         let name = named.map(|(name, _)| name).unwrap_or_default();
         self.flocks.insert(fh, Flock { directory, name, mode: 0o644, ticket: Some(entry) });
 
+        let held = self.core.handles.holdings().get(RecordId::Ticket(ticket));
         if by_flock {
             self.flocks.hold(fh, entry);
-        } else {
+        } else if matches!(held, Some(Record::Ticket(held)) if held.closed_by_exit) {
             self.closed_by_exit.lock().insert(fh);
         }
     }

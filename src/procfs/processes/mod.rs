@@ -359,3 +359,13 @@ impl Status {
 
 #[cfg(test)]
 mod tests;
+
+/// Prepares a child of the daemon to outlive it. Call it before opening anything.
+pub(crate) fn detach_self(name: &str) -> std::io::Result<()> {
+    // The daemon may have inherited a pipe or a lock, which must not outlive it.
+    // SAFETY: this process has opened nothing yet.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
+
+    let _ = rustix::process::setsid();
+    Ok(rustix::thread::set_name(&std::ffi::CString::new(name)?)?)
+}

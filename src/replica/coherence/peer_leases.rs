@@ -9,7 +9,7 @@
 //!
 //! Older releases ignore these marks. As leaders they name nobody, and their votes name everybody.
 
-use crate::replica::consensus::read_index::{LeaseMark, RoundId};
+use crate::replica::read_context::{LeaseMark, RoundId};
 use crate::session::READ_LEASE;
 use crate::tree::{ReplicaId, Zxid};
 use raft::eraftpb::{Message, MessageType};

@@ -4,6 +4,7 @@
 //! leader changes or a message is lost, so an unanswered round is retried with the same context.
 //! That is safe, because any response was confirmed after the round's requests arrived.
 
+use crate::replica::read_context::{LeaseMark, RoundId};
 use crate::session::READ_LEASE;
 use crate::tree::{ReplicaId, SessionId, Zxid};
 use std::collections::VecDeque;
@@ -50,42 +51,6 @@ impl Round {
         });
 
         self.id.encode(takes_lease.then_some(LeaseMark::Take))
-    }
-}
-
-/// The start of a request's context, which the leader echoes.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) struct RoundId {
-    pub replica: ReplicaId,
-    pub process: u64,
-    pub number: u64,
-}
-
-/// The optional last byte of a request's context.
-#[derive(Clone, Copy)]
-pub(crate) enum LeaseMark {
-    Take = 1,
-    /// The process holds no read lease, and will take none.
-    Return = 2,
-}
-
-impl RoundId {
-    pub fn encode(self, mark: Option<LeaseMark>) -> Vec<u8> {
-        let words = [self.replica.0, self.process, self.number];
-        words.into_iter().flat_map(u64::to_le_bytes).chain(mark.map(|mark| mark as u8)).collect()
-    }
-
-    pub fn decode(context: &[u8]) -> Option<RoundId> {
-        let words: [[u8; 8]; 3] = context.as_chunks().0.try_into().ok()?;
-        let [replica, process, number] = words.map(u64::from_le_bytes);
-        Some(RoundId { replica: ReplicaId(replica), process, number })
-    }
-}
-
-impl LeaseMark {
-    pub fn of(context: &[u8]) -> Option<LeaseMark> {
-        let (_, rest) = context.as_chunks::<8>();
-        [LeaseMark::Take, LeaseMark::Return].into_iter().find(|mark| rest == [*mark as u8])
     }
 }
 

@@ -6,7 +6,7 @@ use crate::support::{can_mount, has_programs};
 /// Holds up one listing after its first reply, across a removal and the start of another listing.
 /// Its buffer is a page of a file whose daemon is paused.
 const RACE: &str = r#"
-import ctypes, mmap, os, signal, sys, time
+import ctypes, mmap, os, signal, sys, threading, time
 there, here, page, page_daemon, own_daemon = sys.argv[1:]
 getdents = ctypes.CDLL(None).getdents64
 
@@ -46,10 +46,21 @@ os.waitpid(first, 0)
 read_to_end(second, buffer)
 print([os.listdir(here) for _ in range(3)])
 
-pause(own_daemon)
-os.lseek(second, 0, os.SEEK_SET)
-read_to_end(second, buffer)
-os.kill(int(own_daemon), signal.SIGCONT)
+def is_listed_without_the_daemon():
+    os.stat(here)
+    pause(own_daemon)
+    os.lseek(second, 0, os.SEEK_SET)
+    reader = threading.Thread(target=read_to_end, args=(second, buffer))
+    reader.start()
+    reader.join(1)
+
+    is_done = not reader.is_alive()
+    os.kill(int(own_daemon), signal.SIGCONT)
+    reader.join()
+    return is_done
+
+# A read lease may end in any one attempt.
+assert any(is_listed_without_the_daemon() for _ in range(20))
 "#;
 
 /// C1, C2: the removed name is not listed, and the kernel then caches the listing again.

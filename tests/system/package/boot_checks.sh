@@ -5,7 +5,8 @@ soon() { for _ in $(seq 300); do "$@" && return; sleep 0.2; done 2>/dev/null; fa
 unit_has() { [ "$(systemctl show -P "$2" "$1")" = "$3" ]; }
 fails() { ! "$@"; }
 is_locked() { flock -n -E 0 "$1" false; }
-doctor_says() { keepfs doctor --at /keep | grep -F "$1"; }
+ask_doctor() { keepfs doctor --at /keep | tee /run/findings; }
+doctor_says() { grep -F "$1" /run/findings; }
 unit_processes() { for pid in $(< $cgroup/cgroup.procs); do cat /proc/$pid/comm || true; done; }
 has_two() { [ "$(unit_processes | grep -cx "$1")" = 2 ]; }
 cgroup=/sys/fs/cgroup/system.slice/keepfs.service
@@ -15,6 +16,7 @@ journalctl -b | fails grep 'ordering cycle'
 for unit in early keepfs app app-reload.path srv-extra.mount; do soon unit_has $unit ActiveState active; done
 soon test -e /keep/cron-started
 soon test -s /keep/log
+ask_doctor
 doctor_says 'the bare directory is sealed'
 doctor_says 'keepfs.service keeps the mount'
 
@@ -77,6 +79,7 @@ printf '%s\n' [Service] KillMode=mixed OOMPolicy=stop > keepfs.service.d/wrong.c
 printf '%s\n' [Unit] {Requires,After}=keepfs.service [Path] PathChanged=/keep/x Unit=cron.service > wrong.path
 systemctl daemon-reload
 systemctl start wrong.path
+ask_doctor
 doctor_says 'a restart of keepfs.service ends the mount'
 doctor_says 'keepfs.service stops if a backup command'
 doctor_says 'wrong.path restarts whenever'

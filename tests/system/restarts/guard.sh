@@ -47,7 +47,7 @@ for name in job inherited ticket redirected; do was_killed $name; done
 grep -q "process $(<job.pid) (sleep) was killed" h/.keepfs/status
 soon grep 'this shell has lost its locks' terminal
 for process in "${bystanders[@]}"; do in_state RSD "$process"; done
-never wait $waiter
+wait $waiter # flock(1) tries again after EIO
 never grep "process $waiter " h.log
 soon is_ready h
 

@@ -26,7 +26,7 @@ signal_others STOP
 sleep 0.5
 cat h/conf/app >waited & reader=$!
 ls h >listed & lister=$!
-never timeout 1 cat h/conf/app
+never timeout 1 cat h/new
 df h >/dev/null
 never says_offline
 never test -s waited -o -s listed
@@ -39,6 +39,8 @@ soon grep 'is offline: reads may be stale' h.log
 curl -s http://127.0.0.1:7100/readyz | grep -q offline
 signal_others CONT
 soon grep 'is current again' h.log
+soon is_ready h
+never grep 'is lost' h.log
 never says_offline
 
 # With offline=fail, only the files that are open can be read.
@@ -48,8 +50,7 @@ signal_others STOP
 sleep 0.5
 fails_with 'Host is down' cat h/conf/app
 fails_with 'Host is down' ls h
-read -r line <&3
-equal "$line" second
+equal "$(cat <&3)" second
 signal_others CONT
 soon holds h/conf/app second
 

@@ -17,7 +17,8 @@ pub fn boot(init: &str) -> String {
         "setsid -w timeout -s KILL 400 linux.uml {machine} uml_dir={} init={init} 2>&1 | cat",
         quoted(dir.path())
     );
-    try_sh(&script, Duration::from_secs(420)).out
+    let result = try_sh(&script, Duration::from_secs(420));
+    format!("{}\nthe machine ran for {:.0?}", result.out, result.took)
 }
 
 /// Checks for user-mode Linux, which crashes on processors with more registers than it supports.

@@ -29,7 +29,7 @@ impl Mount {
         }
         let Claim { queue: from, name, claimed: to } = claim;
         let how = RenameMode::Claim(file.ino);
-        let command = Command::Rename { from, name: name.clone(), to, new_name: name, how };
+        let command = Command::Rename { from, name: name.clone(), to, new_name: name.clone(), how };
         self.core.with_session(self, caller, self.core.cluster.session(), move |mount, session| {
             let session = match session {
                 Ok(session) => session,
@@ -39,10 +39,13 @@ impl Mount {
                 match answer {
                     Ok(_) => {
                         mount.core.confirm_session(mount, caller, session, move |mount, is_ours| {
-                            match is_ours {
-                                true => mount.open_file(caller, &file, flags, reply),
-                                false => reply.error(Errno::EIO),
+                            if is_ours {
+                                return mount.open_file(caller, &file, flags, reply);
                             }
+
+                            // The session may still resume.
+                            mount.ephemerals.return_claim(session, to, name, file.ino);
+                            reply.error(Errno::EIO);
                         })
                     }
                     Err(Failure::Refused(Refusal::AlreadyExists)) => reply.error(Errno::EBUSY),

@@ -2,7 +2,7 @@
 
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::control::{self, ControlFile, Text};
-use crate::mount::ephemeral::takeover::Takeover;
+use crate::mount::handles::Takeover;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::{REQUEST_FILE, is_history_inode};

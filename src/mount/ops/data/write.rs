@@ -3,7 +3,7 @@
 //! A write is committed before it is answered, so the caller sees its error. An error at `close`
 //! would never reach a shell.
 
-use crate::mount::ephemeral::takeover::Takeover;
+use crate::mount::handles::Takeover;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};

@@ -90,11 +90,15 @@ fn c2_repeated_reads_are_served_from_the_kernel_cache() {
         let size = fs::metadata(root.join("f")).unwrap().len();
         (text, listed, size, root.join("nothing").exists())
     };
-    // After a read or a listing, the kernel requests the access time once more.
-    probe();
-    probe();
-    let warm = probe();
-    assert_eq!(answered_by_the_kernel(&cluster, &mut probe), Some(warm));
+    let expected = probe();
+
+// A read lease may end in any one attempt.
+let cached = (0..20).find_map(|_| {
+// After a read or a listing, the kernel requests the access time once more.
+(0..3).for_each(|_| drop(probe()));
+answered_by_the_kernel(&cluster, &mut probe)
+});
+assert_eq!(cached, Some(expected));
 }
 
 /// Runs `probe` while the tree is locked, so that the daemon cannot answer. Returns `None` if
