@@ -44,6 +44,16 @@ impl Network {
         shell::sh(&format!("ip -n {} link set port{host} down", self.hub));
     }
 
+    /// Drops the packets between two hosts. Both still reach the others.
+    pub fn separate(&self, pair: [usize; 2]) {
+        for host in pair {
+            shell::sh(&format!(
+                "ip -n {} link set port{host} type bridge_slave isolated on",
+                self.hub
+            ));
+        }
+    }
+
     /// Brings the host's link up again.
     pub fn heal(&self, host: usize) {
         shell::sh(&format!("ip -n {} link set port{host} up", self.hub));

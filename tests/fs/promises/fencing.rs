@@ -234,8 +234,9 @@ fn keepfs_lock_terminates_its_command_while_the_daemon_is_paused() {
     let cluster = HOST.cluster(3);
     let [begun, ended, code] = ["begun", "ended", "code"].map(|name| cluster.dir.path().join(name));
     let job = cluster.dir.path().join("job");
+    // The trap starts no process, which would get SIGTERM too.
     let script = format!(
-        "trap 'touch {}; exit' TERM; sleep 1000 & : > {}; wait",
+        "trap ': > {}; exit' TERM; sleep 1000 & : > {}; wait",
         ended.display(),
         begun.display()
     );

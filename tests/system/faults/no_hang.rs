@@ -320,7 +320,7 @@ fn e6_a_process_waiting_for_the_cluster_can_be_killed() {
         // A tenth of the timeouts, so only the kill can have ended the wait.
         eventually(change, Duration::from_secs(60), || !process.is_alive());
     }
-    assert!(Path::new(&cluster.path(0, "d0/f")).exists());
+    assert!(Path::new(&cluster.path(0, ".keepfs/status")).exists());
 }
 
 /// Takes locks while another thread registers a file of a hung filesystem with `epoll`. During that

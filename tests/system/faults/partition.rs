@@ -43,6 +43,25 @@ fn a_partitioned_leader_is_replaced_and_rejoins() {
     assert_eq!(cluster.sh(&format!("cat ${}/f", name(one))), "healed");
 }
 
+/// C6
+#[test]
+fn a_replica_that_reaches_only_a_follower_keeps_its_session() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let network = Network::new(3);
+    let cluster = Cluster::at(network.addresses());
+    let leader = cluster.leader(0);
+    let stranded = (leader + 1) % 3;
+    let name = cluster.replicas[stranded].name;
+    let session = format!("touch ${name}/f; jq -e .session ${name}/.keepfs/status.json");
+    let before = cluster.sh(&session);
+
+    network.separate([leader, stranded]);
+    assert_eq!(cluster.sh(&session), before);
+    assert_eq!(cluster.leader(stranded), (leader + 2) % 3);
+}
+
 #[test]
 fn a_partitioned_holders_lease_expires_before_its_lock_passes_on() {
     if !can_mount() || !can_make_namespaces() {

@@ -1,7 +1,8 @@
 # Without a daemon, calls fail after `op_timeout`, and the session ends after its jobs.
 echo v1 >h/conf && cat h/conf >/dev/null
 exec 3<h/conf
-{ echo "touch began; $until_go"; printf '# %.0s........\n' {1..30000}; echo touch ended; } >o/script
+{ echo "touch began; $until_go"; printf '# %.0s........\n' {1..30000}; echo touch ended; } >script
+cp script o/script
 dash h/script 3>&- & script=$!
 soon test -e began
 keepfs lock h/job -- sh -c 'trap "" TERM; echo $$ >job; exec sleep 300' 2>job.log 3>&- & job=$!

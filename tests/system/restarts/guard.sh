@@ -25,7 +25,7 @@ bystanders+=($!)
 chmod 777 h/lock/other
 setpriv --reuid 65534 sh -c "echo $! >h/lock/other/me"
 flock h/job true 2>/dev/null & waiter=$!
-keepfs lock h/graceful -- sh -c 'trap "touch terminated; exit" TERM; touch began; sleep 300 & wait' &
+keepfs lock h/graceful -- sh -c 'trap ": >terminated; exit" TERM; touch began; sleep 300 & wait' &
 
 mkfifo typed && exec 8<>typed
 script -qfc 'bash --norc -i' terminal <&8 >/dev/null &

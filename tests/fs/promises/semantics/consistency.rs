@@ -92,13 +92,13 @@ fn c2_repeated_reads_are_served_from_the_kernel_cache() {
     };
     let expected = probe();
 
-// A read lease may end in any one attempt.
-let cached = (0..20).find_map(|_| {
-// After a read or a listing, the kernel requests the access time once more.
-(0..3).for_each(|_| drop(probe()));
-answered_by_the_kernel(&cluster, &mut probe)
-});
-assert_eq!(cached, Some(expected));
+    // A read lease may end in any one attempt.
+    let cached = (0..20).find_map(|_| {
+        // After a read or a listing, the kernel requests the access time once more.
+        (0..3).for_each(|_| drop(probe()));
+        answered_by_the_kernel(&cluster, &mut probe)
+    });
+    assert_eq!(cached, Some(expected));
 }
 
 /// Runs `probe` while the tree is locked, so that the daemon cannot answer. Returns `None` if
@@ -174,9 +174,9 @@ fn c1_an_idle_mount_shows_the_last_write() {
     }
 }
 
-/// **C4** Reads, listings and `statfs` are served locally, without the network or a quorum.
+/// **C4**, **C7** Without a quorum, `statfs` and the status answer. Reads do once it is offline.
 #[test]
-fn c4_reads_need_no_quorum() {
+fn c4_only_reads_of_the_tree_wait_for_a_quorum() {
     if !support::can_mount() {
         return;
     }
@@ -188,12 +188,13 @@ fn c4_reads_need_no_quorum() {
     cluster.stop(1);
     let survivor = &directories[2];
     let start = Instant::now();
+    assert!(keepfs::util::statvfs::statvfs(&cluster.root(2).join(".")).unwrap().f_blocks > 0);
+    assert!(fs::read_to_string(cluster.root(2).join(".keepfs/status")).is_ok());
+    assert!(start.elapsed() < op_timeout() * 2 / 3, "the reads waited {:?}", start.elapsed());
+
     assert_eq!(fs::read(survivor.join("g")).unwrap(), b"never read before");
     assert_eq!(fs::read(survivor.join("f")).unwrap().len(), 5000);
     assert_eq!(fs::read_dir(survivor).unwrap().count(), 2);
     assert!(fs::metadata(survivor).unwrap().is_dir());
-    assert!(keepfs::util::statvfs::statvfs(survivor).unwrap().f_blocks > 0);
-    assert!(fs::read_to_string(cluster.root(2).join(".keepfs/status")).is_ok());
-    assert!(start.elapsed() < op_timeout() * 2 / 3, "the reads waited {:?}", start.elapsed());
     assert!(fs::metadata(survivor.join("f")).unwrap().ino() > 15);
 }
