@@ -100,9 +100,9 @@ fn a_paused_holder_cannot_write_after_the_next_holder() {
     let settings = Settings { sleepers: true, length: 40_000_000_000, ..Settings::default() };
     let runs = seeds::each(1..=4, |seed| run_twice(seed, &settings));
 
-// A session resumes after a short pause, so not every run ends many.
-let telling = runs.iter().filter(|counts| counts.guarded > 100 && counts.sessions_ended > 2);
-assert!(telling.count() >= 2, "{runs:?}");
+    // A session resumes after a short pause, so not every run ends many.
+    let telling = runs.iter().filter(|counts| counts.guarded > 100 && counts.sessions_ended > 2);
+    assert!(telling.count() >= 2, "{runs:?}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::admin::Verb;
 use crate::admin::find_mount;
 use crate::cli::at::{AtArgs, existing_in_mount};
 use crate::cli::target::{RemoteTree, TargetArgs};
+use crate::cluster::Status;
 use crate::error::Error;
 use crate::mount::control::{ControlFile, Listings, escaped};
 use crate::procfs;
@@ -51,7 +52,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             let path = args.path.as_deref().map(|path| at.resolve_unless_mounted(path));
             match path.transpose()?.or_else(|| observer_mount(at)) {
                 Some(path) => read_from_mount(&path, file)?,
-                None => return sessions::print_listing(at, Verb::Locks, args.json),
+                None => {
+                    let code = sessions::print_listing(at, Verb::Locks, args.json)?;
+                    warn_if_cut_off(at.daemon()?.request(Verb::Status, Value::Null));
+                    return Ok(code);
+                }
             }
         }
     };
@@ -74,6 +79,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn warn_if_cut_off(status: Result<Status, Error>) {
+    if status.is_ok_and(|status| !status.quorum) {
+        crate::cli::print_error("this host reaches no quorum: the locks may have passed on");
+    }
+}
+
 /// Returns the selected mount if an observer serves it. An observer has no admin socket to ask.
 fn observer_mount(at: &AtArgs) -> Option<PathBuf> {
     let mount = match at.given() {
@@ -92,7 +103,9 @@ fn read_from_mount(path: &Path, file: ControlFile) -> Result<(Vec<u8>, PathBuf),
         .ok_or_else(|| Error::Other(format!("{} is not in a keepfs mount", path.display())))?;
     let tree_path = mount.root.join(path.strip_prefix(&mount.point).unwrap_or(&path));
     if mount.root == Path::new("/") {
-        return Ok((find_mount::read_control(&mount.point, file.name())?, tree_path));
+        let listing = find_mount::read_control(&mount.point, file.name())?;
+        warn_if_cut_off(find_mount::status(&mount.point));
+        return Ok((listing, tree_path));
     }
     // A mount of a subdirectory has no `.keepfs`, so read the listing from an xattr.
     let (point, name) = (mount.point.clone(), format!("user.keepfs.{}", file.name()));

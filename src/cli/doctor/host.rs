@@ -90,6 +90,18 @@ fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
     let status = &full.status;
     let mut findings = vec![check_quorum(at, status)];
     findings.extend(check_addresses(at, &status.members));
+    findings.extend(
+        full.health
+            .offline_mounts
+            .iter()
+            .map(|mount| Finding::new("reads", at, Severity::Warning, mount.to_string())),
+    );
+    findings.extend(
+        full.health
+            .signaled_processes
+            .iter()
+            .map(|process| Finding::new("lock holder", at, Severity::Warning, process.to_string())),
+    );
     findings.extend(full.health.closed_listener.iter().map(|listener| {
         Finding::new("zookeeper", at, Severity::Wrong, listener.to_string())
             .with_remedy("free the port, or give this host another one and restart it")

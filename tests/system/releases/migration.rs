@@ -113,13 +113,13 @@ impl Archive {
     /// Starts one replica without a quorum, and checks its tree.
     fn assert_intact_without_quorum(&mut self, index: usize) {
         // Other reads would first wait for `op_timeout`.
-let relaxed = &[("KEEPFS_MOUNT_OPTIONS", "relaxed")];
-let settings = std::mem::replace(&mut self.cluster.replicas[index].settings, relaxed);
-self.cluster.run(&[index]);
-self.cluster.replicas[index].settings = settings;
+        let relaxed = &[("KEEPFS_MOUNT_OPTIONS", "relaxed")];
+        let settings = std::mem::replace(&mut self.cluster.replicas[index].settings, relaxed);
+        self.cluster.run(&[index]);
+        self.cluster.replicas[index].settings = settings;
 
-self.assert_intact(index);
-self.cluster.replicas[index].kill();
+        self.assert_intact(index);
+        self.cluster.replicas[index].kill();
         detach(&self.cluster.replicas[index].mount);
     }
 

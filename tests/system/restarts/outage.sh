@@ -30,6 +30,10 @@ end_others
 soon in_state T "$(<job.pid)"
 soon grep "process $(<job.pid) (sh) is stopped" h/.keepfs/status
 soon grep 'is offline' h.log
+fails_with 'is offline' keepfs doctor --at "$work/h"
+fails_with '(sh) is stopped' keepfs doctor --at "$work/h"
+keepfs locks h/job 2>&1 | grep 'may have passed on'
+keepfs locks --at "$work/h" 2>&1 | grep 'may have passed on'
 start_others
 is_intact
 
