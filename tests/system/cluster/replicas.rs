@@ -31,14 +31,18 @@ fn a_write_is_visible_on_all_mounts_when_it_returns() {
     }
 }
 
-/// E1: a truncating `open`, as in `echo x > f`, waits for a quorum instead of failing. Reads
-/// do not wait.
+/// E1: a truncating `open`, as in `echo x > f`, waits for a quorum instead of failing. C4:
+/// relaxed reads do not wait.
 #[test]
 fn a_truncating_open_waits_for_a_quorum() {
     if !can_mount() {
         return;
     }
-    let settings = &[("KEEPFS_OP_TIMEOUT", "60s"), ("KEEPFS_ELECTION_TIMEOUT", "1s")];
+    let settings = &[
+        ("KEEPFS_OP_TIMEOUT", "60s"),
+        ("KEEPFS_ELECTION_TIMEOUT", "1s"),
+        ("KEEPFS_MOUNT_OPTIONS", "relaxed"),
+    ];
     let mut cluster = Cluster::start_with(2, settings);
     cluster.sh("echo before > $a/f; mkdir $a/d");
     cluster.replicas[1].kill();

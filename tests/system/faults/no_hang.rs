@@ -172,13 +172,14 @@ fn on_a_stranded_observer_reads_succeed_and_writes_fail_in_time() {
     cluster.replicas[0].signal(libc::SIGCONT);
 }
 
-/// **C4** Dirty mapped pages that cannot be written back do not block readers.
+/// **C4** Dirty mapped pages that cannot be written back do not block relaxed readers.
 #[test]
 fn c4_a_file_with_dirty_pages_is_readable_without_a_quorum() {
     if !can_mount() || !has_programs(&["python3"]) {
         return;
     }
-    let mut cluster = Cluster::start_with(2, LONG_TIMEOUTS);
+    let settings = [LONG_TIMEOUTS, &[("KEEPFS_MOUNT_OPTIONS", "relaxed")]].concat().leak();
+    let mut cluster = Cluster::start_with(2, settings);
     let stored = cluster.dir.path().join("stored");
     let _stores = cluster.background(&format!(
         "echo old > $a/f; python3 -Sc 'import mmap,os,sys,time
