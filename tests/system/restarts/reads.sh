@@ -38,7 +38,7 @@ grep -qx 'keepfs_is_offline 1' h/.keepfs/metrics
 soon grep 'is offline: reads may be stale' h.log
 curl -s http://127.0.0.1:7100/readyz | grep -q offline
 signal_others CONT
-soon grep 'is current again' h.log
+soon grep "$work/h is current again" h.log
 soon is_ready h
 never grep 'is lost' h.log
 never says_offline
