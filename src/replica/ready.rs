@@ -20,7 +20,7 @@ use super::consensus::read_index::ReadRequest;
 use super::consensus::{append_fix, probing};
 use super::log::apply_cursor::{APPLY_BYTES, ApplyCursor};
 use super::log::persistence::{self, PersistRequest};
-use super::{Effects, Moment, PeerMessage, ReadGate, Replica, SnapshotMark, start};
+use super::{Effects, Failure, Moment, PeerMessage, ReadGate, Replica, SnapshotMark, start};
 use crate::tree::{ReplicaId, SessionId};
 use raft::eraftpb::{Message, MessageType};
 use raft::{Ready, StateRole};
@@ -180,6 +180,9 @@ impl Replica {
     fn answer_reads(&mut self) {
         for request in self.reads.take_completed(self.ctx.applied) {
             match request {
+                ReadRequest::Barrier { id, is_lease: true, .. } if !self.coherence.is_member() => {
+                    self.outbox.answer(id, Err(Failure::NoQuorum))
+                }
                 ReadRequest::Barrier { id, .. } => {
                     self.outbox.answer(id, Ok(crate::tree::Reply::Done))
                 }

@@ -16,6 +16,10 @@ pub(super) struct AbandonedLease {
 impl Coherence {
     /// Starts a lease for a barrier that begins now. Returns `false` if the client may have none.
     pub(crate) fn grant_lease(&mut self, client: ClientId, now: u64) -> bool {
+        if !self.is_member() {
+            return false;
+        }
+
         let (_, early_acks_until) = self.early_ack_lease();
         let Some(mount) = self.mounts.get_mut(&client) else { return false };
 
@@ -26,6 +30,11 @@ impl Coherence {
 
         mount.leased_until = Some(now + READ_LEASE);
         true
+    }
+
+    /// Writers wait only for members, so a lease needs one at the start and the end of its barrier.
+    pub(crate) fn is_member(&self) -> bool {
+        self.peer_leases.is_member(self.id)
     }
 
     /// Lets the observers' leases run out, so that this replica's stop delays no writer.

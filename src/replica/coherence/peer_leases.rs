@@ -66,6 +66,10 @@ impl PeerLeases {
         }
     }
 
+    pub(super) fn is_member(&self, replica: ReplicaId) -> bool {
+        self.members.get(&replica).is_some_and(|member| member.removed_at.is_none())
+    }
+
     pub(super) fn expire(&mut self, now: u64) {
         self.granted.retain(|_, until| now < *until);
         self.heard.retain(|_, until| now < *until);
