@@ -20,6 +20,9 @@ struct Arguments {
     /// The number of replicas.
     #[arg(long, default_value_t = 3)]
     replicas: usize,
+    /// The number of observers.
+    #[arg(long, default_value_t = 0)]
+    observers: usize,
     /// Inject no faults.
     #[arg(long)]
     faultless: bool,
@@ -35,6 +38,7 @@ fn main() -> std::io::Result<ExitCode> {
     let arguments = Arguments::parse();
     let settings = Settings {
         replicas: arguments.replicas,
+        observers: arguments.observers,
         faults: !arguments.faultless,
         keep_trace: !arguments.quiet,
         sleepers: arguments.sleepers,

@@ -5,21 +5,20 @@
 
 use super::Done;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-/// The minimum interval between rounds. No request waits for them.
-const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum interval between rounds, in nanoseconds. No request waits for them.
+const ROUND_INTERVAL: u64 = 500_000_000;
 
 #[derive(Default)]
 pub(crate) struct OrphanRounds {
-    last_start: Option<Instant>,
+    last_start: Option<u64>,
     /// Each unanswered command holds a reference.
     in_flight: Arc<()>,
 }
 
 impl OrphanRounds {
     /// Starts a round if one is due, and returns whether it did.
-    pub fn try_start(&mut self, now: Instant) -> bool {
+    pub fn try_start(&mut self, now: u64) -> bool {
         let is_due = Arc::strong_count(&self.in_flight) == 1
             && self.last_start.is_none_or(|last| now >= last + ROUND_INTERVAL);
 
@@ -44,7 +43,7 @@ mod tests {
     #[test]
     fn a_round_waits_for_the_interval_and_for_the_last_round() {
         let mut rounds = OrphanRounds::default();
-        let now = Instant::now();
+        let now = 1;
         assert!(rounds.try_start(now));
         assert!(!rounds.try_start(now));
 

@@ -47,7 +47,7 @@ impl SessionLease {
         own.map_or(configured.as_millis() as u64, u64::from)
     }
 
-    fn session_at(&self, now: u64) -> Option<SessionId> {
+    pub(crate) fn session_at(&self, now: u64) -> Option<SessionId> {
         // Load the deadline first. The session loaded after it is then the one that the deadline
         // belongs to, or a newer one whose own deadline is later.
         let deadline = self.deadline.load(Ordering::Acquire);

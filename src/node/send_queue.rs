@@ -208,16 +208,14 @@ impl SendQueues {
     /// Forwards a notice from the replica to one observer.
     pub fn notify(&self, client: ClientId, notice: Notice) {
         if let Some(queue) = self.queues.lock().get(&client) {
-            queue.push_update(match notice {
-                Notice::KeptAlive { session, sent } => {
-                    *queue.keep_alive_ack.lock() = Some(Update::KeptAlive { session, sent });
-                    return queue.wake();
+            match Update::of_notice(notice) {
+                ack @ Some(Update::KeptAlive { .. }) => {
+                    *queue.keep_alive_ack.lock() = ack;
+                    queue.wake();
                 }
-                Notice::Shown { zxid } => Update::Shown { zxid },
-                Notice::Awaited { zxid } => Update::Awaited { zxid },
-                Notice::Interest { id, as_of } => Update::Interest { id, as_of },
-                Notice::News => return queue.items.rouse(),
-            });
+                Some(update) => queue.push_update(update),
+                None => queue.items.rouse(),
+            }
         }
     }
 

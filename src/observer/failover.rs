@@ -4,11 +4,10 @@
 //! election or a total outage no replica does, so the observer stays where it is.
 
 use super::search::{Search, shuffled};
-use super::shared::{Job, Shared, Upstream};
+use super::shared::{Failover, Job, Shared, Upstream};
 use crate::peers::rpc::observer::{ReplicaConnection, Request, Update};
 use crate::tree::{ReplicaId, Zxid};
 use crate::util::threads::{self, Shutdown};
-use crossbeam_channel::Sender;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,31 +17,18 @@ const POLL: Duration = Duration::from_millis(20);
 /// Limit of each read and write of a probe. Replicas report twice a second.
 const PROBE_SILENCE: Duration = Duration::from_secs(2);
 
-/// A running search. Dropping it cancels the search.
-pub struct Failover {
-    _cancel: Sender<()>,
-}
-
-impl Failover {
-    /// Starts the search. The replica of `upstream` gets `grace` to recover before the search
-    /// begins, and again after a better one is found.
-    pub fn start(
-        shared: &Arc<Shared>,
-        upstream: &Upstream,
-        grace: Duration,
-    ) -> io::Result<Failover> {
-        let (cancel, cancellation) = Shutdown::channel();
-        let (shared, upstream) = (Arc::clone(shared), upstream.clone());
-        threads::spawn_child("failover", move || {
-            if cancellation.sleep(grace)
-                && let Err(error) = run(&shared, &upstream, grace, &cancellation)
-            {
-                log::warn!("cannot look for another replica: {error}");
-                upstream.writer.close();
-            }
-        })?;
-        Ok(Failover { _cancel: cancel })
-    }
+pub fn start(shared: &Arc<Shared>, upstream: &Upstream, grace: Duration) -> io::Result<Failover> {
+    let (cancel, cancellation) = Shutdown::channel();
+    let (shared, upstream) = (Arc::clone(shared), upstream.clone());
+    threads::spawn_child("failover", move || {
+        if cancellation.sleep(grace)
+            && let Err(error) = run(&shared, &upstream, grace, &cancellation)
+        {
+            log::warn!("cannot look for another replica: {error}");
+            upstream.writer.close();
+        }
+    })?;
+    Ok(Box::new(cancel))
 }
 
 fn run(

@@ -1,13 +1,15 @@
 //! The link thread. It connects to a replica, passes its updates to the driver, and connects to
 //! another when the connection fails.
 
+use super::failover;
 use super::fanout::Fanout;
 use super::search::{BACKOFF_MIN, Search, shuffled};
-use super::shared::{Job, Shared, Upstream};
+use super::shared::{Connection, Failover, Job, Shared, Upstream};
 use crate::disk::SnapshotReader;
 use crate::peers::fanout::RelayServer;
 use crate::peers::rpc::bulk::fetch_as_mount;
-use crate::peers::rpc::observer::{NEWEST_SNAPSHOT, ReplicaConnection, SNAPSHOTS, Update};
+use crate::peers::rpc::observer::{NEWEST_SNAPSHOT, ReplicaConnection, Request, SNAPSHOTS, Update};
+use crate::tree::ReplicaId;
 use crate::util::threads::Shutdown;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -53,6 +55,28 @@ fn push_merged(updates: &mut Vec<Update>, update: Update) {
             entries.extend(more);
         }
         (_, update) => updates.push(update),
+    }
+}
+
+impl Connection for Upstream {
+    fn number(&self) -> u64 {
+        self.number
+    }
+
+    fn replica(&self) -> ReplicaId {
+        self.replica
+    }
+
+    fn request(&self, request: &Request) -> io::Result<()> {
+        self.writer.request(request)
+    }
+
+    fn close(&self) {
+        self.writer.close();
+    }
+
+    fn start_failover(&self, shared: &Arc<Shared>, grace: Duration) -> io::Result<Failover> {
+        failover::start(shared, self, grace)
     }
 }
 
@@ -108,7 +132,7 @@ impl Link {
         let writer = speaking.clone();
         let upstream = Upstream { number, replica: welcome.id, writer: speaking };
         *self.shared.upstream.lock() = Some(upstream.clone());
-        self.shared.send_job(Job::Connected(upstream));
+        self.shared.send_job(Job::Connected(Box::new(upstream)));
         let mut is_first = true;
         let cause = loop {
             let mut updates = Vec::new();

@@ -51,7 +51,7 @@
 
 mod cache;
 mod counters;
-mod driver;
+pub(crate) mod driver;
 mod failover;
 mod fanout;
 mod health;
@@ -65,7 +65,7 @@ mod pins;
 mod rejections;
 mod restart;
 mod search;
-mod shared;
+pub(crate) mod shared;
 mod slowness;
 mod stall;
 pub mod state;
@@ -89,9 +89,10 @@ use crate::peers::fanout::RelayServer;
 use crate::peers::identity::MountCertificate;
 use crate::peers::rpc::call::Call;
 use crate::peers::rpc::{bulk, observer};
+use crate::session::{Client, observer_name};
 use crate::tree::{Command, Ino, Program, Refusal, SessionId, Tree, Zxid};
-use crate::util::panics;
 use crate::util::threads::ThreadGroup;
+use crate::util::{panics, random};
 use parking_lot::RwLockReadGuard;
 use rejections::Rejections;
 use shared::{Job, Readiness, Shared, reject_job};
@@ -195,7 +196,8 @@ impl Observer {
         let relay_server = config.feeds.as_deref().map(start_relay).transpose()?;
         let shared = Arc::new(Shared::new(config, tree));
         *shared.current_at.lock() = current_at;
-        let driver = driver::Driver::new(Arc::clone(&shared), kept)?;
+        let client = session_client(&shared.config, kept)?;
+        let driver = driver::Driver::new(Arc::clone(&shared), client, clock::now());
 
         let running = Running {
             shared,
@@ -340,6 +342,24 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+fn session_client(config: &ObserverConfig, kept: Option<KeptSession>) -> Result<Client, Error> {
+    let seed = u64::from_le_bytes(random::bytes()?);
+    let process = match config.guest {
+        ObserverKind::Process => seed,
+        _ => state::instance_id(&config.data),
+    };
+    let host = config.certificate.subject().name.as_bytes().into();
+    let name = observer_name(config.certificate.number(), Some(process));
+
+    let mut client = Client::new(host, name, config.session_timeout.as_nanos() as u64, seed);
+    if config.guest == ObserverKind::Reader {
+        client.resign();
+    } else if let Some(kept) = kept {
+        client.resume(kept);
+    }
+    Ok(client)
 }
 
 /// Rejects a cached tree that belongs to another cluster than the certificate.

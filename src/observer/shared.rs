@@ -13,11 +13,12 @@ use crate::cluster::{CacheSubscriber, Done, Failure, LimitHits, SessionCallback}
 use crate::error::Error;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::WriteHalf;
-use crate::peers::rpc::observer::{Standing, Update};
+use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::tree::{Command, Ino, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, RwLock};
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -101,6 +102,25 @@ pub struct Upstream {
     pub writer: WriteHalf,
 }
 
+/// A search for a better replica. Dropping it cancels the search.
+pub type Failover = Box<dyn Send>;
+
+/// The driver's end of an [`Upstream`], or of a simulated connection.
+pub trait Connection: Send {
+    fn number(&self) -> u64;
+
+    fn replica(&self) -> ReplicaId;
+
+    fn request(&self, request: &Request) -> io::Result<()>;
+
+    /// [`Job::Disconnected`] follows.
+    fn close(&self);
+
+    /// The replica gets `grace` to recover before the search begins, and again after a better one
+    /// is found.
+    fn start_failover(&self, shared: &Arc<Shared>, grace: Duration) -> io::Result<Failover>;
+}
+
 /// A message to the driver.
 pub enum Job {
     Submit {
@@ -138,7 +158,7 @@ pub enum Job {
     },
     CacheResumed,
     /// The link thread has connected to a replica.
-    Connected(Upstream),
+    Connected(Box<dyn Connection>),
     /// Updates received on the connection with this number.
     Updates {
         connection: u64,
@@ -292,7 +312,7 @@ pub fn reject_job(job: Job) {
         | Job::Barrier { done, .. }
         | Job::RegisterInterest { done, .. } => done(Err(Failure::Stopping)),
         Job::AwaitSession { callback } => callback(Err(Failure::Stopping)),
-        Job::Connected(upstream) => upstream.writer.close(),
+        Job::Connected(upstream) => upstream.close(),
         _ => {}
     }
 }

@@ -137,6 +137,10 @@ impl Host {
         let mut replica = Replica::new(config, recovered, log)
             .map_err(|error| format!("cannot start: {error}"))?;
         replica.restored(&tree);
+        if self.boot > 0 {
+            replica.inherit_read_leases(self.read_clock(now));
+        }
+
         let delay = [MILLISECOND / 10, MILLISECOND, 400 * MILLISECOND][rng.below(3)];
         self.running = Some(Running {
             replica,

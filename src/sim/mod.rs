@@ -1,7 +1,7 @@
 //! A deterministic simulator that runs a whole cluster in one thread.
 //!
-//! It drives the real [`Replica`] and [`Tree`]. Time, network, disks, clocks, faults and clients
-//! are simulated from one seeded generator, so a seed always reproduces the same run (see
+//! It drives the real [`Replica`], [`Tree`] and observer. Time, network, disks, clocks, faults and
+//! clients are simulated from one seeded generator, so a seed always reproduces the same run (see
 //! [`Report::trace`]). A checker verifies the safety invariants throughout.
 //!
 //! ```text
@@ -17,6 +17,7 @@ mod check;
 mod env;
 mod host;
 mod layout;
+mod observer;
 mod rng;
 mod trace;
 mod workload;
@@ -41,7 +42,7 @@ pub struct Settings {
     pub replicas: usize,
     /// The number of clients on each host.
     pub clients: usize,
-    /// The number of observers, which read files that others write.
+    /// The number of observers, which read, append and take locks.
     pub observers: usize,
     /// The simulated duration of the workload and faults, in nanoseconds, excluding recovery.
     pub length: u64,

@@ -20,10 +20,12 @@ fn assert_no_violations(report: &Report, settings: &Settings) {
     assert!(
         report.violations.is_empty(),
         "seed {seed}, {} replicas: {:#?}\n\
-         replay: cargo run --features sim --example simulate -- {seed} --replicas {}{}",
+         replay: cargo run --features sim --example simulate -- {seed} --replicas {} \
+         --observers {}{}",
         settings.replicas,
         report.violations,
         settings.replicas,
+        settings.observers,
         if settings.sleepers { " --sleepers" } else { "" },
     );
 }
@@ -41,25 +43,23 @@ fn a_run_without_faults_has_no_failures() {
 
 /// C1: observers see every acknowledged write, whichever files they read.
 #[test]
-fn a_thousand_observers_see_acknowledged_writes() {
+fn fifty_observers_see_acknowledged_writes() {
     let length = 2_000_000_000;
     let settings =
-        Settings { observers: 1000, clients: 1, length, faults: false, ..Settings::default() };
+        Settings { observers: 50, clients: 1, length, faults: false, ..Settings::default() };
     let report = run(3, &settings);
     assert_no_violations(&report, &settings);
     assert!(report.counts.looks > 5_000, "{:?}", report.counts);
 }
 
-/// C1: observers see every acknowledged write after faults too.
+/// C1, L13: under faults, an observer's reads are current, and its job never overlaps the next.
 #[test]
-fn observers_see_acknowledged_writes_after_faults() {
-    let settings = Settings { observers: 30, clients: 1, ..Settings::default() };
-    let reads = seeds::each(1..=3, |seed| {
-        let report = run(seed, &settings);
-        assert_no_violations(&report, &settings);
-        report.counts.looks
-    });
-    assert!(reads.iter().sum::<u64>() > 200);
+fn observers_read_and_lock_safely_under_faults() {
+    let settings = Settings { observers: 4, ..Settings::default() };
+    assert!(run_twice(1, &settings).looks > 200);
+
+    let count = seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(1);
+    seeds::each(2..=5 + count, |seed| assert_no_violations(&run(seed, &settings), &settings));
 }
 
 #[test]

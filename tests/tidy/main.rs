@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("zookeeper", &["client", "cluster", "http", "tree"]),
     ("console", &["client", "cluster", "http", "peers", "report", "tree"]),
     ("migration", &["backup", "disk", "node", "peers", "replica", "tree"]),
-    ("sim", &["replica", "session", "tree", "zookeeper"]),
+    ("sim", &["cluster", "observer", "peers", "replica", "session", "tree", "zookeeper"]),
     ("config", &["cluster", "console", "node", "tree", "zookeeper"]),
     (
         "admin",

@@ -7,11 +7,10 @@
 use super::Driver;
 use crate::replica::{ClientId, Input, Moment};
 use crate::tree::SessionId;
-use std::time::Instant;
 
 impl Driver {
     pub(super) fn release_orphans(&mut self, now: Moment) {
-        if !self.orphan_rounds.try_start(Instant::now()) {
+        if !self.orphan_rounds.try_start(now.monotonic) {
             return;
         }
 

@@ -1,7 +1,7 @@
 //! Applies log entries to the tree, publishes the changes, and replies to local callers.
 
 use super::{DeferredReply, Driver};
-use crate::cluster::{Failure, clock};
+use crate::cluster::Failure;
 use crate::observer::ObserverKind;
 use crate::session::{PendingResult, READ_LEASE};
 use crate::tree::entry::{self, EntryError};
@@ -28,7 +28,7 @@ impl Driver {
     pub(super) fn apply(&mut self, first: Zxid, entries: &[Vec<u8>]) {
         let shared = Arc::clone(&self.shared);
         let mut tree = shared.tree.write();
-        let now = clock::now();
+        let now = self.now;
         let mut applied = Vec::new();
         for (zxid, bytes) in (first..).zip(entries) {
             if zxid <= tree.zxid() {
@@ -47,7 +47,7 @@ impl Driver {
                 Err(error) => {
                     log::warn!("entry {zxid} cannot be applied ({error}); asking another replica");
                     if let Some(upstream) = &self.upstream {
-                        upstream.writer.close();
+                        upstream.close();
                     }
                     break;
                 }
@@ -154,7 +154,7 @@ impl Driver {
                     LocalWait::EarlierChanges => zxid - 1,
                     LocalWait::OwnChange => zxid,
                 };
-                let (id, answer, since) = (result.id, result.answer, clock::now());
+                let (id, answer, since) = (result.id, result.answer, self.now);
                 self.deferred_replies.push(DeferredReply { zxid, local_zxid, id, answer, since });
             }
             _ => self.queue_reply(result.id, result.answer),
@@ -167,7 +167,7 @@ impl Driver {
     /// fails, a reply is deferred for at most twice the visibility timeout, or one read lease.
     pub(super) fn release_visible_replies(&mut self) {
         let (now, visible_everywhere, visible_locally) =
-            (clock::now(), self.visible_everywhere, self.shared.poll_visible());
+            (self.now, self.visible_everywhere, self.shared.poll_visible());
         let max_delay = 2 * self.shared.config.visibility_timeout.as_nanos() as u64;
         let due = |reply: &mut DeferredReply| {
             reply.zxid <= visible_everywhere && reply.local_zxid <= visible_locally

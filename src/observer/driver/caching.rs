@@ -5,7 +5,6 @@
 
 use super::Driver;
 use crate::cluster::cache_control::OnDropped;
-use crate::cluster::clock;
 use crate::observer::pins::Pins;
 use crate::observer::shared::Job;
 use crate::tree::Ino;
@@ -40,7 +39,7 @@ impl Caching {
 impl Driver {
     /// Handles the replica's report that this host keeps delaying writers by `delay` nanoseconds.
     pub(super) fn handle_delay_report(&mut self, delay: u64) {
-        self.slowness.report(delay, clock::now());
+        self.slowness.report(delay, self.now);
         // Measures the round trip, for the next report.
         self.register_interest(Vec::new(), Box::new(|_| {}));
     }

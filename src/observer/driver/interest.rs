@@ -2,7 +2,7 @@
 
 use super::Driver;
 use super::caching::Caching;
-use crate::cluster::{Done, clock};
+use crate::cluster::Done;
 use crate::observer::interest::PendingRead;
 use crate::peers::rpc::observer::Request;
 use crate::session::Interest;
@@ -17,7 +17,7 @@ impl Driver {
     /// Adds `inos` to the interest set. `done` runs when they may be served.
     pub(super) fn register_interest(&mut self, inos: Vec<Ino>, done: Done) {
         let id = self.register_callback(done);
-        let read = PendingRead { id, since: clock::now(), inos, as_of: None };
+        let read = PendingRead { id, since: self.now, inos, as_of: None };
         if self.upstream.is_none() || self.shared.config.guest.is_relaxed() {
             return self.complete_read(&read);
         }
@@ -34,7 +34,7 @@ impl Driver {
             self.interest_requests.pending_reads.iter_mut().find(|look| look.id == id)
         {
             read.as_of = as_of;
-            self.slowness.record_round_trip(clock::now().saturating_sub(read.since));
+            self.slowness.record_round_trip(self.now.saturating_sub(read.since));
             self.complete_ready_reads();
         } else if self.interest_requests.registration_id == Some(id) && as_of.is_none() {
             self.interest_requests.registration_id = None;

@@ -1,8 +1,8 @@
 //! The observer's event loop. It owns the session client and is the only writer of the tree.
 //!
 //! Each iteration drains the inbox, handles all jobs and timeouts, and only then sends requests to
-//! the replica, so that they are batched. Times in `u64` are nanoseconds of the monotonic cluster
-//! clock.
+//! the replica, so that they are batched. Times are nanoseconds of the monotonic cluster clock. Only
+//! [`Driver::run`] reads it, so the simulator can drive the rest.
 
 mod apply;
 mod caching;
@@ -12,24 +12,20 @@ mod requests;
 mod session;
 
 use super::ObserverKind;
-use super::failover::Failover;
 use super::health::Health;
 use super::interest::InterestRequests;
-use super::shared::{Job, Shared, Upstream, reject_job};
+use super::shared::{Connection, Failover, Job, Shared, reject_job};
 use super::slowness::Slowness;
 use super::stall::StallDetector;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::{Reader, ReaderId};
-use crate::cluster::kept_session::KeptSession;
 use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
-use crate::error::Error;
 use crate::peers::rpc::observer::{LEASE_FLAG, Request, Standing, Update};
 use crate::session::interest::DELAY_REPORT;
-use crate::session::{Breaker, Client, observer_name};
+use crate::session::{Breaker, Client};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
-use crate::util::random;
 use crate::util::wake_batch;
 use caching::Caching;
 use crossbeam_channel::Sender;
@@ -39,20 +35,22 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Interval between two checks for timeouts.
-const TICK: Duration = Duration::from_millis(100);
+const TICK: u64 = 100_000_000;
 /// Time to wait at shutdown for the session's close to commit.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: u64 = 1_000_000_000;
 
 /// The state of the event loop.
 pub struct Driver {
     shared: Arc<Shared>,
+    /// The time of the current step.
+    now: u64,
     client: Client,
     next_id: u64,
     /// The callbacks of unanswered requests, by request id.
     callbacks: BTreeMap<u64, Done>,
     /// Replies to deliver once the tree is unlocked, since a callback may read the tree.
     ready_replies: Vec<(Done, Answer)>,
-    upstream: Option<Upstream>,
+    upstream: Option<Box<dyn Connection>>,
     /// The replica's latest status report.
     cluster_status: Standing,
     /// When the replica last reported another applied index.
@@ -82,10 +80,10 @@ pub struct Driver {
     reported_visible: Zxid,
     /// The index for which writers await this observer's visibility report.
     awaited: Zxid,
-    next_tick: Instant,
+    next_tick: u64,
     orphan_rounds: OrphanRounds,
     /// During shutdown: the id of the request that closes the session, and its deadline.
-    shutdown: Option<(u64, Instant)>,
+    shutdown: Option<(u64, u64)>,
 }
 
 /// A reply to an applied change that is not visible everywhere yet.
@@ -117,27 +115,12 @@ struct Subscriber {
 }
 
 impl Driver {
-    pub fn new(shared: Arc<Shared>, kept: Option<KeptSession>) -> Result<Driver, Error> {
-        let certificate = &shared.config.certificate;
-        let host = certificate.subject().name.as_bytes().into();
+    pub fn new(shared: Arc<Shared>, client: Client, now: u64) -> Driver {
         let timeout = shared.config.session_timeout.as_nanos() as u64;
-        let seed = u64::from_le_bytes(random::bytes()?);
-        let kind = shared.config.guest;
-        let process = if kind == ObserverKind::Process {
-            seed
-        } else {
-            super::state::instance_id(&shared.config.data)
-        };
-        let name = observer_name(certificate.number(), Some(process));
-        let mut client = Client::new(host, name, timeout, seed);
-        if kind == ObserverKind::Reader {
-            client.resign();
-        } else if let Some(kept) = kept {
-            client.resume(kept);
-        }
-
         let published = shared.tree.read().zxid();
-        Ok(Driver {
+
+        Driver {
+            now,
             client,
             shared,
             next_id: 0,
@@ -146,11 +129,11 @@ impl Driver {
             upstream: None,
             cluster_status: Standing::default(),
             replica_advanced_at: 0,
-            health: Health::new(timeout, clock::now()),
+            health: Health::new(timeout, now),
             has_caught_up: false,
             failover: None,
             breaker: Breaker::default(),
-            no_quorum_since: Some(clock::now()),
+            no_quorum_since: Some(now),
             deferred_replies: Vec::new(),
             visible_everywhere: 0,
             barriers: BTreeMap::new(),
@@ -163,43 +146,65 @@ impl Driver {
             published,
             reported_visible: 0,
             awaited: 0,
-            next_tick: Instant::now(),
+            next_tick: now,
             orphan_rounds: OrphanRounds::default(),
             shutdown: None,
-        })
+        }
     }
 
     /// Runs until the observer stops or fails.
     pub fn run(mut self) {
         let mut jobs = Vec::new();
         while !self.is_shutdown_complete() && !self.shared.has_failed() {
-            if self.shared.inbox.take(&mut jobs, Some(self.next_tick)) == Taken::Closed {
+            let idle = Duration::from_nanos(self.next_tick.saturating_sub(clock::now()));
+            if self.shared.inbox.take(&mut jobs, Some(Instant::now() + idle)) == Taken::Closed {
                 break;
             }
-            // Expire the session lease first, so that no job runs under a lease that has ended.
-            self.expire_lease(clock::now());
-            for job in jobs.drain(..) {
-                self.handle(job);
-                self.run_callbacks();
-            }
-            if Instant::now() >= self.next_tick {
-                self.tick();
-                self.release_orphans();
-            } else if !self.caching.is_on() && self.interest_requests.registration_id.is_none() {
-                // A host that writes is seldom idle at a tick.
-                self.maintain_interest(clock::now());
-            }
-            if self.deferred_replies.iter().any(|reply| reply.local_zxid != 0) {
-                self.release_visible_replies();
-            }
-            self.run_callbacks();
-            self.send_requests();
+
+            self.handle_all(&mut jobs, clock::now());
+            self.advance(clock::now());
         }
         self.shut_down();
     }
 
+    /// Handles jobs that have arrived by `now`. A reply's wait for read leases counts from then.
+    pub fn handle_all(&mut self, jobs: &mut Vec<Job>, now: u64) {
+        self.set_time(now);
+
+        for job in jobs.drain(..) {
+            self.handle(job);
+            self.run_callbacks();
+        }
+    }
+
+    /// Handles the timeouts, and sends the replies and requests that are due.
+    pub fn advance(&mut self, now: u64) {
+        self.set_time(now);
+
+        if now >= self.next_tick {
+            self.tick();
+            self.release_orphans();
+        } else if !self.caching.is_on() && self.interest_requests.registration_id.is_none() {
+            // A host that writes is seldom idle at a tick.
+            self.maintain_interest(now);
+        }
+
+        if self.deferred_replies.iter().any(|reply| reply.local_zxid != 0) {
+            self.release_visible_replies();
+        }
+        self.run_callbacks();
+        self.send_requests();
+    }
+
+    /// Also expires the session lease, so that no step runs under a lease that has ended.
+    fn set_time(&mut self, now: u64) {
+        assert!(now >= self.now, "the clock is monotonic");
+        self.now = now;
+        self.expire_lease(now);
+    }
+
     fn handle(&mut self, job: Job) {
-        let now = clock::now();
+        let now = self.now;
         match job {
             Job::Submit { session, command, done } => self.submit(session, command, done, now),
             Job::AwaitSession { callback } => {
@@ -237,12 +242,12 @@ impl Driver {
             Job::Connected(upstream) => self.handle_connected(upstream, now),
             Job::Disconnected { connection: line } => self.handle_disconnected(line, now),
             Job::Updates { connection: line, updates } => {
-                if self.upstream.as_ref().is_some_and(|known| known.number == line) {
+                if self.upstream.as_ref().is_some_and(|known| known.number() == line) {
                     updates.into_iter().for_each(|update| self.handle_update(update));
                 }
             }
             Job::Confirmed { connection: line } => {
-                if self.upstream.as_ref().is_some_and(|known| known.number == line) {
+                if self.upstream.as_ref().is_some_and(|known| known.number() == line) {
                     self.health.confirm(now);
                     self.failover = None;
                 }
@@ -254,7 +259,7 @@ impl Driver {
                 if let Some(answer) = self.client.close(id, now) {
                     self.queue_reply(id, answer);
                 }
-                self.shutdown = Some((id, Instant::now() + SHUTDOWN_TIMEOUT));
+                self.shutdown = Some((id, now + SHUTDOWN_TIMEOUT));
             }
             Job::Stop => {}
         }
@@ -277,9 +282,9 @@ impl Driver {
         match update {
             Update::Entries { first, entries } => self.apply(first, &entries),
             Update::KeptAlive { session, sent } => {
-                self.client.acknowledged(session, sent, clock::now());
+                self.client.acknowledged(session, sent, self.now);
                 self.extend_lease();
-                self.health.keep_alive(clock::now());
+                self.health.keep_alive(self.now);
                 self.breaker.reset();
             }
             Update::Shown { zxid } => {
@@ -293,9 +298,9 @@ impl Driver {
                         self.revoke_read_lease();
                     }
                 }
-                self.health.pass_barrier(zxid, clock::now());
+                self.health.pass_barrier(zxid, self.now);
                 self.breaker.reset();
-                self.check_health(clock::now());
+                self.check_health(self.now);
                 self.check_caught_up();
                 self.complete_barriers();
             }
@@ -353,7 +358,7 @@ impl Driver {
 
     fn subscribe(&mut self, audience: Option<Arc<dyn CacheSubscriber>>, reader: &Sender<Reader>) {
         let new = self.shared.feed.read();
-        if let Some(session) = self.shared.lease.session() {
+        if let Some(session) = self.shared.lease.session_at(self.now) {
             self.shared.feed.tell(new.id(), Event::SessionOpened(session));
         }
         self.shared.visible.store(self.published, Ordering::Release);
@@ -407,8 +412,8 @@ impl Driver {
 
     /// Fails requests that have timed out, and does the periodic maintenance.
     fn tick(&mut self) {
-        self.next_tick = Instant::now() + TICK;
-        let now = clock::now();
+        self.next_tick = self.now + TICK;
+        let now = self.now;
         self.shared.ticked_at.store(now, Ordering::Relaxed);
 
         self.expire_requests(now, self.is_quorum_overdue(now));
@@ -429,9 +434,7 @@ impl Driver {
 
     /// Returns whether a shutdown has closed the session or timed out.
     fn is_shutdown_complete(&self) -> bool {
-        let is_done = |(id, until): (u64, Instant)| {
-            !self.callbacks.contains_key(&id) || Instant::now() >= until
-        };
+        let is_done = |(id, until)| !self.callbacks.contains_key(&id) || self.now >= until;
         self.shutdown.is_some_and(is_done)
     }
 
@@ -444,7 +447,7 @@ impl Driver {
             self.request(&Request::Visible { zxid: Zxid::MAX });
         }
         if let Some(upstream) = self.upstream.take() {
-            upstream.writer.close();
+            upstream.close();
         }
         for (_, done) in std::mem::take(&mut self.callbacks) {
             done(Err(Failure::Stopping));

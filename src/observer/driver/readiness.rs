@@ -1,8 +1,6 @@
 //! Keeps the tree current or reports that it is not: probes, failover, readiness and the status.
 
 use super::Driver;
-use crate::cluster::clock;
-use crate::observer::failover::Failover;
 use crate::observer::shared::{ClusterView, Readiness};
 use crate::peers::rpc::observer::{Request, Standing};
 use std::time::{Duration, SystemTime};
@@ -16,7 +14,7 @@ const PROBE: u64 = 0;
 impl Driver {
     /// Handles the replica's periodic status report.
     pub(super) fn handle_status(&mut self, status: Standing) {
-        let now = clock::now();
+        let now = self.now;
         if status.leader != self.cluster_status.leader {
             self.client.leader_changed();
             // Not for the first report of a connection: that leader may be the same one.
@@ -38,7 +36,7 @@ impl Driver {
 
     /// Sends a barrier if the replica has to prove that it reaches a quorum.
     pub(super) fn probe(&mut self) {
-        if self.health.take_probe(clock::now()) {
+        if self.health.take_probe(self.now) {
             self.request(&Request::Barrier { id: PROBE });
         }
     }
@@ -51,7 +49,7 @@ impl Driver {
         };
         if self.failover.is_none() {
             let grace = Duration::from_nanos(self.health.interval() / 4);
-            self.failover = Failover::start(&self.shared, upstream, grace).ok();
+            self.failover = upstream.start_failover(&self.shared, grace).ok();
         }
     }
 
@@ -72,8 +70,8 @@ impl Driver {
 
     /// Publishes the status, the readiness and the tree's age for other threads.
     pub(super) fn publish_status(&self) {
-        let (now, mut status) = (clock::now(), self.cluster_status.clone());
-        let replica = self.upstream.as_ref().map(|upstream| upstream.replica);
+        let (now, mut status) = (self.now, self.cluster_status.clone());
+        let replica = self.upstream.as_ref().map(|upstream| upstream.replica());
         let has_quorum = status.quorum && !self.health.is_unresponsive(now);
         let is_current =
             replica.is_some() && has_quorum && self.has_caught_up && !self.stall.is_stalled();

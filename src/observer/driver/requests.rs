@@ -1,7 +1,6 @@
 //! The requests that the driver sends to the replica.
 
 use super::Driver;
-use crate::cluster::clock;
 use crate::peers::rpc::observer::{LEASE_FLAG, Request};
 use crate::session::READ_LEASE;
 use crate::tree::{Proposal, SessionId, Zxid};
@@ -37,10 +36,10 @@ impl Driver {
     /// Sends one request, or drops it if there is no connection.
     pub(super) fn request(&mut self, request: &Request) {
         let Some(upstream) = &self.upstream else { return };
-        if let Err(error) = upstream.writer.request(request) {
+        if let Err(error) = upstream.request(request) {
             log::debug!("cannot send a request to the replica: {error}");
             // The link thread sees the close and looks for another replica.
-            upstream.writer.close();
+            upstream.close();
         }
     }
 
@@ -60,14 +59,14 @@ impl Driver {
 
     /// Sends the unanswered barriers that were not sent on this connection yet.
     fn send_barriers(&mut self) {
-        let Some(connection) = self.upstream.as_ref().map(|line| line.number) else { return };
+        let Some(connection) = self.upstream.as_ref().map(|line| line.number()) else { return };
         let barriers = self.barriers.iter_mut();
         let unsent = barriers
             .filter(|(_, barrier)| barrier.up_to.is_none() && barrier.connection != connection);
         let ids: Vec<u64> = unsent
             .map(|(id, barrier)| {
                 barrier.connection = connection;
-                let asks_for_lease = barrier.is_lease && clock::now() < barrier.since + READ_LEASE;
+                let asks_for_lease = barrier.is_lease && self.now < barrier.since + READ_LEASE;
                 if asks_for_lease { id | LEASE_FLAG } else { *id }
             })
             .collect();
@@ -75,7 +74,7 @@ impl Driver {
     }
 
     fn propose(&mut self) {
-        let now = clock::now();
+        let now = self.now;
         let mut frames: Vec<(usize, Vec<Proposal>)> = Vec::new();
         let mut add = |proposal: &Proposal| {
             let size = proposal.weight();
@@ -96,7 +95,7 @@ impl Driver {
 
     /// Returns the proposal that opens the session or moves it to this replica, if one is due.
     fn session_command(&mut self, now: u64) -> Option<Proposal> {
-        let replica = self.upstream.as_ref()?.replica;
+        let replica = self.upstream.as_ref()?.replica();
         if self.client.is_resuming() {
             self.client.find_kept(&self.shared.tree.read(), now);
         }
@@ -106,7 +105,7 @@ impl Driver {
     }
 
     fn keep_alive(&mut self) {
-        let now = clock::now();
+        let now = self.now;
         if self.client.is_keep_alive_due(now)
             && let Some(session) = self.client.joins_keep_alive(now)
         {

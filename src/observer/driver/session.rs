@@ -4,12 +4,11 @@
 //! The lease stays valid until its deadline even while the session moves to another replica. The
 //! leader does not expire it earlier, and no other client proposes in it.
 
-use super::{Driver, Health, ObserverKind, Upstream};
-use crate::cluster::{Event, clock};
+use super::{Connection, Driver, Health, ObserverKind};
+use crate::cluster::Event;
 use crate::peers::rpc::observer::Standing;
 use crate::session::{LeaseChange, Transition, revoke_grant};
 use crate::tree::SessionId;
-use std::time::Instant;
 
 impl Driver {
     /// Gives up the session if its lease has expired.
@@ -17,7 +16,7 @@ impl Driver {
         while let Some(session) = self.client.lapse(now) {
             self.lose_session(session);
         }
-        if self.shared.lease.session().is_none()
+        if self.shared.lease.session_at(self.now).is_none()
             && let Some((session, results)) = self.client.give_up()
         {
             self.lose_session(session);
@@ -37,12 +36,12 @@ impl Driver {
     /// process without a mount does this here.
     pub(super) fn release_orphans(&mut self) {
         let is_due = self.shared.config.guest == ObserverKind::Process
-            && self.orphan_rounds.try_start(Instant::now());
+            && self.orphan_rounds.try_start(self.now);
         let Some(session) = self.client.session().filter(|_| is_due) else { return };
 
         let commands = self.shared.tree.read().letting_go(session);
         for command in commands {
-            self.submit(session, command, self.orphan_rounds.callback(), clock::now());
+            self.submit(session, command, self.orphan_rounds.callback(), self.now);
         }
     }
 
@@ -69,7 +68,7 @@ impl Driver {
     }
 
     /// Starts following a replica. All unanswered proposals will be sent to it again.
-    pub(super) fn handle_connected(&mut self, upstream: Upstream, now: u64) {
+    pub(super) fn handle_connected(&mut self, upstream: Box<dyn Connection>, now: u64) {
         let host = self.client.host().clone();
         self.client.pause_timeouts(now);
         self.client.arrive(now, host);
@@ -83,7 +82,7 @@ impl Driver {
 
     /// Handles the loss of a connection, unless it was already replaced.
     pub(super) fn handle_disconnected(&mut self, connection: u64, now: u64) {
-        if self.upstream.take_if(|upstream| upstream.number == connection).is_some() {
+        if self.upstream.take_if(|upstream| upstream.number() == connection).is_some() {
             self.client.depart(Vec::new());
             self.reset_interest();
             self.failover = None;

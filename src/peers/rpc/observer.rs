@@ -8,6 +8,7 @@ use crate::peers::wire::framed::{Frames, append, kind};
 use crate::peers::wire::split::{ReadHalf, WriteHalf};
 use crate::peers::wire::tls_stream::AuthenticationError;
 use crate::replica::Mark;
+use crate::replica::clients::observers::Notice;
 use crate::tree::{Proposal, ReplicaId, SessionId, Zxid};
 use bincode::{Decode, Encode};
 use std::io;
@@ -82,6 +83,19 @@ pub enum Update {
     Feeders(Vec<Offer>),
     /// Sent instead of `Entries` to an observer that can fetch them from its relay by `digest`.
     Announced { first: Zxid, digest: Digest },
+}
+
+impl Update {
+    /// Returns `None` if the notice only asks to send the queued entries.
+    pub(crate) fn of_notice(notice: Notice) -> Option<Update> {
+        Some(match notice {
+            Notice::KeptAlive { session, sent } => Update::KeptAlive { session, sent },
+            Notice::Shown { zxid } => Update::Shown { zxid },
+            Notice::Awaited { zxid } => Update::Awaited { zxid },
+            Notice::Interest { id, as_of } => Update::Interest { id, as_of },
+            Notice::News => return None,
+        })
+    }
 }
 
 /// The SHA-256 of a frame's payload.

@@ -5,7 +5,7 @@
 //! * Registers are linearizable. Appended lines and sequential names appear exactly once.
 //! * No two clients hold conflicting locks at once, and fencing tokens increase.
 //! * A lock holder's write is applied before the next holder's grant, or never.
-//! * An acknowledged write is visible on every in-sync host.
+//! * An acknowledged write is visible under every read lease, and on every in-sync host.
 //! * A session whose keep-alives reach the leader does not expire.
 //! * No command exceeds the cluster's feature level, or that of a replica that applies it.
 
@@ -43,6 +43,8 @@ pub(super) struct Checker {
     written: BTreeMap<Vec<u8>, Zxid>,
     /// The index and file of each write acknowledged since the last visibility check.
     answered: Vec<(Zxid, Ino)>,
+    /// The index of each file's last write that has returned.
+    pub last_returned: BTreeMap<Ino, Zxid>,
     registers: BTreeMap<usize, Vec<Operation>>,
     lines: BTreeSet<Vec<u8>>,
     sequential: BTreeSet<Vec<u8>>,
@@ -245,6 +247,8 @@ impl Checker {
             && let Some(Command::Write(write)) = self.proposals.get(&at).map(|of| &of.command)
         {
             self.answered.push((at, write.ino));
+            let last = self.last_returned.entry(write.ino).or_default();
+            *last = at.max(*last);
         }
         at
     }

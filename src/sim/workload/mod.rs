@@ -6,7 +6,6 @@ pub(crate) mod context;
 mod fenced_writes;
 mod locking;
 pub(crate) mod migrants;
-pub(crate) mod observers;
 pub(crate) mod zookeeper;
 
 use super::check::linearizability::Operation;

@@ -32,10 +32,16 @@ impl World {
     }
 
     pub fn on_lease_answer(&mut self, host: usize, answer: &Answer) {
+        let id = self.hosts[host].id;
         let now = self.hosts[host].read_clock(self.now).monotonic;
         let Some(running) = &mut self.hosts[host].running else { return };
         let mount = &mut running.mount;
         let barrier = mount.barrier.take().expect("a barrier is answered once");
+
+        let is_member = running.tree.members().iter().any(|member| member.id == id);
+        if barrier.is_lease && answer.is_ok() && !is_member {
+            self.checker.violation(self.now, format!("h{host} gets a read lease as a non-member"));
+        }
 
         match answer {
             Ok(_) => {
@@ -51,8 +57,13 @@ impl World {
     /// on all peers that it considers in sync.
     pub fn check_visibility(&mut self, host: usize) {
         let answered = self.checker.take_answered();
-        let Some(running) = &self.hosts[host].running else { return };
-        let in_sync = running.replica.status().attentive;
+        if answered.is_empty() {
+            return;
+        }
+
+        // An observer has no opinion of who is in sync.
+        let writer = self.hosts.get(host).and_then(|writer| writer.running.as_ref());
+        let in_sync = writer.map(|running| running.replica.status().attentive).unwrap_or_default();
         for (index, other) in self.hosts.iter().enumerate() {
             let Some(peer) = &other.running else { continue };
             let clock = other.clock.read(self.now).monotonic;
@@ -63,12 +74,15 @@ impl World {
                 self.checker.violation(self.now, message);
             }
 
+            if !in_sync.contains(&other.id) {
+                continue;
+            }
+
             // A slow mount is not waited for. After a restart, the old process's reports may still
             // count. A host that was paused at the time reads them only when it resumes.
             let (pause, started_at) = (&self.hosts[host].last_pause, peer.mount.started_at);
             let noticed_at = if pause.contains(&started_at) { pause.end } else { started_at };
-            let lags = peer.mount.lags();
-            if lags || !in_sync.contains(&other.id) || self.now < noticed_at + SECOND {
+            if peer.mount.lags() || self.now < noticed_at + SECOND {
                 continue;
             }
             for write in &answered {

@@ -1,6 +1,7 @@
 //! The simulated driver: steps a host's replica and turns its effects into events.
 
 use super::coherence::LEASE_REQUEST;
+use super::observer_links::FIRST_BARRIER;
 use super::{Event, World};
 use crate::replica::{
     Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, SessionEvent,
@@ -11,7 +12,6 @@ use crate::sim::host::Host;
 use crate::sim::workload::Workload;
 use crate::sim::workload::context::{Action, ClientContext, Request};
 use crate::sim::workload::migrants::FIRST_MIGRANT_REQUEST;
-use crate::sim::workload::observers::FIRST_WRITE;
 use crate::sim::{MICROSECOND, MILLISECOND, WORK_IN_ONE_ENTRY};
 use crate::tree::{ReplicaId, Reply, Tree, Zxid};
 use protobuf::Message as _;
@@ -67,6 +67,7 @@ impl World {
         }
         if !effects.committed.is_empty() {
             self.checker.committed(self.now, host, &effects.committed);
+            self.observers.record(&effects.committed);
             let Some(running) = &mut self.hosts[host].running else { return };
             let batch = running.replica.apply_with(
                 &mut running.tree,
@@ -87,7 +88,7 @@ impl World {
             if self.zookeeper.take_answer(host, id, &answer) {
                 continue;
             }
-            if (FIRST_MIGRANT_REQUEST..FIRST_WRITE).contains(&id) {
+            if (FIRST_MIGRANT_REQUEST..FIRST_BARRIER).contains(&id) {
                 self.on_migrant_reply(id, &answer);
                 continue;
             }
@@ -99,8 +100,8 @@ impl World {
                 self.schedule(0, Event::Request { host, boot, id, request });
                 continue;
             }
-            if id >= FIRST_WRITE {
-                self.file_written(host, id, &answer);
+            if id >= FIRST_BARRIER {
+                self.answer_observer(host, id, &answer);
                 continue;
             }
             self.counts.answered += u64::from(answer.is_ok());
@@ -108,7 +109,7 @@ impl World {
             self.check_visibility(host);
         }
         for (client, notice) in effects.notices {
-            self.notify_observer(host, client, notice);
+            self.notify_observer(client, notice);
         }
         for (id, answer) in effects.members {
             self.trace.record(self.now, format_args!("h{host} answers {id}: {answer:?}"));

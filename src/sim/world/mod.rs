@@ -6,7 +6,7 @@ mod drive;
 mod faults;
 mod membership;
 mod migration;
-mod observers;
+mod observer_links;
 mod upgrades;
 mod zookeeper;
 
@@ -19,10 +19,10 @@ use super::trace::Trace;
 use super::workload::Workload;
 use super::workload::context::Request;
 use super::workload::migrants::Migrants;
-use super::workload::observers::{ObserverStep, Observers};
 use super::{Counts, Report, SECOND, Settings, ZooKeeperCounts};
 use crate::replica::{ClientId, Input, PeerMessage};
 use crate::tree::{Command, Level, Zxid};
+use observer_links::{Observers, ToObserver, ToReplica};
 use std::collections::BTreeMap;
 
 /// A scheduled event. One with a `boot` field is dropped if its host has restarted since.
@@ -96,18 +96,14 @@ pub(super) enum Event {
     MigrantTurn {
         migrant: usize,
     },
-    /// An observer acts.
-    ObserverTurn {
+    Observer {
         number: usize,
-        step: ObserverStep,
+        event: ToObserver,
     },
-    ObserverMessage {
+    ObserverLink {
         host: usize,
-        boot: u64,
-        input: Box<Input>,
-    },
-    WriteFile {
-        file: usize,
+        link: usize,
+        event: ToReplica,
     },
     /// The ZooKeeper servers and clients act.
     ZooKeeperTurn,
@@ -178,11 +174,9 @@ fn play(mut world: World, seed: u64, settings: &Settings) -> (Report, ZooKeeperC
     world.end_faults();
     world.run_until(settings.length + RECOVERY);
     world.checker.must_succeed();
-    if settings.faults {
-        world.write_files(FINAL_PHASE, true);
-    }
     world.run_until(settings.length + RECOVERY + FINAL_PHASE);
     world.workload.stop();
+    world.observers.are_stopped = true;
     let end = settings.length + RECOVERY + 2 * FINAL_PHASE;
     world.run_until(end);
     // The last entry may still be waiting for a slow disk.
@@ -193,6 +187,7 @@ fn play(mut world: World, seed: u64, settings: &Settings) -> (Report, ZooKeeperC
     }
     world.final_check();
     world.check_migrants();
+    world.check_observers();
     world.check_zookeeper();
     let report = Report {
         seed,
@@ -201,7 +196,7 @@ fn play(mut world: World, seed: u64, settings: &Settings) -> (Report, ZooKeeperC
         counts: Counts {
             entries: world.checker.entries(),
             raised: world.checker.raised(),
-            held: world.workload.held,
+            held: world.workload.held + world.counts.held,
             guarded: world.workload.fenced_writes,
             ..world.counts
         },
@@ -310,11 +305,8 @@ impl World {
                 let last = self.settings.length + RECOVERY + FINAL_PHASE;
                 self.step_migrant(migrant, last);
             }
-            Event::ObserverTurn { number, step } => self.step_observer(number, step),
-            Event::ObserverMessage { host, boot, input } if self.is_up(host, boot) => {
-                self.step(host, *input);
-            }
-            Event::WriteFile { file } => self.write_file(file),
+            Event::Observer { number, event } => self.step_observer(number, event),
+            Event::ObserverLink { link, event, .. } => self.serve_observer(link, event),
             Event::ZooKeeperTurn => self.step_zookeeper(),
             Event::Fault => self.inject_fault(),
             Event::Upgrade { host, level } => self.upgrade(host, level),
@@ -334,7 +326,7 @@ impl World {
             | Event::Request { host, .. }
             | Event::Refused { host, .. }
             | Event::PeerExited { host, .. }
-            | Event::ObserverMessage { host, .. }
+            | Event::ObserverLink { host, .. }
             | Event::Wake { host, .. }
             | Event::Visible { host, .. } => Some(*host),
             Event::Deliver { to, .. } => Some(*to),
@@ -344,8 +336,7 @@ impl World {
                 (!self.hosts[host].clients_run).then_some(host)
             }
             Event::MigrantTurn { .. }
-            | Event::ObserverTurn { .. }
-            | Event::WriteFile { .. }
+            | Event::Observer { .. }
             | Event::ZooKeeperTurn
             | Event::Fault
             | Event::Upgrade { .. }

@@ -1,0 +1,227 @@
+//! A simulated observer host: the real driver, below a model of its mount and of a job that locks.
+
+mod job;
+mod reads;
+
+use super::check::Checker;
+use super::env::clock::Clock;
+use super::env::mounts::VISIBILITY_TIMEOUT;
+use super::host::{OP_TIMEOUT, SESSION_TIMEOUT, program};
+use super::rng::Rng;
+use super::{Counts, WORK_IN_ONE_ENTRY};
+use crate::cluster::feed::Reader;
+use crate::cluster::kept_session::KeptSession;
+use crate::cluster::{Answer, Done, Event};
+use crate::error::Error;
+use crate::observer::driver::Driver;
+use crate::observer::shared::{Job, Shared};
+use crate::observer::{ObserverConfig, ObserverKind};
+use crate::peers::identity::{
+    Credentials, JoinerKey, Keyring, MountCertificate, Role, Secret, Subject, Token,
+};
+use crate::replica::clients::observers::Observer as Identity;
+use crate::session::{Client, observer_name};
+use crate::tree::{Level, Tree};
+use crossbeam_channel::{Receiver, bounded};
+use job::LockJob;
+use reads::Reads;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+/// The number by which the checker and the network know the first observer.
+pub(super) const FIRST_HOST: usize = 1000;
+
+/// All observers share it. Nothing in a run depends on its random key.
+static CERTIFICATE: LazyLock<Arc<MountCertificate>> =
+    LazyLock::new(|| Arc::new(certificate().expect("a certificate can be issued")));
+
+pub(super) struct ObserverHost {
+    number: usize,
+    clock: Clock,
+    pub daemon: Daemon,
+    /// Until this simulated time, only the kernel and the programs run.
+    pub paused_until: u64,
+    /// Whether another daemon starts after the pause.
+    pub has_crashed: bool,
+    /// The simulated time until which no packet passes.
+    pub cut_until: u64,
+    kept: Option<KeptSession>,
+    reads: Reads,
+    job: LockJob,
+}
+
+/// The state that a crash destroys.
+pub(super) struct Daemon {
+    pub shared: Arc<Shared>,
+    driver: Driver,
+    feed: Reader,
+}
+
+/// What the simulator lends a host for one step.
+pub(super) struct Turn<'a> {
+    /// The host's number in the checker.
+    pub host: usize,
+    /// The simulated time.
+    pub now: u64,
+    pub rng: &'a mut Rng,
+    pub checker: &'a mut Checker,
+    pub counts: &'a mut Counts,
+}
+
+impl Turn<'_> {
+    fn violation(&mut self, what: &str) {
+        self.checker.violation(self.now, format!("h{} {what}", self.host));
+    }
+}
+
+/// Returns the names under which an observer opens its sessions.
+pub(super) fn identity(number: usize) -> Identity {
+    Identity {
+        host: format!("o{number}").as_bytes().into(),
+        client: observer_name(number as u64, None),
+    }
+}
+
+impl ObserverHost {
+    pub fn new(number: usize, rng: &mut Rng) -> ObserverHost {
+        let clock = Clock::new(rng);
+        let local = clock.read(0).monotonic;
+        let daemon = Daemon::start(number, None, local, rng);
+        let reads = Reads::new(&daemon, local, rng);
+
+        ObserverHost {
+            number,
+            clock,
+            daemon,
+            paused_until: 0,
+            has_crashed: false,
+            cut_until: 0,
+            kept: None,
+            reads,
+            job: LockJob::default(),
+        }
+    }
+
+    /// Lets the programs begin their next calls.
+    pub fn run_programs(&mut self, turn: &mut Turn<'_>) {
+        let local = self.clock.read(turn.now).monotonic;
+
+        self.reads.begin(local, turn);
+        self.job.act(&self.daemon, local, turn);
+    }
+
+    /// Runs the daemon until it has nothing to do, unless it is paused.
+    pub fn run_daemon(&mut self, turn: &mut Turn<'_>) {
+        if turn.now < self.paused_until {
+            return;
+        }
+
+        let local = self.clock.read(turn.now).monotonic;
+        if std::mem::take(&mut self.has_crashed) {
+            self.daemon = Daemon::start(self.number, self.kept, local, turn.rng);
+            self.reads = Reads::new(&self.daemon, local, turn.rng);
+        }
+
+        loop {
+            self.daemon.step(local);
+            self.read_feed(local, turn);
+            if let Some(file) = self.job.take_answer(&self.daemon, local, turn) {
+                self.reads.load(file, &self.daemon);
+            }
+            self.reads.advance(&self.daemon, local, turn);
+
+            if self.daemon.shared.inbox.is_empty() {
+                break;
+            }
+        }
+    }
+
+    fn read_feed(&mut self, local: u64, turn: &mut Turn<'_>) {
+        while let Ok(event) = self.daemon.feed.next(Some(Instant::now())) {
+            match event {
+                Event::Batch(batch) => {
+                    let tree = self.daemon.shared.tree.read();
+                    turn.checker.compare_digest(turn.now, turn.host, tree.zxid(), tree.digest());
+                    self.reads.invalidate(batch.last, turn);
+                }
+                Event::SessionOpened(_) => {
+                    let (reply, kept) = bounded(1);
+                    self.daemon.driver.handle_all(&mut vec![Job::KeepSession { reply }], local);
+                    self.kept = kept.try_recv().expect("the driver answers at once");
+                }
+                Event::SessionLost(_) | Event::Stopping => {}
+            }
+        }
+    }
+
+    /// Returns the simulated time at which the next invalidation ends.
+    pub fn wakes_at(&self) -> Option<u64> {
+        self.reads.next_invalidation()
+    }
+
+    /// Returns whether it has a session, and no call waits.
+    pub fn has_recovered(&self, now: u64) -> bool {
+        let session = self.daemon.shared.lease.session_at(self.clock.read(now).monotonic);
+        session.is_some() && self.reads.is_settled() && !self.job.is_waiting()
+    }
+}
+
+impl Daemon {
+    fn start(number: usize, kept: Option<KeptSession>, local: u64, rng: &mut Rng) -> Daemon {
+        let config = ObserverConfig {
+            certificate: Arc::clone(&CERTIFICATE),
+            replicas: Vec::new(),
+            program: program(Level::MAX),
+            guest: ObserverKind::Mount,
+            op_timeout: Duration::from_nanos(OP_TIMEOUT),
+            session_timeout: Duration::from_nanos(SESSION_TIMEOUT),
+            visibility_timeout: Duration::from_nanos(VISIBILITY_TIMEOUT),
+            cache: None,
+            feeds: None,
+            data: Default::default(),
+        };
+        let mut tree = Tree::default();
+        tree.limit_work(WORK_IN_ONE_ENTRY);
+        let shared = Arc::new(Shared::new(config, tree));
+
+        let names = identity(number);
+        let mut client = Client::new(names.host, names.client, SESSION_TIMEOUT, rng.next());
+        if let Some(kept) = kept {
+            client.resume(kept);
+        }
+
+        let mut driver = Driver::new(Arc::clone(&shared), client, local);
+        let (reader, feed) = bounded(1);
+        driver.handle_all(
+            &mut vec![Job::Subscribe { audience: None, reader }, Job::OutlastLease],
+            local,
+        );
+        Daemon { shared, driver, feed: feed.try_recv().expect("the driver answers at once") }
+    }
+
+    fn step(&mut self, local: u64) {
+        let mut jobs = Vec::new();
+        self.shared.inbox.look(&mut jobs, false);
+
+        self.driver.handle_all(&mut jobs, local);
+        self.driver.advance(local);
+    }
+
+    /// Queues a job, and returns where its answer will arrive.
+    fn ask(&self, job: impl FnOnce(Done) -> Job) -> Receiver<Answer> {
+        let (sender, answer) = bounded(1);
+        self.shared.send_job(job(Box::new(move |answer| _ = sender.send(answer))));
+        answer
+    }
+}
+
+fn certificate() -> Result<MountCertificate, Error> {
+    let subject = Subject { role: Role::Replica, name: "h0".into(), incarnation: 1, cluster: None };
+    let keyring = Keyring::new(Secret::generate()?, None);
+    let token = Token::new(&keyring, Vec::new(), Role::Mount)?;
+    let issuer = Credentials::new(keyring, subject)?;
+
+    let key = JoinerKey::generate()?;
+    let request = key.request(&token.sealed, "observer")?;
+    MountCertificate::new(&key, issuer.certify_mount(1, "observer", &request)?)
+}
