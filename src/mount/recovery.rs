@@ -1,20 +1,20 @@
 //! Continues a session whose daemon has crashed, or has left before its calls were finished.
 //!
-//! The holdings say what processes were granted and have not given back. They keep that. Whatever
-//! else the session has in the tree belongs to a call that has failed, or to a release that was
-//! never committed, and is released.
+//! The holdings say what processes hold or wait for. They keep that. Whatever else the session has
+//! in the tree belongs to a call that has failed, or to a release that was never committed, and is
+//! released.
 
 use crate::cluster::Failure;
 use crate::cluster::release_queue::Key;
 use crate::mount::Mount;
 use crate::mount::handles::HandleKind;
 use crate::mount::holdings::{
-    EntryOwner, HeldTicket, Holdings, HoldingsFile, LockKind, Record, RecordId,
+    EntryOwner, HeldTicket, Holdings, HoldingsFile, LockKind, Place, Record, RecordId, WaitingCall,
 };
 use crate::procfs::fd_scan;
 use crate::tree::locks::Owner;
 use crate::tree::{Command, Ino, LockView, SessionId, Tree, Zxid};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What the handles and waits of a mount account for, before it serves its first request.
@@ -23,6 +23,13 @@ pub(super) struct Accounts {
     pub owners: BTreeSet<Key>,
     pub waiters: BTreeSet<Zxid>,
     pub tickets: BTreeSet<Ino>,
+}
+
+/// The records that a successor makes anew.
+#[derive(Default)]
+pub(super) struct Inherited {
+    pub owners: Vec<EntryOwner>,
+    pub waits: Vec<WaitingCall>,
 }
 
 /// The work that waits until a session has resumed.
@@ -53,22 +60,23 @@ impl Accounts {
 }
 
 impl Mount {
-    /// Keeps the holdings in `file` from now on. Takes out and returns its owners of entries, whose
-    /// keys are those of another daemon.
-    pub(super) fn continue_holdings(&self, file: &Arc<HoldingsFile>) -> Vec<EntryOwner> {
-        let mut inherited = Holdings::open(file);
-        let mut owners = Vec::new();
-        for record in inherited.all() {
-            if let Record::Owner(owner) = record {
-                inherited.remove(record.id());
-                owners.push(owner);
+    /// Keeps the holdings in `file` from now on.
+    pub(super) fn continue_holdings(&self, file: &Arc<HoldingsFile>) -> Inherited {
+        let mut kept = Holdings::open(file);
+        let mut inherited = Inherited::default();
+        for record in kept.all() {
+            match record {
+                Record::Owner(owner) => inherited.owners.push(owner),
+                Record::Wait(call) => inherited.waits.push(call),
+                _ => continue,
             }
+            kept.remove(record.id());
         }
 
         let mut holdings = self.core.handles.holdings();
-        holdings.all().into_iter().for_each(|record| inherited.set(record));
-        *holdings = inherited;
-        owners
+        holdings.all().into_iter().for_each(|record| kept.set(record));
+        *holdings = kept;
+        inherited
     }
 
     /// Records the locks that release 0.1.4 has handed over, which kept no holdings.
@@ -100,6 +108,49 @@ impl Mount {
             handles.record_lock(lock.fh, lock.session, lock.locker);
             self.locks.recover(&lock, file.is_job);
             self.tickets.recover(&lock);
+        }
+    }
+
+    /// Keeps the places in queues until the kernel has sent their calls again, as after a handover.
+    pub(super) fn recover_waits(&self, calls: &[WaitingCall]) {
+        let tree = self.core.cluster.frozen();
+        let ranges = BTreeMap::from_iter(tree.locks().into_iter().map(|view| (view.waiter, view)));
+
+        for &call in calls {
+            let view = match call.place {
+                Place::Range { waiter, .. } => ranges.get(&waiter).cloned(),
+                Place::Flock { ticket, .. } => tree.ticket(ticket),
+                Place::Open => tree.ticket(call.ino),
+            };
+            if let Some(view) = view {
+                self.recover_wait(call, view);
+            }
+        }
+    }
+
+    /// Such a handle may have been reopened as a plain file, whose `flock` would bypass the queue.
+    pub(super) fn close_lost_flocks(&self, calls: &[WaitingCall]) {
+        for call in calls {
+            if let Place::Flock { fh, .. } = call.place
+                && !self.tickets.is_in_queue(fh)
+            {
+                self.core.remove_handle(fh);
+            }
+        }
+    }
+
+    fn recover_wait(&self, call: WaitingCall, view: LockView) {
+        if let Place::Range { fh, .. } | Place::Flock { fh, .. } = call.place {
+            let file = self.core.handles.holdings().get(RecordId::Handle(fh, None));
+            let Some(Record::File(file)) = file else { return };
+            self.core.handles.recover_locked(file, HandleKind::File);
+        }
+
+        match call.place {
+            Place::Range { fh, is_conversion, .. } => {
+                self.locks.recover_wait(call.thread, fh, is_conversion, &view)
+            }
+            Place::Flock { .. } | Place::Open => self.tickets.recover_wait(call, view),
         }
     }
 
@@ -194,7 +245,7 @@ impl Mount {
                     self.locks.lock_broken(lock.ino, owner);
                 }
             }
-            Record::File(_) | Record::Owner(_) => {}
+            Record::File(_) | Record::Owner(_) | Record::Wait(_) => {}
         }
     }
 }

@@ -4,7 +4,6 @@ use super::Assignment;
 use super::stopped::{StoppedProcesses, Verdict};
 use crate::cluster::clock;
 use crate::cluster::health::SignaledProcess;
-
 use crate::mount::holdings::holders::Census;
 use crate::mount::holdings::{Header, HoldingsFile, Record, RecordId};
 use crate::procfs::open_files::FileSet;
@@ -137,7 +136,7 @@ impl GuardProcess<'_> {
                 Record::Ticket(held) => fd_scan::all(Box::new(held.process.into_iter()), |seen| {
                     seen.is_running_may_wait().then_some(seen.pid)
                 }),
-                Record::File(_) | Record::Owner(_) => Vec::new(),
+                Record::File(_) | Record::Owner(_) | Record::Wait(_) => Vec::new(),
             };
             if holders.is_empty() {
                 self.missed.insert(record.id(), clock::now() + RESCAN_AFTER);

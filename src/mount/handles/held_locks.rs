@@ -2,7 +2,7 @@
 //! is lost.
 
 use super::{Handle, Handles, NEVER, Table};
-use crate::mount::holdings::{FileLock, Holdings, OpenFile, Record, RecordId};
+use crate::mount::holdings::{FileLock, Holdings, OpenFile, Place, Record, RecordId, WaitingCall};
 use crate::procfs::processes;
 use crate::tree::{Ino, SessionId};
 use bincode::{Decode, Encode};
@@ -21,6 +21,19 @@ pub(super) struct HeldLock {
 impl Table {
     pub(super) fn has_open_file_records(&self, ino: Ino) -> bool {
         self.holdings.about(ino).any(|record| record.file().is_some())
+    }
+
+    /// Records `fh` and the other handles of its file, which tell the holders of a lock apart.
+    /// Returns `false` if it is closed.
+    fn record_users(&mut self, fh: u64) -> bool {
+        let Some(handle) = self.handles.get(&fh).cloned() else { return false };
+
+        if self.open[&handle.ino].handles > 1 && !self.has_open_file_records(handle.ino) {
+            let all = self.handles.values().filter(|other| other.ino == handle.ino);
+            Vec::from_iter(all.cloned()).iter().for_each(|other| self.record_open_file(other));
+        }
+        self.record_open_file(&handle);
+        true
     }
 
     pub(super) fn record_open_file(&mut self, &Handle { fh, ino, flags, opener, .. }: &Handle) {
@@ -43,16 +56,24 @@ impl Handles {
         self.add_holding(lock);
     }
 
-    /// Adds a lock to the holdings, with all handles of its file, which tell its holders apart.
+    pub(crate) fn record_wait(&self, call: WaitingCall) {
+        let mut table = self.table.lock();
+        if let Place::Range { fh, .. } | Place::Flock { fh, .. } = call.place {
+            table.record_users(fh);
+        }
+
+        table.holdings.set(Record::Wait(call));
+    }
+
+    pub(crate) fn end_wait(&self, call: WaitingCall) {
+        self.holdings().remove(RecordId::Wait(call));
+    }
+
     pub(crate) fn add_holding(&self, mut lock: FileLock) {
         let mut table = self.table.lock();
-        let Some(handle) = table.handles.get(&lock.fh).cloned() else { return };
-
-        if table.open[&handle.ino].handles > 1 && !table.has_open_file_records(handle.ino) {
-            let all = table.handles.values().filter(|other| other.ino == handle.ino);
-            Vec::from_iter(all.cloned()).iter().for_each(|other| table.record_open_file(other));
+        if !table.record_users(lock.fh) {
+            return;
         }
-        table.record_open_file(&handle);
 
         let earlier = table.holdings.get(Record::Lock(lock).id()).and_then(Record::lock);
         lock.is_whole |= earlier.is_some_and(|it| it.is_whole && it.session == lock.session);

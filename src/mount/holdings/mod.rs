@@ -9,7 +9,7 @@ pub(super) mod holders;
 pub(crate) use file::{Header, HoldingsFile};
 
 use crate::procfs::sighting::Sighting;
-use crate::tree::{Ino, LockOwner, SessionId};
+use crate::tree::{Ino, LockOwner, SessionId, Zxid};
 use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -21,9 +21,10 @@ pub(crate) enum Record {
     Lock(FileLock),
     Ticket(HeldTicket),
     Owner(EntryOwner),
+    Wait(WaitingCall),
 }
 
-/// A handle of a file on which this mount has had a lock since it was opened.
+/// A handle of a file on which this mount has had or awaited a lock since it was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct OpenFile {
     pub fh: u64,
@@ -82,11 +83,37 @@ pub(crate) struct EntryOwner {
     pub process: Sighting,
 }
 
+/// A call that has joined a queue. After a crash, the next daemon gets it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct WaitingCall {
+    pub thread: u32,
+    /// The inode of its request.
+    pub ino: Ino,
+    pub place: Place,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) enum Place {
+    Range {
+        fh: u64,
+        waiter: Zxid,
+        is_conversion: bool,
+    },
+    /// An `flock` in a `lock` directory.
+    Flock {
+        fh: u64,
+        ticket: Ino,
+    },
+    /// An `open` of a ticket.
+    Open,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RecordId {
     /// The open file itself, or one of its locks.
     Handle(u64, Option<LockKind>),
     Ticket(Ino),
+    Wait(WaitingCall),
     Owner(u64),
 }
 
@@ -97,6 +124,7 @@ impl Record {
             Record::Lock(lock) => RecordId::Handle(lock.fh, Some(lock.kind)),
             Record::Ticket(held) => RecordId::Ticket(held.ticket),
             Record::Owner(owner) => RecordId::Owner(owner.key),
+            Record::Wait(call) => RecordId::Wait(*call),
         }
     }
 
@@ -114,7 +142,7 @@ impl Record {
             Record::Lock(FileLock { session, .. }) | Record::Ticket(HeldTicket { session, .. }) => {
                 Some(*session)
             }
-            Record::File(_) | Record::Owner(_) => None,
+            Record::File(_) | Record::Owner(_) | Record::Wait(_) => None,
         }
     }
 
@@ -125,6 +153,7 @@ impl Record {
             | Record::Ticket(HeldTicket { ticket, .. }) => ticket,
             Record::File(OpenFile { ino, .. })
             | Record::Lock(FileLock { ino, .. })
+            | Record::Wait(WaitingCall { ino, .. })
             | Record::Owner(EntryOwner { ino, .. }) => ino,
         }
     }

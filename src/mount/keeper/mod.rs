@@ -21,7 +21,7 @@ pub(super) use protocol::{Description, Retired, Shared};
 use crate::mount::saved::Closes;
 use crate::util::short_path::with_short_path;
 use protocol::Greeting;
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
@@ -54,7 +54,13 @@ pub(super) struct Keeper {
 
 impl Keeper {
     /// Starts a keeper. Its socket in the directory `state` replaces that of the previous one.
-    pub fn start(state: &Path, mount: &Description, shared: &Shared) -> io::Result<Keeper> {
+    /// `requests` is the descriptor from which this daemon reads.
+    pub fn start(
+        state: &Path,
+        mount: &Description,
+        shared: &Shared,
+        requests: &File,
+    ) -> io::Result<Keeper> {
         let directory = std::path::absolute(state.join(DIRECTORY))?;
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
 
@@ -65,6 +71,7 @@ impl Keeper {
         fs::set_permissions(&temporary, Permissions::from_mode(0o600))?;
 
         let (link, remote) = UnixStream::pair()?;
+        protocol::send_files(&link, &[requests])?;
         Greeting { mount: mount.clone(), daemon: std::process::id(), patience_left: None }
             .send(&link, shared)?;
 

@@ -10,7 +10,7 @@ use crate::tree::Ino;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, bounded};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::ControlFlow;
 use std::os::fd::{AsFd, OwnedFd};
@@ -30,7 +30,7 @@ enum Phase {
         dying_since: Option<Instant>,
     },
     /// Requests wait. With `closes`, the stand-in holds them. They stay in the kernel's queue if it
-    /// cannot resend, and while a crashed daemon may still have requests, which must not be resent.
+    /// cannot resend, and while a crashed daemon may still be answering some.
     Waiting {
         until: Instant,
         closes: Option<Closes>,
@@ -44,6 +44,8 @@ struct KeeperProcess {
     link: UnixStream,
     /// The daemon's pidfd, unless it was gone at the start.
     daemon: Option<OwnedFd>,
+    /// The descriptor from which the daemon reads. Its last close fails the requests in progress.
+    unanswered: Option<File>,
     /// Set once the daemon has left.
     stand_in: Option<StandIn>,
     socket: PathBuf,
@@ -60,8 +62,9 @@ struct KeeperProcess {
 pub(crate) fn run(socket: &Path) -> io::Result<()> {
     processes::detach_self(super::NAME)?;
 
-    let Contact { greeting, shared, stream: link } =
-        Contact::receive(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    let link = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let unanswered = protocol::receive_files(&link)?.files.pop();
+    let Contact { greeting, shared, stream: link } = Contact::receive(link)?;
     let listener = UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
 
@@ -69,6 +72,7 @@ pub(crate) fn run(socket: &Path) -> io::Result<()> {
     let mut keeper = KeeperProcess {
         kernel: Arc::new(KernelNotifier::resume(device, Ino(greeting.mount.root), false)),
         daemon: processes::pidfd(greeting.daemon).ok(),
+        unanswered,
         stand_in: None,
         greeting,
         shared,
@@ -127,10 +131,15 @@ impl KeeperProcess {
                 dying_since.get_or_insert_with(Instant::now);
             }
             Phase::Waiting { until, .. } if Instant::now() >= *until => self.start_failing()?,
-            Phase::Waiting { closes: closes @ None, .. }
-                if self.daemon.iter().all(is_readable) && can_resend(&self.kernel) =>
-            {
-                *closes = Some(Closes::after_crash(&self.shared.holdings))
+            Phase::Waiting { closes: closes @ None, .. } if self.daemon.iter().all(is_readable) => {
+                if self.kernel.resend().is_ok() {
+                    let closes = closes.insert(Closes::after_crash(&self.shared.holdings));
+                    // A saved state means that no daemon has read a request since.
+                    if self.shared.notes.state()?.is_empty() {
+                        self.stand_in.iter_mut().for_each(|it| it.sort_out_resent(closes));
+                    }
+                }
+                self.unanswered = None;
             }
             Phase::Waiting { closes: Some(closes), .. } => {
                 self.stand_in.iter_mut().for_each(|stand_in| stand_in.serve(Some(closes)));
@@ -169,12 +178,13 @@ impl KeeperProcess {
         })?)
     }
 
-    /// Voids the saved handles. Calls fail only if they cannot be resent.
+    /// Voids the saved handles and waits. Other calls fail only if they cannot be resent.
     fn expire(&mut self) -> io::Result<()> {
         match &mut self.phase {
             Phase::Waiting { closes: Some(closes), .. } => {
                 *closes = Closes::after_crash(&self.shared.holdings);
                 self.shared.notes.set_expired()?;
+                self.stand_in.iter_mut().for_each(StandIn::fail_waits);
                 self.stand_in.iter_mut().for_each(|stand_in| stand_in.review(Some(closes)));
                 self.advance()
             }
@@ -190,6 +200,7 @@ impl KeeperProcess {
         let holds_reads = matches!(self.phase, Phase::Waiting { closes: Some(_), .. });
         self.stand_in.iter_mut().for_each(|stand_in| stand_in.holds_reads = holds_reads);
         self.phase = Phase::Failing;
+        self.unanswered = None;
         self.advance()
     }
 

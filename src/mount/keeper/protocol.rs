@@ -124,11 +124,7 @@ impl Greeting {
             &shared.notes.0,
             &shared.holdings.file,
         ];
-        let descriptors = files.map(File::as_fd);
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)));
-        sendmsg(stream, &[IoSlice::new(&[VERSION])], &mut control, SendFlags::NOSIGNAL)?;
+        send_files(stream, &files)?;
 
         writeln!(stream, "{}", serde_json::to_string(self)?)
     }
@@ -157,25 +153,14 @@ impl Contact {
     }
 
     pub(super) fn receive(stream: UnixStream) -> io::Result<Contact> {
-        let mut version = [0];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS))];
-        let mut control = RecvAncillaryBuffer::new(&mut space);
-        let bytes = &mut [IoSliceMut::new(&mut version)];
-        if recvmsg(&stream, bytes, &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes == 0 {
-            return Err(ErrorKind::ConnectionReset.into());
-        }
-
-        let mut files: Vec<File> = match control.drain().next() {
-            Some(RecvAncillaryMessage::ScmRights(all)) => all.map(File::from).collect(),
-            _ => Vec::new(),
-        };
-        if version == [1] {
+        let Parcel { version, mut files } = receive_files(&stream)?;
+        if version == 1 {
             files.push(HoldingsFile::create()?.file);
         }
-        let ([1 | VERSION], Ok([device, lookups, readers, notes, holdings])) =
+        let (1 | VERSION, Ok([device, lookups, readers, notes, holdings])) =
             (version, <[File; DESCRIPTORS]>::try_from(files))
         else {
-            let why = format!("it speaks protocol {}, and this keepfs {VERSION}", version[0]);
+            let why = format!("it speaks protocol {version}, and this keepfs {VERSION}");
             return Err(io::Error::new(ErrorKind::InvalidData, why));
         };
 
@@ -205,6 +190,38 @@ impl Contact {
         stream.write_all(&[request])?;
         stream.read_exact(&mut [0])
     }
+}
+
+/// One byte with descriptors attached.
+pub(super) struct Parcel {
+    version: u8,
+    pub files: Vec<File>,
+}
+
+pub(super) fn send_files(stream: &UnixStream, files: &[&File]) -> io::Result<()> {
+    let descriptors = Vec::from_iter(files.iter().map(|file| file.as_fd()));
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)));
+
+    sendmsg(stream, &[IoSlice::new(&[VERSION])], &mut control, SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+pub(super) fn receive_files(stream: &UnixStream) -> io::Result<Parcel> {
+    let mut version = [0];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let bytes = &mut [IoSliceMut::new(&mut version)];
+    if recvmsg(stream, bytes, &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes == 0 {
+        return Err(ErrorKind::ConnectionReset.into());
+    }
+
+    let files = match control.drain().next() {
+        Some(RecvAncillaryMessage::ScmRights(all)) => all.map(File::from).collect(),
+        _ => Vec::new(),
+    };
+    Ok(Parcel { version: version[0], files })
 }
 
 /// Fails unless the peer has this process's user.

@@ -5,7 +5,7 @@
 //! request fails with ENOTCONN, except the reads of open files: a shell would take a failed read
 //! for the end of its script.
 //!
-//! The other requests are read and held, and the kernel resends them once, for the successor. In
+//! The other requests are read and held, and the kernel resends them only for the successor. In
 //! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 const LOOKUP: u32 = 1;
 const FORGET: u32 = 2;
 const GETATTR: u32 = 3;
+const OPEN: u32 = 14;
 const READ: u32 = 15;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
@@ -121,9 +122,7 @@ impl StandIn {
     /// Without, it fails all.
     pub fn serve(&mut self, closes: Option<&Closes>) {
         for _ in 0..TURN_MAX {
-            let Ok(length @ IN_HEADER_BYTES..) = self.requests.read(&mut self.buffer) else {
-                break;
-            };
+            let Some(length) = self.read() else { break };
             if let Some(request) = self.receive(length) {
                 self.answer_or_hold(request, closes);
             }
@@ -132,6 +131,51 @@ impl StandIn {
         if closes.is_none() || Instant::now() >= self.next_review {
             self.review(closes);
         }
+    }
+
+    /// Reads the requests that a crashed daemon had not answered, which the kernel has put first.
+    /// Reads of open files and waits in a queue are held. Any other may have taken effect.
+    pub fn sort_out_resent(&mut self, closes: &Closes) {
+        while let Some(length) = self.read() {
+            let Some(mut request) = self.receive(length) else { continue };
+            if request.opcode == INTERRUPT {
+                self.reply(&request, libc::ENOSYS);
+                continue;
+            }
+            if request.id & RESENT == 0 {
+                return self.answer_or_hold(request, Some(closes));
+            }
+
+            if request.is_read || self.is_queued(&request) {
+                // Its age is unknown, so it may have no time left.
+                request.deadline = self.max_wait.map(|_| Instant::now());
+                self.answer_or_hold(request, Some(closes));
+            } else if matches!(request.opcode, FLUSH | RELEASE | LOOKUP) {
+                self.answer_or_hold(request, None);
+            } else {
+                self.reply(&request, libc::ECONNABORTED);
+            }
+        }
+    }
+
+    /// Fails the calls that have a place in a queue, because the successor will give it up.
+    pub fn fail_waits(&mut self) {
+        for request in std::mem::take(&mut self.held) {
+            match self.is_queued(&request) {
+                true => self.reply(&request, libc::ECONNABORTED),
+                false => self.held.push(request),
+            }
+        }
+    }
+
+    fn is_queued(&self, request: &Request) -> bool {
+        let is_its = |record| matches!(record, Record::Wait(call) if call.thread == request.thread);
+        matches!(request.opcode, SETLKW | OPEN) && self.holdings.about(request.ino).any(is_its)
+    }
+
+    /// Returns the length of the next request, which is then in the buffer.
+    fn read(&mut self) -> Option<usize> {
+        self.requests.read(&mut self.buffer).ok().filter(|length| *length >= IN_HEADER_BYTES)
     }
 
     /// Answers the held requests that need not, or cannot, wait any longer.
@@ -234,6 +278,10 @@ impl StandIn {
             self.record_flush(request.ino, thread);
         }
 
+        self.reply(&request, errno);
+    }
+
+    fn reply(&mut self, request: &Request, errno: i32) {
         let id = request.id.to_ne_bytes();
         let reply = [&OUT_HEADER_BYTES.to_ne_bytes(), &(-errno).to_ne_bytes(), &id[..]];
         let _ = self.requests.write_all(&reply.concat());

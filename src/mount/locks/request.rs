@@ -9,12 +9,12 @@ use super::{Locks, Range};
 use crate::cluster::Answer;
 use crate::cluster::release_queue::KeyPermit;
 use crate::mount::Caller;
-use crate::mount::holdings::{FileLock, LockKind};
+use crate::mount::holdings::{FileLock, LockKind, Place, WaitingCall};
 use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
 use crate::tree::locks::{LockGrant, Owner};
-use crate::tree::{Command, Ino, Lock, LockMode, Reply, SessionId, Zxid};
+use crate::tree::{Command, Ino, Lock, LockMode, LockView, Reply, SessionId, Zxid};
 use bincode::{Decode, Encode};
 use fuser::{Errno, ReplyEmpty};
 use std::collections::BTreeMap;
@@ -162,6 +162,30 @@ impl Locks {
         });
     }
 
+    /// Expects the request with which `thread` waited for a daemon that has crashed.
+    pub(in crate::mount) fn recover_wait(
+        &self,
+        thread: u32,
+        fh: u64,
+        is_conversion: bool,
+        view: &LockView,
+    ) {
+        let LockView { ino, owner, start, end, mode, session, waiter, uid, .. } = *view;
+        let range = Range { ino, fh, owner, start, end };
+        let before = waiter - 1;
+
+        match is_conversion {
+            true => self.holders.lock().convert(session, range.key(), fh, (range.span(), before)),
+            false => self.holders.lock().extend(session, range.key(), fh),
+        }
+
+        // The request brings its group.
+        let gid = u32::MAX;
+        let process = processes::process_of(thread).unwrap_or(0);
+        let request = RangeLockRequest { uid, gid, thread, process, range, mode, session, before };
+        self.inherited_waits.lock().insert(waiter, request);
+    }
+
     /// Continues the wait that this request began under the previous daemon. Returns `reply` if
     /// there is none.
     pub(super) fn resume_wait(
@@ -185,7 +209,11 @@ impl Locks {
         let Some((waiter, request)) = found.filter(|(waiter, _)| is_in_tree(*waiter)) else {
             return Some(reply);
         };
-        self.wait_for_range(request, waiter, reply);
+        self.wait_for_range(
+            RangeLockRequest { uid: caller.uid, gid: caller.gid, ..request },
+            waiter,
+            reply,
+        );
         None
     }
 
@@ -204,8 +232,15 @@ impl Locks {
         let (this, ino) = (Arc::clone(self), request.range.ino);
         self.waits.lock().insert(waiter, request);
 
+        let RangeLockRequest { range, before, .. } = request;
+        let is_conversion = self.holders.lock().has_converted(range.key(), range.span(), before);
+        let place = Place::Range { fh: range.fh, waiter, is_conversion };
+        let call = WaitingCall { thread: request.thread, ino, place };
+        self.core.handles.record_wait(call);
+
         let on_end = move |end| {
             this.waits.lock().remove(&waiter);
+            this.core.handles.end_wait(call);
             match end {
                 WaitOutcome::Granted(_) => this.on_granted(request, reply),
                 WaitOutcome::Interrupted | WaitOutcome::TimedOut => {

@@ -95,7 +95,7 @@ impl Persistence {
             patience: self.patience,
             request_timeout: core.pending.deadlines.timeout(),
         };
-        let keeper = Keeper::start(&self.state, &description, &shared)?;
+        let keeper = Keeper::start(&self.state, &description, &shared, &requests.file)?;
         Ok((connection, Persistent::new(self, description, shared, keeper, requests)))
     }
 }
@@ -139,7 +139,12 @@ impl Persistent {
     /// Starts another keeper if the current one cannot be reached.
     pub fn ensure_keeper(&mut self) -> io::Result<()> {
         if !self.keeper.is_reachable() {
-            let keeper = Keeper::start(&self.settings.state, &self.description, &self.shared)?;
+            let keeper = Keeper::start(
+                &self.settings.state,
+                &self.description,
+                &self.shared,
+                &self.requests.file,
+            )?;
             std::mem::replace(&mut self.keeper, keeper).stop();
             log::warn!(
                 "{}: its keeper was lost and was replaced",

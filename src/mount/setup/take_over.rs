@@ -121,13 +121,15 @@ fn take_over(
     let _ = mount.core.channel.device.set(description.device.clone());
     let (mut connection, requests) = reconnect(&mount, config, &description, &contact.shared)?;
 
-    // Locks cannot be checked against a tree that is older than they are.
-    let is_behind = mount.core.cluster.tree().zxid() < contact.shared.notes.progress()?.zxid;
+    // Locks cannot be checked against a tree that is older than they are. After a crash, only a
+    // session rules that out.
+    let is_behind = mount.core.cluster.tree().zxid() < contact.shared.notes.progress()?.zxid
+        || saved.is_none() && mount.core.cluster.session().is_none();
     if is_behind && session.is_some() {
         contact.expire()?;
     }
 
-    let keeper = Keeper::start(&settings.state, &description, &contact.shared)?;
+    let keeper = Keeper::start(&settings.state, &description, &contact.shared, &requests.file)?;
     let Retired { shared, time_left } = contact.retire()?;
     mount.core.pending.deadlines.start(description.request_timeout, time_left);
     let is_expired = shared.notes.is_expired();
@@ -231,18 +233,22 @@ fn restore(
 
     let header = shared.holdings.header();
     let needs_cleanup = files.is_none() || header.needs_cleanup;
-    let owners = mount.continue_holdings(&shared.holdings);
+    let inherited = mount.continue_holdings(&shared.holdings);
     let readers = Journal::open(&shared.readers)?;
     match files {
         Some(files) => mount.restore_files(files),
         None => {
             mount.recover_locks();
+            if !is_expired {
+                mount.recover_waits(&inherited.waits);
+            }
             core.handles.recover(&readers, &core.cluster.frozen(), session);
+            mount.close_lost_flocks(&inherited.waits);
         }
     }
 
     match session {
-        Some(session) if needs_cleanup => mount.plan_cleanup(session, owners),
+        Some(session) if needs_cleanup => mount.plan_cleanup(session, inherited.owners),
         Some(session) if header.session.is_none() => mount.rebuild_holdings(session),
         _ => {}
     }

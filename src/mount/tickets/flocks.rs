@@ -12,9 +12,9 @@ use super::{QueueRequest, Tickets};
 use crate::mount::Caller;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
-use crate::mount::holdings::{FileLock, LockKind};
+use crate::mount::holdings::{FileLock, LockKind, Place, WaitingCall};
 use crate::mount::kernel::errno;
-use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
+use crate::mount::pending::waiters::{Wait, WaitOutcome};
 use crate::procfs::processes;
 use crate::tree::{Attributes, Command, Ino, LockView, Name, SessionId};
 use bincode::{Decode, Encode};
@@ -335,11 +335,9 @@ impl Tickets {
             }
             end => reply.error(this.errno_of_lost_ticket(session, end)),
         };
-        let deadline = self.core.pending.deadlines.of(caller.pid);
-        let (wait, on_end) = (Wait::Ticket(ticket), Box::new(on_end));
-        let waiter = Waiter { session: Some(session), thread: caller.pid, deadline, on_end };
-        self.core.pending.waiters.register(wait, waiter);
-        self.check_grant(ticket);
+
+        let call = WaitingCall { thread: caller.pid, ino, place: Place::Flock { fh, ticket } };
+        self.await_grant(call, entry, on_end);
     }
 }
 

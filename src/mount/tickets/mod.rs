@@ -17,7 +17,9 @@ pub(crate) mod saved;
 use crate::cluster::Failure;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
-use crate::mount::holdings::{FileLock, HeldTicket, LockKind, Record, RecordId};
+use crate::mount::holdings::{
+    FileLock, HeldTicket, LockKind, Place, Record, RecordId, WaitingCall,
+};
 use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::mount::{Caller, MountCore};
@@ -290,10 +292,27 @@ impl Tickets {
             }
             end => reply.error(this.errno_of_lost_ticket(session, end)),
         };
-        let deadline = self.core.pending.deadlines.of(caller.pid);
-        let wait = Wait::Ticket(ticket);
-        let (session, thread, on_end) = (Some(session), caller.pid, Box::new(on_end));
-        self.core.pending.waiters.register(wait, Waiter { session, thread, deadline, on_end });
+
+        let call = WaitingCall { thread: caller.pid, ino: ticket, place: Place::Open };
+        self.await_grant(call, TicketRef { session, ticket }, on_end);
+    }
+
+    fn await_grant(
+        &self,
+        call: WaitingCall,
+        TicketRef { session, ticket }: TicketRef,
+        on_end: impl FnOnce(WaitOutcome) + Send + 'static,
+    ) {
+        self.core.handles.record_wait(call);
+        let core = Arc::clone(&self.core);
+        let on_end = Box::new(move |end| {
+            core.handles.end_wait(call);
+            on_end(end);
+        });
+
+        let deadline = self.core.pending.deadlines.of(call.thread);
+        let waiter = Waiter { session: Some(session), thread: call.thread, deadline, on_end };
+        self.core.pending.waiters.register(Wait::Ticket(ticket), waiter);
         self.check_grant(ticket);
     }
 

@@ -78,6 +78,10 @@ impl PendingOpens {
         self.table.lock().by_ticket.get(&ticket).is_some_and(|opener| opener.0 == thread)
     }
 
+    pub fn has_opener(&self, ticket: Ino) -> bool {
+        self.table.lock().by_ticket.contains_key(&ticket)
+    }
+
     /// Removes a ticket whose OPEN has arrived or never will.
     fn remove(&self, ticket: Ino) {
         self.table.lock().remove(ticket);

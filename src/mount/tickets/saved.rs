@@ -7,7 +7,7 @@ use super::flocks::{Flock, TicketRef};
 use super::pending_opens::{Lookups, OpenerKey};
 use super::{Tickets, flocks};
 use crate::mount::handles::HandleKind;
-use crate::mount::holdings::{FileLock, LockKind, Record, RecordId};
+use crate::mount::holdings::{FileLock, LockKind, Place, Record, RecordId, WaitingCall};
 use crate::mount::pending::waiters::{Wait, WaiterInfo};
 use crate::mount::recovery::Accounts;
 use crate::tree::{Ino, LockView, SessionId};
@@ -46,6 +46,26 @@ impl Tickets {
             self.flocks.hold(fh, entry);
         } else if matches!(held, Some(Record::Ticket(held)) if held.closed_by_exit) {
             self.closed_by_exit.lock().insert(fh);
+        }
+    }
+
+    /// Expects a call that waited for the ticket `view` under a daemon that has crashed.
+    pub(in crate::mount) fn recover_wait(self: &Arc<Self>, call: WaitingCall, view: LockView) {
+        let (name, ticket) = view.ticket.expect("the call waits for a ticket");
+        let Place::Flock { fh, .. } = call.place else {
+            if !self.pending_opens.has_opener(ticket) {
+                self.expect_opener(view.session, ticket, (call.thread, view.ino, name));
+            }
+            return;
+        };
+
+        // A handle that was recovered with its lock keeps it, even if the caller has gone.
+        if !self.is_in_queue(fh) {
+            let entry = TicketRef { session: view.session, ticket };
+            self.flocks
+                .insert(fh, Flock { directory: view.ino, name, mode: 0o644, ticket: Some(entry) });
+            self.flocks.hold(fh, entry);
+            self.flocks.0.lock().inherited_waits.insert(fh);
         }
     }
 

@@ -1,4 +1,9 @@
-# After a crash, locks stay, and paths, readers and watches work again. Writers and waiters fail.
+# After a crash, locks and waiters stay, and paths, readers and watches work again. Writers fail.
+waits_recorded() {
+    local holdings=$(find "/proc/$(keeper)/fd" -lname '*keepfs-holdings*')
+    [ "$(od -An -v -j4096 -w64 -tu1 "$holdings" | awk '$5 == 1 && $6 == 4' | wc -l)" = "$1" ]
+}
+
 mkdir h/app volume
 for name in conf gone; do echo v1 >h/app/$name; done
 mount --bind h/app volume
@@ -16,15 +21,30 @@ inotifywait -m -e close_write --format %f h/app >events.log 2>&1 &
 soon grep established events.log
 soon queued /busy 2
 
+# In each queue, this host waits between two requests of the other.
+mkdir h/lock/{opens,flocks}
+waiting=()
+for place in 1:o 2:h 3:o; do
+    number=${place%:*} host=${place#*:}
+    sh -ec "exec 9>>$host/file; flock 9; $until_go; echo $number >>file.order" & waiting+=($!)
+    flock $host/lock/flocks/me sh -c "$until_go; echo $number >>flocks.order" & waiting+=($!)
+    sh -ec "echo \$\$ >$host/lock/opens/me; $until_go; echo $number >>opens.order" & waiting+=($!)
+    for lock in /file /lock/flocks /lock/opens; do soon queued $lock $number; done
+done
+exec 6>o/granted && flock 6
+flock h/granted touch granted & waiting+=($!)
+soon waits_recorded 5
+
 crash
-never wait $waiter
-kill $short
+flock -u 6
+kill $short $waiter
 echo v2 >o/app/conf; echo v2 >o/app/new; rm o/app/gone
 cat h/app/conf >paused.out &
 start
 soon holds paused.out v2
 grep -q 'as after a crash' h.log
 
+soon test -e granted
 soon queued /busy 1
 soon queued /short 0
 soon not test -e o/registry/short
@@ -32,7 +52,8 @@ for lock in /job /plain /lock/named /lock/flocked; do queued $lock 1; done
 test -e o/registry/me
 touch go
 wait $job
-wait $holder
+for process in $holder "${waiting[@]}"; do wait $process; done
+equal "$(cat *.order | xargs)" "1 2 3 1 2 3 1 2 3"
 for lock in /job /plain /lock/named /lock/flocked; do soon queued $lock 0; done
 soon not test -e o/registry/me
 
@@ -43,6 +64,26 @@ fails_with 'Input/output error' flock 4
 soon grep conf events.log
 echo v3 >o/app/later
 soon grep later events.log
+
+# A change in progress fails, and is not repeated. A read in progress carries on.
+echo text >o/unread
+exec 3<h/unread 4>&- 5>&- 6>&-
+mkfifo now && exec 7<>now
+(exec 4>>h/once; : >opened; read -r -n 1 -u 7; : >writes; echo line >&4) 2>write.log & writer=$!
+(read -r -n 1 -u 7; : >reads; read -r -u 3 line; echo "$line" >read.out) & reader=$!
+soon test -e opened
+cut_off
+printf go >&7
+soon ls writes reads
+for process in $writer $reader; do soon in_state SD $process; done
+df h >/dev/null # The daemon reads requests in order.
+crash
+signal_others CONT
+start
+never wait $writer
+grep -q 'connection abort' write.log
+wait $reader
+holds read.out text
 
 # A state in an unknown format counts as a crash.
 exec 3<h/app/conf 4>>h/log

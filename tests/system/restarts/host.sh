@@ -66,6 +66,12 @@ restart() { stop; start "$@"; }
 # Sends signal $1 to the daemons of all other hosts.
 signal_others() { kill "-$1" "${pid[o]}" ${pid[p]-}; }
 in_state() { grep -qE "^State:\s[$1]" "/proc/$2/status"; }
+# Stops the other hosts, and lets the read lease run out.
+cut_off() {
+    signal_others STOP
+    for other in "${pid[o]}" ${pid[p]-}; do soon in_state T "$other"; done
+    sleep 0.5
+}
 
 (umask 077; keepfs key >key)
 members=o=127.0.0.1:7002

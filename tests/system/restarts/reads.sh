@@ -22,8 +22,7 @@ equal "$(look eval 'sleep 0.5; kill -CONT ${pid[h]}')" '0 app no yes 7 second'
 # Without contact a read waits and can be killed. `df` and the status answer.
 says_offline() { grep -q 'is offline' h/.keepfs/status; }
 restart --http 7100
-signal_others STOP
-sleep 0.5
+cut_off
 cat h/conf/app >waited & reader=$!
 ls h >listed & lister=$!
 never timeout 1 cat h/new
@@ -46,8 +45,7 @@ never says_offline
 # With offline=fail, only the files that are open can be read.
 restart -o offline=fail
 exec 3<h/conf/app
-signal_others STOP
-sleep 0.5
+cut_off
 fails_with 'Host is down' cat h/conf/app
 fails_with 'Host is down' ls h
 equal "$(cat <&3)" second
@@ -55,7 +53,6 @@ signal_others CONT
 soon holds h/conf/app second
 
 restart -o relaxed
-signal_others STOP
-sleep 0.5
+cut_off
 equal "$(timeout 8 cat h/conf/app)" second
 signal_others CONT

@@ -312,6 +312,10 @@ impl Mount {
             | HandleKind::Spooled(_)
             | HandleKind::Snapshot(_) => {}
         }
+
+        // After the reply, the next daemon could not learn of this close.
+        self.core.handles.holdings().close(fh);
+
         // No process waits for this reply, but a deferred truncation is still applied.
         reply.ok();
         let session = self.core.last_session();
