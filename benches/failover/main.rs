@@ -20,9 +20,9 @@ use support::cluster::Cluster;
 use support::eventually;
 use writer::Writer;
 
-/// Targets for the median and 99th percentile of the write stall.
-const KILL_MEDIAN: Duration = Duration::from_millis(150);
-const KILL_LONGEST: Duration = Duration::from_millis(400);
+/// Targets for the median and 99th percentile of the write stall. A kill costs a read lease.
+const KILL_MEDIAN: Duration = Duration::from_millis(450);
+const KILL_LONGEST: Duration = Duration::from_millis(700);
 const FREEZE_MEDIAN: Duration = Duration::from_secs(1);
 const STOP_LONGEST: Duration = Duration::from_millis(100);
 /// The default number of busy-loop processes for `--calm`.
@@ -68,6 +68,10 @@ fn settle(cluster: &mut Cluster) -> usize {
     leader.expect("a leader was found")
 }
 
+fn take_read_lease(cluster: &Cluster, host: usize) {
+    std::fs::read(cluster.path(host, "0")).expect("a file on the mount");
+}
+
 /// Signals the leader `times` times. Returns each delay until a write begun after the signal
 /// completes.
 fn lose_leaders(cluster: &mut Cluster, times: u64, signal: i32) -> Vec<Duration> {
@@ -76,6 +80,7 @@ fn lose_leaders(cluster: &mut Cluster, times: u64, signal: i32) -> Vec<Duration>
         let leader = settle(cluster);
         let writer = Writer::start(&cluster.path((leader + 1) % 3, "1"));
         sleep(Duration::from_millis(50));
+        take_read_lease(cluster, leader);
         let lost = Instant::now();
         cluster.replicas[leader].signal(signal);
         waits.push(writer.first_after(lost));
@@ -97,6 +102,7 @@ fn stop_leaders(cluster: &mut Cluster, times: u64) -> bool {
         let leader = settle(cluster);
         control.push(longest_write_during(cluster, leader, |_| {}));
         stops.push(longest_write_during(cluster, leader, |cluster| {
+            take_read_lease(cluster, leader);
             cluster.replicas[leader].stop();
         }));
         cluster.run(&[leader]);

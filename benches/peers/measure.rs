@@ -4,6 +4,7 @@ use super::cpu;
 use super::system::{Contender, Creator, Read, SERVERS, System, WRITERS_MAX, Write};
 use parking_lot::Mutex;
 use std::io;
+use std::path::Path;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -50,6 +51,16 @@ impl Samples {
 pub fn writers(system: &dyn System, count: usize, length: Duration) -> io::Result<Samples> {
     let leader = system.wait_for_leader();
     repeat(system, (0..count).map(|number| system.writer(leader, number)).collect(), length)
+}
+
+/// Repeats `read` on a file of a follower's mount.
+pub fn reader(
+    system: &dyn System,
+    read: fn(&Path) -> io::Result<()>,
+    length: Duration,
+) -> io::Result<Samples> {
+    let path = system.file(system.follower(), 0).ok_or(io::ErrorKind::Unsupported)?;
+    repeat(system, vec![Box::new(move || read(&path))], length)
 }
 
 /// Runs `count` writers that replace their files, all on one follower. A client of each other
@@ -176,9 +187,12 @@ pub fn run_concurrently<T: Send>(
 }
 
 /// Kills the leader with SIGKILL and returns the time until another server acknowledges a write.
+/// The leader has just served a read, so keepfs waits for its read lease.
 pub fn failover(system: &mut dyn System) -> Duration {
     let leader = system.wait_for_leader();
     let (sender, receiver) = crossbeam_channel::unbounded();
+    system.reader(leader).and_then(|mut read| read(0)).expect("the leader serves a read");
+
     system.kill(leader);
     let killed = Instant::now();
     let survivors = (0..SERVERS).filter(|server| *server != leader).cycle();

@@ -6,8 +6,8 @@ use super::shell;
 use super::slow_disks::SlowDisks;
 use super::system::{CREATORS_MAX, System, WRITERS_MAX};
 use clap::ValueEnum;
-use std::io;
 use std::time::Duration;
+use std::{fs, io};
 
 /// Every writer has a file, node or key of its own, and writes 100 bytes at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -40,6 +40,10 @@ pub enum Workload {
     Plain,
     /// The same by `echo` in bash
     Bash,
+    /// One client on a follower opens, reads and closes a file, on keepfs only
+    Cat,
+    /// The same with `stat`
+    Stat,
     /// ZooKeeper's protocol: one client on a follower writes
     #[value(name = "write-1")]
     Write1,
@@ -85,7 +89,9 @@ impl Workload {
     /// Returns whether `system` has what the workload needs.
     pub fn runs_on(self, system: &dyn System) -> bool {
         match self {
-            Workload::Plain | Workload::Bash => system.file(0, 0).is_some(),
+            Workload::Plain | Workload::Bash | Workload::Cat | Workload::Stat => {
+                system.file(0, 0).is_some()
+            }
             _ if self != self.on_fast_disks() && system.probe().is_none() => false,
             _ => !self.needs_protocol() || system.speaks_zookeeper(),
         }
@@ -110,6 +116,8 @@ impl Workload {
             Workload::Watch => protocol::watch(system, length),
             Workload::Plain => shell::plain(system, length),
             Workload::Bash => shell::bash(system, length),
+            Workload::Cat => measure::reader(system, |path| fs::read(path).map(drop), length),
+            Workload::Stat => measure::reader(system, |path| path.metadata().map(drop), length),
             Workload::ReplaceSlowSync | Workload::WriteSlowSync => {
                 SlowDisks::All.during(system, || self.on_fast_disks().run(system, length))
             }
@@ -132,6 +140,8 @@ impl Workload {
             Workload::ReplaceSlowDisk => "1 writer replaces a file, one disk 20 ms slower",
             Workload::Plain => "plain replace without readers",
             Workload::Bash => "echo in bash without readers",
+            Workload::Cat => "a loop of cat",
+            Workload::Stat => "a loop of stat",
             Workload::Write1 => "1 client writes",
             Workload::Write16 => "writes, 16 outstanding",
             Workload::Write64 => "writes, 64 outstanding",
