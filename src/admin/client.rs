@@ -120,6 +120,7 @@ impl Daemon {
     }
 
     fn named(at: &Path) -> Result<Daemon, Error> {
+        // In a mount, the lookup of this name also waits until the daemon's tree is current.
         let in_data = at.join(LINK);
         let socket = if is_socket(at) {
             at.to_path_buf()

@@ -2,7 +2,7 @@
 //!
 //! No replica is killed, so this also works for older builds. It writes about 200 MiB.
 
-use super::cluster::{Cluster, LONG_VISIBILITY, Replica, Settings};
+use super::cluster::{Cluster, Replica, Settings};
 use super::dice::Rng;
 use super::eventually;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,6 @@ pub const AGING: Settings = &[
     ("KEEPFS_OP_TIMEOUT", "20s"),
     ("KEEPFS_SESSION_TIMEOUT", "40s"),
     ("KEEPFS_ELECTION_TIMEOUT", "1s"),
-    LONG_VISIBILITY,
 ];
 
 /// The length of a log file without records.

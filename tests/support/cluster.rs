@@ -16,7 +16,6 @@ pub const SETTINGS: Settings = &[
     ("KEEPFS_OP_TIMEOUT", "3s"),
     ("KEEPFS_SESSION_TIMEOUT", "4s"),
     ("KEEPFS_ELECTION_TIMEOUT", "1s"),
-    LONG_VISIBILITY,
 ];
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -27,11 +26,7 @@ pub const LONG_TIMEOUTS: Settings = &[
     ("KEEPFS_SESSION_TIMEOUT", "40s"),
     ("KEEPFS_ELECTION_TIMEOUT", "10s"),
     ("KEEPFS_HEARTBEAT", "100ms"),
-    LONG_VISIBILITY,
 ];
-
-/// Makes writes wait for a mount that a busy machine has stalled, which could otherwise miss them.
-pub const LONG_VISIBILITY: (&str, &str) = ("KEEPFS_VISIBILITY_TIMEOUT", "1500ms");
 
 /// Returns no settings if the plan lists the test as `shipped`, and `otherwise` if it does not.
 pub fn shipped_or(otherwise: Settings) -> Settings {

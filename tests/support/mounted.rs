@@ -23,7 +23,6 @@ pub const FILE_BYTES: u64 = 1 << 20;
 struct Timeouts {
     operation: Duration,
     session: Duration,
-    visibility: Duration,
 }
 
 impl Timeouts {
@@ -34,26 +33,16 @@ impl Timeouts {
         }
 
         let defaults = super::node::defaults();
-        Timeouts {
-            operation: defaults.op_timeout.0,
-            session: defaults.session_timeout.0,
-            visibility: defaults.visibility_timeout.0,
-        }
+        Timeouts { operation: defaults.op_timeout.0, session: defaults.session_timeout.0 }
     }
 }
 
 /// For tests that wait for a timeout to pass.
-const SHORT: Timeouts = Timeouts {
-    operation: Duration::from_secs(3),
-    session: Duration::from_secs(6),
-    visibility: Duration::from_secs(2),
-};
+const SHORT: Timeouts =
+    Timeouts { operation: Duration::from_secs(3), session: Duration::from_secs(6) };
 /// For clusters whose nodes no test stops. A stalled machine must not fail a test.
-const LONG: Timeouts = Timeouts {
-    operation: Duration::from_secs(20),
-    session: Duration::from_secs(40),
-    visibility: Duration::from_secs(8),
-};
+const LONG: Timeouts =
+    Timeouts { operation: Duration::from_secs(20), session: Duration::from_secs(40) };
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// In-process replicas with one mount each, served by the replica or by an observer. Dropping it
@@ -97,7 +86,6 @@ impl Mounted {
         let set_timeouts = |config: &mut ObserverConfig| {
             config.op_timeout = timeouts.operation;
             config.session_timeout = timeouts.session;
-            config.visibility_timeout = timeouts.visibility;
         };
         let observers =
             NAMES[..observer_count].iter().map(|name| observe(&nodes[0], name, set_timeouts));
@@ -201,7 +189,7 @@ pub fn observe(node: &Node, name: &str, configure: impl FnOnce(&mut ObserverConf
         guest: ObserverKind::Mount,
         op_timeout: timeouts.operation,
         session_timeout: timeouts.session,
-        visibility_timeout: timeouts.visibility,
+        visibility_timeout: super::node::defaults().visibility_timeout.0,
         cache: None,
         feeds: None,
         data: "/nowhere".into(),
@@ -224,7 +212,7 @@ fn config(
     NodeConfig {
         op_timeout: timeouts.operation,
         session_timeout: timeouts.session,
-        visibility_timeout: timeouts.visibility,
+        visibility_timeout: super::node::defaults().visibility_timeout.0,
         ..super::node::founder(NAMES[index], &data, initial_members)
     }
 }

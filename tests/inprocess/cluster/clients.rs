@@ -26,6 +26,10 @@ struct Nodes {
 
 /// Starts a cluster of `count` replicas on loopback.
 fn start(count: usize) -> Nodes {
+    start_with(count, node::defaults().visibility_timeout.0)
+}
+
+fn start_with(count: usize, visibility_timeout: Duration) -> Nodes {
     let _ = env_logger::try_init(); // Set RUST_LOG=info and pass --nocapture to see the logs.
     let names = &["a", "b", "c"][..count];
     let all: Vec<_> = names.iter().map(|name| (name.to_string(), free_address())).collect();
@@ -34,8 +38,7 @@ fn start(count: usize) -> Nodes {
         let config = NodeConfig {
             op_timeout: Duration::from_secs(20),
             session_timeout: Duration::from_secs(20),
-            // Long enough that writes wait for mounts even on a loaded machine.
-            visibility_timeout: Duration::from_secs(10),
+            visibility_timeout,
             ..node::founder(name, data.path(), &all)
         };
         Node::start(config).unwrap()
@@ -167,7 +170,8 @@ fn a_change_to_uncached_data_waits_for_no_mount() {
             self.0.load(Ordering::Acquire)
         }
     }
-    let cluster = start(1);
+    // The test observes the wait itself.
+    let cluster = start_with(1, Duration::from_secs(10));
     let (node, mount) = (&cluster.nodes[0], cluster.nodes[0].attach(b"mount"));
     let session = node.wait_for_session().unwrap();
     let own_session = mount.wait_for_session().unwrap();

@@ -265,9 +265,16 @@ fn an_observer_behind_the_compacted_log_fetches_a_snapshot() {
 /// all if it is relaxed, or has not cached the changed inode.
 #[test]
 fn a_lagging_observer_costs_at_most_one_timeout() {
+    // Long enough to tell the wait from a busy machine.
+    const VISIBILITY: Duration = Duration::from_secs(2);
     const ALMOST_TIMEOUT: Duration = Duration::from_millis(1900);
-    let cluster = Mounted::start(1);
-    let node = cluster.node(0);
+    let data = tempfile::tempdir().unwrap();
+    let members = [("a".to_owned(), support::free_address())];
+    let mut config = support::node::founder("a", data.path(), &members);
+    config.visibility_timeout = VISIBILITY;
+
+    let node = &Node::start(config).unwrap();
+    eventually("the level is the latest", TIMEOUT, || node.tree().level() == keepfs::tree::LEVEL);
     let session = node.wait_for_session().unwrap();
     let kinds = [
         (ObserverKind::RelaxedMount, true, 0),
@@ -275,7 +282,10 @@ fn a_lagging_observer_costs_at_most_one_timeout() {
         (ObserverKind::Mount, false, 0),
     ];
     for (kind, caches_root, expected_waits) in kinds {
-        let observer = observe(node, "web7", |config| config.guest = kind);
+        let observer = observe(node, "web7", |config| {
+            config.guest = kind;
+            config.visibility_timeout = VISIBILITY;
+        });
         if caches_root {
             register_interest_in_root(&observer);
         }
@@ -291,6 +301,7 @@ fn a_lagging_observer_costs_at_most_one_timeout() {
         assert_eq!(waits.count(), expected_waits, "{kind:?}, cached: {caches_root}");
         observer.stop();
     }
+    node.stop();
 }
 
 /// Waits until the replica has the observer's interest set, and knows that it has caught up.

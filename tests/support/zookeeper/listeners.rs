@@ -1,6 +1,6 @@
 //! keepfs clusters whose replicas serve ZooKeeper clients.
 
-use super::super::cluster::{Cluster, LONG_VISIBILITY, Settings, shipped_or};
+use super::super::cluster::{Cluster, Settings, shipped_or};
 use super::super::{KEEPFS, eventually, free_address};
 use super::{WAIT_TIMEOUT, server_mode};
 use std::path::Path;
@@ -10,7 +10,6 @@ pub const LISTENER_SETTINGS: Settings = &[
     ("KEEPFS_OP_TIMEOUT", "20s"),
     ("KEEPFS_SESSION_TIMEOUT", "40s"),
     ("KEEPFS_ELECTION_TIMEOUT", "3s"),
-    LONG_VISIBILITY,
     ("KEEPFS_ZOOKEEPER_MAX_SESSION_TIMEOUT", "1h"),
     ("KEEPFS_ZOOKEEPER_TTL_NODES", "true"),
 ];

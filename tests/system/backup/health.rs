@@ -94,7 +94,7 @@ fn all_reports_agree_that_a_backup_a_strategy_or_a_host_is_missing() {
     runs.sh("echo period = 1d > $a/backup/strategy/nightly; rm $a$n/strategy");
     operator.expect("web", "failed", "`strategy` was emptied or removed");
     runs.fails("$k backup status --allow-waiting --at $a", "alarm = ");
-    runs.sh("grep -x 'keepfs_backup_alarms{node=\"web\"} 1' $b/.keepfs/metrics");
+    runs.sh("sync $b; grep -x 'keepfs_backup_alarms{node=\"web\"} 1' $b/.keepfs/metrics");
     runs.sh("$k backup pause web --at $a");
     operator.expect("web", "paused", "state = paused");
 

@@ -145,8 +145,8 @@ fn a_dead_member_is_removed_and_a_dead_newcomer_never_votes() {
     assert!(refused("member remove nobody").contains("is not a member; the members are: a, b, c"));
     assert!(refused("member transfer c").contains("is not responding"));
     command(&cluster, 1, "member remove c");
-    assert_eq!(members(&cluster, 0).len(), 2);
     cluster.sh("echo on > $a/f; cat $b/f");
+    assert_eq!(members(&cluster, 0).len(), 2);
     for arguments in
         ["'' h:1", "'bad name/x' h:1", "$'a\\nb' h:1", "d nonsense", "d localhost:99999", "b h:1"]
     {
@@ -156,7 +156,7 @@ fn a_dead_member_is_removed_and_a_dead_newcomer_never_votes() {
     // Add a member that never starts.
     command(&cluster, 0, &format!("member add d {}", crate::support::free_address()));
     // The leader considers a promotion whenever it applies an entry.
-    cluster.sh("for n in $(seq 20); do echo $n > $a/f; done");
+    cluster.sh("for n in $(seq 20); do echo $n > $a/f; done; cat $b/f");
     assert!(!is_voter(&cluster, 0, "d"));
     command(&cluster, 1, "member remove d");
     let leader = cluster.leader(0);

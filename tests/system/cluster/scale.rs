@@ -12,12 +12,8 @@ use std::fs::{self, File};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeouts long enough that no mount is treated as lagging on a busy machine.
-const WAIT_FOR_ALL: &[(&str, &str)] = &[
-    ("KEEPFS_OP_TIMEOUT", "30s"),
-    ("KEEPFS_SESSION_TIMEOUT", "60s"),
-    ("KEEPFS_VISIBILITY_TIMEOUT", "10s"),
-];
+/// Timeouts long enough that no call fails and no session ends on a busy machine.
+const PATIENT: &[(&str, &str)] = &[("KEEPFS_OP_TIMEOUT", "30s"), ("KEEPFS_SESSION_TIMEOUT", "60s")];
 
 /// C1, L1: no increment is lost, and every observer sees the final value.
 #[test]
@@ -25,7 +21,7 @@ fn fifty_observers_increment_a_counter_under_one_lock() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(1, WAIT_FOR_ALL);
+    let cluster = Cluster::start_with(1, PATIENT);
     let start = |number| ObserverProcess::start(&cluster, format!("web{number}").leak(), &[]);
     let observers: Vec<ObserverProcess> = (0..50).map(start).collect();
     let script = "echo 0 >$a/sum
@@ -44,7 +40,7 @@ fn locks_fsync_and_its_own_changes_are_barriers_on_a_relaxed_mount() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(1, WAIT_FOR_ALL);
+    let cluster = Cluster::start_with(1, PATIENT);
     let observer = ObserverProcess::start(&cluster, "web7", &["-o", "relaxed"]);
     let other = File::create(observer.path("other")).unwrap();
     for round in 0..150 {

@@ -32,7 +32,7 @@ impl Release {
 
     /// Starts three replicas, and waits until they have proved to be this release.
     pub fn start(self, settings: Settings) -> Cluster {
-        let cluster = Cluster::start_as(&self.program(), 3, settings);
+        let cluster = Cluster::start_as(&self.program(), 3, without_leases(settings));
 
         let goal = format!("the members have the version and level of {}", self.commit);
         for replica in &cluster.replicas {
@@ -49,7 +49,7 @@ impl Release {
     /// Starts replica a as this build, and b and c as the release, with HTTP and ZooKeeper ports.
     pub fn start_mixed(self, settings: Settings) -> Cluster {
         let addresses = (0..3).map(|_| (free_address(), None)).collect();
-        let mut cluster = Cluster::prepare(&self.program(), addresses, settings);
+        let mut cluster = Cluster::prepare(&self.program(), addresses, without_leases(settings));
         cluster.replicas[0].program = KEEPFS.into();
         for replica in &mut cluster.replicas {
             replica.http = Some(free_address());
@@ -60,4 +60,10 @@ impl Release {
         cluster.wait_ready();
         cluster
     }
+}
+
+/// The releases have no read leases. Their mounts miss a write if a busy machine stalls them for
+/// longer than this timeout.
+fn without_leases(settings: Settings) -> Settings {
+    [settings, &[("KEEPFS_VISIBILITY_TIMEOUT", "1500ms")]].concat().leak()
 }

@@ -123,6 +123,7 @@ for step in range(150):
     elif op == 'elsewhere':
         m.flush()
         os.pwrite(elsewhere, data, at)
+        os.stat(here)  # No lease covers the mapping itself (C1).
     elif op == 'sync': m.flush()
     elif op == 'cut':
         os.ftruncate(f, at)

@@ -218,7 +218,7 @@ fn m6_space() {
     assert_eq!((before.f_files, before.f_namemax), (4 << 20, 255));
     fs::write(cluster.root(1).join("f"), vec![1; 1 << 20]).unwrap();
     let is_counted = || (before.f_bfree - space().f_bfree) * before.f_frsize / (1 << 20) == 1;
-    let may_lag = Duration::from_secs(if cluster.client(0).is_observer() { 10 } else { 0 });
+    let may_lag = Duration::from_secs(10);
     crate::support::eventually("statfs counts the new file", may_lag, is_counted);
     assert_eq!(space().f_ffree, before.f_ffree - 1);
 }
