@@ -4,6 +4,26 @@ waits_recorded() {
     [ "$(od -An -v -j4096 -w64 -tu1 "$holdings" | awk '$5 == 1 && $6 == 4' | wc -l)" = "$1" ]
 }
 
+# A change in progress fails, and is not repeated. A read in progress carries on.
+echo text >o/unread
+exec 3<h/unread
+mkfifo now && exec 7<>now
+(exec 4>>h/once; : >opened; read -r -n 1 -u 7; : >writes; echo line >&4) 2>write.log & writer=$!
+(read -r -n 1 -u 7; : >reads; read -r -u 3 line; echo "$line" >read.out) & reader=$!
+soon test -e opened
+cut_off
+printf go >&7
+soon ls writes reads
+for process in $writer $reader; do soon in_state SD $process; done
+df h >/dev/null # The daemon reads requests in order.
+crash
+signal_others CONT
+start
+never wait $writer
+grep -q 'connection abort' write.log
+wait $reader
+holds read.out text
+
 mkdir h/app volume
 for name in conf gone; do echo v1 >h/app/$name; done
 mount --bind h/app volume
@@ -64,26 +84,6 @@ fails_with 'Input/output error' flock 4
 soon grep conf events.log
 echo v3 >o/app/later
 soon grep later events.log
-
-# A change in progress fails, and is not repeated. A read in progress carries on.
-echo text >o/unread
-exec 3<h/unread 4>&- 5>&- 6>&-
-mkfifo now && exec 7<>now
-(exec 4>>h/once; : >opened; read -r -n 1 -u 7; : >writes; echo line >&4) 2>write.log & writer=$!
-(read -r -n 1 -u 7; : >reads; read -r -u 3 line; echo "$line" >read.out) & reader=$!
-soon test -e opened
-cut_off
-printf go >&7
-soon ls writes reads
-for process in $writer $reader; do soon in_state SD $process; done
-df h >/dev/null # The daemon reads requests in order.
-crash
-signal_others CONT
-start
-never wait $writer
-grep -q 'connection abort' write.log
-wait $reader
-holds read.out text
 
 # A state in an unknown format counts as a crash.
 exec 3<h/app/conf 4>>h/log
