@@ -121,6 +121,7 @@ impl Mount {
                 Place::Range { waiter, .. } => ranges.get(&waiter).cloned(),
                 Place::Flock { ticket, .. } => tree.ticket(ticket),
                 Place::Open => tree.ticket(call.ino),
+                Place::Granted { .. } => None,
             };
             if let Some(view) = view {
                 self.recover_wait(call, view);
@@ -150,7 +151,7 @@ impl Mount {
             Place::Range { fh, is_conversion, .. } => {
                 self.locks.recover_wait(call.thread, fh, is_conversion, &view)
             }
-            Place::Flock { .. } | Place::Open => self.tickets.recover_wait(call, view),
+            _ => self.tickets.recover_wait(call, view),
         }
     }
 

@@ -70,7 +70,7 @@ pub(crate) struct HeldTicket {
     pub process: Option<Sighting>,
     /// Whether that process may be signaled. Any user can write any pid.
     pub is_guarded: bool,
-    /// Whether the last close that a keeper has answered was by an exit.
+    /// Whether its last close was by an exit, or there was none yet: `open` may still fail.
     pub closed_by_exit: bool,
 }
 
@@ -106,6 +106,10 @@ pub(crate) enum Place {
     },
     /// An `open` of a ticket.
     Open,
+    /// The same, while the reply is sent. A crash fails it.
+    Granted {
+        fh: u64,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -237,6 +241,20 @@ impl Holdings {
     pub fn close(&mut self, fh: u64) {
         self.unlock(fh);
         self.remove(RecordId::Handle(fh, None));
+    }
+
+    pub fn record_ticket_close(&mut self, ticket: Ino, closed_by_exit: bool) {
+        if let Some(Record::Ticket(held)) = self.get(RecordId::Ticket(ticket)) {
+            self.set(Record::Ticket(HeldTicket { closed_by_exit, ..held }));
+        }
+    }
+
+    /// Returns a granted ticket that does not end with any process.
+    pub fn unbound_ticket(&self, ticket: Ino) -> Option<HeldTicket> {
+        match self.get(RecordId::Ticket(ticket)) {
+            Some(Record::Ticket(held)) if held.process.is_none() => Some(held),
+            _ => None,
+        }
     }
 
     /// Removes a ticket, and the locks that stand for it.

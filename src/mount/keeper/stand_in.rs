@@ -9,13 +9,14 @@
 //! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
-use crate::mount::holdings::{HeldTicket, Holdings, Record, RecordId};
+use crate::mount::holdings::{HeldTicket, Holdings, Place, Record};
 use crate::mount::journal::Journal;
 use crate::mount::kernel::KernelNotifier;
 use crate::mount::kernel::device::{self, WRITE_BYTES_MAX};
 use crate::mount::pending::request_timeout::{RESENT, TimeLeft};
 use crate::mount::saved::Closes;
 use crate::procfs::processes::{self, is_being_killed};
+use crate::procfs::sighting::Sighting;
 use crate::tree::Ino;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
@@ -29,11 +30,13 @@ const FORGET: u32 = 2;
 const GETATTR: u32 = 3;
 const OPEN: u32 = 14;
 const READ: u32 = 15;
+const WRITE: u32 = 16;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
 const RELEASEDIR: u32 = 29;
 const SETLK: u32 = 32;
 const SETLKW: u32 = 33;
+const CREATE: u32 = 35;
 const INTERRUPT: u32 = 36;
 const IOCTL: u32 = 39;
 const BATCH_FORGET: u32 = 42;
@@ -71,7 +74,7 @@ struct Request {
     ino: Ino,
     is_read: bool,
     thread: u32,
-    /// Valid for FLUSH and RELEASE.
+    /// Valid for WRITE, FLUSH and RELEASE.
     handle: u64,
     /// Valid for FLUSH.
     lock_owner: u64,
@@ -153,6 +156,12 @@ impl StandIn {
             } else if matches!(request.opcode, FLUSH | RELEASE | LOOKUP) {
                 self.answer_or_hold(request, None);
             } else {
+                // No RELEASE follows a failed open. Thread 0 stands for many callers.
+                if let Some(Place::Granted { fh }) = self.place_of(&request)
+                    && request.thread != 0
+                {
+                    self.release(fh);
+                }
                 self.reply(&request, libc::ECONNABORTED);
             }
         }
@@ -169,8 +178,18 @@ impl StandIn {
     }
 
     fn is_queued(&self, request: &Request) -> bool {
-        let is_its = |record| matches!(record, Record::Wait(call) if call.thread == request.thread);
-        matches!(request.opcode, SETLKW | OPEN) && self.holdings.about(request.ino).any(is_its)
+        self.place_of(request).is_some_and(|place| !matches!(place, Place::Granted { .. }))
+    }
+
+    fn place_of(&self, request: &Request) -> Option<Place> {
+        if !matches!(request.opcode, SETLKW | OPEN | CREATE) {
+            return None;
+        }
+
+        self.holdings.about(request.ino).find_map(|record| match record {
+            Record::Wait(call) if call.thread == request.thread => Some(call.place),
+            _ => None,
+        })
     }
 
     /// Returns the length of the next request, which is then in the buffer.
@@ -240,11 +259,18 @@ impl StandIn {
         self.readers.subtract(handle, u64::MAX);
     }
 
-    fn record_flush(&mut self, ino: Ino, thread: u32) {
-        if let Some(Record::Ticket(held)) = self.holdings.get(RecordId::Ticket(ino)) {
-            let closed_by_exit =
-                !matches!(processes::close_cause(thread), processes::CloseCause::NotEnding);
-            self.holdings.set(Record::Ticket(HeldTicket { closed_by_exit, ..held }));
+    /// Records what a close or a failed write means for a ticket, as the daemon would.
+    fn update_ticket(&mut self, request: &Request) {
+        let Some(held) = self.holdings.unbound_ticket(request.ino) else { return };
+        let Some(lock) = self.holdings.locks_of(request.handle).pop() else { return };
+
+        if request.opcode == FLUSH {
+            let cause = processes::close_cause(request.thread);
+            let is_exit = !matches!(cause, processes::CloseCause::NotEnding);
+            self.holdings.record_ticket_close(held.ticket, is_exit);
+        } else if request.opcode == WRITE && lock.locker != 0 {
+            let process = Some(Sighting::now(lock.locker));
+            self.holdings.set(Record::Ticket(HeldTicket { process, ..held }));
         }
     }
 
@@ -274,14 +300,13 @@ impl StandIn {
             (LOOKUP, _) => libc::EINTR,
             _ => libc::ENOTCONN,
         };
-        if request.opcode == FLUSH {
-            self.record_flush(request.ino, thread);
-        }
 
         self.reply(&request, errno);
     }
 
     fn reply(&mut self, request: &Request, errno: i32) {
+        self.update_ticket(request);
+
         let id = request.id.to_ne_bytes();
         let reply = [&OUT_HEADER_BYTES.to_ne_bytes(), &(-errno).to_ne_bytes(), &id[..]];
         let _ = self.requests.write_all(&reply.concat());

@@ -27,6 +27,5 @@ mod xattr;
 
 pub use attributes::SetattrArgs;
 pub(crate) use backup::{BackupControls, Streams};
-
 pub use data::read::ReadArgs;
 pub use data::write::WriteArgs;

@@ -214,7 +214,7 @@ impl Tickets {
     }
 
     /// Adds a granted ticket to the holdings, unless it ends with a descriptor.
-    fn record_ticket(&self, ticket: Ino, session: SessionId) {
+    fn record_ticket(&self, ticket: Ino, session: SessionId, is_new: bool) {
         let has_flock = self.flocks.holder(ticket).is_some();
 
         let mut holdings = self.core.handles.holdings();
@@ -224,7 +224,7 @@ impl Tickets {
                 session,
                 process: None,
                 is_guarded: false,
-                closed_by_exit: false,
+                closed_by_exit: is_new,
             };
             holdings.set(Record::Ticket(held));
         }
@@ -369,7 +369,7 @@ impl Tickets {
             caller,
             view.session,
             move |this, has_lease| match has_lease {
-                true => this.open_held(attributes, view, flags, reply),
+                true => this.open_held(caller, attributes, view, flags, reply),
                 false => {
                     this.drop_ticket(view.session, view.ino, ticket);
                     reply.error(Errno::EIO);
@@ -378,7 +378,14 @@ impl Tickets {
         );
     }
 
-    fn open_held(&self, attributes: Attributes, view: LockView, flags: i32, reply: OpenReply) {
+    fn open_held(
+        &self,
+        caller: Caller,
+        attributes: Attributes,
+        view: LockView,
+        flags: i32,
+        reply: OpenReply,
+    ) {
         let ticket = attributes.ino;
         let writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
         if !writable && flags & libc::O_EXCL == 0 {
@@ -391,8 +398,13 @@ impl Tickets {
         let Some(handle) = self.core.insert_handle(handle) else {
             return reply.error(Errno::ECANCELED);
         };
+
+        let ino = if reply.is_create() { view.ino } else { ticket };
+        let call = WaitingCall { thread: caller.pid, ino, place: Place::Granted { fh: handle.fh } };
+        self.core.handles.record_wait(call);
+
         self.closed_by_exit.lock().insert(handle.fh);
-        self.record_ticket(ticket, view.session);
+        self.record_ticket(ticket, view.session, true);
         self.core.handles.record_grant(self.lock_of(&handle, &view, ticket, false));
         let flock = Flock {
             directory: view.ino,
@@ -401,6 +413,7 @@ impl Tickets {
             ticket: Some(TicketRef { session: view.session, ticket }),
         };
         self.flocks.insert(handle.fh, flock);
+
         if reply.is_create() {
             self.core.cache.inodes.count_lookup(ticket);
         }
@@ -410,6 +423,7 @@ impl Tickets {
             &self.core.view.attr(&attributes),
             Duration::ZERO,
         );
+        self.core.handles.end_wait(call);
     }
 
     /// Removes one of this mount's tickets, whether queued or granted.

@@ -39,6 +39,20 @@ impl Tickets {
         }
     }
 
+    /// Lets a ticket end with its taker, whose pid may never arrive. Nobody else would remove it.
+    pub(crate) fn on_write_failed(self: &Arc<Self>, handle: &Handle) {
+        let ticket = handle.ino;
+        let is_unbound = self.core.handles.holdings().unbound_ticket(ticket).is_some();
+        let view = self.core.cluster.tree().ticket(ticket);
+
+        if let Some(view) = view
+            && is_unbound
+            && view.pid != 0
+        {
+            self.drop_at_exit(ticket, &view, view.pid);
+        }
+    }
+
     /// Records the process that a ticket names. It is guarded if the ticket's user may signal it.
     fn record_process(&self, ticket: Ino, view: &LockView, process: Option<u32>) {
         let may_signal = |pid| view.uid == 0 || processes::user(pid) == Some(view.uid);
@@ -78,10 +92,14 @@ impl Tickets {
 
     /// Records at FLUSH whether the ticket was closed by its process exiting.
     pub(crate) fn on_flush(&self, caller: Caller, handle: &Handle) {
+        let is_exit =
+            !matches!(processes::close_cause(caller.pid), processes::CloseCause::NotEnding);
+        self.core.handles.holdings().record_ticket_close(handle.ino, is_exit);
+
         let mut closed_by_exit = self.closed_by_exit.lock();
-        match processes::close_cause(caller.pid) {
-            processes::CloseCause::NotEnding => closed_by_exit.remove(&handle.fh),
-            _ => closed_by_exit.insert(handle.fh),
+        match is_exit {
+            true => closed_by_exit.insert(handle.fh),
+            false => closed_by_exit.remove(&handle.fh),
         };
     }
 

@@ -71,7 +71,7 @@ impl Tickets {
 
     /// Adds a restored ticket to the holdings.
     pub(in crate::mount) fn add_holding(&self, view: &LockView, ticket: Ino) {
-        self.record_ticket(ticket, view.session);
+        self.record_ticket(ticket, view.session, false);
 
         let holder = self.flocks.holder(ticket);
         for handle in self.core.handles.all() {

@@ -1,8 +1,4 @@
 # After a crash, locks and waiters stay, and paths, readers and watches work again. Writers fail.
-waits_recorded() {
-    local holdings=$(find "/proc/$(keeper)/fd" -lname '*keepfs-holdings*')
-    [ "$(od -An -v -j4096 -w64 -tu1 "$holdings" | awk '$5 == 1 && $6 == 4' | wc -l)" = "$1" ]
-}
 
 # A change in progress fails, and is not repeated. A read in progress carries on.
 echo text >o/unread
@@ -53,7 +49,7 @@ for place in 1:o 2:h 3:o; do
 done
 exec 6>o/granted && flock 6
 flock h/granted touch granted & waiting+=($!)
-soon waits_recorded 5
+soon recorded 4 5
 
 crash
 flock -u 6

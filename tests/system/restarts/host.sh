@@ -49,6 +49,11 @@ fails_with() {
 queued() { [ "$(grep -cE "(^|\s)$1(/|\s)" o/.keepfs/locks)" = "$2" ]; }
 until_go="until [ -e $work/go ]; do sleep 0.1; done"
 keeper() { pgrep -f "mount-keeper $work/h.data"; }
+# Succeeds if the holdings have $2 records of variant $1 of `Record`: 2 is a ticket, 4 a wait.
+recorded() {
+    local holdings=$(find "/proc/$(keeper)/fd" -lname '*keepfs-holdings*')
+    [ "$(od -An -v -j4096 -w64 -tu1 "$holdings" | awk "\$5 == 1 && \$6 == $1" | wc -l)" = "$2" ]
+}
 
 # Starts host $1 with further flags.
 launch() {

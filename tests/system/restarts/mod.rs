@@ -86,6 +86,12 @@ fn after_a_crash_locks_stay_readers_work_and_writers_fail() {
     run("crash");
 }
 
+/// T4, K5.
+#[test]
+fn failed_calls_leave_no_ticket_behind() {
+    run("failed_tickets");
+}
+
 #[test]
 fn a_dead_zookeeper_clients_session_expires_between_restarts() {
     run("dead_client");

@@ -129,9 +129,12 @@ impl Mount {
         reply: ReplyWrite,
     ) {
         let session = self.core.cluster.session();
+        let is_ticket = matches!(handle.kind, HandleKind::Ticket);
         if self.locks.is_unprotected(caller, ino, Some(&handle), session) {
+            self.tickets.on_write_failed(&handle);
             return reply.error(Errno::EIO);
         }
+
         if !handle.direct {
             // The written data stays in the page cache.
             self.core.cache.inodes.mark_pages_cached(ino);
@@ -147,7 +150,6 @@ impl Mount {
         let clear_set_id = args.write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID)
             || truncation.is_some_and(|truncation| truncation.clear_set_id);
         let data = args.data.into();
-        let is_ticket = matches!(handle.kind, HandleKind::Ticket);
         let lost = if clear_set_id { self.set_id_cleared_by_write(caller, ino) } else { 0 };
         let command = Command::Write(Write { ino, place, data, clear_set_id });
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
@@ -168,6 +170,7 @@ impl Mount {
                 if let Some(truncation) = truncation {
                     mount.core.handles.restore_truncation(ino, truncation);
                 }
+                mount.tickets.on_write_failed(&handle);
                 reply.error(errno::of_failure(failure));
             }
         };
