@@ -1,6 +1,6 @@
 //! `keepfs` processes with the default settings, whose advertised addresses may be proxies.
 
-use crate::support::cluster::quoted;
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::{KEEPFS, detach, eventually, key, shell};
 use std::fs;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ impl Hosts {
             key::write_key(&hosts.data(host));
             let mut command = Command::new("nsenter");
             command.args(endpoint.namespace.iter().map(|name| format!("--net=/run/netns/{name}")));
-            command.args([KEEPFS, "serve", "--bootstrap", &bootstrap]);
+            command.arg(Cluster::chosen_program()).args(["serve", "--bootstrap", &bootstrap]);
             command.args(["--listen", &endpoint.listen, "--advertise", &endpoint.advertise]);
             hosts.spawn(command.arg("--data").arg(hosts.data(host)).arg("--mount"));
         }
@@ -44,7 +44,7 @@ impl Hosts {
         let token =
             shell::sh(&format!("{KEEPFS} token --role mount --at {}", quoted(&self.data(0))));
         let host = self.count();
-        let mut command = Command::new(KEEPFS);
+        let mut command = Command::new(Cluster::chosen_program());
         self.spawn(command.args(["mount", token.trim(), "--state"]).arg(self.data(host)));
         self.wait_for_session(host);
         host

@@ -1,6 +1,7 @@
 //! Measures write latency on high-latency and low-bandwidth links, relative to plain TCP.
 //!
 //! `cargo bench --bench network -- [ROUND_TRIP_MS [KILOBITS]]`. The low-bandwidth part needs root.
+//! `KEEPFS_TEST_PROGRAM=PATH` measures another binary.
 
 mod delay;
 mod hosts;
@@ -41,7 +42,7 @@ fn median(mut times: Vec<Duration>) -> Duration {
 }
 
 /// Measures small writes with three replicas and four observers. Every mount reads after each
-/// write.
+/// write, except in the last row.
 fn long_links(round_trip: Duration) {
     let endpoint = |_| {
         let listen = free_address();
@@ -72,6 +73,19 @@ fn long_links(round_trip: Duration) {
         let time = median((0..SMALL_WRITES).map(write).collect());
         println!("a write on {name}: {time:.1?}, {:.2} round trips", time.div_duration_f64(echo));
     }
+
+    let file = File::create(hosts.mount(leader).join("unread")).unwrap();
+    let write = |number: u64| {
+        // A listing keeps each mount's lease.
+        (0..hosts.count())
+            .for_each(|host| drop(fs::read_dir(hosts.mount(host).join("lock")).unwrap()));
+        timed(|| file.write_all_at(&number.to_le_bytes(), 0).unwrap())
+    };
+    let time = median((0..SMALL_WRITES).map(write).collect());
+    println!(
+        "a write that nobody reads: {time:.1?}, {:.2} round trips",
+        time.div_duration_f64(echo)
+    );
 }
 
 /// Measures a large write with three replicas, each limited to `kilobits` per second of egress.

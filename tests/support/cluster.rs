@@ -94,10 +94,14 @@ impl Cluster {
         Cluster::of(program, addresses, settings)
     }
 
-    /// Starts `count` replicas of the binary that `KEEPFS_TEST_PROGRAM` names, or of Cargo's.
+    /// Returns the binary that `KEEPFS_TEST_PROGRAM` names, or Cargo's.
+    pub fn chosen_program() -> PathBuf {
+        std::env::var_os("KEEPFS_TEST_PROGRAM").unwrap_or_else(|| KEEPFS.into()).into()
+    }
+
+    /// Starts `count` replicas of [`Cluster::chosen_program`].
     pub fn start_chosen(count: usize, settings: Settings) -> Cluster {
-        let program = std::env::var_os("KEEPFS_TEST_PROGRAM").unwrap_or_else(|| KEEPFS.into());
-        let cluster = Cluster::start_as(Path::new(&program), count, settings);
+        let cluster = Cluster::start_as(&Cluster::chosen_program(), count, settings);
         cluster.wait_for_latest_level();
         cluster
     }
