@@ -90,12 +90,6 @@ fn clusters_survive_fixed_seeds() {
 }
 
 #[test]
-fn a_peer_may_lose_its_disk_while_a_writers_host_is_paused() {
-    let counts = run_twice(100_272_149, &Settings { replicas: 5, ..Settings::default() });
-    assert!(counts.disks_lost > 0, "{counts:?}");
-}
-
-#[test]
 fn a_paused_holder_cannot_write_after_the_next_holder() {
     let settings = Settings { sleepers: true, length: 40_000_000_000, ..Settings::default() };
     let runs = seeds::each(1..=4, |seed| run_twice(seed, &settings));

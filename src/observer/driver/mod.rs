@@ -1,8 +1,8 @@
 //! The observer's event loop. It owns the session client and is the only writer of the tree.
 //!
 //! Each iteration drains the inbox, handles all jobs and timeouts, and only then sends requests to
-//! the replica, so that they are batched. Times are nanoseconds of the monotonic cluster clock. Only
-//! [`Driver::run`] reads it, so the simulator can drive the rest.
+//! the replica, so that they are batched. Times are nanoseconds of the monotonic cluster clock.
+//! Only [`Driver::run`] reads it, so the simulator can drive the rest.
 
 mod apply;
 mod caching;
