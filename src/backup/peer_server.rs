@@ -3,6 +3,7 @@
 use super::catalog::{Catalog, sidecar};
 use super::file_id::FileId;
 use super::gc::references;
+use super::ingest::commit::Recorded;
 use super::metrics::Metrics;
 use super::repository::Repositories;
 use super::store::registry::StoreRegistry;
@@ -15,6 +16,9 @@ use crate::tree::ReplicaId;
 use crate::util::disk_reserve;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
 use std::sync::{Arc, Weak};
+
+/// The size limit of a [`Recorded`], which has two names.
+const RECORDED_BYTES_MAX: u64 = 4096;
 
 /// The handler for this replica's repositories. It holds no strong reference to the Raft node,
 /// whose transport owns it.
@@ -87,10 +91,18 @@ impl BulkHandler for Service {
                 self.ensure_keys(&store, repository).map_err(to_peer_error)?;
                 Ok(receipt::verify_files(&store, &files).map_err(to_peer_error)?.to_json())
             }
+            PeerRequest::Beside { .. } => {
+                let recorded: Recorded =
+                    serde_json::from_reader(data.take(length.min(RECORDED_BYTES_MAX)))?;
+                let catalog = self.catalog.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+
+                catalog.now().map_err(to_peer_error)?;
+                recorded.store(&*catalog, &store, repository).map_err(to_peer_error)?;
+                Ok(Vec::new())
+            }
             PeerRequest::Inventory { .. }
             | PeerRequest::Keys { .. }
             | PeerRequest::Needs { .. }
-            | PeerRequest::Beside { .. }
             | PeerRequest::Repositories => {
                 Err(io::Error::other("this resource can only be fetched"))
             }

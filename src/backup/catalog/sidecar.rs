@@ -57,19 +57,17 @@ pub fn has(store: &Store, name: &str, changed: u64) -> bool {
     store.root().join(DIRECTORY).join(manifest_file_name(name, changed)).exists()
 }
 
-/// Updates the sidecar: writes new records and deletes superseded ones.
-///
-/// A manifest that the tree lacks is kept as long as its snapshot file exists.
-pub fn write(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
+fn sealed_file_name(content: &[u8]) -> String {
+    format!("{SEALED_PREFIX}{}", FileId::of(content).short())
+}
+
+/// Writes new records, the keys before the manifests that they open.
+pub(crate) fn add(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
     let directory = store.root().join(DIRECTORY);
     make_directory(&directory)?;
-    let sealed = records
-        .sealed
-        .iter()
-        .map(|sealed| (format!("{SEALED_PREFIX}{}", FileId::of(sealed).short()), sealed));
-    let sealed: BTreeMap<_, _> = sealed.collect();
-    for (name, content) in &sealed {
-        let path = directory.join(name);
+
+    for content in &records.sealed {
+        let path = directory.join(sealed_file_name(content));
         if !path.exists() {
             store.write_sidecar_file(&path, content)?;
         }
@@ -78,6 +76,17 @@ pub fn write(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
         let changed = records.versions.get(name).copied().unwrap_or_default();
         store.write_sidecar_file(&directory.join(manifest_file_name(name, changed)), json)?;
     }
+    Ok(())
+}
+
+/// Updates the sidecar: writes new records and deletes superseded ones.
+///
+/// A manifest that the tree lacks is kept as long as its snapshot file exists.
+pub fn write(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
+    let directory = store.root().join(DIRECTORY);
+    add(store, records)?;
+
+    let sealed = BTreeSet::from_iter(records.sealed.iter().map(|it| sealed_file_name(it)));
     let snapshots = store.list(FileKind::Snapshot)?;
     let snapshots: BTreeSet<String> =
         snapshots.iter().map(|snapshot| snapshot.id.short()).collect();
@@ -92,7 +101,7 @@ pub fn write(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
                 }
                 _ => obsolete.push(path),
             },
-            None if name.starts_with(SEALED_PREFIX) && !sealed.contains_key(name) => {
+            None if name.starts_with(SEALED_PREFIX) && !sealed.contains(name) => {
                 other_sealed.push(path)
             }
             None => {}

@@ -5,11 +5,12 @@
 //! 2. The snapshot file is stored in `pending/`. This replica and the peers give receipts for all
 //!    files that the snapshot needs.
 //! 3. With enough receipts, the manifest is committed through the log.
-//! 4. The snapshot file is promoted to `snapshots/`.
+//! 4. Each holder promotes the snapshot file to `snapshots/`, and adds the manifest to its sidecar.
+//!    Its disk and the cluster key are then enough to recover the snapshot.
 //!
 //! A failure before the commit leaves nothing in the catalog or in `snapshots/`, only unused packs.
 
-use crate::backup::catalog::{Catalog, NewSnapshot, RecordError};
+use crate::backup::catalog::{Catalog, NewSnapshot, RecordError, sidecar};
 use crate::backup::engine::{Archived, Engine, WriteObserver};
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::gc::references;
@@ -18,13 +19,16 @@ use crate::backup::model::writer::Attribution;
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::push::{PeerResult, Queue, Replication};
-use crate::backup::transfer::peers::Peers;
+use crate::backup::store::Store;
+use crate::backup::transfer::peers::{PeerRequest, Peers};
 use crate::backup::transfer::placement::{Placement, Placer};
 use crate::backup::transfer::receipt::Receipt;
 use crate::error::Error;
+use crate::util::threads;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -200,7 +204,77 @@ impl SnapshotCommit {
             manifest.state = State::Suspect;
         }
         manifest.want(placement.wanted);
-        record(&*catalog, &repository, &manifest).map(|()| manifest)
+        record(&*catalog, &repository, &manifest)?;
+
+        Recorded::store_on_holders(&*catalog, &peers, &repository, &manifest, self.straggler)?;
+        Ok(manifest)
+    }
+}
+
+/// A snapshot whose manifest was just committed. Its holders get this as JSON.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Recorded {
+    node: String,
+    name: String,
+}
+
+impl Recorded {
+    /// Does step 4 here, and waits for the other holders for up to `timeout`.
+    fn store_on_holders(
+        catalog: &dyn Catalog,
+        peers: &Arc<dyn Peers>,
+        repository: &Repository,
+        manifest: &Manifest,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        let recorded = Recorded { node: manifest.host.clone(), name: manifest.name() };
+        let answers = recorded.announce(peers, manifest)?;
+        recorded.store(catalog, &repository.store, repository.id())?;
+
+        let deadline = Instant::now() + timeout;
+        while answers.recv_deadline(deadline).is_ok() {}
+        Ok(())
+    }
+
+    /// Asks the other holders for step 4. The channel closes when all have answered.
+    fn announce(&self, peers: &Arc<dyn Peers>, manifest: &Manifest) -> Result<Receiver<()>, Error> {
+        let (answered, answers) = bounded(manifest.holders.len());
+        let request = PeerRequest::Beside { repository: manifest.repository };
+        let mut holders = peers.others();
+        holders.retain(|peer| manifest.holders.iter().any(|it| it.replica == peer.name));
+
+        for peer in holders {
+            let json = serde_json::to_vec(self).expect("it is plain data");
+            let peers = Arc::clone(peers);
+            let answered = answered.clone();
+            threads::spawn_child("backup record", move || {
+                // Releases up to 0.1.4 refuse this, and leave it to their reconciler.
+                if let Err(error) = peers.push(peer.id, &request, json.len() as u64, &mut &*json) {
+                    log::info!("backup: {} stores the manifest later: {error}", peer.name);
+                }
+                let _ = answered.send(());
+            })?;
+        }
+        Ok(answers)
+    }
+
+    /// Does step 4 in the local copy of `repository`.
+    pub fn store(
+        &self,
+        catalog: &dyn Catalog,
+        store: &Store,
+        repository: FileId,
+    ) -> Result<(), Error> {
+        let Recorded { node, name } = self;
+        let manifest = Manifest::from_json(&catalog.manifest(node, name)?)?;
+        if manifest.repository != repository {
+            return Err(Error::Backup(format!("{name} belongs to another repository")));
+        }
+
+        if let Err(error) = store.promote(manifest.snapshot) {
+            log::warn!("backup of {node}: {error}; will retry in the background");
+        }
+        sidecar::add(store, &catalog.originals(node, &|other, _| other != name)?)
     }
 }
 
@@ -251,7 +325,7 @@ fn becomes_latest(catalog: &dyn Catalog, new: &Manifest) -> Result<bool, Error> 
     Ok(new.is_whole() && latest.is_ok_and(|latest| latest.series() == new.series()))
 }
 
-/// Commits the manifest and promotes the snapshot file.
+/// Commits the manifest.
 fn record(
     catalog: &dyn Catalog,
     repository: &Repository,
@@ -262,12 +336,7 @@ fn record(
     let json = Attribution { attributed: true }.to_json(manifest);
     let snapshot = NewSnapshot { name: manifest.name(), size, manifest: json };
     match catalog.record(node, snapshot) {
-        Ok(()) => {
-            if let Err(error) = repository.store.promote(manifest.snapshot) {
-                log::warn!("backup of {node}: {error}; will retry in the background");
-            }
-            Ok(())
-        }
+        Ok(()) => Ok(()),
         Err(RecordError::Never(error)) => {
             repository.store.forget_pending(manifest.snapshot).and(Err(error))
         }

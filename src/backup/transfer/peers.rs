@@ -6,6 +6,7 @@
 //! | `REPOSITORY/files` | fetch | the peer's inventory |
 //! | `REPOSITORY/keys` | fetch | the ids of its key files |
 //! | `REPOSITORY/manifests` | fetch | its sidecar |
+//! | `REPOSITORY/manifests` | push | the name of a manifest to add to that |
 //! | `REPOSITORY/needs/SNAPSHOT` | fetch | a snapshot's reference list |
 //! | `REPOSITORY/receipt` | push | a file list; the reply is a receipt |
 //! | `REPOSITORY/stays` | push | the same, but only a holder that keeps its copy replies |

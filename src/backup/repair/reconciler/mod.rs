@@ -123,6 +123,23 @@ impl Reconciler {
             pause =
                 (began.elapsed() * PAUSE_FACTOR).clamp(interval, interval * MAX_PAUSE_INTERVALS);
         }
+
+        let reconciler = shared.lock();
+        for node in reconciler.catalog.hosts().unwrap_or_default() {
+            if let Err(error) = reconciler.write_last_sidecar(&node) {
+                log::warn!("backup of {node}: {error}");
+            }
+        }
+    }
+
+    /// Writes what has changed since the last round, such as a hold or a password.
+    fn write_last_sidecar(&self, node: &str) -> Result<(), Error> {
+        match self.repositories.of_host(node, &*self.catalog)? {
+            Some(repository) if !sidecar::names(&repository.store)?.is_empty() => {
+                self.write_sidecar(node, &repository)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Reconciles every node once.
