@@ -21,7 +21,7 @@ use crate::backup::transfer::placement::Placement;
 use crate::backup::transfer::receipt::{Receipt, ReceiptReply};
 use crate::error::Error;
 use crate::util::threads;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::{Condvar, Mutex};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,6 +32,8 @@ use std::time::{Duration, Instant};
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The retry delay at the end of a backup, when the writer is waiting.
 const FINAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a writer waits for a peer without a session, which may be just starting.
+const ABSENT_WAIT: Duration = Duration::from_secs(1);
 
 /// The replication of one backup or prune. Dropping it cancels all but the transfers in progress.
 pub struct Replication {
@@ -40,6 +42,8 @@ pub struct Replication {
     candidates: Arc<Candidates>,
     /// The number of pusher threads started.
     pushers: usize,
+    /// The number of copies without which nothing can be committed.
+    required: usize,
     event_sender: Sender<PushEvent>,
     events: Receiver<PushEvent>,
     /// The snapshot files that were present at the start.
@@ -81,6 +85,7 @@ impl Replication {
             queue: Arc::default(),
             candidates: Arc::new(Mutex::new(placement.others(me).into())),
             pushers: 0,
+            required: placement.min_copies,
             event_sender,
             events,
             initial_snapshots,
@@ -147,7 +152,7 @@ impl Replication {
     ///
     /// Once `min_copies` replicas, including this one, have all files, the others are awaited only
     /// until `timeout` has passed. If it passes before that, another candidate is added and the
-    /// timeout restarts.
+    /// timeout restarts. Peers whose session has ended use up the timeout at once.
     pub fn finish(
         mut self,
         files: Vec<FileKey>,
@@ -159,27 +164,34 @@ impl Replication {
         let (mut copies, mut started) = (Vec::<PeerResult>::new(), Vec::new());
         let mut ended = 0;
         while ended < self.pushers {
-            let has_enough =
-                1 + copies.iter().filter(|result| result.receipt.is_ok()).count() >= min_copies;
-            let may_wait = !has_enough && self.candidates.lock().is_empty();
-            let event = match may_wait {
-                true => self.events.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                false => self.events.recv_deadline(deadline),
-            };
-            match event {
+            match self.events.recv_timeout(ABSENT_WAIT.min(timeout)) {
                 Ok(PushEvent::Started(peer)) => started.push(peer),
-                Ok(PushEvent::Finished(copy)) => copies.push(copy),
+                Ok(PushEvent::Finished(copy)) => {
+                    started.retain(|peer| *peer != copy.peer);
+                    copies.push(copy);
+                }
                 Ok(PushEvent::Exited) => ended += 1,
-                Err(_) if has_enough => break,
                 Err(_) => {
-                    deadline = Instant::now() + timeout;
-                    if let Err(error) = self.spawn_pusher() {
-                        log::warn!("{error}");
+                    let are_absent = self.are_absent(&started);
+                    if !are_absent && Instant::now() < deadline {
+                        continue;
+                    }
+
+                    let count = 1 + copies.iter().filter(|result| result.receipt.is_ok()).count();
+                    let is_final = are_absent && self.candidates.lock().is_empty();
+                    if count >= min_copies || is_final && count >= self.required {
+                        break;
+                    }
+
+                    match self.spawn_pusher() {
+                        Ok(true) => deadline = Instant::now() + timeout,
+                        Ok(false) => {}
+                        Err(error) => log::warn!("{error}"),
                     }
                 }
             }
         }
-        started.retain(|peer| copies.iter().all(|copy| copy.peer != *peer));
+
         let late = || {
             Err(Error::Backup(
                 "the peer is too slow and will fetch the remaining files itself".into(),
@@ -188,6 +200,12 @@ impl Replication {
         copies.extend(started.into_iter().map(|peer| PeerResult { peer, receipt: late() }));
         copies.sort_by(|one, other| one.peer.name.cmp(&other.peer.name));
         copies
+    }
+
+    fn are_absent(&self, peers: &[Peer]) -> bool {
+        let places = self.repository.peers.places();
+        !peers.is_empty()
+            && !places.iter().any(|place| place.is_here && peers.contains(&place.peer))
     }
 }
 

@@ -227,6 +227,10 @@ impl Peers for Replicas {
     }
 
     fn repack_room(&self, of: ReplicaId, repository: FileId) -> Option<u64> {
+        if !self.places().iter().any(|place| place.peer.id == of && place.is_here) {
+            return None;
+        }
+
         let name = RepackRequest::Room { repository }.to_string();
         let (_, answer) = self.bulk.fetch(of, BULK_KIND, &name, 0, u64::MAX).ok()?;
         io::read_to_string(answer.take(20)).ok()?.parse().ok()
