@@ -27,6 +27,11 @@ pub(crate) fn exists(data: &Path) -> bool {
     data.join(NAME).exists()
 }
 
+/// Returns whether `keepfs recover --from` has made the seed. An import comes with its settings.
+pub(crate) fn is_recovered(data: &Path) -> bool {
+    exists(data) && data.join("backup").exists()
+}
+
 pub(crate) fn load(data: &Path, max_level: Level) -> Result<Tree, Error> {
     let path = data.join(NAME);
     let loaded = snapshots::list(&path).and_then(|files| {

@@ -343,6 +343,10 @@ impl Replica {
         command.args(["serve", "--listen", &self.address]);
         // Replicas of other clusters have the same names, and would share the default directory.
         command.env("KEEPFS_RUN", self.mount.with_file_name(".run"));
+        // Otherwise the tree's node would appear at any point of a test, depending on the load.
+        if self.program == Path::new(KEEPFS) {
+            command.env("KEEPFS_TREE_BACKUP", "off");
+        }
         match &self.entry {
             _ if self.data.join("identity").exists() => {}
             StartMode::Join { address } => drop(command.args(["--join", address])),

@@ -32,7 +32,7 @@ const STRATEGY: &str = "stream keep='last 24, daily 14, weekly 8' lock=none\n";
 /// The file in the node that names the newest snapshot and the change mark of its tree.
 const SAVED: &str = ".saved";
 /// The longest pause between two checks of whether a save is due, and so before a retry.
-const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of the thread that saves the tree.
 #[derive(Clone)]
@@ -55,9 +55,8 @@ impl TreeBackup {
             if !self.backup_dir.is_coordinator(&self.me) || self.is_paused() {
                 continue;
             }
-            // Frequent restarts must not postpone the next save forever.
             let is_due = checked.unwrap_or(started).elapsed() >= self.period
-                || checked.is_none() && self.newest().is_some_and(|it| self.is_old(&it));
+                || checked.is_none() && self.is_overdue();
             let began = Instant::now();
             let save = || {
                 let result = self.save();
@@ -83,7 +82,14 @@ impl TreeBackup {
         newest_first(&*self.catalog, NODE).ok()?.next().map(|(_, manifest)| manifest)
     }
 
-    fn is_old(&self, manifest: &Manifest) -> bool {
+    /// Returns whether this daemon's first save cannot wait for a period: the tree has content but
+    /// no backup, or frequent restarts have postponed it.
+    fn is_overdue(&self) -> bool {
+        let Some(manifest) = self.newest() else {
+            let tree = self.backup_dir.0.frozen();
+            return tree.sealed(Ino::BACKUP).is_some() || tree.has_user_entries();
+        };
+
         let age = |finished| Timestamp::now().duration_since(finished).unsigned_abs();
         manifest.finished_at().is_none_or(|finished| age(finished) >= self.period)
     }

@@ -118,15 +118,19 @@ fn render(report: &Report, data: &Path) -> String {
         false => "Not everything is back. Before the first start, you can run this again.\n",
     };
 
-    let data = data.display();
-    text += &format!("Start one replica on {data}, without `bootstrap` and `join`.\n");
-    text + match report.rehearsal {
+    text += match report.rehearsal {
         true => "It is a rehearsal: it writes nothing to the bucket, and runs no strategy.\n",
         false => {
-            "It takes over the bucket, and runs the strategies of the host whose name it has.\n\
-             Let the other replicas join it, and give each observer a fresh token.\n"
+            "The new cluster takes over the bucket. Each node's tasks are held until you restore\n\
+             its files or resume it. Let other replicas join, and give observers fresh tokens.\n"
         }
-    }
+    };
+
+    let data = escape::line(shell_words::quote(&data.to_string_lossy()));
+    text + &format!(
+        "Start one replica, without `bootstrap` and `join`. To set `bucket` first, add --no-start.\n\n  \
+         keepfs init --data {data}\n"
+    )
 }
 
 fn row(node: &NodeReport) -> Vec<String> {

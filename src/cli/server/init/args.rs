@@ -13,7 +13,8 @@ pub(super) const DEFAULT_PORT: u16 = 7411;
 /// Without systemd, it says how to start the replica. Run it as root.
 ///
 /// An existing key, settings and data are never overwritten. Run the command again to continue
-/// after a failure, or to get a new token.
+/// after a failure, or to get a new token. A directory from `keepfs recover --from` starts the
+/// recovered cluster.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -15,7 +15,7 @@ use crate::admin::{Daemon, Verb};
 use crate::cli::print_line;
 use crate::cluster::MemberStatus;
 use crate::config::{Config, DEFAULT_FILE};
-use crate::disk::DataDirectory;
+use crate::disk::{DataDirectory, seed};
 use crate::error::Error;
 use crate::mount::seal;
 use crate::node::{KEY_FILE, NewReplica, NodeConfig, Start};
@@ -95,14 +95,18 @@ fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
     check_key(&node, token)?;
     // The port stays bound, so that a `listen` that overlaps it fails too.
     let _http = settings::reserve_http(&config.http)?;
-    let replica =
-        NewReplica::open(&node)?.ok_or_else(|| InitError::DataInUse(node.data.clone()))?;
+    let open = || -> Result<NewReplica<'_>, Error> {
+        Ok(NewReplica::open(&node)?.ok_or_else(|| InitError::DataInUse(node.data.clone()))?)
+    };
     if let Some(token) = token {
-        let keyring = replica.join(token).map_err(InitError::Join)?;
+        let keyring = open()?.join(token).map_err(InitError::Join)?;
         if !key_path.exists() {
             create_file(key_path, &keyring.to_text(), 0o600)?;
         }
+    } else if seed::is_recovered(&node.data) {
+        adopt_key(&node.data, key_path)?;
     } else {
+        let replica = open()?;
         key::create_if_missing(key_path)?;
         replica.bootstrap()?;
     }
@@ -123,6 +127,22 @@ fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
     Ok(config.core)
 }
 
+/// Makes the key of a recovered data directory this host's.
+fn adopt_key(data: &Path, key_path: &Path) -> Result<(), Error> {
+    let recovered = Keyring::read(&data.join(KEY_FILE))?;
+    if !key_path.exists() {
+        return create_file(key_path, &recovered.to_text(), 0o600);
+    }
+
+    if Keyring::read(key_path)?.known().any(|key| key == recovered.signs()) {
+        return Ok(());
+    }
+    Err(Error::Configuration(format!(
+        "{KEY_PATH} is not the key of the cluster that was recovered in {}: move it aside",
+        data.display()
+    )))
+}
+
 /// Returns the existing settings, if they agree with the command line.
 fn resume(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
     print_line(format_args!("Using the existing {DEFAULT_FILE}."));
@@ -130,7 +150,7 @@ fn resume(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
     let node = config.node()?;
     check_key(&node, token)?;
     let can_start_empty = match node.start {
-        Start::Existing => false,
+        Start::Existing => token.is_none() && seed::exists(&node.data),
         // The start would create a cluster, but the user has asked to join one.
         Start::Bootstrap(_) => token.is_none(),
         Start::Join(_) | Start::JoinByToken(_) => true,
