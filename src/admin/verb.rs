@@ -48,6 +48,7 @@ verbs! {
     BackupRebuild = "backup.rebuild",
     BackupRecoveryKey = "backup.recovery_key",
     BackupRestic = "backup.restic",
+    BackupRestored = "backup.restored",
     BackupRun = "backup.run",
     BackupSelect = "backup.select",
     BackupStatus = "backup.status",

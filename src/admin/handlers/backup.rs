@@ -6,7 +6,7 @@ use crate::backup::model::manifest::Manifest;
 use crate::backup::model::writer::Attribution;
 use crate::backup::restore::{Depth, Dump, OpenedTarget, Output, Provenance, Target, Wanted};
 use crate::backup::run::RELEASE;
-use crate::backup::run::status::pause::set_paused;
+use crate::backup::run::status::pause::{note_restore, set_paused};
 use crate::backup::run::status::summary::Assessment;
 use crate::cluster::streams::{StreamStore, wait};
 use crate::error::errno_of;
@@ -256,6 +256,16 @@ pub fn hold(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 pub fn pause(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let PauseArguments { host, paused } = request.arguments()?;
     to_json(set_paused(request.writer(), &host, paused)?)
+}
+
+/// Notes that the caller has restored a path of a node on its own host.
+pub fn restored(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    let JobArguments { host: node, what: path } = request.arguments()?;
+    let host = match &request.caller {
+        Caller::Local { .. } => request.node.name(),
+        Caller::Remote(caller) => &caller.name,
+    };
+    to_json(note_restore(request.writer(), &node, host, &path)?)
 }
 
 /// Starts a job as a write to the node's control file `file` would, and waits for its result.

@@ -115,6 +115,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::BackupQuorum => status::has_quorum(request),
         Verb::BackupRecoveryKey => keys::recovery_key(request),
         Verb::BackupRestic => keys::restic(request),
+        Verb::BackupRestored => backup::restored(request),
         Verb::BackupRun => backup::run(request),
         Verb::BackupStatus => backup::status(request),
         Verb::BackupUnlock => keys::unlock(request),
@@ -176,6 +177,7 @@ fn authorize(
         Verb::BackupDrill => on_control_file("drill"),
         Verb::BackupHold => on_control_file("hold"),
         Verb::BackupPrune => on_control_file("prune"),
+        Verb::BackupRestored => on_control_file("paused"),
         Verb::BackupRun => on_control_file("run"),
         Verb::LockBreak => {
             let lock::BreakArguments { ino } = request.arguments()?;

@@ -12,10 +12,12 @@ use crate::backup::gc::mark_bad::record_loss;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repair::rebuild::{Action, FoundRepository, Rebuilder, Step};
 use crate::backup::repository::Repository;
+use crate::backup::run::status::history::{HISTORY, History};
+use crate::backup::run::status::pause;
 use crate::cluster::graft::explain;
 use crate::cluster::tree_recovery::put_file;
 use crate::error::Error;
-use crate::tree::Ino;
+use crate::tree::{Ino, LOST_HISTORY};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
@@ -58,6 +60,7 @@ impl CatalogUpdate<'_> {
             if let Some(repository) = self.rebuilder.repositories.of_host(&node, self.catalog)? {
                 self.check_node(&node, &repository, found)?;
             }
+            self.mark_history_lost(&node)?;
             self.list_node(node)?;
         }
         Ok(())
@@ -104,6 +107,22 @@ impl CatalogUpdate<'_> {
             (None, None) => return Ok(()),
         };
         put_file(cluster, directory, b"host", host.as_bytes())
+            .map_err(|failure| Error::Backup(format!("{node}: {}", explain(failure))))
+    }
+
+    /// Makes the node's next owner hold its tasks, as after the manual steps.
+    fn mark_history_lost(&self, node: &str) -> Result<(), Error> {
+        let cluster = self.catalog.cluster();
+        let tree = cluster.frozen();
+        let Ok(directory) = tree.lookup(Ino::BACKUP_NODE, node.as_bytes()) else { return Ok(()) };
+        if !pause::has_runs(self.catalog, node)? {
+            return Ok(());
+        }
+
+        let file = tree.lookup(directory, HISTORY.as_bytes());
+        let history = file.and_then(|file| text_files::content(&tree, file));
+        let history = history.unwrap_or_else(|_| History::default().to_json());
+        put_file(cluster, directory, LOST_HISTORY.as_bytes(), &history)
             .map_err(|failure| Error::Backup(format!("{node}: {}", explain(failure))))
     }
 

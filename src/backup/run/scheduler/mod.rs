@@ -21,7 +21,7 @@ use super::job::{Job, TaskRunner, select_tasks};
 use super::lock::RunLocks;
 use super::progress::RunProgress;
 use super::requests::forwarded::{
-    self, CANCEL, DRILL, PRUNE, PendingRequests, RunReply, RunRequest,
+    self, CANCEL, DRILL, PRUNE, PendingRequests, RUN, RunReply, RunRequest,
 };
 use super::status::files::{BackupDir, Node};
 use super::status::history::HISTORY;
@@ -355,26 +355,8 @@ impl Scheduler {
         }
         if owned.running.is_some() {
             owned.check_cancellation(&backup_dir, &requests);
-        } else if let Some((ino, order)) = requests.first().filter(|(_, order)| order.file == PRUNE)
-        {
-            self.handle_prune_request(node, *ino, order);
         } else if let Some((ino, order)) = requests.first() {
-            let result = match &*order.what {
-                CANCEL => Err("nothing runs".to_owned()),
-                word => select_tasks(tasks.clone(), word),
-            };
-            let name = format!("{}, at {}", order.what, order.by);
-            match result {
-                Ok(tasks) => self.start_run(node, tasks, name, vec![*ino]),
-                Err(why) => {
-                    if order.what != CANCEL {
-                        let text = render::failure_report(&name, &why).into_bytes();
-                        owned.pending_writes.insert("run", text);
-                        owned.flush(&backup_dir, node);
-                    }
-                    reply_all(&backup_dir, &[*ino], &RunReply { errno: libc::EINVAL, why });
-                }
-            }
+            self.handle_request(node, &tasks, *ino, order);
         } else if !is_paused {
             let is_due = |task: &&Task| due(owned, task).is_some_and(|due| due <= now);
             let tasks: Vec<Task> = tasks.iter().filter(is_due).cloned().collect();
@@ -389,6 +371,31 @@ impl Scheduler {
             self.drill_if_due(node, &named_tasks, strategy_mtime, &now);
         }
         self.publish_status(node, &named_tasks, &faults, &due);
+    }
+
+    /// Starts a requested run or prune of an idle node, or refuses it.
+    fn handle_request(&mut self, node: &Node, tasks: &[Task], ino: Ino, order: &RunRequest) {
+        let note = pause::note(&self.backup_dir, node);
+        let obstacle = pause::hold_message(&node.name, note.as_deref());
+        let selected = match obstacle {
+            _ if order.what == CANCEL => Err("nothing runs".to_owned()),
+            Some(why) => Err(why),
+            None if order.file == PRUNE => return self.handle_prune_request(node, ino, order),
+            None => select_tasks(tasks.to_vec(), &order.what),
+        };
+
+        let trigger = format!("{}, at {}", order.what, order.by);
+        let why = match selected {
+            Ok(tasks) => return self.start_run(node, tasks, trigger, vec![ino]),
+            Err(why) => why,
+        };
+
+        if let Some(owned) = self.owned.get_mut(&node.name).filter(|_| order.what != CANCEL) {
+            let file = if order.file == PRUNE { PRUNE } else { RUN };
+            owned.pending_writes.insert(file, render::failure_report(&trigger, &why).into_bytes());
+            owned.flush(&self.backup_dir, node);
+        }
+        reply_all(&self.backup_dir, &[ino], &RunReply { errno: libc::EINVAL, why });
     }
 
     /// Records the start of a run in the history and spawns its thread.

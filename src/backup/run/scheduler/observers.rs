@@ -6,9 +6,11 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::agent::Hook;
 use crate::backup::run::status::files::Node;
 use crate::backup::run::status::health::Alarm;
-use crate::backup::run::status::history::HISTORY;
+use crate::backup::run::status::history::{HISTORY, HostIdentity};
+use crate::backup::run::status::pause;
 use crate::backup::strategy::Fault;
 use crate::backup::strategy::task::Task;
+use crate::error::Error;
 use crate::tree::{Command, LOST_HISTORY};
 use crate::util::escape;
 use crate::util::threads;
@@ -59,6 +61,7 @@ impl Scheduler {
         let is_idle = self.owned.get(&node.name).is_none_or(|it| it.running.is_none());
         let lost_history = backup_dir.read(node.directory, LOST_HISTORY);
         if let Some(history) = lost_history.filter(|_| is_idle && !tasks.is_empty()) {
+            self.hold(node, &tasks).ok()?;
             self.owned.remove(&node.name);
             backup_dir.put(node.directory, HISTORY, &history).ok()?;
             let name = LOST_HISTORY.as_bytes().into();
@@ -66,10 +69,42 @@ impl Scheduler {
         }
 
         let load = || NodeState::load(backup_dir, node);
-        let owned = self.owned.entry(node.name.clone()).or_insert_with(load);
+        let before = self.owned.entry(node.name.clone()).or_insert_with(load).history.host.clone();
+        let identity = self.identity_of(node).or(before.clone());
+
+        // An operator who writes another name into `host` means that host's files.
+        if let (Some(before), Some(now)) = (&before, &identity)
+            && before.name == now.name
+            && before.number != now.number
+        {
+            self.hold(node, &tasks).ok()?;
+        }
+
+        let owned = self.owned.get_mut(&node.name)?;
+        owned.history.host = identity;
         owned.set_host(host);
         owned.refusal = refusal;
         Some((tasks, faults))
+    }
+
+    fn identity_of(&self, node: &Node) -> Option<HostIdentity> {
+        let name = self.backup_dir.host(node)?;
+        let tree = self.backup_dir.0.tree();
+
+        let number = match tree.members().iter().find(|member| member.name == name) {
+            Some(member) => member.incarnation,
+            None => tree.binding(&name)?.key,
+        };
+        (number != 0).then_some(HostIdentity { name, number })
+    }
+
+    /// Keeps the blank files of a new host from becoming the newest snapshot.
+    fn hold(&self, node: &Node, tasks: &[Task]) -> Result<(), Error> {
+        let has_only_streams = !tasks.is_empty() && tasks.iter().all(Task::is_of_streams);
+        if has_only_streams || !pause::has_runs(&*self.catalog, &node.name)? {
+            return Ok(());
+        }
+        pause::hold(&self.backup_dir, node)
     }
 
     /// Has an observer run the `notify` commands that no replica may run, for each new alarm.

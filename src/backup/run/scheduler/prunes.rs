@@ -15,7 +15,7 @@ use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::run::job::{WriteGuard, confirm_owner};
 use crate::backup::run::lock::RunLocks;
 use crate::backup::run::progress::RunProgress;
-use crate::backup::run::requests::forwarded::{CANCEL, RunReply, RunRequest};
+use crate::backup::run::requests::forwarded::{RunReply, RunRequest};
 use crate::backup::run::scheduler::node_state::{ActiveRun, reply_all};
 use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::strategy::DEFAULT_LOCK;
@@ -74,7 +74,7 @@ impl Scheduler {
                     if request.what == PLAN { PruneMode::DryRun } else { PruneMode::Reclaim };
                 return self.start_prune(node, mode, trigger, vec![ino]);
             }
-            CANCEL => "nothing runs".to_owned(),
+
             what => format!("write `yes` or `plan`, not {}", what.escape_debug()),
         };
         reply_all(&self.backup_dir, &[ino], &RunReply { errno: libc::EINVAL, why: refusal });

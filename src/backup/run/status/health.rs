@@ -3,6 +3,7 @@
 
 use super::expected_tasks::Emptied;
 use super::history::parse_time;
+use super::pause;
 use super::record::{HostState, KeyHolder, NodeRecord, TaskState};
 use crate::backup::model::manifest::timestamp;
 use crate::backup::strategy::Strategy;
@@ -133,6 +134,11 @@ struct Review<'a> {
 
 impl Review<'_> {
     fn host(&mut self) {
+        if let Some(message) = pause::hold_message(&self.record.name, self.record.paused.as_deref())
+        {
+            self.fail_with_alarm(ProblemKind::Host, message);
+        }
+
         match &self.record.host_state {
             HostState::Replica | HostState::Observer { scheduler: Some(_) } => {}
             HostState::Invalid(fault) => {

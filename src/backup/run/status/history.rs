@@ -54,6 +54,17 @@ pub struct History {
     /// Older releases do not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<OwnerReport>,
+    /// The host that last had the node. Releases up to 0.1.4 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostIdentity>,
+}
+
+/// One installation of a host.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HostIdentity {
+    pub name: String,
+    /// The id of a replica's data directory, or the number of an observer's certificate.
+    pub number: u64,
 }
 
 /// The part of a node's status that only its owner knows.

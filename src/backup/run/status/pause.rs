@@ -1,16 +1,89 @@
 //! Pauses a node: nothing of it starts on schedule while its directory has the file `paused`.
 //! In a rehearsal, every node is paused.
+//!
+//! keepfs itself pauses a node whose host may have lost its files. Such a node is *held*: it also
+//! refuses requested runs and prunes, and is a failure, until its paths are restored.
 
 use super::files::{BackupDir, Node};
+use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::model::manifest::timestamp;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::tree::Command;
 use crate::util::escape;
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
 use std::sync::Arc;
 
 pub const PAUSED: &str = "paused";
+/// The first line of a held node's `paused`. Each further line is a path that has been restored.
+const HELD: &str = "held: its host is new, and may lack its files";
+
+/// The state of a node after a restore on its host.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AfterRestore {
+    NotHeld,
+    StillHeld,
+    Resumed,
+}
+
+/// Returns the message for a node whose [`note`] says that it is held.
+pub(crate) fn hold_message(node: &str, note: Option<&str>) -> Option<String> {
+    let node = shell_words::quote(node);
+    (note == Some(HELD))
+        .then(|| format!("{HELD}: restore them, or run `keepfs backup resume {node}`"))
+}
+
+/// Returns whether a run could displace one of the node's snapshots.
+pub(crate) fn has_runs(catalog: &dyn Catalog, node: &str) -> Result<bool, Error> {
+    Ok(newest_first(catalog, node)?.any(|(_, it)| it.run.is_some() || it.strategy.is_some()))
+}
+
+/// Holds a node, unless it is paused.
+pub(crate) fn hold(backup_dir: &BackupDir, node: &Node) -> Result<(), Error> {
+    if note(backup_dir, node).is_some() {
+        return Ok(());
+    }
+
+    log::warn!("backup of {}: {HELD}", escape::line(&node.name));
+    backup_dir.put(node.directory, PAUSED, format!("{HELD}\n").as_bytes())
+}
+
+/// Notes that all of `path` is back on `host`. Resumes a held node once all its sources are.
+pub(crate) fn note_restore(
+    cluster: Arc<dyn Cluster>,
+    name: &str,
+    host: &str,
+    path: &str,
+) -> Result<AfterRestore, Error> {
+    let backup_dir = BackupDir::new(Arc::clone(&cluster));
+    let is_held = |node: &Node| note(&backup_dir, node).as_deref() == Some(HELD);
+    let Some(node) = backup_dir.node(name).filter(is_held) else {
+        return Ok(AfterRestore::NotHeld);
+    };
+    if backup_dir.host(&node).as_deref() != Some(host)
+        || !path.starts_with('/')
+        || path.contains('\n')
+    {
+        return Ok(AfterRestore::StillHeld);
+    }
+
+    let text = format!("{}{path}\n", backup_dir.read_text(&node, PAUSED));
+    let is_back =
+        |path: &Path| text.lines().any(|top| top.starts_with('/') && path.starts_with(top));
+    let (tasks, faults) = backup_dir.tasks(&node);
+    let mut sources = tasks.iter().map(|task| &task.strategy);
+
+    // Nothing shows whether a dump has been loaded.
+    if faults.is_empty()
+        && sources.all(|it| it.command.is_none() && it.paths.iter().all(|path| is_back(path)))
+    {
+        return set_paused(cluster, name, false).map(|_| AfterRestore::Resumed);
+    }
+    backup_dir.put(node.directory, PAUSED, text.as_bytes()).map(|()| AfterRestore::StillHeld)
+}
 
 /// Returns the text of the node's `paused` for `status`, or `None` if the node is not paused.
 pub fn note(backup_dir: &BackupDir, node: &Node) -> Option<String> {
@@ -21,6 +94,7 @@ pub fn note(backup_dir: &BackupDir, node: &Node) -> Option<String> {
     let text = backup_dir.read(node.directory, PAUSED)?;
     Some(match String::from_utf8_lossy(&text).trim() {
         "" => "yes".to_owned(),
+        text if text.starts_with(HELD) => HELD.to_owned(),
         text => escape::message(text),
     })
 }
@@ -36,7 +110,10 @@ pub fn set_paused(cluster: Arc<dyn Cluster>, node: &str, is_paused: bool) -> Res
             "this cluster is a rehearsal: nothing starts on schedule".into(),
         ));
     }
-    if backup_dir.read(node.directory, PAUSED).is_some() == is_paused {
+
+    // A pause replaces a hold, and so ends its alarm.
+    let is_held = note(&backup_dir, &node).as_deref() == Some(HELD);
+    if backup_dir.read(node.directory, PAUSED).is_some() == is_paused && !is_held {
         return Ok(false);
     }
     if is_paused {

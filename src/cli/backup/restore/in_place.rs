@@ -109,7 +109,7 @@ fn destination(args: &Args, header: &ReadHeader, dest: &Path) -> Result<PathBuf,
 }
 
 /// Returns whether two absolute paths name the same entry, however they are spelled.
-fn is_same_place(one: &Path, other: &Path) -> bool {
+pub(super) fn is_same_place(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     let is_same_directory =
         |one: &Path, other: &Path| one.is_dir() && identity(one) == identity(other);

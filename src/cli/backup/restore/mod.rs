@@ -10,6 +10,7 @@ use crate::backup::restore::{
     receive,
 };
 use crate::backup::run::bytes;
+use crate::backup::run::status::pause::AfterRestore;
 use crate::cli::{print, print_error};
 use crate::error::Error;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -174,7 +175,30 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
         true => print(format!("{:#}\n", summary.to_json()).as_bytes())?,
         false => summary.print()?,
     }
+    if summary.is_complete() {
+        end_hold(daemon, &summary);
+    }
     Ok(summary.is_complete())
+}
+
+/// Tells the daemon if all of a path is back in its place, and the user what that means.
+fn end_hold(daemon: &Daemon, Summary { args, header, dest, .. }: &Summary<'_>) {
+    let top = header.origin.as_deref().unwrap_or(Path::new("/"));
+    let replaces = matches!(args.overwrite, Overwrite::Always | Overwrite::IfChanged);
+    if args.dry_run || args.has_patterns() || !replaces || !in_place::is_same_place(dest, top) {
+        return;
+    }
+
+    // After a failure, as with an earlier release, the status still shows any hold.
+    let node = &header.manifest.host;
+    match daemon.request(Verb::BackupRestored, json!({"host": node, "what": top.to_string_lossy()}))
+    {
+        Ok(AfterRestore::Resumed) => print_error(format!("the backups of {node} are resumed")),
+        Ok(AfterRestore::StillHeld) => print_error(format!(
+            "the backups of {node} stay held: restore the rest, or use `keepfs backup resume`"
+        )),
+        Ok(AfterRestore::NotHeld) | Err(_) => {}
+    }
 }
 
 fn write_to_disk<'a>(
