@@ -3,7 +3,10 @@
 //! The services of mounts, of consoles and of `keepfs backup` all ask [`decide`]. Changes to the
 //! tree do not pass through them; the state machine checks those.
 
+use super::catalog::{SNAPSHOTS, text_files};
+use super::model::manifest::Manifest;
 use super::run::requests::forwarded::{CANCEL, DRILL, PRUNE, RUN};
+use super::strategy::parse_tasks;
 use crate::cluster::streams::RESTORE;
 use crate::peers::identity::Role;
 use crate::peers::rpc::call::Call;
@@ -142,7 +145,8 @@ pub(super) fn decide(
         NodeAction::ReadStream | NodeAction::ReadFiles => true,
         NodeAction::WriteStream => !is_tree_node_name(name.as_bytes()),
         NodeAction::MarkSuspect { is_writer } => is_writer,
-        NodeAction::Control { file: RUN | DRILL, text } => text.trim() != CANCEL,
+        NodeAction::Control { file: RUN, text } => text.trim() != CANCEL && keeps_all(tree, node),
+        NodeAction::Control { file: DRILL, text } => text.trim() != CANCEL,
         NodeAction::Control { file: PRUNE, text } => text.trim() == "plan",
         NodeAction::Control { file, .. } => file == "verify",
         NodeAction::Accept => false,
@@ -151,8 +155,24 @@ pub(super) fn decide(
     require(is_open_to_all || manages, Denial::OtherHost)
 }
 
+/// Returns whether no new snapshot of a run displaces an old one.
+fn keeps_all(tree: &Tree, node: Ino) -> bool {
+    let find = |name: &str| {
+        text_files::content(tree, tree.lookup(Ino::BACKUP_STRATEGY, name.as_bytes()).ok()?).ok()
+    };
+    let tasks = parse_tasks(&text_files::reviewed_strategy(tree, node), &find);
+    tasks.iter().flatten().all(|task| task.strategy.keep.is_none())
+}
+
+/// Returns the host that wrote what the node's `backup` file reads as.
+fn latest_writer(tree: &Tree, node: Ino) -> Option<String> {
+    let name = tree.stream_latest(tree.lookup(node, b"backup").ok()?)?;
+    let file = tree.lookup(tree.lookup(node, SNAPSHOTS.as_bytes()).ok()?, &name).ok()?;
+    Some(Manifest::from_json(&text_files::content(tree, file).ok()?).ok()?.writer)
+}
+
 /// Returns whether an observer whose root is squashed may do `action`: an ordinary user could, or
-/// the observer reads what it has backed up itself.
+/// the observer reads what it has backed up itself. It never reads another host's data.
 fn needs_no_root(
     tree: &Tree,
     observer: Option<ObserverId<'_>>,
@@ -167,9 +187,16 @@ fn needs_no_root(
         NodeAction::ReadFiles => runs_node,
         // The mode of a `backup` directory says nothing about who may read its former contents.
         NodeAction::ReadStream => {
+            // A dump is usually created with mode 644, and root there can become any user.
+            let is_own = |it: ObserverId<'_>| {
+                tree.manages_node(it, node)
+                    || !tree.is_replica_name(it.name)
+                        && latest_writer(tree, node).as_deref() == Some(it.name)
+            };
             runs_node
-                || stream
-                    .is_some_and(|it| !it.is_directory() && tree.opens_for_users(it.ino, false))
+                || observer.is_none_or(is_own)
+                    && stream
+                        .is_some_and(|it| !it.is_directory() && tree.opens_for_users(it.ino, false))
         }
         NodeAction::WriteStream | NodeAction::MarkSuspect { .. } => {
             stream.is_some_and(|it| tree.opens_for_users(it.ino, true))
@@ -206,7 +233,7 @@ mod tests {
             (on("db", ReadFiles), [OK, OK, SQUASHED]),
             (on("own", ReadFiles), [OK, OK, OK]),
             (on("unknown", ReadFiles), [OK, OK, SQUASHED]),
-            (on("db", ReadStream), [OK, OK, OK]),
+            (on("db", ReadStream), [OK, OK, SQUASHED]),
             (on("web7", ReadStream), [OK, OK, SQUASHED]),
             (on("db", WriteStream), [OK, OK, SQUASHED]),
             (on("web7", WriteStream), [OK, OK, OK]),

@@ -43,8 +43,8 @@ impl fmt::Display for Fault {
 
 /// The reason why an entry is not a task.
 enum EntryError {
-    /// The entry has neither a path nor a command, which a later line may add.
-    NoSource(Fault),
+    /// It lacks a source, or a setting that tells it from an earlier task.
+    Incomplete(Fault),
     Invalid(Fault),
 }
 
@@ -57,7 +57,7 @@ impl From<Fault> for EntryError {
 impl EntryError {
     fn into_fault(self) -> Fault {
         match self {
-            EntryError::NoSource(fault) | EntryError::Invalid(fault) => fault,
+            EntryError::Incomplete(fault) | EntryError::Invalid(fault) => fault,
         }
     }
 }
@@ -137,7 +137,7 @@ fn resolve_tasks(
                 "line {first} backs up the same source with this strategy: use another strategy \
                  or `name`"
             );
-            Err(EntryError::Invalid(Fault { line: task.line, why }))
+            Err(EntryError::Incomplete(Fault { line: task.line, why }))
         }
     };
 
@@ -148,15 +148,11 @@ fn resolve_tasks(
         .collect()
 }
 
-/// Returns whether `text` ends in a block of `key = value` lines that only lacks its source. A
-/// shell writes such a block line by line, so the next write may complete it.
+/// Returns whether only the last task of `text` has an error, which a further `key = value` line
+/// can mend. A shell writes line by line.
 pub(crate) fn is_unfinished(text: &[u8], find: &dyn Fn(&str) -> Option<Vec<u8>>) -> bool {
-    let first_error = resolve_tasks(text, find).into_iter().find_map(Result::err);
-    let Some(EntryError::NoSource(fault)) = first_error else { return false };
-    let lines = syntax::lines(text).into_iter().flatten();
-    let block: Vec<_> = lines.filter(|line| line.number >= fault.line).collect();
-    let is_setting = |line: &Line<'_>| line.key().is_some_and(syntax::is_key);
-    block.last().is_some_and(is_setting) && block.iter().skip(1).all(is_setting)
+    let mut tasks = resolve_tasks(text, find);
+    matches!(tasks.pop(), Some(Err(EntryError::Incomplete(_)))) && tasks.iter().all(Result::is_ok)
 }
 
 /// Returns the strategy files that a node's `strategy` names, each with its first line there.
@@ -247,7 +243,7 @@ fn resolve_task(
         )
         .into()),
         (None, true) => {
-            Err(EntryError::NoSource(fault(format!("{name} has neither a path nor a command"))))
+            Err(EntryError::Incomplete(fault(format!("{name} has neither a path nor a command"))))
         }
         (Some(_), false) => {
             Err(fault(format!("{name} has both paths and a command; remove one")).into())

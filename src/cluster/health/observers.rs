@@ -66,15 +66,24 @@ pub(crate) fn directory(tree: &Tree) -> Option<Ino> {
     tree.lookup(Ino::BACKUP, DIRECTORY.as_bytes()).ok()
 }
 
+/// An observer's client is named after its certificate and, behind a dot, its process.
+fn certificate_of(client: &[u8]) -> &[u8] {
+    client.split(|byte| *byte == b'.').next().unwrap_or_default()
+}
+
+/// Returns whether the observer with this certificate has a session, and so is not missing.
+pub(crate) fn has_session(tree: &Tree, key: u64) -> bool {
+    let name = observer_name(key, None);
+    tree.sessions().iter().any(|it| certificate_of(&it.client) == &name[..])
+}
+
 /// Returns the expected observers. Locks the tree for one record at a time.
 pub(crate) fn expected(cluster: &dyn Cluster) -> Vec<Expected> {
     let Some(directory) = directory(&cluster.tree()) else { return Vec::new() };
     let names = Vec::from_iter(cluster.tree().names(directory).take(RECORDS_MAX).map(Vec::from));
 
-    // An observer's client is named after its certificate and, behind a dot, its process.
     let sessions = cluster.tree().sessions();
-    let certificates: BTreeSet<&[u8]> =
-        sessions.iter().filter_map(|it| it.client.split(|byte| *byte == b'.').next()).collect();
+    let certificates = BTreeSet::from_iter(sessions.iter().map(|it| certificate_of(&it.client)));
 
     let examine = |name: &Vec<u8>| {
         let record = Record::read(&cluster.tree(), directory, name)?;

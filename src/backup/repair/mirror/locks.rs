@@ -40,7 +40,7 @@ impl ObjectLocks {
         // An administrator can shorten locks. One object stands for all.
         let mut known = std::mem::take(&mut self.0);
         if let Some(seen) = known.get(first)
-            && bucket.locked_until(first)? < Some(*seen)
+            && bucket.lock_of(first)?.until < Some(*seen)
         {
             known.clear();
         }
@@ -57,7 +57,10 @@ impl ObjectLocks {
                 return Ok(Renewal::Unfinished);
             }
 
-            let until = match bucket.locked_until(name)? {
+            // Servers refuse to change the mode of a lock that has not ended.
+            let lock = bucket.lock_of(name)?;
+            let mode = lock.mode.filter(|_| lock.until > Some(now)).unwrap_or(mode);
+            let until = match lock.until {
                 Some(until) if Some(until) > due => until,
                 _ => bucket.lock(name, mode, now + period).map(|()| now + period)?,
             };
@@ -72,7 +75,7 @@ impl ObjectLocks {
 fn retention(bucket: &Bucket, sample: &str) -> Result<Option<Retention>, Error> {
     match bucket.default_retention()? {
         DefaultRetention::Some(retention) => Ok(Some(retention)),
-        DefaultRetention::Hidden if bucket.locked_until(sample)?.is_some() => {
+        DefaultRetention::Hidden if bucket.lock_of(sample)?.until.is_some() => {
             Err(Error::Backup(format!(
                 "cannot renew the object locks in {}: the credentials lack \
                  s3:GetBucketObjectLockConfiguration",

@@ -297,6 +297,7 @@ impl Scheduler {
 
     /// Registers every inode that a tick reads, so that a change to one wakes the scheduler.
     fn watch(&self, nodes: &[Node]) {
+        let agents = self.agents.names();
         let tree = self.backup_dir.0.tree();
         let directories = [Ino::BACKUP, Ino::BACKUP_NODE, Ino::BACKUP_STRATEGY, Ino::BACKUP_ORDERS];
         let mut inodes = BTreeSet::from(directories);
@@ -305,7 +306,9 @@ impl Scheduler {
                 .map(|name| tree.lookup(node.directory, name.as_bytes()));
             inodes.extend(files.into_iter().flatten());
         }
-        let schedulers = tree.sessions().into_iter().filter(|it| *it.client == *super::CLIENT);
+        let schedulers = tree.sessions().into_iter().filter(|it| {
+            *it.client == *super::CLIENT || agents.iter().any(|name| *it.host == *name.as_bytes())
+        });
         let schedulers = schedulers.map(|it| it.session).collect();
         drop(tree);
 

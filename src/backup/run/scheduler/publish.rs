@@ -49,6 +49,11 @@ impl Scheduler {
 
         let now = Timestamp::now();
         let record = self.survey.record_with(node, owned.history.clone(), tasks, faults);
+        if owned.agent().is_some() && !record.host_state.runs_backups() {
+            // Nothing wakes the scheduler when the observer has a session again.
+            self.next_due = Some(Zoned::now());
+        }
+
         let verdict = record.verdict(now);
         self.write_status(node, &record, &verdict, now);
         self.notify_on_observer(node, &verdict.alarms);

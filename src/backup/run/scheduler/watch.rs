@@ -17,7 +17,7 @@ pub struct WatchSet(Mutex<Watched>);
 #[derive(Default)]
 struct Watched {
     inodes: BTreeSet<Ino>,
-    /// The sessions of the replicas' schedulers. When one ends, its nodes have no owner.
+    /// The sessions of the schedulers and of the agents' hosts. When one ends, its nodes fail.
     sessions: BTreeSet<SessionId>,
 }
 

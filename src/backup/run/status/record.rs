@@ -16,6 +16,7 @@ use crate::backup::model::stored_text::{OldStatus, report_failure};
 use crate::backup::repair::overview::{NodeOverview, Overview};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{Fault, RESTIC};
+use crate::cluster::health::observers;
 use crate::util::escape;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,8 +185,12 @@ impl Survey {
         if self.copy_reports.is_active(host) {
             return HostState::Replica;
         }
-        if backup_dir.binding(host).is_some() {
-            return HostState::Observer { scheduler: backup_dir.scheduler_of(host) };
+        if let Some(binding) = backup_dir.binding(host) {
+            // The connection of a frozen agent outlasts its session.
+            let is_here = observers::has_session(&backup_dir.0.tree(), binding.key);
+            return HostState::Observer {
+                scheduler: backup_dir.scheduler_of(host).filter(|_| is_here),
+            };
         }
 
         let tree = backup_dir.0.tree();

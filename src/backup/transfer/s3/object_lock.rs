@@ -13,6 +13,7 @@ use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode};
 
 const UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
+const MODE_HEADER: &str = "x-amz-object-lock-mode";
 /// The longest retention that S3 accepts: 100 years.
 const DAYS_MAX: i64 = 36_500;
 /// The longest reply that is read, in bytes.
@@ -31,6 +32,12 @@ pub(crate) enum LockMode {
     Compliance,
 }
 
+/// The lock of one object. A field is `None` without a lock, or if the credentials may not read it.
+pub(crate) struct ObjectLock {
+    pub mode: Option<LockMode>,
+    pub until: Option<Timestamp>,
+}
+
 /// What a bucket says about its default retention.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DefaultRetention {
@@ -47,6 +54,10 @@ struct Reply {
 }
 
 impl LockMode {
+    fn named(name: &str) -> Option<LockMode> {
+        [LockMode::Governance, LockMode::Compliance].into_iter().find(|it| it.name() == name)
+    }
+
     fn name(self) -> &'static str {
         match self {
             LockMode::Governance => "GOVERNANCE",
@@ -76,9 +87,7 @@ impl Bucket {
         }
     }
 
-    /// Returns when an object's lock ends. `None` means that it has none, or that the credentials
-    /// may not read it.
-    pub(crate) fn locked_until(&self, name: &str) -> Result<Option<Timestamp>, Error> {
+    pub(crate) fn lock_of(&self, name: &str) -> Result<ObjectLock, Error> {
         let attempt = "read an object lock in";
         let reply =
             self.send(attempt, Method::HEAD, &self.location.object_url(name), String::new())?;
@@ -86,7 +95,9 @@ impl Bucket {
             return Err(self.refused(attempt, &reply));
         }
 
-        Ok(reply.headers.get(UNTIL_HEADER).and_then(|value| value.to_str().ok()?.parse().ok()))
+        let header = |name| reply.headers.get(name)?.to_str().ok();
+        let until = header(UNTIL_HEADER).and_then(|text: &str| text.parse().ok());
+        Ok(ObjectLock { mode: header(MODE_HEADER).and_then(LockMode::named), until })
     }
 
     /// Extends an object's lock.
@@ -128,8 +139,12 @@ impl Bucket {
 
             let (head, body) = clients.http.execute(request).await?.into_parts();
             let body = http_body_util::Limited::new(body, REPLY_BYTES_MAX);
-            let body = http_body_util::BodyExt::collect(body).await?.to_bytes();
-            let body = String::from_utf8_lossy(&body).into_owned();
+            let body = match http_body_util::BodyExt::collect(body).await {
+                Ok(body) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+                // A server that does not know the query answers with a listing.
+                Err(error) if error.is::<http_body_util::LengthLimitError>() => String::new(),
+                Err(error) => return Err(error),
+            };
             Ok(Reply { status: head.status, headers: head.headers, body })
         };
 
@@ -145,9 +160,7 @@ impl Bucket {
 
 fn parse_retention(xml: &str) -> Option<Retention> {
     let rule = element(xml, "DefaultRetention")?;
-    let mode = element(rule, "Mode")?;
-    let mode =
-        [LockMode::Governance, LockMode::Compliance].into_iter().find(|it| it.name() == mode)?;
+    let mode = LockMode::named(element(rule, "Mode")?)?;
 
     let number = |name| element(rule, name)?.parse::<i64>().ok().filter(|number| *number > 0);
     let days = number("Days").or_else(|| Some(number("Years")?.saturating_mul(365)))?;
