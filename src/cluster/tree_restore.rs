@@ -6,6 +6,7 @@ use super::saved_tree::SavedTree;
 use super::tree_recovery::TreeRecovery;
 use crate::error::Error;
 use crate::tree::{Ino, Tree};
+use crate::util::escape;
 use serde::{Deserialize, Serialize};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf};
@@ -69,6 +70,10 @@ impl TreeRestore {
             let problem = "a file and a directory cannot replace each other: name a new path";
             return Err(Error::Other(problem.into()));
         }
+        if extra == Extra::Remove {
+            check_deletion(source, from, to)?;
+        }
+
         let graft = Graft { source, from, to, caller: Caller::ROOT, extra, dry_run, floor: None };
         let mut copy = || {
             let copied = graft.run(cluster, report);
@@ -82,4 +87,18 @@ impl TreeRestore {
             _ => copy(),
         }
     }
+}
+
+/// Fails if `to` is above the saved path. What is beside that path was never saved.
+fn check_deletion(source: &Tree, from: &[u8], to: &[u8]) -> Result<(), Error> {
+    let Some((top, target)) = source.at_path(from).zip(source.at_path(to)) else { return Ok(()) };
+    if top == target || source.above(top).all(|above| above != target) {
+        return Ok(());
+    }
+
+    let [from, to] = [from, to].map(|path| escape::message(String::from_utf8_lossy(path)));
+    Err(Error::Other(format!(
+        "cannot use --delete, and nothing was changed: only {from} is restored, so that all else in \
+         {to} would be deleted: give the directory {from} itself"
+    )))
 }

@@ -4,7 +4,9 @@ use super::{AdminError, AdminRequest, BodyWriter, Caller, to_json};
 use crate::backup::catalog::{Catalog, TreeCatalog};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::writer::Attribution;
-use crate::backup::restore::{Depth, Dump, OpenedTarget, Output, Provenance, Target, Wanted};
+use crate::backup::restore::{
+    Depth, Dump, OpenedTarget, Output, Provenance, RestoreFilter, Target, Wanted,
+};
 use crate::backup::run::RELEASE;
 use crate::backup::run::status::pause::{note_restore, set_paused};
 use crate::backup::run::status::summary::Assessment;
@@ -125,6 +127,9 @@ pub struct ReadHeader {
     /// The target's PATH, also in an archive. `None` for a dump or the whole node.
     #[serde(default)]
     pub(crate) path: Option<PathBuf>,
+    /// The patterns of the request that match nothing.
+    #[serde(default)]
+    pub(crate) unmatched: RestoreFilter,
 }
 
 impl ReadHeader {
@@ -141,6 +146,7 @@ impl ReadHeader {
             name: opened.name().to_vec(),
             origin: target.file_path().filter(|_| !opened.manifest.is_stream()).map(Path::to_owned),
             path: target.file_path().map(Path::to_owned),
+            unmatched: RestoreFilter::default(),
         }
     }
 }

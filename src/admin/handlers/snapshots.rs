@@ -65,10 +65,12 @@ pub fn select(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminEr
     let target = target(request)?;
     let (opened, provenance) = request.backup.open_all(&target, Output::Tree, details)?;
     let in_place = provenance.details.clone().filter(|_| details == Some(Wanted::InPlace));
-    let header = ReadHeader::new(&target, &opened, provenance);
+    let mut header = ReadHeader::new(&target, &opened, provenance);
 
     let whole = opened.share();
     let selected = SelectedTarget::new(opened, &target, &filter)?;
+    header.unmatched = selected.unmatched(&filter)?;
+
     let body: BodyWriter = Box::new(move |to| {
         let send = |to: &mut dyn Write| selected.walk(with_data, &mut |frame| frame.send(to));
         match in_place {

@@ -3,7 +3,7 @@
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, makedev, statx};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// `statfs` types of filesystems that only present files stored elsewhere: overlayfs and squashfs.
 /// Containers and snaps mount and unmount them all the time.
@@ -41,6 +41,17 @@ pub(crate) fn is_mount_point(path: &Path) -> bool {
     Directory::at(path).is_some_and(|found| found.is_mount_point)
 }
 
+/// Returns the mount point of the filesystem that `path` leads to.
+pub(crate) fn mount_point_of(path: &Path) -> Option<PathBuf> {
+    let real = path.canonicalize().ok()?;
+    real.ancestors().find(|it| it.is_dir() && is_mount_point(it)).map(Path::to_owned)
+}
+
+/// Returns whether the mount point `path` has data that would be missed without its filesystem.
+pub(crate) fn is_volume(path: &Path) -> bool {
+    path.parent().is_some() && is_mounted_with_data(path) && !is_view(path)
+}
+
 /// Returns whether `path` is a directory that holds no more than a new filesystem does.
 pub(crate) fn is_empty(path: &Path) -> bool {
     path.read_dir().is_ok_and(|mut entries| {
@@ -54,6 +65,6 @@ pub(crate) fn is_mounted_with_data(path: &Path) -> bool {
 }
 
 /// Returns whether the filesystem at `path` has no data of its own that could go missing.
-pub(crate) fn is_view(path: &Path) -> bool {
+fn is_view(path: &Path) -> bool {
     rustix::fs::statfs(path).is_ok_and(|found| VIEWS.contains(&(found.f_type as libc::c_long)))
 }

@@ -4,7 +4,7 @@
 //! change them.
 
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// What a snapshot's own file says about its source.
 #[derive(Default)]
@@ -33,6 +33,18 @@ pub(crate) struct Scope {
     /// The mount points that were entered, and the named directories that were not empty. A
     /// filesystem that is mounted anywhere else was not saved.
     pub filesystems: Vec<PathBuf>,
+    /// The mount points of the volumes that had saved files, also above the roots. Releases up to
+    /// 0.1.4 do not record them.
+    #[serde(default)]
+    pub volumes: Vec<PathBuf>,
+}
+
+impl Scope {
+    /// Returns the root that has `path`, if a symbolic link led to that root, and where it led.
+    pub fn linked_root(&self, path: &Path) -> Option<(&Path, &Path)> {
+        let root = self.roots.iter().find(|root| path.starts_with(&root.path))?;
+        Some((&root.path, root.real.as_deref()?))
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

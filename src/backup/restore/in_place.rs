@@ -16,7 +16,7 @@ use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -89,6 +89,32 @@ impl Placement for AmongFiles {
         at.symlink_metadata().ok().filter(|found| overwrite::is_unchanged(entry, &at, found))
     }
 
+    fn endpoint(&self, path: &Path, entry: &Entry) -> Option<File> {
+        let is_alike = match entry.kind {
+            EntryKind::Pipe => FileTypeExt::is_fifo,
+            EntryKind::Socket => FileTypeExt::is_socket,
+            _ => return None,
+        };
+
+        let file = File::from(openat(self.directory(), name(path), ITSELF, Mode::empty()).ok()?);
+        is_alike(&file.metadata().ok()?.file_type()).then_some(file)
+    }
+
+    fn rejoins_links(&self) -> bool {
+        self.overwrite == Overwrite::IfChanged
+    }
+
+    fn relink(&mut self, path: &Path, kept: &LinkSource) -> io::Result<()> {
+        let Some(file) = reopen(kept).filter(|_| !self.is_dry_run) else { return Ok(()) };
+        let directory = Rc::new(File::open(proc_path(&open_without_links(parent(path))?))?);
+        let modified = directory.metadata()?.modified()?;
+
+        Staged::link(Rc::clone(&directory), file).install(name(path), true)?;
+        // Only its owner can have restored the directory's time.
+        let _ = directory.set_modified(modified);
+        directory.sync_all()
+    }
+
     fn enter(&mut self, path: &Path, entry: Entry, action: Action) -> io::Result<Option<Entry>> {
         if action == Action::Create {
             mkdirat(self.directory(), name(path), Mode::RWXU)?;
@@ -158,8 +184,9 @@ impl Placement for AmongFiles {
 }
 
 /// Opens an earlier name of a hard-linked entry, if it still is the same file.
-fn reopen(LinkSource { path, metadata }: &LinkSource) -> Option<File> {
-    let file = open_without_links(path).ok()?;
+fn reopen(LinkSource { path, metadata, .. }: &LinkSource) -> Option<File> {
+    let directory = open_without_links(parent(path)).ok()?;
+    let file = File::from(openat(directory, name(path), ITSELF, Mode::empty()).ok()?);
     let identity = |it: &Metadata| (it.dev(), it.ino(), it.uid());
     (identity(&file.metadata().ok()?) == identity(metadata.as_ref()?)).then_some(file)
 }

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, FileType, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 /// The most levels of directories, none of them in the snapshot, that are searched.
@@ -73,6 +73,7 @@ pub(crate) enum Unsaved {
     LeftOut,
     OtherFilesystem,
     Keepfs,
+    Endpoint,
 }
 
 impl Unsaved {
@@ -81,6 +82,7 @@ impl Unsaved {
             Unsaved::LeftOut => "the backup leaves it out",
             Unsaved::OtherFilesystem => "its filesystem is not in the backup",
             Unsaved::Keepfs => "it belongs to keepfs",
+            Unsaved::Endpoint => "a process may be using this socket or pipe",
         }
     }
 }
@@ -286,6 +288,7 @@ impl Sweeper<'_> {
         let unsaved = match self.coverage.verdict(&place.saved, is_directory) {
             Ok(Verdict::Outside) => return Ok(None),
             Ok(Verdict::LeftOut) => Some(Unsaved::LeftOut),
+            Ok(Verdict::Saved) if kind.is_socket() || kind.is_fifo() => Some(Unsaved::Endpoint),
             Ok(Verdict::Saved) => place.unsaved,
             Err(error) => return Err(io::Error::other(error.to_string())),
         };

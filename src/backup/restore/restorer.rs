@@ -20,6 +20,7 @@ use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Options for [`restore`](super::restore()).
@@ -67,6 +68,18 @@ pub(super) trait Placement {
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action>;
     /// Returns the metadata of an entry that is kept, if it is as it was saved.
     fn unchanged(&self, path: &Path, entry: &Entry) -> Option<Metadata>;
+    /// Opens the socket or pipe at `path`, if `entry` is one too. A new one would have no listener.
+    fn endpoint(&self, _path: &Path, _entry: &Entry) -> Option<File> {
+        None
+    }
+    /// Returns whether an unchanged name is replaced if it has become a file of its own.
+    fn rejoins_links(&self) -> bool {
+        false
+    }
+    /// Makes `path`, which this restore has written, a name of `kept`. Its directory may be left.
+    fn relink(&mut self, _path: &Path, _kept: &LinkSource) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Enters a directory, after creating it if `action` says so. Returns the metadata that it gets
     /// when it is left.
@@ -133,6 +146,8 @@ pub(super) struct LinkSource {
     pub path: PathBuf,
     /// `None` if a dry run would have written it.
     pub metadata: Option<Metadata>,
+    /// The names that this restore has given to a new file. Empty for a file that was kept.
+    written: Vec<PathBuf>,
 }
 
 /// An entry whose `End` frame has not arrived yet.
@@ -287,13 +302,15 @@ impl<'a, P: Placement> Restorer<'a, P> {
         if entry.is_directory() {
             return self.begin_directory(entry, action);
         }
-        if action == Action::Keep {
-            if let Some(metadata) =
-                entry.shared.and_then(|_| self.placement.unchanged(path, &entry))
-            {
-                self.record_link_source(&entry, Some(metadata));
+        if let Some(file) = self.placement.endpoint(path, &entry).filter(|_| !is_planned) {
+            // Another name may be someone else's.
+            let is_its_own = entry.shared.is_some() || file.metadata()?.nlink() == 1;
+            if action == Action::Replace && is_its_own && !self.settings.is_dry_run {
+                self.outcome.set_metadata(&file, &entry);
             }
-            self.count(action, 0);
+            self.keep(&entry, false)?;
+        } else if action == Action::Keep {
+            self.keep(&entry, self.placement.rejoins_links())?;
         } else if self.link(&entry, action)? {
             self.count(action, 0);
         } else if self.settings.is_dry_run {
@@ -313,6 +330,34 @@ impl<'a, P: Placement> Restorer<'a, P> {
         Ok(OpenEntry::Skipped)
     }
 
+    /// Keeps the current entry. If it is as it was saved, its other names are linked to it.
+    fn keep(&mut self, entry: &Entry, may_replace: bool) -> io::Result<()> {
+        let path = self.outcome.path.clone();
+        let mut action = Action::Keep;
+
+        if let Some(file) = entry.shared
+            && let Some(found) = self.placement.unchanged(&path, entry)
+        {
+            let is_same = |it: &Metadata| (it.dev(), it.ino()) == (found.dev(), found.ino());
+            let source = self.hard_links.entry(file).or_default();
+
+            if let Some(kept) = source.as_ref().filter(|it| it.written.is_empty()) {
+                let is_apart = !kept.metadata.as_ref().is_some_and(is_same);
+                if is_apart && may_replace && self.link(entry, Action::Replace)? {
+                    action = Action::Replace;
+                }
+            } else {
+                let written = source.take().map_or(Vec::new(), |it| it.written);
+                let kept =
+                    source.insert(LinkSource { path, metadata: Some(found), written: Vec::new() });
+                written.iter().try_for_each(|name| self.placement.relink(name, kept))?;
+            }
+        }
+
+        self.count(action, 0);
+        Ok(())
+    }
+
     fn begin_directory(&mut self, entry: Entry, action: Action) -> io::Result<OpenEntry> {
         let opened = match self.settings.is_dry_run && action == Action::Create {
             true => OpenEntry::Planned,
@@ -330,9 +375,16 @@ impl<'a, P: Placement> Restorer<'a, P> {
     /// Links the current entry to an earlier name of it. Returns `false` if it needs its own data.
     fn link(&mut self, entry: &Entry, action: Action) -> io::Result<bool> {
         let Some(file) = entry.shared else { return Ok(false) };
-        match self.hard_links.get(&file) {
+        match self.hard_links.get_mut(&file) {
             Some(source) if self.settings.is_dry_run => Ok(source.is_some()),
-            Some(source) => self.placement.link(&self.outcome.path, source.as_ref(), action),
+            Some(source) => {
+                let is_linked = self.placement.link(&self.outcome.path, source.as_ref(), action)?;
+                if let Some(new) = source.as_mut().filter(|it| is_linked && !it.written.is_empty())
+                {
+                    new.written.push(self.outcome.path.clone());
+                }
+                Ok(is_linked)
+            }
             None => {
                 self.hard_links.insert(file, None);
                 Ok(false)
@@ -418,7 +470,12 @@ impl<'a, P: Placement> Restorer<'a, P> {
     fn record_link_source(&mut self, entry: &Entry, metadata: Option<Metadata>) {
         if let Some(file) = entry.shared {
             let source = self.hard_links.entry(file).or_default();
-            source.get_or_insert_with(|| LinkSource { path: self.outcome.path.clone(), metadata });
+            let path = self.outcome.path.clone();
+            source.get_or_insert_with(|| LinkSource {
+                written: vec![path.clone()],
+                path,
+                metadata,
+            });
         }
     }
 

@@ -3,6 +3,7 @@
 use super::TargetOpener;
 use super::selector::Selector;
 use super::target::Target;
+use crate::backup::catalog::newest_first;
 use crate::backup::engine::SnapshotReader;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::Manifest;
@@ -66,6 +67,24 @@ pub(super) fn search(
     target: &Target,
     include: fn(&Manifest) -> bool,
 ) -> Result<Search, Error> {
+    let found = search_among(opener, target, &|it| include(it) && target.may_be_in(it));
+    if found.is_ok() || target.file_path().is_none() {
+        return found;
+    }
+
+    // The target of a link is outside the paths that a manifest names.
+    let mut all = newest_first(&*opener.catalog, &target.node).into_iter().flatten();
+    if all.any(|(_, manifest)| manifest.run.is_some() && target.may_be_in(&manifest)) {
+        return found;
+    }
+    search_among(opener, target, &|it| include(it) && it.run.is_some()).or(found)
+}
+
+fn search_among(
+    opener: &TargetOpener,
+    target: &Target,
+    include: &dyn Fn(&Manifest) -> bool,
+) -> Result<Search, Error> {
     let catalog = &*opener.catalog;
     let selector = target.selector_as_of(catalog)?;
     let mut searcher = Searcher {
@@ -92,8 +111,7 @@ pub(super) fn search(
             Err(_) => continue,
         };
         let series = manifest.series();
-        if searcher.settled.contains(&series) || !include(&manifest) || !target.may_be_in(&manifest)
-        {
+        if searcher.settled.contains(&series) || !include(&manifest) {
             continue;
         }
         if manifest.is_outsider() && !selector.matches(&name, &manifest) {

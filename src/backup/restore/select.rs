@@ -6,13 +6,14 @@ use super::{Depth, OpenedTarget, Target, send};
 use crate::backup::model::entry::{Entry, StoredEntry};
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 /// The patterns of a restore. Without `include`, everything that is not excluded is restored.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RestoreFilter {
     pub include: Vec<String>,
     pub exclude: Vec<String>,
@@ -50,10 +51,36 @@ impl SelectedTarget {
         // The error stops the traversal at its first frame.
         match selected.walk(false, &mut |_| Err(io::ErrorKind::Interrupted.into())) {
             Err(_) => Ok(selected),
-            Ok(()) => Err(Error::Backup(
-                "the patterns select nothing; `keepfs backup find` searches all snapshots".into(),
-            )),
+            Ok(()) => Err(Error::Backup(format!(
+                "the patterns select nothing: {}; `keepfs backup find` searches all snapshots",
+                shell_words::join(filter.include.iter().chain(&filter.exclude))
+            ))),
         }
+    }
+
+    /// Returns the patterns of `filter` that match no entry of the target.
+    pub fn unmatched(&self, filter: &RestoreFilter) -> Result<RestoreFilter, Error> {
+        let mut left = BTreeMap::new();
+        for pattern in filter.include.iter().chain(&filter.exclude) {
+            let body = pattern.strip_prefix('!').unwrap_or(pattern).to_owned();
+            left.insert(pattern, Patterns::new(&[body], &self.top, false)?);
+        }
+
+        let mut pending = vec![(self.top.clone(), self.opened.found.clone())];
+        while let Some((path, found)) = pending.pop() {
+            let is_directory = found.entry.is_directory();
+            left.retain(|_, pattern| !pattern.matches(&path, is_directory));
+            if is_directory && !left.is_empty() {
+                // The restore reports a directory that is lost.
+                let children = self.opened.reader.list(&found).unwrap_or_default().into_iter();
+                pending
+                    .extend(children.map(|it| (path.join(OsStr::from_bytes(&it.entry.name)), it)));
+            }
+        }
+
+        let select =
+            |all: &[String]| all.iter().filter(|it| left.contains_key(it)).cloned().collect();
+        Ok(RestoreFilter { include: select(&filter.include), exclude: select(&filter.exclude) })
     }
 
     /// Visits the frames of the selected entries and of the directories that lead to them. Each

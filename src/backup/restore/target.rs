@@ -5,6 +5,7 @@ use super::dumps::Dump;
 use super::selector::{Selector, WrittenSelector};
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::{FILES, SnapshotReader};
+use crate::backup::model::entry::EntryKind;
 use crate::backup::model::entry::{Entry, StoredEntry};
 use crate::backup::model::manifest::{Manifest, timestamp};
 use crate::backup::strategy::RESTIC;
@@ -322,19 +323,60 @@ impl Target {
             true => &Path::new("/").join(FILES).join(path.strip_prefix("/").unwrap_or(path)),
             false => path,
         };
-        let mut found = root;
-        for part in path.components() {
-            let Component::Normal(name) = part else { continue };
-            let entries = match found.entry.is_directory() {
-                true => reader.list(&found)?,
-                false => Vec::new(),
-            };
-            let next = entries.into_iter().find(|next| next.entry.name == name.as_bytes());
-            let Some(next) = next else { return Ok(None) };
-            found = next;
+        let found = descend(reader, root.clone(), path)?;
+        if found.as_ref().is_some_and(|it| !matches!(it.entry.kind, EntryKind::Link(_))) {
+            return Ok(found);
         }
-        Ok(Some(found))
+
+        let Some(real) = file_behind(reader, manifest, path)? else { return Ok(found) };
+        let mut file = descend(reader, root, &real)?;
+        if let Some(file) = &mut file {
+            file.entry.name = path.file_name().unwrap_or_default().as_bytes().to_vec();
+        }
+        Ok(file.or(found))
     }
+}
+
+fn descend(
+    reader: &dyn SnapshotReader,
+    mut found: StoredEntry,
+    path: &Path,
+) -> Result<Option<StoredEntry>, Error> {
+    for part in path.components() {
+        let Component::Normal(name) = part else { continue };
+        let entries = match found.entry.is_directory() {
+            true => reader.list(&found)?,
+            false => Vec::new(),
+        };
+        let next = entries.into_iter().find(|next| next.entry.name == name.as_bytes());
+        let Some(next) = next else { return Ok(None) };
+        found = next;
+    }
+    Ok(Some(found))
+}
+
+/// Returns where a run has stored the file that its strategy names by the link `path`.
+fn file_behind(
+    reader: &dyn SnapshotReader,
+    manifest: &Manifest,
+    path: &Path,
+) -> Result<Option<PathBuf>, Error> {
+    let asked = manifest.run.as_ref().map_or(&[][..], |run| &run.paths);
+    let names_it = |pattern: &Path| {
+        pattern.iter().count() == path.iter().count() && path_pattern::covers(pattern, path)
+    };
+    let Some(position) = asked.iter().position(|it| names_it(Path::new(it))) else {
+        return Ok(None);
+    };
+    let Some(scope) = reader.origin(manifest.snapshot)?.scope else { return Ok(None) };
+
+    if let Some(root) = scope.roots.iter().find(|root| path.starts_with(&root.path)) {
+        return Ok(root.real.clone().filter(|_| root.path == path));
+    }
+
+    // Release 0.1.4 stored no link, but lists the targets in the order of the strategy's paths.
+    let is_aligned = scope.named.len() == asked.len() && Path::new(&asked[position]) == path;
+    Ok(is_aligned.then(|| scope.named[position].clone()))
 }
 
 /// Returns the length of the selector in `SNAPSHOT[:PATH]`. A time of day contains colons too.

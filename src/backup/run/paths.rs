@@ -320,9 +320,11 @@ fn resolve_file_link(path: &Path) -> PathBuf {
     is_link.then(|| path.canonicalize().ok()).flatten().unwrap_or_else(|| path.to_owned())
 }
 
-/// Returns the sorted paths, without duplicates and without those inside another.
+/// Returns the sorted paths, without duplicates and without those inside another. A link to a
+/// file stands for both.
 fn roots(paths: &[PathBuf]) -> Vec<PathBuf> {
     let mut sorted: Vec<PathBuf> = paths.iter().map(|path| resolve_file_link(path)).collect();
+    sorted.extend_from_slice(paths);
     sorted.sort();
     let mut roots: Vec<PathBuf> = Vec::new();
     for path in sorted {

@@ -190,7 +190,7 @@ impl Walk<'_> {
         if source.is_znode_root(entry.ino) && self.target.awaits_znode_root(path) {
             self.push(path, Operation::EnableZnodes, Some(Action::Create))?;
         }
-        let found = self.find(path)?;
+        let mut found = self.find(path)?;
         // A job that is claimed now must not appear in its queue a second time.
         let survivor = self.survivor(entry);
         if found.into_iter().chain(survivor).any(|it| self.is_off_limits(it.ino)) {
@@ -200,8 +200,11 @@ impl Walk<'_> {
             return require(found == Some(*entry)).map(|()| false).map_err(at(path));
         }
         self.copy_review_mark(entry, path)?;
-        if entry.links > 1 && !entry.is_directory() && self.link(entry, found, path)? {
-            return Ok(true);
+        if entry.links > 1 && !entry.is_directory() {
+            if self.link(entry, found, path)? {
+                return Ok(true);
+            }
+            found = self.find(path)?;
         }
         let others = [Some(&*self.target), floor].into_iter().flatten();
         let counters = others
@@ -289,12 +292,19 @@ impl Walk<'_> {
         let Some(first) = self.links.first_names.get(&entry.ino).cloned() else {
             self.links.first_names.insert(entry.ino, path.to_vec());
             let state = State::of(source, entry.ino).map_err(at(path))?;
-            let survivor = self.survivor(entry).filter(|_| from == to && found.is_none());
+            let is_apart = |it: &Attributes| {
+                found.is_none_or(|found| found.ino != it.ino && !found.is_directory())
+            };
+            let survivor = self.survivor(entry).filter(|it| from == to && is_apart(it));
             let unchanged = survivor.filter(|survivor| self.is_in_state(survivor, &state));
-            let other = unchanged.and_then(|survivor| self.target.path(survivor.ino));
-            return Ok(other.is_some_and(|other| {
-                self.push(path, Operation::Link(other), Some(Action::Create)).is_ok()
-            }));
+            let Some(other) = unchanged.and_then(|it| self.target.path(it.ino)) else {
+                return Ok(false);
+            };
+
+            if found.is_some() {
+                self.push(path, Operation::Remove, Some(Action::Remove))?;
+            }
+            return Ok(self.push(path, Operation::Link(other), Some(Action::Create)).is_ok());
         };
         if found.map(|found| found.ino) != self.target.at_path(&first) {
             if found.is_some() {

@@ -2,14 +2,14 @@
 
 use crate::backup::engine::Selection;
 use crate::backup::excludes::{Excludes, real_path};
-use crate::backup::io::mount_points::{Directory, is_empty};
+use crate::backup::io::mount_points::{Directory, is_empty, is_volume, mount_point_of};
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::model::walk_rules::WalkRules;
 use crate::error::Error;
 use ignore::WalkBuilder;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -99,6 +99,11 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
 
     // A path that is empty may be the mount point of a disk that is absent.
     let with_data = selection.named.iter().filter(|path| !is_empty(path));
+    let above = selection.roots.iter().filter_map(|root| mount_point_of(root));
+    let entered = notes.mount_points.iter().filter_map(|path| path.canonicalize().ok());
+    let mut volumes = BTreeSet::from_iter(above.chain(entered));
+    volumes.retain(|path| path.to_str().is_some() && is_volume(path));
+
     let scope = Scope {
         roots: selection.roots.iter().map(root).collect(),
         named: selection.named.iter().map(lossy).collect(),
@@ -107,6 +112,7 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
         exclude_if_present: rules.settings.exclude_if_present.clone(),
         left_out: notes.left_out.iter().map(lossy).collect(),
         filesystems: notes.mount_points.iter().chain(with_data).map(lossy).collect(),
+        volumes: volumes.into_iter().collect(),
     };
     serde_json::to_vec(&scope).is_ok_and(|json| json.len() <= SCOPE_BYTES_MAX).then_some(scope)
 }

@@ -64,6 +64,10 @@ impl Walk {
             let new =
                 ancestors.into_iter().filter(|directory| visited.insert(directory.to_path_buf()));
             walkers.extend(new.map(ancestor_walker));
+            if root.is_symlink() && root.is_file() && !selection.named.contains(root) {
+                walkers.push(link_walker(root));
+                continue;
+            }
             walkers.push(match tree.find(root, &tally) {
                 Some(top) => {
                     let skips = filter::skip_test(selection, root, own_data, &tally)?;
@@ -124,6 +128,15 @@ fn ancestor_walker(directory: &Path) -> Walker {
     let mut builder = WalkBuilder::new(directory.join("."));
     builder.standard_filters(false).max_depth(Some(0));
     Box::new(builder.build().flatten().map(Found::Ancestor))
+}
+
+/// Returns a walker that yields only the symlink `path`. One that started there would follow it.
+fn link_walker(path: &Path) -> Walker {
+    let mut builder = WalkBuilder::new(path.parent().unwrap_or(path).join(""));
+    builder.standard_filters(false).max_depth(Some(1));
+
+    let link = builder.build().flatten().find(|entry| entry.path() == path);
+    Box::new(link.into_iter().map(|entry| Found::OnDisk(Ok(entry))))
 }
 
 /// Turns directory entries into nodes, and reports those that cannot be stored.

@@ -2,7 +2,9 @@
 
 use crate::backup::engine::Selection;
 use crate::backup::excludes::Excludes;
-use crate::backup::io::mount_points::{is_mount_point, is_mounted_with_data, is_view};
+use crate::backup::io::mount_points::{
+    is_mount_point, is_mounted_with_data, is_volume, mount_point_of,
+};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::walk_rules::WalkRules;
 use jiff::Timestamp;
@@ -44,13 +46,9 @@ impl ExpectedMounts {
     /// Adds the mount points that hold the roots and those that the walk `entered`. A disk that
     /// was unmounted during the walk counts as absent.
     pub fn after_walk(&mut self, selection: &Selection, entered: &[PathBuf]) {
-        let mount_point_of = |root: &PathBuf| {
-            let real = root.canonicalize().ok()?;
-            real.ancestors().find(|it| it.is_dir() && is_mount_point(it)).map(Path::to_owned)
-        };
-        for path in selection.roots.iter().filter_map(mount_point_of).chain(entered.iter().cloned())
-        {
-            let is_new = path.parent().is_some() && is_mounted_with_data(&path) && !is_view(&path);
+        let above = selection.roots.iter().filter_map(|root| mount_point_of(root));
+        for path in above.chain(entered.iter().cloned()) {
+            let is_new = is_volume(&path);
             let text = path.to_str().filter(|it| is_new && !self.absent.contains_key(*it));
             self.mounted.extend(text.map(str::to_owned));
         }

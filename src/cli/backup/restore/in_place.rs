@@ -2,7 +2,9 @@
 
 use super::{Args, host};
 use crate::admin::{Daemon, ReadHeader};
+use crate::backup::io::mount_points::{is_mount_point, is_mounted_with_data};
 use crate::backup::model::entry::is_name;
+use crate::backup::model::origin::Scope;
 use crate::backup::restore::{
     Details, InPlace, Leftover, Restore, Restored, Sweep, SweepMode, check_unused,
 };
@@ -24,12 +26,20 @@ pub(super) fn run(
     dest: &Path,
     restore: Restore<'_>,
 ) -> Result<(Restored, Vec<Leftover>), Error> {
-    let to = destination(args, header, dest)?;
+    let mut to = destination(args, header, dest)?;
     let saved = header.path.as_ref().or(header.origin.as_ref());
     let top: PathBuf = saved.map_or(Path::new("/"), |path| path).components().collect();
     let is_original = is_same_place(&to, &top);
     if args.in_place && is_original && !args.allow_other_host {
         check_host(daemon, args, header, &top)?;
+    }
+    let mut is_linked = false;
+    if args.in_place && is_original {
+        check_volumes(args, header, &top)?;
+        if let Some(real) = scopes(header).find_map(|scope| behind_link(scope, &top)) {
+            to = real;
+            is_linked = true;
+        }
     }
     if args.delete {
         check_deletion(header, &to, &top).map_err(|why| {
@@ -44,7 +54,7 @@ pub(super) fn run(
         overwrite: args.overwrite,
         keeps_directories: !args.include.is_empty(),
         // Elsewhere, a missing directory is more likely a typing error.
-        parents: if is_original { parents } else { Vec::new() },
+        parents: if is_original && !is_linked { parents } else { Vec::new() },
     };
     let restored = restore.in_place(body, &to, settings)?;
     if args.in_place && !header.is_directory {
@@ -74,6 +84,50 @@ pub(super) fn run(
         Vec::from_iter(daemons.into_iter().flat_map(|it| it.key.into_iter().chain([it.data])));
     let sweep = Sweep { mode, sources, filter: &args.filter(), top: &top, in_use: &in_use };
     Ok((restored, sweep.run(body, &to)?))
+}
+
+fn scopes(header: &ReadHeader) -> impl Iterator<Item = &Scope> {
+    let sources = header.provenance.details.iter().flat_map(|details| &details.sources);
+    sources.filter_map(|source| source.scope.as_ref())
+}
+
+/// Returns where the backup found `top`, if it followed a link that still leads there.
+fn behind_link(scope: &Scope, top: &Path) -> Option<PathBuf> {
+    let (root, real) = scope.linked_root(top)?;
+    let led_to = root.read_link().map_or(root.to_owned(), |target| root.with_file_name(target));
+
+    let is_same = root.canonicalize().is_ok_and(|it| it == real) || is_same_place(&led_to, real);
+    is_same.then(|| moved(top, root, real))
+}
+
+fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {
+    to.iter().chain(path.iter().skip(from.iter().count())).collect()
+}
+
+/// Fails if files would go below the mount point of their volume, where it would hide them. Only
+/// warns on another host, which has its own disks, and if patterns may leave the volume out.
+fn check_volumes(args: &Args, header: &ReadHeader, top: &Path) -> Result<(), Error> {
+    for scope in scopes(header).filter(|_| !args.allow_unmounted) {
+        let top =
+            scope.linked_root(top).map_or(top.to_owned(), |(root, real)| moved(top, root, real));
+        let holder = scope.volumes.iter().filter(|volume| top.starts_with(volume)).max();
+        let inside = scope.volumes.iter().filter(|it| it.starts_with(&top) && **it != top);
+
+        for volume in holder.into_iter().chain(inside) {
+            // The first test triggers an automount.
+            if is_mounted_with_data(volume) || is_mount_point(volume) {
+                continue;
+            }
+
+            let problem = format!("a volume was mounted at {}, and is not now", volume.display());
+            let may_be_left_out = args.has_patterns() && Some(volume) != holder;
+            if !(args.dry_run || args.allow_other_host || may_be_left_out) {
+                return Err(Error::Other(format!("{problem}: mount it, or add --allow-unmounted")));
+            }
+            print_error(problem);
+        }
+    }
+    Ok(())
 }
 
 /// Names the journals that SQLite would apply to a restored file. They are outside the target, so

@@ -5,6 +5,7 @@ mod in_place;
 mod summary;
 
 use crate::admin::{Daemon, ReadHeader, Verb};
+use crate::backup::model::entry::EntryKind;
 use crate::backup::restore::{
     Action, Frame, Output, Overwrite, Owners, Restore, RestoreFilter, RestoreOptions, Wanted,
     receive,
@@ -75,6 +76,9 @@ pub struct Args {
     /// With --in-place, restore into PATH although it was backed up on another host.
     #[arg(long, requires = "in_place")]
     allow_other_host: bool,
+    /// With --in-place, restore although a volume that had the files is not mounted.
+    #[arg(long, requires = "in_place")]
+    allow_unmounted: bool,
     /// Give files the ids that the names of their owners and groups have on this host, instead of
     /// the saved numbers.
     #[arg(long)]
@@ -145,6 +149,11 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
         print_error(format!("{} is {problem}", header.snapshot));
     }
     report_skipped(&header);
+    let RestoreFilter { include, exclude } = &header.unmatched;
+    for pattern in include.iter().chain(exclude) {
+        print_error(format!("the pattern {pattern} matches nothing in the snapshot"));
+    }
+
     let is_stream = header.manifest.is_one_file() && !header.is_directory;
     // The digest covers the whole stream, not a file that was extracted from it.
     let is_stream =
@@ -288,7 +297,20 @@ fn write_to_stdout(
                     bytes(written)
                 )));
             }
-            Frame::Entry(_) => {}
+            Frame::Entry(entry) => match entry.kind {
+                EntryKind::File => {}
+                EntryKind::Link(to) => {
+                    let to = String::from_utf8_lossy(&to);
+                    return Err(Error::Other(format!(
+                        "the target is a symbolic link to {to}: name that file"
+                    )));
+                }
+                _ => {
+                    return Err(Error::Other(
+                        "the target has no contents: give a path as DEST".into(),
+                    ));
+                }
+            },
             Frame::End => {
                 out.flush().map_err(Error::file("write", "standard output"))?;
                 return Ok(true);

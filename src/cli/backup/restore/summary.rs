@@ -56,6 +56,7 @@ impl Summary<'_> {
         self.restored.missing.is_empty()
             && self.header.provenance.is_complete()
             && self.owners.is_complete()
+            && self.header.unmatched.include.iter().all(|pattern| pattern.starts_with('!'))
             && !(self.args.delete && self.leftovers.iter().any(has_failed))
     }
 
@@ -68,6 +69,7 @@ impl Summary<'_> {
             "skipped": header.provenance.skipped, "replaced": actions.replaced,
             "kept": actions.kept, "changes": args.dry_run.then_some(&actions.changes),
             "leftovers": leftovers, "owners": Vec::from_iter(self.owners.changed()),
+            "unmatched": header.unmatched,
         })
     }
 
