@@ -30,6 +30,7 @@ macro_rules! verbs {
 verbs! {
     BackupAccept = "backup.accept",
     BackupCheck = "backup.check",
+    BackupDelete = "backup.delete",
     BackupDiff = "backup.diff",
     BackupDrill = "backup.drill",
     BackupFind = "backup.find",

@@ -200,6 +200,7 @@ pub struct Backup {
     inspection: inspect::Inspection,
     threads: ThreadGroup,
     runs: Option<Arc<run::Runs>>,
+    deleter: Option<Arc<run::deletion::Deleter>>,
     /// The base URL of the restic REST server, if one is listening.
     rest_url: Mutex<Option<String>>,
 }
@@ -238,9 +239,11 @@ impl Backup {
             Some(cluster.clone()),
             &config,
         )?;
-        let runs = run::Runs::start(backup.runs_config(config.location, key_file), client, &root)?;
+        let runs =
+            run::Runs::start(backup.runs_config(config.location.clone(), key_file), client, &root)?;
         let runs = Arc::new(runs);
         runs.serve_agents(&bulk);
+        backup.start_deleter(runs.backup_dir(), &root, &config)?;
         backup.runs = Some(runs);
         let backup = Arc::new(backup);
         remote::register_service(&bulk, &backup, cluster);
@@ -262,6 +265,16 @@ impl Backup {
     /// Returns the client in whose session backups run, if they do.
     pub(crate) fn client(&self) -> Option<Arc<dyn Cluster>> {
         self.runs.as_ref().map(|runs| runs.client())
+    }
+
+    /// Starts the grace period of a node's deletion, or takes that back.
+    pub(crate) fn delete(
+        &self,
+        node: &str,
+        mode: ForgetMode,
+    ) -> Result<run::deletion::Deleted, Error> {
+        let unable = || Error::Backup("this replica schedules no backups".into());
+        self.deleter.as_ref().ok_or_else(unable)?.request(node, mode)
     }
 
     /// Starts the `after` hooks of the runs that a crash has interrupted. They may use the mount.

@@ -29,7 +29,10 @@ use super::repository::Repositories;
 use super::repository::write_lock::WriteLocks;
 use super::restore::TargetOpener;
 use super::run::RunsConfig;
+use super::run::deletion::Deleter;
+use super::run::status::files::BackupDir;
 use super::run::tree_backup::TreeBackup;
+use super::store::grace::GraceTimers;
 use super::transfer::peers::Peers;
 use super::transfer::placement::Placer;
 use super::transfer::s3::Bucket;
@@ -111,9 +114,31 @@ impl Backup {
             overview: wiring.overview,
             threads,
             runs: None,
+            deleter: None,
             inspection: Default::default(),
             rest_url: Mutex::default(),
         })
+    }
+
+    pub(super) fn start_deleter(
+        &mut self,
+        backup_dir: BackupDir,
+        root: &Path,
+        config: &BackupConfig,
+    ) -> Result<(), Error> {
+        let deleter = Arc::new(Deleter {
+            backup_dir,
+            catalog: self.catalog.clone(),
+            repositories: self.repositories.clone(),
+            bucket: config.bucket.clone(),
+            timers: GraceTimers::open(root.join("deletions")),
+            grace: self.pruner.grace,
+            me: self.peers.me().name,
+        });
+        self.deleter = Some(Arc::clone(&deleter));
+
+        let shutdown = self.threads.shutdown().clone();
+        Ok(self.threads.spawn_blocking("backup delete", move || deleter.run(&shutdown))?)
     }
 
     /// Starts to back up the tree once per `period`, unless that is zero.

@@ -345,7 +345,7 @@ impl Replica {
         command.env("KEEPFS_RUN", self.mount.with_file_name(".run"));
         // Otherwise the tree's node would appear at any point of a test, depending on the load.
         if self.program == Path::new(KEEPFS) {
-            command.env("KEEPFS_TREE_BACKUP", "off");
+            command.env("KEEPFS_TREE_BACKUP", "0s");
         }
         match &self.entry {
             _ if self.data.join("identity").exists() => {}

@@ -101,6 +101,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::TreeSave => return tree::save(request).map(with_body),
         Verb::BackupAccept => backup::accept(request),
         Verb::BackupCheck => backup::check(request),
+        Verb::BackupDelete => snapshots::delete(request),
         Verb::BackupDrill => backup::drill(request),
         Verb::BackupForget => snapshots::forget(request),
         Verb::BackupHold => backup::hold(request),

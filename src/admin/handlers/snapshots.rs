@@ -86,3 +86,10 @@ pub fn forget(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let ForgetArguments { mode } = request.arguments()?;
     to_json(request.backup.forget(&target(request)?, mode)?)
 }
+
+/// Marks a node for deletion, or takes that back.
+pub fn delete(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    let ForgetArguments { mode } = request.arguments()?;
+    let TargetArguments { target, .. } = request.arguments()?;
+    to_json(request.backup.delete(&target, mode)?)
+}

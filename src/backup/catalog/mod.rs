@@ -189,7 +189,12 @@ impl TreeCatalog {
 
 impl Catalog for TreeCatalog {
     fn hosts(&self) -> Result<Vec<String>, Error> {
-        names(&self.cluster.tree(), Ino::BACKUP_NODE)
+        let tree = self.cluster.tree();
+        let is_remnant = |ino| text_files::is_remnant(&tree, ino);
+
+        let mut all = names(&tree, Ino::BACKUP_NODE)?;
+        all.retain(|name| !tree.lookup(Ino::BACKUP_NODE, name.as_bytes()).is_ok_and(is_remnant));
+        Ok(all)
     }
 
     fn is_registered(&self, host: &str) -> bool {

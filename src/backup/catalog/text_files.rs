@@ -36,3 +36,8 @@ pub(crate) fn reviewed_strategy(tree: &Tree, node: Ino) -> Vec<u8> {
     let current = || content(tree, tree.lookup(node, b"strategy").ok()?).ok();
     tree.unreviewed(node).map(|mark| mark.reviewed).or_else(current).unwrap_or_default()
 }
+
+/// Returns whether a directory in `/backup/node` is only what is left of a deleted node.
+pub(crate) fn is_remnant(tree: &Tree, directory: Ino) -> bool {
+    tree.sealed(directory).is_some_and(<[u8]>::is_empty)
+}

@@ -87,7 +87,10 @@ fn reason_to_stay(
     let is_superseded = newer.any(|other| stays(other) && other.series() == manifest.series());
     let has_task = tasks.iter().any(|task| !task.is_of_streams() && manifest.is_made_by(task));
     Ok(if !all.iter().filter(is_other).any(stays) {
-        Some("the node has no other complete snapshot; make another backup first")
+        Some(
+            "the node has no other complete snapshot; make another backup first, or use \
+             `keepfs backup delete`",
+        )
     } else if catalog.latest(node)? == Some(manifest.name()) {
         Some("the node's `backup` file reads as it; store another stream first")
     } else if has_task && manifest.is_whole() && !is_superseded {

@@ -26,6 +26,7 @@ mod after_hooks;
 pub(crate) mod agent;
 mod command;
 mod deadline;
+pub(crate) mod deletion;
 pub(crate) mod guards;
 mod job;
 mod lock;

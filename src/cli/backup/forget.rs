@@ -1,9 +1,11 @@
-//! `keepfs backup forget`: marks snapshots for deletion.
+//! `keepfs backup forget` and `delete`: mark snapshots, or a whole node, for deletion.
 
 use crate::admin::{Daemon, Verb};
+use crate::backup::run::deletion::Deleted;
 use crate::backup::{ForgetMode, Forgotten};
 use crate::cli::print;
 use crate::error::Error;
+use crate::util::escape;
 use serde_json::json;
 
 /// Delete snapshots after the grace period, regardless of retention rules.
@@ -47,6 +49,50 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<(), Error> {
     let text = match json {
         true => format!("{:#}\n", json!(results)),
         false => results.iter().map(line).collect(),
+    };
+    print(text.as_bytes())
+}
+
+/// Delete a node with all its snapshots, after the grace period.
+///
+/// The node is paused. Until the grace period ends (one week by default), its snapshots can still
+/// be restored, and --undo keeps it. So does a new stream or a hold. A node that never had a backup
+/// is removed at once. This command does not support --cluster.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  keepfs backup delete web1
+  keepfs backup delete web1 --undo")]
+pub struct DeleteArgs {
+    /// Name of the backup node.
+    node: String,
+    /// Only show what would be deleted.
+    #[arg(short = 'n', long)]
+    dry_run: bool,
+    /// Take back an earlier `delete`. The node stays paused.
+    #[arg(long, conflicts_with = "dry_run")]
+    undo: bool,
+}
+
+pub fn delete(daemon: &Daemon, args: &DeleteArgs, json: bool) -> Result<(), Error> {
+    let mode = match args {
+        DeleteArgs { undo: true, .. } => ForgetMode::Undo,
+        DeleteArgs { dry_run: true, .. } => ForgetMode::DryRun,
+        _ => ForgetMode::Mark,
+    };
+    let arguments = json!({"target": args.node, "mode": mode});
+    let (deleted, _): (Deleted, _) = daemon.request_stream(Verb::BackupDelete, arguments)?;
+
+    let node = escape::line(&deleted.node);
+    let verb = if args.dry_run { "would be" } else { "is" };
+    let text = match &deleted.recoverable_until {
+        _ if json => format!("{:#}\n", json!(deleted)),
+        _ if args.undo => format!("{node} is kept, and paused until `keepfs backup resume`\n"),
+        Some(until) => format!(
+            "{node} {verb} deleted with {} snapshots; --undo recovers it until {until}\n",
+            deleted.snapshots
+        ),
+        None => format!("{node} has no backups, and {verb} removed\n"),
     };
     print(text.as_bytes())
 }

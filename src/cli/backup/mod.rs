@@ -30,8 +30,8 @@ use std::process::ExitCode;
 /// Manage backups and restore files.
 ///
 /// Each subcommand contacts a daemon on this host and must be run as root or as the daemon's user.
-/// On an observer, or with --cluster, it contacts a remote replica; `schedule`, `forget`, `pause`,
-/// `resume`, `rebuild-catalog` and the subcommands for keys and passwords do not support that.
+/// On an observer, or with --cluster, it contacts a remote replica; `schedule`, `forget`, `delete`,
+/// `pause`, `resume`, `rebuild-catalog` and those for keys and passwords do not support that.
 ///
 /// Exit codes: 0 success; 1 an error or a problem with the backups, such as a failed run, an
 /// incomplete restore, or a node whose last backup failed.
@@ -117,6 +117,7 @@ enum BackupCommand {
         node: String,
     },
     Forget(forget::Args),
+    Delete(forget::DeleteArgs),
     /// Delete the snapshots that no retention rule keeps.
     ///
     /// Each strategy has a retention rule, such as keep = "daily 7, weekly 4". Pruning happens
@@ -229,6 +230,7 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Diff(what) => compare::diff(&daemon, what, args.json)?,
         BackupCommand::Find(what) => compare::find(&daemon, what, args.json)?,
         BackupCommand::Forget(what) => forget::run(&daemon, what, args.json).map(|()| true)?,
+        BackupCommand::Delete(what) => forget::delete(&daemon, what, args.json).map(|()| true)?,
         BackupCommand::Pause { node } => set_paused(&daemon, node, true, args.json)?,
         BackupCommand::Resume { node } => set_paused(&daemon, node, false, args.json)?,
         BackupCommand::Restore(what) => restore::run(&daemon, what, args.json)?,

@@ -17,7 +17,7 @@ use crate::backup::repair::overview::Overview;
 use crate::backup::repository::{Repositories, Repository};
 use crate::backup::transfer::peers::{BucketStatus, CopyStatus, Location, Peers};
 use crate::backup::transfer::placement::Placer;
-use crate::backup::transfer::s3::Bucket;
+use crate::backup::transfer::s3::{Bucket, Fetched, object};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::util::random;
@@ -222,4 +222,27 @@ impl Mirror {
         let is_settled = lost == 0 && matches!(renewal, Renewal::Finished);
         Ok(if is_settled { SYNC_INTERVAL.min(self.grace) } else { Duration::ZERO })
     }
+}
+
+/// Deletes the objects of a deleted node, if this cluster is their writer.
+pub(crate) fn delete(
+    bucket: &Bucket,
+    cluster: &dyn Cluster,
+    node: &str,
+    repository: FileId,
+) -> Result<(), Error> {
+    let Some(writer) = Writer::of(&cluster.tree()) else { return Ok(()) };
+    let listing = bucket.list_current(repository)?;
+    if listing.is_empty() {
+        return Ok(());
+    }
+    writer.claim(bucket, repository, &Vec::from_iter(listing.keys().map(String::as_str)))?;
+
+    let link = format!("node/{node}");
+    if matches!(bucket.get_current(&link), Ok(Fetched::Content(id, _)) if id == format!("{repository}\n"))
+    {
+        bucket.remove(&link)?;
+    }
+    // The writer's claim sorts last.
+    listing.keys().try_for_each(|name| bucket.remove(&object(repository, name)))
 }

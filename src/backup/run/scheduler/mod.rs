@@ -383,6 +383,7 @@ impl Scheduler {
         let selected = match obstacle {
             _ if order.what == CANCEL => Err("nothing runs".to_owned()),
             Some(why) => Err(why),
+            None if pause::is_deleted(&self.backup_dir, node) => Err(pause::DELETED.to_owned()),
             None if order.file == PRUNE => return self.handle_prune_request(node, ino, order),
             None => select_tasks(tasks.to_vec(), &order.what),
         };

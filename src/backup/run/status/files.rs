@@ -49,8 +49,9 @@ impl BackupDir {
         self.list(Ino::BACKUP_NODE)
             .into_iter()
             .filter(|(directory, _)| {
-                let found = self.0.tree().attributes(*directory);
-                found.is_some_and(|found| found.kind == Kind::Directory)
+                let tree = self.0.tree();
+                tree.attributes(*directory).is_some_and(|found| found.kind == Kind::Directory)
+                    && !text_files::is_remnant(&tree, *directory)
             })
             .map(|(directory, name)| Node { directory, name })
             .collect()

@@ -89,11 +89,13 @@ impl NodeRecord {
     pub fn verdict(&self, now: Timestamp) -> Verdict {
         let mut review =
             Review { record: self, failures: Vec::new(), alarms: Vec::new(), notices: Vec::new() };
-        review.host();
-        review.strategy();
-        review.tasks();
-        review.copies();
-        review.upkeep();
+        if !self.is_deleted {
+            review.host();
+            review.strategy();
+            review.tasks();
+            review.copies();
+            review.upkeep();
+        }
 
         let Review { failures, alarms, notices, .. } = review;
         let is_open = |alarm: &Alarm| match alarm.onset {
@@ -105,7 +107,9 @@ impl NodeRecord {
         let has_backup = self.copies.as_ref().is_some_and(|copies| copies.newest.is_some());
         let has_all_backups =
             !self.tasks.is_empty() && self.tasks.iter().all(|it| it.record.good.is_some());
-        let health = if !failures.is_empty() {
+        let health = if self.is_deleted {
+            Health::Paused
+        } else if !failures.is_empty() {
             Health::Failed
         } else if !alarms.is_empty() {
             Health::Warning

@@ -9,7 +9,7 @@ use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::model::manifest::timestamp;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::tree::Command;
+use crate::tree::{Command, Ino};
 use crate::util::escape;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,9 @@ use std::sync::Arc;
 pub const PAUSED: &str = "paused";
 /// The first line of a held node's `paused`. Each further line is a path that has been restored.
 const HELD: &str = "held: its host is new, and may lack its files";
+/// The start of the file in `/backup` that marks a node as deleted.
+pub(crate) const TOMBSTONE_PREFIX: &str = ".deleted.";
+pub(crate) const DELETED: &str = "the node is deleted: `keepfs backup delete --undo` keeps it";
 
 /// The state of a node after a restore on its host.
 #[derive(Serialize, Deserialize)]
@@ -34,6 +37,15 @@ pub(crate) fn hold_message(node: &str, note: Option<&str>) -> Option<String> {
     let node = shell_words::quote(node);
     (note == Some(HELD))
         .then(|| format!("{HELD}: restore them, or run `keepfs backup resume {node}`"))
+}
+
+pub(crate) fn tombstone_name(directory: Ino) -> String {
+    format!("{TOMBSTONE_PREFIX}{}", directory.0)
+}
+
+/// Returns whether the node is in the grace period of its deletion.
+pub(crate) fn is_deleted(backup_dir: &BackupDir, node: &Node) -> bool {
+    backup_dir.read(Ino::BACKUP, &tombstone_name(node.directory)).is_some()
 }
 
 /// Returns whether a run could displace one of the node's snapshots.
@@ -109,6 +121,10 @@ pub fn set_paused(cluster: Arc<dyn Cluster>, node: &str, is_paused: bool) -> Res
         return Err(Error::Backup(
             "this cluster is a rehearsal: nothing starts on schedule".into(),
         ));
+    }
+
+    if !is_paused && is_deleted(&backup_dir, &node) {
+        return Err(Error::Backup(DELETED.into()));
     }
 
     // A pause replaces a hold, and so ends its alarm.

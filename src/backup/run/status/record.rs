@@ -48,6 +48,7 @@ pub(crate) struct NodeRecord {
     pub key: KeyHolder,
     /// The note in its `paused` file, if that exists.
     pub paused: Option<String>,
+    pub is_deleted: bool,
     /// The lines of `/backup/alarms`, of all nodes.
     pub published_alarms: Arc<BTreeSet<String>>,
 }
@@ -172,6 +173,7 @@ impl Survey {
             copies,
             key: self.key_holder(node),
             paused: pause::note(backup_dir, node),
+            is_deleted: pause::is_deleted(backup_dir, node),
             published_alarms: self.published_alarms.clone(),
         }
     }
