@@ -3,6 +3,7 @@
 use crate::tree::Zxid;
 use crate::tree::history::{CommandId, Extent, Origin};
 use crate::util::random;
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,11 +27,38 @@ struct Burst {
     last_change: Instant,
 }
 
+/// An [`Issuer`] as a daemon hands it to its successor.
+#[derive(Clone, Encode, Decode)]
+pub(crate) struct SavedIssuer {
+    program: String,
+    pub number: u32,
+    extent: Extent,
+    since: Option<Zxid>,
+}
+
 impl Issuer {
     pub fn new(program: impl Into<Arc<str>>, extent: Extent) -> Issuer {
         // Without random bytes, `since` alone still tells successive commands apart.
         let number = random::bytes().map_or(0, u32::from_le_bytes);
         Issuer { program: program.into(), number, extent, burst: Arc::default() }
+    }
+
+    pub fn save(&self) -> SavedIssuer {
+        let goes_on =
+            |it: &Burst| self.extent == Extent::Whole || it.last_change.elapsed() <= PAUSE_MAX;
+        let since = self.burst.lock().filter(goes_on).map(|it| it.since);
+        SavedIssuer {
+            program: self.program.to_string(),
+            number: self.number,
+            extent: self.extent,
+            since,
+        }
+    }
+
+    /// The restart does not count as a pause.
+    pub fn restore(SavedIssuer { program, number, extent, since }: SavedIssuer) -> Issuer {
+        let burst = since.map(|since| Burst { since, last_change: Instant::now() });
+        Issuer { program: program.into(), number, extent, burst: Arc::new(Mutex::new(burst)) }
     }
 
     /// Returns the same command under another name.

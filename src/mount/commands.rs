@@ -4,21 +4,23 @@
 //! command, but each file that it opens for writing is one: a redirection. A write belongs to the
 //! command that opened the file, so only a handle's first write looks at `/proc`.
 
-use crate::cluster::issuer::Issuer;
+use crate::cluster::issuer::{Issuer, SavedIssuer};
 use crate::procfs::acting_process::runs_shell_in_open;
 use crate::procfs::command_root::{Member, command_root};
 use crate::procfs::{self, Process};
 use crate::tree::history::Extent;
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// For this long, a thread id is taken to stand for the same thread and program.
 const TRUSTED_FOR: Duration = Duration::from_millis(100);
-/// The table forgets ended threads when it has grown by this many.
-const SWEEP_AFTER: usize = 1024;
+/// The table forgets ended threads when it has grown by this many. Each may cost a descriptor.
+const SWEEP_AFTER: usize = 16;
 
 /// The threads that have changed something, and the top processes of their commands.
 #[derive(Default)]
@@ -33,6 +35,8 @@ struct Table {
 
 struct Known {
     process: Process,
+    /// For a top process. Any other thread finds its command again if it is not recognized.
+    _pin: Option<File>,
     name: String,
     checked: Instant,
     issuer: Issuer,
@@ -53,13 +57,73 @@ pub(crate) struct Opener {
     redirection: Option<Redirection>,
 }
 
+#[derive(Default)]
 struct Redirection {
     is_written: Arc<AtomicBool>,
     /// The thread that wrote last, and its program.
     writer: Mutex<Option<(u32, Arc<str>)>>,
 }
 
+/// A running command at a handover.
+#[derive(Encode, Decode)]
+pub(super) struct SavedCommand {
+    user: User,
+    issuer: SavedIssuer,
+}
+
+#[derive(Encode, Decode)]
+enum User {
+    Thread { id: u32, name: String, may_be_shell: bool },
+    Handle { fh: u64, is_redirection: bool },
+}
+
+impl Opener {
+    pub(super) fn save(&self, fh: u64) -> SavedCommand {
+        let user = User::Handle { fh, is_redirection: self.redirection.is_some() };
+        SavedCommand { user, issuer: self.issuer.save() }
+    }
+}
+
 impl Commands {
+    pub fn save(&self) -> Vec<SavedCommand> {
+        let table = self.0.lock();
+        let running =
+            table.threads.values().filter(|it| it.is_alive() && !matches!(it.role, Role::Shell(_)));
+
+        let save = |it: &Known| SavedCommand {
+            user: User::Thread {
+                id: it.process.id,
+                name: it.name.clone(),
+                may_be_shell: matches!(it.role, Role::Undecided),
+            },
+            issuer: it.issuer.save(),
+        };
+        running.map(save).collect()
+    }
+
+    /// Continues the commands of a predecessor. Returns those of its handles.
+    pub fn restore(&self, saved: Vec<SavedCommand>) -> HashMap<u64, Opener> {
+        let mut issuers = HashMap::new();
+        let mut openers = HashMap::new();
+
+        for SavedCommand { user, issuer } in saved {
+            let issuer =
+                issuers.entry(issuer.number).or_insert_with(|| Issuer::restore(issuer)).clone();
+            match user {
+                User::Thread { id, name, may_be_shell } => {
+                    let role = if may_be_shell { Role::Undecided } else { Role::Program };
+                    let known = Known::top(id, issuer, role).filter(|it| it.name == name);
+                    self.0.lock().threads.extend(known.map(|known| (id, known)));
+                }
+                User::Handle { fh, is_redirection } => {
+                    let redirection = is_redirection.then(Redirection::default);
+                    openers.insert(fh, Opener { issuer, redirection });
+                }
+            }
+        }
+        openers
+    }
+
     /// Returns the thread's command, or `None` if the daemon cannot see the thread.
     pub fn of(&self, thread: u32) -> Option<Issuer> {
         Some(self.0.lock().find(thread)?.issuer.clone())
@@ -149,7 +213,7 @@ impl Table {
         };
 
         let role = if root.is_tool() { Role::Program } else { Role::Undecided };
-        self.threads.insert(root.id, Known::new(root.id, issuer, role)?);
+        self.threads.insert(root.id, Known::top(root.id, issuer, role)?);
         Some(())
     }
 
@@ -162,9 +226,21 @@ impl Table {
 }
 
 impl Known {
+    fn top(id: u32, issuer: Issuer, role: Role) -> Option<Known> {
+        let _pin = Process::pin(id);
+        Some(Known { _pin, ..Known::new(id, issuer, role)? })
+    }
+
     fn new(thread: u32, issuer: Issuer, role: Role) -> Option<Known> {
         let process = Process::of(thread)?;
-        Some(Known { process, name: procfs::name(thread)?, checked: Instant::now(), issuer, role })
+        Some(Known {
+            process,
+            _pin: None,
+            name: procfs::name(thread)?,
+            checked: Instant::now(),
+            issuer,
+            role,
+        })
     }
 
     fn is_alive(&self) -> bool {

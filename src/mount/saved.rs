@@ -7,6 +7,7 @@
 use crate::cluster::kept_session::KeptSession;
 use crate::mount::Mount;
 use crate::mount::backup::snapshots::SavedSnapshotInodes;
+use crate::mount::commands::SavedCommand;
 use crate::mount::ephemeral::saved::SavedEphemerals;
 use crate::mount::handles::HandleKind;
 use crate::mount::handles::saved::SavedHandles;
@@ -21,6 +22,9 @@ use crate::mount::tickets::saved::SavedTickets;
 use crate::procfs::processes::process_of;
 use crate::tree::{LockOwner, Tree};
 use bincode::config::standard;
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,7 +49,25 @@ pub(super) struct SavedFiles {
     locks: SavedLocks,
     tickets: SavedTickets,
     ephemerals: SavedEphemerals,
+    commands: Trailer,
 }
+
+/// The end of the encoding, which release 0.1.4 does not write.
+struct Trailer(Option<Vec<SavedCommand>>);
+
+impl Encode for Trailer {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.0.iter().try_for_each(|commands| commands.encode(encoder))
+    }
+}
+
+impl<C> Decode<C> for Trailer {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Trailer, DecodeError> {
+        Ok(Trailer(Vec::decode(decoder).ok()))
+    }
+}
+
+bincode::impl_borrow_decode!(Trailer);
 
 /// What the keeper needs to answer requests as the successor would.
 #[derive(Default, Encode, Decode)]
@@ -118,6 +140,11 @@ impl Mount {
         tree: &Tree,
         waiters: &[WaiterInfo],
     ) -> SavedMount {
+        let mut commands = self.core.commands.save();
+        for handle in self.core.handles.all() {
+            commands.extend(handle.command.as_ref().map(|opener| opener.save(handle.fh)));
+        }
+
         SavedMount {
             session,
             cache: SavedCache::of(self, tree),
@@ -129,6 +156,7 @@ impl Mount {
                 locks: self.locks.save(tree),
                 tickets: self.tickets.save(waiters),
                 ephemerals: self.ephemerals.save(),
+                commands: Trailer(Some(commands)),
             },
         }
     }
@@ -162,7 +190,8 @@ impl Mount {
 
     /// Restores the open files, before the first request and after subscribing to changes.
     pub(super) fn restore_files(&self, files: SavedFiles) {
-        self.core.handles.restore(files.handles);
+        let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
+        self.core.handles.restore(files.handles, commands);
         self.core.cache.restore(files.kernel);
         self.locks.restore(files.locks);
         self.tickets.restore(files.tickets);

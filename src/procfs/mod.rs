@@ -159,6 +159,11 @@ impl Process {
         use std::os::unix::fs::MetadataExt;
         Some(Process { id, proc_ino: fs::metadata(format!("/proc/{id}")).ok()?.ino() })
     }
+
+    /// Keeps the number that identifies a process from changing, while the result is open.
+    pub(crate) fn pin(id: u32) -> Option<fs::File> {
+        fs::File::open(format!("/proc/{id}")).ok()
+    }
 }
 
 /// Returns all processes, in no particular order.

@@ -6,6 +6,7 @@
 use super::held_locks::HeldLock;
 use super::strategy_save::{SaveProgress, StrategySave};
 use super::{FreshHandle, Handle, HandleKind, Handles, NEVER, Table, Truncation};
+use crate::mount::commands::Opener;
 use crate::mount::control::Text;
 use crate::mount::handles::Takeover;
 use crate::mount::history::REQUEST_FILE;
@@ -15,6 +16,7 @@ use crate::tree::{Ino, Name, SessionId, Tree};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -80,9 +82,13 @@ impl Handles {
         SavedHandles(table.handles.values().filter_map(|handle| table.save(handle)).collect())
     }
 
-    pub(crate) fn restore(&self, saved: SavedHandles) {
+    pub(in crate::mount) fn restore(
+        &self,
+        saved: SavedHandles,
+        mut commands: HashMap<u64, Opener>,
+    ) {
         let mut table = self.table.lock();
-        saved.0.into_iter().for_each(|handle| table.restore(handle));
+        saved.0.into_iter().for_each(|handle| table.restore(commands.remove(&handle.fh), handle));
     }
 
     /// Inserts a handle of an earlier daemon, unless it is in the table.
@@ -190,7 +196,7 @@ impl Table {
         })
     }
 
-    fn restore(&mut self, saved: SavedHandle) {
+    fn restore(&mut self, command: Option<Opener>, saved: SavedHandle) {
         let now = Instant::now();
         let restore_strategy = |SavedStrategy { path, progress }| {
             Box::new(StrategySave { path, progress: Mutex::new(progress) })
@@ -208,7 +214,7 @@ impl Table {
             },
             created: saved.created,
             opener: saved.opener,
-            command: None,
+            command,
             strategy: saved.strategy.map(restore_strategy),
             direct: saved.direct,
             last_full_read: saved.last_full_read.map(|read| (read.data, now - read.age)).into(),
