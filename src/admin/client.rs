@@ -2,9 +2,12 @@
 
 use super::socket_path::ROOT_RUN_DIRECTORY;
 use super::{
-    LINK, Outcome, REPLY_BYTES_MAX, Reply, Request, SERVICE, VERSION, Verb, ZONE, socket_path,
+    LINK, Outcome, REPLY_BYTES_MAX, Reply, Request, SERVICE, TIMES, VERSION, Verb, ZONE,
+    socket_path,
 };
 use crate::admin::{find_mount, start_hint};
+use crate::backup::restore::CallerTimes;
+use crate::backup::run::RELEASE;
 use crate::cluster::Status;
 use crate::config::{Config, Flags};
 use crate::error::Error;
@@ -217,6 +220,15 @@ impl Daemon {
         if let Some(arguments) =
             arguments.as_object_mut().filter(|_| verb.name().starts_with("backup."))
         {
+            let now = moment::OF_COMMAND.get().cloned().unwrap_or_else(moment::now);
+            let mut times = CallerTimes::default();
+            for text in
+                ["target", "new", "what"].iter().filter_map(|key| arguments.get(*key)?.as_str())
+            {
+                times.add(text.trim_start_matches(RELEASE), &now);
+            }
+
+            arguments.insert(TIMES.into(), serde_json::json!(times));
             arguments.insert(ZONE.into(), moment::own_zone_name().into());
         }
 

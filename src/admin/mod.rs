@@ -51,6 +51,8 @@ const REPLY_BYTES_MAX: u64 = 256 << 20;
 const SERVICE: &str = "control";
 /// The argument of a backup request that names the caller's time zone.
 const ZONE: &str = "zone";
+/// The argument that has the times as the caller has read them, from release 0.1.5 on.
+const TIMES: &str = "times";
 /// Name of the socket, or of the link to it, in a data directory.
 const LINK: &str = "control";
 

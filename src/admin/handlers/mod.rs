@@ -18,10 +18,10 @@ pub(crate) mod verify;
 
 use crate::admin::error::AdminError;
 use crate::admin::served_mounts::ServedMounts;
-use crate::admin::{Verb, ZONE};
+use crate::admin::{TIMES, Verb, ZONE};
 use crate::backup::Backup;
 use crate::backup::access::{self, Action, NodeAction};
-use crate::backup::restore::Target;
+use crate::backup::restore::{CallerTimes, Target};
 use crate::cluster::Cluster;
 use crate::node::{Ino, NOBODY, Node};
 use crate::util::moment;
@@ -207,8 +207,16 @@ impl AdminRequest<'_> {
     /// Reads a target's time in the zone that the caller sent. Earlier releases send none, and
     /// mean UTC.
     fn in_callers_zone(&self, target: Target) -> Result<Target, AdminError> {
+        if let Some(times) = self.arguments.get(TIMES) {
+            let times: CallerTimes =
+                serde_json::from_value(times.clone()).map_err(AdminError::InvalidArguments)?;
+            if let Some(moment) = times.get(&target) {
+                return Ok(target.at(moment, &backup::catalog(self))?);
+            }
+        }
+
         let zone = match self.arguments.get(ZONE).and_then(Value::as_str) {
-            Some(name) if target.snapshot.is_some() => moment::zone_named(name)
+            Some(name) if target.written_time().is_some() => moment::zone_named(name)
                 .map_err(|error| format!("the daemon does not know your time zone: {error}"))?,
             _ => TimeZone::UTC,
         };

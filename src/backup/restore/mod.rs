@@ -54,6 +54,7 @@ pub(crate) use overwrite::{Action, Overwrite};
 pub(crate) use owners::Owners;
 pub(crate) use restorer::Restore;
 pub(crate) use select::{RestoreFilter, SelectedTarget};
+pub(crate) use target_time::CallerTimes;
 
 #[doc(hidden)]
 pub use crate::compat::backup_restore::*;

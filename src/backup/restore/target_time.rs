@@ -5,18 +5,65 @@ use super::target::Target;
 use crate::backup::catalog::Catalog;
 use crate::error::Error;
 use crate::util::escape;
-use crate::util::moment::{Moment, Written};
+use crate::util::moment::{Moment, TimeError, Written};
 use jiff::Zoned;
+use jiff::tz::TimeZone;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The times in a request as the command has read them, by their text. A daemon may lack the
+/// command's zone, or have other rules for it.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct CallerTimes(BTreeMap<String, Result<CallerTime, String>>);
+
+/// A [`Moment`] in RFC 9557.
+#[derive(Serialize, Deserialize)]
+struct CallerTime {
+    start: String,
+    last: String,
+}
+
+impl CallerTimes {
+    /// Adds what may be a time in a target, or in its part after the node.
+    pub fn add(&mut self, text: &str, now: &Zoned) {
+        for (text, moment) in Target::times_in(&format!("@{text}"), now) {
+            let time = moment.map(|Moment { start, last }| CallerTime {
+                start: start.with_time_zone(TimeZone::fixed(start.offset())).to_string(),
+                last: last.to_string(),
+            });
+            self.0.insert(text, time.map_err(|error| error.to_string()));
+        }
+    }
+
+    pub fn get(&self, target: &Target) -> Option<Result<Moment, String>> {
+        Some(match self.0.get(target.snapshot.as_ref()?)? {
+            Ok(time) => {
+                Ok(Moment { start: time.start.parse().ok()?, last: time.last.parse().ok()? })
+            }
+            Err(why) => Err(why.clone()),
+        })
+    }
+}
 
 impl Target {
     /// Reads the target's time as a user does whose clock shows `now`, and replaces it by one that
     /// needs no zone.
     pub(crate) fn in_zone(self, now: &Zoned, catalog: &dyn Catalog) -> Result<Target, Error> {
         let Some(written) = self.written_time() else { return Ok(self) };
+        self.at(written.resolve(now).map_err(|error| error.to_string()), catalog)
+    }
+
+    /// Like [`Target::in_zone`], with the result of reading the time.
+    pub(crate) fn at(
+        self,
+        moment: Result<Moment, String>,
+        catalog: &dyn Catalog,
+    ) -> Result<Target, Error> {
+        let Some(written) = self.written_time() else { return Ok(self) };
         let text = escape::line(self.snapshot.as_deref().unwrap_or_default());
         let refuse = |why: String| Error::Backup(format!("{text}: {why}"));
 
-        let moment = written.resolve(now).map_err(|error| refuse(error.to_string()))?;
+        let moment = moment.map_err(refuse)?;
         let period = Period::of(&moment);
 
         // Snapshot names are in UTC, and users copy dates from them.
@@ -39,15 +86,22 @@ impl Target {
     /// Returns the time in a target, and what it means to a user whose clock shows `now`. It needs
     /// no catalog, so it tries each `@` as the end of the node's name.
     pub(crate) fn time_in(text: &str, now: &Zoned) -> Option<(String, Moment)> {
+        Target::times_in(text, now).find_map(|(text, moment)| Some((text, moment.ok()?)))
+    }
+
+    fn times_in(
+        text: &str,
+        now: &Zoned,
+    ) -> impl Iterator<Item = (String, Result<Moment, TimeError>)> {
         let before_path = text.find(":/").unwrap_or(text.len());
-        text[..before_path].match_indices('@').find_map(|(at, _)| {
+        text[..before_path].match_indices('@').filter_map(|(at, _)| {
             let target = Target::in_node("node", &text[at..]).ok()?;
-            let moment = target.written_time()?.resolve(now).ok()?;
+            let moment = target.written_time()?.resolve(now);
             Some((target.snapshot?, moment))
         })
     }
 
-    fn written_time(&self) -> Option<Written> {
+    pub(crate) fn written_time(&self) -> Option<Written> {
         match WrittenSelector::parse(self.snapshot.as_deref()?)? {
             WrittenSelector::Time(written) => Some(written),
             WrittenSelector::Other(_) => None,

@@ -22,8 +22,8 @@ pub(super) fn show(command: &BackupCommand) {
         _ => return,
     };
 
-    let now = moment::now();
-    for (text, moment) in targets.iter().filter_map(|target| Target::time_in(target, &now)) {
+    let now = moment::OF_COMMAND.get_or_init(moment::now);
+    for (text, moment) in targets.iter().filter_map(|target| Target::time_in(target, now)) {
         print_error(format!("{} means {moment}", escape::line(text)));
     }
 }

@@ -12,6 +12,7 @@ use jiff::fmt::temporal::{DateTimeParser, DateTimePrinter};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Span, Timestamp, Zoned};
 use std::fmt;
+use std::sync::OnceLock;
 use syntax::{Calendar, Day, Unit, Zone};
 
 pub(crate) use syntax::Written;
@@ -19,6 +20,9 @@ pub(crate) use syntax::Written;
 /// The forms of a time, for messages.
 pub(crate) const FORMS: &str =
     "a time such as 2026-12-24, 2026-12-24T17:30, 17:30 or yesterday, or an age such as 10m";
+
+/// The time of a command, so that an age means the same in its output and in its requests.
+pub(crate) static OF_COMMAND: OnceLock<Zoned> = OnceLock::new();
 
 /// The seconds that a time names: all of a month, a day or a minute, or just one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +48,8 @@ pub(crate) enum TimeError {
     Repeated(Offset, Offset),
     #[error("{0} is not this host's time zone then: write an offset, such as +01:00, or UTC")]
     ForeignZone(String),
+    #[error("TZ gives that name to the offset {0}: write an offset in its place")]
+    MisnamedZone(Offset),
     #[error("TZ or /etc/localtime is an unknown time zone: correct it, or install tzdata")]
     UnknownZone,
 }
@@ -76,6 +82,14 @@ impl Calendar {
     fn resolve(&self, now: &Zoned) -> Result<Moment, TimeError> {
         let zone = match &self.zone {
             Some(Zone::Offset(offset)) => TimeZone::fixed(*offset),
+            Some(Zone::Universal(name)) => {
+                // With TZ=UTC+3, `date` and `date -u` print the same name.
+                let own = now.time_zone().to_offset_info(now.timestamp());
+                if own.offset() != Offset::UTC && own.abbreviation().eq_ignore_ascii_case(name) {
+                    return Err(TimeError::MisnamedZone(own.offset()));
+                }
+                TimeZone::UTC
+            }
             _ if now.time_zone().is_unknown() => return Err(TimeError::UnknownZone),
             Some(Zone::Abbreviation(_)) | None => now.time_zone().clone(),
         };

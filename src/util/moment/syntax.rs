@@ -50,6 +50,8 @@ pub(super) enum Unit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Zone {
     Offset(Offset),
+    /// `z`, `utc` or `gmt`.
+    Universal(&'static str),
     /// A name such as `cet`.
     Abbreviation(String),
 }
@@ -140,12 +142,20 @@ fn numeric(text: &str) -> Option<Calendar> {
 
 /// Splits `z`, `utc` or an offset off the end. A minus starts an offset only after a time of day.
 fn split_zone(text: &str) -> Option<(&str, Option<Zone>)> {
-    if let Some(rest) = ["z", "utc", "gmt"].iter().find_map(|name| text.strip_suffix(name)) {
-        return Some((rest.trim_end(), Some(Zone::Offset(Offset::UTC))));
+    for name in ["z", "utc", "gmt"] {
+        if let Some(rest) = text.strip_suffix(name) {
+            return Some((rest.trim_end(), Some(Zone::Universal(name))));
+        }
     }
 
-    let minus =
-        text.rfind('-').filter(|at| text[..*at].contains(':') || text[..*at].ends_with(' '));
+    let follows_time = |at: &usize| {
+        let (before, offset) = text.split_at(*at);
+        // `date -Ih` prints `2026-12-24T14-05:00`.
+        before.contains(':')
+            || before.ends_with(' ')
+            || before.contains('t') && offset.contains(':')
+    };
+    let minus = text.rfind('-').filter(follows_time);
     match text.rfind('+').or(minus) {
         Some(at) => Some((text[..at].trim_end(), Some(Zone::Offset(offset(&text[at..])?)))),
         None => Some((text, None)),
