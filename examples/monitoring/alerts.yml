@@ -118,6 +118,16 @@ groups:
           description: >-
             Find the holder with `keepfs locks`. If it hangs, stop it or use `keepfs unlock`.
 
+      - alert: KeepfsOldEnsembleServing
+        expr: max by (job) (keepfs_old_ensemble_serving) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The ZooKeeper ensemble from before the cut-over serves again"
+          description: >-
+            Stop and disable its members. Their clients do not share locks with keepfs's.
+
       - alert: KeepfsKeyFileWrong
         expr: max by (job) (keepfs_wrong_key_files) > 0
         for: 1m

@@ -59,6 +59,7 @@ verbs! {
     ExportActivity = "export.activity",
     ExportZookeeper = "export.zookeeper",
     FollowCutOver = "follow.cut_over",
+    FollowReadiness = "follow.readiness",
     FollowView = "follow.view",
     Limits = "limits",
     LockBreak = "lock.break",

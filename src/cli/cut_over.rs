@@ -3,7 +3,9 @@
 use crate::admin::{Daemon, Verb};
 use crate::cli::at::AtArgs;
 use crate::error::Error;
+use crate::procfs;
 use crate::util::terminal::{print_error, print_line};
+use crate::zookeeper::follow::cut_over::readiness::Readiness;
 use crate::zookeeper::follow::cut_over::replica::{Ending, Finished, View};
 use crate::zookeeper::follow::cut_over::{self, Options, Replica};
 use serde_json::{Value, json};
@@ -25,22 +27,26 @@ Examples:
   keepfs cut-over --wait
 
   After ZooKeeper has stopped, with a copy of a second member's dataDir:
-    keepfs cut-over --logs /tmp/zk2")]
+    keepfs cut-over --logs /tmp/zk2 --force")]
 pub struct Args {
     /// Say which members to stop, and cut over as soon as all have stopped.
     #[arg(long)]
     wait: bool,
     /// Read the logs of the member with this zoo.cfg or dataDir, besides those that the imported
-    /// zoo.cfg has on this host. Can be repeated. Make a copy only after its member has stopped:
-    /// an earlier one can lose writes unnoticed.
+    /// zoo.cfg has on this host. Can be repeated. Make a copy only after its member has stopped.
+    /// It needs --force, because nothing shows its age.
     #[arg(long, value_name = "PATH")]
     logs: Vec<PathBuf>,
     /// Count these servers as stopped when their hosts cannot be reached.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     dead: Vec<u64>,
-    /// Accept a cluster with fewer voting replicas than a majority of the ensemble.
+    /// Accept a cluster with fewer voting replicas than a majority of the ensemble, or with
+    /// replicas that are down or have no listener.
     #[arg(long)]
     fewer_replicas: bool,
+    /// Accept replicas that lack a login or a setting that ZooKeeper has or its znodes need.
+    #[arg(long)]
+    accept_differences: bool,
     /// Cut over even if acknowledged writes may be missing or the digests differ. All members must
     /// still be stopped.
     #[arg(long)]
@@ -50,13 +56,28 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Result<ExitCode, Error> {
-    let Args { wait, logs, dead, fewer_replicas, force, at } = args;
-    let options = Options { wait, logs, dead, fewer_replicas, force };
+    let Args { wait, logs, dead, fewer_replicas, accept_differences, force, at } = args;
+    let jvm_arguments = running_servers();
+    let options =
+        Options { wait, logs, dead, fewer_replicas, accept_differences, jvm_arguments, force };
     print_line(cut_over::run(&at.daemon()?, &options, &|line| print_error(line))?);
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns the command line of each Java process on this host.
+fn running_servers() -> Vec<Vec<String>> {
+    let jvms = procfs::all_processes().filter(|it| procfs::name(it.id).as_deref() == Some("java"));
+    let words = |line: Vec<u8>| {
+        String::from_utf8_lossy(&line).split_terminator('\0').map(String::from).collect()
+    };
+    jvms.map(|it| words(procfs::command_line_may_wait(it.id))).collect()
+}
+
 impl Replica for Daemon {
+    fn readiness(&self) -> Result<Readiness, Error> {
+        Ok(self.request_stream(Verb::FollowReadiness, Value::Null)?.0)
+    }
+
     fn view(&self) -> Result<View, Error> {
         self.request(Verb::FollowView, Value::Null)
     }

@@ -90,6 +90,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         snapshots: args.snapshots.clone(),
         logs: args.logs.clone(),
         may_be_absent: args.follow,
+        // Any user can start a process with any arguments, so they must grant nothing.
+        jvm_arguments: Vec::new(),
     };
     let mut settings = ZooConfig::read(&args.zoo_cfg, &overrides, &progress)?;
     check_outside(&data, &settings.directories)?;

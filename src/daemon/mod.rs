@@ -165,7 +165,12 @@ fn serve(
     let admin_socket =
         AdminSocket::open(node, &backup, &mounts, zookeeper.listener(), config.run.as_deref())?;
     let outcome = mounts.start_all(config, kept).and_then(|()| {
-        let health = HealthMonitor::of_replica(node, mounts.primary_point(), zookeeper.listener())?;
+        let health = HealthMonitor::of_replica(
+            node,
+            mounts.primary_point(),
+            zookeeper.listener(),
+            zookeeper.offer.clone(),
+        )?;
         backup.start_abandoned_hooks()?;
         http.enter(Phase::Serving);
         announce();

@@ -2,12 +2,14 @@
 
 use crate::backup::Backup;
 use crate::cluster::Cluster;
+use crate::cluster::health::ListenerOffer;
 use crate::cluster::streams::StreamSink;
 use crate::config::ZooKeeperConfig;
 use crate::error::Error;
 use crate::node::Node;
 use crate::tree::znodes::{WITHDRAWAL_LEVEL, ZnodeCommand};
 use crate::zookeeper::backup::{BackupService, BackupView};
+use crate::zookeeper::follow::cut_over::readiness;
 use crate::zookeeper::follow::cut_over::replica::Listener;
 use crate::zookeeper::follow::service::FollowService;
 use crate::zookeeper::reaper::Reaper;
@@ -22,6 +24,7 @@ const CLIENT: &[u8] = b"zookeeper";
 /// A replica's listener, if it has one, and the work that it does for znodes in any case.
 pub(super) struct ZooKeeperService {
     server: Option<DeferredServer>,
+    pub offer: ListenerOffer,
     follower: Option<FollowService>,
     publishes_address: bool,
     reaper: Reaper,
@@ -50,6 +53,7 @@ impl ZooKeeperService {
         };
         Ok(ZooKeeperService {
             publishes_address: settings.as_ref().is_some_and(|it| it.publish_addresses),
+            offer: settings.as_ref().map(readiness::offer_of).unwrap_or_default(),
             server: settings.map(listen).transpose()?,
             follower: None,
             reaper: Reaper::default(),

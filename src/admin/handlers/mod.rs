@@ -122,6 +122,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::BackupUnlock => keys::unlock(request),
         Verb::ConsoleRevoke => token::revoke_login(request),
         Verb::ExportActivity => export::activity(request),
+        Verb::FollowReadiness => cut_over::readiness(request),
         Verb::FollowView => cut_over::view(request),
         Verb::Limits => limits::limits(request),
         Verb::LockBreak => lock::break_lock(request),

@@ -70,7 +70,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 fn is_healthy(full: &FullStatus) -> bool {
     let is_behind = full.following.as_ref().is_some_and(|it| it.problem().is_some());
     let is_closed = full.health.closed_listener.is_some();
-    full.status.quorum && full.local_stall().is_none() && !is_behind && !is_closed
+    full.status.quorum
+        && full.local_stall().is_none()
+        && !is_behind
+        && !is_closed
+        && full.health.old_ensemble.is_none()
 }
 
 fn to_json(at: &Path, status: &Result<FullStatus, Error>) -> Value {

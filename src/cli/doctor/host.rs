@@ -106,6 +106,12 @@ fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
         Finding::new("zookeeper", at, Severity::Wrong, listener.to_string())
             .with_remedy("free the port, or give this host another one and restart it")
     }));
+    findings.extend(
+        full.health
+            .old_ensemble
+            .iter()
+            .map(|it| Finding::new("zookeeper", at, Severity::Wrong, it.to_string())),
+    );
     findings.extend(full.health.wrong_key_files.iter().map(|file| {
         Finding::new("key", at, Severity::Warning, file.to_string())
             .with_remedy("put the cluster's key back; to change it, use `keepfs key rotate`")

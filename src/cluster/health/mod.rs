@@ -12,7 +12,7 @@ use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
 use observers::MissingObserver;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -39,6 +39,11 @@ pub(crate) struct Health {
     pub failed_jobs: Vec<FailedJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_listener: Option<ClosedListener>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_ensemble: Option<OldEnsemble>,
+    /// By replica, for those that have reported it.
+    #[serde(skip)]
+    pub listeners: BTreeMap<String, ListenerOffer>,
     /// Whether one of `lost_mounts` is this daemon's.
     #[serde(skip)]
     pub is_own_mount_lost: bool,
@@ -140,9 +145,46 @@ impl fmt::Display for ClosedListener {
     }
 }
 
+/// What a ZooKeeper listener lets its clients do, or what they need of one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ListenerOffer {
+    pub features: BTreeSet<ListenerFeature>,
+    pub request_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ListenerFeature {
+    Serves,
+    Tls,
+    Sasl,
+    Kerberos,
+    ShortPrincipals,
+    X509,
+    SuperDigest,
+    SkipAcl,
+    Ttl,
+    ReadOnly,
+}
+
+/// The ZooKeeper ensemble that this cluster has replaced, and that serves again.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OldEnsemble {
+    /// The quorum address of its leader.
+    pub leader: String,
+}
+
+impl fmt::Display for OldEnsemble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the old ZooKeeper ensemble serves again, led by {}: stop it", self.leader)
+    }
+}
+
 /// One condition. It is displayed with untrusted names, which the caller must escape.
 pub(crate) enum Warning<'a> {
     Listener(&'a ClosedListener),
+    Ensemble(&'a OldEnsemble),
     Key(&'a WrongKeyFile),
     Mount(&'a LostMount),
     Offline(&'a OfflineMount),
@@ -157,6 +199,7 @@ impl Health {
     pub fn warnings(&self) -> impl Iterator<Item = Warning<'_>> {
         let listener = self.closed_listener.iter().map(Warning::Listener);
         listener
+            .chain(self.old_ensemble.iter().map(Warning::Ensemble))
             .chain(self.offline_mounts.iter().map(Warning::Offline))
             .chain(self.wrong_key_files.iter().map(Warning::Key))
             .chain(self.lost_mounts.iter().map(Warning::Mount))
@@ -192,6 +235,9 @@ impl Health {
         let help = "Replicas whose key file lacks the cluster's key.";
         page.gauge("wrong_key_files", help, self.wrong_key_files.len());
 
+        let help = "1 while the ZooKeeper ensemble from before the cut-over serves again.";
+        page.gauge("old_ensemble_serving", help, u8::from(self.old_ensemble.is_some()));
+
         page.gauge("failed_jobs", "Jobs in /once whose last run failed.", self.failed_jobs.len());
         page.finish()
     }
@@ -222,6 +268,7 @@ impl fmt::Display for Warning<'_> {
                 "observer {host} ({path}) is missing; if it is retired, remove {record} in the tree"
             ),
             Warning::Listener(listener) => write!(f, "{listener}"),
+            Warning::Ensemble(ensemble) => write!(f, "{ensemble}"),
             Warning::Offline(mount) => write!(f, "{mount}"),
             Warning::Holder(process) => write!(f, "{process}"),
             Warning::Key(file) => write!(f, "{file}"),

@@ -3,12 +3,14 @@
 use crate::cluster::Cluster;
 use crate::cluster::health::observers::{self, Expected};
 use crate::cluster::health::{
-    ClosedListener, DiskSpace, Health, HealthSource, LostMount, WrongKeyFile, failed_jobs,
+    ClosedListener, DiskSpace, Health, HealthSource, ListenerOffer, LostMount, OldEnsemble,
+    WrongKeyFile, failed_jobs,
 };
 use crate::cluster::metrics::MetricSource;
 use crate::procfs::mountinfo;
 use crate::tree::Zxid;
 use crate::zookeeper::ListenerState;
+use crate::zookeeper::follow::former;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,6 +28,7 @@ pub(super) struct Report {
     pub disk: Option<DiskSpace>,
     pub lost_mount: Option<LostMount>,
     pub wrong_key_file: Option<WrongKeyFile>,
+    pub listener: Option<ListenerOffer>,
 }
 
 struct Received {
@@ -47,6 +50,7 @@ pub(super) type Listener = Arc<Mutex<ListenerState>>;
 pub(super) struct Findings {
     pub cluster: Arc<dyn Cluster>,
     pub wrong_key_file: Mutex<Option<WrongKeyFile>>,
+    old_ensemble: Mutex<Option<OldEnsemble>>,
     name: String,
     mount: Option<PathBuf>,
     was_mount_lost: AtomicBool,
@@ -66,6 +70,7 @@ impl Findings {
             name: cluster.status().name,
             cluster,
             wrong_key_file: Mutex::default(),
+            old_ensemble: Mutex::default(),
             mount,
             was_mount_lost: AtomicBool::new(false),
             listener,
@@ -89,6 +94,18 @@ impl Findings {
     /// never says that it is not mounted.
     pub fn lost_mount(&self) -> Option<LostMount> {
         self.was_mount_lost.load(Ordering::Relaxed).then(|| self.examine_mount()).flatten()
+    }
+
+    /// May block for seconds.
+    pub fn look_for_old_ensemble(&self) {
+        let before = self.old_ensemble.lock().clone();
+        let found = former::find_leader(&*self.cluster, before.is_some())
+            .map(|leader| OldEnsemble { leader });
+
+        if let Some(ensemble) = found.as_ref().filter(|_| found != before) {
+            log::error!("{ensemble}");
+        }
+        *self.old_ensemble.lock() = found;
     }
 
     pub fn add_report(&self, member: &str, report: Report) {
@@ -136,6 +153,7 @@ impl HealthSource for Findings {
     fn health(&self) -> Health {
         let mut health = self.scan.lock().health.clone();
         health.is_own_mount_lost = self.lost_mount().is_some();
+        health.old_ensemble = self.old_ensemble.lock().clone();
         if let Some(ListenerState::Retrying(reason)) =
             self.listener.as_ref().map(|it| it.lock().clone())
         {
@@ -144,7 +162,8 @@ impl HealthSource for Findings {
 
         let mut reports = self.reports.lock();
         reports.retain(|_, received| received.at.elapsed() < REPORT_LIFETIME);
-        for Received { report, .. } in reports.values() {
+        for (member, Received { report, .. }) in reports.iter() {
+            health.listeners.extend(report.listener.clone().map(|it| (member.clone(), it)));
             health.disks.extend(report.disk.clone());
             health.lost_mounts.extend(report.lost_mount.clone());
             health.wrong_key_files.extend(report.wrong_key_file.clone());

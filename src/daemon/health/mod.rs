@@ -12,7 +12,7 @@ mod reports;
 pub(crate) use registration::Registration;
 
 use crate::cluster::Cluster;
-use crate::cluster::health::{HealthSource, WrongKeyFile};
+use crate::cluster::health::{HealthSource, ListenerOffer, WrongKeyFile};
 use crate::error::Error;
 use crate::node::Node;
 use crate::util::threads::{Shutdown, ThreadGroup};
@@ -23,6 +23,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const ENSEMBLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an observer waits after a failed registration. Earlier releases refuse all of them.
 const REGISTRATION_RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -39,6 +40,7 @@ impl HealthMonitor {
         node: &Node,
         mount: Option<PathBuf>,
         listener: Option<Listener>,
+        offer: ListenerOffer,
     ) -> Result<HealthMonitor, Error> {
         let findings = Arc::new(Findings::new(Arc::new(node.clone()), mount, listener));
         let monitor = HealthMonitor { findings, threads: Default::default(), registration: None };
@@ -47,7 +49,15 @@ impl HealthMonitor {
         reports::accept(node.bulk(), Arc::downgrade(&monitor.findings));
         registration::accept(node.bulk(), Arc::new(node.clone()));
 
-        let mut reporter = Reporter::new(node.clone());
+        let findings = Arc::clone(&monitor.findings);
+        let shutdown = monitor.threads.shutdown().clone();
+        monitor.threads.spawn_blocking("old ensemble", move || {
+            while shutdown.sleep(ENSEMBLE_INTERVAL) {
+                findings.look_for_old_ensemble();
+            }
+        })?;
+
+        let mut reporter = Reporter::new(node.clone(), offer);
         monitor.repeat(move |findings| {
             reporter.report(findings);
             INTERVAL

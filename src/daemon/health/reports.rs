@@ -2,7 +2,7 @@
 
 use super::findings::{Findings, REPORT_LIFETIME, Report};
 use crate::cluster::Cluster;
-use crate::cluster::health::DiskSpace;
+use crate::cluster::health::{DiskSpace, ListenerOffer};
 use crate::node::Node;
 use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
@@ -20,12 +20,13 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The sending side.
 pub(super) struct Reporter {
     node: Node,
+    listener: ListenerOffer,
     calls: BTreeMap<ReplicaId, Call>,
 }
 
 impl Reporter {
-    pub fn new(node: Node) -> Reporter {
-        Reporter { node, calls: BTreeMap::new() }
+    pub fn new(node: Node, listener: ListenerOffer) -> Reporter {
+        Reporter { node, listener, calls: BTreeMap::new() }
     }
 
     /// Adds this replica's report to `findings`, and sends it to the reachable peers.
@@ -34,6 +35,7 @@ impl Reporter {
             disk: self.disk_space(),
             lost_mount: findings.lost_mount(),
             wrong_key_file: findings.wrong_key_file.lock().clone(),
+            listener: Some(self.listener.clone()),
         };
         let text = serde_json::to_string(&report).expect("a report is plain data");
         findings.add_report(self.node.name(), report);

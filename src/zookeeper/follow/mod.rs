@@ -11,6 +11,7 @@
 pub(crate) mod cut_over;
 mod ensemble;
 mod error;
+pub(crate) mod former;
 pub(crate) mod learner;
 pub(crate) mod propose;
 mod reload;

@@ -40,7 +40,7 @@ enum TailError {
     TooLong,
 }
 
-struct Quiet;
+pub(crate) struct Quiet;
 
 impl Progress for Quiet {
     fn begin(&self, _: &str, _: u64) {}

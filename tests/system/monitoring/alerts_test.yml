@@ -513,6 +513,24 @@ tests:
           - labels: '{alertname="KeepfsBackupDiskDamaged", job="keepfs", instance="b"}'
             value: 1
 
+  - name: KeepfsOldEnsembleServing
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_old_ensemble_serving{job="keepfs", instance="a"}
+        values: 1x60
+      - series: keepfs_old_ensemble_serving{job="keepfs-2", instance="a"}
+        values: 0x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsOldEnsembleServing", job="keepfs"}'
+            value: 1
+
   - name: KeepfsKeyFileWrong
     interval: 1m
     input_series:

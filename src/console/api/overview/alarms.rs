@@ -116,7 +116,7 @@ pub(super) fn of_following(status: &FollowStatus) -> Option<Alarm> {
 
 fn health_alarm(warning: Warning<'_>) -> Alarm {
     let kind = match warning {
-        Warning::Listener(_) | Warning::Key(_) => Kind::Member,
+        Warning::Listener(_) | Warning::Ensemble(_) | Warning::Key(_) => Kind::Member,
         Warning::Mount(_) | Warning::Offline(_) => Kind::Mount,
         Warning::Disk(_) => Kind::Disk,
         Warning::Observer(_) => Kind::Observer,

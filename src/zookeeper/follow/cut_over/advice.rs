@@ -26,6 +26,10 @@ pub(super) fn advise(witness: &Witness, view: &View, logged: &[u64]) -> Option<S
     let remaining = witness.remaining();
     if !witness.may_have_quorum() {
         return match witness.check_complete(zxid, logged) {
+            Ok(()) if witness.awaits_step_down() => Some(
+                "do not stop the leader yet: it steps down if the unreachable members are dead"
+                    .into(),
+            ),
             Ok(()) => Some(format!("ZooKeeper has no quorum any more: now stop {remaining}")),
             // The leader's answer is on its way.
             Err(_) if witness.leader().is_some() && witness.is_confirmed() => None,

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::tree::Zxid;
 use crate::zookeeper::epochs;
 use crate::zookeeper::import::tail::{MemberFiles, Tail};
+use std::net::{ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
 pub(super) struct Logs {
@@ -13,6 +14,8 @@ pub(super) struct Logs {
     local: Vec<MemberFiles>,
     /// Those that the operator has named. They may be copies.
     named: Vec<MemberFiles>,
+    /// The members whose logs are not known to be their own files.
+    copied: Vec<u64>,
 }
 
 /// What the logs have shown.
@@ -34,14 +37,28 @@ impl Logs {
         };
 
         let imported = members.iter().filter_map(|member| member.config.as_deref());
-        Ok(Logs {
-            local: imported.filter_map(|path| locate(Path::new(path)).ok()).collect(),
-            named: named.iter().map(|path| locate(path)).collect::<Result<_, _>>()?,
-        })
+        let local = imported.filter_map(|path| locate(Path::new(path)).ok()).collect();
+        let mut logs = Logs { local, named: Vec::new(), copied: Vec::new() };
+
+        for path in named {
+            let files = locate(path)?;
+            // Only the `zoo.cfg` of a member on this host says where that member writes.
+            let is_here = |it: &EnsembleMember| it.id == files.id && is_local(&it.election);
+            let is_own = path.is_file() && members.iter().any(is_here)
+                || logs.local.iter().any(|it| it.id == files.id);
+
+            logs.copied.extend((!is_own).then_some(files.id));
+            logs.named.push(files);
+        }
+        Ok(logs)
     }
 
     pub fn members(&self) -> Vec<u64> {
         self.local.iter().chain(&self.named).map(|files| files.id).collect()
+    }
+
+    pub fn without_copies(&self, members: &[u64]) -> Vec<u64> {
+        members.iter().copied().filter(|id| !self.copied.contains(id)).collect()
     }
 
     /// Reads what follows `known`, which ZooKeeper has committed, and tells where each log ends.
@@ -70,6 +87,10 @@ impl Logs {
         }
         Ok(reading)
     }
+}
+
+fn is_local(address: &str) -> bool {
+    address.to_socket_addrs().into_iter().flatten().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok())
 }
 
 impl Reading {

@@ -14,6 +14,7 @@ mod advice;
 mod logs;
 mod observe;
 mod procedure;
+pub(crate) mod readiness;
 mod refusal;
 pub(crate) mod replica;
 #[cfg(test)]

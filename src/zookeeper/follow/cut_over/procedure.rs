@@ -1,6 +1,7 @@
 //! The steps of `keepfs cut-over`.
 
 use super::logs::Logs;
+use super::readiness::Readiness;
 use super::refusal::{Members, Refusal};
 use super::replica::{Ending, View};
 use super::witness::Witness;
@@ -8,6 +9,7 @@ use super::{advice, observe};
 use crate::cluster::following::{EnsembleMember, FollowPhase, FollowStatus};
 use crate::error::Error;
 use crate::tree::Zxid;
+use crate::zookeeper::follow::learner;
 use crate::zookeeper::members::{self, Member, MemberState};
 use std::fmt;
 use std::path::PathBuf;
@@ -33,12 +35,16 @@ pub(crate) struct Options {
     pub logs: Vec<PathBuf>,
     pub dead: Vec<u64>,
     pub fewer_replicas: bool,
+    pub accept_differences: bool,
+    /// The command lines of the ZooKeeper servers on this host.
+    pub jvm_arguments: Vec<Vec<String>>,
     pub force: bool,
 }
 
 /// The replica that carries out the cut-over.
 pub(crate) trait Replica {
     fn view(&self) -> Result<View, Error>;
+    fn readiness(&self) -> Result<Readiness, Error>;
     /// Returns ZooKeeper's last zxid once the replica serves clients.
     fn finish(&self, ending: &Ending, transactions: &[Vec<u8>]) -> Result<Zxid, Error>;
 }
@@ -102,6 +108,8 @@ pub(crate) fn run(
         return Err(Refusal::FewReplicas { voters: view.voters, needed }.into());
     }
 
+    check_readiness(replica, &view, &members, options, tell)?;
+
     let mut procedure = Procedure { replica, options, tell, members, logs, witness };
     procedure.watch(view)?;
     procedure.check_stopped()?;
@@ -110,6 +118,28 @@ pub(crate) fn run(
     let ending = Ending { after, members: procedure.members, force: options.force };
     let zxid = replica.finish(&ending, &transactions)?;
     Ok(Report { zxid, gap: Gap::until_now(&procedure.witness) })
+}
+
+fn check_readiness(
+    replica: &dyn Replica,
+    view: &View,
+    members: &[EnsembleMember],
+    options: &Options,
+    tell: &dyn Fn(&str),
+) -> Result<(), Refusal> {
+    let mut readiness = replica.readiness().unwrap_or_else(|error| {
+        tell(&format!("warning: the replicas' settings are not checked: {error}"));
+        Readiness::default()
+    });
+
+    if !options.fewer_replicas && view.has_quorum {
+        readiness.check_replicas(&view.down)?;
+    }
+    if !options.accept_differences {
+        readiness.add_local_settings(members, &options.jvm_arguments, tell)?;
+        readiness.check_settings()?;
+    }
+    Ok(())
 }
 
 struct Procedure<'a> {
@@ -131,13 +161,14 @@ impl Procedure<'_> {
             observe::leaders(&self.members, &tree_zxid, &sender)?;
         }
 
-        let logged = self.logs.members();
+        let logged = self.logs.without_copies(&self.logs.members());
         let mut next_view = Instant::now() + VIEW_INTERVAL;
         let mut told = String::new();
         loop {
             let had_quorum = self.witness.may_have_quorum();
             if let Ok(observation) = reports.recv_deadline(next_view) {
                 self.witness.note(observation);
+                self.witness.check_claims()?;
             }
             if self.is_over(&view, &logged) {
                 return Ok(());
@@ -159,6 +190,9 @@ impl Procedure<'_> {
                 && let Some(advice) = advice::advise(&self.witness, &view, &logged)
                 && advice != told
             {
+                if self.witness.may_have_quorum() {
+                    self.check_visible()?;
+                }
                 (self.tell)(&advice);
                 told = advice;
             }
@@ -182,6 +216,30 @@ impl Procedure<'_> {
 
     fn check<'a>(&self, view: &'a View) -> Result<&'a FollowStatus, Refusal> {
         view.check(&self.members, self.options.force)
+    }
+
+    /// Checks that a closed port can be seen. Only a leader opens its quorum port.
+    fn check_visible(&self) -> Result<(), Refusal> {
+        let Some(leader) = self.witness.leader() else { return Ok(()) };
+        let followers =
+            Vec::from_iter(self.members.iter().filter(|it| it.is_voter && *it != leader));
+        let to_probe = |it: &&EnsembleMember| Member {
+            id: it.id,
+            is_voter: true,
+            quorum: Some(it.quorum.clone()),
+            election: None,
+            clients: None,
+        };
+
+        let states =
+            members::probe_all(&Vec::from_iter(followers.iter().map(to_probe)), PROBE_TIMEOUT);
+        for (member, state) in followers.into_iter().zip(states) {
+            // It may just have been elected.
+            if matches!(state, MemberState::Serving { .. }) && !learner::leads(&member.quorum) {
+                return Err(Refusal::Proxied(Members::from_iter([member])));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that no member runs, on any of its ports.
@@ -235,8 +293,17 @@ impl Procedure<'_> {
 
         let reading = self.logs.read_after(known, self.tell)?;
         transactions.extend(reading.longest.transactions);
+        let proven = self.logs.without_copies(&reading.members);
         match self.witness.check_complete(zxid, &reading.members) {
-            Ok(()) => {}
+            Ok(()) if self.options.force || self.witness.check_complete(zxid, &proven).is_ok() => {}
+            Ok(()) => {
+                let is_copied = |it: &&EnsembleMember| {
+                    reading.members.contains(&it.id) && !proven.contains(&it.id)
+                };
+                return Err(
+                    Refusal::UnknownAge(self.members.iter().filter(is_copied).collect()).into()
+                );
+            }
             Err(_) if self.options.force => {
                 (self.tell)("warning: ZooKeeper's last acknowledged writes may be lost");
                 self.let_replicas_drain()?;

@@ -20,6 +20,25 @@ pub(super) enum Refusal {
          one host only and let the others join it, or give --fewer-replicas"
     )]
     FewReplicas { voters: usize, needed: usize },
+    #[error("not every replica would serve: {0}; correct that, or give --fewer-replicas")]
+    Absent(String),
+    #[error("keepfs would refuse what ZooKeeper allows: {0}; or give --accept-differences")]
+    Different(String),
+    #[error(
+        "{0} does not lead, but its quorum port accepts connections, so a proxy would hide its \
+         stop; let this host reach ZooKeeper's ports directly"
+    )]
+    Proxied(Members),
+    #[error(
+        "ZooKeeper still commits writes, so some of {0} still run; do not stop the leader, and \
+         make them reachable from this host"
+    )]
+    StillCommits(Members),
+    #[error(
+        "the logs of {0} may be a copy from before it stopped, which lacks writes; if you made it \
+         afterward, give --force"
+    )]
+    UnknownAge(Members),
     #[error("keepfs has no quorum; see `keepfs status`")]
     NoQuorum,
     #[error("/zk is no complete copy of ZooKeeper; run ZooKeeper until `keepfs status` says live")]
@@ -44,8 +63,7 @@ pub(super) enum Refusal {
     UnknownLogs(PathBuf),
     #[error(
         "writes after zxid {zxid:#x} may be missing; start ZooKeeper again and use --wait, or give \
-         --logs for {needed} of {unknown}, copied after they stopped, or accept the loss with \
-         --force"
+         --logs for {needed} of {unknown}, or accept the loss with --force"
     )]
     Unproven { zxid: Zxid, needed: usize, unknown: Members },
 }

@@ -3,13 +3,14 @@
 use super::refusal::Refusal;
 use crate::cluster::Cluster;
 use crate::cluster::following::{Digests, EnsembleMember, FollowStatus};
+use crate::cluster::graft::explain;
 use crate::error::Error;
 use crate::limits::CUT_OVER_BYTES_MAX;
 use crate::tree::Zxid;
 use crate::util::threads::Shutdown;
 use crate::zookeeper::ListenerState;
 use crate::zookeeper::follow::error::FollowError;
-use crate::zookeeper::follow::propose;
+use crate::zookeeper::follow::{former, propose};
 use crate::zookeeper::protocol::jute::{Reader, Writer};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub(crate) struct View {
     pub(super) has_listener: bool,
     /// The number of replicas that vote.
     pub(super) voters: usize,
+    /// The replicas that do not answer.
+    #[serde(default)]
+    pub(super) down: Vec<String>,
 }
 
 /// The request to cut over. The transactions follow it.
@@ -61,7 +65,9 @@ impl View {
         let following = FollowStatus::of(cluster);
         let status = cluster.status();
         let voters = status.members.iter().filter(|member| !member.learner).count();
-        View { following, has_quorum: status.quorum, has_listener, voters }
+        let down =
+            status.members.into_iter().filter(|it| !it.reachable).map(|it| it.name).collect();
+        View { following, has_quorum: status.quorum, has_listener, voters, down }
     }
 
     pub(super) fn zxid(&self) -> Option<Zxid> {
@@ -99,6 +105,7 @@ pub(crate) fn encode(transactions: &[Vec<u8>]) -> Vec<u8> {
 /// ZooKeeper's last zxid.
 pub(crate) fn finish(
     cluster: &dyn Cluster,
+    writer: &dyn Cluster,
     listener: Option<&Listener>,
     ending: &Ending,
     upload: impl Read,
@@ -113,6 +120,9 @@ pub(crate) fn finish(
     let listener = listener.ok_or(Refusal::NoListener)?;
     let zxid = commit(cluster, ending, &transactions)?;
     log::info!("cut over from ZooKeeper at zxid {zxid:#x}");
+    if let Err(failure) = former::record(writer, &ending.members) {
+        log::warn!("the old ensemble is not watched: {}", explain(failure));
+    }
 
     let deadline = Instant::now() + LISTEN_TIMEOUT;
     loop {

@@ -8,7 +8,10 @@ use crate::tree::Zxid;
 use crate::zookeeper::epochs;
 use crate::zookeeper::follow::learner::{Committed, Event};
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// For how long a leader without a quorum may still commit what its followers had acknowledged.
+const LAST_COMMIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Witness {
     members: Vec<Watched>,
@@ -38,6 +41,8 @@ struct Stream {
     recent_bytes: usize,
     /// All that the leader committed before this time has arrived.
     confirmed: Option<Instant>,
+    /// The leader has committed its last transaction after this time.
+    committed_after: Option<Instant>,
 }
 
 impl Witness {
@@ -140,6 +145,24 @@ impl Witness {
         Ok(())
     }
 
+    /// Fails if the leader has shown that it has a quorum, although too many members seem stopped.
+    pub fn check_claims(&self) -> Result<(), Refusal> {
+        let committed_after = self.stream.as_ref().and_then(|stream| stream.committed_after);
+        if self.quorum_lost().is_none_or(|lost| committed_after <= Some(lost + LAST_COMMIT_MAX)) {
+            return Ok(());
+        }
+
+        let stopped = self.voters().filter(|voter| voter.stopped.is_some());
+        Err(Refusal::StillCommits(stopped.map(|voter| &voter.member).collect()))
+    }
+
+    /// Returns whether the loss of the quorum rests on `--dead`, and the leader has yet to prove it
+    /// by stepping down.
+    pub fn awaits_step_down(&self) -> bool {
+        let possible = self.voters().filter(|voter| voter.presence != Some(Presence::Stopped));
+        self.leader().is_some() && possible.count() >= self.quorum()
+    }
+
     pub fn may_have_quorum(&self) -> bool {
         self.voters().filter(|voter| voter.stopped.is_none()).count() >= self.quorum()
     }
@@ -196,10 +219,20 @@ impl Watched {
 impl Stream {
     fn new(leader: usize, epoch: u64, base: Zxid) -> Stream {
         let recent = VecDeque::new();
-        Stream { leader, epoch, is_open: true, base, recent, recent_bytes: 0, confirmed: None }
+        Stream {
+            leader,
+            epoch,
+            is_open: true,
+            base,
+            recent,
+            recent_bytes: 0,
+            confirmed: None,
+            committed_after: None,
+        }
     }
 
     fn push(&mut self, transaction: Committed) {
+        self.committed_after = self.confirmed;
         self.recent_bytes += transaction.bytes.len();
         self.recent.push_back(transaction);
         while self.recent_bytes > CUT_OVER_BYTES_MAX {

@@ -11,6 +11,7 @@ use crate::zookeeper::protocol::jute::Writer;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -20,6 +21,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 const PROTOCOL_VERSION: i32 = 0x1_0000;
+/// The server id of every stream. A leader keeps metrics for each id that it has ever seen, and
+/// accepts several observers with one.
+const SERVER_ID: i64 = 1 << 62;
 /// In place of an epoch, keeps a leader that is starting from counting the observer or from
 /// comparing its zxid.
 const NO_EPOCH: i32 = -1;
@@ -70,9 +74,16 @@ pub(crate) fn dial(address: &str) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
-/// Returns a random server id, far above those that operators assign.
+/// Returns this process's id for election ports, where an id has one connection at a time.
 pub(crate) fn observer_id() -> i64 {
-    (1 << 62 | RandomState::new().hash_one(()) >> 3) as i64
+    static ID: LazyLock<i64> =
+        LazyLock::new(|| SERVER_ID | (RandomState::new().hash_one(()) >> 3) as i64);
+    *ID
+}
+
+/// Returns whether a ZooKeeper leader that has a quorum answers at this quorum address.
+pub(crate) fn leads(address: &str) -> bool {
+    dial(address).is_ok_and(|socket| ask_epoch(&mut BufReader::new(socket)).is_ok())
 }
 
 fn register(socket: TcpStream, address: &str, start: Start) -> Result<Connection, Unfollowable> {
@@ -113,7 +124,7 @@ fn ask_epoch(input: &mut BufReader<TcpStream>) -> Result<u64, StreamError> {
 
     // The zxid names epoch 0: a leader that is starting would continue from a higher one.
     let mut info = Vec::new();
-    Writer::new(&mut info).long(observer_id()).int(PROTOCOL_VERSION).long(0);
+    Writer::new(&mut info).long(SERVER_ID).int(PROTOCOL_VERSION).long(0);
     socket.write_all(&packet::encode(kind::OBSERVER_INFO, 0, &info))?;
 
     let answer = Packet::read(input)?;

@@ -25,6 +25,6 @@ pub(crate) mod tests;
 mod unfollowable;
 
 pub(crate) use connection::{Closer, Committed, Connection, Event, Opening};
-pub(crate) use handshake::{Start, connect, dial, observer_id};
+pub(crate) use handshake::{Start, connect, dial, leads, observer_id};
 pub(crate) use packet::StreamError;
 pub(crate) use unfollowable::{USE_THE_IMPORT, Unfollowable, check_settings};

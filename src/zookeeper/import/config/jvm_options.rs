@@ -14,9 +14,11 @@ const SCRIPTS: [&str; 3] = ["environment", "zookeeper-env.sh", "java.env"];
 /// The variables whose options reach the server.
 const VARIABLES: [&str; 3] = ["JAVA_OPTS", "JVMFLAGS", "SERVER_JVMFLAGS"];
 /// The options without the prefix `zookeeper.` that concern clients.
-const UNPREFIXED: [&str; 5] = [
+const UNPREFIXED: [&str; 7] = [
     "java.net.preferIPv4Stack",
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
+    "java.security.krb5.realm",
     "jute.maxbuffer",
     "readonlymode.enabled",
     "znode.container.checkIntervalMs",
@@ -39,11 +41,21 @@ const WITHOUT_EFFECT: [&str; 14] = [
     "tickTime",
 ];
 
-/// Adds the options of the scripts beside `zoo_cfg` to its `properties`.
-pub(super) fn add_to(properties: &mut Properties, zoo_cfg: &Path, progress: &dyn Progress) {
+/// Adds the options of the scripts beside `zoo_cfg`, or else of `arguments`, to its `properties`.
+pub(super) fn add_to(
+    properties: &mut Properties,
+    zoo_cfg: &Path,
+    arguments: &[String],
+    progress: &dyn Progress,
+) {
     let mut options = Properties::default();
-    for script in SCRIPTS.map(|name| zoo_cfg.with_file_name(name)) {
-        read_script(&script, progress).into_iter().for_each(|option| options.set(option));
+    for name in SCRIPTS.iter().filter(|_| arguments.is_empty()) {
+        read_script(&zoo_cfg.with_file_name(name), progress)
+            .into_iter()
+            .for_each(|option| options.set(option));
+    }
+    for option in arguments.iter().filter_map(|it| parse_option(it, Path::new("the running JVM"))) {
+        options.set(option);
     }
 
     // `zoo.cfg` overrides the options that have the prefix. It cannot set the others.

@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 /// The port on which keepfs usually replicates.
 const REPLICATION_PORT: u16 = 7411;
 
-/// Directories to read in place of those that `zoo.cfg` names.
+/// What to read in place of the files that `zoo.cfg` leads to.
 #[derive(Default)]
 pub(crate) struct Overrides {
     /// It stands for `dataLogDir` too, unless `zoo.cfg` names a separate one.
@@ -39,6 +39,8 @@ pub(crate) struct Overrides {
     pub logs: Option<PathBuf>,
     /// Whether the directories may be on another host, because only `myid` is read.
     pub may_be_absent: bool,
+    /// The command line of the running server, which replaces the scripts.
+    pub jvm_arguments: Vec<String>,
 }
 
 /// The settings of one ZooKeeper server.
@@ -51,7 +53,7 @@ pub(crate) struct ZooConfig {
     others: Vec<Server>,
     /// Whether the quorum port is open on all interfaces.
     listens_everywhere: bool,
-    has_sasl_provider: bool,
+    pub has_sasl_provider: bool,
     has_admin_server: bool,
     /// The IP versions that ZooKeeper used, as far as they are known.
     stack: IpStack,
@@ -79,7 +81,7 @@ impl ZooConfig {
                 &named
             })?;
         }
-        jvm_options::add_to(&mut properties, path, progress);
+        jvm_options::add_to(&mut properties, path, &overrides.jvm_arguments, progress);
 
         let lines = properties.all();
         let directories = take_directories(path, &mut properties, overrides)?;

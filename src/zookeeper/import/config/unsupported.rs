@@ -16,6 +16,7 @@ const IGNORED: &[(&[&str], &str)] = &[
     ),
     (&["ssl.keyStore.", "ssl.trustStore."], "keepfs reads unencrypted PEM files"),
     (&["java.security.auth.login.config"], "see zookeeper_sasl_users and zookeeper_keytab"),
+    (&["java.security.krb5."], "keepfs takes the default realm from KRB5_CONFIG or /etc/krb5.conf"),
     (&["admin."], "there is no AdminServer; use `keepfs status` or the four-letter words"),
     (&["metricsProvider."], "the metrics are in `mntr` and in .keepfs/metrics"),
     (&["localSessions"], "all sessions are global, and existing local ones expire"),

@@ -3,6 +3,7 @@
 use crate::cluster::following::{Digests, EnsembleMember, FollowPhase, FollowStatus};
 use crate::error::Error;
 use crate::tree::Zxid;
+use crate::zookeeper::follow::cut_over::readiness::Readiness;
 use crate::zookeeper::follow::cut_over::replica::{Ending, View};
 use crate::zookeeper::follow::cut_over::{Options, Replica, run};
 use crate::zookeeper::follow::learner::Committed;
@@ -37,6 +38,7 @@ pub fn voters(count: u64) -> Vec<EnsembleMember> {
 
 pub struct MockReplica {
     pub view: RefCell<View>,
+    pub readiness: Readiness,
     /// The zxids of the transactions that came with the cut-over.
     pub applied: RefCell<Option<Vec<Zxid>>>,
 }
@@ -53,9 +55,18 @@ impl MockReplica {
             digests: Digests::Agree,
             members: voters(3),
         };
-        let view =
-            View { following: Some(following), has_quorum: true, has_listener: true, voters: 2 };
-        MockReplica { view: RefCell::new(view), applied: RefCell::default() }
+        let view = View {
+            following: Some(following),
+            has_quorum: true,
+            has_listener: true,
+            voters: 2,
+            down: Vec::new(),
+        };
+        MockReplica {
+            view: RefCell::new(view),
+            readiness: Readiness::default(),
+            applied: RefCell::default(),
+        }
     }
 
     pub fn change(&self, change: impl FnOnce(&mut FollowStatus)) {
@@ -82,6 +93,10 @@ impl MockReplica {
 }
 
 impl Replica for MockReplica {
+    fn readiness(&self) -> Result<Readiness, Error> {
+        Ok(self.readiness.clone())
+    }
+
     fn view(&self) -> Result<View, Error> {
         Ok(self.view.borrow().clone())
     }

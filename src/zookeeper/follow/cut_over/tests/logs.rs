@@ -26,8 +26,26 @@ fn data(id: u64, last: u64, later: &[Zxid]) -> TempDir {
     dir
 }
 
+/// Names each member's own `zoo.cfg`.
 fn reading(dirs: &[&TempDir]) -> Options {
-    Options { logs: dirs.iter().map(|dir| dir.path().to_owned()).collect(), ..Options::default() }
+    let config = |dir: &&TempDir| {
+        let path = dir.path().join("zoo.cfg");
+        fs::write(&path, format!("dataDir={}\nclientPort=2181\n", dir.path().display())).unwrap();
+        path
+    };
+    Options { logs: dirs.iter().map(config).collect(), ..Options::default() }
+}
+
+#[test]
+fn a_copy_of_unknown_age_needs_force() {
+    let replica = MockReplica::new();
+    let own = data(1, 6, &[]);
+    let copy = data(2, 7, &[]);
+    let mut options = reading(&[&own]);
+    options.logs.push(copy.path().to_owned());
+
+    replica.assert_refuses(&options, "may be a copy from before it stopped");
+    assert_eq!(replica.accept(&Options { force: true, ..options }), [zxid(6), zxid(7)]);
 }
 
 #[test]
@@ -90,8 +108,7 @@ fn force_uses_the_logs_of_this_host_if_they_are_intact() {
     let force = Options { force: true, ..Options::default() };
     for (later, applied) in [(zxid(7), vec![zxid(6), zxid(7)]), (zxid(8), Vec::new())] {
         let dir = data(2, 6, &[later]);
-        let config = dir.path().join("zoo.cfg");
-        fs::write(&config, format!("dataDir={}\n", dir.path().display())).unwrap();
+        let config = reading(&[&dir]).logs.remove(0);
         replica.change(|it| it.members[0].config = Some(config.display().to_string()));
         assert_eq!(replica.accept(&force), applied);
     }

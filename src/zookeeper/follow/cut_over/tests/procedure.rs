@@ -2,8 +2,11 @@
 
 use super::fixture::MockReplica;
 use crate::cluster::following::{Digests, FollowPhase};
+use crate::cluster::health::{ListenerFeature, ListenerOffer};
+use crate::zookeeper::follow::cut_over::readiness::offer_of;
 use crate::zookeeper::follow::cut_over::{Options, run};
 use crate::zookeeper::follow::learner::tests::leader::{lead, zxid};
+use crate::zookeeper::settings::Settings;
 use std::cell::{Cell, RefCell};
 use std::net::TcpListener;
 
@@ -97,4 +100,51 @@ fn a_reconfiguration_ends_the_wait() {
     let reconfigure = |_: &str| replica.change(|it| it.members.truncate(2));
     let refusal = run(&replica, &Options { wait: true, ..forced() }, &reconfigure).unwrap_err();
     assert!(refusal.to_string().contains("members have changed"), "{refusal}");
+}
+
+#[test]
+fn replicas_that_would_not_serve_are_named() {
+    let mut replica = MockReplica::new();
+    replica.view.borrow_mut().down = vec!["c".into()];
+    replica.readiness.offers.insert("b".into(), ListenerOffer::default());
+
+    replica.assert_refuses(&forced(), "c is down, b lacks the setting `zookeeper`");
+    assert!(replica.accept(&Options { fewer_replicas: true, ..forced() }).is_empty());
+}
+
+#[test]
+fn logins_and_options_of_the_jvm_that_a_replica_lacks_are_named() {
+    let mut replica = MockReplica::new();
+    replica.readiness.offers.insert("a".into(), offer_of(&Settings::default()));
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("zoo.cfg").display().to_string();
+    std::fs::write(&config, "dataDir=/absent\nclientPort=2181\n").unwrap();
+    replica.change(|it| it.members[0].config = Some(config.clone()));
+    assert!(replica.accept(&forced()).is_empty());
+
+    for (option, remedy) in [
+        ("-Djute.maxbuffer=5000000", "on a, set zookeeper_max_request_size = 5000000"),
+        ("-Dzookeeper.skipACL=yes", "on a, set zookeeper_skip_acl"),
+        ("-Dzookeeper.authProvider.1=com.example.Own", "cannot load authentication providers"),
+    ] {
+        let jvm_arguments = vec![vec!["java".into(), option.into(), config.clone()]];
+        replica.assert_refuses(&Options { jvm_arguments, ..forced() }, remedy);
+    }
+
+    replica.readiness.needed.features.insert(ListenerFeature::Sasl);
+    replica.assert_refuses(&forced(), "on a, set zookeeper_sasl_users");
+    assert!(replica.accept(&Options { accept_differences: true, ..forced() }).is_empty());
+}
+
+#[test]
+fn members_behind_a_proxy_are_never_ready() {
+    let replica = MockReplica::new();
+    replica.change(|it| it.phase = FollowPhase::Live);
+    let _elections = [0, 1, 2].map(|it| TcpListener::bind(replica.member(it).election).unwrap());
+    let _leader = lead(TcpListener::bind(replica.member(0).quorum).unwrap(), zxid(5));
+    let _proxy = TcpListener::bind(replica.member(1).quorum).unwrap();
+
+    let operator = |line: &str| assert!(!line.starts_with("ready"), "{line}");
+    let refusal = run(&replica, &Options { wait: true, ..forced() }, &operator).unwrap_err();
+    assert!(refusal.to_string().contains("a proxy would hide its stop"), "{refusal}");
 }

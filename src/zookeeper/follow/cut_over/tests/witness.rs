@@ -79,3 +79,30 @@ fn the_stream_counts_only_for_a_tree_that_it_continues() {
         assert_eq!(witness.check_complete(tree, &[]).is_ok(), is_complete, "{tree:#x}");
     }
 }
+
+#[test]
+fn a_leader_that_commits_has_a_quorum_whatever_the_operator_says() {
+    let mut witness = Witness::new(&voters(3), &[2, 3]);
+    let at = Instant::now();
+    let event = |event| Observation::Event { epoch: EPOCH, event };
+    (0..3).for_each(|index| {
+        witness.note(Observation::Member { index, presence: Presence::Running, at })
+    });
+    witness.note(Observation::Connected { leader: 0, epoch: EPOCH, after: zxid(5) });
+    witness.note(event(Event::Echo { asked: at }));
+
+    for index in [1, 2] {
+        witness.note(Observation::Member {
+            index,
+            presence: Presence::Unreachable("no route".into()),
+            at,
+        });
+    }
+    witness.note(event(Event::Transaction(transaction(zxid(6)))));
+    witness.note(event(Event::Echo { asked: at + Duration::from_secs(3) }));
+    assert!(witness.check_claims().is_ok() && witness.awaits_step_down());
+
+    witness.note(event(Event::Transaction(transaction(zxid(7)))));
+    assert!(witness.check_claims().is_err());
+    assert!(!play(3, "L1 ? -2 -3 ?").awaits_step_down());
+}

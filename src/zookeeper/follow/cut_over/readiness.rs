@@ -1,0 +1,160 @@
+//! Checks that every replica will serve ZooKeeper's clients as ZooKeeper does.
+
+use super::refusal::Refusal;
+use crate::cluster::Cluster;
+use crate::cluster::following::EnsembleMember;
+use crate::cluster::health::{ListenerFeature as Feature, ListenerOffer};
+use crate::cluster::history::FullStatus;
+use crate::tree::znodes::{Lifetime, Scheme};
+use crate::zookeeper::import::config::{Overrides, ZooConfig};
+use crate::zookeeper::import::tail::Quiet;
+use crate::zookeeper::settings::Settings;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::Path;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Readiness {
+    /// What the znodes show that clients use.
+    pub(super) needed: ListenerOffer,
+    /// By replica. Releases up to 0.1.4 do not say.
+    pub(super) offers: BTreeMap<String, ListenerOffer>,
+}
+
+pub(crate) fn offer_of(settings: &Settings) -> ListenerOffer {
+    let kerberos = &settings.kerberos;
+    let features = [
+        (Feature::Serves, true),
+        (Feature::Tls, settings.tls.is_some()),
+        (Feature::Sasl, settings.sasl_users.is_some() || kerberos.keytab.is_some()),
+        (Feature::Kerberos, kerberos.keytab.is_some()),
+        (Feature::ShortPrincipals, kerberos.removes_host || kerberos.removes_realm),
+        (Feature::X509, settings.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some())),
+        (Feature::SuperDigest, settings.super_digest.is_some()),
+        (Feature::SkipAcl, settings.skip_acl),
+        (Feature::Ttl, settings.ttl_nodes),
+        (Feature::ReadOnly, settings.read_only_mode),
+    ];
+
+    let features = features.into_iter().filter_map(|(feature, is_on)| is_on.then_some(feature));
+    ListenerOffer { features: features.collect(), request_bytes: settings.max_request_bytes }
+}
+
+/// Names the setting that provides a feature.
+fn setting(feature: Feature) -> &'static str {
+    match feature {
+        Feature::Serves => "zookeeper",
+        Feature::Tls => "zookeeper_tls",
+        Feature::Sasl => "zookeeper_sasl_users or zookeeper_keytab, for SASL logins",
+        Feature::Kerberos => "zookeeper_keytab",
+        Feature::ShortPrincipals => {
+            "zookeeper_kerberos_remove_host or zookeeper_kerberos_remove_realm"
+        }
+        Feature::X509 => "zookeeper_tls_client_ca, for x509 logins",
+        Feature::SuperDigest => "zookeeper_super_digest",
+        Feature::SkipAcl => "zookeeper_skip_acl",
+        Feature::Ttl => "zookeeper_ttl_nodes",
+        Feature::ReadOnly => "zookeeper_read_only_mode",
+    }
+}
+
+fn login_for(scheme: Scheme) -> Option<Feature> {
+    match scheme {
+        Scheme::Sasl => Some(Feature::Sasl),
+        Scheme::X509 => Some(Feature::X509),
+        _ => None,
+    }
+}
+
+impl Readiness {
+    /// Walks all znodes.
+    pub fn of(cluster: &dyn Cluster) -> Readiness {
+        let mut needed = ListenerOffer::default();
+        let Ok(()) = cluster.frozen().znodes().walk(|_, znode| -> Result<(), Infallible> {
+            let logins =
+                znode.acl().entries().iter().filter_map(|it| login_for(it.identity.scheme));
+            let has_ttl = matches!(znode.stored_lifetime(), Lifetime::Ttl { .. });
+
+            needed.features.extend(logins.chain(has_ttl.then_some(Feature::Ttl)));
+            needed.request_bytes = needed.request_bytes.max(znode.stat().data_length as usize);
+            Ok(())
+        });
+
+        Readiness { needed, offers: FullStatus::of(cluster).health.listeners }
+    }
+
+    /// Fails unless all replicas are up and have a listener.
+    pub(super) fn check_replicas(&self, down: &[String]) -> Result<(), Refusal> {
+        let deaf = self.offers.iter().filter(|(_, it)| !it.features.contains(&Feature::Serves));
+        let deaf = deaf.map(|(name, _)| format!("{name} lacks the setting `zookeeper`"));
+
+        let problems =
+            Vec::from_iter(down.iter().map(|name| format!("{name} is down")).chain(deaf));
+        if problems.is_empty() { Ok(()) } else { Err(Refusal::Absent(problems.join(", "))) }
+    }
+
+    /// Adds what the imported `zoo.cfg` and the running JVM allow now, if they are on this host.
+    pub(super) fn add_local_settings(
+        &mut self,
+        members: &[EnsembleMember],
+        jvm_arguments: &[Vec<String>],
+        tell: &dyn Fn(&str),
+    ) -> Result<(), Refusal> {
+        let paths = members.iter().filter_map(|it| it.config.as_deref()).map(Path::new);
+        let mut has_seen_jvm = false;
+
+        for path in paths.filter(|path| path.is_file()) {
+            let is_it =
+                |word: &String| Path::new(word).canonicalize().ok() == path.canonicalize().ok();
+            let jvm = jvm_arguments.iter().find(|words| words.last().is_some_and(is_it));
+            has_seen_jvm |= jvm.is_some();
+
+            let overrides = Overrides {
+                may_be_absent: true,
+                jvm_arguments: jvm.cloned().unwrap_or_default(),
+                ..Overrides::default()
+            };
+            let config = ZooConfig::read(path, &overrides, &Quiet)
+                .map_err(|error| Refusal::Different(error.to_string()))?;
+            let offer = offer_of(&config.listener);
+
+            let needed = &mut self.needed;
+            needed.features.extend(
+                offer.features.contains(&Feature::ShortPrincipals).then_some(Feature::Kerberos),
+            );
+            needed.features.extend(config.has_sasl_provider.then_some(Feature::Sasl));
+            needed
+                .features
+                .extend(config.listener.required_schemes.iter().copied().filter_map(login_for));
+            needed.features.extend(offer.features);
+            needed.request_bytes = needed.request_bytes.max(offer.request_bytes);
+        }
+
+        if !has_seen_jvm {
+            tell("the imported member does not run here, so its JVM's options are not checked");
+        }
+        Ok(())
+    }
+
+    /// Fails if a replica would refuse what clients do now.
+    pub(super) fn check_settings(&self) -> Result<(), Refusal> {
+        let mut lacking = BTreeMap::<String, Vec<&str>>::new();
+        for (name, offer) in
+            self.offers.iter().filter(|(_, it)| it.features.contains(&Feature::Serves))
+        {
+            for feature in self.needed.features.difference(&offer.features) {
+                lacking.entry(setting(*feature).into()).or_default().push(name);
+            }
+            if offer.request_bytes < self.needed.request_bytes {
+                let setting = format!("zookeeper_max_request_size = {}", self.needed.request_bytes);
+                lacking.entry(setting).or_default().push(name);
+            }
+        }
+
+        let remedies = Vec::from_iter(
+            lacking.iter().map(|(what, names)| format!("on {}, set {what}", names.join(", "))),
+        );
+        if remedies.is_empty() { Ok(()) } else { Err(Refusal::Different(remedies.join("; "))) }
+    }
+}
