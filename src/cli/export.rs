@@ -2,6 +2,7 @@
 
 use super::at::AtArgs;
 use crate::admin::Verb;
+use crate::backup::transfer::peers::is_backup_running;
 use crate::error::Error;
 use crate::node::offline::{self, StoppedReplica};
 use crate::util::escape;
@@ -96,6 +97,8 @@ fn export_running(at: &AtArgs, destination: &Destination) -> Result<(), Error> {
 
 fn export_stopped(data: &Path, destination: &Destination) -> Result<(), Error> {
     let StoppedReplica { tree, last_term, unconfirmed, other_voters } = offline::replay(data)?;
+    // A replica ends this session when it stops.
+    let has_stopped_last = other_voters.iter().all(|name| !is_backup_running(&tree, name));
     let snapshot = Snapshot::of(tree)?;
     let file = destination.store(&snapshot.report, |to| snapshot.write(to))?;
     describe(&snapshot.report, &file);
@@ -106,7 +109,12 @@ fn export_stopped(data: &Path, destination: &Destination) -> Result<(), Error> {
              {unconfirmed}"
         ));
     }
-    if !other_voters.is_empty() {
+    if has_stopped_last && !other_voters.is_empty() {
+        print_line(format!(
+            "{} had stopped before this replica, so no write is missing unless they have run since",
+            other_voters.join(" and ")
+        ));
+    } else if !other_voters.is_empty() {
         print_error(format_args!(
             "warning: this replica cannot know whether {} acknowledged later writes. Its log ends \
              in term {last_term} at zxid {:#x}. With all replicas stopped, export a majority of \

@@ -27,7 +27,12 @@ impl LimitHits {
     /// Records a rejection if a limit caused it, and logs a rate-limited warning. `usage` is called
     /// if needed to identify the limit.
     pub fn note(&self, refusal: Refusal, usage: impl FnOnce() -> Usage) {
-        let Some((limit, message)) = explain(refusal, usage) else { return };
+        if let Some((limit, message)) = explain(refusal, usage) {
+            self.record(limit, message);
+        }
+    }
+
+    pub(crate) fn record(&self, limit: &'static str, message: String) {
         let at = clock::now();
         let mut reached = self.0.lock();
         let logged_at = reached.get(limit).map(|seen| seen.logged_at);

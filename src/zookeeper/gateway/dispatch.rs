@@ -95,7 +95,7 @@ impl<'a> Turn<'a> {
         bytes: usize,
     ) -> Result<(), Stop> {
         let namespace = self.target(writes.first().map_or("", |write| write.path)).namespace;
-        let caller = self.enqueue(header, Continuation::Update(format, namespace))?;
+        let caller = self.enqueue(header, Continuation::Update(format, namespace, bytes))?;
         let pipeline = &mut self.connection.pipeline;
         pipeline.largest_write = pipeline.largest_write.max(bytes);
 

@@ -98,6 +98,7 @@ struct Shared {
     queued_reads: Arc<Mutex<QueuedReads>>,
     outbox: Outbox,
     paths: PathBuffer,
+    limit_hits: crate::cluster::LimitHits,
     traffic: Traffic,
 }
 

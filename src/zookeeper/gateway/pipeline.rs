@@ -18,7 +18,8 @@ pub(super) enum Continuation {
     /// Retry the handshake, now that the local tree has caught up.
     CatchUp,
     Attach(ConnectResponse),
-    Update(ResultFormat, Namespace),
+    /// With the size of the request.
+    Update(ResultFormat, Namespace, usize),
     /// Respond to the oldest of the [queued reads](super::queued_reads). It needs no answer.
     Read(Attachment),
     Backup(ResultSlot),

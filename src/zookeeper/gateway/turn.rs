@@ -7,6 +7,8 @@ use super::effects::{Caller, ConnectionId};
 use super::pipeline::{Continuation, Pending};
 use super::{Context, Shared};
 use crate::cluster::{Answer, Failure};
+use crate::limits::{ACL_BYTES_MAX, EPHEMERALS_MAX, ZNODE_DEPTH_MAX, ZNODE_PATH_BYTES_MAX};
+use crate::tree::Refusal;
 use crate::tree::Zxid;
 use crate::tree::znodes::{Attachment, ZnodeCommand, ZnodeError, ZnodeReply};
 use crate::zookeeper::auth::AuthFailed;
@@ -52,7 +54,7 @@ pub(super) enum CloseReason {
     Rejected(ErrorCode),
     #[error("its login failed: {0}")]
     LoginFailed(AuthFailed),
-    #[error("malformed or oversized frame: {0}")]
+    #[error("malformed or oversized frame: {0}; the limit is zookeeper_max_request_size")]
     Malformed(DecodeError),
     #[error("it has seen zxid {0:#x}, which this cluster has not reached; restart the client")]
     AheadOfCluster(Zxid),
@@ -171,6 +173,46 @@ impl Turn<'_> {
         Ok(())
     }
 
+    /// Names the limit that can have refused the last of `steps` in a request of `bytes`. The error
+    /// alone does not tell it. Quotas have a message of their own.
+    fn log_limit(&self, error: ZnodeError, steps: u64, bytes: usize) {
+        let tree = self.context.tree;
+        let hits = &self.shared.limit_hits;
+        let mut usage = tree.usage();
+        // A new znode can also turn its parent into a directory.
+        usage.inodes += 2 * steps;
+        let is_full = usage.inodes > usage.limits.inodes
+            || usage.bytes + bytes as u64 > usage.limits.tree_bytes;
+        let ephemerals = match &self.connection.phase {
+            Phase::Attached(it) => tree.znodes().ephemeral_count_of(it.session),
+            _ => 0,
+        };
+
+        match error {
+            ZnodeError::BadArguments if bytes as u64 > usage.limits.file_bytes => {
+                hits.note(Refusal::FileTooBig, || usage)
+            }
+            ZnodeError::QuotaExceeded if is_full => hits.note(Refusal::NoSpace, || usage),
+            ZnodeError::QuotaExceeded if ephemerals + steps as usize > EPHEMERALS_MAX => hits
+                .record(
+                    "ephemerals",
+                    format!("a session has at most {EPHEMERALS_MAX} ephemeral znodes"),
+                ),
+            ZnodeError::BadArguments if bytes > 2 * ZNODE_DEPTH_MAX => hits.record(
+                "path",
+                format!(
+                    "a path is invalid, or has more than {ZNODE_PATH_BYTES_MAX} bytes or \
+                     {ZNODE_DEPTH_MAX} names"
+                ),
+            ),
+            ZnodeError::InvalidAcl if bytes > ACL_BYTES_MAX => hits.record(
+                "acl",
+                format!("an ACL is invalid, or has more than {ACL_BYTES_MAX} bytes"),
+            ),
+            _ => {}
+        }
+    }
+
     /// Responds to a request that has its answer. If its outcome is unknown, the connection closes
     /// instead, because an error would tell the client that nothing happened.
     fn complete(&mut self, pending: Pending, answer: Answer) -> Result<(), Stop> {
@@ -187,10 +229,11 @@ impl Turn<'_> {
             (Continuation::Sync { path }, _) => (latest, Ok(Body::Path(path, None))),
             (Continuation::Backup(slot), _) => (latest, self.finish_backup_call(header, &slot)),
             (
-                Continuation::Update(format, namespace),
+                Continuation::Update(format, namespace, _),
                 Some(ZnodeReply::Updated { zxid, results }),
             ) => (zxid, format.success(results, namespace)),
-            (Continuation::Update(format, _), Some(ZnodeReply::Aborted { step, error })) => {
+            (Continuation::Update(format, _, bytes), Some(ZnodeReply::Aborted { step, error })) => {
+                self.log_limit(error, step as u64 + 1, bytes);
                 (latest, format.failure(step, error.into()))
             }
             (Continuation::CloseSession(_), Some(ZnodeReply::Done)) => {
