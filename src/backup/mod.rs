@@ -76,7 +76,7 @@ pub mod file_id;
 mod gc;
 mod ingest;
 pub(crate) mod inspect;
-mod io;
+pub(crate) mod io;
 mod keepalive;
 mod metrics;
 pub mod model;

@@ -51,7 +51,7 @@ fn setting(feature: Feature) -> &'static str {
         Feature::ShortPrincipals => {
             "zookeeper_kerberos_remove_host or zookeeper_kerberos_remove_realm"
         }
-        Feature::X509 => "zookeeper_tls_client_ca, for x509 logins",
+        Feature::X509 => "zookeeper_client_ca, for x509 logins",
         Feature::SuperDigest => "zookeeper_super_digest",
         Feature::SkipAcl => "zookeeper_skip_acl",
         Feature::Ttl => "zookeeper_ttl_nodes",
