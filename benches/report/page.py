@@ -110,7 +110,7 @@ def failover_table(peers: Peers, frozen: str) -> str:
 
     killed = [figure(peers.figures[KILLED_ROW][name]) for name in ["keepfs", *PEERS]]
     rows = [
-        ["Leader killed (SIGKILL): median of 3", *killed],
+        ["Leader killed (SIGKILL): median", *killed],
         [f"Leader frozen (SIGSTOP): median of {times}", f"{middle:,.0f}", "", ""],
         ["Leader frozen: longest", f"{longest:,.0f}", "", ""],
     ]

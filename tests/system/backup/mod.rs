@@ -14,6 +14,7 @@ mod prune;
 mod restore;
 mod retention;
 mod s3;
+mod scenarios;
 mod secrets;
 mod spool;
 mod status;

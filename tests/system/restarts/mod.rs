@@ -22,7 +22,14 @@ fn run(scenario: &str) {
 
 /// Like [`run`]. With a `release`, the first restart is an upgrade from it.
 fn run_from(release: Option<Release>, scenario: &str) {
-    let programs = ["inotifywait", "ip", "pgrep", "python3", "strace"];
+    let release =
+        || format!("RELEASE={}", quoted(&release.map(Release::program).unwrap_or_default()));
+    run_on(&["replica", "observer"], scenario, &release);
+}
+
+/// Runs a scenario with each of these kinds of host `h`. `variables` returns assignments for it.
+pub fn run_on(kinds: &[&str], scenario: &str, variables: &dyn Fn() -> String) {
+    let programs = ["inotifywait", "ip", "jq", "pgrep", "python3", "strace"];
     if !(has_linux([6, 9])
         && can_mount()
         && is_root()
@@ -33,9 +40,9 @@ fn run_from(release: Option<Release>, scenario: &str) {
     }
 
     let host = script("host.sh");
-    let release = quoted(&release.map(Release::program).unwrap_or_default());
-    for kind in ["replica", "observer"] {
-        let command = format!("RELEASE={release} bash {host} {KEEPFS} {kind} {scenario}");
+    let variables = variables();
+    for kind in kinds {
+        let command = format!("{variables} bash {host} {KEEPFS} {kind} {scenario}");
         let result = shell::try_sh(&command, TIMEOUT);
         assert_eq!(result.code, Some(0), "on a {kind}:\n{}{}", result.out, result.err);
     }

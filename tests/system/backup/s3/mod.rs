@@ -251,3 +251,32 @@ fn a_bucket_that_stays_behind_is_an_alarm() {
     fs::write(&offset, "+11m").unwrap();
     runs.until("mkdir $a$n.other; rmdir $a$n.other; grep '^web: .*/b is behind' $a/backup/alarms");
 }
+
+/// B32, B47
+#[test]
+fn locks_keep_their_mode_and_a_deleted_node_leaves_the_bucket() {
+    if !can_mount() {
+        return;
+    }
+    let server = Server::start(None);
+    server.state().lock_rule = "<Contents/>".repeat(10_000);
+    let all = [LONG_TIMEOUTS, &settings(&server), &[("KEEPFS_GRACE", "2s")]].concat();
+    let runs = BackupFixture::on(Cluster::start_with(1, all.leak()));
+
+    // The server answers `?object-lock` with a long listing.
+    runs.sh("cp $s/one $a$n/backup");
+    runs.until(r#"grep '/b","snapshot":"2.*"problem":null' $a/backup/.copies.a"#);
+
+    let until = jiff::Timestamp::now() + Duration::from_secs(3600);
+    server.state().headers = format!(
+        "x-amz-object-lock-mode: GOVERNANCE\r\nx-amz-object-lock-retain-until-date: {until}\r\n"
+    )
+    .leak();
+    server.state().lock_rule =
+        "<DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention>".into();
+    eventually("a lock is renewed", SOON, || !server.state().renewals.is_empty());
+    assert!(server.state().renewals.iter().all(|it| it.contains("GOVERNANCE")));
+
+    runs.sh(&format!("{KEEPFS} backup delete --at $a $(basename $n)"));
+    eventually("the bucket is empty", SOON, || server.state().objects.is_empty());
+}

@@ -27,6 +27,11 @@ pub struct State {
     pub token: &'static str,
     /// The whole reply to every request, with its status line.
     pub raw_reply: Option<String>,
+    /// The reply to `?object-lock`, and the headers of every reply.
+    pub lock_rule: String,
+    pub headers: &'static str,
+    /// The body of each `?retention` request.
+    pub renewals: Vec<String>,
     stopped: bool,
 }
 
@@ -97,7 +102,7 @@ fn serve(state: &Mutex<State>, stream: impl Read + Write) -> io::Result<()> {
     }
 
     let location = state.redirect.iter().map(|to| format!("Location: {to}{target}\r\n"));
-    let location: String = location.collect();
+    let location = String::from_iter(location) + state.headers;
     let (status, body) = state.respond(method, target, body);
     drop(state);
     let stream = stream.get_mut();
@@ -119,6 +124,21 @@ impl State {
         let error = |status, code| (status, format!("<Error><Code>{code}</Code></Error>").into());
         if self.redirect.is_some() {
             return error(307, "TemporaryRedirect");
+        }
+        if target.contains("?delete") {
+            let body = String::from_utf8(body).unwrap();
+            self.objects.retain(|key, _| !body.contains(&format!("<Key>{key}</Key>")));
+            return (
+                200,
+                body.replace("Delete", "DeleteResult").replace("Object", "Deleted").into(),
+            );
+        }
+        if target.contains("?object-lock") {
+            return (200, self.lock_rule.clone().into());
+        }
+        if target.contains("?retention") {
+            self.renewals.push(String::from_utf8(body).unwrap());
+            return (200, Vec::new());
         }
         let Some(key) = target.strip_prefix("/b/") else { return (200, self.list(target).into()) };
         let key = percent_decode_str(key).decode_utf8().unwrap().into_owned();

@@ -107,7 +107,11 @@ fn writes_that_keepfs_missed_come_from_the_logs() {
     assert_eq!(server_mode(cluster.zookeeper(0)), None);
 
     let data = quoted(&ensemble.data(survivor));
-    let result = cluster.cut_over(0, &format!("--fewer-replicas --logs {data}"));
+    assert_refused(
+        cluster.cut_over(0, &format!("--fewer-replicas --logs {data}")),
+        "may be a copy",
+    );
+    let result = cluster.cut_over(0, &format!("--fewer-replicas --force --logs {data}"));
     let expected = format!("cut over at zxid {:#x}; keepfs serves\n", stat.mzxid);
     assert_eq!((result.code, &result.out), (Some(0), &expected), "{}", result.err);
 
@@ -116,4 +120,18 @@ fn writes_that_keepfs_missed_come_from_the_logs() {
     assert_eq!(resumed.session.id, client.session.id);
     assert_eq!(resumed.stat("/lock"), Some(stat));
     assert_eq!(resumed.get("/lock"), [7; 200_000]);
+
+    // The old members come back, on the client ports that keepfs has not taken.
+    for (server, address) in ensemble.servers.iter_mut().zip(&ensemble.addresses) {
+        if address != cluster.zookeeper(0) {
+            server.restart();
+        }
+    }
+    let problem = "the old ZooKeeper ensemble serves again";
+    eventually("the status fails", WAIT_TIMEOUT, || {
+        let status = cluster.try_sh(&format!("{KEEPFS} status $a"), WAIT_TIMEOUT);
+        status.code == Some(1) && status.out.contains(problem)
+    });
+    cluster.replicas[0].wait_for_log(problem);
+    cluster.sh("grep -x 'keepfs_old_ensemble_serving 1' $a/.keepfs/metrics");
 }
