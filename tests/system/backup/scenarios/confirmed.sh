@@ -7,7 +7,7 @@ kill -STOP "${pid[p]}"
 soon not grep -qE '\sp\s' o/.keepfs/sessions
 cp dump $nodes/first/backup
 # A peer that was waited for would have run into a timeout of the connection.
-soon grep 'p has no copy yet: the peer is too slow' o.log
+soon grep 'p has no copy yet: .*the peer is too slow' o.log
 kill -CONT "${pid[p]}"
 soon is_ready p
 

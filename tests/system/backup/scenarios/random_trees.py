@@ -148,6 +148,7 @@ def check_route(route):
 
     sh(f"mkdir {directory}")
     if route == "tar":
+        sh(f"echo stream expand=tar > {directory}/strategy")
         sh(f"tar -c --format=posix --xattrs --sparse {top} > {directory}/backup")
     else:
         sh(f"echo {route} > {directory}/host; echo full path={top} > {directory}/strategy")
@@ -215,7 +216,7 @@ def undos():
         "ln -sf absent {0}",
         "cp --remove-destination /etc/passwd {0}",
         "install /etc/passwd {0}",
-        "gzip -f {0}",
+        "zstd -qf --rm {0}",
         "echo more >> {0}",
         "truncate -s 3 {0} {1}",
         "chmod -R 711 .",
