@@ -12,8 +12,11 @@ impl Scheduler {
     /// quorum, the node's next owner records them as interrupted.
     pub(super) fn drain(&mut self, inbox: &Receiver<Message>) {
         for owned in self.owned.values() {
-            let running = owned.running.iter().map(|running| &running.progress.tally);
-            running.chain(&owned.drilling).for_each(|tally| tally.stop("keepfs is stopping"));
+            owned
+                .running
+                .iter()
+                .chain(&owned.drilling)
+                .for_each(|job| job.stop("keepfs is stopping"));
         }
 
         let deadline = Instant::now() + DRAIN_TIMEOUT;

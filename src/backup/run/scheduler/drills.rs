@@ -2,15 +2,20 @@
 
 use super::{Message, Scheduler};
 use crate::backup::error::error_text;
+use crate::backup::model::manifest::timestamp;
 use crate::backup::read::verify::VerifyOptions;
+use crate::backup::run::deadline::Deadline;
 use crate::backup::run::requests::forwarded::{CANCEL, RunReply, RunRequest};
 use crate::backup::run::scheduler::drill::{self, DrillResult};
-use crate::backup::run::scheduler::node_state::reply_all;
+use crate::backup::run::scheduler::node_state::{ActiveJob, reply_all};
 use crate::backup::run::status::files::Node;
+use crate::backup::run::status::history::HISTORY;
 use crate::backup::run::status::{render, task_status};
 use crate::backup::strategy::task::Task;
 use crate::tree::Ino;
+use crate::util::threads;
 use jiff::{Timestamp, Zoned};
+use std::sync::Arc;
 
 impl Scheduler {
     pub(super) fn drill_if_due(
@@ -24,7 +29,7 @@ impl Scheduler {
         let due = self.driller.due(&node.name, tasks, &owned.history, strategy_mtime, now);
         if let Some(task) = due.filter(|_| owned.drilling.is_none()) {
             let options = drill::verify_options(task, &owned.history, now.timestamp());
-            self.start_drill(node, task.clone(), options);
+            self.start_drill(node, task.clone(), options, Vec::new());
         }
     }
 
@@ -38,28 +43,19 @@ impl Scheduler {
     ) {
         for (ino, request) in requests {
             let Some(owned) = self.owned.get_mut(&node.name) else { return };
-            let is_known = owned.drill_requests.contains(ino);
-            match (&*request.what, &owned.drilling) {
-                (CANCEL, Some(tally)) => {
-                    tally.stop(&format!("cancelled at {}", request.by));
-                    reply_all(
-                        &self.backup_dir,
-                        &[*ino],
-                        &RunReply { errno: 0, why: String::new() },
-                    );
-                }
-                _ if is_known => {}
+            match (&*request.what, &mut owned.drilling) {
+                (CANCEL, Some(job)) => job.cancel(*ino, request),
+                (_, Some(job)) if job.requests.contains(ino) => {}
                 ("yes", drilling) => {
-                    let is_idle = drilling.is_none();
-                    owned.drill_requests.push(*ino);
                     owned.drill_queue = task_status::with_streams(tasks);
                     let has_any = |task: &Task| self.driller.newest(&node.name, task).is_some();
                     // If no task has a snapshot, keep them so that the drill reports that.
                     if owned.drill_queue.iter().any(has_any) {
                         owned.drill_queue.retain(has_any);
                     }
-                    if is_idle {
-                        self.drill_next(node);
+                    match drilling {
+                        Some(job) => job.requests.push(*ino),
+                        None => self.drill_next(node, vec![*ino]),
                     }
                 }
                 (what, _) => {
@@ -73,25 +69,57 @@ impl Scheduler {
         }
     }
 
-    /// Starts the next queued drill. Returns `false` if the queue is empty.
-    fn drill_next(&mut self, node: &Node) -> bool {
+    /// Starts the next queued drill for `requests`.
+    fn drill_next(&mut self, node: &Node, requests: Vec<Ino>) {
         let next = self.owned.get_mut(&node.name).and_then(|owned| owned.drill_queue.pop());
-        let Some(task) = next else { return false };
+        let Some(task) = next else { return };
+
         let check = task.strategy.check.clone();
-        self.start_drill(node, task, VerifyOptions { sample: None, check });
-        true
+        self.start_drill(node, task, VerifyOptions { sample: None, check }, requests);
     }
 
-    fn start_drill(&mut self, node: &Node, task: Task, options: VerifyOptions) {
+    fn start_drill(&mut self, node: &Node, task: Task, options: VerifyOptions, requests: Vec<Ino>) {
         let Some(owned) = self.owned.get_mut(&node.name) else { return };
+        let began = Timestamp::now();
+        let has_snapshot = self.driller.newest(&node.name, &task).is_some();
+        if has_snapshot {
+            let drill = owned.history.drills.entry(task.id()).or_default();
+            drill.past.began = Some(timestamp(began));
+            drill.past.ended = None;
+            drill.without_line = task == Task::of_streams();
+            owned.pending_writes.insert(HISTORY, owned.history.to_json());
+        }
+
+        let job = ActiveJob::new(task.id(), requests, "reading");
+        let read = {
+            let driller = Arc::clone(&self.driller);
+            let name = node.name.clone();
+            let task = task.clone();
+            let options = options.clone();
+            let tally = Arc::clone(&job.progress.tally);
+            let agent = owned.agent();
+            move || driller.run(&name, &task, &options, &tally, agent)
+        };
+
         let sender = self.sender.clone();
-        let on_done = move |drilled| drop(sender.send(Message::DrillFinished(drilled)));
-        let limit = task.timeouts.run;
-        owned.start_drill(&self.driller, node, task, options, limit, on_done);
-        if owned.drilling.is_none() {
-            let requests = std::mem::take(&mut owned.drill_requests);
-            let why = "no thread could be started".to_owned();
-            reply_all(&self.backup_dir, &requests, &RunReply { errno: libc::EAGAIN, why });
+        let name = node.name.clone();
+        let tally = Arc::clone(&job.progress.tally);
+        let run = move || {
+            let result = Deadline::after(task.timeouts.run).run(&tally, read);
+            let drilled =
+                DrillResult { node: name, task: task.id(), has_snapshot, began, options, result };
+            let _ = sender.send(Message::DrillFinished(drilled));
+        };
+
+        match threads::spawn_child("backup drill", run) {
+            Ok(_) => owned.drilling = Some(job),
+            Err(error) => {
+                log::error!("{error}");
+                job.finish(
+                    &self.backup_dir,
+                    &RunReply { errno: libc::EAGAIN, why: error.to_string() },
+                );
+            }
         }
         owned.flush(&self.backup_dir, node);
     }
@@ -111,13 +139,13 @@ impl Scheduler {
             Ok(report) => report.problem().map_or((0, String::new()), |why| (libc::EIO, why)),
             Err(error) => (error.errno(), error_text(error)),
         };
-        if errno == 0 && self.backup_dir.node(&drilled.node).is_some_and(|it| self.drill_next(&it))
-        {
-            return;
+
+        let Some(mut job) = owned.drilling.take() else { return };
+        let goes_on = errno == 0 && !owned.drill_queue.is_empty();
+        match self.backup_dir.node(&drilled.node).filter(|_| goes_on) {
+            Some(node) => self.drill_next(&node, std::mem::take(&mut job.requests)),
+            None => owned.drill_queue.clear(),
         }
-        let Some(owned) = self.owned.get_mut(&drilled.node) else { return };
-        owned.drill_queue.clear();
-        let requests = std::mem::take(&mut owned.drill_requests);
-        reply_all(&self.backup_dir, &requests, &RunReply { errno, why });
+        job.finish(&self.backup_dir, &RunReply { errno, why });
     }
 }

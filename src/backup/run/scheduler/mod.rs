@@ -19,7 +19,6 @@ use super::after_hooks::AfterHooks;
 use super::agent::Agents;
 use super::job::{Job, TaskRunner, select_tasks};
 use super::lock::RunLocks;
-use super::progress::RunProgress;
 use super::requests::forwarded::{
     self, CANCEL, DRILL, PRUNE, PendingRequests, RUN, RunReply, RunRequest,
 };
@@ -45,7 +44,7 @@ use crate::util::threads::Spawner;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use drill::{DrillResult, Driller};
 use jiff::{Timestamp, Zoned};
-use node_state::{ActiveRun, NodeState, reply_all};
+use node_state::{ActiveJob, NodeState, reply_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -280,13 +279,13 @@ impl Scheduler {
             }
             let owned = self.owned.get_mut(&node.name).filter(|_| !is_mine);
             if let Some(running) = owned.and_then(|owned| owned.running.as_ref()) {
-                running.progress.tally.stop("another host runs the backups of this node now");
+                running.stop("another host runs the backups of this node now");
             }
         }
         let exists = |name: &String| nodes.iter().any(|node| node.name == *name);
         for (_, owned) in self.owned.iter().filter(|(name, _)| !exists(name)) {
             let running = owned.running.iter();
-            running.for_each(|running| running.progress.tally.stop("the node was removed"));
+            running.for_each(|running| running.stop("the node was removed"));
         }
         self.owned.retain(|name, owned| owned.running.is_some() || mine.contains(&**name));
     }
@@ -417,8 +416,7 @@ impl Scheduler {
         let text = format!("asked = {}\n\nrunning\n", escape::line(&trigger));
         owned.pending_writes.insert("run", text.into_bytes());
         owned.flush(&self.backup_dir, node);
-        let progress = Arc::new(RunProgress::default());
-        progress.set_activity("beginning".into());
+        let active = ActiveJob::new(trigger, requests, "beginning");
         let job = Job {
             runner: self.runner.clone(),
             backup_dir: self.backup_dir.clone(),
@@ -426,9 +424,9 @@ impl Scheduler {
             agent: owned.agent(),
             tasks,
             history: owned.history.clone(),
-            progress: progress.clone(),
+            progress: active.progress.clone(),
         };
-        owned.running = Some(ActiveRun { trigger, progress, requests, cancels: Vec::new() });
+        owned.running = Some(active);
         owned.status_written_at = None;
         let (sender, name) = (self.sender.clone(), node.name.clone());
         let run =
@@ -464,14 +462,11 @@ impl Scheduler {
             None => (0, String::new()),
         };
         if let Some(node) = self.backup_dir.node(name) {
-            // Write the reports before replying: requesters read them next.
             owned.flush(&self.backup_dir, &node);
             if self.is_mine(&node) {
                 self.tick_node(&node, &[]);
             }
         }
-        reply_all(&self.backup_dir, &running.requests, &RunReply { errno, why });
-        // A cancel request succeeds however the run ended.
-        reply_all(&self.backup_dir, &running.cancels, &RunReply { errno: 0, why: String::new() });
+        running.finish(&self.backup_dir, &RunReply { errno, why });
     }
 }

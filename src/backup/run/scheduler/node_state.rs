@@ -1,12 +1,8 @@
 //! The scheduler's state for one node that this replica owns.
 
-use super::drill::{DrillResult, Driller};
+use super::drill::DrillResult;
 use super::prune_state::PruneState;
-use crate::backup::model::manifest::timestamp;
-use crate::backup::model::progress::ProgressTracker;
-use crate::backup::read::verify::VerifyOptions;
 use crate::backup::run::agent::AgentHandle;
-use crate::backup::run::deadline::Deadline;
 use crate::backup::run::progress::RunProgress;
 use crate::backup::run::requests::forwarded::{self, CANCEL, RunReply, RunRequest};
 use crate::backup::run::status::files::{BackupDir, Node};
@@ -14,7 +10,6 @@ use crate::backup::run::status::history::{HISTORY, History, INTERRUPTED};
 use crate::backup::run::status::render;
 use crate::backup::strategy::task::Task;
 use crate::tree::Ino;
-use crate::util::threads;
 use jiff::{Timestamp, Zoned};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,12 +23,10 @@ pub struct NodeState {
     /// The node's directory when the history was loaded.
     pub directory: Ino,
     pub history: History,
-    pub running: Option<ActiveRun>,
-    /// The cancellation handle of the drill in progress.
-    pub drilling: Option<Arc<ProgressTracker>>,
-    /// The requests that wait for the drills to finish.
-    pub drill_requests: Vec<Ino>,
-    /// The tasks still to be drilled for `drill_requests`.
+    pub running: Option<ActiveJob>,
+    /// A drill only reads, so it can overlap with `running`.
+    pub drilling: Option<ActiveJob>,
+    /// The tasks still to be drilled for the requests of `drilling`.
     pub drill_queue: Vec<Task>,
     /// File contents to write to the node's directory, by file name. They are retried until they
     /// succeed.
@@ -56,15 +49,41 @@ pub enum Host {
     Absent,
 }
 
-/// A run or prune in progress.
-pub struct ActiveRun {
-    /// The trigger of the run, as shown in the report.
+/// A run, prune or drill in progress.
+pub struct ActiveJob {
+    /// Why it was started, as shown in its report.
     pub trigger: String,
     pub progress: Arc<RunProgress>,
-    /// The requests that wait for the run to finish.
+    /// The requests that wait for it to finish.
     pub requests: Vec<Ino>,
-    /// The requests to cancel the run.
-    pub cancels: Vec<Ino>,
+    /// The requests to cancel it.
+    cancels: Vec<Ino>,
+}
+
+impl ActiveJob {
+    pub fn new(trigger: String, requests: Vec<Ino>, activity: &str) -> ActiveJob {
+        let progress = Arc::<RunProgress>::default();
+        progress.set_activity(activity.into());
+        ActiveJob { trigger, progress, requests, cancels: Vec::new() }
+    }
+
+    pub fn stop(&self, why: &str) {
+        self.progress.tally.stop(why);
+    }
+
+    pub fn cancel(&mut self, ino: Ino, request: &RunRequest) {
+        self.stop(&format!("cancelled at {}", request.by));
+        if !self.cancels.contains(&ino) {
+            self.cancels.push(ino);
+        }
+    }
+
+    /// Replies to its requests. Write the report first, because they read that next.
+    pub fn finish(self, backup_dir: &BackupDir, reply: &RunReply) {
+        reply_all(backup_dir, &self.requests, reply);
+        // A cancel request succeeds however the job has ended.
+        reply_all(backup_dir, &self.cancels, &RunReply { errno: 0, why: String::new() });
+    }
 }
 
 impl NodeState {
@@ -76,7 +95,7 @@ impl NodeState {
             history: History::load(backup_dir, node),
             running: None,
             drilling: None,
-            drill_requests: Vec::new(),
+
             drill_queue: Vec::new(),
             pending_writes: BTreeMap::new(),
             status_written_at: None,
@@ -116,7 +135,7 @@ impl NodeState {
         if !is_same {
             // The requests stay unanswered, so they are queued again for the new host.
             self.drill_queue.clear();
-            self.drill_requests.clear();
+            self.drilling.iter_mut().for_each(|job| job.requests.clear());
         }
         self.host = host;
     }
@@ -150,64 +169,20 @@ impl NodeState {
     pub fn check_cancellation(&mut self, backup_dir: &BackupDir, requests: &[(Ino, RunRequest)]) {
         let Some(running) = &mut self.running else { return };
         for (ino, request) in requests.iter().filter(|(_, order)| order.what == CANCEL) {
-            running.progress.tally.stop(&format!("cancelled at {}", request.by));
-            if !running.cancels.contains(ino) {
-                running.cancels.push(*ino);
-            }
+            running.cancel(*ino, request);
         }
+
         let ticket = running.progress.ticket();
         if ticket.is_some_and(|ticket| backup_dir.0.tree().ticket(ticket).is_none())
             && running.progress.ticket() == ticket
         {
-            running
-                .progress
-                .tally
-                .stop("its lock is lost: the ticket was removed, or the session ended");
-        }
-    }
-
-    /// Starts a drill of `task` on a new thread, which calls `on_done` with the result. `drilling`
-    /// stays `None` if the thread cannot be started.
-    pub fn start_drill(
-        &mut self,
-        driller: &Arc<Driller>,
-        node: &Node,
-        task: Task,
-        options: VerifyOptions,
-        limit: Option<Duration>,
-        on_done: impl FnOnce(DrillResult) + Send + 'static,
-    ) {
-        let has_snapshot = driller.newest(&node.name, &task).is_some();
-        if has_snapshot {
-            let drill = self.history.drills.entry(task.id()).or_default();
-            (drill.past.began, drill.past.ended) = (Some(timestamp(Timestamp::now())), None);
-            drill.without_line = task == Task::of_streams();
-            self.pending_writes.insert(HISTORY, self.history.to_json());
-        }
-        let tally = Arc::<ProgressTracker>::default();
-        self.drilling = Some(Arc::clone(&tally));
-        let (driller, agent) = (Arc::clone(driller), self.agent());
-        let node = node.name.clone();
-        let run = move || {
-            let began = Timestamp::now();
-            let read = {
-                let (node, task) = (node.clone(), task.clone());
-                let (options, tally) = (options.clone(), tally.clone());
-                move || driller.run(&node, &task, &options, &tally, agent)
-            };
-            let result = Deadline::after(limit).run(&tally, read);
-            on_done(DrillResult { node, task: task.id(), has_snapshot, began, options, result });
-        };
-        if let Err(error) = threads::spawn_child("backup drill", run) {
-            log::error!("{error}");
-            self.drilling = None;
+            running.stop("its lock is lost: the ticket was removed, or the session ended");
         }
     }
 
     /// Records a finished drill in the history.
     pub fn record_drill(&mut self, drilled: &DrillResult) {
         let DrillResult { node, task, has_snapshot, began, options, result } = drilled;
-        self.drilling = None;
         if !has_snapshot {
             return;
         }

@@ -16,7 +16,7 @@ use crate::backup::run::job::{WriteGuard, confirm_owner};
 use crate::backup::run::lock::RunLocks;
 use crate::backup::run::progress::RunProgress;
 use crate::backup::run::requests::forwarded::{RunReply, RunRequest};
-use crate::backup::run::scheduler::node_state::{ActiveRun, reply_all};
+use crate::backup::run::scheduler::node_state::{ActiveJob, reply_all};
 use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::strategy::DEFAULT_LOCK;
 use crate::backup::strategy::task::Task;
@@ -133,8 +133,7 @@ impl Scheduler {
     fn start_prune(&mut self, node: &Node, mode: PruneMode, trigger: String, requests: Vec<Ino>) {
         let rules = self.retention_rules(node);
         let Some(owned) = self.owned.get_mut(&node.name) else { return };
-        let progress = Arc::new(RunProgress::default());
-        progress.set_activity("looking for unused data".into());
+        let active = ActiveJob::new(trigger, requests, "looking for unused data");
         let job = PruneJob {
             locks: self.runner.locks.clone(),
             pruner: self.pruner.clone(),
@@ -144,9 +143,9 @@ impl Scheduler {
             node: node.clone(),
             rules,
             mode,
-            progress: progress.clone(),
+            progress: active.progress.clone(),
         };
-        owned.running = Some(ActiveRun { trigger, progress, requests, cancels: Vec::new() });
+        owned.running = Some(active);
         owned.status_written_at = None;
         let (sender, name) = (self.sender.clone(), node.name.clone());
         let run =
@@ -181,8 +180,7 @@ impl Scheduler {
         if let Some(node) = self.backup_dir.node(name) {
             self.publish_plan(&node);
         }
-        reply_all(&self.backup_dir, &running.requests, &RunReply { errno, why });
-        reply_all(&self.backup_dir, &running.cancels, &RunReply { errno: 0, why: String::new() });
+        running.finish(&self.backup_dir, &RunReply { errno, why });
     }
 
     /// Writes the retention plan to the node's `prune` if the rules or the manifests have changed.
