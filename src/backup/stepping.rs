@@ -1,7 +1,15 @@
-//! Lets tests run and pause the rounds of the reconciler and the sweeper.
+//! Lets tests run and pause the rounds of the reconciler and the sweeper, and keep a catalog in
+//! memory.
 
 use super::Backup;
+use super::catalog::TreeCatalog;
+use super::recovery::offline::OfflineCluster;
+use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
+use crate::peers::identity::{Keyring, Secret};
+use crate::tree::{Command, Stamp, Tree};
+use crate::util::clock::wall_clock;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Backup {
@@ -22,5 +30,20 @@ impl Backup {
     /// Waits for the running rounds to end. No round starts until the result is dropped.
     pub fn pause_rounds(&self) -> impl Sized {
         (self.reconciler.lock(), self.sweeper.lock())
+    }
+}
+
+impl TreeCatalog {
+    /// Returns the catalog of a new tree, and the cluster that changes it. `clock` gives each
+    /// command its time, or fails it.
+    pub fn in_memory(
+        clock: impl Fn(&Command) -> Result<Stamp, Failure> + Send + Sync + 'static,
+    ) -> Result<(TreeCatalog, Arc<dyn Cluster>), Error> {
+        let mut cluster = OfflineCluster::new(Tree::new(), wall_clock());
+        cluster.clock = Box::new(clock);
+
+        let cluster = Arc::new(cluster);
+        let keyring = Keyring::new(Secret::generate()?, None);
+        Ok((TreeCatalog::with_keyring(cluster.clone(), keyring), cluster))
     }
 }

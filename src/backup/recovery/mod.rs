@@ -12,7 +12,7 @@
 
 mod catalog;
 mod download;
-mod offline;
+pub(super) mod offline;
 mod report;
 mod source;
 

@@ -14,11 +14,14 @@ pub(super) const NAME: &str = "recovery";
 const ID: ReplicaId = ReplicaId(1);
 
 /// Applies each command at once, in one session.
-pub(super) struct OfflineCluster {
+pub(crate) struct OfflineCluster {
     tree: RwLock<Tree>,
     session: SessionId,
-    now: Stamp,
+    pub clock: Box<Clock>,
 }
+
+/// Returns the time at which a command is applied. A test can fail the command instead.
+type Clock = dyn Fn(&Command) -> Result<Stamp, Failure> + Send + Sync;
 
 impl OfflineCluster {
     pub fn new(mut tree: Tree, now: Stamp) -> OfflineCluster {
@@ -34,7 +37,11 @@ impl OfflineCluster {
         let opened = tree.apply(tree.zxid() + 1, now, &open).reply;
         assert!(opened.is_ok(), "a tree without sessions opens one: {opened:?}");
 
-        OfflineCluster { session: SessionId(tree.zxid()), tree: RwLock::new(tree), now }
+        OfflineCluster {
+            session: SessionId(tree.zxid()),
+            tree: RwLock::new(tree),
+            clock: Box::new(move |_| Ok(now)),
+        }
     }
 }
 
@@ -52,11 +59,16 @@ impl Cluster for OfflineCluster {
     }
 
     fn submit(&self, session: SessionId, command: Command, done: Done) {
+        let now = match (self.clock)(&command) {
+            Ok(now) => now,
+            Err(failure) => return done(Err(failure)),
+        };
+
         let mut tree = self.tree.write();
         let zxid = tree.zxid() + 1;
         let sequence = zxid - self.session.0;
         let proposal = Proposal { session, sequence, acknowledged: sequence - 1, command };
-        let reply = tree.apply(zxid, self.now, &proposal).reply;
+        let reply = tree.apply(zxid, now, &proposal).reply;
 
         drop(tree);
         done(reply.map_err(Failure::Refused));

@@ -2,13 +2,14 @@
 
 use super::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
 use keepfs::backup::RusticEngine;
-use keepfs::backup::catalog::RecordError;
 use keepfs::backup::engine::{Archived, Engine, Label, StreamReader, WriteObserver};
 use keepfs::backup::file_id::FileId;
 use keepfs::backup::model::credentials::Credentials;
 use keepfs::backup::repository::Repository;
+use keepfs::cluster::Failure;
 use keepfs::cluster::streams::StreamStore;
 use keepfs::error::Error;
+use keepfs::tree::Refusal;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -91,10 +92,9 @@ fn a_stream_fails_with_too_few_peers() {
 #[test]
 fn a_stream_fails_if_its_manifest_is_not_committed() {
     let world = BackupCluster::new();
-    let no_quorum = Error::file("record", "web1")(io::Error::from_raw_os_error(libc::EROFS));
-    *world.catalog.next_failure.lock().unwrap() = Some(RecordError::Never(no_quorum));
+    world.tree.fail_next_record(Failure::Refused(Refusal::NotPermitted));
     let refused = world.write(0, b"refused");
-    assert_eq!(refused.unwrap_err().raw_os_error(), Some(libc::EROFS));
+    assert_eq!(refused.unwrap_err().raw_os_error(), Some(libc::EPERM));
     assert_clean_failure(&world);
 }
 

@@ -2,18 +2,18 @@
 
 use super::harness::cluster::{BackupCluster, bytes, eventually};
 use super::restic;
-use keepfs::backup::catalog::{Catalog, RecordError};
+use keepfs::backup::catalog::Catalog;
 use keepfs::backup::model::credentials::{Credentials, KeyFileKind};
+use keepfs::cluster::Failure;
 use keepfs::cluster::streams::StreamStore;
-use keepfs::error::Error;
+use keepfs::tree::Refusal;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Starts a cluster with `key = host`, and writes `content` on `a`.
 fn with_host_key(content: &[u8]) -> BackupCluster {
     let world = BackupCluster::new();
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     world.write(0, content).unwrap();
     world.settle();
     world
@@ -108,14 +108,13 @@ fn a_recovery_key_restores_on_any_host_when_the_owner_is_lost() {
 fn a_known_password_opens_each_copy_throughout_a_rotation() {
     for host_key in [false, true] {
         let mut world = BackupCluster::with_grace(Duration::from_secs(2));
-        world.catalog.host_keys.store(host_key, Ordering::Relaxed);
+        world.tree.set_host_key(host_key);
         world.write(0, b"something").unwrap();
         let first = world.replicas[0].backup.password("web1").unwrap();
         if opens(&world, 0, &first).is_none() {
             return;
         }
-        let killed = RecordError::Never(Error::Backup("killed".into()));
-        *world.catalog.next_failure.lock().unwrap() = Some(killed);
+        world.tree.fail_next_record(Failure::Refused(Refusal::NotPermitted));
         assert!(world.replicas[0].backup.rotate_password("web1").is_err());
         world.restart(0);
         assert_eq!(world.replicas[0].backup.password("web1").unwrap(), first);
@@ -164,10 +163,10 @@ fn an_old_password_expires_although_some_replicas_hold_no_copy() {
 fn a_shared_repository_cannot_switch_to_a_host_key() {
     let world = BackupCluster::new();
     world.write(0, b"for all").unwrap();
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     assert!(world.write(0, b"for one").is_err());
     assert_eq!(world.read(2).unwrap(), b"for all");
-    world.catalog.host_keys.store(false, Ordering::Relaxed);
+    world.tree.set_host_key(false);
     world.write(0, b"for all again").unwrap();
 }
 
@@ -175,7 +174,7 @@ fn a_shared_repository_cannot_switch_to_a_host_key() {
 #[test]
 fn a_host_key_is_created_only_on_its_host() {
     let world = BackupCluster::new();
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     let refused = world.write(1, b"from elsewhere").unwrap_err();
     assert_eq!(refused.raw_os_error(), Some(libc::ENOKEY), "{refused}");
     assert!(world.replicas[2].backup.recovery_key("web1", false).is_err());

@@ -301,7 +301,7 @@ fn a_corrupt_manifest_does_not_block_other_snapshots() {
     let world = BackupCluster::new();
     world.network.down.lock().unwrap().insert("c");
     world.write(0, b"first").unwrap();
-    world.catalog.corrupt_newest_manifest("web1");
+    world.tree.corrupt_newest_manifest();
     world.write(0, b"second").unwrap();
     world.network.down.lock().unwrap().clear();
     eventually("c has the second snapshot", || world.files(2, "snapshots").len() == 1);

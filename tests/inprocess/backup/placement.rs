@@ -5,7 +5,6 @@ use super::gc::prune::{KEEP_LAST_ONE, prune};
 use super::harness::cluster::{BackupCluster, bytes, eventually};
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const NO_GRACE: Duration = Duration::from_millis(1);
@@ -93,7 +92,7 @@ fn a_surplus_copy_is_evicted_once_the_others_are_complete() {
 #[test]
 fn a_surplus_copy_is_evicted_without_the_key() {
     let world = BackupCluster::of_five(5, NO_GRACE);
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     let content = bytes(65, 5 << 20);
     world.write(0, &content).unwrap();
     eventually("all replicas hold a copy", || holders(&world).len() == 5);
@@ -108,7 +107,7 @@ fn a_surplus_copy_is_evicted_without_the_key() {
 #[test]
 fn a_keyless_copy_is_evicted_despite_an_unfinished_prune() {
     let world = BackupCluster::of_five(5, NO_GRACE);
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     for number in 1..3 {
         world.write(0, &bytes(number, 1 << 20)).unwrap();
     }
@@ -158,7 +157,7 @@ fn eviction_ignores_pending_deletions_and_its_timer_survives_a_restart() {
 #[test]
 fn eviction_preserves_retained_indexes_and_their_packs() {
     let world = BackupCluster::of_five(5, NO_GRACE);
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     // Enough small packs for the prune to repack them into one.
     (0..9).for_each(|number| world.write(0, &bytes(number, 1000)).unwrap());
     eventually("all replicas hold a copy", || {

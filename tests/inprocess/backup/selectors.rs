@@ -43,7 +43,7 @@ fn a_snapshot_is_selected_by_its_id_times_or_directory_name() {
     world.write(0, b"one").unwrap();
     let mut manifest = world.manifests().remove(0);
     manifest.started = "2001-02-03T04:05:06Z".into();
-    world.catalog.host("web1", |host| host.snapshots[0].1 = manifest.to_json()).unwrap();
+    world.catalog.amend("web1", &manifest.name(), &|it| *it = manifest.clone()).unwrap();
     let choose = |selector: &str| {
         let chosen = Target::whole("web1", selector).choose(&*world.catalog);
         chosen.map(|(name, _)| name).map_err(|error| error.to_string())
@@ -64,13 +64,14 @@ fn a_time_falls_back_to_the_newest_snapshot_before_it() {
     let world = BackupCluster::new();
     world.write(0, b"one").unwrap();
     let template = world.manifests().remove(0);
+    world.tree.drop_manifest(0);
     let snapshot = |finished: &str| {
         let mut manifest = template.clone();
         manifest.finished = finished.into();
-        (manifest.name(), manifest.to_json())
+        world.tree.record(&manifest);
+        manifest.name()
     };
     let snapshots = ["2001-02-03T04:05:06Z", "2001-02-05T04:05:06Z"].map(snapshot);
-    world.catalog.host("web1", |host| host.snapshots = snapshots.to_vec()).unwrap();
 
     let choose = |selector: &str| {
         let chosen = Target::whole("web1", selector).choose(&*world.catalog);
@@ -84,10 +85,10 @@ fn a_time_falls_back_to_the_newest_snapshot_before_it() {
         ("2002", 1),
         ("yesterday", 1),
     ] {
-        assert_eq!(choose(selector), Ok(snapshots[expected].0.clone()), "{selector}");
+        assert_eq!(choose(selector), Ok(snapshots[expected].clone()), "{selector}");
     }
 
     let too_early = choose("2001-02-03T04:05:05Z").unwrap_err();
-    assert!(too_early.contains(&format!("its oldest is {}", snapshots[0].0)), "{too_early}");
+    assert!(too_early.contains(&format!("its oldest is {}", snapshots[0])), "{too_early}");
     assert!(choose("2999-01-01").unwrap_err().contains("in the future"));
 }

@@ -2,59 +2,14 @@
 
 use super::files::{BackupDir, Node, new_file};
 use super::strategy_errors::WriteMode;
+use crate::backup::recovery::offline::OfflineCluster;
 use crate::backup::strategy::Fault;
-use crate::cluster::{CacheSubscriber, Cluster, Done, Failure, SessionCallback, Status, feed};
-use crate::tree::{Command, Create, Ino, NewNode, Proposal, SessionId, SetAttributes, Tree, Zxid};
-use parking_lot::{RwLock, RwLockReadGuard};
+use crate::tree::{Command, Create, Ino, NewNode, SetAttributes, Tree};
 use std::sync::Arc;
-
-/// A cluster that applies each command to its tree at once.
-struct LocalCluster(RwLock<Tree>);
-
-impl Cluster for LocalCluster {
-    fn tree(&self) -> RwLockReadGuard<'_, Tree> {
-        self.0.read()
-    }
-
-    fn session(&self) -> Option<SessionId> {
-        Some(SessionId::NONE)
-    }
-
-    fn await_session(&self, callback: SessionCallback) {
-        callback(Ok(SessionId::NONE));
-    }
-
-    fn submit(&self, session: SessionId, command: Command, done: Done) {
-        let proposal = Proposal { session, sequence: 0, acknowledged: 0, command };
-        let zxid = self.tree().zxid() + 1;
-        let reply = self.0.write().apply(zxid, 1, &proposal).reply;
-        done(reply.map_err(Failure::Refused));
-    }
-
-    fn barrier(&self, _done: Done) {
-        unreachable!("these tests need no barrier");
-    }
-
-    fn subscribe(&self, _subscriber: Option<Arc<dyn CacheSubscriber>>) -> feed::Reader {
-        unreachable!("these tests need no change feed");
-    }
-
-    fn made_visible(&self, _zxid: Zxid) {}
-
-    fn status(&self) -> Status {
-        unreachable!("these tests need no status");
-    }
-
-    fn metrics(&self) -> String {
-        String::new()
-    }
-
-    fn set_mounted(&self, _mounted: bool) {}
-}
 
 /// Registers the node `web` with one valid task that has a `keep` rule.
 fn node_with_rule() -> (BackupDir, Node) {
-    let backup_dir = BackupDir::new(Arc::new(LocalCluster(RwLock::new(Tree::new()))));
+    let backup_dir = BackupDir::new(Arc::new(OfflineCluster::new(Tree::new(), 1)));
     let create = Create { node: NewNode::Directory, ..new_file(Ino::BACKUP_NODE, "web", 0o755) };
     backup_dir.submit(Command::Create(create)).unwrap();
     let node = backup_dir.node("web").unwrap();

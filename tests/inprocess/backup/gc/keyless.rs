@@ -17,12 +17,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 
 /// Starts a cluster with `key = host` and no grace period.
 fn start() -> BackupCluster {
     let world = BackupCluster::with_grace(NO_GRACE);
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     world
 }
 
@@ -97,7 +96,7 @@ fn the_key_holder_cannot_delete_needed_data_on_other_replicas() {
     world.write(0, &content).unwrap();
     let recovery = world.replicas[0].backup.recovery_key("web1", false).unwrap().secret;
     world.settle();
-    world.catalog.host("web1", |host| host.snapshots.remove(0)).unwrap();
+    world.tree.drop_manifest(0);
     eventually("one snapshot is left", || (0..3).all(|at| world.files(at, "snapshots").len() == 1));
     // A compromised replica can sign any manifest.
     let needs_nothing = |manifest: &mut Manifest| {

@@ -5,11 +5,12 @@ use crate::backup::harness::cluster::{BackupCluster, bytes, eventually, put, wai
 use crate::support::cluster::quoted;
 use crate::support::needs::needs;
 use crate::support::{has_programs, shell};
-use keepfs::backup::catalog::{Catalog, RecordError};
+use keepfs::backup::catalog::Catalog;
 use keepfs::backup::file_id::{FileId, FileKind};
 use keepfs::backup::model::manifest::{Note, PruneRecord};
+use keepfs::cluster::Failure;
 use keepfs::cluster::streams::StreamStore;
-use keepfs::error::Error;
+use keepfs::tree::Refusal;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -111,14 +112,14 @@ fn expired_snapshots_are_deleted_on_every_replica() {
 #[test]
 fn keyless_replicas_keep_packs_that_the_key_holder_still_has() {
     let world = BackupCluster::with_grace(NO_GRACE);
-    world.catalog.host_keys.store(true, std::sync::atomic::Ordering::Relaxed);
+    world.tree.set_host_key(true);
     world.write(0, &bytes(1, 1 << 20)).unwrap();
     world.settle();
     let id = |pack: &PathBuf| pack.file_name().unwrap().to_str().unwrap().parse().unwrap();
     let removed = world.files(0, "data").iter().map(|pack| (FileKind::Pack, id(pack))).collect();
     world.write(0, &bytes(2, 1 << 20)).unwrap();
     world.settle();
-    world.catalog.host("web1", |host| host.snapshots.remove(0)).unwrap();
+    world.tree.drop_manifest(0);
     let last = world.manifests().pop().unwrap();
     let done = Note { at: last.finished, by: "a".into() };
     let false_record = PruneRecord { removed, ..PruneRecord::new(last.repository, done) };
@@ -168,7 +169,7 @@ fn a_pending_deletion_can_be_undone_within_the_grace_period() {
     assert_eq!(outcome.leaner.unwrap().indexes.len(), 1);
     assert!(world.manifests().iter().all(|manifest| manifest.going.is_none()));
     assert_healthy(&world, &content(2));
-    world.catalog.host("web1", |host| host.snapshots.truncate(1)).unwrap();
+    world.tree.drop_manifest(1);
     assert_healthy(&world, &content(1));
 }
 
@@ -193,9 +194,12 @@ fn a_tampered_catalog_deletes_no_data() {
     world.outlast_grace();
     assert_healthy(&world, &content(2));
     // Remove all manifests for a while.
-    let kept = world.catalog.host("web1", |host| std::mem::take(&mut host.snapshots)).unwrap();
+    let kept = world.manifests();
+    let paused = Vec::from_iter(world.replicas.iter().map(|it| it.backup.pause_rounds()));
+    kept.iter().for_each(|_| world.tree.drop_manifest(0));
+    drop(paused);
     world.outlast_grace();
-    world.catalog.host("web1", |host| host.snapshots = kept).unwrap();
+    kept.iter().for_each(|manifest| world.tree.record(manifest));
     assert_healthy(&world, &content(2));
 }
 
@@ -204,7 +208,7 @@ fn a_tampered_catalog_deletes_no_data() {
 fn a_clock_jump_deletes_nothing() {
     let world = BackupCluster::with_grace(WEEK);
     world.write(0, &content(1)).unwrap();
-    *world.catalog.clock_offset.lock().unwrap() = 60 * WEEK;
+    world.tree.set_clock_offset(60 * WEEK);
     for _ in 0..2 {
         let outcome = world.replicas[0].backup.prune("web1", b"auto keep='within 1d'").unwrap();
         assert_eq!((outcome.going, outcome.gone), (0, 0));
@@ -214,7 +218,7 @@ fn a_clock_jump_deletes_nothing() {
     world.write(0, &content(2)).unwrap();
     world.settle();
     world.replicas[0].backup.prune("web1", KEEP_LAST_ONE).unwrap();
-    *world.catalog.clock_offset.lock().unwrap() = 120 * WEEK;
+    world.tree.set_clock_offset(120 * WEEK);
     assert_eq!(world.replicas[0].backup.prune("web1", KEEP_LAST_ONE).unwrap().gone, 1);
     world.run_rounds(WEEK / 7);
     (0..3).for_each(|replica| assert_eq!(world.files(replica, "snapshots").len(), 2));
@@ -283,8 +287,7 @@ fn the_next_prune_completes_interrupted_and_concurrent_prunes() {
     }
     world.settle();
     // The prune writes its new indexes, but its record is never committed.
-    let never = Error::Backup("killed".into());
-    *world.catalog.next_failure.lock().unwrap() = Some(RecordError::Never(never));
+    world.tree.fail_next_record(Failure::Refused(Refusal::NotPermitted));
     world.replicas[0].backup.prune("web1", KEEP_LAST_ONE).unwrap_err();
     world.restart(0);
     assert_healthy(&world, &content(3));

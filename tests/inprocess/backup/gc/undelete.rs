@@ -7,7 +7,6 @@ use keepfs::backup::model::manifest::{Manifest, Note};
 use keepfs::backup::model::progress::ProgressTracker;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A grace period that outlasts any test, and makes garbage collection run every two seconds.
@@ -83,7 +82,7 @@ fn a_snapshot_held_after_a_prune_survives_successive_disk_losses() {
 fn a_snapshot_pending_deletion_is_repaired() {
     for host_key in [false, true] {
         let world = BackupCluster::with_grace(LONG_GRACE);
-        world.catalog.host_keys.store(host_key, Ordering::Relaxed);
+        world.tree.set_host_key(host_key);
         let (mut files, _) = (write(&world, 1), write(&world, 2));
         assert_eq!(world.replicas[0].backup.prune("web1", KEEP_LAST_ONE).unwrap().going, 1);
         let replaced = world.catalog.pruned("web1").unwrap()[0].replaced[0];
@@ -103,7 +102,7 @@ fn a_snapshot_pending_deletion_is_repaired() {
 /// only `c` still has the packs. Also returns that snapshot's manifest, file and packs.
 fn pruned_without_c() -> (BackupCluster, Manifest, Vec<u8>, Vec<PathBuf>) {
     let world = BackupCluster::with_grace(NO_GRACE);
-    world.catalog.host_keys.store(true, Ordering::Relaxed);
+    world.tree.set_host_key(true);
     let packs = write(&world, 1);
     let (first, file) = (world.manifests().remove(0), fs::read(&world.files(0, "snapshots")[0]));
     write(&world, 2);
@@ -142,10 +141,12 @@ fn an_earlier_prune_does_not_delete_a_rebuilt_snapshot() {
 fn space_is_freed_after_the_pruning_host_is_lost() {
     let (world, _, _, packs) = pruned_without_c();
     world.network.down.lock().unwrap().insert("b");
-    let by_b = |host: &mut crate::backup::harness::cluster::Host| {
-        host.pruned.iter_mut().for_each(|pruned| pruned.done.by = "b".into());
-    };
-    world.catalog.host("web1", by_b).unwrap();
+    let records = world.catalog.pruned("web1").unwrap();
+    world.catalog.forget_pruned("web1", jiff::Timestamp::MAX).unwrap();
+    for mut record in records {
+        record.done.by = "b".into();
+        world.catalog.record_pruned("web1", &record).unwrap();
+    }
     world.network.down.lock().unwrap().remove("c");
     eventually("c deletes the packs", || count_present(&world, 2, &packs) == 0);
 }

@@ -1,22 +1,17 @@
-//! An in-process backup cluster. Each replica has a real store and engine. A shared in-memory
-//! catalog replaces the tree, and a fake network replaces the transport.
+//! An in-process backup cluster. Each replica has a real store and engine. They share the catalog
+//! of one tree in memory, and a fake network replaces the transport.
 
 use super::network::{FakePeers, Network};
-use jiff::Timestamp;
-use keepfs::backup::catalog::sidecar::CatalogRecords;
-use keepfs::backup::catalog::{Access, Catalog, CopyPolicy, NewSnapshot, RecordError};
+use super::tree::SharedTree;
+use keepfs::backup::catalog::{Catalog, TreeCatalog};
 use keepfs::backup::engine::Engine;
-use keepfs::backup::file_id::FileId;
 use keepfs::backup::model::credentials::Credentials;
-use keepfs::backup::model::manifest::{Manifest, PruneRecord};
+use keepfs::backup::model::manifest::Manifest;
 use keepfs::backup::{Backup, BackupConfig, RusticEngine};
 use keepfs::cluster::streams::{StreamSink, StreamStore};
-use keepfs::error::Error;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -26,7 +21,8 @@ const WRITE_BYTES: usize = 128 << 10;
 /// The replicas of a test, with their shared catalog and network.
 pub struct BackupCluster {
     pub replicas: Vec<Replica>,
-    pub catalog: Arc<FakeCatalog>,
+    pub catalog: Arc<TreeCatalog>,
+    pub tree: SharedTree,
     pub network: Arc<Network>,
     engine: Arc<dyn Engine>,
     grace: Duration,
@@ -79,7 +75,7 @@ impl BackupCluster {
 
     /// Sets the requested number of copies.
     pub fn set_copies(&self, copies: usize) {
-        self.catalog.host("web1", |host| host.copies = Some(copies)).unwrap();
+        self.tree.configure("copies", &copies.to_string());
     }
 
     fn start_all(
@@ -88,9 +84,11 @@ impl BackupCluster {
         grace: Duration,
     ) -> BackupCluster {
         let _ = env_logger::builder().is_test(true).try_init();
+        let tree = SharedTree::new();
         let mut world = BackupCluster {
             replicas: Vec::new(),
-            catalog: Arc::default(),
+            catalog: tree.catalog.clone(),
+            tree,
             network: Arc::default(),
             engine,
             grace,
@@ -100,7 +98,7 @@ impl BackupCluster {
             ),
             directory: tempfile::tempdir().unwrap(),
         };
-        world.catalog.hosts.lock().unwrap().insert("web1".into(), Host::default());
+
         // All members are known from the start. They are unreachable until they have started.
         world.network.names.lock().unwrap().extend(names);
         for name in names.iter().copied() {
@@ -275,189 +273,4 @@ pub fn bytes(seed: u64, length: usize) -> Vec<u8> {
     }
     content.truncate(length);
     content
-}
-
-/// An in-memory catalog that all replicas share.
-#[derive(Default)]
-pub struct FakeCatalog {
-    pub hosts: Mutex<BTreeMap<String, Host>>,
-    /// An error to return instead of committing the next change.
-    pub next_failure: Mutex<Option<RecordError>>,
-    /// Offset of the cluster's clock from the system clock.
-    pub clock_offset: Mutex<Duration>,
-    /// Whether the strategies set `key = host`. The key holder is then `a`.
-    pub host_keys: AtomicBool,
-    /// When each snapshot was recorded.
-    recorded: Mutex<BTreeMap<String, Timestamp>>,
-}
-
-/// The catalog's records for one backup node.
-#[derive(Default)]
-pub struct Host {
-    /// Number of copies that its strategies request.
-    pub copies: Option<usize>,
-    credentials: Option<Vec<u8>>,
-    pub snapshots: Vec<(String, Vec<u8>)>,
-    pub pruned: Vec<PruneRecord>,
-    /// Snapshots that the `backup` file can read as.
-    streams: BTreeSet<String>,
-}
-
-impl FakeCatalog {
-    pub fn host<T>(&self, name: &str, f: impl FnOnce(&mut Host) -> T) -> Result<T, Error> {
-        let mut hosts = self.hosts.lock().unwrap();
-        let missing = || Error::file("find", name)(io::Error::from_raw_os_error(libc::ENOENT));
-        hosts.get_mut(name).map(f).ok_or_else(missing)
-    }
-}
-
-impl FakeCatalog {
-    /// Overwrites the newest manifest with garbage.
-    pub fn corrupt_newest_manifest(&self, name: &str) {
-        let corrupt = |host: &mut Host| host.snapshots.last_mut().unwrap().1 = b"spoilt".to_vec();
-        self.host(name, corrupt).unwrap();
-    }
-}
-
-impl Access for FakeCatalog {
-    fn change_credentials(
-        &self,
-        host: &str,
-        change: &dyn Fn(&mut Credentials) -> Result<(), Error>,
-    ) -> Result<Credentials, Error> {
-        if let Some(RecordError::Never(error)) = self.next_failure.lock().unwrap().take() {
-            return Err(error);
-        }
-        self.host(host, |host| {
-            let mut credentials = Credentials::from_json(host.credentials.as_ref().unwrap())?;
-            change(&mut credentials)?;
-            host.credentials = Some(credentials.to_json());
-            Ok(credentials)
-        })?
-    }
-
-    fn sign_login(&self, text: &str) -> Result<String, Error> {
-        Ok(FileId::of(text.as_bytes()).to_string())
-    }
-
-    fn own_key_at(&self, _host: &str) -> Result<Option<String>, Error> {
-        Ok(self.host_keys.load(Ordering::Relaxed).then(|| "a".to_owned()))
-    }
-}
-
-impl Catalog for FakeCatalog {
-    fn hosts(&self) -> Result<Vec<String>, Error> {
-        Ok(self.hosts.lock().unwrap().keys().cloned().collect())
-    }
-
-    fn is_registered(&self, host: &str) -> bool {
-        self.hosts.lock().unwrap().contains_key(host)
-    }
-
-    fn credentials(&self, host: &str) -> Result<Option<Vec<u8>>, Error> {
-        self.host(host, |host| host.credentials.clone())
-    }
-
-    fn found(&self, host: &str, credentials: &[u8]) -> Result<Vec<u8>, Error> {
-        self.host(host, |host| host.credentials.get_or_insert_with(|| credentials.to_vec()).clone())
-    }
-
-    fn snapshots(&self, host: &str) -> Result<Vec<String>, Error> {
-        self.host(host, |host| host.snapshots.iter().map(|(name, _)| name.clone()).collect())
-    }
-
-    fn latest(&self, host: &str) -> Result<Option<String>, Error> {
-        self.host(host, |host| {
-            let newest = host.snapshots.iter().rfind(|(name, _)| host.streams.contains(name));
-            newest.map(|(name, _)| name.clone())
-        })
-    }
-
-    fn manifest(&self, host: &str, snapshot: &str) -> Result<Vec<u8>, Error> {
-        self.host(host, |host| {
-            let found = host.snapshots.iter().find(|(name, _)| name == snapshot);
-            let not_found = || Error::file("find", snapshot)(io::ErrorKind::NotFound.into());
-            found.map(|(_, manifest)| manifest.clone()).ok_or_else(not_found)
-        })?
-    }
-
-    fn record(&self, host: &str, snapshot: NewSnapshot) -> Result<(), RecordError> {
-        if let Some(refusal) = self.next_failure.lock().unwrap().take() {
-            return Err(refusal);
-        }
-        let now = self.now().map_err(RecordError::Never)?;
-        self.recorded.lock().unwrap().insert(snapshot.name.clone(), now);
-        let record = |host: &mut Host| {
-            host.streams.extend(snapshot.size.map(|_| snapshot.name.clone()));
-            host.snapshots.push((snapshot.name, snapshot.manifest));
-        };
-        self.host(host, record).map_err(RecordError::Never)
-    }
-
-    fn amend(
-        &self,
-        host: &str,
-        snapshot: &str,
-        change: &dyn Fn(&mut Manifest),
-    ) -> Result<Manifest, Error> {
-        self.host(host, |host| {
-            let found = host.snapshots.iter_mut().find(|(name, _)| name == snapshot);
-            let not_found = || Error::file("find", snapshot)(io::ErrorKind::NotFound.into());
-            let (_, json) = found.ok_or_else(not_found)?;
-            let mut manifest = Manifest::from_json(json)?;
-            change(&mut manifest);
-            *json = manifest.to_json();
-            Ok(manifest)
-        })?
-    }
-
-    fn now(&self) -> Result<Timestamp, Error> {
-        Ok(Timestamp::now() + *self.clock_offset.lock().unwrap())
-    }
-
-    fn recorded(&self, _host: &str, snapshot: &str) -> Result<Timestamp, Error> {
-        Ok(self.recorded.lock().unwrap()[snapshot])
-    }
-
-    fn forget(
-        &self,
-        host: &str,
-        snapshot: &str,
-        may_delete: &dyn Fn(&Manifest) -> bool,
-    ) -> Result<bool, Error> {
-        let should_delete = |(name, json): &(String, Vec<u8>)| {
-            name == snapshot && may_delete(&Manifest::from_json(json).unwrap())
-        };
-        self.host(host, |host| {
-            let before = host.snapshots.len();
-            host.snapshots.retain(|entry| !should_delete(entry));
-            host.snapshots.len() < before
-        })
-    }
-
-    fn terms(&self, host: &str) -> Result<CopyPolicy, Error> {
-        self.host(host, |host| CopyPolicy { copies: host.copies, ..CopyPolicy::default() })
-    }
-
-    fn originals(&self, _: &str, _: &dyn Fn(&str, u64) -> bool) -> Result<CatalogRecords, Error> {
-        Ok(CatalogRecords::default())
-    }
-
-    fn pruned(&self, host: &str) -> Result<Vec<PruneRecord>, Error> {
-        self.host(host, |host| host.pruned.clone())
-    }
-
-    fn record_pruned(&self, host: &str, pruned: &PruneRecord) -> Result<(), Error> {
-        if let Some(RecordError::Never(error) | RecordError::Unknown(error)) =
-            self.next_failure.lock().unwrap().take()
-        {
-            return Err(error);
-        }
-        self.host(host, |host| host.pruned.push(pruned.clone()))
-    }
-
-    fn forget_pruned(&self, host: &str, before: Timestamp) -> Result<(), Error> {
-        let is_new = |pruned: &PruneRecord| pruned.done.at.parse::<Timestamp>().unwrap() >= before;
-        self.host(host, |host| host.pruned.retain(is_new))
-    }
 }

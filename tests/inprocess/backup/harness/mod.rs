@@ -2,3 +2,4 @@
 
 pub mod cluster;
 mod network;
+pub mod tree;

@@ -3,15 +3,15 @@
 use crate::backup::harness::cluster::{BackupCluster, bytes, eventually};
 use aes256ctr_poly1305aes::aead::AeadInPlace;
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Key, Nonce, Tag};
-use keepfs::backup::catalog::{Catalog, RecordError};
+use keepfs::backup::catalog::Catalog;
 use keepfs::backup::file_id::FileId;
 use keepfs::backup::model::credentials::Credentials;
 use keepfs::backup::model::progress::ProgressTracker;
 use keepfs::backup::read::verify::Report;
 use keepfs::backup::rest::RestListener;
 use keepfs::backup::{Backup, Login};
+use keepfs::cluster::Failure;
 use keepfs::cluster::streams::StreamStore;
-use keepfs::error::Error;
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
@@ -206,7 +206,7 @@ fn a_login_is_valid_only_for_its_backup_node() {
     let guessed = with(login.repository.replace(secret, &"0".repeat(64)));
     assert_eq!(send(&guessed, "GET", "config", ""), 401);
     // The login of another backup node.
-    world.catalog.hosts.lock().unwrap().insert("web:2".into(), Default::default());
+    world.tree.register("web:2");
     let other = world.replicas[0].backup.restic("web:2").unwrap();
     assert_eq!(send(&with(other.repository.replacen("%3A", ":", 1)), "GET", "config", ""), 200);
     assert!(!other.repository.contains(secret));
@@ -350,8 +350,7 @@ fn a_snapshot_file_is_kept_while_its_commit_is_indeterminate() {
     let key = master_key(&world);
     let snapshot = unseal(&key, &fs::read(&world.files(0, "snapshots")[0]).unwrap());
     let resealed = seal(&key, snapshot.to_string().as_bytes());
-    let unknown = RecordError::Unknown(Error::Backup("no answer".into()));
-    *world.catalog.next_failure.lock().unwrap() = Some(unknown);
+    world.tree.fail_next_record(Failure::Unknown);
     assert_eq!(upload(&login, "snapshots", &resealed), 500);
     let pending = world.files(0, "pending");
     assert!(pending.iter().any(|file| fs::read(file).unwrap() == resealed), "{pending:?}");
