@@ -264,14 +264,14 @@ pub fn pause(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     to_json(set_paused(request.writer(), &host, paused)?)
 }
 
-/// Notes that the caller has restored a path of a node on its own host.
+/// Notes that the caller has restored paths of a node on its own host.
 pub fn restored(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let JobArguments { host: node, what: path } = request.arguments()?;
+    let JobArguments { host: node, what: paths } = request.arguments()?;
     let host = match &request.caller {
         Caller::Local { .. } => request.node.name(),
         Caller::Remote(caller) => &caller.name,
     };
-    to_json(note_restore(request.writer(), &node, host, &path)?)
+    to_json(note_restore(request.writer(), &node, host, &paths)?)
 }
 
 /// Starts a job as a write to the node's control file `file` would, and waits for its result.

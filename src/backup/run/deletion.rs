@@ -28,6 +28,8 @@ use std::time::Duration;
 const ROUNDS_PER_GRACE: u32 = 500;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// A command that has not finished after this long has failed.
+const MARKING_MAX: Duration = Duration::from_secs(3600);
 
 /// The JSON in `/backup/.deleted.INODE`. It outlasts its node, for the replicas that are down.
 #[derive(Serialize, Deserialize)]
@@ -37,6 +39,8 @@ struct Tombstone {
     repository: FileId,
     /// The time of the command, and so of its marks, in RFC 3339.
     since: String,
+    /// Whether the command has marked all snapshots. Otherwise it is running, or has failed.
+    is_marked: bool,
 }
 
 /// The result of `keepfs backup delete`.
@@ -76,7 +80,7 @@ impl Deleter {
                 earlier.ok_or_else(|| Error::Backup(format!("{name} was not deleted")))?;
             return self.cancel(&node, &earlier).map(|()| deleted);
         }
-        self.check(&node, earlier.is_some())?;
+        self.check(&node, earlier.as_ref().is_some_and(|it| it.is_marked))?;
 
         let Some(repository) = self.repositories.of_host(name, &*self.catalog)? else {
             if mode == ForgetMode::Mark {
@@ -88,34 +92,55 @@ impl Deleter {
         let since = earlier.and_then(|it| it.since.parse().ok()).unwrap_or(now);
         let until = timestamp(since.saturating_add(self.grace).unwrap_or(Timestamp::MAX));
         if mode == ForgetMode::Mark {
-            let text = format!("deleted; recoverable until {until}\n");
-            self.backup_dir.put(node.directory, PAUSED, text.as_bytes())?;
-
-            let note = Note { at: timestamp(since), by: self.me.clone() };
-            for snapshot in &snapshots {
-                self.catalog.amend(name, snapshot, &|it| it.mark_forgotten(&note))?;
-            }
-
             let tombstone = Tombstone {
                 node: name.into(),
                 directory: node.directory.0,
                 repository: repository.id(),
-                since: note.at,
+                since: timestamp(since),
+                is_marked: false,
             };
-            let json = serde_json::to_vec(&tombstone).expect("it is plain data");
-            self.backup_dir.put(Ino::BACKUP, &tombstone_name(node.directory), &json)?;
+            self.mark(&node, tombstone, &until)?;
         }
         deleted.recoverable_until = Some(until);
         Ok(deleted)
     }
 
-    fn check(&self, node: &Node, has_tombstone: bool) -> Result<(), Error> {
+    /// The tombstone comes first, so that every mark can be taken back.
+    fn mark(&self, node: &Node, tombstone: Tombstone, until: &str) -> Result<(), Error> {
+        let store = |tombstone: &Tombstone| {
+            let json = serde_json::to_vec(tombstone).expect("it is plain data");
+            self.backup_dir.put(Ino::BACKUP, &tombstone_name(node.directory), &json)
+        };
+        store(&tombstone)?;
+        self.backup_dir.put(
+            node.directory,
+            PAUSED,
+            format!("deleted; recoverable until {until}\n").as_bytes(),
+        )?;
+
+        let note = Note { at: tombstone.since.clone(), by: self.me.clone() };
+        for snapshot in self.catalog.snapshots(&node.name)? {
+            self.catalog.amend(&node.name, &snapshot, &|manifest| {
+                if !manifest.is_forgotten() {
+                    manifest.going = None;
+                    manifest.mark_forgotten(&note);
+                }
+            })?;
+        }
+        store(&Tombstone { is_marked: true, ..tombstone })
+    }
+
+    fn check(&self, node: &Node, is_marked: bool) -> Result<(), Error> {
         let held = newest_first(&*self.catalog, &node.name)?.find(|(_, it)| it.held.is_some());
+        let members = self.backup_dir.0.status().members;
+
         let why = if let Some((snapshot, _)) = held {
             format!("{snapshot} is held; release it with `keepfs backup hold --release`")
+        } else if members.iter().any(|it| it.version != members[0].version) {
+            "the replicas run different releases; finish the upgrade first".to_owned()
         } else if node.name == TREE_NODE {
             "it has the backups of the tree".to_owned()
-        } else if has_tombstone && !self.is_unwanted(node)? {
+        } else if is_marked && !self.is_unwanted(node)? {
             // A newer snapshot needs a grace period of its own.
             "it has changed since it was deleted; use --undo first".to_owned()
         } else {
@@ -180,12 +205,16 @@ impl Deleter {
         let now = self.catalog.now()?;
         let is_coordinator = self.backup_dir.is_coordinator(&self.me);
         let directory = Ino(tombstone.directory);
+        let age = now.duration_since(tombstone.since.parse().unwrap_or(now)).unsigned_abs();
+        if !tombstone.is_marked && age < MARKING_MAX {
+            return Ok(());
+        }
 
         if let Some(node) = self.backup_dir.nodes().into_iter().find(|it| it.directory == directory)
         {
-            if is_coordinator && !self.is_unwanted(&node)? {
+            if is_coordinator && !(tombstone.is_marked && self.is_unwanted(&node)?) {
                 log::warn!(
-                    "backup of {}: it was written, held or resumed, and is not deleted",
+                    "backup of {}: its deletion is canceled, because it has changed or is incomplete",
                     escape::line(&node.name)
                 );
                 self.cancel(&node, tombstone)?;
@@ -202,7 +231,6 @@ impl Deleter {
             self.delete_files(tombstone)?;
         }
 
-        let age = now.duration_since(tombstone.since.parse().unwrap_or(now)).unsigned_abs();
         if is_coordinator && is_due && age > self.grace.saturating_add(RECORD_RETENTION) {
             self.unlink(Ino::BACKUP, &tombstone_name(directory))?;
         }

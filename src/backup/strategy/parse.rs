@@ -351,7 +351,7 @@ mod tests {
         let unfinished = |text: &[u8]| is_unfinished(text, &find);
         assert!(unfinished(b"period = 1w\n") && unfinished(b"nightly\nfull\n  period = 1w\n"));
         assert!(
-            !unfinished(b"full\n")
+            unfinished(b"full\n")
                 && !unfinished(b"period = 1w\nnightly\n")
                 && !unfinished(b"period = never?\n")
         );

@@ -167,6 +167,10 @@ impl Walk<'_> {
             }
             let directory = self.target.at_path(&path).ok_or(Refusal::Stale).map_err(at(&path))?;
             for (name, child) in source.saved_entries(entry.ino).into_iter().rev() {
+                // A copy of a deleted backup node's remnant would be a node again.
+                if source.sealed(child.ino).is_some_and(<[u8]>::is_empty) {
+                    continue;
+                }
                 let is_hidden = source.znodes().unlisted_data_file(entry.ino) == Some(child.ino);
                 if !is_hidden || self.target.is_znode_data(directory, name) {
                     pending.push((child, join(&path, name)?));

@@ -63,26 +63,23 @@ pub(crate) fn hold(backup_dir: &BackupDir, node: &Node) -> Result<(), Error> {
     backup_dir.put(node.directory, PAUSED, format!("{HELD}\n").as_bytes())
 }
 
-/// Notes that all of `path` is back on `host`. Resumes a held node once all its sources are.
+/// Notes that `paths`, one per line, are back on `host`. Resumes a held node once all are.
 pub(crate) fn note_restore(
     cluster: Arc<dyn Cluster>,
     name: &str,
     host: &str,
-    path: &str,
+    paths: &str,
 ) -> Result<AfterRestore, Error> {
     let backup_dir = BackupDir::new(Arc::clone(&cluster));
     let is_held = |node: &Node| note(&backup_dir, node).as_deref() == Some(HELD);
     let Some(node) = backup_dir.node(name).filter(is_held) else {
         return Ok(AfterRestore::NotHeld);
     };
-    if backup_dir.host(&node).as_deref() != Some(host)
-        || !path.starts_with('/')
-        || path.contains('\n')
-    {
+    if backup_dir.host(&node).as_deref() != Some(host) || paths.is_empty() {
         return Ok(AfterRestore::StillHeld);
     }
 
-    let text = format!("{}{path}\n", backup_dir.read_text(&node, PAUSED));
+    let text = format!("{}{paths}\n", backup_dir.read_text(&node, PAUSED));
     let is_back =
         |path: &Path| text.lines().any(|top| top.starts_with('/') && path.starts_with(top));
     let (tasks, faults) = backup_dir.tasks(&node);

@@ -198,10 +198,18 @@ fn end_hold(daemon: &Daemon, Summary { args, header, dest, .. }: &Summary<'_>) {
         return;
     }
 
+    // The snapshots that were read may be those of only some tasks.
+    let sources = header.provenance.details.iter().flat_map(|details| &details.sources);
+    let walked =
+        sources.filter(|it| it.scope.is_some()).flat_map(|it| &it.paths).map(PathBuf::as_path);
+    let newest = header.manifest.run.iter().flat_map(|run| &run.paths).map(Path::new);
+    let paths = Vec::from_iter(
+        walked.chain(newest).filter(|it| it.starts_with(top)).filter_map(Path::to_str),
+    );
+
     // After a failure, as with an earlier release, the status still shows any hold.
     let node = &header.manifest.host;
-    match daemon.request(Verb::BackupRestored, json!({"host": node, "what": top.to_string_lossy()}))
-    {
+    match daemon.request(Verb::BackupRestored, json!({"host": node, "what": paths.join("\n")})) {
         Ok(AfterRestore::Resumed) => print_error(format!("the backups of {node} are resumed")),
         Ok(AfterRestore::StillHeld) => print_error(format!(
             "the backups of {node} stay held: restore the rest, or use `keepfs backup resume`"

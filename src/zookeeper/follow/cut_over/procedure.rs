@@ -132,6 +132,11 @@ fn check_readiness(
         Readiness::default()
     });
 
+    if readiness.offers.len() + view.down.len() < view.voters {
+        tell(
+            "warning: a replica is starting or of an earlier release: check its settings yourself",
+        );
+    }
     if !options.fewer_replicas && view.has_quorum {
         readiness.check_replicas(&view.down)?;
     }
