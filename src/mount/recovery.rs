@@ -226,12 +226,11 @@ impl Mount {
     /// Watches the process of a ticket again, and notices what an operator has broken meanwhile.
     fn compare_with_tree(&self, record: Record, tree: &Tree, accounts: &mut Accounts) {
         match record {
-            Record::Ticket(HeldTicket { ticket, process, closed_by_exit, .. }) => {
+            Record::Ticket(held @ HeldTicket { ticket, process, .. }) => {
                 let Some(view) = tree.ticket(ticket) else {
                     return self.tickets.on_unlinked(ticket);
                 };
-                let is_left = closed_by_exit && !self.core.handles.is_open(ticket);
-                if is_left && self.tickets.ends_with_closer(ticket).is_some() {
+                if self.tickets.is_abandoned(&held) {
                     return;
                 }
 

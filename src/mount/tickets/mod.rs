@@ -157,12 +157,16 @@ impl Tickets {
             let request = QueueRequest { caller, directory: ticket.ino, name, mode, flags };
             return self.take_ticket(request, reply);
         }
+        if ticket.token.is_none() && flags & libc::O_NONBLOCK != 0 {
+            return reply.error(Errno::EAGAIN);
+        }
+
+        // The two waits have the same record, so the first must end before the second starts.
+        self.core.pending.waiters.end(Wait::Reopen(ino), WaitOutcome::Done);
         match ticket.token {
             Some(token) => self.open_when_visible(caller, ino, token, flags, reply),
-            None if flags & libc::O_NONBLOCK != 0 => reply.error(Errno::EAGAIN),
             None => self.wait_for_ticket(caller, ticket, ino, flags, reply),
         }
-        self.core.pending.waiters.end(Wait::Reopen(ino), WaitOutcome::Done);
     }
 
     /// Handles an OPEN of an inode that is not, or no longer, a ticket.
@@ -253,7 +257,20 @@ impl Tickets {
                 })
         };
         Some(ticket.session) == self.core.last_session()
-            && (self.pending_opens.expects(ino, thread) || belongs_to_process())
+            && (self.pending_opens.expects(ino, thread)
+                || belongs_to_process() && self.is_kept(ino))
+    }
+
+    /// Returns whether a process holds or awaits the ticket. Any other is about to be dropped.
+    fn is_kept(&self, ticket: Ino) -> bool {
+        let records = Vec::from_iter(self.core.handles.holdings().about(ticket));
+        let keeps = |record: &Record| match record {
+            Record::Ticket(held) => !self.is_abandoned(held),
+            Record::Wait(call) => call.place == Place::Open,
+            _ => false,
+        };
+
+        self.flocks.holder(ticket).is_some() || records.iter().any(keeps)
     }
 
     /// Queues a new ticket. Opens it if a CREATE is granted at once, and otherwise replies ESTALE

@@ -7,6 +7,7 @@
 
 use super::Tickets;
 use crate::mount::Caller;
+use crate::mount::holdings::{Place, WaitingCall};
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
 use crate::tree::{Ino, Name, SessionId};
@@ -183,8 +184,14 @@ impl Tickets {
         timeout: Duration,
         sleep_count: u32,
     ) {
+        let TicketReservation { thread, ticket, .. } = reservation;
+        let call = WaitingCall { thread, ino: ticket, place: Place::Open };
+        self.core.handles.record_wait(call);
+
         let this = Arc::clone(self);
         let on_end = move |end| {
+            this.core.handles.end_wait(call);
+
             let pending_opens = &this.pending_opens;
             match end {
                 WaitOutcome::Done | WaitOutcome::Granted(_) => {

@@ -112,6 +112,13 @@ impl Tickets {
         }
     }
 
+    /// Returns whether the ticket has ended with its last descriptor.
+    pub(in crate::mount) fn is_abandoned(&self, held: &HeldTicket) -> bool {
+        held.closed_by_exit
+            && !self.core.handles.is_open(held.ticket)
+            && self.ends_with_closer(held.ticket).is_some()
+    }
+
     /// Returns the ticket if it is empty and not held by `flock`.
     pub(in crate::mount) fn ends_with_closer(&self, ticket: Ino) -> Option<LockView> {
         if self.flocks.holder(ticket).is_some() {

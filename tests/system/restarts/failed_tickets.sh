@@ -24,6 +24,22 @@ soon recorded 4 1
 crash_in_reply rm o/lock/q/first
 soon queued /lock/q 0
 
+# A crash between the two requests of one `open` does not cost the taker its ticket.
+touch o/lock/q/first
+strace -f -o replies -P /dev/fuse -e trace=read,writev -e inject=writev:delay_exit=1s \
+    -e inject=read:delay_enter=1s -p "${pid[h]}" 2>strace.log &
+soon grep attached strace.log
+(echo $BASHPID >h/lock/q/me && : >holds && read -r -n 1 -u 7) &
+soon grep -F '\214\377\377\377' replies # ESTALE
+crash
+rm o/lock/q/first
+start
+soon test -e holds
+soon flock h/later true
+queued /lock/q 1
+printf x >&7
+soon queued /lock/q 0
+
 # Starts `echo $$ >ticket`, and cuts the host off between the open and the write.
 begin_write() {
     rm -f opened writes
