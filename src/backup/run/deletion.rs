@@ -112,11 +112,7 @@ impl Deleter {
             self.backup_dir.put(Ino::BACKUP, &tombstone_name(node.directory), &json)
         };
         store(&tombstone)?;
-        self.backup_dir.put(
-            node.directory,
-            PAUSED,
-            format!("deleted; recoverable until {until}\n").as_bytes(),
-        )?;
+        pause::pause(&self.backup_dir, node, format!("deleted; recoverable until {until}"))?;
 
         let note = Note { at: tombstone.since.clone(), by: self.me.clone() };
         for snapshot in self.catalog.snapshots(&node.name)? {
@@ -158,7 +154,7 @@ impl Deleter {
         }
 
         if self.backup_dir.read(node.directory, PAUSED).is_some() {
-            self.backup_dir.put(node.directory, PAUSED, b"its deletion was canceled\n")?;
+            pause::pause(&self.backup_dir, node, "its deletion was canceled".into())?;
         }
         self.unlink(Ino::BACKUP, &tombstone_name(node.directory))
     }
@@ -214,7 +210,7 @@ impl Deleter {
         {
             if is_coordinator && !(tombstone.is_marked && self.is_unwanted(&node)?) {
                 log::warn!(
-                    "backup of {}: its deletion is canceled, because it has changed or is incomplete",
+                    "backup of {}: its deletion is canceled: it has changed or is incomplete",
                     escape::line(&node.name)
                 );
                 self.cancel(&node, tombstone)?;

@@ -377,12 +377,9 @@ impl Scheduler {
 
     /// Starts a requested run or prune of an idle node, or refuses it.
     fn handle_request(&mut self, node: &Node, tasks: &[Task], ino: Ino, order: &RunRequest) {
-        let note = pause::note(&self.backup_dir, node);
-        let obstacle = pause::hold_message(&node.name, note.as_deref());
-        let selected = match obstacle {
+        let selected = match pause::refusal(&self.backup_dir, node) {
             _ if order.what == CANCEL => Err("nothing runs".to_owned()),
             Some(why) => Err(why),
-            None if pause::is_deleted(&self.backup_dir, node) => Err(pause::DELETED.to_owned()),
             None if order.file == PRUNE => return self.handle_prune_request(node, ino, order),
             None => select_tasks(tasks.to_vec(), &order.what),
         };

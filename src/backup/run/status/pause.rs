@@ -17,11 +17,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub const PAUSED: &str = "paused";
-/// The first line of a held node's `paused`. Each further line is a path that has been restored.
+/// In `paused`, it follows the text of a pause, if any. Each further line is a restored path.
 const HELD: &str = "held: its host is new, and may lack its files";
 /// The start of the file in `/backup` that marks a node as deleted.
 pub(crate) const TOMBSTONE_PREFIX: &str = ".deleted.";
-pub(crate) const DELETED: &str = "the node is deleted: `keepfs backup delete --undo` keeps it";
+const DELETED: &str = "the node is deleted: `keepfs backup delete --undo` keeps it";
 
 /// The state of a node after a restore on its host.
 #[derive(Serialize, Deserialize)]
@@ -32,7 +32,61 @@ pub(crate) enum AfterRestore {
     Resumed,
 }
 
-/// Returns the message for a node whose [`note`] says that it is held.
+/// The content of `paused`.
+#[derive(Default)]
+struct PauseFile {
+    /// Why an operator has paused the node.
+    pause: Option<String>,
+    /// The paths that are back since the node was held, one per line.
+    hold: Option<String>,
+}
+
+impl PauseFile {
+    fn read(backup_dir: &BackupDir, node: &Node) -> PauseFile {
+        let Some(text) = backup_dir.read(node.directory, PAUSED) else {
+            return PauseFile::default();
+        };
+        let text = String::from_utf8_lossy(&text);
+
+        match text.split_once(HELD) {
+            Some((pause, hold)) => PauseFile {
+                pause: (!pause.is_empty()).then(|| pause.trim().to_owned()),
+                hold: Some(hold.trim_start().to_owned()),
+            },
+            None => PauseFile { pause: Some(text.trim().to_owned()), hold: None },
+        }
+    }
+
+    fn write(self, backup_dir: &BackupDir, node: &Node) -> Result<(), Error> {
+        let pause = self.pause.map(|why| format!("{why}\n"));
+        let hold = self.hold.map(|paths| format!("{HELD}\n{paths}"));
+        let text = String::from_iter(pause.into_iter().chain(hold));
+
+        if text.is_empty() {
+            let name = PAUSED.as_bytes().into();
+            return backup_dir.submit(Command::Unlink { parent: node.directory, name }).map(drop);
+        }
+        backup_dir.put(node.directory, PAUSED, text.as_bytes())
+    }
+}
+
+/// Returns why a node refuses requested runs and prunes.
+pub(crate) fn refusal(backup_dir: &BackupDir, node: &Node) -> Option<String> {
+    if is_deleted(backup_dir, node) {
+        return Some(DELETED.to_owned());
+    }
+
+    let hold =
+        PauseFile::read(backup_dir, node).hold.filter(|_| !backup_dir.0.tree().is_rehearsal());
+    hold_message(&node.name, hold.and(Some(HELD)))
+}
+
+/// Pauses a node, or changes the reason. A hold stays.
+pub(crate) fn pause(backup_dir: &BackupDir, node: &Node, why: String) -> Result<(), Error> {
+    PauseFile { pause: Some(why), ..PauseFile::read(backup_dir, node) }.write(backup_dir, node)
+}
+
+/// Returns the message for a node whose [`note`] says that it is held, and not paused as well.
 pub(crate) fn hold_message(node: &str, note: Option<&str>) -> Option<String> {
     let node = shell_words::quote(node);
     (note == Some(HELD))
@@ -53,14 +107,11 @@ pub(crate) fn has_runs(catalog: &dyn Catalog, node: &str) -> Result<bool, Error>
     Ok(newest_first(catalog, node)?.any(|(_, it)| it.run.is_some() || it.strategy.is_some()))
 }
 
-/// Holds a node, unless it is paused.
+/// Holds a node, with none of its paths restored.
 pub(crate) fn hold(backup_dir: &BackupDir, node: &Node) -> Result<(), Error> {
-    if note(backup_dir, node).is_some() {
-        return Ok(());
-    }
-
     log::warn!("backup of {}: {HELD}", escape::line(&node.name));
-    backup_dir.put(node.directory, PAUSED, format!("{HELD}\n").as_bytes())
+    PauseFile { hold: Some(String::new()), ..PauseFile::read(backup_dir, node) }
+        .write(backup_dir, node)
 }
 
 /// Notes that `paths`, one per line, are back on `host`. Resumes a held node once all are.
@@ -70,16 +121,18 @@ pub(crate) fn note_restore(
     host: &str,
     paths: &str,
 ) -> Result<AfterRestore, Error> {
-    let backup_dir = BackupDir::new(Arc::clone(&cluster));
-    let is_held = |node: &Node| note(&backup_dir, node).as_deref() == Some(HELD);
-    let Some(node) = backup_dir.node(name).filter(is_held) else {
+    let backup_dir = BackupDir::new(cluster);
+    let Some(node) = backup_dir.node(name).filter(|_| !backup_dir.0.tree().is_rehearsal()) else {
+        return Ok(AfterRestore::NotHeld);
+    };
+    let PauseFile { pause, hold: Some(earlier) } = PauseFile::read(&backup_dir, &node) else {
         return Ok(AfterRestore::NotHeld);
     };
     if backup_dir.host(&node).as_deref() != Some(host) || paths.is_empty() {
         return Ok(AfterRestore::StillHeld);
     }
 
-    let text = format!("{}{paths}\n", backup_dir.read_text(&node, PAUSED));
+    let text = format!("{earlier}{paths}\n");
     let is_back =
         |path: &Path| text.lines().any(|top| top.starts_with('/') && path.starts_with(top));
     let (tasks, faults) = backup_dir.tasks(&node);
@@ -89,9 +142,12 @@ pub(crate) fn note_restore(
     if faults.is_empty()
         && sources.all(|it| it.command.is_none() && it.paths.iter().all(|path| is_back(path)))
     {
-        return set_paused(cluster, name, false).map(|_| AfterRestore::Resumed);
+        let state = if pause.is_some() { AfterRestore::NotHeld } else { AfterRestore::Resumed };
+        return PauseFile { pause, hold: None }.write(&backup_dir, &node).map(|()| state);
     }
-    backup_dir.put(node.directory, PAUSED, text.as_bytes()).map(|()| AfterRestore::StillHeld)
+    PauseFile { pause, hold: Some(text) }
+        .write(&backup_dir, &node)
+        .map(|()| AfterRestore::StillHeld)
 }
 
 /// Returns the text of the node's `paused` for `status`, or `None` if the node is not paused.
@@ -100,12 +156,13 @@ pub fn note(backup_dir: &BackupDir, node: &Node) -> Option<String> {
         return Some("this cluster is a rehearsal".to_owned());
     }
 
-    let text = backup_dir.read(node.directory, PAUSED)?;
-    Some(match String::from_utf8_lossy(&text).trim() {
-        "" => "yes".to_owned(),
-        text if text.starts_with(HELD) => HELD.to_owned(),
-        text => escape::message(text),
-    })
+    let PauseFile { pause, hold } = PauseFile::read(backup_dir, node);
+    let pause =
+        pause.map(|why| if why.is_empty() { "yes".to_owned() } else { escape::message(&why) });
+    pause
+        .into_iter()
+        .chain(hold.map(|_| HELD.to_owned()))
+        .reduce(|why, held| format!("{why}; {held}"))
 }
 
 /// Pauses or resumes a node. Returns `false` if it was in that state already.
@@ -124,17 +181,13 @@ pub fn set_paused(cluster: Arc<dyn Cluster>, node: &str, is_paused: bool) -> Res
         return Err(Error::Backup(DELETED.into()));
     }
 
-    // A pause replaces a hold, and so ends its alarm.
-    let is_held = note(&backup_dir, &node).as_deref() == Some(HELD);
-    if backup_dir.read(node.directory, PAUSED).is_some() == is_paused && !is_held {
-        return Ok(false);
-    }
-    if is_paused {
-        let text = format!("since {}\n", timestamp(Timestamp::now()));
-        backup_dir.put(node.directory, PAUSED, text.as_bytes())?;
-    } else {
-        let name = PAUSED.as_bytes().into();
-        backup_dir.submit(Command::Unlink { parent: node.directory, name })?;
+    let file = PauseFile::read(&backup_dir, &node);
+    match (is_paused, file.pause, file.hold) {
+        (true, Some(_), _) | (false, None, None) => return Ok(false),
+        (true, None, _) => {
+            pause(&backup_dir, &node, format!("since {}", timestamp(Timestamp::now())))?
+        }
+        (false, ..) => PauseFile::default().write(&backup_dir, &node)?,
     }
     Ok(true)
 }

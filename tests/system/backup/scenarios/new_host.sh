@@ -5,8 +5,11 @@ echo real | tee etc/f srv/f >www/f
 restart --backups
 node web "full path=$work/www" h
 node app "full path=$work/etc path=$work/srv"
+node idle "full path=$work/etc"
+backup pause idle
 soon backup run web
 backup run app
+backup run idle
 
 # A restart is no new identity. A frozen host fails its node as soon as it is missing.
 restart --backups
@@ -49,3 +52,12 @@ equal "$(count app)" 1
 prints 'are resumed' backup restore "app:$work/srv" --in-place
 equal "$(cat etc/f srv/f | xargs)" 'real real'
 backup run app
+
+# A pause and a hold are independent.
+fails_with 'its host is new' backup run idle
+backup delete idle
+backup delete idle --undo
+fails_with 'its host is new' backup run idle
+backup restore "idle:$work/etc" --in-place
+test -e $nodes/idle/paused
+backup run idle
