@@ -10,13 +10,28 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The patterns of a restore. Without `include`, everything that is not excluded is restored.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RestoreFilter {
     pub include: Vec<String>,
     pub exclude: Vec<String>,
+}
+
+impl RestoreFilter {
+    /// Returns whether a restore of `top` leaves out all of `directory`.
+    pub fn excludes(&self, directory: &Path, top: &Path) -> bool {
+        Patterns::new(&self.exclude, top, false).is_ok_and(|it| it.covers(directory, true))
+    }
+
+    /// Returns whether each `include` selects one of `paths`, which are below `top`.
+    pub fn includes_match(&self, paths: &[&Path], top: &Path) -> bool {
+        self.include.iter().filter(|pattern| !pattern.starts_with('!')).all(|pattern| {
+            let pattern = Patterns::new(std::slice::from_ref(pattern), top, false);
+            pattern.is_ok_and(|it| paths.iter().any(|path| it.covers(path, true)))
+        })
+    }
 }
 
 /// An opened target with its patterns.

@@ -105,13 +105,14 @@ fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {
 }
 
 /// Fails if files would go below the mount point of their volume, where it would hide them. Only
-/// warns on another host, which has its own disks, and if patterns may leave the volume out.
+/// warns on another host, which has its own disks.
 fn check_volumes(args: &Args, header: &ReadHeader, top: &Path) -> Result<(), Error> {
     for scope in scopes(header).filter(|_| !args.allow_unmounted) {
         let top =
             scope.linked_root(top).map_or(top.to_owned(), |(root, real)| moved(top, root, real));
         let holder = scope.volumes.iter().filter(|volume| top.starts_with(volume)).max();
         let inside = scope.volumes.iter().filter(|it| it.starts_with(&top) && **it != top);
+        let inside = inside.filter(|volume| !args.filter().excludes(volume, &top));
 
         for volume in holder.into_iter().chain(inside) {
             // The first test triggers an automount.
@@ -120,9 +121,10 @@ fn check_volumes(args: &Args, header: &ReadHeader, top: &Path) -> Result<(), Err
             }
 
             let problem = format!("a volume was mounted at {}, and is not now", volume.display());
-            let may_be_left_out = args.has_patterns() && Some(volume) != holder;
-            if !(args.dry_run || args.allow_other_host || may_be_left_out) {
-                return Err(Error::Other(format!("{problem}: mount it, or add --allow-unmounted")));
+            if !(args.dry_run || args.allow_other_host) {
+                return Err(Error::Other(format!(
+                    "{problem}: mount it, exclude it, or add --allow-unmounted"
+                )));
             }
             print_error(problem);
         }

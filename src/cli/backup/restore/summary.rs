@@ -53,10 +53,14 @@ impl Summary<'_> {
     /// Returns whether everything that was asked for was done.
     pub fn is_complete(&self) -> bool {
         let has_failed = |leftover: &Leftover| matches!(leftover.fate, Fate::Failed(_));
+        let deleted = self.leftovers.iter().filter(|leftover| leftover.fate == Fate::Deleted);
+        let deleted = Vec::from_iter(deleted.map(|leftover| Path::new(&leftover.path)));
+        let dest = std::path::absolute(self.dest).unwrap_or_default();
+
         self.restored.missing.is_empty()
             && self.header.provenance.is_complete()
             && self.owners.is_complete()
-            && self.header.unmatched.include.iter().all(|pattern| pattern.starts_with('!'))
+            && self.header.unmatched.includes_match(&deleted, &dest)
             && !(self.args.delete && self.leftovers.iter().any(has_failed))
     }
 
