@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_last_block_of_settings_may_still_get_its_source() {
+    fn only_the_last_task_may_still_get_its_source() {
         let unfinished = |text: &[u8]| is_unfinished(text, &find);
         assert!(unfinished(b"period = 1w\n") && unfinished(b"nightly\nfull\n  period = 1w\n"));
         assert!(

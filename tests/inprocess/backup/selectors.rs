@@ -1,6 +1,7 @@
 //! Snapshot selectors: names, times and id prefixes.
 
 use super::harness::cluster::BackupCluster;
+use keepfs::backup::catalog::Catalog;
 use keepfs::backup::restore::Target;
 
 #[test]

@@ -105,7 +105,10 @@ fn a_path_that_is_hidden_or_emptied_fails_its_run_and_costs_no_snapshot() {
         runs.fails(&format!("echo full path=$s {more} > $a$n/strategy; {run}"), expected);
     }
     runs.sh(&format!("echo full path=$s path=$s/current > $a$n/strategy; {run} && {run}"));
-    runs.fails("echo full path=$s path=$s/current exclude=x >> $a$n/strategy", "Invalid argument");
+    // A further line could still give the task a name.
+    runs.sh("echo full path=$s path=$s/current exclude=x >> $a$n/strategy");
+    runs.until("grep 'the same source' $a$n/status");
+    runs.fails("echo full path=$s/one >> $a$n/strategy", "Invalid argument");
     runs.sh(&format!(
         "echo full path=$s/sub path=$s/one path=$s.disk/db keep='last\\ 1' > $a$n/strategy; {run}"
     ));

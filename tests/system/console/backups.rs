@@ -205,9 +205,7 @@ fn viewers_and_observers_read_no_more_than_through_a_mount() {
     assert_eq!((remote_status(), run(&remote, "db", "full").status), (403, 403));
     sh(&cluster, "chmod 644 $n/db/backup");
     assert_eq!(download(&viewer, "db", &dump, None).text(), "dump\n");
-    eventually("a squashed observer reads a public stream", WAIT_TIMEOUT, || {
-        remote_status() == 200
-    });
+    assert_eq!(remote_status(), 403, "a squashed observer reads no other host's stream");
 
     let listing = || viewer.get("tree/list", &[("path", "/backup/node/db")]).status;
     assert_eq!(listing(), 200);

@@ -108,7 +108,10 @@ pub(crate) fn run(
         return Err(Refusal::FewReplicas { voters: view.voters, needed }.into());
     }
 
-    check_readiness(replica, &view, &members, options, tell)?;
+    match check_readiness(replica, &view, &members, options, tell) {
+        Err(refusal) if options.force => tell(&format!("warning: {refusal}")),
+        checked => checked?,
+    }
 
     let mut procedure = Procedure { replica, options, tell, members, logs, witness };
     procedure.watch(view)?;

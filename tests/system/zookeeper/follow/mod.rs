@@ -129,6 +129,14 @@ fn check_busy_port_after_cut_over(mut cluster: Cluster, mut zookeeper: Ensemble)
     cluster.replicas[0].zookeeper = Some(address.clone());
     cluster.run(&[0]);
     cluster.replicas[0].wait_ready();
+
+    wait_until_current(&cluster, 0, &zookeeper);
+    let refused =
+        cluster.try_sh(&format!("{KEEPFS} cut-over --wait --fewer-replicas --at $a"), WAIT_TIMEOUT);
+    assert!(
+        refused.code == Some(1) && refused.err.contains("set zookeeper_skip_acl"),
+        "{refused:?}"
+    );
     zookeeper.servers.iter_mut().for_each(|server| server.kill());
 
     let _command =
