@@ -108,9 +108,12 @@ pub(crate) fn run(
         return Err(Refusal::FewReplicas { voters: view.voters, needed }.into());
     }
 
-    match check_readiness(replica, &view, &members, options, tell) {
-        Err(refusal) if options.force => tell(&format!("warning: {refusal}")),
-        checked => checked?,
+    for refusal in readiness_refusals(replica, &view, &members, options, tell) {
+        // Without `--wait` ZooKeeper is down already, so a refusal would prolong the outage.
+        if options.wait || !options.force {
+            return Err(refusal.into());
+        }
+        tell(&format!("warning: {refusal}"));
     }
 
     let mut procedure = Procedure { replica, options, tell, members, logs, witness };
@@ -123,13 +126,14 @@ pub(crate) fn run(
     Ok(Report { zxid, gap: Gap::until_now(&procedure.witness) })
 }
 
-fn check_readiness(
+/// Returns the reasons why keepfs would not serve all of ZooKeeper's clients.
+fn readiness_refusals(
     replica: &dyn Replica,
     view: &View,
     members: &[EnsembleMember],
     options: &Options,
     tell: &dyn Fn(&str),
-) -> Result<(), Refusal> {
+) -> Vec<Refusal> {
     let mut readiness = replica.readiness().unwrap_or_else(|error| {
         tell(&format!("warning: the replicas' settings are not checked: {error}"));
         Readiness::default()
@@ -140,14 +144,16 @@ fn check_readiness(
             "warning: a replica is starting or of an earlier release: check its settings yourself",
         );
     }
+
+    let mut refusals = Vec::new();
     if !options.fewer_replicas && view.has_quorum {
-        readiness.check_replicas(&view.down)?;
+        refusals.extend(readiness.check_replicas(&view.down).err());
     }
     if !options.accept_differences {
-        readiness.add_local_settings(members, &options.jvm_arguments, tell)?;
-        readiness.check_settings()?;
+        refusals.extend(readiness.add_local_settings(members, &options.jvm_arguments, tell).err());
+        refusals.extend(readiness.check_settings().err());
     }
-    Ok(())
+    refusals
 }
 
 struct Procedure<'a> {

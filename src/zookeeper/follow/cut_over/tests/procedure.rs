@@ -14,6 +14,10 @@ fn forced() -> Options {
     Options { force: true, ..Options::default() }
 }
 
+fn waiting() -> Options {
+    Options { wait: true, ..forced() }
+}
+
 #[test]
 fn a_replica_that_cannot_take_over_refuses() {
     let replica = MockReplica::new();
@@ -98,7 +102,7 @@ fn a_reconfiguration_ends_the_wait() {
     let replica = MockReplica::new();
     let _port = TcpListener::bind(replica.member(0).election).unwrap();
     let reconfigure = |_: &str| replica.change(|it| it.members.truncate(2));
-    let refusal = run(&replica, &Options { wait: true, ..forced() }, &reconfigure).unwrap_err();
+    let refusal = run(&replica, &waiting(), &reconfigure).unwrap_err();
     assert!(refusal.to_string().contains("members have changed"), "{refusal}");
 }
 
@@ -108,8 +112,23 @@ fn replicas_that_would_not_serve_are_named() {
     replica.view.borrow_mut().down = vec!["c".into()];
     replica.readiness.offers.insert("b".into(), ListenerOffer::default());
 
-    replica.assert_refuses(&forced(), "c is down, b lacks the setting `zookeeper`");
-    assert!(replica.accept(&Options { fewer_replicas: true, ..forced() }).is_empty());
+    let reason = "c is down, b lacks the setting `zookeeper`";
+    replica.assert_refuses(&Options::default(), reason);
+    replica.assert_refuses(&waiting(), reason);
+    assert!(replica.accept(&Options { fewer_replicas: true, ..waiting() }).is_empty());
+}
+
+#[test]
+fn force_after_the_stop_warns_of_each_reason() {
+    let mut replica = MockReplica::new();
+    replica.view.borrow_mut().down = vec!["c".into()];
+    replica.readiness.offers.insert("a".into(), offer_of(&Settings::default()));
+    replica.readiness.needed.features.insert(ListenerFeature::Sasl);
+
+    let told = RefCell::new(String::new());
+    run(&replica, &forced(), &|line| told.borrow_mut().push_str(line)).unwrap();
+    let told = told.take();
+    assert!(told.contains("c is down") && told.contains("set zookeeper_sasl_users"), "{told}");
 }
 
 #[test]
@@ -128,12 +147,12 @@ fn logins_and_options_of_the_jvm_that_a_replica_lacks_are_named() {
         ("-Dzookeeper.authProvider.1=com.example.Own", "cannot load authentication providers"),
     ] {
         let jvm_arguments = vec![vec!["java".into(), option.into(), config.clone()]];
-        replica.assert_refuses(&Options { jvm_arguments, ..forced() }, remedy);
+        replica.assert_refuses(&Options { jvm_arguments, ..waiting() }, remedy);
     }
 
     replica.readiness.needed.features.insert(ListenerFeature::Sasl);
-    replica.assert_refuses(&forced(), "on a, set zookeeper_sasl_users");
-    assert!(replica.accept(&Options { accept_differences: true, ..forced() }).is_empty());
+    replica.assert_refuses(&waiting(), "on a, set zookeeper_sasl_users");
+    assert!(replica.accept(&Options { accept_differences: true, ..waiting() }).is_empty());
 }
 
 #[test]
@@ -145,6 +164,6 @@ fn members_behind_a_proxy_are_never_ready() {
     let _proxy = TcpListener::bind(replica.member(1).quorum).unwrap();
 
     let operator = |line: &str| assert!(!line.starts_with("ready"), "{line}");
-    let refusal = run(&replica, &Options { wait: true, ..forced() }, &operator).unwrap_err();
+    let refusal = run(&replica, &waiting(), &operator).unwrap_err();
     assert!(refusal.to_string().contains("a proxy would hide its stop"), "{refusal}");
 }
