@@ -6,8 +6,6 @@ use crate::config;
 use crate::disk::seed::{self, StagedSeed};
 use crate::error::Error;
 use crate::node::KEY_FILE;
-use crate::tree::TreeLimits;
-use crate::util::size;
 use crate::util::terminal::print_error;
 use crate::zookeeper::follow::seed::{Fetched, fetch};
 use crate::zookeeper::import::config::{IpStack, Overrides, ZooConfig};
@@ -122,7 +120,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         tree.start_following(members, last_zxid);
     }
     drop(progress);
-    print_limits(&limits);
+    print_error(convert::describe(&limits));
 
     let text = if args.rehearse {
         convert::mark_as_rehearsal(&mut tree);
@@ -147,15 +145,6 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         print_error("let the other hosts join this one, and then run `keepfs cut-over --wait`");
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn print_limits(limits: &TreeLimits) {
-    print_error(format_args!(
-        "the tree can hold {} in {} inodes, and {} in one znode; `keepfs limits` changes that",
-        size::bytes(limits.tree_bytes),
-        limits.inodes,
-        size::bytes(limits.file_bytes)
-    ));
 }
 
 fn read_files(

@@ -48,13 +48,8 @@ impl Graph {
                 let via = path.first().cloned().unwrap_or_default();
                 let Some(to) = self.defining_module(path) else { continue };
                 let location = format!("{name}: `{}`", reference.path.join("::"));
-                edges.push(Edge {
-                    from: from.clone(),
-                    to,
-                    via,
-                    location,
-                    test_only: reference.test_only,
-                });
+                let test_only = reference.test_only || from.iter().any(|name| name == "tests");
+                edges.push(Edge { from: from.clone(), to, via, location, test_only });
             }
         }
         edges
@@ -191,6 +186,8 @@ fn cycles_are_found() {
     assert_eq!(graph(&[("lib.rs", ""), parent, ("a/deep.rs", "struct D(super::A);")]), [""; 0]);
     let tests = "#[cfg(test)]\nmod tests { use crate::b::B; }";
     assert_eq!(graph(&[root, ("a.rs", tests), ("b.rs", "use crate::a::A;")]), [""; 0]);
+    let tests = ("a/tests.rs", "use crate::b::B;");
+    assert_eq!(graph(&[root, ("a/mod.rs", ""), tests, ("b.rs", "use crate::a::A;")]), [""; 0]);
 }
 
 #[test]

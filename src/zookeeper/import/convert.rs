@@ -13,6 +13,7 @@ use crate::tree::znodes::{
 };
 use crate::tree::{BackupOrigin, NameKey, SessionId, Tree, TreeLimits};
 use crate::util::clock::wall_clock;
+use crate::util::size;
 use crate::util::{escape, random};
 use crate::zookeeper::protocol::LENGTH_BYTES;
 use bytesize::ByteSize;
@@ -107,6 +108,16 @@ impl Inventory {
             inodes: limits::INODES_DEFAULT.max(4 * self.znodes),
         }
     }
+}
+
+/// Tells the operator which limits the imported tree has.
+pub(crate) fn describe(limits: &TreeLimits) -> String {
+    format!(
+        "the tree can hold {} in {} inodes, and {} in one znode; `keepfs limits` changes that",
+        size::bytes(limits.tree_bytes),
+        limits.inodes,
+        size::bytes(limits.file_bytes)
+    )
 }
 
 /// The reason why a znode cannot be imported.

@@ -75,7 +75,7 @@ fn a_truncation_leads_to_a_snapshot_in_the_format_of_a_file() {
 
     let sent = leader.received();
     assert_eq!(sent[3].zxid as i64, -1);
-    assert_ne!(sent[0].data, sent[2].data, "each connection has its own id");
+    assert_eq!(sent[0].data, sent[2].data, "a follower keeps one server id");
 }
 
 #[test]
