@@ -271,7 +271,11 @@ impl Recorded {
             return Err(Error::Backup(format!("{name} belongs to another repository")));
         }
 
-        if let Err(error) = store.promote(manifest.snapshot) {
+        // A holder trusts the hash of a reference list only while the snapshot is pending. Its
+        // reconciler fetches the list first, and a recovery finds pending snapshots too.
+        let has_list =
+            manifest.needs.is_none() || references::open(store, manifest.snapshot).is_ok();
+        if has_list && let Err(error) = store.promote(manifest.snapshot) {
             log::warn!("backup of {node}: {error}; will retry in the background");
         }
         sidecar::add(store, &catalog.originals(node, &|other, _| other != name)?)
