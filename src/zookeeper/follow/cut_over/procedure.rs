@@ -119,6 +119,9 @@ pub(crate) fn run(
     let mut procedure = Procedure { replica, options, tell, members, logs, witness };
     procedure.watch(view)?;
     procedure.check_stopped()?;
+    if !options.force {
+        procedure.witness.check_stepped_down()?;
+    }
 
     let (after, transactions) = procedure.collect()?;
     let ending = Ending { after, members: procedure.members, force: options.force };

@@ -35,6 +35,11 @@ pub(super) enum Refusal {
     )]
     StillCommits(Members),
     #[error(
+        "the leader was stopped while it still led, so {0} may run and serve; once you know that \
+         they are down, give --force"
+    )]
+    MayServe(Members),
+    #[error(
         "the logs of {0} may be a copy from before it stopped, which lacks writes; if you made it \
          afterward, give --force"
     )]

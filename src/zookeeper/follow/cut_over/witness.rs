@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 /// For how long a leader without a quorum may still commit what its followers had acknowledged.
 const LAST_COMMIT_MAX: Duration = Duration::from_secs(2);
+/// A leader whose process runs for this long after its stream has ended has stepped down.
+const STEP_DOWN_PROOF: Duration = Duration::from_millis(500);
 
 pub(super) struct Witness {
     members: Vec<Watched>,
@@ -33,7 +35,7 @@ struct Watched {
 struct Stream {
     leader: usize,
     epoch: u64,
-    is_open: bool,
+    closed: Option<Instant>,
     /// The transaction before `recent`.
     base: Zxid,
     /// The transactions that the tree may lack.
@@ -72,7 +74,7 @@ impl Witness {
             }
             Observation::Event { epoch, event } if Some(epoch) == latest => self.note_event(event),
             Observation::Disconnected { epoch } if Some(epoch) == latest => {
-                self.stream.as_mut().expect("it has the epoch").is_open = false;
+                self.stream.as_mut().expect("it has the epoch").closed = Some(Instant::now());
             }
             _ => {}
         }
@@ -112,7 +114,7 @@ impl Witness {
 
     /// Returns the leader while its stream is open.
     pub fn leader(&self) -> Option<&EnsembleMember> {
-        let stream = self.stream.as_ref().filter(|stream| stream.is_open)?;
+        let stream = self.stream.as_ref().filter(|stream| stream.closed.is_none())?;
         Some(&self.members[stream.leader].member)
     }
 
@@ -161,6 +163,22 @@ impl Witness {
     pub fn awaits_step_down(&self) -> bool {
         let possible = self.voters().filter(|voter| voter.presence != Some(Presence::Stopped));
         self.leader().is_some() && possible.count() >= self.quorum()
+            || self.check_stepped_down().is_err() && !self.remaining().0.is_empty()
+    }
+
+    /// Fails if the unreachable members are a quorum, and the leader has not shown that it lost
+    /// them. They may then have elected another.
+    pub fn check_stepped_down(&self) -> Result<(), Refusal> {
+        let Some(stream) = &self.stream else { return Ok(()) };
+        let ran_until = self.members[stream.leader].stopped.unwrap_or_else(Instant::now);
+        if stream.closed.is_some_and(|closed| ran_until >= closed + STEP_DOWN_PROOF) {
+            return Ok(());
+        }
+
+        let unseen =
+            self.voters().filter(|it| matches!(it.presence, Some(Presence::Unreachable(_))));
+        let unseen: Members = unseen.map(|voter| &voter.member).collect();
+        if unseen.0.len() < self.quorum() { Ok(()) } else { Err(Refusal::MayServe(unseen)) }
     }
 
     pub fn may_have_quorum(&self) -> bool {
@@ -222,7 +240,7 @@ impl Stream {
         Stream {
             leader,
             epoch,
-            is_open: true,
+            closed: None,
             base,
             recent,
             recent_bytes: 0,

@@ -106,3 +106,25 @@ fn a_leader_that_commits_has_a_quorum_whatever_the_operator_says() {
     assert!(witness.check_claims().is_err());
     assert!(!play(3, "L1 ? -2 -3 ?").awaits_step_down());
 }
+
+#[test]
+fn a_leader_that_is_stopped_before_it_steps_down_proves_nothing_of_a_dead_quorum() {
+    for (ran_on, is_proven) in [(Duration::ZERO, false), (Duration::from_secs(60), true)] {
+        let mut witness = Witness::new(&voters(3), &[2, 3]);
+        let at = Instant::now();
+        witness.note(Observation::Member { index: 0, presence: Presence::Running, at });
+        witness.note(Observation::Connected { leader: 0, epoch: EPOCH, after: zxid(5) });
+        for index in [1, 2] {
+            let presence = Presence::Unreachable("no route".into());
+            witness.note(Observation::Member { index, presence, at });
+        }
+
+        witness.note(Observation::Disconnected { epoch: EPOCH });
+        witness.note(Observation::Member {
+            index: 0,
+            presence: Presence::Stopped,
+            at: at + ran_on,
+        });
+        assert_eq!(witness.check_stepped_down().is_ok(), is_proven);
+    }
+}
