@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long to wait for a replica's first report, and how often to look for it.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Readiness {
@@ -67,6 +72,24 @@ fn login_for(scheme: Scheme) -> Option<Feature> {
     }
 }
 
+/// Returns the replicas' offers, once those of this version have all reported.
+fn await_offers(cluster: &dyn Cluster) -> BTreeMap<String, ListenerOffer> {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    loop {
+        let offers = FullStatus::of(cluster).health.listeners;
+        let members = cluster.status().members;
+        let own = members.iter().find(|it| it.is_self).and_then(|it| it.version.as_ref());
+
+        // A replica that has just joined has not declared its version yet.
+        let mut silent = members.iter().filter(|it| it.reachable && !offers.contains_key(&it.name));
+        let is_due = silent.any(|it| it.version.is_none() || it.version.as_ref() == own);
+        if !is_due || Instant::now() >= deadline {
+            return offers;
+        }
+        std::thread::sleep(REPORT_POLL);
+    }
+}
+
 impl Readiness {
     /// Walks all znodes.
     pub fn of(cluster: &dyn Cluster) -> Readiness {
@@ -81,7 +104,7 @@ impl Readiness {
             Ok(())
         });
 
-        Readiness { needed, offers: FullStatus::of(cluster).health.listeners }
+        Readiness { needed, offers: await_offers(cluster) }
     }
 
     /// Fails unless all replicas are up and have a listener.
