@@ -14,6 +14,10 @@ const CLUSTER_REPORTS: [&[u8]; 2] = [b"alarms", b"matrix"];
 /// The reports that daemons write into a backup node.
 const NODE_REPORTS: [&[u8]; 8] =
     [b"status", b"run", b"prune", b"hold", b"verify", b"drill", b"restore", b"commit"];
+/// Pauses a backup node.
+pub(crate) const PAUSED: &str = "paused";
+/// In `paused`, it follows the text of a pause, if any. Each further line is a restored path.
+pub(crate) const HELD: &str = "held: its host is new, and may lack its files";
 
 /// An extended attribute.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
@@ -66,6 +70,16 @@ impl Tree {
             _ => false,
         };
         is_report || self.is_kept(ino) || self.is_server_list(ino)
+    }
+
+    /// Returns whether a file holds a backup node. Only a restore or an operator ends that.
+    pub(in crate::tree) fn is_hold(&self, ino: Ino) -> bool {
+        let is_pause = |(node, name): (Ino, &[u8])| {
+            name == PAUSED.as_bytes() && self.parent(node) == Some(Ino::BACKUP_NODE)
+        };
+        let has_mark = |text: Vec<u8>| String::from_utf8_lossy(&text).contains(HELD);
+
+        self.place(ino).is_some_and(is_pause) && self.read(ino, 0, usize::MAX).is_ok_and(has_mark)
     }
 
     /// Returns the entries of a directory that are not generated, sorted by name. Other inodes have

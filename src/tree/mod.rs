@@ -87,7 +87,7 @@ pub use access::root_squash::{NOBODY, SQUASH_XATTR};
 pub(crate) use access_tests::backup_nodes as backup_node_tests;
 pub(crate) use inode::content::Content;
 pub use inode::set_id::{SET_ID, set_id_lost};
-pub(crate) use lasting::Xattr;
+pub(crate) use lasting::{HELD, PAUSED, Xattr};
 pub(crate) use level::SCOPE_LEVEL;
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
 pub(crate) use meta::scope::Scope;

@@ -390,7 +390,8 @@ impl Walk<'_> {
     }
 
     fn is_off_limits(&self, ino: Ino) -> bool {
-        self.target.ends_with_session(ino) || self.target.is_generated(ino)
+        let target = &*self.target;
+        target.ends_with_session(ino) || target.is_generated(ino) || target.is_hold(ino)
     }
 
     fn find(&self, path: &[u8]) -> Result<Option<Attributes>, PlanError> {

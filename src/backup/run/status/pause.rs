@@ -9,16 +9,14 @@ use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::model::manifest::timestamp;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::tree::{Command, Ino};
+use crate::tree::{self, Command, HELD, Ino};
 use crate::util::escape;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
 
-pub const PAUSED: &str = "paused";
-/// In `paused`, it follows the text of a pause, if any. Each further line is a restored path.
-const HELD: &str = "held: its host is new, and may lack its files";
+pub const PAUSED: &str = tree::PAUSED;
 /// The start of the file in `/backup` that marks a node as deleted.
 pub(crate) const TOMBSTONE_PREFIX: &str = ".deleted.";
 const DELETED: &str = "the node is deleted: `keepfs backup delete --undo` keeps it";

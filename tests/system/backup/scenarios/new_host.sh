@@ -20,11 +20,13 @@ fails_with 'is unavailable' backup status web
 kill -CONT "${pid[h]}"
 soon backup status web
 
+keepfs tree save before.tree --at o
 kill -INT "${pid[h]}"; wait "${pid[h]}"
 rm -r h.data o/backup/strategy/.observer-h
 token=$(keepfs token --role mount --at o.data)
 start --backups
 soon prints 'its host is new' backup status web
+keepfs tree restore before.tree $nodes/web --path /backup/node/web --delete
 fails_with 'keepfs backup resume web' backup run web
 prints 'are resumed' keepfs backup --at h restore "web:$work/www" --in-place
 backup run web
