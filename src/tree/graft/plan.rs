@@ -299,8 +299,9 @@ impl Walk<'_> {
             let is_apart = |it: &Attributes| {
                 found.is_none_or(|found| found.ino != it.ino && !found.is_directory())
             };
-            let survivor = self.survivor(entry).filter(|it| from == to && is_apart(it));
-            let unchanged = survivor.filter(|survivor| self.is_in_state(survivor, &state));
+            let kept = self.survivor(entry).or_else(|| self.under_other_name(entry, &state));
+            let kept = kept.filter(|it| from == to && is_apart(it));
+            let unchanged = kept.filter(|kept| self.is_in_state(kept, &state));
             let Some(other) = unchanged.and_then(|it| self.target.path(it.ino)) else {
                 return Ok(false);
             };
@@ -387,6 +388,19 @@ impl Walk<'_> {
         let is_same_cluster = self.target.cluster() == self.inputs.source.cluster();
         let found = self.target.attributes(entry.ino);
         found.filter(|found| is_same_cluster && found.czxid == entry.czxid && found.links > 0)
+    }
+
+    /// Returns a file in this state that has one of the source file's names. A saved subtree has
+    /// other inode numbers, and so no survivors.
+    fn under_other_name(&self, entry: &Attributes, state: &State) -> Option<Attributes> {
+        let source = self.inputs.source;
+        let in_target = |(parent, name)| {
+            let directory = self.target.at_path(&source.path(parent)?)?;
+            self.target.attributes(self.target.lookup(directory, name).ok()?)
+        };
+
+        let mut namesakes = source.places(entry.ino).filter_map(in_target);
+        namesakes.find(|it| it.links > 1 && self.is_in_state(it, state))
     }
 
     fn is_off_limits(&self, ino: Ino) -> bool {

@@ -137,6 +137,19 @@ fn hard_links_come_back_and_foreign_ones_are_not_written_through() {
 }
 
 #[test]
+fn a_part_of_a_saved_subtree_joins_the_names_that_have_not_changed() {
+    let mut it = Fixture::new();
+    ["/c", "/c/in"].iter().for_each(|path| it.add(path, NewNode::Directory, 0o755, 0));
+    it.add("/c/in/a", NewNode::File, 0o644, 0);
+    ["/c/in/z", "/c/out"].iter().for_each(|name| it.hard_link("/c/in/a", name));
+    let saved = it.tree.extract(b"/c").unwrap();
+
+    it.remove("/c/in/a").unwrap();
+    it.graft(&saved, "/c/in", &Caller::ROOT).unwrap();
+    assert_eq!(["/c/in/a", "/c/in/z"].map(|path| it.at(path).ino), [it.at("/c/out").ino; 2]);
+}
+
+#[test]
 fn what_belongs_to_a_session_is_neither_copied_nor_removed() {
     let mut it = Fixture::new();
     for role in ["queue", "ephemeral", "lock"] {
