@@ -40,6 +40,14 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    /// Returns the file that was saved for `link`, one of the paths that the strategy has `asked`
+    /// for. Returns `None` for any other path, and if wildcards hide which file it is.
+    pub fn target_of(&self, asked: &[String], link: &Path) -> Option<&Path> {
+        let position = asked.iter().position(|it| Path::new(it) == link)?;
+        let target = self.named.get(position).filter(|_| self.named.len() == asked.len())?;
+        (target != link).then_some(target.as_path())
+    }
+
     /// Returns the root that has `path`, if a symbolic link led to that root, and where it led.
     pub fn linked_root(&self, path: &Path) -> Option<(&Path, &Path)> {
         let root = self.roots.iter().find(|root| path.starts_with(&root.path))?;

@@ -365,18 +365,14 @@ fn file_behind(
     let names_it = |pattern: &Path| {
         pattern.iter().count() == path.iter().count() && path_pattern::covers(pattern, path)
     };
-    let Some(position) = asked.iter().position(|it| names_it(Path::new(it))) else {
+    if !asked.iter().any(|it| names_it(Path::new(it))) {
         return Ok(None);
-    };
+    }
     let Some(scope) = reader.origin(manifest.snapshot)?.scope else { return Ok(None) };
 
-    if let Some(root) = scope.roots.iter().find(|root| path.starts_with(&root.path)) {
-        return Ok(root.real.clone().filter(|_| root.path == path));
-    }
-
-    // Release 0.1.4 stored no link, but lists the targets in the order of the strategy's paths.
-    let is_aligned = scope.named.len() == asked.len() && Path::new(&asked[position]) == path;
-    Ok(is_aligned.then(|| scope.named[position].clone()))
+    // A link below another path is no root, and release 0.1.4 stored no link at all.
+    let root = scope.roots.iter().find(|root| root.path == path);
+    Ok(root.map_or_else(|| scope.target_of(asked, path).map(Path::to_owned), |it| it.real.clone()))
 }
 
 /// Returns the length of the selector in `SNAPSHOT[:PATH]`. A time of day contains colons too.

@@ -36,7 +36,7 @@ pub(super) fn run(
     let mut is_linked = false;
     if args.in_place && is_original {
         check_volumes(args, header, &top)?;
-        if let Some(real) = scopes(header).find_map(|scope| behind_link(scope, &top)) {
+        if let Some(real) = scopes(header).find_map(|scope| behind_link(scope, header, &top)) {
             to = real;
             is_linked = true;
         }
@@ -92,12 +92,34 @@ fn scopes(header: &ReadHeader) -> impl Iterator<Item = &Scope> {
 }
 
 /// Returns where the backup found `top`, if it followed a link that still leads there.
-fn behind_link(scope: &Scope, top: &Path) -> Option<PathBuf> {
-    let (root, real) = scope.linked_root(top)?;
+fn behind_link(scope: &Scope, header: &ReadHeader, top: &Path) -> Option<PathBuf> {
+    let nested = || Some((top, scope.target_of(&header.manifest.run.as_ref()?.paths, top)?));
+    let (root, real) = scope.linked_root(top).or_else(nested)?;
     let led_to = root.read_link().map_or(root.to_owned(), |target| root.with_file_name(target));
 
     let is_same = root.canonicalize().is_ok_and(|it| it == real) || is_same_place(&led_to, real);
     is_same.then(|| moved(top, root, real))
+}
+
+/// Returns the links below `top` through which a backup has saved a file elsewhere. A restore of
+/// `top` brings back only the link.
+pub(super) fn links_leading_out<'a>(header: &'a ReadHeader, top: &Path) -> Vec<&'a Path> {
+    let asked = header.manifest.run.as_ref().map_or(&[][..], |run| &run.paths);
+    let mut links = Vec::new();
+
+    for scope in scopes(header) {
+        let roots = scope.roots.iter().filter_map(|it| Some((&*it.path, it.real.as_deref()?)));
+        let roots = roots.filter(|(_, real)| scope.named.iter().any(|named| named == real));
+        let nested = asked.iter().map(Path::new);
+        let nested = nested.filter_map(|it| Some((it, scope.target_of(asked, it)?)));
+
+        let outward = roots.chain(nested).filter(|(_, real)| !real.starts_with(top));
+        links.extend(outward.map(|(link, _)| link).filter(|it| it.starts_with(top) && *it != top));
+    }
+
+    links.sort();
+    links.dedup();
+    links
 }
 
 fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {

@@ -203,9 +203,18 @@ fn end_hold(daemon: &Daemon, Summary { args, header, dest, .. }: &Summary<'_>) {
     let walked =
         sources.filter(|it| it.scope.is_some()).flat_map(|it| &it.paths).map(PathBuf::as_path);
     let newest = header.manifest.run.iter().flat_map(|run| &run.paths).map(Path::new);
-    let paths = Vec::from_iter(
-        walked.chain(newest).filter(|it| it.starts_with(top)).filter_map(Path::to_str),
-    );
+    let links = in_place::links_leading_out(header, top);
+    for link in &links {
+        print_error(format!(
+            "only the link {} is back: restore its file by that name",
+            link.display()
+        ));
+    }
+
+    // A directory above such a link would stand for it.
+    let is_back =
+        |it: &&Path| it.starts_with(top) && !links.iter().any(|link| link.starts_with(it));
+    let paths = Vec::from_iter(walked.chain(newest).filter(is_back).filter_map(Path::to_str));
 
     // After a failure, as with an earlier release, the status still shows any hold.
     let node = &header.manifest.host;

@@ -14,6 +14,14 @@ rm archive/key3 real/f
 for name in live/key app; do backup restore "links:$work/$name" --in-place; test -L $name; done
 equal "$(cat archive/key3 real/f | xargs)" 'key key'
 
+node nested "full path=$work/live path=$work/live/key"
+backup run nested
+echo bad >archive/key3
+prints 'only the link' backup restore "nested:$work/live" --in-place
+backup restore "nested:$work/live/key" --in-place
+test -L live/key
+holds archive/key3 key
+
 fails_with 'typo matches nothing' backup restore "links:$work/app" some --include f --include typo
 prints 'typo matches nothing' backup restore "links:$work/app" most --exclude typo
 
