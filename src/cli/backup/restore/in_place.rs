@@ -126,6 +126,15 @@ fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {
     to.iter().chain(path.iter().skip(from.iter().count())).collect()
 }
 
+/// Like [`check_volumes`], for a restore that is not in place, if `dest` is the saved path.
+pub(super) fn check_volumes_at(args: &Args, header: &ReadHeader, dest: &Path) -> Result<(), Error> {
+    let dest = std::path::absolute(dest).map_err(Error::file("find", dest))?;
+    match header.origin.as_deref().filter(|top| is_same_place(&dest, top)) {
+        Some(top) => check_volumes(args, header, top),
+        None => Ok(()),
+    }
+}
+
 /// Fails if files would go below the mount point of their volume, where it would hide them. Only
 /// warns on another host, which has its own disks.
 fn check_volumes(args: &Args, header: &ReadHeader, top: &Path) -> Result<(), Error> {

@@ -76,8 +76,8 @@ pub struct Args {
     /// With --in-place, restore into PATH although it was backed up on another host.
     #[arg(long, requires = "in_place")]
     allow_other_host: bool,
-    /// With --in-place, restore although a volume that had the files is not mounted.
-    #[arg(long, requires = "in_place")]
+    /// Restore into PATH although a volume that had the files is not mounted.
+    #[arg(long)]
     allow_unmounted: bool,
     /// Give files the ids that the names of their owners and groups have on this host, instead of
     /// the saved numbers.
@@ -126,6 +126,8 @@ impl Args {
 
         let target = &self.target;
         if !(self.has_patterns() || self.in_place || self.dry_run) {
+            // In this reply the details change nothing but the header.
+            let details = (output == Output::Tree).then_some(Wanted::InPlace);
             let arguments = json!({"target": target, "output": output, "details": details});
             return daemon.request_stream(Verb::BackupRead, arguments);
         }
@@ -248,6 +250,7 @@ fn write_to_disk<'a>(
     let (restored, leftovers) = match args.in_place || args.dry_run {
         true => in_place::run(daemon, args, header, body, dest, restore)?,
         false => {
+            in_place::check_volumes_at(args, header, dest)?;
             args.create_directory(header, dest)?;
             (restore.fresh(body, dest)?, Vec::new())
         }

@@ -32,6 +32,7 @@ umount srv/volume
 for path in srv srv/volume srv/volume/table; do
     fails_with 'mount it' backup restore "volume:$work/$path" --in-place
 done
+fails_with 'mount it' backup restore "volume:$work/srv/volume" srv/volume
 fails_with 'mount it' backup restore "volume:$work/srv" --in-place --exclude other
 backup restore "volume:$work/srv" --in-place --exclude volume
 never test -e srv/volume/table
