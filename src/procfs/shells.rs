@@ -10,12 +10,13 @@ const SHELLS: [&str; 11] =
 
 /// Opens the terminal of an interactive shell. Returns `None` for any other process.
 ///
-/// Only such a shell protects itself from the signals of job control. This waits for its `execve`.
+/// Such a shell protects itself from the signals of job control, and has no script. This waits for
+/// its `execve`.
 pub(crate) fn terminal_may_wait(process: u32) -> Option<File> {
     let is_shell = SHELLS.contains(&&*super::name(process)?);
     let has_job_control =
         || [libc::SIGTSTP, libc::SIGTTOU].map(|it| processes::handles(process, it));
-    if !is_shell || has_job_control().contains(&false) {
+    if !is_shell || has_job_control().contains(&false) || runs_script_may_wait(process) {
         return None;
     }
 
@@ -26,4 +27,13 @@ pub(crate) fn terminal_may_wait(process: u32) -> Option<File> {
         let flags = libc::O_NOCTTY | libc::O_NONBLOCK;
         File::options().write(true).custom_flags(flags).open(path).ok().filter(File::is_terminal)
     })
+}
+
+/// Returns whether a shell's first argument is a script, or `-c`. A later one may be the value of
+/// an option.
+fn runs_script_may_wait(shell: u32) -> bool {
+    let line = super::command_line_may_wait(shell);
+    let first = line.split(|byte| *byte == 0).nth(1).unwrap_or_default();
+
+    first == b"-c" || first.first().is_some_and(|byte| !b"-+".contains(byte))
 }

@@ -30,6 +30,9 @@ keepfs lock h/graceful -- sh -c 'trap ": >terminated; exit" TERM; touch began; s
 mkfifo typed && exec 8<>typed
 script -qfc 'bash --norc -i' terminal <&8 >/dev/null &
 echo 'sleep 300 & echo $! >aside.pid; exec 9>h/tty; flock 9; echo $$ >shell.pid' >&8
+echo 'trap "" TSTP TTOU; exec 9>h/trapped; flock 9; echo $$ >trapped.pid; sleep 300; :' >trapped.sh
+sleep 300 | script -qc "bash -c 'bash trapped.sh; :'" /dev/null >/dev/null &
+soon test -s trapped.pid
 soon test -s shell.pid -a -s ticket.pid -a -s redirected.pid -a -e began
 soon queued /db 1
 soon queued /job 3
@@ -38,7 +41,7 @@ keepfs locks h/inherited | grep -qw "$(<inherited.pid)"
 
 kill -STOP "${pid[h]}"
 wait $next || fail "the lock passed on while the job ran"
-for name in job inherited ticket redirected; do in_state T "$(<$name.pid)"; done
+for name in job inherited ticket redirected trapped; do in_state T "$(<$name.pid)"; done
 for process in "${bystanders[@]}"; do never in_state T "$process"; done
 test -e terminated
 kill -CONT "${pid[h]}"
