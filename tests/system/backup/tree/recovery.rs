@@ -19,7 +19,8 @@ const FILL: &str = r#"
     setfattr -n user.keepfs.root_squash -v 1 $a; touch $a/job.lck; echo the-text > $a/file"#;
 /// Prints what must be the same after a recovery.
 const SHOW: &str = r#"
-    cat $a/file $a$n/backup $a$n/paused $a$n/strategy; wc -c < $a/large; $k role $a/gpu | grep -c 3
+    cat $a/file $a$n/backup $a$n/strategy; head -n 1 $a$n/paused
+    wc -c < $a/large; $k role $a/gpu | grep -c 3
     getfattr --only-values -n user.keepfs.root_squash $a; $k limits --at $a --json | grep -c 4321
     $k backup password web --at $a
     cat $a$n/snapshots/2*/manifest | grep -c '"held"'"#;
@@ -166,6 +167,7 @@ fn one_command_recovers_from_a_disk() {
         new.sh(&recover(&new, &format!("--from {source}")));
         start(&mut new);
         assert_eq!(new.sh(SHOW), shown);
+        new.until("grep held $a$n/paused");
         let before = std::mem::replace(&mut token, fencing_token(&new));
         assert!(token > before, "{before}, then {token}");
 
