@@ -60,7 +60,7 @@ pub static PROGRAM: OnceLock<Program> = OnceLock::new();
 /// Interval between health checks and housekeeping in the supervision loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Soft limit on open file descriptors that a replica requests.
-const FD_LIMIT: u64 = 16_384;
+const FD_LIMIT: u64 = 32_768;
 /// The same for a host with a ZooKeeper listener, which needs one for each client.
 const LISTENER_FD_LIMIT: u64 = 131_072;
 

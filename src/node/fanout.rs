@@ -36,10 +36,9 @@ impl FanoutTree {
     /// tree shallow.
     pub fn offers(&self, observer: u64, observer_count: usize) -> Vec<Offer> {
         let top_level = self.relays.keys().filter(|relay| !self.parents.contains_key(relay));
-        let stays = top_level.take(FAN_OUT).any(|relay| *relay == observer);
-        if stays
-            || self.parents.contains_key(&observer)
+        if self.parents.contains_key(&observer)
             || observer_count <= self.parents.len() + FAN_OUT
+            || top_level.take(FAN_OUT).any(|relay| *relay == observer)
         {
             return Vec::new();
         }

@@ -50,6 +50,7 @@ pub mod offline;
 mod peer_handler;
 mod queues;
 mod received_snapshot;
+mod recent_entries;
 mod send_queue;
 mod shared;
 mod startup;

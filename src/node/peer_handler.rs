@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 impl PeerHandler for Shared {
     fn received(&self, from: ReplicaId, messages: Vec<PeerMessage>) {
-        self.queues.send_job_bounded(Job::Received { from, messages });
+        self.queues.send_jobs_bounded([Job::Received { from, messages }]);
     }
 
     fn unreachable(&self, peer: ReplicaId) {
@@ -54,7 +54,7 @@ impl PeerHandler for Shared {
     }
 
     fn observe(self: Arc<Self>, mount: &Subject, key: u64, frames: Frames) -> io::Result<()> {
-        observer_link::serve(&self, mount, key, frames)
+        observer_link::adopt(&self, mount, key, frames)
     }
 
     fn meet(&self, id: ReplicaId, incarnation: Incarnation, boot_id: u64) -> Result<(), String> {

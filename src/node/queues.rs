@@ -14,6 +14,7 @@ use crate::peers::rpc::observer::PREPARE_RESTART_TIMEOUT;
 use crate::replica::{ClientId, Failure, Input, MembersAnswer, PeerMessage, Persist, SnapshotMark};
 use crate::tree::{Command, Incarnation, Level, Name, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
+use crate::util::waker::Waker;
 use crossbeam_channel::Sender;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -149,7 +150,7 @@ pub enum Job {
 
 impl Queues {
     /// Creates empty queues around the driver's `inbox`, for a tree that is at `zxid`.
-    pub fn new(inbox: Mailbox<Job>, zxid: Zxid) -> Queues {
+    pub fn new(inbox: Mailbox<Job>, zxid: Zxid, observers_waker: Waker) -> Queues {
         Queues {
             inbox,
             persist: Mailbox::default(),
@@ -158,7 +159,7 @@ impl Queues {
             snapshot_queue: Mailbox::default(),
             received_snapshot: Mutex::new(None),
             feed: Feed::new(zxid, PENDING_CHANGES_MAX),
-            send_queues: SendQueues::new(zxid),
+            send_queues: SendQueues::new(zxid, observers_waker),
             visible_pending: AtomicBool::new(false),
         }
     }
@@ -170,9 +171,9 @@ impl Queues {
         }
     }
 
-    /// Queues a job that came from the network. Blocks while the inbox is above its high watermark.
-    pub fn send_job_bounded(&self, job: Job) {
-        self.inbox.send_all_within(INBOX_HIGH_WATERMARK, [job]);
+    /// Queues jobs that came from the network. Blocks while the inbox is above its high watermark.
+    pub fn send_jobs_bounded(&self, jobs: impl IntoIterator<Item = Job>) {
+        self.inbox.send_all_within(INBOX_HIGH_WATERMARK, jobs);
     }
 
     /// Keeps a client's session open at its stop, and returns it.

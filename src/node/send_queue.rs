@@ -1,31 +1,35 @@
-//! Send queues for the observers of this replica. Each queue is drained by its own thread.
+//! What the driver has for the observers of this replica: recent entries, and a queue for each.
 //!
-//! Entries are encoded once, and all queues share the frame. A queue that holds too many bytes gets
-//! no more entries; its thread then reads from the log, or tells the observer to fetch a snapshot
-//! if the log has been compacted.
+//! Entries are encoded once and kept in one list, which all connections read at their own pace. A
+//! connection that falls out of it reads the log. Publishing thus costs the same for any number of
+//! observers.
 //!
-//! Queuing entries does not wake the thread. They are sent with the next update, for example when a
-//! writer waits for that observer, or else by a periodic flush. Idle observers therefore add no
-//! latency to a write, and little CPU time.
+//! It wakes no connection. Entries are sent with the next update, for example when a writer waits
+//! for that observer, or else by a periodic flush. Idle observers therefore add no latency to a
+//! write, and little CPU time.
 
 use super::fanout::FanoutTree;
-use crate::peers::fanout::announcement;
-use crate::peers::rpc::observer::{Digest, Update, entries_frame};
+use super::recent_entries::{EntryFrame, RecentEntries};
+use crate::peers::identity::Subject;
+use crate::peers::rpc::observer::{Update, update_frame};
+use crate::peers::wire::framed::Frames;
+use crate::peers::wire::polled::PolledStream;
 use crate::replica::ClientId;
 use crate::replica::clients::observers::Notice;
 use crate::tree::Zxid;
 use crate::util::mailbox::{Mailbox, Taken};
+use crate::util::waker::Waker;
+use bytes::Bytes;
 use parking_lot::Mutex;
-use raft::eraftpb::{Entry, EntryType};
-use std::collections::BTreeMap;
+use raft::eraftpb::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// The limit on entry bytes queued for one observer.
-const QUEUED_BYTES_MAX: usize = 8 << 20;
-/// A queue with this many entry bytes is flushed at the shorter interval, even for a strict
-/// observer.
+/// This many bytes of entries are flushed at the shorter interval, even to strict observers.
 const FLUSH_BYTES: usize = 64 << 10;
 
 /// The flush interval grows by this much per observer, within [`FLUSH_INTERVAL_RANGE`]. So 200
@@ -39,85 +43,94 @@ const STRICT_FLUSH_INTERVAL_PER_OBSERVER: Duration = Duration::from_millis(12);
 /// The send queues of all connected observers.
 pub struct SendQueues {
     queues: Mutex<BTreeMap<ClientId, Arc<SendQueue>>>,
+    pub recent: Mutex<RecentEntries>,
     pub fanout: Mutex<FanoutTree>,
-    /// Wakes [`SendQueues::run_flusher`] when entries are queued.
+    /// For the thread that serves the connections, which polls `waker`.
+    pub signals: Arc<Mailbox<Signal>>,
+    pub waker: Arc<Waker>,
+    /// For the thread that reads the log. Each observer has at most one.
+    pub log_reads: Mailbox<LogRead>,
+    /// Wakes [`SendQueues::run_flusher`] when entries are published.
     flush_signal: Mailbox<()>,
     needs_flush: AtomicBool,
-    /// The last zxid that is applied and was added to every queue with room for it.
+    /// The bytes published since the last flush of all queues.
+    unflushed_bytes: AtomicUsize,
+    /// The last zxid that is applied, and was added to `recent` if it is encoded.
     published: AtomicU64,
 }
 
-/// The send queue of one observer.
-#[derive(Default)]
+/// A message to the thread that serves the connections.
+pub enum Signal {
+    /// This observer may have something to send.
+    Ready(ClientId),
+    /// The leader or the quorum has changed.
+    StatusChanged,
+    Connected(Box<Arrival>),
+    LogRead(LogReadResult),
+}
+
+/// An observer whose handshake has succeeded.
+pub struct Arrival {
+    pub mount: Subject,
+    /// The number of its certificate.
+    pub key: u64,
+    pub address: SocketAddr,
+    pub frames: Frames<PolledStream>,
+}
+
+/// A request for the first entries of a range that is applied.
+pub struct LogRead {
+    pub client: ClientId,
+    pub range: Range<Zxid>,
+}
+
+pub struct LogReadResult {
+    pub client: ClientId,
+    pub first: Zxid,
+    /// `None` if the log has been compacted.
+    pub entries: Option<EntryFrame>,
+}
+
+/// The frames that wait for one observer, apart from entries.
 pub struct SendQueue {
-    pub items: Mailbox<Outbound>,
-    /// The size of the entries that are queued or being sent, in bytes.
-    queued_bytes: AtomicUsize,
+    pub client: ClientId,
+    frames: Mutex<VecDeque<QueuedFrame>>,
     /// The latest keep-alive ack, which bypasses the queue.
     keep_alive_ack: Mutex<Option<Update>>,
-    /// Whether an [`Outbound::Wake`] is queued and not yet handled.
+    /// The next entry that the connection wants, or `Zxid::MAX` if it wants none.
+    next_entry: AtomicU64,
+    signals: Arc<Mailbox<Signal>>,
+    /// Whether a [`Signal::Ready`] is queued and not yet handled.
     wake_pending: AtomicBool,
     /// Whether the observer is relaxed: writes do not wait for it, and it may serve stale data.
     is_relaxed: bool,
 }
 
-/// An item in a [`SendQueue`].
-pub enum Outbound {
-    Entries(Arc<EntryFrame>),
-    Update(Update),
-    /// A request to resend the entries starting at `from`.
-    Resend {
-        from: Zxid,
-    },
-    /// A prompt to check state outside the queue: the cluster's status, the keep-alive ack or the
-    /// log.
-    Wake,
-}
-
-/// Entries `first..=last`, encoded as one frame.
-pub struct EntryFrame {
-    pub first: Zxid,
-    pub last: Zxid,
-    pub frame: Vec<u8>,
-    /// The digest sent in place of the frame to observers that use a relay. Computed on first use.
-    announcement: OnceLock<Option<Digest>>,
-}
-
-/// Returns an entry's encoded proposal, which is empty for Raft's internal entries.
-fn proposal_of(entry: &Entry) -> &[u8] {
-    match entry.get_entry_type() {
-        EntryType::EntryNormal => &entry.data,
-        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => &entry.context,
-    }
-}
-
-impl EntryFrame {
-    /// Encodes the entries. Returns `None` if there are none or they cannot be encoded.
-    pub fn new(entries: &[Entry]) -> Option<EntryFrame> {
-        let (first, last) = (entries.first()?.index, entries.last()?.index);
-        let encoded = entries_frame(first, entries.iter().map(proposal_of));
-        encoded
-            .inspect_err(|error| {
-                log::warn!("cannot encode entries {first}..={last} for observers: {error}")
-            })
-            .ok()
-            .map(|frame| EntryFrame { first, last, frame, announcement: OnceLock::new() })
-    }
+struct QueuedFrame {
+    /// The last entry that must be sent before it.
+    after: Zxid,
+    frame: Bytes,
 }
 
 impl SendQueues {
     /// Creates the queues for a replica whose tree is at `zxid`.
-    pub fn new(zxid: Zxid) -> SendQueues {
+    pub fn new(zxid: Zxid, waker: Waker) -> SendQueues {
+        let waker = Arc::new(waker);
         SendQueues {
             queues: Mutex::default(),
+            recent: Mutex::default(),
             fanout: Mutex::default(),
+            signals: Arc::new(Mailbox::with_bell(Arc::clone(&waker))),
+            waker,
+            log_reads: Mailbox::default(),
             flush_signal: Mailbox::default(),
             needs_flush: AtomicBool::new(false),
+            unflushed_bytes: AtomicUsize::new(0),
             published: AtomicU64::new(zxid),
         }
     }
 
-    /// Flushes queued entries periodically, until [`SendQueues::stop`] is called.
+    /// Flushes published entries periodically, until [`SendQueues::stop`] is called.
     pub fn run_flusher(&self) {
         let mut signals = Vec::new();
         while self.flush_signal.take(&mut signals, None) == Taken::Items {
@@ -129,46 +142,74 @@ impl SendQueues {
                     .rest(Instant::now() + self.flush_interval(FLUSH_INTERVAL_PER_OBSERVER));
                 is_active = self.needs_flush.swap(false, Ordering::AcqRel);
                 let flush_all = !is_active
+                    || self.unflushed_bytes.load(Ordering::Relaxed) >= FLUSH_BYTES
                     || last_full_flush.elapsed()
                         >= self.flush_interval(STRICT_FLUSH_INTERVAL_PER_OBSERVER);
                 if flush_all {
                     last_full_flush = Instant::now();
+                    self.unflushed_bytes.store(0, Ordering::Relaxed);
                 }
-                let queues = self.queues.lock();
-                let due = queues.values().filter(|queue| flush_all || queue.needs_early_flush());
-                due.filter(|queue| !queue.is_drained()).for_each(|post| post.items.rouse());
+                self.flush(|queue| flush_all || queue.is_relaxed);
             }
         }
+    }
+
+    /// Wakes the selected connections that have something to send, and drops the entries that all
+    /// have taken.
+    fn flush(&self, is_due: impl Fn(&SendQueue) -> bool) {
+        let published = self.published();
+        let queues = Vec::from_iter(self.queues.lock().values().cloned());
+
+        let has_unsent = |queue: &SendQueue| queue.next_entry() <= published || queue.len() > 0;
+        let due = queues.iter().filter(|queue| is_due(queue) && has_unsent(queue));
+        let woken = Vec::from_iter(due.filter_map(|queue| queue.take_wake_signal()));
+        if !woken.is_empty() {
+            let _ = self.signals.send_all(woken.into_iter());
+        }
+
+        let oldest_wanted = queues.iter().map(|queue| queue.next_entry());
+        self.recent.lock().drop_before(oldest_wanted.fold(published + 1, Zxid::min));
     }
 
     fn flush_interval(&self, per_observer: Duration) -> Duration {
         (per_observer * self.count() as u32).clamp(FLUSH_INTERVAL_RANGE[0], FLUSH_INTERVAL_RANGE[1])
     }
 
+    /// Ends the flusher, and all connections.
     pub fn stop(&self) {
         self.flush_signal.close();
+        self.signals.close();
+        self.log_reads.close();
     }
 
     pub fn open(&self, client: ClientId, is_relaxed: bool) -> Arc<SendQueue> {
-        let queue = Arc::new(SendQueue { is_relaxed, ..SendQueue::default() });
+        let queue = Arc::new(SendQueue {
+            client,
+            frames: Mutex::default(),
+            keep_alive_ack: Mutex::default(),
+            next_entry: AtomicU64::new(Zxid::MAX),
+            signals: Arc::clone(&self.signals),
+            wake_pending: AtomicBool::new(false),
+            is_relaxed,
+        });
         self.queues.lock().insert(client, Arc::clone(&queue));
         queue
     }
 
-    /// Returns the digest to send in place of `entries` if the observer gets them from a relay, and
-    /// flushes that relay's queue. `None` means that the entries must be sent directly.
-    pub fn relay_digest(&self, client: ClientId, entries: &EntryFrame) -> Option<Digest> {
-        let relay = ClientId(self.fanout.lock().ancestors(client.0).next()?);
-        let digest = (*entries.announcement.get_or_init(|| announcement(&entries.frame)))?;
-        self.queues.lock().get(&relay)?.items.rouse();
-        Some(digest)
+    /// Returns the queue of an observer that is still connected.
+    pub fn get(&self, client: ClientId) -> Option<Arc<SendQueue>> {
+        self.queues.lock().get(&client).cloned()
+    }
+
+    /// Returns the queue of the relay from which an observer fetches large entries, if it has one.
+    pub fn relay_of(&self, client: ClientId) -> Option<Arc<SendQueue>> {
+        let relay = self.fanout.lock().ancestors(client.0).next()?;
+        self.get(ClientId(relay))
     }
 
     pub fn close(&self, client: ClientId) {
         self.fanout.lock().remove(client.0);
-        if let Some(queue) = self.queues.lock().remove(&client) {
-            queue.items.close();
-        }
+        self.queues.lock().remove(&client);
     }
 
     pub fn published(&self) -> Zxid {
@@ -178,50 +219,41 @@ impl SendQueues {
     /// Encodes entries that are about to be applied. Returns `None` if there are no entries or no
     /// observers.
     pub fn frame(&self, entries: &[Entry]) -> Option<EntryFrame> {
-        let has_observers = !self.queues.lock().is_empty();
-        has_observers.then(|| EntryFrame::new(entries)).flatten()
+        (self.count() > 0).then(|| EntryFrame::new(entries)).flatten()
     }
 
-    /// Records that the tree has reached `zxid` and queues the entries. Pass `None` after a
-    /// snapshot.
+    /// Records that the tree has reached `zxid` through `entries`. Pass `None` after a snapshot.
     pub fn publish(&self, zxid: Zxid, entries: Option<EntryFrame>) {
-        let queues = self.queues.lock();
-        let mut lagging = Vec::new();
-        let entries = entries.map(Arc::new);
-        for queue in queues.values() {
-            let sent = entries.as_ref().is_some_and(|entries| queue.push_entries(entries));
-            if !sent {
-                lagging.push(queue);
-            }
+        let bytes = entries.as_ref().map(|entries| entries.frame.len());
+        match entries {
+            Some(entries) => self.recent.lock().push(entries),
+            None => self.recent.lock().drop_before(Zxid::MAX),
         }
-        // Store this after queuing, so that a writer that is behind `published` with an empty queue
-        // knows that it has missed entries.
+        // Store this last, so that a connection that finds an entry missing knows that it is gone.
         self.published.store(zxid, Ordering::Release);
-        lagging.into_iter().for_each(|queue| queue.wake());
-        let has_observers = !queues.is_empty();
-        drop(queues);
-        if has_observers && !self.needs_flush.swap(true, Ordering::AcqRel) {
+
+        let Some(bytes) = bytes else { return self.flush(|_| true) };
+        self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if !self.needs_flush.swap(true, Ordering::AcqRel) {
             let _ = self.flush_signal.send(());
         }
     }
 
     /// Forwards a notice from the replica to one observer.
     pub fn notify(&self, client: ClientId, notice: Notice) {
-        if let Some(queue) = self.queues.lock().get(&client) {
-            match Update::of_notice(notice) {
-                ack @ Some(Update::KeptAlive { .. }) => {
-                    *queue.keep_alive_ack.lock() = ack;
-                    queue.wake();
-                }
-                Some(update) => queue.push_update(update),
-                None => queue.items.rouse(),
-            }
+        let Some(queue) = self.get(client) else { return };
+
+        match Update::of_notice(notice) {
+            ack @ Some(Update::KeptAlive { .. }) => *queue.keep_alive_ack.lock() = ack,
+            Some(update) => queue.push_update(self.published(), &update),
+            None => {}
         }
+        queue.wake();
     }
 
-    /// Wakes every observer's writer, because the cluster's status has changed.
-    pub fn wake_all(&self) {
-        self.queues.lock().values().for_each(|queue| queue.wake());
+    /// Has the cluster's status sent to every observer now.
+    pub fn announce_status(&self) {
+        let _ = self.signals.send(Signal::StatusChanged);
     }
 
     pub fn count(&self) -> usize {
@@ -230,56 +262,55 @@ impl SendQueues {
 }
 
 impl SendQueue {
-    pub fn push_update(&self, update: Update) {
-        let _ = self.items.send(Outbound::Update(update));
+    /// Queues an update behind the entries up to `after`. It does not wake the connection.
+    pub fn push_update(&self, after: Zxid, update: &Update) {
+        let frame = update_frame(update).expect("a reply is smaller than the largest frame");
+        self.push_frame(after, frame.into());
+    }
+
+    /// Like [`SendQueue::push_update`], for exactly one encoded frame.
+    pub fn push_frame(&self, after: Zxid, frame: Bytes) {
+        self.frames.lock().push_back(QueuedFrame { after, frame });
+    }
+
+    /// Takes the first frame, unless it must wait for entries.
+    pub fn take_frame(&self) -> Option<Bytes> {
+        let mut frames = self.frames.lock();
+        frames.front().filter(|queued| queued.after < self.next_entry())?;
+        frames.pop_front().map(|queued| queued.frame)
+    }
+
+    pub fn len(&self) -> usize {
+        self.frames.lock().len()
     }
 
     pub fn take_keep_alive_ack(&self) -> Option<Update> {
         self.keep_alive_ack.lock().take()
     }
 
-    fn needs_early_flush(&self) -> bool {
-        self.is_relaxed || self.queued_bytes.load(Ordering::Acquire) >= FLUSH_BYTES
+    pub fn next_entry(&self) -> Zxid {
+        self.next_entry.load(Ordering::Acquire)
     }
 
-    /// Queues entries without waking the writer. Returns `false` if the queue is full.
-    fn push_entries(&self, entries: &Arc<EntryFrame>) -> bool {
-        let bytes = entries.frame.len();
-        let has_room = self.queued_bytes.load(Ordering::Acquire) <= QUEUED_BYTES_MAX;
-        if has_room {
-            self.queued_bytes.fetch_add(bytes, Ordering::AcqRel);
-            self.items.leave(Outbound::Entries(Arc::clone(entries)));
-        }
-        has_room
+    pub fn set_next_entry(&self, next: Zxid) {
+        self.next_entry.store(next, Ordering::Release);
     }
 
-    fn wake(&self) {
-        if !self.wake_pending.swap(true, Ordering::AcqRel) {
-            let _ = self.items.send(Outbound::Wake);
+    /// Makes the connection send all that it has.
+    pub fn wake(&self) {
+        if let Some(signal) = self.take_wake_signal() {
+            let _ = self.signals.send(signal);
         }
     }
 
-    /// Discards items until the queue is closed.
-    pub fn discard_until_closed(&self) {
-        let mut items = Vec::new();
-        while self.items.take(&mut items, None) != Taken::Closed {
-            items.clear();
-        }
+    /// Returns the signal that the caller must send, or `None` if one is on its way.
+    fn take_wake_signal(&self) -> Option<Signal> {
+        (!self.wake_pending.swap(true, Ordering::AcqRel)).then_some(Signal::Ready(self.client))
     }
 
     /// Allows the next wake-up. Call this before checking the state, so that no change is missed.
     pub fn clear_wake(&self) {
-        self.wake_pending.store(false, Ordering::Release);
-    }
-
-    /// Subtracts sent entries from the queued bytes.
-    pub fn mark_sent(&self, entries: &EntryFrame) {
-        self.queued_bytes.fetch_sub(entries.frame.len(), Ordering::AcqRel);
-    }
-
-    /// Returns whether no entries are queued or being sent.
-    pub fn is_drained(&self) -> bool {
-        self.queued_bytes.load(Ordering::Acquire) == 0
+        self.wake_pending.swap(false, Ordering::AcqRel);
     }
 }
 
@@ -287,21 +318,41 @@ impl SendQueue {
 mod tests {
     use super::*;
 
+    fn publish(queues: &SendQueues, index: Zxid) {
+        queues.publish(index, queues.frame(&[Entry { index, ..Entry::default() }]));
+    }
+
+    fn count_signals(queues: &SendQueues) -> usize {
+        let mut signals = Vec::new();
+        queues.signals.look(&mut signals, false);
+        signals.len()
+    }
+
     #[test]
-    fn stalled_observers_share_a_bounded_set_of_frames() {
-        const BYTES: usize = 1 << 20;
-        let queues = SendQueues::new(0);
-        let all: Vec<Arc<SendQueue>> = (0..50).map(|id| queues.open(ClientId(id), false)).collect();
-        for index in 1..=20 {
-            let entry = Entry { index, data: vec![7; BYTES].into(), ..Entry::default() };
-            queues.publish(index, queues.frame(&[entry]));
-        }
-        let mut items = Vec::new();
-        all[0].items.take(&mut items, Some(Instant::now()));
-        let ref_counts = items.iter().filter_map(|item| match item {
-            Outbound::Entries(entries) => Some(Arc::strong_count(entries)),
-            _ => None,
-        });
-        assert_eq!(ref_counts.collect::<Vec<_>>(), [all.len(); QUEUED_BYTES_MAX / BYTES]);
+    fn only_a_flush_wakes_observers_and_it_keeps_what_the_slowest_wants() {
+        let queues = SendQueues::new(0, Waker::new().unwrap());
+        let all = [2, 3, 4].map(|id| queues.open(ClientId(id), false));
+        (1..=3).for_each(|index| publish(&queues, index));
+        assert_eq!(count_signals(&queues), 0);
+
+        all.iter().for_each(|queue| queue.set_next_entry(queue.client.0));
+        queues.flush(|_| true);
+        queues.flush(|_| true);
+        assert_eq!(count_signals(&queues), 2);
+        assert_eq!(queues.recent.lock().start_after(0), Some(2));
+    }
+
+    #[test]
+    fn a_reply_follows_the_entries_that_were_published_before_it() {
+        let queues = SendQueues::new(0, Waker::new().unwrap());
+        let queue = queues.open(ClientId(1), false);
+        queue.set_next_entry(1);
+        publish(&queues, 1);
+        queues.notify(queue.client, Notice::Awaited { zxid: 1 });
+        publish(&queues, 2);
+        assert!(queue.take_frame().is_none());
+
+        queue.set_next_entry(2);
+        assert!(queue.take_frame().is_some());
     }
 }

@@ -14,6 +14,7 @@ use crate::replica::{Answer, ClientId, Failure, Health, Input, PeerMessage, Repl
 use crate::tree::{ReplicaId, Reply, SessionId, Tree};
 use crate::util::mailbox::Mailbox;
 use crate::util::threads::{SpawnError, Spawner};
+use crate::util::waker::Waker;
 use crate::util::{oneshot, panics};
 use log::error;
 use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
@@ -87,6 +88,8 @@ pub struct Parts {
     pub disk: Arc<dyn Disk>,
     pub snapshots: Snapshots,
     pub peers: Peers,
+    /// For the thread that serves the observers.
+    pub observers_waker: Waker,
     pub tree: Tree,
     pub history: Arc<History>,
     pub status: ReplicaStatus,
@@ -99,6 +102,12 @@ impl Services {
     pub fn disk(&self) -> io::Result<MappedRwLockReadGuard<'_, dyn Disk>> {
         RwLockReadGuard::try_map(self.disk.read(), Option::as_deref)
             .map_err(|_| io::Error::other("the replica has stopped"))
+    }
+
+    /// Makes all uses of the log wait until the result is dropped.
+    #[cfg(test)]
+    pub fn block_disk(&self) -> impl Drop {
+        self.disk.write()
     }
 
     /// Closes the log and unlocks the data directory, whoever still holds a handle to the node.
@@ -136,7 +145,8 @@ impl Shared {
     pub fn new(parts: Parts) -> Shared {
         let path = parts.directory.path();
         let data = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
-        let queues = Queues::new(Mailbox::with_bell(parts.peers.bell()), parts.tree.zxid());
+        let inbox = Mailbox::with_bell(parts.peers.bell());
+        let queues = Queues::new(inbox, parts.tree.zxid(), parts.observers_waker);
         Shared {
             config: parts.config,
             id: parts.id,

@@ -1,8 +1,10 @@
-//! Tests of a node that stops, and of the sessions that outlive it.
+//! Tests of a node that stops or whose disk hangs, and of the sessions that outlive it.
 
 use super::*;
 use crate::disk::permissions;
-use crate::tree::{Create, Ino, NewNode, TreeLimits};
+use crate::peers::identity::MountCertificate;
+use crate::peers::rpc::observer::{self, ReplicaConnection, Request, Update};
+use crate::tree::{Create, Ino, NewNode, Proposal, TreeLimits, Zxid};
 use std::net::TcpStream;
 use std::time::Instant;
 
@@ -117,4 +119,61 @@ fn a_stop_closes_the_port_before_it_waits_for_the_disk() {
     // A stop that gives up on a thread leaves the directory locked.
     node.stop();
     start(data.path(), None);
+}
+
+/// Connects to `node` as an observer whose tree is at `after`.
+fn follow(node: &Node, certificate: &MountCertificate, after: Zxid) -> ReplicaConnection {
+    let address = node.shared().services.peers.address().to_string();
+    let connection = observer::follow(&address, certificate).unwrap();
+
+    connection.speaking.set_timeouts(Some(WAIT), WAIT).unwrap();
+    connection.speaking.request(&Request::Follow { after, session: None, relaxed: true }).unwrap();
+    connection
+}
+
+/// Reads updates up to the first that `is_wanted`, and returns how many of them had entries.
+fn read_until(connection: &mut ReplicaConnection, is_wanted: impl Fn(&Update) -> bool) -> usize {
+    let began = Instant::now();
+    let updates = std::iter::repeat_with(|| connection.hearing.next_update().unwrap());
+    let earlier = updates.take_while(|update| !is_wanted(update));
+
+    let earlier = earlier.inspect(|_| assert!(began.elapsed() < WAIT, "the update does not come"));
+    earlier.filter(|update| matches!(update, Update::Entries { .. })).count()
+}
+
+#[test]
+fn a_read_of_the_log_that_hangs_delays_no_keep_alive() {
+    let data = tempfile::tempdir().unwrap();
+    let node = start(data.path(), None);
+    let terms = TokenTerms { mount: true, name: None, uses: 1, life: WAIT.as_nanos() as u64 };
+    let mut token = node.issue_token(terms).unwrap();
+    token.addresses = vec![node.shared().services.peers.address().to_string()];
+    let certificate = crate::peers::redeem_mount(&token, "web").unwrap();
+
+    let zxid = node.tree().zxid();
+    let mut current = follow(&node, &certificate, zxid);
+    let command = Command::OpenSession {
+        host: b"web"[..].into(),
+        client: crate::session::observer_name(certificate.number(), None),
+        replica: node.id(),
+        nonce: 1,
+        timeout_ms: 600_000,
+        seen: 0,
+    };
+    let open = Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command };
+    current.speaking.request(&Request::Propose(vec![open])).unwrap();
+    let opened = || node.tree().sessions().into_iter().find(|it| *it.host == *b"web");
+    read_until(&mut current, |_| opened().is_some());
+    let keep_alive = Request::KeepAlive { session: opened().unwrap().session, sent: 7 };
+
+    let blocked = node.shared().services.block_disk();
+    let mut lagging = follow(&node, &certificate, 0);
+    for _ in 0..2 {
+        assert_eq!(read_until(&mut lagging, |update| matches!(update, Update::Standing(_))), 0);
+    }
+    current.speaking.request(&keep_alive).unwrap();
+    read_until(&mut current, |update| matches!(update, Update::KeptAlive { sent: 7, .. }));
+
+    drop(blocked);
+    read_until(&mut lagging, |update| matches!(update, Update::Entries { first: 1, .. }));
 }

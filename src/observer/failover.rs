@@ -5,7 +5,7 @@
 
 use super::search::{Search, shuffled};
 use super::shared::{Failover, Job, Shared, Upstream};
-use crate::peers::rpc::observer::{ReplicaConnection, Request, Update};
+use crate::peers::rpc::observer::{PROBE, ReplicaConnection, Request, Update};
 use crate::tree::{ReplicaId, Zxid};
 use crate::util::threads::{self, Shutdown};
 use std::io::{self, ErrorKind};
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// How often the thread checks whether it is cancelled.
 const POLL: Duration = Duration::from_millis(20);
-/// Limit of each read and write of a probe. Replicas report twice a second.
+/// Limit of each read and write of a probe. Replicas report every second.
 const PROBE_SILENCE: Duration = Duration::from_secs(2);
 
 pub fn start(shared: &Arc<Shared>, upstream: &Upstream, grace: Duration) -> io::Result<Failover> {
@@ -72,7 +72,7 @@ fn probe(connection: ReplicaConnection, cancellation: &Shutdown) -> io::Result<R
     while !cancellation.is_stopping() {
         match hearing.next_update()? {
             Update::Standing(status) if status.quorum && !is_barrier_pending => {
-                speaking.request(&Request::Barrier { id: 0 })?;
+                speaking.request(&Request::Barrier { id: PROBE })?;
                 is_barrier_pending = true;
             }
             Update::Barrier { zxid: Some(_), .. } => return Ok(welcome.id),

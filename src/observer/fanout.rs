@@ -123,7 +123,7 @@ impl Fanout {
     }
 
     /// Dials the offered relay that is closest to the replica and has the lowest load. The relay is
-    /// adopted when the next offers arrive, which happens twice a second.
+    /// adopted when the next offers arrive, which come with each status.
     fn choose_relay(&mut self, offers: &[Offer], replica: &WriteHalf) -> io::Result<()> {
         if let Some((offer, dial)) = self.dialing.take_if(|(_, dial)| !dial.is_empty()) {
             let Ok(Ok(client)) = dial.recv() else {

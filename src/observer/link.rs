@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Read and write timeout of the connection. A healthy replica reports twice a second.
+/// Read and write timeout of the connection. A healthy replica reports every second.
 const IO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Inbox length at which the link stops reading from the replica, for backpressure.
 const INBOX_LENGTH_MAX: usize = 256;

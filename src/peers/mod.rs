@@ -109,7 +109,8 @@ pub trait PeerHandler: Send + Sync {
     fn classify_denied_token(&self, _token: u64) -> Reason {
         Reason::Other
     }
-    /// Serves an observer until its connection closes. `key` is the key number of its certificate.
+    /// Serves an observer, or keeps `frames` for another thread to do so. `key` is the key number
+    /// of its certificate.
     fn observe(self: Arc<Self>, mount: &Subject, key: u64, frames: Frames) -> io::Result<()>;
     /// Durably records the incarnation and boot id of member `id`. Called before any of its
     /// messages are delivered. An error closes the connection.
@@ -344,6 +345,11 @@ impl Peers {
     /// handshake is left to that, or to the next call.
     pub fn review_mounts(&self, admits: impl Fn(u64) -> bool) {
         self.shared.listener.retain_mounts(admits);
+    }
+
+    /// Logs why the connection of an observer has ended, at a limited rate.
+    pub(crate) fn log_closed(&self, address: std::net::SocketAddr, cause: &io::Error) {
+        accept::log_closed(&self.shared, address, cause);
     }
 
     /// Forwards to [`Bulk::keyring`], for programs written against an earlier release.

@@ -41,6 +41,7 @@ impl Replica {
         }
         self.clients.flush_replies(&mut self.outbox);
         self.commit_early();
+        self.flush_keep_alives();
         self.flush_proposals();
         self.begin_reads();
         self.send_due_replies();
@@ -98,6 +99,15 @@ impl Replica {
             if let Err(error) = self.ctx.raw.step(request) {
                 ::log::debug!("raft dropped a read index request: {error}");
             }
+        }
+    }
+
+    /// Passes on the keep-alives that observers have sent since the last call, as one.
+    fn flush_keep_alives(&mut self) {
+        let now = self.ctx.now.monotonic;
+        let timeout = self.ctx.config.session_timeout;
+        if let Some(sessions) = self.relay.keep_alives.take_batch(now, timeout) {
+            self.send_keep_alive(sessions, now);
         }
     }
 

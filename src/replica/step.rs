@@ -53,7 +53,7 @@ impl Replica {
             Input::RelayKeepAlive { client, session, sent } => {
                 // This is the only way to learn the session of an observer that never writes.
                 self.relay.record_session(client, session);
-                self.send_keep_alive(vec![session], sent);
+                self.relay.keep_alives.push(session, sent);
             }
             Input::SnapshotTaken { mark } => self.snapshot_taken(mark),
             Input::SnapshotArrived { from, message } => self.snapshot_arrived(from, &message),
@@ -336,7 +336,7 @@ impl Replica {
     }
 
     /// Passes a keep-alive acknowledgment to the sessions' clients and observers. `sent` is on
-    /// their clock.
+    /// this replica's clock.
     pub(super) fn on_keep_alive_ack(&mut self, sessions: &[SessionId], sent: u64) {
         self.clients.acknowledged(sessions, sent, self.ctx.now.monotonic);
         self.relay.forward_keep_alive_ack(&mut self.outbox, sessions, sent);

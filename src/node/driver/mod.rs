@@ -309,10 +309,12 @@ impl Driver {
             }
         }
         let is_recovering = status.doubt.is_some();
+        let summary = |it: &ReplicaStatus| (it.term, it.quorum, it.dispute.is_some());
+        let concerns_observers = leader_changed || summary(&published) != summary(&status);
         *published = status;
         drop(published);
-        if leader_changed {
-            self.shared.queues.send_queues.wake_all();
+        if concerns_observers {
+            self.shared.queues.send_queues.announce_status();
         }
         if !is_recovering {
             self.refresh_fingerprint(was_recovering);

@@ -20,6 +20,7 @@ use crate::replica::{ClientId, LogBounds, Replica, ReplicaConfig, Runs};
 use crate::tree::NameKey;
 use crate::util::random;
 use crate::util::threads::ThreadGroup;
+use crate::util::waker::Waker;
 use log::{info, warn};
 use recovery::DiskLogReader;
 use std::sync::Arc;
@@ -81,6 +82,7 @@ pub fn start(
         disk,
         snapshots,
         peers,
+        observers_waker: observers_waker()?,
         tree,
         history,
         status: replica.status(),
@@ -98,7 +100,7 @@ pub fn start(
     Ok(running)
 }
 
-/// Starts the driver, the writers of the log, snapshots and history, and the observers' flusher.
+/// Starts the driver, the writers of the log, snapshots and history, and the observers' threads.
 fn spawn_threads(
     shared: &Arc<Shared>,
     replica: Replica,
@@ -117,7 +119,11 @@ fn spawn_threads(
     shared.spawn("snapshot", snapshots::run_writer)?;
     super::disk_watch::start(shared)?;
     shared.spawn("gather", |shared| shared.queues.send_queues.run_flusher())?;
-    Ok(())
+    super::observer_link::start(shared)
+}
+
+fn observers_waker() -> Result<Waker, Error> {
+    Waker::new().map_err(|error| Error::Other(format!("cannot create an eventfd: {error}")))
 }
 
 fn replica_config(

@@ -2,14 +2,12 @@
 
 use super::Driver;
 use crate::observer::shared::{ClusterView, Readiness};
-use crate::peers::rpc::observer::{Request, Standing};
+use crate::peers::rpc::observer::{PROBE, Request, Standing};
 use std::time::{Duration, SystemTime};
 
 /// A replica whose applied index has not grown for this many nanoseconds has finished replaying its
 /// log.
 const REPLAYED_AFTER: u64 = 1_000_000_000;
-/// The id of probes. Barriers of callers are numbered from 1.
-const PROBE: u64 = 0;
 
 impl Driver {
     /// Handles the replica's periodic status report.

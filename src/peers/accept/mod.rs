@@ -1,7 +1,10 @@
 //! The listener for inbound connections. It authorizes each authenticated peer and serves it on its
-//! own thread.
+//! own thread. An observer's connection passes to the handler after the handshake.
 
 pub(crate) mod preauth;
+mod table;
+
+pub(super) use table::Remote;
 
 use super::handshake::{Hello, Permissions, Purpose, TurnedAway};
 use super::identity::{Role, Subject};
@@ -16,19 +19,16 @@ use crate::replica::PeerMessage;
 use crate::tree::ReplicaId;
 use parking_lot::Mutex;
 use preauth::{FirstFrame, InboundConnection, Preauth};
+use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use table::{ConnectionTable, MountUse, Slot};
 
-/// Maximum number of authenticated connections. Mounts cannot use the last 64, which are for
-/// replicas.
-const CONNECTIONS_MAX: usize = MOUNTS_MAX + 64;
-/// Maximum number of connections from mounts.
-const MOUNTS_MAX: usize = 1024;
-/// Maximum number of connections from mounts that enrolled with the same token.
-const CONNECTIONS_PER_TOKEN_MAX: usize = 256;
+/// The connections that the kernel queues, for the observers of a replica that has just failed.
+const BACKLOG: i32 = 4096;
 /// Delay after a failed `accept`, for example when file descriptors have run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A process that sent a message within this time counts as alive, and no other may connect under
@@ -41,35 +41,17 @@ pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,
     state: Mutex<State>,
+    /// The most files that this process may open.
+    descriptors: usize,
+    connections: ConnectionTable,
     /// Limits the log lines that peers can cause.
     log: LogLimiter,
 }
 
 #[derive(Default)]
 struct State {
-    last_connection_id: u64,
-    /// The open connections, by id. Closing one ends its thread.
-    open: BTreeMap<u64, OpenConnection>,
     /// For each replica, the boot id of its connected process and the time of its last message.
     active_processes: BTreeMap<ReplicaId, (u64, Instant)>,
-    stopped: bool,
-}
-
-struct OpenConnection {
-    stream: Arc<TcpStream>,
-    remote: Remote,
-    /// Whether its handshake has succeeded.
-    is_admitted: bool,
-}
-
-/// The identity of a connection's remote end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remote {
-    Replica(ReplicaId),
-    /// A mount, with the id of the token it enrolled with.
-    Mount(u64),
-    /// A host that is enrolling or joining.
-    Joining,
 }
 
 /// The shared state that a connection's thread needs.
@@ -105,7 +87,17 @@ impl Listener {
         let socket = TcpListener::bind(listen).map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
         socket.set_nonblocking(true).map_err(failed)?;
-        Ok(Listener { socket, address, state: Mutex::default(), log: LogLimiter::default() })
+        rustix::net::listen(&socket, BACKLOG).map_err(|error| failed(error.into()))?;
+
+        let descriptors = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |it| it as usize);
+        Ok(Listener {
+            socket,
+            address,
+            state: Mutex::default(),
+            descriptors,
+            connections: ConnectionTable::new(descriptors),
+            log: LogLimiter::default(),
+        })
     }
 
     /// Returns the bound address, with the actual port if port 0 was requested.
@@ -125,10 +117,7 @@ impl Listener {
     }
 
     pub(super) fn stop(&self) {
-        let mut state = self.state.lock();
-        state.stopped = true;
-        state.open.values().for_each(OpenConnection::close);
-        drop(state);
+        self.connections.close();
 
         // The shutdown wakes the accept thread's `poll`.
         let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Both);
@@ -138,50 +127,19 @@ impl Listener {
 impl Remote {
     fn of(subject: &Subject, hello: &Hello) -> Remote {
         match subject.role {
-            Role::Mount => Remote::Mount(subject.incarnation),
+            Role::Mount if hello.purpose == Purpose::Observe => {
+                Remote::Mount(subject.incarnation, MountUse::Following)
+            }
+            Role::Mount => Remote::Mount(subject.incarnation, MountUse::Call),
             Role::Replica if hello.from.0 == 0 => Remote::Joining,
             Role::Replica => Remote::Replica(hello.from),
         }
     }
 }
 
-impl State {
-    /// Checks the connection limits. Mounts leave capacity for replicas, and each token for other
-    /// tokens.
-    fn check_limits(&self, remote: Remote) -> io::Result<()> {
-        let count_open = |matches: &dyn Fn(&Remote) -> bool| {
-            self.open.values().filter(|open| matches(&open.remote)).count()
-        };
-        let is_mount = matches!(remote, Remote::Mount(_));
-        let (scope, limit) = match () {
-            () if is_mount
-                && count_open(&|other| *other == remote) >= CONNECTIONS_PER_TOKEN_MAX =>
-            {
-                ("this token", CONNECTIONS_PER_TOKEN_MAX)
-            }
-            () if is_mount
-                && count_open(&|other| matches!(other, Remote::Mount(_))) >= MOUNTS_MAX =>
-            {
-                ("mounts", MOUNTS_MAX)
-            }
-            () if self.open.len() >= CONNECTIONS_MAX => ("all peers", CONNECTIONS_MAX),
-            () => return Ok(()),
-        };
-        Err(io::Error::other(format!(
-            "refused: the limit of {limit} connections for {scope} is reached"
-        )))
-    }
-}
-
-impl OpenConnection {
-    fn close(&self) {
-        let _ = self.stream.shutdown(Shutdown::Both);
-    }
-}
-
 fn accept(context: &Context) {
     let listener = &context.shared.listener;
-    let mut preauth = Preauth::default();
+    let mut preauth = Preauth::new(listener.descriptors);
     while !context.shared.stopping() {
         match preauth.wait(&listener.socket, || context.shared.credentials().server()) {
             Ok(connections) => {
@@ -202,7 +160,7 @@ fn accept(context: &Context) {
 }
 
 /// Starts the thread for a connection that has presented a certificate or a token.
-fn serve(context: &Context, inbound: InboundConnection) -> io::Result<()> {
+fn serve(context: &Context, mut inbound: InboundConnection) -> io::Result<()> {
     let remote = match &inbound.first {
         FirstFrame::Hello(hello) => Remote::of(&inbound.wire.subject()?, hello),
         FirstFrame::Redeem(redeem) if enroll::is_authentic(&context.shared, redeem) => {
@@ -210,35 +168,32 @@ fn serve(context: &Context, inbound: InboundConnection) -> io::Result<()> {
         }
         FirstFrame::Redeem(_) => return Err(invalid("the token is not from this cluster")),
     };
-    let mut state = context.shared.listener.state.lock();
-    if state.stopped {
-        return Ok(());
-    }
-    state.check_limits(remote)?;
-    state.last_connection_id += 1;
-    let id = state.last_connection_id;
-    let stream = inbound.wire.stream().clone();
-    state.open.insert(id, OpenConnection { stream, remote, is_admitted: false });
+    let slot = context.shared.listener.connections.insert(remote, inbound.wire.stream().clone());
+    let slot = match slot {
+        Err(_) if context.shared.stopping() => return Ok(()),
+        slot => Arc::new(slot?),
+    };
+    inbound.wire.set_reservation(slot.clone());
+
     let threads = &context.shared.threads;
     let context = context.clone();
-    threads.spawn("from-peer", move || {
+    Ok(threads.spawn("from-peer", move || {
         let address = inbound.from;
-        let result = handle_connection(&context, id, inbound);
-        context.shared.listener.state.lock().open.remove(&id);
-        match result {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
-            Err(error) if !context.shared.stopping() => {
-                let log = &context.shared.listener.log;
-                log.warn(format_args!("connection from {address} is closed: {error}"));
-            }
-            _ => {}
+        if let Err(error) = handle_connection(&context, &slot, inbound) {
+            log_closed(&context.shared, address, &error);
         }
-    })?;
-    Ok(())
+    })?)
+}
+
+/// Logs why a connection has ended, unless one side just closed it.
+pub(super) fn log_closed(shared: &Shared, address: SocketAddr, cause: &io::Error) {
+    if cause.kind() != ErrorKind::UnexpectedEof && !shared.stopping() {
+        shared.listener.log.warn(format_args!("connection from {address} is closed: {cause}"));
+    }
 }
 
 /// Completes the handshake and serves the connection until it closes.
-fn handle_connection(context: &Context, id: u64, inbound: InboundConnection) -> io::Result<()> {
+fn handle_connection(context: &Context, slot: &Slot, inbound: InboundConnection) -> io::Result<()> {
     let InboundConnection { wire, first, from } = inbound;
     let hello = match first {
         FirstFrame::Hello(hello) => hello,
@@ -255,7 +210,7 @@ fn handle_connection(context: &Context, id: u64, inbound: InboundConnection) -> 
             if hello.purpose == Purpose::Messages {
                 context.shared.listener.admit(&subject.name, &hello)?;
             }
-            context.shared.listener.mark_admitted(id);
+            slot.mark_admitted();
             Ok((welcome, permissions))
         });
     frames.send(kind::WELCOME, &verdict.as_ref().map(|(welcome, _)| welcome))?;
@@ -313,23 +268,12 @@ impl Listener {
 
     /// Closes every connection for which `keep` returns `false`.
     pub(super) fn retain_connections(&self, keep: impl Fn(&Remote) -> bool) {
-        let state = self.state.lock();
-        state.open.values().filter(|open| !keep(&open.remote)).for_each(OpenConnection::close);
+        self.connections.retain(keep);
     }
 
-    fn mark_admitted(&self, id: u64) {
-        let mut state = self.state.lock();
-        state.open.get_mut(&id).expect("only its own thread removes it").is_admitted = true;
-    }
-
-    /// Closes the connections of mounts whose token `admits` rejects. A handshake runs to its end,
-    /// because the mount would take a closed connection for a network fault.
+    /// Closes the admitted connections of mounts whose token `admits` rejects.
     pub(super) fn retain_mounts(&self, admits: impl Fn(u64) -> bool) {
-        for open in self.state.lock().open.values().filter(|open| open.is_admitted) {
-            if matches!(open.remote, Remote::Mount(token) if !admits(token)) {
-                open.close();
-            }
-        }
+        self.connections.retain_mounts(admits);
     }
 
     /// Records a message from this process. Fails if another process has taken over the replica id,

@@ -20,8 +20,13 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Maximum number of unauthenticated connections.
+/// The smallest limit on unauthenticated connections.
 pub const PENDING_MAX: usize = 256;
+/// The limit of a process with enough descriptors. The observers of a failed replica all come at
+/// once, and those that are far away stay for two round trips.
+const PENDING_MAX_RAISED: usize = 1024;
+/// The connections that one poll accepts. The others wait in the kernel, where they evict nobody.
+const ACCEPTS_MAX: usize = 16;
 /// Bytes that a connection may send before it has identified itself. This bounds the memory that
 /// rustls buffers. A handshake and the first frame need about a tenth of it.
 const PREAUTH_BYTES_MAX: usize = 16 << 10;
@@ -29,9 +34,9 @@ const PREAUTH_BYTES_MAX: usize = 16 << 10;
 const READ_BYTES: usize = 1 << 10;
 
 /// The table of unauthenticated connections.
-#[derive(Default)]
 pub struct Preauth {
     pending: Vec<PendingConnection>,
+    pending_max: usize,
     log: LogLimiter,
 }
 
@@ -69,7 +74,19 @@ pub struct InboundConnection {
     pub from: SocketAddr,
 }
 
+impl Default for Preauth {
+    fn default() -> Preauth {
+        Preauth { pending: Vec::new(), pending_max: PENDING_MAX, log: LogLimiter::default() }
+    }
+}
+
 impl Preauth {
+    /// Creates the table of a process that may open `descriptors` files.
+    pub fn new(descriptors: usize) -> Preauth {
+        let pending_max = (descriptors / 16).clamp(PENDING_MAX, PENDING_MAX_RAISED);
+        Preauth { pending_max, ..Preauth::default() }
+    }
+
     /// Polls once, until there is input, a new connection or a timeout. Returns the connections
     /// that have sent their first frame.
     pub fn wait(
@@ -125,13 +142,13 @@ impl Preauth {
         }
     }
 
-    /// Accepts all queued connections.
+    /// Accepts some of the queued connections.
     fn accept(
         &mut self,
         listener: &TcpListener,
         config: impl Fn() -> Arc<ServerConfig>,
     ) -> io::Result<()> {
-        loop {
+        for _ in 0..ACCEPTS_MAX {
             let (stream, from) = match listener.accept() {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
@@ -151,13 +168,15 @@ impl Preauth {
                 Err(error) => self.log.warn(closed_message(from, &error)),
             }
         }
+        Ok(())
     }
 
     /// Adds a connection, evicting another if the table is full.
     fn insert(&mut self, connection: PendingConnection) {
-        if self.pending.len() >= PENDING_MAX {
+        let limit = self.pending_max;
+        if self.pending.len() >= limit {
             let evicted = self.pending.remove(self.eviction_candidate());
-            let text = format!("evicted: {PENDING_MAX} unauthenticated connections are open");
+            let text = format!("evicted: {limit} unauthenticated connections are open");
             self.log.warn(closed_message(evicted.from, &io::Error::other(text)));
         }
         self.pending.push(connection);

@@ -23,6 +23,12 @@ pub(crate) const PREPARE_RESTART: &str = "prepare-restart";
 /// How long a daemon that is about to restart waits for a snapshot.
 pub(crate) const PREPARE_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The time after which a replica repeats its status. An observer takes 2 s of silence for a
+/// failure. This is over half the default keep-alive interval, because an ack brings a status too.
+pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(700);
+
+/// The id of the barriers with which an observer tests its replica. Callers' ids start at 1.
+pub(crate) const PROBE: u64 = 0;
 /// Set in the id of a barrier that asks for a read lease. A replica that grants none clears it in
 /// its reply.
 pub(crate) const LEASE_FLAG: u64 = 1 << 63;
@@ -70,7 +76,7 @@ pub enum Update {
     /// The reply to [`Request::Barrier`]. Everything committed before the request has an index up
     /// to `zxid`. `None` means that no quorum confirmed the index in time.
     Barrier { id: u64, zxid: Option<Zxid> },
-    /// The cluster's status, sent when it changes and twice a second.
+    /// The cluster's status, sent when it changes and at least once a second.
     Standing(Standing),
     /// Writers are waiting for the observer to report [`Request::Visible`] for `zxid`.
     Awaited { zxid: Zxid },

@@ -11,15 +11,20 @@ use std::io::{self, ErrorKind};
 pub(crate) fn split(whole: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let count = whole.len().div_ceil(PIECE_BYTES);
     whole.chunks(PIECE_BYTES).enumerate().map(move |(number, bytes)| {
-        let kind = if number + 1 == count { LAST_PIECE } else { PIECE };
         let mut piece = Vec::with_capacity(HEADER_BYTES + bytes.len());
-        let appended = frame::append::<FrameError>(&mut piece, kind, |payload| {
-            payload.extend_from_slice(bytes);
-            Ok(())
-        });
-        appended.expect("a piece is smaller than the largest frame");
+        append_piece(&mut piece, bytes, number + 1 == count);
         piece
     })
+}
+
+/// Encodes the next `bytes` of a large frame as a piece.
+pub(super) fn append_piece(buffer: &mut Vec<u8>, bytes: &[u8], is_last: bool) {
+    let kind = if is_last { LAST_PIECE } else { PIECE };
+    let appended = frame::append::<FrameError>(buffer, kind, |payload| {
+        payload.extend_from_slice(bytes);
+        Ok(())
+    });
+    appended.expect("a piece is smaller than the largest frame");
 }
 
 /// The pieces of one frame that have arrived.

@@ -2,6 +2,7 @@
 
 use super::fragments::Joiner;
 use super::frame::{self, FrameError, LAST_PIECE, PIECE, PIECE_BYTES};
+use super::polled::PolledStream;
 use super::split::{self, ReadHalf, WriteHalf};
 use super::tls_stream::TlsStream;
 use crate::limits::PEER_FRAME_BYTES_MAX;
@@ -53,6 +54,8 @@ pub mod kind {
 
 /// Minimum free buffer space for one read.
 const READ_BYTES: usize = 64 << 10;
+/// The same for a polled connection, of which a replica has thousands.
+const POLLED_READ_BYTES: usize = 1 << 10;
 
 /// Returns the bincode configuration of frame payloads.
 fn bincode_config() -> impl bincode::config::Config {
@@ -145,11 +148,19 @@ pub struct Frames<W = TlsStream> {
     filled: usize,
     /// `Some` on a split connection, where frames may arrive in pieces.
     joiner: Option<Joiner>,
+    read_bytes: usize,
 }
 
 impl Frames {
     pub fn new(wire: TlsStream) -> Frames {
-        Frames { wire, buffer: Vec::new(), used: 0, filled: 0, joiner: None }
+        Frames {
+            wire,
+            buffer: Vec::new(),
+            used: 0,
+            filled: 0,
+            joiner: None,
+            read_bytes: READ_BYTES,
+        }
     }
 
     pub fn stream(&self) -> &TcpStream {
@@ -188,9 +199,17 @@ impl Frames {
 
     /// Splits the connection, so that one thread can read while others write.
     pub fn split(self) -> (WriteHalf, Frames<ReadHalf>) {
-        let Frames { wire, buffer, used, filled, .. } = self;
+        let Frames { wire, buffer, used, filled, read_bytes, .. } = self;
         let (writer, wire) = split::split(wire);
-        (writer, Frames { wire, buffer, used, filled, joiner: Some(Joiner::default()) })
+        (writer, Frames { wire, buffer, used, filled, joiner: Some(Joiner::default()), read_bytes })
+    }
+
+    /// Makes the connection nonblocking. A read that finds no whole frame fails with `WouldBlock`.
+    pub(crate) fn into_polled(self) -> io::Result<Frames<PolledStream>> {
+        let Frames { wire, buffer, used, filled, .. } = self;
+        let wire = PolledStream::new(wire)?;
+        let joiner = Some(Joiner::default());
+        Ok(Frames { wire, buffer, used, filled, joiner, read_bytes: POLLED_READ_BYTES })
     }
 
     /// Shuts down the write side and discards input for up to `duration`. Closing a socket with
@@ -215,6 +234,21 @@ impl Frames {
                 other => other?,
             }
         }
+    }
+}
+
+impl Frames<PolledStream> {
+    pub(crate) fn socket(&self) -> &TcpStream {
+        self.wire.socket()
+    }
+
+    pub(crate) fn wire_mut(&mut self) -> &mut PolledStream {
+        &mut self.wire
+    }
+
+    /// Returns the size of the frames that have arrived in part.
+    pub(crate) fn unparsed_bytes(&self) -> usize {
+        self.filled - self.used + self.joiner.as_ref().map_or(0, |joiner| joiner.bytes().len())
     }
 }
 
@@ -285,7 +319,7 @@ impl<W: Read> Frames<W> {
             self.buffer.copy_within(self.used..self.filled, 0);
             (self.used, self.filled) = (0, self.filled - self.used);
         }
-        let needed = self.filled + READ_BYTES;
+        let needed = self.filled + self.read_bytes;
         if self.buffer.len() < needed {
             self.buffer.resize(needed, 0);
         } else if self.buffer.len() > 4 * needed {

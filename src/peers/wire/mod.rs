@@ -5,6 +5,7 @@ mod fragments;
 pub mod frame;
 pub mod framed;
 mod pacer;
+pub(crate) mod polled;
 pub(crate) mod socket;
 pub(crate) mod split;
 pub(super) mod tcp_info;

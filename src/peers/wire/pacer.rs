@@ -32,6 +32,8 @@ pub(crate) struct Pacer {
     budget: usize,
     window: u64,
     period: Option<Period>,
+    /// Since when a writer has waited for room.
+    waiting_since: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -60,15 +62,34 @@ impl Pacer {
 
     /// Waits for room, and returns how many of `wanted` bytes to write now. These are counted.
     pub(crate) fn admit(&mut self, stream: &TcpStream, wanted: usize) -> usize {
-        let step = wanted.min(STEP_BYTES_MIN);
-        let (mut pause, mut waited) = (POLL_INTERVAL_MIN, Duration::ZERO);
-        while !self.has_room(stream, wanted) && self.budget < step && waited < WAIT_MAX {
-            std::thread::sleep(pause);
-            (waited, pause) = (waited + pause, (2 * pause).min(POLL_INTERVAL_MAX));
+        loop {
+            let now = Instant::now();
+            match self.try_admit(stream, wanted, now) {
+                Ok(admitted) => return admitted,
+                Err(retry_at) => std::thread::sleep(retry_at - now),
+            }
         }
+    }
+
+    /// Like [`Pacer::admit`], but fails with the time for the next attempt instead of waiting.
+    pub(super) fn try_admit(
+        &mut self,
+        stream: &TcpStream,
+        wanted: usize,
+        now: Instant,
+    ) -> Result<usize, Instant> {
+        let step = wanted.min(STEP_BYTES_MIN);
+        if !self.has_room(stream, wanted) && self.budget < step {
+            let waited = now - *self.waiting_since.get_or_insert(now);
+            if waited < WAIT_MAX {
+                return Err(now + waited.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
+            }
+        }
+
         let admitted = self.budget.clamp(step, wanted);
+        self.waiting_since = None;
         self.spend(admitted);
-        admitted
+        Ok(admitted)
     }
 
     fn update(&mut self, info: &TcpInfo, now: Instant) {

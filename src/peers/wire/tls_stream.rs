@@ -17,6 +17,9 @@ const WRITE_BYTES: usize = 64 << 10;
 /// A placeholder: rustls requires a server name, but certificates identify processes, not hosts.
 const SERVER_NAME: &str = "keepfs";
 
+/// A share of a limit on connections, which is given back when the last clone is dropped.
+pub(crate) type Reservation = Arc<dyn Send + Sync>;
+
 /// A TLS connection that has completed its handshake.
 pub struct TlsStream {
     stream: Arc<TcpStream>,
@@ -28,6 +31,7 @@ pub struct TlsStream {
     /// The deadline for all further reads and writes together.
     deadline: Option<Instant>,
     pacer: Pacer,
+    reservation: Option<Reservation>,
 }
 
 impl TlsStream {
@@ -68,7 +72,17 @@ impl TlsStream {
             filled: 0,
             deadline: None,
             pacer: Pacer::default(),
+            reservation: None,
         }
+    }
+
+    /// Keeps `reservation` with the connection, which may outlive the thread that accepted it.
+    pub(crate) fn set_reservation(&mut self, reservation: Reservation) {
+        self.reservation = Some(reservation);
+    }
+
+    pub(super) fn take_reservation(&mut self) -> Option<Reservation> {
+        self.reservation.take()
     }
 
     /// Returns the socket, the TLS state and the bytes that are not decrypted yet.

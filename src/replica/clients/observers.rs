@@ -8,6 +8,7 @@
 
 pub use crate::replica::effects::Notice;
 
+use super::keep_alives::RelayedKeepAlives;
 use crate::replica::coherence::Coherence;
 use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
@@ -29,6 +30,7 @@ pub(crate) struct Relay {
     /// Observers that are waiting for entries that were just applied.
     to_wake: BTreeSet<ClientId>,
     pending_interests: Vec<PendingInterest>,
+    pub(crate) keep_alives: RelayedKeepAlives,
 }
 
 /// The fields of [`crate::replica::Input::Interest`].
@@ -243,15 +245,17 @@ impl Relay {
         }
     }
 
-    /// Passes a keep-alive acknowledgment to the sessions' observers. `sent` is on their clock.
+    /// Passes a keep-alive acknowledgment to the sessions' observers, each with its own time.
     pub(crate) fn forward_keep_alive_ack(
-        &self,
+        &mut self,
         outbox: &mut Outbox,
         sessions: &[SessionId],
         sent: u64,
     ) {
         for session in sessions {
-            if let Some(client) = self.by_session.get(session).copied() {
+            if let Some(sent) = self.keep_alives.acknowledge(*session, sent)
+                && let Some(client) = self.by_session.get(session).copied()
+            {
                 outbox.notify(client, Notice::KeptAlive { session: *session, sent });
             }
         }

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The first request id of the observers' barriers.
 pub(super) const FIRST_BARRIER: u64 = 1 << 49;
 const FIRST_CLIENT: u64 = 1 << 32;
-const STATUS_INTERVAL: u64 = 500 * MILLISECOND;
+const STATUS_INTERVAL: u64 = crate::peers::rpc::observer::STATUS_INTERVAL.as_nanos() as u64;
 const SILENCE_MAX: u64 = 2 * SECOND;
 const RETRANSMISSION: u64 = 200 * MILLISECOND;
 

@@ -205,6 +205,69 @@ fn the_answer_to_a_keep_alive_overtakes_entries_that_wait_for_an_observer() {
     assert!(bytes_before < 3 * LARGE, "{bytes_before} bytes of entries came first");
 }
 
+/// Opens `count` raw connections with one certificate, and reads nothing from them.
+fn connect_many(node: &Node, count: usize) -> Vec<ReplicaConnection> {
+    let token = node.issue_token(mount_terms()).unwrap();
+    let certificate = redeem_mount(&token, "many").unwrap();
+    let connect = |_| {
+        let connection = follow(&token.addresses[0], &certificate).unwrap();
+        connection.speaking.set_timeouts(Some(TIMEOUT), TIMEOUT).unwrap();
+        let first = Request::Follow { after: 0, session: None, relaxed: true };
+        connection.speaking.request(&first).unwrap();
+        connection
+    };
+    (0..count).map(connect).collect()
+}
+
+#[test]
+fn observers_take_no_threads_and_each_gets_every_entry_once() {
+    let cluster = Mounted::start(1);
+    let node = cluster.node(0);
+    let session = node.wait_for_session().unwrap();
+    let count_threads = || fs::read_dir("/proc/self/task").unwrap().count();
+    let before = count_threads();
+
+    let mut connections = connect_many(node, 100);
+    for number in 0..20 {
+        node.submit_and_wait(session, create(&number.to_string())).unwrap();
+    }
+
+    let last = node.tree().zxid();
+    for connection in &mut connections {
+        let mut next = 1;
+        while next <= last {
+            if let Update::Entries { first, entries } = connection.hearing.next_update().unwrap() {
+                assert_eq!(first, next);
+                next += entries.len() as u64;
+            }
+        }
+    }
+    eventually("the handshakes' threads end", TIMEOUT, || count_threads() < before + 10);
+}
+
+#[test]
+fn an_observer_that_reads_nothing_delays_no_other_and_is_disconnected() {
+    let cluster = Mounted::start(1);
+    let node = cluster.node(0);
+    let session = node.wait_for_session().unwrap();
+    let _stalled = connect_many(node, 1);
+    let observer = cluster.observer("web7");
+    let has_observers = |count| node.metrics().contains(&format!("\nkeepfs_observers {count}\n"));
+    eventually("both follow", TIMEOUT, || has_observers(2));
+
+    let own = observer.wait_for_session().unwrap();
+    node.submit_and_wait(session, create("large")).unwrap();
+    let ino = node.tree().lookup(Ino::ROOT, b"large").unwrap();
+    for _ in 0..12 {
+        let data = vec![7; 1 << 20].into();
+        let write = Write { ino, place: WritePosition::Replace(0), data, clear_set_id: false };
+        observer.submit_and_wait(own, Command::Write(write)).unwrap();
+    }
+
+    eventually("only one follows", TIMEOUT, || has_observers(1));
+    observer.submit_and_wait(own, create("later")).unwrap();
+}
+
 #[test]
 fn revoking_a_token_disconnects_its_observer() {
     let cluster = Mounted::start(1);

@@ -130,6 +130,10 @@ fn a_review_during_its_handshake_does_not_keep_the_reason_from_a_revoked_mount()
 
 #[test]
 fn a_mount_does_not_crowd_out_replicas() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let descriptors = Rlimit { current: Some(1024), ..getrlimit(Resource::Nofile) };
+    setrlimit(Resource::Nofile, descriptors).unwrap();
+
     let (one, two) = pair(identity(1), identity(2));
     let mount = redeem_mount(&mount_token(&two), "web1").unwrap();
     let connect = || {
@@ -137,7 +141,7 @@ fn a_mount_does_not_crowd_out_replicas() {
         peer.handshake((BULK, Some(7), 0, 0, 0, 2, 0)).is_ok().then_some(peer)
     };
     let open: Vec<RawPeer> = (0..270).map_while(|_| connect()).collect();
-    assert_eq!(open.len(), 256);
+    assert_eq!(open.len(), 96);
     wait_connected(&one, &two, 2);
     drop(open);
     eventually("a new connection is accepted", || connect().is_some());

@@ -1,0 +1,184 @@
+//! One observer's connection: what it reads and writes when it has its turn.
+
+use super::entries::LogCursor;
+use super::requests::RequestHandler;
+use super::turn::Turn;
+use crate::node::send_queue::{Arrival, LogReadResult, SendQueue};
+use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, Update};
+use crate::peers::wire::framed::{Frames, append, invalid, kind};
+use crate::peers::wire::polled::{Blocked, PolledStream};
+use crate::replica::{ClientId, Input};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// An observer that sends a request while more frames than this are queued for it is disconnected.
+const QUEUED_MAX: usize = 16_384;
+/// The number of chunks that a connection sends before the others get their turn.
+const CHUNKS_PER_TURN: usize = 2;
+
+pub(super) struct Link {
+    pub client: ClientId,
+    name: String,
+    address: SocketAddr,
+    frames: Frames<PolledStream>,
+    requests: RequestHandler,
+    /// `None` until the observer's first request.
+    follower: Option<Follower>,
+    /// Whether the poller waits for room in the socket's buffer.
+    pub awaits_socket: bool,
+}
+
+/// The sending side of a connection.
+struct Follower {
+    queue: Arc<SendQueue>,
+    entries: LogCursor,
+    status_due: Instant,
+}
+
+impl Link {
+    pub fn new(client: ClientId, Arrival { mount, key, address, frames }: Arrival) -> Link {
+        let requests = RequestHandler::new(&mount, key);
+        let name = mount.name;
+        Link { client, name, address, frames, requests, follower: None, awaits_socket: false }
+    }
+
+    pub fn socket(&self) -> &TcpStream {
+        self.frames.socket()
+    }
+
+    /// Returns the size of the requests that have arrived in part.
+    pub fn unparsed_bytes(&self) -> usize {
+        self.frames.unparsed_bytes()
+    }
+
+    /// Returns when the observer must get the status next, or `None` if it does not follow yet.
+    pub fn status_due(&self) -> Option<Instant> {
+        self.follower.as_ref().map(|follower| follower.status_due)
+    }
+
+    pub fn set_status_due(&mut self, at: Instant) {
+        self.follower.iter_mut().for_each(|follower| follower.status_due = at);
+    }
+
+    pub fn finish_read(&mut self, result: LogReadResult) {
+        if let Some(follower) = &mut self.follower {
+            follower.entries.finish_read(result);
+        }
+    }
+
+    /// Handles the requests that have arrived. Fails if the observer violates the protocol.
+    pub fn receive(&mut self, turn: &mut Turn) -> io::Result<()> {
+        self.frames.wire_mut().set_readable();
+        loop {
+            match self.frames.expect(kind::REQUEST) {
+                Ok(request) => self.handle(turn, request)?,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn handle(&mut self, turn: &mut Turn, request: Request) -> io::Result<()> {
+        let Some(follower) = &mut self.follower else { return self.follow(turn, request) };
+        if follower.queue.len() > QUEUED_MAX {
+            return Err(invalid("the observer sends requests but does not read the replies"));
+        }
+
+        if let Request::Unfed { from } = request {
+            follower.entries.rewind(from);
+            follower.queue.wake();
+        }
+        self.requests.handle(turn, &follower.queue, request)
+    }
+
+    /// Handles the first request.
+    fn follow(&mut self, turn: &mut Turn, request: Request) -> io::Result<()> {
+        let Request::Follow { after, session, relaxed } = request else {
+            return Err(invalid("the observer's first request is not a follow request"));
+        };
+        log::info!("the mount {} follows from {after} on", self.name);
+
+        let queue = turn.shared.queues.send_queues.open(self.client, relaxed);
+        let entries = LogCursor::new(Arc::clone(&queue), after);
+        queue.wake();
+        self.follower = Some(Follower { queue, entries, status_due: turn.now });
+
+        let session = session.filter(|session| self.requests.owns(turn.shared, *session));
+        let zxid = (!relaxed).then_some(after);
+        turn.step(Input::ObserverCame { client: self.client, session, zxid });
+        Ok(())
+    }
+
+    /// Sends what is due. Returns `None` if nothing is left.
+    pub fn send(&mut self, turn: &mut Turn) -> io::Result<Option<Blocked>> {
+        let Some(follower) = &mut self.follower else { return Ok(None) };
+        let wire = self.frames.wire_mut();
+        follower.queue.clear_wake();
+
+        for _ in 0..CHUNKS_PER_TURN {
+            if let Some(blocked) = wire.flush(turn.now)? {
+                return Ok(Some(blocked));
+            }
+
+            let urgent = follower.take_urgent(turn)?;
+            follower.fill(turn, wire)?;
+            if !wire.start_chunk(urgent) {
+                return Ok(None);
+            }
+        }
+        Ok(wire.flush(turn.now)?.or(Some(Blocked::Until(turn.now))))
+    }
+
+    /// Tells the driver that the observer has left, and closes the connection.
+    pub fn close(self, turn: &mut Turn, cause: &io::Error) {
+        if self.follower.is_some() {
+            turn.shared.queues.send_queues.close(self.client);
+            turn.step(Input::ObserverLeft { client: self.client });
+            log::info!("the mount {} follows no longer", self.name);
+        }
+        turn.shared.services.peers.log_closed(self.address, cause);
+    }
+}
+
+impl Follower {
+    /// Encodes the updates that must not wait behind entries. The status goes along with a
+    /// keep-alive ack, which saves it a packet of its own.
+    fn take_urgent(&mut self, turn: &mut Turn) -> io::Result<Vec<u8>> {
+        let mut frames = Vec::new();
+        match self.queue.take_keep_alive_ack() {
+            Some(ack) => append(&mut frames, kind::UPDATE, &ack)?,
+            None if turn.now < self.status_due => return Ok(frames),
+            None => {}
+        }
+
+        let send_queues = &turn.shared.queues.send_queues;
+        let count = send_queues.count();
+        let offers = send_queues.fanout.lock().offers(self.queue.client.0, count);
+        if !offers.is_empty() {
+            append(&mut frames, kind::UPDATE, &Update::Feeders(offers))?;
+        }
+
+        frames.extend_from_slice(turn.status_frame()?);
+        self.status_due = turn.now + STATUS_INTERVAL;
+        Ok(frames)
+    }
+
+    /// Passes queued frames and entries to the connection, until it has enough for a chunk.
+    fn fill(&mut self, turn: &Turn, wire: &mut PolledStream) -> io::Result<()> {
+        while wire.wants_frames() {
+            if let Some(frame) = self.queue.take_frame() {
+                wire.queue(frame);
+                continue;
+            }
+
+            let frames = self.entries.take(turn.shared)?;
+            if frames.is_empty() {
+                break;
+            }
+            frames.into_iter().for_each(|frame| wire.queue(frame));
+        }
+        Ok(())
+    }
+}
