@@ -51,7 +51,11 @@ pub const RANGES_MAX: usize = 1024;
 pub const WORK_IN_ONE_ENTRY_MAX: usize = 1000;
 /// The maximum number of sessions, including ended ones that await cleanup. An unlinked file is
 /// tracked for each session. Exceeding it fails with ENOSPC.
-pub const SESSIONS_MAX: usize = 4096;
+pub const SESSIONS_MAX: usize = 16_384;
+/// The same below feature level 5.
+pub(crate) const EARLY_SESSIONS_MAX: usize = 4096;
+/// The maximum number of hosts that can enroll with one token, from feature level 5.
+pub(crate) const HOSTS_PER_TOKEN_MAX: u32 = 8192;
 /// The maximum number of ancestors of a directory that is moved, twice as many as a path can name.
 /// Exceeding it fails with ENAMETOOLONG.
 pub const DEPTH_MAX: usize = 4096;

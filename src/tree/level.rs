@@ -41,6 +41,8 @@ pub(crate) const ATTENDANCE_LEVEL: Level = 4;
 pub(super) const DEFERRED_EPHEMERALS_LEVEL: Level = 4;
 /// The level of a cluster that follows a ZooKeeper ensemble.
 pub(super) const FOLLOW_LEVEL: Level = 4;
+/// The level of the higher limits on sessions and on the hosts of one token.
+pub(super) const MANY_HOSTS_LEVEL: Level = 5;
 
 /// The maximum length of a version string, in bytes.
 const VERSION_BYTES_MAX: usize = 64;

@@ -4,6 +4,7 @@ use crate::admin::{Daemon, TokenRow, Verb};
 use crate::cli::at::AtArgs;
 use crate::config::Span;
 use crate::error::Error;
+use crate::limits::HOSTS_PER_TOKEN_MAX;
 use crate::mount::control::table;
 use crate::node::Scope;
 use crate::peers::identity::Token;
@@ -47,8 +48,9 @@ pub struct Args {
     /// Time for which the token can be used to join, at most 30d.
     #[arg(long, default_value = "1h")]
     ttl: Span,
-    /// Number of hosts that may join with the token, at most 64.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
+    /// Number of hosts that may join with the token, at most 8192.
+    #[arg(long, default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(HOSTS_PER_TOKEN_MAX)))]
     uses: u32,
     /// Let the hosts change nothing, and take no locks.
     #[arg(long, conflicts_with = "write")]

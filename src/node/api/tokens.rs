@@ -76,9 +76,11 @@ impl Node {
                 "the cluster already has {TOKENS_MAX} tokens; wait for one to expire, or revoke \
                  one that mounts have used"
             )),
-            Err(Failure::Refused(Refusal::Invalid)) => {
-                Err("the token's lifetime, uses or name are outside the allowed limits".into())
-            }
+            Err(Failure::Refused(Refusal::Invalid)) => Err(format!(
+                "the token's lifetime, uses or name are outside the allowed limits; at the \
+                 cluster's feature level, a token has at most {} uses",
+                self.tree().token_uses_max()
+            )),
             Err(failure) => Err(retry_message(failure)),
         }
     }

@@ -4,7 +4,8 @@
 //! the cached result and is not applied again.
 
 use super::answers::{Answer, Answers};
-use crate::limits::{PROPOSALS_IN_FLIGHT_MAX, SESSIONS_MAX};
+use crate::limits::{EARLY_SESSIONS_MAX, PROPOSALS_IN_FLIGHT_MAX, SESSIONS_MAX};
+use crate::tree::level::MANY_HOSTS_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::{
@@ -79,6 +80,15 @@ impl SessionState {
 }
 
 impl Tree {
+    fn sessions_max(&self) -> usize {
+        if self.level() >= MANY_HOSTS_LEVEL { SESSIONS_MAX } else { EARLY_SESSIONS_MAX }
+    }
+
+    /// Returns the live session that was opened last.
+    pub(crate) fn newest_session(&self) -> Option<SessionId> {
+        self.sessions.iter().last().map(|(session, _)| session)
+    }
+
     /// Checks whether a proposal is a duplicate. Proposals without a session never are.
     pub(crate) fn deduplicate(&mut self, proposal: &Proposal) -> Result<DedupResult, Refusal> {
         if proposal.session == SessionId::NONE {
@@ -119,15 +129,14 @@ impl Txn<'_> {
         let has_same_name =
             |session: &Arc<Session>| session.state.client == *client && session.state.host == *host;
         let older = self.tree.sessions.iter().find(|(_, session)| has_same_name(session));
+        let count = self.tree.sessions.len() + self.tree.ended_sessions.len();
         match older {
             Some((session, older)) if older.state.nonce == nonce => {
                 return Ok(Reply::Session { session });
             }
             Some((session, _)) if session.0 > seen => return Err(Refusal::SessionExpired),
             Some((session, _)) => self.end_session(session),
-            None if self.tree.sessions.len() + self.tree.ended_sessions.len() >= SESSIONS_MAX => {
-                return Err(Refusal::NoSpace);
-            }
+            None if count >= self.tree.sessions_max() => return Err(Refusal::NoSpace),
             None => {}
         }
         let session = SessionId(self.zxid());
@@ -180,7 +189,7 @@ impl Txn<'_> {
     }
 
     pub fn expire_sessions(&mut self, sessions: &[SessionId]) -> Result<Reply, Refusal> {
-        for session in sessions.iter().take(SESSIONS_MAX) {
+        for session in sessions.iter().take(self.tree.sessions_max()) {
             self.end_session(*session);
         }
         self.run_deferred_work();
@@ -195,5 +204,34 @@ impl Txn<'_> {
         self.tree.locks.end_session(session);
         Arc::make_mut(&mut ended).state.answers = Answers::default();
         self.tree.ended_sessions.insert(session, ended);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::Command;
+
+    fn open(tree: &mut Tree, host: usize) -> Result<Reply, Refusal> {
+        let command = Command::OpenSession {
+            host: host.to_string().into_bytes().into(),
+            client: [].into(),
+            replica: ReplicaId(1),
+            nonce: 1,
+            timeout_ms: 1000,
+            seen: 0,
+        };
+        let proposal = Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command };
+        tree.apply(tree.zxid() + 1, 0, &proposal).reply
+    }
+
+    #[test]
+    fn the_limit_on_sessions_rises_at_level_5() {
+        let mut tree = Tree::new();
+        tree.level = 4;
+        assert_eq!((0..5000).position(|host| open(&mut tree, host).is_err()), Some(4096));
+
+        tree.level = 5;
+        assert!(open(&mut tree, 4096).is_ok());
     }
 }

@@ -7,6 +7,7 @@
 //! A mount is recorded by the number of its certificate, which also names its sessions. That leads
 //! from a session to the [`Scope`] of its token.
 
+use crate::tree::level::MANY_HOSTS_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::{Refusal, Reply, Scope, SessionId, Stamp, TokenTerms, Tree};
 use crate::util::cow_map::CowMap;
@@ -18,7 +19,9 @@ use std::sync::Arc;
 /// mount.
 pub const TOKENS_MAX: usize = 1024;
 /// The maximum number of hosts that can enroll with one token.
-pub const TOKEN_USES_MAX: u32 = 64;
+pub const TOKEN_USES_MAX: u32 = crate::limits::HOSTS_PER_TOKEN_MAX;
+/// The same below feature level 5.
+const EARLY_TOKEN_USES_MAX: u32 = 64;
 /// The maximum lifetime of a token, in nanoseconds.
 pub const TOKEN_LIFE_MAX: Stamp = 30 * 24 * 3600 * 1_000_000_000;
 /// The longest name that fits into a certificate.
@@ -160,6 +163,11 @@ impl Tree {
         self.tokens.records.get(&id).map(|token| token.view(id))
     }
 
+    /// Returns the most uses that a new token can have at the cluster's feature level.
+    pub(crate) fn token_uses_max(&self) -> u32 {
+        if self.level() >= MANY_HOSTS_LEVEL { TOKEN_USES_MAX } else { EARLY_TOKEN_USES_MAX }
+    }
+
     /// Returns whether the mounts that enrolled with `token` are still authorized.
     pub fn admits_mounts(&self, token: u64) -> bool {
         self.tokens.records.get(&token).is_some_and(|token| token.authorized_mounts() > 0)
@@ -192,7 +200,7 @@ impl Txn<'_> {
     pub fn issue_token(&mut self, token: u64, terms: &TokenTerms) -> Result<Reply, Refusal> {
         self.live_session()?;
         let long_name = terms.name.as_ref().is_some_and(|name| name.len() > NAME_BYTES_MAX);
-        let uses = (1..=TOKEN_USES_MAX).contains(&terms.uses);
+        let uses = (1..=self.tree.token_uses_max()).contains(&terms.uses);
         if long_name || !uses || terms.life > TOKEN_LIFE_MAX {
             return Err(Refusal::Invalid);
         }
@@ -367,6 +375,18 @@ mod tests {
         ];
         for terms in invalid_terms {
             assert_eq!(log.issue(3, 9, terms), Err(Refusal::Invalid));
+        }
+    }
+
+    #[test]
+    fn the_limit_on_uses_rises_at_level_5() {
+        for (level, limit) in [(4, 64), (5, 8192)] {
+            let mut log = Log::new();
+            log.0.level = level;
+            let terms = |uses| TokenTerms { uses, ..two_uses() };
+
+            assert_eq!(log.issue(1, 7, terms(limit + 1)), Err(Refusal::Invalid));
+            assert_eq!(log.issue(1, 7, terms(limit)), Ok(Reply::Done));
         }
     }
 
