@@ -13,6 +13,9 @@ const MARKS: usize = 1 << 16;
 /// The id of an interest reply that answers no request, but tells an observer that it keeps
 /// delaying writers. In place of an index it has the delay in nanoseconds. Old observers ignore it.
 pub(crate) const DELAY_REPORT: u64 = u64::MAX;
+/// The id of an interest reply that answers no request, but asks an observer to move to the replica
+/// whose id it has in place of an index. Old observers ignore it.
+pub(crate) const MOVE_REQUEST: u64 = u64::MAX - 1;
 
 /// A 16-bit hash of an inode number. It is sent on the wire, so it must not change between
 /// versions.
@@ -38,6 +41,10 @@ impl Default for Interest {
 impl Interest {
     pub fn insert(&mut self, mark: Mark) {
         self.0[usize::from(mark / 64)] |= 1 << (mark % 64);
+    }
+
+    pub(crate) fn insert_all(&mut self, other: &Interest) {
+        self.0.iter_mut().zip(&other.0).for_each(|(word, more)| *word |= more);
     }
 
     pub fn has(&self, mark: Mark) -> bool {

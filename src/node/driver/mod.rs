@@ -278,8 +278,9 @@ impl Driver {
             self.next_tick = at + self.shared.config.heartbeat / 2;
             self.remove_dropped_readers();
             self.release_orphans(now);
-            let shared = &self.shared;
-            shared.services.peers.review_mounts(|token| shared.tree.read().admits_mounts(token));
+            let tree = self.shared.tree.read();
+            self.shared.services.peers.review_mounts(|token| tree.admits_mounts(token));
+            drop(tree);
             self.publish_status(self.replica.status());
         }
     }

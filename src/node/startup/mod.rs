@@ -72,12 +72,11 @@ pub fn start(
         },
     )?;
     peers.set_hints(address::hints(&config));
-    let id = identity.id;
     let threads = ThreadGroup::default();
     let shared = Arc::new(Shared::new(Parts {
         threads: threads.spawner(),
         config,
-        id,
+        id: identity.id,
         directory,
         disk,
         snapshots,

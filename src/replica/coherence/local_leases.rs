@@ -76,10 +76,7 @@ impl Coherence {
 
     /// Returns the index that all holders of a lease show, apart from the mount of `caller`.
     pub(super) fn min_leased_locally(&self, caller: Option<ClientId>) -> Zxid {
-        let others = self.mounts.iter().filter(|(client, _)| Some(**client) != caller);
-        let holders = others.filter(|(_, mount)| mount.leased_until.is_some());
-        let shown = holders.map(|(_, mount)| mount.visible_index(self.applied));
-
-        shown.chain(self.abandoned.iter().map(|lease| lease.visible)).min().unwrap_or(Zxid::MAX)
+        let shown = self.min_unsettled(caller, |mount| mount.leased_until.is_some());
+        self.abandoned.iter().map(|lease| lease.visible).fold(shown, Zxid::min)
     }
 }

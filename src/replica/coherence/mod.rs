@@ -15,6 +15,7 @@
 //! all other inodes it counts as up to date, because it asks this replica before it caches a new
 //! one. An observer that keeps confirming late is told so ([`delays`]), and shrinks its set.
 
+mod any_interest;
 mod delays;
 pub(crate) mod early_ack;
 mod local_leases;
@@ -27,6 +28,7 @@ use super::{Answer, PeerMessage, ReplicaConfig};
 use crate::session::interest::{DELAY_REPORT, Mark, mark};
 use crate::session::{ClientId, Interest, PendingResult, READ_LEASE, revoke_grant};
 use crate::tree::{Change, Ino, ReplicaId, SessionId, Zxid};
+use any_interest::AnyInterest;
 use delays::ObserverDelays;
 use early_ack::EarlyAcks;
 use local_leases::AbandonedLease;
@@ -46,6 +48,10 @@ pub(crate) struct Coherence {
     held: VecDeque<PendingReply>,
     /// The progress of local mounts and observers.
     mounts: BTreeMap<ClientId, MountProgress>,
+    /// The local mounts, and the observers that have yet to confirm a change. All others are at
+    /// `applied`, so nothing waits for them.
+    unsettled: BTreeSet<ClientId>,
+    any_interest: AnyInterest,
     /// The visible index of this replica. It never decreases.
     visible: Zxid,
     applied: Zxid,
@@ -112,8 +118,11 @@ impl MountProgress {
     /// Returns a local mount's visible index. An observer with no pending invalidation is at
     /// `applied`.
     fn visible_index(&self, applied: Zxid) -> Zxid {
-        let untouched = self.observer.as_ref().is_some_and(|cache| self.visible >= cache.touched);
-        if untouched { applied } else { self.visible }
+        if self.is_settled() { applied } else { self.visible }
+    }
+
+    fn is_settled(&self) -> bool {
+        self.observer.as_ref().is_some_and(|cache| self.visible >= cache.touched)
     }
 
     /// Stops waiting for this mount until it reaches `applied`.
@@ -152,6 +161,8 @@ impl Coherence {
             peers: BTreeMap::new(),
             held: VecDeque::new(),
             mounts: BTreeMap::new(),
+            unsettled: BTreeSet::new(),
+            any_interest: AnyInterest::default(),
             visible: 0,
             applied: 0,
             awaited: VecDeque::new(),
@@ -210,9 +221,11 @@ impl Coherence {
     /// invalidate.
     pub(super) fn on_restored(&mut self, index: Zxid) {
         self.applied = index;
+        self.any_interest.add_everything();
         for (client, mount) in &mut self.mounts {
             if let Some(cache) = &mut mount.observer {
                 *cache = ObserverCache { interest: None, touched: index, own: index };
+                self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }
         }
@@ -221,14 +234,23 @@ impl Coherence {
     /// Marks the observers that an entry invalidates. `by` is the observer that proposed it, if
     /// any.
     pub(super) fn changed(&mut self, index: Zxid, by: Option<ClientId>, changes: &[Change]) {
-        for (client, mount) in &mut self.mounts {
-            let Some(cache) = &mut mount.observer else { continue };
-            if by == Some(*client) {
-                cache.own = index;
-                cache.interest.iter_mut().for_each(|interest| interest.learn_own(changes));
-            } else if cache.interest.as_ref().is_none_or(|interest| interest.is_touched_by(changes))
+        if let Some(cache) = by.and_then(|by| self.mounts.get_mut(&by)?.observer.as_mut()) {
+            cache.own = index;
+            cache.interest.iter_mut().for_each(|interest| interest.learn_own(changes));
+            self.any_interest.extend_with(|union| union.learn_own(changes));
+        }
+
+        let is_touched = |interest: &Interest| interest.is_touched_by(changes);
+        if !self.any_interest.may_match(is_touched) {
+            return;
+        }
+
+        for (client, mount) in self.mounts.iter_mut().filter(|(client, _)| Some(**client) != by) {
+            if let Some(cache) = &mut mount.observer
+                && cache.interest.as_ref().is_none_or(is_touched)
             {
                 cache.touched = index;
+                self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }
         }
@@ -247,6 +269,8 @@ impl Coherence {
     ) -> bool {
         let cache = self.mounts.get_mut(&client).and_then(|mount| mount.observer.as_mut());
         let Some(cache) = cache else { return true };
+
+        self.any_interest.add(marks);
         match (as_of, &mut cache.interest) {
             (Some(as_of), interest) => {
                 let is_complete = as_of >= cache.own;
@@ -254,9 +278,13 @@ impl Coherence {
                 let grows = |old: &Interest| marks.iter().any(|mark| !old.has(*mark));
                 if as_of < self.applied && interest.as_ref().is_none_or(grows) {
                     cache.touched = self.applied;
+                    self.unsettled.insert(client);
                     self.confirm_requests.insert(client, self.applied);
                 }
                 *interest = is_complete.then(|| marks.iter().copied().collect());
+                if !is_complete {
+                    self.any_interest.add_everything();
+                }
                 is_complete
             }
             (None, Some(interest)) => {
@@ -272,7 +300,8 @@ impl Coherence {
         let has_one = |interest: &Interest| files.iter().any(|file| interest.has(mark(*file)));
         let mut caches = self.mounts.values().filter_map(|mount| mount.observer.as_ref());
         !self.abandoned.is_empty()
-            || caches.any(|cache| cache.interest.as_ref().is_none_or(has_one))
+            || self.any_interest.may_match(has_one)
+                && caches.any(|cache| cache.interest.as_ref().is_none_or(has_one))
     }
 
     /// Takes the observers to ask for a confirmation, each with the index that it must reach.
@@ -290,6 +319,7 @@ impl Coherence {
         if let Some(mount) = self.mounts.remove(&client) {
             self.abandon_lease(&mount);
         }
+        self.unsettled.remove(&client);
         self.delays.remove(client);
 
         if watches {
@@ -300,6 +330,7 @@ impl Coherence {
     fn insert_mount(&mut self, client: ClientId, mount: MountProgress) {
         let (acked_before, _) = self.early_ack_lease();
         self.mounts.insert(client, MountProgress { acked_before, ..mount });
+        self.unsettled.insert(client);
     }
 
     /// Registers an observer that is at index `visible`. It is waited for once it has caught up.
@@ -308,6 +339,7 @@ impl Coherence {
         let mut new = MountProgress::new(visible.min(applied), applied);
         new.observer = Some(ObserverCache { interest: None, touched: applied, own: applied });
         self.insert_mount(client, new);
+        self.any_interest.add_everything();
         self.confirm_requests.insert(client, applied);
     }
 
@@ -324,6 +356,9 @@ impl Coherence {
         }
         if let Some(mount) = self.mounts.get_mut(&client) {
             mount.update(mount.visible.max(index.min(self.applied)));
+            if mount.is_settled() {
+                self.unsettled.remove(&client);
+            }
             self.delays.on_confirmation(client, index, now);
         }
     }
@@ -346,6 +381,7 @@ impl Coherence {
             mount.mark_lagging(applied);
             if let Some(cache) = &mut mount.observer {
                 cache.touched = applied;
+                self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, applied);
             }
         }
@@ -353,9 +389,7 @@ impl Coherence {
 
     /// Returns the index that is visible on all local mounts that are in sync or hold a lease.
     fn visible_index(&mut self) -> Zxid {
-        let in_sync = self.mounts.values().filter(|mount| mount.in_sync);
-        let least =
-            in_sync.map(|mount| mount.visible_index(self.applied)).min().unwrap_or(self.applied);
+        let least = self.min_unsettled(None, |mount| mount.in_sync).min(self.applied);
         self.visible = self.visible.max(least.min(self.min_leased_locally(None)));
         self.visible
     }
@@ -421,7 +455,7 @@ impl Coherence {
         let due = Vec::from_iter(self.held.drain(..due));
 
         let waits = |held: &PendingReply| {
-            min_visible_locally(&self.mounts, self.applied, held.client) < held.index
+            self.min_visible_locally(held.client) < held.index
                 || now < held.since + READ_LEASE && self.min_leased(held.client, now) < held.index
         };
         let (waiting, delivered): (Vec<_>, Vec<_>) = due.into_iter().partition(waits);
@@ -443,7 +477,24 @@ impl Coherence {
 
     /// Returns the index that is visible on all in-sync mounts except `client`'s own.
     fn min_visible(&self, client: ClientId, now: u64) -> Zxid {
-        self.min_visible_on_peers(now).min(min_visible_locally(&self.mounts, self.applied, client))
+        self.min_visible_on_peers(now).min(self.min_visible_locally(client))
+    }
+
+    /// Returns the index that is visible on all in-sync local mounts except `client`'s own.
+    fn min_visible_locally(&self, client: ClientId) -> Zxid {
+        self.min_unsettled(Some(client), |mount| mount.in_sync)
+    }
+
+    /// Returns the index that the selected local mounts show, apart from that of `caller`.
+    /// `Zxid::MAX` means that they show all that is applied.
+    fn min_unsettled(
+        &self,
+        caller: Option<ClientId>,
+        is_selected: impl Fn(&MountProgress) -> bool,
+    ) -> Zxid {
+        let others = self.unsettled.iter().filter(|client| Some(**client) != caller);
+        let selected = others.map(|client| &self.mounts[client]).filter(|mount| is_selected(mount));
+        selected.map(|mount| mount.visible_index(self.applied)).min().unwrap_or(Zxid::MAX)
     }
 
     /// Returns the index that is visible on, or acknowledged early by, all in-sync peers.
@@ -457,6 +508,7 @@ impl Coherence {
         self.expire_leases(ctx.now.monotonic);
         self.check_local_lag(ctx.now.monotonic);
         self.report_delays(ctx, outbox);
+        self.tick_any_interest(ctx.now.monotonic);
 
         let zxid = self.visible_index();
         if self.poll_broadcast(ctx.now.monotonic, ctx.config.heartbeat) {
@@ -464,6 +516,16 @@ impl Coherence {
                 outbox.send(peer, PeerMessage::Visible { zxid });
             }
         }
+    }
+
+    fn tick_any_interest(&mut self, now: u64) {
+        debug_assert!(
+            self.mounts.iter().all(|(id, mount)| mount.is_settled() || self.unsettled.contains(id)),
+            "every mount that may be behind is listed"
+        );
+
+        let caches = self.mounts.values().filter_map(|mount| mount.observer.as_ref());
+        self.any_interest.tick(now, caches.map(|cache| cache.interest.as_ref()));
     }
 
     /// Sends the visible index to the leader, if that is another replica.
@@ -494,14 +556,4 @@ impl Coherence {
             outbox.send(peer, PeerMessage::Visible { zxid });
         }
     }
-}
-
-/// Returns the index that is visible on all in-sync local mounts except `client`'s own.
-fn min_visible_locally(
-    mounts: &BTreeMap<ClientId, MountProgress>,
-    applied: Zxid,
-    client: ClientId,
-) -> Zxid {
-    let others = mounts.iter().filter(|(id, mount)| **id != client && mount.in_sync);
-    others.map(|(_, mount)| mount.visible_index(applied)).min().unwrap_or(Zxid::MAX)
 }
