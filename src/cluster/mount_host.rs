@@ -49,6 +49,9 @@ pub(crate) trait HostedMount: Send + Sync {
     /// all that the mount serves from now on.
     fn revoke_read_lease(&self);
 
+    /// Tells an observer's mount, which does not poll for that while it is idle.
+    fn on_quorum_lost(&self) {}
+
     /// Returns whether the mount has had a current tree since its start, or needs none.
     fn is_ready(&self) -> bool;
 

@@ -15,9 +15,11 @@ use crate::util::threads::Shutdown;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The nanoseconds for which the status names a process that was killed or warned.
 const SIGNAL_SHOWN_FOR: u64 = 600_000_000_000;
+const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl MountCore {
     /// Registers a mount that has subscribed to the change feed, and starts its thread.
@@ -27,15 +29,38 @@ impl MountCore {
         host.0.mounts().add(core.clone());
         host.0.outlast_lease();
 
-        let tick = move || {
-            let Some(core) = core.upgrade() else { return false };
-            core.tick_read_lease();
-            core.publish_lease();
-            core.log_signals();
-            true
+        let sleep_while_idle = self.read_lease.sleeper();
+        let run = move || {
+            while let Some(core) = core.upgrade() {
+                core.tick_read_lease();
+                core.publish_lease();
+                core.log_signals();
+                let idle_time = core.idle_time();
+                drop(core);
+
+                idle_time.into_iter().for_each(&sleep_while_idle);
+                let rest = if idle_time.is_some() { Duration::ZERO } else { read_lease::TICK };
+                if !Shutdown::current().sleep(rest) {
+                    break;
+                }
+            }
         };
-        let run = move || while tick() && Shutdown::current().sleep(read_lease::TICK) {};
         Ok(self.threads.spawn("mount-leases", run)?)
+    }
+
+    /// Returns how long periodic work can wait, or `None` if the mount is in use or in trouble.
+    ///
+    /// Only observers skip ticks. The guard's copy of the session's deadline is then late by a
+    /// small part of the lease.
+    pub(super) fn idle_time(&self) -> Option<Duration> {
+        let lease_left = Duration::from_nanos(self.cluster.mount_host()?.0.session_lease().left());
+        let time = IDLE_TIME_MAX.min(lease_left / 8);
+
+        let is_idle = self.cluster.is_observer()
+            && self.cluster.has_quorum()
+            && self.read_lease.is_idle()
+            && self.handles.holdings().is_empty();
+        (is_idle && time > read_lease::TICK).then_some(time)
     }
 
     /// Returns the session that owns this mount's locks, even while it has no lease. A change in it
@@ -105,6 +130,10 @@ impl MountCore {
 impl HostedMount for MountCore {
     fn revoke_read_lease(&self) {
         self.read_lease.revoke();
+    }
+
+    fn on_quorum_lost(&self) {
+        self.read_lease.wake();
     }
 
     fn is_ready(&self) -> bool {

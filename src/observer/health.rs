@@ -73,10 +73,20 @@ impl Health {
         self.confirm(now);
     }
 
+    /// Returns the earliest time at which a probe can be due. The replica is not suspect before.
+    pub fn next_probe_at(&self) -> u64 {
+        let routine = self.probed_at.map_or(0, |at| at + PROBE_INTERVALS * self.interval);
+        routine.min(self.confirmed_at + self.patience())
+    }
+
+    /// Longer than the keep-alive interval, so that keep-alives save most probes.
+    fn patience(&self) -> u64 {
+        self.interval + self.interval / 4
+    }
+
     /// Returns whether to send a barrier now, and assumes that the caller does.
     pub fn take_probe(&mut self, now: u64) -> bool {
-        // Longer than the keep-alive interval, so that keep-alives save most probes.
-        let pause = self.interval + self.interval / 4;
+        let pause = self.patience();
         let is_needed = self.target.is_none() || now >= self.confirmed_at + pause;
         let pause = if is_needed { pause } else { PROBE_INTERVALS * self.interval };
         let is_due =
@@ -135,6 +145,19 @@ mod tests {
             health.is_suspect(second * SECOND)
         });
         assert_eq!(first_suspect, Some(9));
+    }
+
+    #[test]
+    fn a_driver_that_sleeps_until_the_next_probe_misses_none() {
+        for confirmed_at in [0, 4 * SECOND] {
+            let mut health = Health::new(10 * SECOND, 0);
+            assert!(health.take_probe(0));
+            health.pass_barrier(7, confirmed_at);
+
+            let due = health.next_probe_at();
+            assert!(!health.is_suspect(due) && !health.take_probe(due - 1));
+            assert!(health.take_probe(due));
+        }
     }
 
     #[test]

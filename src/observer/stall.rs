@@ -36,6 +36,11 @@ impl StallDetector {
         self.is_stalled = is_stalled;
     }
 
+    /// Returns whether the host showed less than the target at the last check.
+    pub fn is_behind(&self) -> bool {
+        self.shown < self.target
+    }
+
     pub fn is_stalled(&self) -> bool {
         self.is_stalled
     }

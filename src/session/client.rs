@@ -231,6 +231,11 @@ impl Client {
         self.lease.is_keep_alive_due(now)
     }
 
+    /// Returns when the next keep-alive is due, or `None` if there is no lease.
+    pub(crate) fn keep_alive_at(&self) -> Option<u64> {
+        self.lease.keep_alive_at()
+    }
+
     /// Returns the session to include in a keep-alive sent now, if its own is due within half an
     /// interval.
     pub fn joins_keep_alive(&mut self, now: u64) -> Option<SessionId> {

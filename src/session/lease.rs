@@ -192,7 +192,14 @@ impl Lease {
     }
 
     pub(super) fn is_keep_alive_due(&self, now: u64) -> bool {
-        matches!(self.state, State::Open { keep_alive_at, .. } if now >= keep_alive_at)
+        self.keep_alive_at().is_some_and(|at| now >= at)
+    }
+
+    pub(super) fn keep_alive_at(&self) -> Option<u64> {
+        match self.state {
+            State::Open { keep_alive_at, .. } => Some(keep_alive_at),
+            _ => None,
+        }
     }
 
     pub(super) fn hasten_keep_alive(&mut self) {

@@ -89,6 +89,11 @@ impl LeaseState {
         self.visible > 0 || self.is_offline
     }
 
+    /// Returns whether ticks do nothing until the next barrier starts or the quorum is lost.
+    pub fn is_idle(&self, now: u64) -> bool {
+        self.trying_since.is_none() && now >= self.valid_until.max(self.used_at + READ_LEASE)
+    }
+
     pub fn has_tried_for(&self, time: u64, now: u64) -> bool {
         self.trying_since.is_some_and(|since| now >= since + time)
     }
@@ -205,6 +210,17 @@ mod tests {
         let barrier = read(&mut state, START);
         complete(&mut state, barrier, START + TICK);
         state
+    }
+
+    #[test]
+    fn a_mount_is_idle_once_its_lease_has_run_out_and_until_the_quorum_is_lost() {
+        let mut state = LeaseState::new(TIMEOUT, START);
+        let barrier = read(&mut state, START + 1);
+        complete(&mut state, barrier, START + 2);
+        assert!(!state.is_idle(START + READ_LEASE - 1) && state.is_idle(START + READ_LEASE));
+
+        state.tick(false, START + READ_LEASE);
+        assert!(!state.is_idle(START + READ_LEASE));
     }
 
     #[test]

@@ -349,7 +349,9 @@ fn serve(
     let mut notifier = announce(observer, mounted.mountpoint());
 
     let mut saved_replicas = Vec::new();
+    let mut last_zxid = 0;
     loop {
+        let pause = pause(observer, &mounted, &mut last_zxid);
         if std::mem::take(&mut is_reload_due) {
             settings.reload(&mut apply_settings);
         }
@@ -371,7 +373,7 @@ fn serve(
                 notifier.stopping();
                 return Ok(());
             }
-            default(POLL_INTERVAL) => notifier.tick(observer, observer.silent_for()),
+            default(pause) => notifier.tick(observer, observer.silent_for()),
         }
         if let Err(error) = observer.check() {
             // Leave a dead mount, so that scripts get errors instead of using the underlying
@@ -384,6 +386,15 @@ fn serve(
         reaper.iter_mut().for_each(|reaper| reaper.tick_without_gateway(observer));
         save_replicas(observer, state, &mut saved_replicas);
     }
+}
+
+/// Returns the time until the next periodic work. It is longer while the mount is idle, and the
+/// tree is still at `last_zxid`.
+fn pause(observer: &Observer, mounted: &MountHandle, last_zxid: &mut u64) -> Duration {
+    let zxid = observer.tree().zxid();
+    let is_unchanged = std::mem::replace(last_zxid, zxid) == zxid;
+
+    mounted.idle_time().filter(|_| is_unchanged).unwrap_or_default().max(POLL_INTERVAL)
 }
 
 /// Tells the user, waiting scripts and systemd that the tree is mounted.

@@ -1,5 +1,6 @@
 //! Finds the jobs of `keepfs once` whose last finished run did not succeed.
 
+use super::fingerprint::Fingerprint;
 use crate::cluster::Cluster;
 use crate::cluster::job_runs::{RunState, latest_runs};
 use crate::tree::{Ino, Kind, Tree};
@@ -23,6 +24,13 @@ struct FailedRun {
     started: String,
     /// `None` if the run was interrupted.
     code: Option<u8>,
+}
+
+/// Returns a value that changes whenever the result of [`find`] may.
+pub(crate) fn fingerprint(tree: &Tree) -> Fingerprint {
+    let directory = tree.lookup(Ino::ROOT, b"once").ok();
+    let modes = [Some(Ino::ROOT), directory].map(|ino| Some(tree.attributes(ino?)?.mode));
+    Fingerprint::of(tree, directory, JOBS_MAX, modes)
 }
 
 /// Returns the failed jobs in `/once`. Locks the tree for one job at a time.

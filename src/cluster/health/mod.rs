@@ -4,6 +4,7 @@
 //! the metrics and the console. Only closed ZooKeeper ports and offline mounts affect readiness.
 
 pub(crate) mod failed_jobs;
+pub(crate) mod fingerprint;
 pub(crate) mod observers;
 
 use crate::util::prometheus::Page;

@@ -3,6 +3,7 @@
 //! Each has a [`Record`], an ordinary file in `/backup/.observers`. An observer is missing while it
 //! has a record and a valid token, but no session.
 
+use super::fingerprint::Fingerprint;
 use crate::cluster::Cluster;
 use crate::session::observer_name;
 use crate::tree::{Ino, Tree};
@@ -52,6 +53,11 @@ impl Record {
         MissingObserver { host: self.host.clone(), path: self.path.clone(), record }
     }
 
+    /// Returns the valid record that the tree has under this one's file name.
+    pub fn stored(&self, tree: &Tree) -> Option<Record> {
+        Record::read(tree, directory(tree)?, self.file_name().as_bytes())
+    }
+
     /// Returns `None` for a file that is no record, or whose token is not valid in this cluster.
     fn read(tree: &Tree, directory: Ino, name: &[u8]) -> Option<Record> {
         let text = tree.read(tree.lookup(directory, name).ok()?, 0, RECORD_BYTES_MAX).ok()?;
@@ -75,6 +81,14 @@ fn certificate_of(client: &[u8]) -> &[u8] {
 pub(crate) fn has_session(tree: &Tree, key: u64) -> bool {
     let name = observer_name(key, None);
     tree.sessions().iter().any(|it| certificate_of(&it.client) == &name[..])
+}
+
+/// Returns a value that changes whenever the result of [`expected`] may.
+pub(crate) fn fingerprint(tree: &Tree) -> Fingerprint {
+    // Ids of sessions only grow, so these two change with the set.
+    let sessions = (tree.session_count(), tree.newest_session().map(|session| session.0));
+    let tokens = Vec::from_iter(tree.tokens().filter(|it| it.admits > 0).map(|token| token.id));
+    Fingerprint::of(tree, directory(tree), RECORDS_MAX, (sessions, tokens))
 }
 
 /// Returns the expected observers. Locks the tree for one record at a time.

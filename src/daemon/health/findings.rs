@@ -1,14 +1,13 @@
-//! What a health monitor has found, and the checks of the local mount and the tree.
+//! What a health monitor has found.
 
+use super::mount_table::MountTable;
+use super::tree_scan::TreeScan;
 use crate::cluster::Cluster;
-use crate::cluster::health::observers::{self, Expected};
 use crate::cluster::health::{
     ClosedListener, DiskSpace, Health, HealthSource, ListenerOffer, LostMount, OldEnsemble,
-    WrongKeyFile, failed_jobs,
+    WrongKeyFile,
 };
 use crate::cluster::metrics::MetricSource;
-use crate::procfs::mountinfo;
-use crate::tree::Zxid;
 use crate::zookeeper::ListenerState;
 use crate::zookeeper::follow::former;
 use parking_lot::Mutex;
@@ -36,14 +35,6 @@ struct Received {
     at: Instant,
 }
 
-/// The findings in one state of the tree.
-#[derive(Default)]
-struct TreeScan {
-    zxid: Zxid,
-    observers: Arc<[Expected]>,
-    health: Health,
-}
-
 /// The state of a host's ZooKeeper listener.
 pub(super) type Listener = Arc<Mutex<ListenerState>>;
 
@@ -53,6 +44,7 @@ pub(super) struct Findings {
     old_ensemble: Mutex<Option<OldEnsemble>>,
     name: String,
     mount: Option<PathBuf>,
+    mount_table: Mutex<MountTable>,
     was_mount_lost: AtomicBool,
     listener: Option<Listener>,
     scan: Mutex<TreeScan>,
@@ -72,6 +64,7 @@ impl Findings {
             wrong_key_file: Mutex::default(),
             old_ensemble: Mutex::default(),
             mount,
+            mount_table: Mutex::new(MountTable::open()),
             was_mount_lost: AtomicBool::new(false),
             listener,
             scan: Mutex::default(),
@@ -83,11 +76,9 @@ impl Findings {
     pub fn refresh(&self) {
         self.was_mount_lost.store(self.examine_mount().is_some(), Ordering::Relaxed);
 
-        let zxid = self.cluster.tree().zxid();
-        if zxid != self.scan.lock().zxid {
-            let scan = TreeScan::of(&*self.cluster, zxid);
-            *self.scan.lock() = scan;
-        }
+        let mut scan = self.scan.lock().clone();
+        scan.update(&*self.cluster);
+        *self.scan.lock() = scan;
     }
 
     /// Returns this host's mount if it is lost. A loss is confirmed first, so that a new mount
@@ -112,40 +103,14 @@ impl Findings {
         self.reports.lock().insert(member.to_owned(), Received { report, at: Instant::now() });
     }
 
-    pub fn observers(&self) -> Arc<[Expected]> {
-        self.scan.lock().observers.clone()
-    }
-
     /// Asks the mount table, because a call on the mount could block. The FUSE connection alone
     /// does not tell: it outlives `umount` while a container holds the filesystem.
     fn examine_mount(&self) -> Option<LostMount> {
         let point = self.mount.as_ref()?;
-        let is_displaced = mountinfo::containing(point)
-            .is_some_and(|top| top.point != *point || top.kind != mountinfo::TYPE);
+        let is_displaced = self.mount_table.lock().is_displaced(point);
 
         (is_displaced || !self.cluster.status().mounted)
             .then(|| LostMount { host: self.name.clone(), path: point.display().to_string() })
-    }
-}
-
-impl TreeScan {
-    fn of(cluster: &dyn Cluster, zxid: Zxid) -> TreeScan {
-        let observers = observers::expected(cluster);
-        let mut health = Health {
-            failed_jobs: failed_jobs::find(cluster),
-            observers: Arc::new(observers.iter().map(|it| it.record.host.clone()).collect()),
-            ..Health::default()
-        };
-
-        for Expected { record, has_session } in &observers {
-            if !has_session {
-                health.missing_observers.push(record.to_missing());
-            } else if !record.mounted {
-                let lost = LostMount { host: record.host.clone(), path: record.path.clone() };
-                health.lost_mounts.push(lost);
-            }
-        }
-        TreeScan { zxid, observers: observers.into(), health }
     }
 }
 

@@ -6,8 +6,10 @@
 //! in the tree (`registration`), which remembers the observer after it has gone.
 
 mod findings;
+mod mount_table;
 mod registration;
 mod reports;
+mod tree_scan;
 
 pub(crate) use registration::Registration;
 

@@ -6,9 +6,7 @@
 use super::findings::Findings;
 use crate::backup::run::status::files::{BackupDir, new_file};
 use crate::cluster::Cluster;
-use crate::cluster::health::observers::{
-    self, DIRECTORY, Expected, RECORD_BYTES_MAX, RECORDS_MAX, Record,
-};
+use crate::cluster::health::observers::{self, DIRECTORY, RECORD_BYTES_MAX, RECORDS_MAX, Record};
 use crate::error::Error;
 use crate::peers::identity::{MountCertificate, Subject};
 use crate::peers::rpc::bulk::Bulk;
@@ -68,7 +66,7 @@ impl Registration {
     /// Registers a new observer before it mounts, so that it is missed however soon it dies. After
     /// a failure, the monitor tries again.
     pub fn announce(&self) {
-        if self.is_due(MountState::Mounted, &observers::expected(&*self.cluster)) {
+        if self.is_due(MountState::Mounted) {
             let _ = self.send_briefly(MountState::Mounted);
         }
     }
@@ -76,7 +74,7 @@ impl Registration {
     /// Has the record written if it is absent or outdated.
     pub(super) fn update(&self, findings: &Findings) -> io::Result<()> {
         let state = findings.lost_mount().map_or(MountState::Mounted, |_| MountState::Lost);
-        if self.is_due(state, &findings.observers()) { self.send(state) } else { Ok(()) }
+        if self.is_due(state) { self.send(state) } else { Ok(()) }
     }
 
     /// Has the record removed.
@@ -90,14 +88,16 @@ impl Registration {
 
     /// Returns whether the record should be written now. That of another live observer stays, or
     /// two hosts with one name would overwrite each other forever.
-    fn is_due(&self, state: MountState, expected: &[Expected]) -> bool {
+    fn is_due(&self, state: MountState) -> bool {
         let own = self.request(state).record(self.certificate.subject(), self.certificate.number());
-        let stays = |Expected { record, has_session }: &Expected| {
+        let stays = |record: Record| {
             let is_same_file = record.host == own.host && record.path == own.path;
-            *record == own || is_same_file && record.key != own.key && *has_session
+            let has_session = || observers::has_session(&self.cluster.tree(), record.key);
+            record == own || is_same_file && record.key != own.key && has_session()
         };
 
-        self.cluster.has_quorum() && !expected.iter().any(stays)
+        let stored = own.stored(&self.cluster.tree());
+        self.cluster.has_quorum() && !stored.is_some_and(stays)
     }
 
     /// Like [`Registration::send`], with a limit on the whole call, which may dial every replica.

@@ -191,6 +191,10 @@ impl Holdings {
         holdings
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
     pub fn all(&self) -> Vec<Record> {
         self.records.values().map(|stored| stored.record).collect()
     }

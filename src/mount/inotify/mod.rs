@@ -291,6 +291,16 @@ impl Replayer {
 
     /// Advances the search for watchers: rechecks the known ones, or scans one more process.
     fn scan_step(&mut self) {
+        let used_at = self.inotify.core.read_lease.used_at();
+        if used_at.is_some_and(|used_at| self.watchers.is_complete(used_at))
+            && Instant::now() >= self.watchers.next_scan_at()
+        {
+            self.watchers.skip_scan();
+            self.pending.ask();
+            self.pending.admit(self.watchers.known());
+            return self.pending.drop_unwatched();
+        }
+
         let may_recheck =
             self.watchers.next_recheck_at().is_some_and(|time| time <= Instant::now());
         if may_recheck && self.pending.has_undecided() && self.watchers.recheck() {

@@ -3,9 +3,13 @@
 //! Watches appear in the `fdinfo` of their descriptors. The kernel does not announce new ones, so
 //! all processes are scanned, one per step and at a limited rate. Known watchers are rechecked more
 //! often, because a recursive watcher adds a watch for each new directory.
+//!
+//! To add a watch, the kernel checks the inode's permissions, for which it needs attributes that
+//! expire with the read lease. A mount that nobody reads gets no watch, and needs no scan.
 
 use super::Device;
 use super::event::Event;
+use crate::cluster::clock;
 use crate::procfs::{self, Process};
 use crate::tree::Ino;
 use rustix::time::{ClockId, clock_gettime};
@@ -16,6 +20,11 @@ use std::time::{Duration, Instant};
 const CPU_SHARE_DIVISOR: u32 = 50;
 /// Age at which a non-empty scan result is refreshed.
 const SCAN_AGE_MAX: Duration = Duration::from_secs(10);
+/// The nanoseconds within which a thread adds its watch after a read. That covers a read lease,
+/// and a thread that is runnable but does not run.
+const WATCH_DELAY_MAX: u64 = 10_000_000_000;
+/// The time for which events accumulate after a scan was skipped.
+const SKIP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A set of watched inodes.
 #[derive(Debug, Default, PartialEq)]
@@ -36,6 +45,8 @@ pub struct Watchers {
     /// Start time and CPU time of the current or last scan.
     scan_started: Instant,
     cpu_time: Duration,
+    /// The same start on the clock of the read lease; 0 before the first scan.
+    scanned_from: u64,
     next_scan_at: Instant,
     /// The processes known to have watches.
     watching: Vec<Process>,
@@ -53,6 +64,7 @@ impl Watchers {
             is_scanning: false,
             scan_started: now,
             cpu_time: Duration::ZERO,
+            scanned_from: 0,
             next_scan_at: now,
             watching: Vec::new(),
             next_recheck_at: now,
@@ -98,7 +110,18 @@ impl Watchers {
         !self.known.is_empty() && self.scan_started.elapsed() > SCAN_AGE_MAX
     }
 
+    /// Returns whether a scan would find nothing new on a mount that was last read at `used_at`.
+    pub fn is_complete(&self, used_at: u64) -> bool {
+        !self.is_scanning && !self.is_stale() && self.scanned_from > used_at + WATCH_DELAY_MAX
+    }
+
+    pub fn skip_scan(&mut self) {
+        self.next_scan_at = Instant::now() + SKIP_INTERVAL;
+        self.next_recheck_at = self.next_scan_at;
+    }
+
     pub fn begin_scan(&mut self) {
+        self.scanned_from = clock::now();
         self.scan_started = Instant::now();
         let started = thread_cpu_time();
         self.unscanned = procfs::all_processes().collect();

@@ -16,6 +16,8 @@ use crate::cluster::{Cluster, Failure, clock};
 use crate::mount::kernel::attr::TTL;
 use crate::mount::{MountConfig, MountCore};
 use crate::tree::Zxid;
+use crate::util::threads::Shutdown;
+use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -33,6 +35,9 @@ pub(super) struct ReadLease {
     /// The number of listings of the root that were sent, and of those that were dropped again.
     root_listings: AtomicU64,
     dropped_root_listings: AtomicU64,
+    /// The two ends of the signal that ends the sleep of an idle mount.
+    wake: Sender<()>,
+    woken: Receiver<()>,
 }
 
 struct Inner {
@@ -64,7 +69,10 @@ impl ReadLease {
             names_expire_at: clock::now() + READ_LEASE,
         };
 
+        let (wake, woken) = bounded(1);
         ReadLease {
+            wake,
+            woken,
             is_relaxed: offline_after.is_none() || config.options.is_relaxed(),
             when_offline: OfflineMount {
                 path: config.mountpoint.display().to_string(),
@@ -103,6 +111,26 @@ impl ReadLease {
             state.used_at = clock::now();
             state.left(state.used_at) > 0
         }
+    }
+
+    /// Returns the time of the last read, or `None` if the kernel's attributes outlast the lease.
+    pub fn used_at(&self) -> Option<u64> {
+        (!self.is_relaxed).then(|| self.inner.lock().state.used_at)
+    }
+
+    /// Returns whether the lease needs no tick until [`ReadLease::wake`] is called.
+    pub fn is_idle(&self) -> bool {
+        self.is_relaxed || self.inner.lock().state.is_idle(clock::now())
+    }
+
+    pub fn wake(&self) {
+        let _ = self.wake.try_send(());
+    }
+
+    /// Returns a function that sleeps for a time, or until a wake-up or the stop.
+    pub fn sleeper(&self) -> impl Fn(Duration) + use<> {
+        let woken = self.woken.clone();
+        move |time| _ = Shutdown::current().recv_timeout(&woken, time)
     }
 
     pub fn is_ready(&self) -> bool {
@@ -191,6 +219,8 @@ impl MountCore {
     }
 
     fn start_barrier(self: &Arc<Self>, barrier: Barrier) {
+        self.read_lease.wake();
+
         // A wait for a quorum must not keep the FUSE connection open.
         let core = Arc::downgrade(self);
         let done = move |answer: Result<bool, Failure>| match (core.upgrade(), answer) {

@@ -164,7 +164,13 @@ impl Persistent {
 }
 
 impl MountHandle {
-    /// Does the periodic work of a persistent or guarded mount. Call it several times a second.
+    /// Returns how long the next tick can wait, or `None` unless the mount is idle.
+    pub(crate) fn idle_time(&self) -> Option<Duration> {
+        self.mount.core.idle_time()
+    }
+
+    /// Does the periodic work of a persistent or guarded mount. Call it several times a second
+    /// unless the mount and the tree are idle.
     pub(crate) fn tick(&mut self) {
         self.guard.iter_mut().for_each(Guard::ensure_running);
         self.mount.try_cleanup();

@@ -6,6 +6,7 @@
 
 mod apply;
 mod caching;
+mod idle;
 mod interest;
 mod readiness;
 mod requests;
@@ -156,7 +157,7 @@ impl Driver {
     pub fn run(mut self) {
         let mut jobs = Vec::new();
         while !self.is_shutdown_complete() && !self.shared.has_failed() {
-            let idle = Duration::from_nanos(self.next_tick.saturating_sub(clock::now()));
+            let idle = Duration::from_nanos(self.wakes_at().saturating_sub(clock::now()));
             if self.shared.inbox.take(&mut jobs, Some(Instant::now() + idle)) == Taken::Closed {
                 break;
             }

@@ -95,8 +95,13 @@ impl Driver {
         let leader_changed = replica_changed || status.leader != view.status.leader;
         let leader_since = if leader_changed { now } else { view.leader_since };
         let waiting = self.client.waiting();
+        let has_lost_quorum = view.status.quorum && !status.quorum;
         *view = ClusterView { status, replica, since, leader_since, waiting, moves };
         drop(view);
+        if has_lost_quorum {
+            self.shared.metrics.host.mounts.all().iter().for_each(|mount| mount.on_quorum_lost());
+        }
+
         let has_replayed = now >= self.replica_advanced_at + REPLAYED_AFTER;
         if is_current {
             self.shared.set_readiness(Readiness::Current);

@@ -66,6 +66,27 @@ fn w1_remote_changes_are_reported_in_order() {
     assert_eq!(fs::read_dir(&local).unwrap().count(), 0);
 }
 
+/// **W1** A mount that nobody reads stops searching for watchers, and yet finds a new one.
+#[test]
+fn w1_a_watch_on_a_long_unused_mount_is_found() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = HOST.cluster(2);
+    let (remote, local) = shared(&cluster, "unused");
+    let _working_directory = File::open(&local).unwrap();
+
+    // The changes of the first ten seconds cause searches, and the later ones do not.
+    for number in 0..26 {
+        fs::create_dir(remote.join(number.to_string())).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(500));
+    }
+
+    let mut watcher = Watcher::new(&[&local]);
+    fs::create_dir(remote.join("watched")).unwrap();
+    watcher.expect_events(&["CREATE,ISDIR watched"]);
+}
+
 /// **W2** A rename is reported to both directories with a matching cookie, and to the watchers of
 /// the moved and the replaced file.
 #[test]
