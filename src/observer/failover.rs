@@ -63,7 +63,10 @@ fn run(
 }
 
 /// Returns the replica's id once it has answered a barrier.
-fn probe(connection: ReplicaConnection, cancellation: &Shutdown) -> io::Result<ReplicaId> {
+pub(super) fn probe(
+    connection: ReplicaConnection,
+    cancellation: &Shutdown,
+) -> io::Result<ReplicaId> {
     let ReplicaConnection { welcome, speaking, mut hearing } = connection;
     speaking.set_timeouts(Some(PROBE_SILENCE), PROBE_SILENCE)?;
     // From the end of any log, so that no entries are sent.

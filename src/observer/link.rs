@@ -3,12 +3,14 @@
 
 use super::failover;
 use super::fanout::Fanout;
+use super::relocation::Relocations;
 use super::search::{BACKOFF_MIN, Search, shuffled};
 use super::shared::{Connection, Failover, Job, Shared, Upstream};
 use crate::disk::SnapshotReader;
 use crate::peers::fanout::RelayServer;
 use crate::peers::rpc::bulk::fetch_as_mount;
 use crate::peers::rpc::observer::{NEWEST_SNAPSHOT, ReplicaConnection, Request, SNAPSHOTS, Update};
+use crate::session::interest::MOVE_REQUEST;
 use crate::tree::ReplicaId;
 use crate::util::threads::Shutdown;
 use std::io::{self, ErrorKind};
@@ -28,7 +30,8 @@ const POLL: Duration = Duration::from_millis(200);
 /// Runs until the observer stops or fails.
 pub fn run(shared: &Arc<Shared>, relay_server: Option<RelayServer>) {
     let fanout = Fanout::new(Arc::clone(shared), relay_server);
-    let mut link = Link { shared: Arc::clone(shared), fanout, connections: 0 };
+    let relocations = Relocations::default();
+    let mut link = Link { shared: Arc::clone(shared), fanout, relocations, connections: 0 };
     let mut last = None;
     while !link.should_exit() {
         let began = Instant::now();
@@ -83,6 +86,7 @@ impl Connection for Upstream {
 struct Link {
     shared: Arc<Shared>,
     fanout: Fanout,
+    relocations: Relocations,
     /// The number of connections made so far.
     connections: u64,
 }
@@ -139,6 +143,9 @@ impl Link {
             let result = loop {
                 match self.fanout.next_update(&mut hearing, &writer) {
                     Ok(Update::SnapshotNeeded) => break Err(ErrorKind::NotFound.into()),
+                    Ok(Update::Interest { id: MOVE_REQUEST, as_of: Some(to) }) => {
+                        self.relocations.request(&self.shared, ReplicaId(to));
+                    }
                     Ok(update) => push_merged(&mut updates, update),
                     Err(error) => break Err(error),
                 }

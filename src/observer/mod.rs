@@ -63,6 +63,7 @@ mod metrics;
 mod mount_host;
 mod pins;
 mod rejections;
+mod relocation;
 mod restart;
 mod search;
 pub(crate) mod shared;
@@ -282,8 +283,8 @@ impl Observer {
         self.running.shared.check()
     }
 
-    /// Returns the time since the driver thread's last tick, for a watchdog. It ticks several times
-    /// a second.
+    /// Returns the time since the driver thread's last tick, for a watchdog. It ticks at least
+    /// once a second.
     pub fn silent_for(&self) -> Duration {
         let ticked_at = self.running.shared.ticked_at.load(Ordering::Relaxed);
         Duration::from_nanos(clock::now().saturating_sub(ticked_at))

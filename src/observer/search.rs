@@ -93,7 +93,7 @@ impl<T: Send + 'static> Search<T> {
 }
 
 /// Connects to the replica at `address`, and checks that the local tree belongs to its cluster.
-fn dial(shared: &Shared, address: &str) -> io::Result<ReplicaConnection> {
+pub(super) fn dial(shared: &Shared, address: &str) -> io::Result<ReplicaConnection> {
     let connection = observer::follow(address, &shared.config.certificate)?;
     let own = shared.tree.read().cluster();
     match (connection.welcome.cluster, own) {

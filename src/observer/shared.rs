@@ -55,6 +55,8 @@ pub struct Shared {
     pub unsaved: Mutex<Unsaved>,
     /// The address to dial first after the current connection has ended.
     pub next_replica: Mutex<Option<String>>,
+    /// The number of a connection that is about to be closed, on which no read lease is taken.
+    pub leaving: AtomicU64,
     /// Whether a replica has rejected this observer while the others still have time to admit it.
     pub is_refusal_pending: AtomicBool,
     readiness: Mutex<Readiness>,
@@ -203,6 +205,7 @@ impl Shared {
             current_at: Mutex::default(),
             unsaved: Mutex::default(),
             next_replica: Mutex::default(),
+            leaving: AtomicU64::new(0),
             is_refusal_pending: AtomicBool::new(false),
             readiness: Mutex::new(Readiness::Incomplete),
             readiness_changed: Condvar::new(),

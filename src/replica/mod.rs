@@ -86,6 +86,7 @@ use crate::session::{Client, KeptSession};
 use crate::tree::{SessionId, Tree};
 use crate::util::splitmix::mix;
 use clients::Clients;
+use clients::balance::Balancer;
 use clients::observers::Relay;
 use coherence::Coherence;
 use consensus::commit_notice::LastAck;
@@ -127,6 +128,7 @@ pub struct Replica {
 
     clients: Clients,
     relay: Relay,
+    balancer: Balancer,
     sessions: SessionTable,
     coherence: Coherence,
 
@@ -175,6 +177,7 @@ impl Replica {
             detour: Detour::default(),
             clients: Clients::default(),
             relay: Relay::default(),
+            balancer: Balancer::default(),
             sessions: SessionTable::default(),
             coherence: Coherence::new(&config),
             members: Membership::new(config.id, config.incarnation),

@@ -63,6 +63,11 @@ impl SessionTable {
         self.live.get(&session).map(|live| live.replica)
     }
 
+    /// Returns the number of sessions that propose through `replica`.
+    pub(crate) fn count_on(&self, replica: ReplicaId) -> usize {
+        self.live.values().filter(|live| live.replica == replica).count()
+    }
+
     /// Gives every session a full timeout. Called when this replica becomes leader.
     pub(crate) fn elected(&mut self, now: u64) {
         self.counted_at = now;

@@ -21,6 +21,7 @@ impl Replica {
         self.failover.check_silence(&self.ctx, &self.inbound);
         self.tick_failover();
         self.tick_sessions();
+        self.balance_observers();
         self.levels.tick(&self.ctx, &mut self.outbox, &self.inbound);
         self.coherence.tick(&self.ctx, &mut self.outbox);
         self.proposer.broadcast_clock(&self.ctx, &mut self.outbox);
@@ -48,6 +49,21 @@ impl Replica {
         if !sessions.is_empty() {
             self.send_keep_alive(sessions, self.ctx.now.monotonic);
         }
+    }
+
+    /// Passes observers on to the peers that are in sync, while there is a leader.
+    fn balance_observers(&mut self) {
+        if !self.balancer.is_due(&self.ctx) {
+            return;
+        }
+
+        let Replica { ctx, outbox, sessions, relay, inbound, .. } = self;
+        let works = |peer: &ReplicaId| {
+            ctx.leadership.leader.is_some()
+                && inbound.seen_within(ctx, *peer, ctx.config.election_timeout)
+        };
+        let working = self.coherence.in_sync_peers().into_iter().filter(works).collect();
+        self.balancer.run_round(ctx, outbox, working, sessions, relay);
     }
 
     /// Moves leadership away from a stalled disk.

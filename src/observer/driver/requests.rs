@@ -4,6 +4,7 @@ use super::Driver;
 use crate::peers::rpc::observer::{LEASE_FLAG, Request};
 use crate::session::READ_LEASE;
 use crate::tree::{Proposal, SessionId, Zxid};
+use std::sync::atomic::Ordering;
 
 /// Maximum bytes of proposals in one frame. A larger proposal is sent alone.
 const FRAME_BYTES: usize = 1 << 20;
@@ -60,6 +61,7 @@ impl Driver {
     /// Sends the unanswered barriers that were not sent on this connection yet.
     fn send_barriers(&mut self) {
         let Some(connection) = self.upstream.as_ref().map(|line| line.number()) else { return };
+        let stays = self.shared.leaving.load(Ordering::Relaxed) != connection;
         let barriers = self.barriers.iter_mut();
         let unsent = barriers
             .filter(|(_, barrier)| barrier.up_to.is_none() && barrier.connection != connection);
@@ -67,7 +69,7 @@ impl Driver {
             .map(|(id, barrier)| {
                 barrier.connection = connection;
                 let asks_for_lease = barrier.is_lease && self.now < barrier.since + READ_LEASE;
-                if asks_for_lease { id | LEASE_FLAG } else { *id }
+                if asks_for_lease && stays { id | LEASE_FLAG } else { *id }
             })
             .collect();
         ids.into_iter().for_each(|id| self.request(&Request::Barrier { id }));

@@ -83,7 +83,8 @@ pub enum Update {
     /// The reply to [`Request::Interest`]. The interest applies to entries after `as_of`. `None`
     /// means that the observer made a change in the meantime, and must send its whole interest set
     /// again. With the `id` `u64::MAX`, it instead reports that the observer keeps delaying writers
-    /// by `as_of` nanoseconds.
+    /// by `as_of` nanoseconds. With `u64::MAX - 1`, it asks the observer to move to the replica
+    /// `as_of`.
     Interest { id: u64, as_of: Option<Zxid> },
     /// Relays that the observer could use, offered when the replica serves many observers.
     Feeders(Vec<Offer>),

@@ -3,6 +3,7 @@
 //! It scales to thousands of clients: each Ready visits only those with pending proposals, and all
 //! keep-alives share one message.
 
+pub(super) mod balance;
 mod keep_alives;
 mod kept;
 pub mod observers;

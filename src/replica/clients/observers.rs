@@ -130,6 +130,10 @@ impl Relay {
         self.by_session.insert(session, client);
     }
 
+    pub(crate) fn by_session(&self) -> &BTreeMap<SessionId, ClientId> {
+        &self.by_session
+    }
+
     /// Queues an observer's proposals for the leader.
     pub(crate) fn queue_proposals(&mut self, client: ClientId, proposals: Vec<Proposal>) {
         for proposal in &proposals {

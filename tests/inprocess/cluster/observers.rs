@@ -268,6 +268,33 @@ fn an_observer_that_reads_nothing_delays_no_other_and_is_disconnected() {
     observer.submit_and_wait(own, create("later")).unwrap();
 }
 
+/// Observers that write all the time move to a replica that has come back.
+#[test]
+fn observers_spread_out_again_and_keep_their_sessions() {
+    let directory = tempfile::tempdir().unwrap();
+    let members = ["a", "b", "c"].map(|name| (name.to_owned(), support::free_address()));
+    let start = |name: &str| {
+        Node::start(support::node::founder(name, &directory.path().join(name), &members)).unwrap()
+    };
+    let [first, _second, third] = ["a", "b", "c"].map(start);
+    eventually("the third has a session", TIMEOUT, || third.session().is_some());
+    third.stop();
+
+    let observers = Vec::from_iter((0..15).map(|n| observe(&first, &format!("web{n}"), |_| {})));
+    let sessions = Vec::from_iter(observers.iter().map(|it| it.wait_for_session().unwrap()));
+    let third = start("c");
+
+    let mut names = (0..).map(|number: u32| number.to_string());
+    eventually("the third has its share", TIMEOUT, || {
+        for (observer, session) in observers.iter().zip(&sessions) {
+            observer.submit_and_wait(*session, create(&names.next().unwrap())).unwrap();
+        }
+        let sessions = first.tree().sessions();
+        sessions.iter().filter(|it| it.replica == third.id()).count() >= 4
+    });
+    assert!(observers.iter().map(|it| it.session().unwrap()).eq(sessions));
+}
+
 #[test]
 fn revoking_a_token_disconnects_its_observer() {
     let cluster = Mounted::start(1);
