@@ -5,10 +5,14 @@
 //!
 //! `cargo bench --bench observers` takes four minutes and plots `target/tmp/observers.svg`. `-- 10
 //! 50` selects the observer counts, and `--files N` the size of the tree.
+//!
+//! `cargo bench --bench observers -- fleet` runs a thousand observers without mounts instead,
+//! beside ZooKeeper. Add `--help` for its options.
 
 #[path = "../speed/cpu.rs"]
 #[allow(dead_code)]
 mod cpu;
+mod fleet;
 mod plot;
 #[path = "../../tests/support/mod.rs"]
 mod support;
@@ -32,6 +36,12 @@ const RATIO_MAX: f64 = 1.5;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
+    match args.first().map(String::as_str) {
+        Some("fleet") => return fleet::run(&args),
+        Some("fleet-worker") => fleet::serve_as_worker(),
+        _ => {}
+    }
+
     let mut numbers: Vec<usize> = args.iter().flat_map(|arg| arg.parse()).collect();
     let files = args.iter().position(|arg| arg == "--files").and_then(|_| numbers.pop());
     if numbers.is_empty() {
