@@ -240,7 +240,8 @@ mod tests {
         let (large, chunks) = chunks(true);
         let pieces = Vec::from_iter(fragments::split(&large));
 
-        let expected = [[&[1], &pieces[0][..]], [&URGENT, &pieces[1]], [&pieces[2], &[2]]];
+        let expected: [[&[u8]; 2]; 3] =
+            [[&[1], &pieces[0]], [&URGENT, &pieces[1]], [&pieces[2], &[2]]];
         assert!(chunks == expected.map(|parts| parts.concat()));
     }
 
