@@ -11,7 +11,7 @@ use super::{api, health};
 use crate::http::request::{bearer_token, client_ip};
 use crate::tree::Zxid;
 use crate::util::{escape, panics};
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::http::HeaderValue;
 use axum::http::request::Parts;
 use axum::response::IntoResponse;
@@ -131,11 +131,15 @@ async fn wait_for_change(call: &Call) -> Result<(), ApiError> {
 }
 
 async fn read_body(body: Body) -> Result<Bytes, ApiError> {
+    let too_large =
+        || ApiError::TooLarge(format!("the body is larger than {BODY_BYTES_MAX} bytes"));
+    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return Err(too_large());
+    }
+
     match Limited::new(body, BODY_BYTES_MAX).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Err(ApiError::TooLarge(format!("the body is larger than {BODY_BYTES_MAX} bytes")))
-        }
+        Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
         Err(error) => Err(ApiError::Invalid(format!("cannot read the body: {error}"))),
     }
 }

@@ -15,7 +15,8 @@ use crate::peers::Shared;
 use crate::peers::handshake::{Permissions, Purpose, connect_as_non_member};
 use crate::peers::identity::{Keyring, MountCertificate};
 use crate::peers::wire::framed::{
-    CHUNK_BYTES, Frames, RECEIPT_BYTES_MAX, append, decode, invalid, kind, length_of_bytes,
+    CHUNK_BYTES, Expected, Frames, RECEIPT_BYTES_MAX, append, decode, invalid, kind,
+    length_of_bytes,
 };
 use crate::peers::wire::socket;
 use crate::tree::ReplicaId;
@@ -374,7 +375,8 @@ impl Read for DataReader {
             if self.remaining == 0 {
                 return Ok(0);
             }
-            self.unread = match self.frames.next_frame()? {
+            let expected = Expected::one_of(&[kind::BULK_DATA, kind::BULK_ERROR]);
+            self.unread = match self.frames.next_expected(expected)? {
                 (kind::BULK_DATA, payload) => length_of_bytes(payload)?,
                 other => return Err(unexpected_frame(other)),
             };

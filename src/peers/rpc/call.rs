@@ -4,7 +4,7 @@
 //! protocol.
 
 use crate::peers::identity::Subject;
-use crate::peers::wire::framed::{CHUNK_BYTES, Frames, kind};
+use crate::peers::wire::framed::{CHUNK_BYTES, Expected, Frames, decode, kind};
 use bincode::{Decode, Encode};
 use std::io::{self, Cursor, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -56,12 +56,18 @@ impl Call {
     pub fn receive<T: Decode<()>>(&mut self) -> io::Result<T> {
         self.frames.expect(kind::CALL)
     }
+
+    /// Receives what one call of `write` has sent.
+    fn receive_chunk(&mut self) -> io::Result<Vec<u8>> {
+        let expected = Expected::one_of(&[kind::CALL]).up_to(kind::bytes_max(kind::BULK_DATA));
+        decode(self.frames.next_expected(expected)?.1)
+    }
 }
 
 impl Read for Call {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.unread.position() == self.unread.get_ref().len() as u64 {
-            self.unread = match self.receive() {
+            self.unread = match self.receive_chunk() {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 bytes => Cursor::new(bytes?),
             };

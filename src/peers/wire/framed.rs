@@ -114,19 +114,57 @@ impl From<bincode::error::EncodeError> for FramingError {
 pub fn announced(received: &[u8]) -> io::Result<Option<(u8, usize)>> {
     let announced = frame::announced(received).map_err(|error| invalid(error.to_string()))?;
     match announced {
-        Some((kind, length)) if length > kind::bytes_max(kind) => Err(invalid(format!(
-            "a frame of kind {kind} with {length} bytes exceeds the size limit"
-        ))),
+        Some((kind, length)) if length > kind::bytes_max(kind) => Err(too_long(kind, length)),
         other => Ok(other),
     }
 }
 
+/// The frames that a reader accepts next. It refuses others by their header.
+#[derive(Clone, Copy)]
+pub(crate) struct Expected<'a> {
+    /// `None` for every kind.
+    kinds: Option<&'a [u8]>,
+    bytes_max: usize,
+}
+
+impl<'a> Expected<'a> {
+    const ANY: Expected<'static> = Expected { kinds: None, bytes_max: PEER_FRAME_BYTES_MAX };
+
+    pub fn one_of(kinds: &'a [u8]) -> Expected<'a> {
+        Expected { kinds: Some(kinds), ..Expected::ANY }
+    }
+
+    /// Lowers the size limit below that of the kinds.
+    pub fn up_to(self, bytes_max: usize) -> Expected<'a> {
+        Expected { bytes_max, ..self }
+    }
+
+    /// Like [`announced`], but also fails for a frame that is not expected.
+    fn announced(self, received: &[u8]) -> io::Result<Option<(u8, usize)>> {
+        match (announced(received)?, self.kinds) {
+            (Some((kind, _)), Some(kinds @ [first, ..])) if !kinds.contains(&kind) => {
+                Err(invalid(format!("expected a frame of kind {first}, got kind {kind}")))
+            }
+            (Some((kind, length)), _) if length > self.bytes_max => Err(too_long(kind, length)),
+            (header, _) => Ok(header),
+        }
+    }
+}
+
+fn too_long(kind: u8, length: usize) -> io::Error {
+    invalid(format!("a frame of kind {kind} with {length} bytes exceeds the size limit"))
+}
+
 /// Returns the kind and encoded length of the first frame in `received`, or `None` if it is
 /// incomplete.
-fn whole_frame(received: &[u8], allows_pieces: bool) -> io::Result<Option<(u8, usize)>> {
+fn whole_frame(
+    received: &[u8],
+    allows_pieces: bool,
+    expected: Expected<'_>,
+) -> io::Result<Option<(u8, usize)>> {
     let header = match frame::announced(received) {
         Ok(piece @ Some((PIECE | LAST_PIECE, ..=PIECE_BYTES))) if allows_pieces => piece,
-        _ => announced(received)?,
+        _ => expected.announced(received)?,
     };
     let encoded = header.map(|(kind, length)| (kind, frame::HEADER_BYTES + length));
     Ok(encoded.filter(|(_, length)| received.len() >= *length))
@@ -256,14 +294,19 @@ impl<W: Read> Frames<W> {
     /// Returns the kind and payload of the next frame. Fails with `UnexpectedEof` if the peer has
     /// closed the connection.
     pub fn next_frame(&mut self) -> io::Result<(u8, &[u8])> {
+        self.next_expected(Expected::ANY)
+    }
+
+    /// Like [`Frames::next_frame`], but fails before it reads a frame that is not expected.
+    pub(crate) fn next_expected(&mut self, expected: Expected<'_>) -> io::Result<(u8, &[u8])> {
         self.joiner.iter_mut().for_each(Joiner::release);
         let is_joined = loop {
             let received = &self.buffer[self.used..self.filled];
-            match (whole_frame(received, self.joiner.is_some())?, &mut self.joiner) {
+            match (whole_frame(received, self.joiner.is_some(), expected)?, &mut self.joiner) {
                 (None, _) => self.fill()?,
                 (Some((PIECE | LAST_PIECE, length)), Some(joiner)) => {
                     self.used += length;
-                    if joiner.add(&parse_verified(received)?, announced)? {
+                    if joiner.add(&parse_verified(received)?, |it| expected.announced(it))? {
                         break true;
                     }
                 }
@@ -290,7 +333,7 @@ impl<W: Read> Frames<W> {
     pub fn has_frame(&self) -> io::Result<bool> {
         let mut received = &self.buffer[self.used..self.filled];
         loop {
-            match whole_frame(received, self.joiner.is_some())? {
+            match whole_frame(received, self.joiner.is_some(), Expected::ANY)? {
                 Some((PIECE, length)) if self.joiner.is_some() => received = &received[length..],
                 other => return Ok(other.is_some()),
             }
@@ -299,10 +342,7 @@ impl<W: Read> Frames<W> {
 
     /// Reads and decodes the next frame, which must be of kind `expected`.
     pub fn expect<T: Decode<()>>(&mut self, expected: u8) -> io::Result<T> {
-        let (kind, payload) = self.next_frame()?;
-        if kind != expected {
-            return Err(invalid(format!("expected a frame of kind {expected}, got kind {kind}")));
-        }
+        let (_, payload) = self.next_expected(Expected::one_of(&[expected]))?;
         decode(payload)
     }
 
@@ -332,6 +372,34 @@ impl<W: Read> Frames<W> {
                 self.filled += count;
                 Ok(())
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peers::wire::fragments;
+
+    /// Returns the error for a stream that ends early. Reading on gives `UnexpectedEof`.
+    fn error_of(wire: &[u8], expected: Expected<'_>) -> ErrorKind {
+        let joiner = Some(Joiner::default());
+        let mut frames = Frames { wire, buffer: Vec::new(), used: 0, filled: 0, joiner };
+        frames.next_expected(expected).unwrap_err().kind()
+    }
+
+    /// M11: the header of a frame, or its first piece, is enough to refuse it.
+    #[test]
+    fn an_unexpected_or_oversized_frame_is_refused_before_it_is_read() {
+        let mut whole = Vec::new();
+        append(&mut whole, kind::CALL, &vec![0u8; 2 * CHUNK_BYTES]).unwrap();
+        let first_piece = fragments::split(&whole).next().unwrap();
+        let call = Expected::one_of(&[kind::CALL]);
+
+        for start in [&whole[..frame::HEADER_BYTES], &first_piece] {
+            assert_eq!(error_of(start, call), ErrorKind::UnexpectedEof);
+            assert_eq!(error_of(start, call.up_to(CHUNK_BYTES)), ErrorKind::InvalidData);
+            assert_eq!(error_of(start, Expected::one_of(&[kind::REQUEST])), ErrorKind::InvalidData);
         }
     }
 }

@@ -40,6 +40,10 @@ fn every_route_needs_a_login_and_every_change_an_administrator() {
     admin.get("status", &[("after", "soon")]).expect(400, "after: invalid digit");
     admin.get("status", &[("wait_seconds", "61")]).expect(400, "at most 60");
     admin.post("locks/break", json!("x".repeat(8 << 20))).expect(413, "larger than");
+
+    // M11: the answer does not wait for the body.
+    let announced = ["--json", "{}", "--header", "Content-Length: 9000000", "--max-time", "8"];
+    admin.request("locks/break", &announced).expect(413, "larger than");
 }
 
 #[test]
