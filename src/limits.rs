@@ -72,6 +72,23 @@ pub const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
 /// tolerance.
 pub const REPLICAS_MAX: usize = 7;
 
+/// The limits on bytes, inodes and locks, divided by this, are reserved for root: 5%, as in ext4.
+pub(crate) const TREE_RESERVE_SHARE: u64 = 20;
+
+/// A tree holds one ticket or range for this many of `max_inodes`, and for this many bytes of
+/// `max_tree_size`, whichever allows fewer. Exceeding it fails with ENOLCK.
+pub(crate) const INODES_PER_LOCK: u64 = 4;
+pub(crate) const TREE_BYTES_PER_LOCK: u64 = 2048;
+
+/// The number of locks that the smallest tree holds. One host can still fill one file with ranges.
+pub(crate) const LOCKS_MIN: u64 = HOST_LOCK_SHARE * RANGES_MAX as u64;
+
+/// One host can have the tree's limit on locks, divided by this.
+pub(crate) const HOST_LOCK_SHARE: u64 = 4;
+
+/// The maximum size of the command line or job record that is kept with a lock, in bytes.
+pub(crate) const LOCK_COMMAND_BYTES_MAX: usize = 1024;
+
 /// The maximum length of a znode's path, in bytes. Every event carries one.
 pub(crate) const ZNODE_PATH_BYTES_MAX: usize = 16 << 10;
 

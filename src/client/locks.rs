@@ -4,6 +4,7 @@
 use super::{Files, failed, refused};
 use crate::cluster::release_queue::{Key, ReleaseQueue};
 use crate::cluster::{Event, Failure};
+use crate::limits::LOCK_COMMAND_BYTES_MAX;
 use crate::tree::locks::{LockGrant, Owner};
 use crate::tree::{
     Command, Create, Ino, Lock, LockMode, LockOwner, Name, NewNode, Refusal, Reply, Role,
@@ -139,11 +140,11 @@ impl Files {
     fn lock_command(&self, lock_request: LockRequest) -> io::Result<Command> {
         let LockRequest { target: Target { ino, ticket }, owner, shared, waits: wait, .. } =
             lock_request;
-        let info = TicketInfo {
-            pid: lock_request.pid,
-            uid: lock_request.uid,
-            command: lock_request.command.into(),
-        };
+        let mut command = lock_request.command;
+        command.truncate(LOCK_COMMAND_BYTES_MAX);
+        let info =
+            TicketInfo { pid: lock_request.pid, uid: lock_request.uid, command: command.into() };
+
         let Some(name) = ticket else {
             let mode = if shared { LockMode::Shared } else { LockMode::Exclusive };
             return Ok(Command::Lock(Lock {

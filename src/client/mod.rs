@@ -105,7 +105,7 @@ pub(crate) fn refused(refusal: Refusal) -> io::Error {
 
 /// Converts a failed request to its errno.
 pub(crate) fn failed(failure: Failure) -> io::Error {
-    io::Error::from_raw_os_error(failure.errno())
+    io::Error::from_raw_os_error(failure.errno_with_quotas())
 }
 
 impl Files {

@@ -2,7 +2,7 @@
 
 use super::{ReachedLimit, clock};
 use crate::limits;
-use crate::tree::{Refusal, Usage};
+use crate::tree::{Capacity, Refusal, Usage};
 use log::warn;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -72,10 +72,11 @@ fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static 
             ("file bytes", message)
         }
         Refusal::NoSpace => {
-            let Usage { inodes, limits, .. } = usage();
-            if inodes >= limits.inodes {
+            let Usage { inodes, bytes, limits, .. } = usage();
+            let users = Capacity::of(limits).without_reserve();
+            if inodes >= limits.inodes || inodes >= users.inodes && bytes < users.bytes {
                 let message = format!(
-                    "all {} inodes of the tree are used; `keepfs limits --inodes N` allows more",
+                    "the tree is limited to {} inodes; `keepfs limits --inodes N` allows more",
                     limits.inodes
                 );
                 ("inodes", message)
@@ -91,8 +92,9 @@ fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static 
         Refusal::XattrTooBig => {
             let (per_value, per_file) = (limits::XATTR_VALUE_BYTES_MAX, limits::XATTRS_BYTES_MAX);
             let message = format!(
-                "extended attributes are limited to {per_value} bytes each and {per_file} bytes per file: \
-                 store larger values in a file"
+                "after EDQUOT, a quota is used up: `keepfs limits DIR` shows and raises it; after \
+                 ENOSPC, extended attributes are limited to {per_value} bytes each and {per_file} \
+                 bytes per file: store larger values in a file"
             );
             ("xattr bytes", message)
         }
@@ -110,9 +112,11 @@ fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static 
         }
         Refusal::NoLocks => {
             let (queue, ranges) = (limits::LOCK_QUEUE_MAX, limits::RANGES_MAX);
+            let Capacity { locks, host_locks, .. } = Capacity::of(usage().limits);
             let message = format!(
                 "a lock can have at most {queue} waiters, and a file at most {ranges} locked \
-                 ranges: `keepfs locks` lists the holders and waiters"
+                 ranges; a host can have {host_locks} locks and the tree {locks}, with root's \
+                 reserve: `keepfs locks` lists the holders and waiters"
             );
             ("lock queue", message)
         }

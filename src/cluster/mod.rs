@@ -61,6 +61,7 @@ mod limit_hits;
 pub mod metrics;
 pub(crate) mod mount_host;
 pub(crate) mod mounted_inode;
+pub(crate) mod mounted_quota;
 pub(crate) mod orphan_rounds;
 pub(crate) mod pipelining;
 pub(crate) mod release_queue;

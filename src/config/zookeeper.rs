@@ -56,8 +56,8 @@ settings! {
     /// 3.9.2. Any client can then see the Stat of every znode, and the path of every change.
     zookeeper_open_exists: bool = false;
     /// Whether the writes of this host's ZooKeeper clients fail beyond a hard limit in
-    /// `/zookeeper/quota`, and are logged beyond a soft one. Writes through a mount count toward a
-    /// quota, but never fail because of it.
+    /// `/zookeeper/quota`, and are logged beyond a soft one. Hard limits always hold for writes
+    /// through a mount.
     zookeeper_enforce_quota: bool = false;
     /// Whether this host, while it has no quorum, answers the reads of ZooKeeper clients that allow
     /// read-only mode. What they read may be stale, and their locks may be lost. It also enables

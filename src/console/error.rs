@@ -81,7 +81,7 @@ impl From<Failure> for ApiError {
 
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> ApiError {
-        io::Error::from_raw_os_error(refusal.errno()).into()
+        io::Error::from_raw_os_error(refusal.errno_with_quotas()).into()
     }
 }
 
@@ -95,7 +95,9 @@ impl From<io::Error> for ApiError {
             | ErrorKind::IsADirectory
             | ErrorKind::NotADirectory => ApiError::Invalid,
             ErrorKind::AlreadyExists | ErrorKind::DirectoryNotEmpty => ApiError::Conflict,
-            ErrorKind::FileTooLarge | ErrorKind::StorageFull => ApiError::TooLarge,
+            ErrorKind::FileTooLarge | ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                ApiError::TooLarge
+            }
             ErrorKind::ReadOnlyFilesystem
             | ErrorKind::TimedOut
             | ErrorKind::ResourceBusy

@@ -382,8 +382,8 @@ impl Filesystem for Adapter {
         });
     }
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
-        self.admit(ino);
-        self.0.parking.answer(req.pid(), || self.0.statfs(reply));
+        let ino = self.admit(ino);
+        self.0.parking.answer(req.pid(), || self.0.statfs_at(ino, reply));
     }
 
     fn setxattr(

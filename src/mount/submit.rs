@@ -368,7 +368,8 @@ impl MountCore {
         }
     }
 
-    /// Adapts a command to the cluster's feature level, and adds its author for the history.
+    /// Adapts a command to the cluster's feature level, and adds its author for the history and
+    /// the reserve.
     fn for_the_log(&self, caller: Caller, issuer: Option<Issuer>, command: Command) -> Command {
         let Caller { uid, pid, .. } = caller;
         let issuer = issuer.or_else(|| self.issuer_of(pid, &command));
@@ -378,7 +379,7 @@ impl MountCore {
         match (issuer, self.cluster.history()) {
             (Some(issuer), _) => tree.with_origin(command, issuer.origin(uid, tree.zxid())),
             (None, Some(_)) => tree.with_author(command, Author { uid, pid }),
-            (None, None) => command,
+            (None, None) => tree.with_user(command, Author { uid, pid }),
         }
     }
 

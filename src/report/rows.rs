@@ -2,7 +2,7 @@
 
 use super::text::Lock;
 use crate::limits;
-use crate::tree::{SessionId, SessionView, Usage};
+use crate::tree::{Capacity, SessionId, SessionView, Usage};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -52,6 +52,8 @@ pub struct Limits {
     tree_bytes_used: u64,
     inodes: u64,
     inodes_used: u64,
+    reserved_bytes: u64,
+    reserved_inodes: u64,
     name_bytes: usize,
     symlink_bytes: usize,
     links: u32,
@@ -59,6 +61,8 @@ pub struct Limits {
     xattrs_bytes: usize,
     lock_queue: usize,
     locked_ranges: usize,
+    locks: u64,
+    host_locks: u64,
     sessions: usize,
     replicas: usize,
 }
@@ -103,12 +107,17 @@ pub fn locks(locks: &[Lock], reader: u32) -> String {
 
 /// Returns the limits and their usage in the form of `limits.json`.
 pub fn limits(usage: &Usage) -> Limits {
+    let whole = Capacity::of(usage.limits);
+    let users = whole.without_reserve();
+
     Limits {
         file_bytes: usage.limits.file_bytes,
         tree_bytes: usage.limits.tree_bytes,
         tree_bytes_used: usage.bytes,
         inodes: usage.limits.inodes,
         inodes_used: usage.inodes,
+        reserved_bytes: whole.bytes - users.bytes,
+        reserved_inodes: whole.inodes - users.inodes,
         name_bytes: limits::NAME_BYTES_MAX,
         symlink_bytes: limits::SYMLINK_BYTES_MAX,
         links: limits::LINKS_MAX,
@@ -116,6 +125,8 @@ pub fn limits(usage: &Usage) -> Limits {
         xattrs_bytes: limits::XATTRS_BYTES_MAX,
         lock_queue: limits::LOCK_QUEUE_MAX,
         locked_ranges: limits::RANGES_MAX,
+        locks: whole.locks,
+        host_locks: whole.host_locks,
         sessions: limits::SESSIONS_MAX,
         replicas: limits::REPLICAS_MAX,
     }

@@ -9,7 +9,9 @@ use crate::cluster::health::{DiskSpace, Health};
 use crate::cluster::history::{FullStatus, Reach};
 use crate::cluster::{MemberStatus, Status};
 use crate::limits;
-use crate::tree::{FIRST_LEVEL, LockMode, LockView, Name, SessionId, SessionView, Stamp, Usage};
+use crate::tree::{
+    Capacity, FIRST_LEVEL, LockMode, LockView, Name, SessionId, SessionView, Stamp, Usage,
+};
 use crate::util::{escape, size};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -244,16 +246,23 @@ pub fn version() -> String {
 
 pub fn limits(usage: &Usage) -> String {
     let of = |used: u64, limit: u64| format!("{limit} (used {used})");
+    let whole = Capacity::of(usage.limits);
+    let users = whole.without_reserve();
+
     pairs(&[
         ("file bytes", usage.limits.file_bytes.to_string()),
         ("tree bytes", of(usage.bytes, usage.limits.tree_bytes)),
         ("inodes", of(usage.inodes, usage.limits.inodes)),
+        ("reserved bytes", (whole.bytes - users.bytes).to_string()),
+        ("reserved inodes", (whole.inodes - users.inodes).to_string()),
         ("name bytes", limits::NAME_BYTES_MAX.to_string()),
         ("symlink bytes", limits::SYMLINK_BYTES_MAX.to_string()),
         ("links of an inode", limits::LINKS_MAX.to_string()),
         ("xattr value bytes", limits::XATTR_VALUE_BYTES_MAX.to_string()),
         ("xattrs of an inode, bytes", limits::XATTRS_BYTES_MAX.to_string()),
         ("lock queue", limits::LOCK_QUEUE_MAX.to_string()),
+        ("locks", whole.locks.to_string()),
+        ("locks of a host", whole.host_locks.to_string()),
         ("replicas", limits::REPLICAS_MAX.to_string()),
     ])
 }

@@ -87,6 +87,14 @@ impl Failure {
         }
     }
 
+    /// Like [`Failure::errno`], but EDQUOT if a quota has refused the change.
+    pub(crate) fn errno_with_quotas(self) -> i32 {
+        match self {
+            Failure::Refused(refusal) => refusal.errno_with_quotas(),
+            other => other.errno(),
+        }
+    }
+
     /// Returns the errno for an operation on a name. A deleted parent or link source gives
     /// `ENOENT`, as on a local filesystem.
     pub fn errno_by_name(self) -> i32 {

@@ -44,7 +44,7 @@ impl Tree {
     }
 
     fn execute(&mut self, proposal: &Proposal) -> Outcome {
-        let mut txn = Txn { tree: self, session: proposal.session, changes: Vec::new() };
+        let mut txn = Txn::new(self, proposal.session);
         let reply = txn.execute(&proposal.command.op());
         let Txn { changes, session, .. } = txn;
         self.finish_record(session);
@@ -61,6 +61,7 @@ impl Txn<'_> {
             return Err(Refusal::TooNew);
         }
         self.tree.note_command(op);
+        self.note_actor(op);
 
         let own_node = self.check_observer(op)?;
         self.check_backup_nodes(op)?;

@@ -19,6 +19,8 @@ impl Tree {
         }
         self.check_sessions()?;
         self.check_znodes()?;
+        self.check_ledger()?;
+        self.locks.check_counts()?;
         self.check_usage()
     }
 

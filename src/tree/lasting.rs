@@ -32,7 +32,7 @@ impl Tree {
     pub(crate) fn without_sessions(&self) -> Tree {
         let mut tree = self.clone();
         tree.stop_following();
-        let mut txn = Txn { tree: &mut tree, session: SessionId::NONE, changes: Vec::new() };
+        let mut txn = Txn::new(&mut tree, SessionId::NONE);
         txn.end_all_client_sessions();
         tree.end_keepfs_sessions();
         tree
@@ -41,7 +41,7 @@ impl Tree {
     /// Ends all sessions but those of ZooKeeper clients, in a copy of a cluster's tree.
     pub(crate) fn end_keepfs_sessions(&mut self) {
         let sessions = Vec::from_iter(self.sessions.iter().map(|(session, _)| session));
-        let mut txn = Txn { tree: self, session: SessionId::NONE, changes: Vec::new() };
+        let mut txn = Txn::new(self, SessionId::NONE);
         txn.expire_sessions(&sessions).expect("ending sessions cannot fail");
         while txn.tree.has_work() {
             txn.changes.clear();

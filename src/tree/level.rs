@@ -43,6 +43,12 @@ pub(super) const DEFERRED_EPHEMERALS_LEVEL: Level = 4;
 pub(super) const FOLLOW_LEVEL: Level = 4;
 /// The level of the higher limits on sessions and on the hosts of one token.
 pub(super) const MANY_HOSTS_LEVEL: Level = 5;
+/// The level from which directories have quotas, and ZooKeeper's hard quotas hold for mounts.
+pub(crate) const DIRECTORY_QUOTA_LEVEL: Level = 5;
+/// The level from which a share of the tree's limits is reserved for root.
+pub(super) const RESERVE_LEVEL: Level = 5;
+/// The level from which the locks of a host and of the tree are limited.
+pub(super) const LOCK_LIMIT_LEVEL: Level = 5;
 
 /// The maximum length of a version string, in bytes.
 const VERSION_BYTES_MAX: usize = 64;

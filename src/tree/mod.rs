@@ -67,6 +67,7 @@ mod ops;
 mod queries;
 mod recovery;
 mod snapshot;
+mod space;
 mod tracked;
 mod txn;
 mod types;
@@ -88,6 +89,7 @@ pub(crate) use access_tests::backup_nodes as backup_node_tests;
 pub(crate) use inode::content::Content;
 pub use inode::set_id::{SET_ID, set_id_lost};
 pub(crate) use lasting::{HELD, PAUSED, Xattr};
+pub(crate) use level::DIRECTORY_QUOTA_LEVEL;
 pub(crate) use level::SCOPE_LEVEL;
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
 pub(crate) use meta::scope::Scope;
@@ -99,6 +101,7 @@ pub(crate) use ops::replace::{Replace, Revision};
 pub(crate) use ops::roles::REREGISTER_XATTR;
 pub use ops::roles::{BIND_XATTR, LEASE_XATTR, ROLE_XATTR, SLOTS_XATTR};
 pub(crate) use recovery::{BackupOrigin, LOST_HISTORY, LOST_TREE, SkipZxids, TREE_NODE, zxid_at};
+pub(crate) use space::{Capacity, QUOTA_XATTR, QuotaLimits, USAGE_XATTR};
 pub use types::arguments::*;
 pub use types::command::*;
 pub use types::cookie_key::NameKey;
@@ -162,6 +165,8 @@ pub struct Tree {
     znodes: znodes::ZnodeTable,
     /// The total size of file data, names and xattrs, including those of orphans.
     bytes: u64,
+    /// The usage of directory quotas. Derived from `inodes`.
+    ledger: space::Ledger,
     /// The units of deferred work per entry: [`WORK_IN_ONE_ENTRY_MAX`], except in tests.
     work_budget: usize,
     journal: history::Journal,
@@ -320,6 +325,7 @@ impl Tree {
             tokens: tokens::Tokens::default(),
             znodes: znodes::ZnodeTable::default(),
             bytes: 0,
+            ledger: space::Ledger::default(),
             work_budget: WORK_IN_ONE_ENTRY_MAX,
             journal: history::Journal::default(),
         }

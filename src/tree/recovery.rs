@@ -125,7 +125,7 @@ impl Tree {
     }
 
     fn seed_txn(&mut self) -> Txn<'_> {
-        Txn { tree: self, session: SessionId::NONE, changes: Vec::new() }
+        Txn::new(self, SessionId::NONE)
     }
 
     /// Returns whether the tree has anything besides what a new cluster has and the catalog.

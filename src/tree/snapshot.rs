@@ -176,6 +176,7 @@ impl Tree {
             if section == Section::End {
                 let written: u64 = only_record(&payload)?;
                 return if written == chain {
+                    tree.rebuild_ledger();
                     Ok(tree)
                 } else {
                     Err(damaged("frames are missing or out of order"))

@@ -22,6 +22,23 @@ pub(super) struct Txn<'t> {
     pub session: SessionId,
     /// The changes made so far, in order.
     pub changes: Vec<Change>,
+    pub actor: Actor,
+}
+
+/// For whom an entry acts, as its host reports it.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Actor {
+    /// Root, or a daemon itself.
+    Root,
+    /// Root, in a restore or an undo.
+    RootGraft,
+    User,
+}
+
+impl<'t> Txn<'t> {
+    pub fn new(tree: &'t mut Tree, session: SessionId) -> Txn<'t> {
+        Txn { tree, session, changes: Vec::new(), actor: Actor::Root }
+    }
 }
 
 /// Lookups and checks.
@@ -78,15 +95,6 @@ impl Txn<'_> {
     pub fn entry(&self, parent: Ino, name: &[u8]) -> Result<(Cookie, Ino), Refusal> {
         self.directory(parent)?.entries.find(name).ok_or(Refusal::NotFound)
     }
-
-    /// Returns `NoSpace` if adding `inodes` inodes and `bytes` bytes would exceed the tree's
-    /// limits.
-    pub fn check_space(&self, inodes: u64, bytes: u64) -> Result<(), Refusal> {
-        let tree = &self.tree;
-        let full = bytes > 0 && tree.bytes.saturating_add(bytes) > tree.limits.tree_bytes
-            || inodes > 0 && tree.inodes.len() as u64 + inodes > tree.limits.inodes;
-        if full { Err(Refusal::NoSpace) } else { Ok(()) }
-    }
 }
 
 /// Operations on directory entries.
@@ -107,7 +115,9 @@ impl Txn<'_> {
         self.tree.note_unused_name(parent, name);
         let cookie = self.directory_mut(parent).entries.add(name, ino);
         self.tree.bytes += name.len() as u64;
+        self.tree.ledger.resize(parent, 0, name.len() as u64);
         self.tree.add_parent_hint(ino, ParentHint::new(parent, cookie));
+        self.tree.charge(parent, ino);
         self.own_if_ephemeral(parent, cookie, ino);
         self.emit(Change::Added { parent, name: name.into(), ino });
     }
@@ -121,6 +131,7 @@ impl Txn<'_> {
         let name = directory.entries.get(cookie).expect(ENTRY_EXISTS).name.as_bytes().into();
         self.remove_parent_hint(old, ParentHint::new(parent, cookie));
         self.tree.add_parent_hint(new, ParentHint::new(parent, cookie));
+        self.tree.charge(parent, new);
         self.own_if_ephemeral(parent, cookie, new);
         self.emit(Change::Replaced { parent, name, old, new });
         self.track_replaced(parent, old, new);
@@ -134,6 +145,7 @@ impl Txn<'_> {
         let entry = self.directory_mut(parent).entries.remove(cookie).expect(ENTRY_EXISTS);
         let name = entry.name.as_bytes();
         self.subtract_usage(name.len() as u64);
+        self.tree.ledger.resize(parent, name.len() as u64, 0);
         self.remove_parent_hint(entry.ino, ParentHint::new(parent, cookie));
         self.emit(Change::Removed { parent, name: name.into(), ino: entry.ino });
     }
@@ -238,6 +250,7 @@ impl Txn<'_> {
         let new_length = inode.file_length();
 
         self.tree.track_resize(ino, old_length, new_length);
+        self.tree.ledger.resize(ino, before, after);
         self.tree.bytes += after;
         self.subtract_usage(before);
         Some(result)
@@ -246,6 +259,7 @@ impl Txn<'_> {
     /// Deletes an inode together with its locks and its fence.
     pub fn free(&mut self, ino: Ino) {
         self.tree.note_slots(ino);
+        self.tree.discharge(ino);
         if let Some(inode) = self.tree.inodes.remove(ino) {
             self.subtract_usage(inode.stored());
             self.tree.locks.forget(ino);

@@ -9,5 +9,6 @@ mod on_replicas;
 mod posix;
 #[path = "../support/runner/mod.rs"]
 mod runner;
+mod space;
 #[path = "../support/mod.rs"]
 mod support;

@@ -12,8 +12,8 @@ use std::process::ExitCode;
 /// Show the leader, the reachable replicas, and whether the cluster has a quorum.
 ///
 /// Exits with 0 if every queried mount or daemon reports a quorum, and with 1 otherwise. A replica
-/// whose own disk is stalled also gives 1, and so does a cluster that should follow a ZooKeeper
-/// ensemble and does not.
+/// whose own disk is stalled also gives 1, and so do a full tree and a cluster that should
+/// follow a ZooKeeper ensemble and does not.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -75,6 +75,7 @@ fn is_healthy(full: &FullStatus) -> bool {
         && !is_behind
         && !is_closed
         && full.health.old_ensemble.is_none()
+        && full.health.full_tree.is_empty()
 }
 
 fn to_json(at: &Path, status: &Result<FullStatus, Error>) -> Value {

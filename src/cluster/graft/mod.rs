@@ -123,7 +123,7 @@ pub(crate) fn shown(path: &[u8]) -> String {
 
 /// Describes a failure, with the remedy if there is one.
 pub(crate) fn explain(failure: Failure) -> String {
-    let error = io::Error::from_raw_os_error(failure.errno());
+    let error = io::Error::from_raw_os_error(failure.errno_with_quotas());
     match failure {
         Failure::NoQuorum => "the cluster has no quorum".into(),
         Failure::Refused(Refusal::Fenced) => "a fence protects it: hold its lock".into(),

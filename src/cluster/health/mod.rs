@@ -5,12 +5,14 @@
 
 pub(crate) mod failed_jobs;
 pub(crate) mod fingerprint;
+pub(crate) mod full_tree;
 pub(crate) mod observers;
 
 use crate::util::prometheus::Page;
 use crate::util::size::bytes;
 use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
+use full_tree::FullTree;
 use observers::MissingObserver;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +34,8 @@ pub(crate) trait HealthSource: Send + Sync {
 #[serde(default)]
 pub(crate) struct Health {
     pub disks: Vec<DiskSpace>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub full_tree: Vec<FullTree>,
     pub lost_mounts: Vec<LostMount>,
     pub offline_mounts: Vec<OfflineMount>,
     pub signaled_processes: Vec<SignaledProcess>,
@@ -190,6 +194,7 @@ pub(crate) enum Warning<'a> {
     Mount(&'a LostMount),
     Offline(&'a OfflineMount),
     Holder(&'a SignaledProcess),
+    Tree(&'a FullTree),
     Disk(&'a DiskSpace),
     Observer(&'a MissingObserver),
     Job(&'a FailedJob),
@@ -204,6 +209,7 @@ impl Health {
             .chain(self.offline_mounts.iter().map(Warning::Offline))
             .chain(self.wrong_key_files.iter().map(Warning::Key))
             .chain(self.lost_mounts.iter().map(Warning::Mount))
+            .chain(self.full_tree.iter().map(Warning::Tree))
             .chain(self.disks.iter().filter(|disk| disk.filling).map(Warning::Disk))
             .chain(self.missing_observers.iter().map(Warning::Observer))
             .chain(self.signaled_processes.iter().map(Warning::Holder))
@@ -272,6 +278,7 @@ impl fmt::Display for Warning<'_> {
             Warning::Ensemble(ensemble) => write!(f, "{ensemble}"),
             Warning::Offline(mount) => write!(f, "{mount}"),
             Warning::Holder(process) => write!(f, "{process}"),
+            Warning::Tree(limit) => write!(f, "{limit}"),
             Warning::Key(file) => write!(f, "{file}"),
             Warning::Job(job) => write!(f, "{job}"),
         }

@@ -26,6 +26,7 @@ use super::disk_stalls::DiskStall;
 use super::following::FollowStatus;
 use super::graft::{Step, Summary, current_tree, explain};
 use super::health::Health;
+use super::health::full_tree::FullTree;
 use super::{Cluster, Status};
 use crate::tree::history::{Focus, Past, Selection};
 use crate::tree::{Stamp, Tree, Zxid};
@@ -105,7 +106,8 @@ impl FullStatus {
     pub fn of(cluster: &dyn Cluster) -> FullStatus {
         let history = cluster.history().and_then(HistoryStore::reach);
         let newer_binary = crate::util::executable::replacement();
-        let Activity { disks, health, .. } = cluster.activity();
+        let Activity { disks, mut health, .. } = cluster.activity();
+        health.full_tree = FullTree::of(&cluster.tree());
 
         let mut status = disks.amend(cluster.status());
         status.mounted &= !health.is_own_mount_lost;

@@ -193,5 +193,12 @@ impl Ephemerals {
 /// Returns whether another attempt may succeed. The hidden entry can be removed under this one, for
 /// example by a short lease.
 fn is_transient(refusal: Refusal) -> bool {
-    matches!(refusal, Refusal::NoSpace | Refusal::NotFound | Refusal::Stale | Refusal::GivenUp)
+    matches!(
+        refusal,
+        Refusal::NoSpace
+            | Refusal::OVER_QUOTA
+            | Refusal::NotFound
+            | Refusal::Stale
+            | Refusal::GivenUp
+    )
 }

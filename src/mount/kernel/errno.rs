@@ -12,11 +12,14 @@ pub fn of_refusal(refusal: Refusal) -> Errno {
 
 /// Returns the errno for an operation on a name. See [`Failure::errno_by_name`].
 pub fn of_name_failure(failure: Failure) -> Errno {
-    Errno::from_i32(failure.errno_by_name())
+    match failure {
+        Failure::Refused(Refusal::OVER_QUOTA) => Errno::EDQUOT,
+        other => Errno::from_i32(other.errno_by_name()),
+    }
 }
 
 pub fn of_failure(failure: Failure) -> Errno {
-    Errno::from_i32(failure.errno())
+    Errno::from_i32(failure.errno_with_quotas())
 }
 
 pub fn of_error(error: &io::Error) -> Errno {

@@ -2,6 +2,7 @@
 
 use crate::limits::NAME_BYTES_MAX;
 use crate::mount::Mount;
+use crate::tree::Ino;
 use fuser::ReplyStatfs;
 
 /// The block size in which space is reported.
@@ -10,13 +11,23 @@ const UNIT_BYTES: u32 = 4096;
 impl Mount {
     #[doc(hidden)]
     pub fn statfs(&self, reply: ReplyStatfs) {
-        let usage = self.core.cluster.tree().usage();
-        let unit = u64::from(UNIT_BYTES);
-        let blocks = usage.limits.tree_bytes / unit;
-        let free = blocks.saturating_sub(usage.bytes.div_ceil(unit));
-        let inodes = usage.limits.inodes;
-        let names = NAME_BYTES_MAX as u32;
-        let free_inodes = inodes.saturating_sub(usage.inodes);
-        reply.statfs(blocks, free, free, inodes, free_inodes, UNIT_BYTES, names, UNIT_BYTES);
+        self.statfs_at(self.core.view.root, reply);
+    }
+
+    /// Reports the limits of the tree, narrowed by the quotas above `ino`.
+    pub(crate) fn statfs_at(&self, ino: Ino, reply: ReplyStatfs) {
+        let room = self.core.cluster.tree().room_at(ino);
+        let blocks = |bytes: u64| bytes / u64::from(UNIT_BYTES);
+
+        reply.statfs(
+            blocks(room.bytes.limit),
+            blocks(room.bytes.free),
+            blocks(room.user_bytes),
+            room.inodes.limit,
+            room.inodes.free,
+            UNIT_BYTES,
+            NAME_BYTES_MAX as u32,
+            UNIT_BYTES,
+        );
     }
 }

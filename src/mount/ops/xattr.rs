@@ -14,8 +14,9 @@ use crate::mount::kernel::unlinked_attrs::UnlinkedAttrs;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::znodes::ZnodeCommand;
 use crate::tree::{
-    Attributes, BIND_XATTR, Command, FENCE_XATTR, Ino, Kind, LEASE_XATTR, NOBODY, Name, ROLE_XATTR,
-    Refusal, Role, SLOTS_XATTR, SQUASH_XATTR, SessionId, Tree, XattrMode,
+    Attributes, BIND_XATTR, Command, DIRECTORY_QUOTA_LEVEL, FENCE_XATTR, Ino, Kind, LEASE_XATTR,
+    NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role, SLOTS_XATTR, SQUASH_XATTR, SessionId,
+    Tree, XattrMode,
 };
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
@@ -23,8 +24,8 @@ use std::sync::Arc;
 /// The prefix of the virtual attributes. They are read-only except for [`SETTABLE`]. Apart from the
 /// role they are not listed, so `cp -a` and `rsync -X` do not copy them.
 const VIRTUAL: &[u8] = b"user.keepfs.";
-const SETTABLE: [&[u8]; 6] =
-    [ROLE_XATTR, SQUASH_XATTR, FENCE_XATTR, SLOTS_XATTR, BIND_XATTR, LEASE_XATTR];
+const SETTABLE: [&[u8]; 7] =
+    [ROLE_XATTR, SQUASH_XATTR, FENCE_XATTR, SLOTS_XATTR, BIND_XATTR, LEASE_XATTR, QUOTA_XATTR];
 
 impl Mount {
     #[doc(hidden)]
@@ -39,6 +40,9 @@ impl Mount {
     ) {
         if let Err(errno) = check_writable(ino, name) {
             return reply.error(errno);
+        }
+        if name == QUOTA_XATTR && self.core.cluster.tree().level() < DIRECTORY_QUOTA_LEVEL {
+            return reply.error(Errno::ENOTSUP);
         }
         let how = match flags {
             0 => XattrMode::Set,
@@ -99,7 +103,11 @@ impl Mount {
         fallback: impl FnOnce(&mut UnlinkedAttrs) -> Result<(), Refusal> + Send + 'static,
         reply: ReplyEmpty,
     ) {
+        let is_too_big = matches!(&command, Command::SetXattr { name, value, .. }
+            if !self.core.cluster.tree().xattr_fits(ino, name, value));
+
         self.core.submit(self, caller, session, command, move |mount, answer| match answer {
+            Err(Failure::Refused(Refusal::XattrTooBig)) if is_too_big => reply.error(Errno::ENOSPC),
             Err(Failure::Refused(Refusal::Stale)) => {
                 reply_empty(reply, mount.or_unlinked(ino, Err(Refusal::Stale), fallback));
             }
@@ -232,7 +240,7 @@ impl Mount {
 /// Returns the reply to `listxattr`: the stored `names`, and the role unless it is plain.
 fn listed_names(tree: &Tree, ino: Ino, names: &[Name]) -> Vec<u8> {
     let has_role = tree.attributes(ino).is_some_and(|inode| inode.role != Role::Plain);
-    let names = names.iter().map(|name| &name[..]).filter(|name| *name != SQUASH_XATTR);
+    let names = names.iter().map(|name| &name[..]).filter(|name| !name.starts_with(VIRTUAL));
     names
         .chain(has_role.then_some(ROLE_XATTR))
         .flat_map(|name| name.iter().chain(&[0]))
@@ -293,6 +301,8 @@ fn virtual_value(tree: &Tree, attributes: &Attributes, name: &[u8]) -> Option<St
         b"role" if directory => attributes.role.name().to_owned(),
         b"slots" => tree.slots(attributes.ino)?.to_string(),
         b"bind" => if tree.terms(attributes.ino)?.bound { "process" } else { "host" }.to_owned(),
+        b"quota" => tree.quota_limits(attributes.ino)?.to_string(),
+        b"usage" => tree.quota(attributes.ino)?.usage_text(),
         b"lease" => tree.terms(attributes.ino)?.lease.to_string(),
         b"sequence" => tree.ticket(attributes.ino)?.sequence.to_string(),
         b"token" => match tree.ticket(attributes.ino) {

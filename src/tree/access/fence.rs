@@ -82,7 +82,7 @@ impl Txn<'_> {
             }
             self.tree.at_path(path).ok_or(Refusal::NotFound)?;
         }
-        self.check_space(0, path.len() as u64)?;
+        self.check_space(ino, 0, path.len() as u64)?;
         self.store_fence(ino, (!path.is_empty()).then(|| path.into()));
         Ok(Reply::Done)
     }

@@ -118,7 +118,7 @@ impl Txn<'_> {
         let author = self.tree.host_of(self.session).ok_or(Refusal::SessionExpired)?;
         let reviewed = self.tree.policy_text(node, STRATEGY).unwrap_or_default();
         let text = [&author[..], b"\n", &reviewed].concat();
-        self.check_space(1, text.len() as u64)?;
+        self.check_space(node, 1, text.len() as u64)?;
         let reply = edit(self)?;
         let mut content = Content::empty();
         content.write(0, &text);

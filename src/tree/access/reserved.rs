@@ -53,7 +53,7 @@ impl Txn<'_> {
         if current != old {
             return Err(Refusal::AlreadyExists);
         }
-        self.check_space(0, new.len().saturating_sub(current.map_or(0, <[u8]>::len)) as u64)?;
+        self.check_space(ino, 0, new.len().saturating_sub(current.map_or(0, <[u8]>::len)) as u64)?;
         self.update_inode(ino, |inode| inode.update_ext(|rare| rare.sealed = Some(new.into())));
         self.emit(Change::Attributes { ino });
         Ok(Reply::Done)

@@ -32,6 +32,7 @@ impl Txn<'_> {
     }
 
     pub(super) fn apply_edit(&mut self, caller: &Caller, edit: &Edit) -> Result<(), Refusal> {
+        self.graft_for(caller.uid);
         let (path, found) = (&edit.path[..], caller.find(self.tree, &edit.path)?);
         if found.is_some_and(|found| self.tree.ends_with_session(found.ino)) {
             return Err(Refusal::Busy);
@@ -72,7 +73,7 @@ impl Txn<'_> {
             (Operation::Fence(lock), Some(found)) => {
                 let is_path = |it: &[u8]| it.starts_with(b"/") && it.len() <= XATTR_VALUE_BYTES_MAX;
                 require(may_set_xattrs(caller, &found) && lock.as_deref().is_none_or(is_path))?;
-                self.check_space(0, lock.as_ref().map_or(0, |lock| lock.len() as u64))?;
+                self.check_space(found.ino, 0, lock.as_ref().map_or(0, |lock| lock.len() as u64))?;
                 self.execute(&Op::RemoveXattr { ino: found.ino, name: &FENCE_XATTR.into() })?;
                 self.store_fence(found.ino, lock.clone());
                 Ok(())

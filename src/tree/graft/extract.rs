@@ -43,7 +43,7 @@ impl Tree {
 
         tree.members.clear();
         tree.programs.clear();
-        Txn { tree: &mut tree, session: SessionId::NONE, changes: Vec::new() }.track_members();
+        Txn::new(&mut tree, SessionId::NONE).track_members();
         tree
     }
 }

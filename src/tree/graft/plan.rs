@@ -425,7 +425,7 @@ impl Walk<'_> {
         });
 
         let edit = Edit { path: path.to_vec(), operation };
-        let mut txn = Txn { tree: self.target, session: self.inputs.session, changes: Vec::new() };
+        let mut txn = Txn::new(self.target, self.inputs.session);
         txn.apply_edit(self.inputs.caller, &edit).map_err(at(path))?;
         self.edits.push(PlannedEdit { edit, action, guard });
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::origin::Origin;
 use super::record::User;
-use crate::tree::level::{HISTORY_LEVEL, ORIGIN_LEVEL};
+use crate::tree::level::{HISTORY_LEVEL, ORIGIN_LEVEL, RESERVE_LEVEL};
 use crate::tree::txn::Txn;
 use crate::tree::{
     Command, Op, OwnerCommand, Permission, Refusal, RenameMode, Reply, SetAttributes, TimeOrStamp,
@@ -10,7 +10,8 @@ use crate::tree::{
 };
 use bincode::{Decode, Encode};
 
-/// The process that issued a command, as its host reports it. It grants no rights.
+/// The process that issued a command, as its host reports it. An entry without one counts as
+/// root's.
 #[derive(Clone, Copy, Debug, Encode, Decode)]
 pub(crate) struct Author {
     pub uid: u32,
@@ -89,12 +90,21 @@ impl Tree {
     /// Wraps a command with its origin, if the command and the feature level allow that.
     pub(crate) fn with_origin(&self, command: Command, origin: Origin) -> Command {
         let op = command.op();
-        if self.level < ORIGIN_LEVEL || !op.takes_origin() || !origin.is_within_limits() {
+        if self.level < ORIGIN_LEVEL || !op.takes_origin() {
             return command;
+        }
+        if !origin.is_within_limits() {
+            return self.with_user(command, Author { uid: origin.uid, pid: 0 });
         }
 
         let bypasses_own_kernel = op.bypasses_own_kernel();
         Attributed { bypasses_own_kernel, origin, command }.to_command()
+    }
+
+    /// Wraps a user's command with its author, so that it cannot take root's reserve.
+    pub(crate) fn with_user(&self, command: Command, author: Author) -> Command {
+        let is_needed = author.uid != 0 && self.level >= RESERVE_LEVEL;
+        if is_needed { self.with_author(command, author) } else { command }
     }
 
     /// Wraps a command with its author, if the history needs that. An unwrapped command counts as
@@ -120,6 +130,7 @@ impl Txn<'_> {
         }
         assert_eq!(op.permission(), Permission::AnySession, "admission sees only the wrapper");
 
+        self.act_for(author.uid);
         let series = op.is_removal().then_some(author.pid.into());
         self.tree.note_user(|| User::Uid(author.uid), series);
         self.execute(&op)
@@ -135,6 +146,7 @@ impl Txn<'_> {
         }
         assert_eq!(op.permission(), Permission::AnySession, "admission sees only the wrapper");
 
+        self.act_for(origin.uid);
         // Noted last, because a graft notes a user of its own.
         let reply = self.execute(&op);
         self.tree.note_user(|| User::Command(origin), None);

@@ -70,6 +70,7 @@ impl Past {
     /// Reverts a record, which must be the newest one at or before the tree's zxid that changes the
     /// watched part.
     pub fn revert(&mut self, record: &Record) {
+        self.tree.drop_ledger();
         for step in &record.steps {
             match step {
                 Step::Inode { ino, .. }

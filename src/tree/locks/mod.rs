@@ -7,6 +7,7 @@
 //! a larger token. A queued request is identified by its *waiter* id, the zxid of the entry that
 //! queued it.
 
+mod counts;
 mod deadlock;
 mod queries;
 mod queue;
@@ -21,6 +22,7 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use counts::SessionCounts;
 use queue::RangeQueue;
 use ranges::Request;
 use std::sync::Arc;
@@ -43,6 +45,8 @@ pub struct LockTable {
     files: CowMap<(SessionId, LockOwner, Ino), (), 64>,
     /// The number of holders and waiters in `ranges`.
     range_count: usize,
+    /// The number of ranges and tickets of each session. Derived from `ranges` and `directories`.
+    counts: SessionCounts,
     /// The directory and sequence number of each ticket. Derived from `directories`.
     tickets: CowMap<Ino, (Ino, u64), 64>,
     /// The tickets of each session, by directory and sequence number. Derived from `directories`.
@@ -94,14 +98,7 @@ impl LockTable {
         if lock.start > lock.end {
             return Err(Refusal::Invalid);
         }
-        let request = Request {
-            by: Owner { session, owner: lock.owner },
-            span: Span { start: lock.start, end: lock.end },
-            mode: lock.mode,
-            waiter: zxid,
-            since: stamp,
-            process: Arc::new(lock.who.clone()),
-        };
+        let request = Request::new(session, zxid, stamp, lock);
         let (blocked, has_room) = match self.ranges.get(lock.ino) {
             None => (false, true),
             Some(queue) => match queue.covering_token(&request) {
@@ -173,12 +170,14 @@ impl LockTable {
             let requests = queue.held().map(|held| &held.request).chain(queue.waiting());
             for by in requests.map(|request| request.by) {
                 self.files.remove((by.session, by.owner, ino));
+                self.counts.replace(by.session, 1, 0);
             }
         }
         if let Some(queue) = self.directories.remove(ino) {
             for (sequence, ticket) in queue.after(0) {
                 self.tickets.remove(ticket.ino);
                 self.session_tickets.remove((ticket.session, ino, sequence));
+                self.counts.replace(ticket.session, 1, 0);
             }
         }
     }
@@ -213,7 +212,7 @@ impl LockTable {
             return Vec::new();
         }
         let mut owner_remains = false;
-        let freed = self.with_queue(ino, |queue| {
+        let freed = self.with_queue(ino, owner.session, |queue| {
             let freed = change(queue);
             owner_remains = queue.has_owner(owner);
             freed
@@ -229,9 +228,10 @@ impl LockTable {
     fn grant_waiters(&mut self, ino: Ino, freed: Vec<Span>, zxid: Zxid) -> Vec<Grant> {
         let mut granted = Vec::new();
         if !freed.is_empty() {
-            let ended_sessions = self.ended_sessions.clone();
-            granted =
-                self.with_queue(ino, |queue| queue.grant_waiters(freed, zxid, &ended_sessions));
+            let queue = queue_mut(&mut self.ranges, ino);
+            let before = queue.len();
+            granted = queue.grant_waiters(freed, zxid, &self.ended_sessions, &mut self.counts);
+            self.range_count = self.range_count + queue.len() - before;
             if granted.len() >= WORK_IN_ONE_ENTRY_MAX {
                 self.deferred_grants.insert(ino, ());
             }
@@ -242,12 +242,19 @@ impl LockTable {
         grants(ino, granted, zxid)
     }
 
-    /// Runs `change` on a file's queue, creating it if necessary, and updates `range_count`.
-    fn with_queue<T>(&mut self, ino: Ino, change: impl FnOnce(&mut RangeQueue) -> T) -> T {
+    /// Runs `change` on one session's requests in a file's queue, creating that if necessary, and
+    /// updates the counts.
+    fn with_queue<T>(
+        &mut self,
+        ino: Ino,
+        session: SessionId,
+        change: impl FnOnce(&mut RangeQueue) -> T,
+    ) -> T {
         let queue = queue_mut(&mut self.ranges, ino);
         let before = queue.len();
         let result = change(queue);
         self.range_count = self.range_count + queue.len() - before;
+        self.counts.replace(session, before, queue.len());
         result
     }
 }
@@ -302,6 +309,7 @@ impl<Context> Decode<Context> for LockTable {
                 table.session_tickets.insert((ticket.session, directory, sequence), ());
             }
         }
+        table.counts = table.count_requests();
         Ok(table)
     }
 }

@@ -1,10 +1,11 @@
 //! Read-only queries on the lock table.
 
+use super::counts::SessionCounts;
 use super::queue::RangeQueue;
 use super::ranges::{Held, Owner, Request, Span};
 use super::tickets::{Ticket, TicketQueue};
 use super::{LockGrant, LockTable};
-use crate::tree::{Ino, LockMode, LockView, Name, SessionId, Stamp, Zxid};
+use crate::tree::{Ino, Lock, LockMode, LockView, Name, SessionId, Stamp, Zxid};
 
 /// A holder or waiter. Unlike a [`LockView`], it needs no allocation and no queue position.
 pub(crate) struct LockRequest {
@@ -209,6 +210,62 @@ impl LockTable {
     /// one file count as one.
     pub fn count_of(&self, session: SessionId) -> usize {
         self.files_of(session).count() + self.tickets_of(session).count()
+    }
+}
+
+/// What the limits on locks need.
+impl LockTable {
+    /// Returns the number of ranges and tickets of each session that has any.
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (SessionId, usize)> {
+        self.counts.iter()
+    }
+
+    /// Returns whether [`LockTable::lock`] would add a range or a waiter.
+    pub(crate) fn would_grow(&self, session: SessionId, zxid: Zxid, lock: &Lock) -> bool {
+        if lock.start > lock.end {
+            return false;
+        }
+        let Some(queue) = self.ranges.get(lock.ino) else { return true };
+
+        let request = Request::new(session, zxid, 0, lock);
+        if queue.covering_token(&request).is_some() {
+            return false;
+        }
+        if queue.is_blocked(&request) {
+            return lock.wait;
+        }
+
+        let mut trial = RangeQueue::clone(queue);
+        trial.grant(request, zxid);
+        trial.len() > queue.len()
+    }
+
+    /// Returns the user who has locked the range that releasing `span` would cut in two.
+    pub(crate) fn user_of_split_range(&self, ino: Ino, owner: Owner, span: Span) -> Option<u32> {
+        let mut held = self.ranges.get(ino)?.held_by(owner).map(|held| &held.request);
+        let split = held.find(|held| held.span.start < span.start && span.end < held.span.end)?;
+        Some(split.process.uid)
+    }
+
+    pub(super) fn count_requests(&self) -> SessionCounts {
+        let mut counts = SessionCounts::default();
+
+        for (_, queue) in self.ranges.iter() {
+            let requests = queue.held().map(|held| &held.request).chain(queue.waiting());
+            requests.for_each(|request| counts.replace(request.by.session, 0, 1));
+        }
+        for (_, queue) in self.directories.iter() {
+            queue.after(0).for_each(|(_, ticket)| counts.replace(ticket.session, 0, 1));
+        }
+        counts
+    }
+
+    /// Compares the sessions' counts with the queues.
+    pub(crate) fn check_counts(&self) -> Result<(), String> {
+        match self.count_requests() {
+            counted if counted == self.counts => Ok(()),
+            counted => Err(format!("sessions have {counted:?} locks, not {:?}", self.counts)),
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 //! waiter that conflicts with it was already waiting for that owner.
 
 use super::EndedSessions;
+use super::counts::SessionCounts;
 use super::ranges::{Held, Owner, Request, Span};
 use crate::limits::{LOCK_QUEUE_MAX, RANGES_MAX, WORK_IN_ONE_ENTRY_MAX};
 use crate::tree::{LockMode, Zxid};
@@ -301,16 +302,20 @@ impl RangeQueue {
         mut freed: Vec<Span>,
         token: Zxid,
         ended_sessions: &EndedSessions,
+        counts: &mut SessionCounts,
     ) -> Vec<Request> {
         let mut granted = Vec::new();
         let mut from = 0;
         while granted.len() < WORK_IN_ONE_ENTRY_MAX
             && let Some(waiter) = self.next_to_grant(from, &freed, ended_sessions)
         {
+            let before = self.len();
             let Some(request) = self.dequeue(waiter) else { break };
+            let session = request.by.session;
             granted.push(request.clone());
             let owner_still_waits = self.waits_of(request.by).next().is_some();
             let converted = self.grant(request, token);
+            counts.replace(session, before, self.len());
             // This grant can unblock an earlier request only if it converted a range or its owner
             // has other queued requests.
             from = if converted.is_empty() && !owner_still_waits { waiter + 1 } else { 0 };

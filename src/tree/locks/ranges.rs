@@ -1,6 +1,6 @@
 //! Byte ranges, lock owners and lock requests.
 
-use crate::tree::{LockMode, LockOwner, SessionId, Stamp, TicketInfo, Zxid};
+use crate::tree::{Lock, LockMode, LockOwner, SessionId, Stamp, TicketInfo, Zxid};
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 
@@ -60,6 +60,17 @@ pub(super) struct Request {
 }
 
 impl Request {
+    pub fn new(session: SessionId, zxid: Zxid, stamp: Stamp, lock: &Lock) -> Request {
+        Request {
+            by: Owner { session, owner: lock.owner },
+            span: Span { start: lock.start, end: lock.end },
+            mode: lock.mode,
+            waiter: zxid,
+            since: stamp,
+            process: Arc::new(lock.who.clone()),
+        }
+    }
+
     pub fn conflicts(&self, other: &Request) -> bool {
         self.by != other.by
             && self.span.overlaps(other.span)

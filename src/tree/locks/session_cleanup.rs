@@ -77,7 +77,7 @@ impl LockTable {
                 break;
             }
             self.files.remove((session, owner.owner, ino));
-            let spans = self.with_queue(ino, |queue| queue.withdraw_all(owner));
+            let spans = self.with_queue(ino, session, |queue| queue.withdraw_all(owner));
             *work = work.saturating_sub(spans.len().max(1));
             freed.entry(ino).or_default().extend(spans);
         }

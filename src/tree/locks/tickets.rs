@@ -158,6 +158,7 @@ impl LockTable {
         });
         self.tickets.insert(ticket, (directory, sequence));
         self.session_tickets.insert((session, directory, sequence), ());
+        self.counts.replace(session, 0, 1);
         let mut others = queue.grant_waiters(zxid, &self.ended_sessions);
         let own = others.iter().position(|grant| grant.ino == ticket);
         let granted = match own.map(|own| others.remove(own)) {
@@ -219,6 +220,7 @@ impl LockTable {
         let (directory, sequence) = self.tickets.remove(ticket)?;
         let removed = Arc::make_mut(self.directories.get_mut(directory)?).remove(sequence)?;
         self.session_tickets.remove((removed.session, directory, sequence));
+        self.counts.replace(removed.session, 1, 0);
         Some(directory)
     }
 

@@ -5,7 +5,7 @@ use crate::tree::inode::content::Content;
 use crate::tree::inode::set_id::SET_ID;
 use crate::tree::inode::{Body, Inode, InodeExt};
 use crate::tree::txn::Txn;
-use crate::tree::{Change, Ino, Name, Refusal, Reply, SetAttributes, XattrMode};
+use crate::tree::{Change, Ino, Name, Refusal, Reply, SetAttributes, Tree, XattrMode};
 
 /// The only xattr namespace that users can store.
 const USER_PREFIX: &[u8] = b"user.";
@@ -22,13 +22,16 @@ impl Txn<'_> {
             (Some(size), Body::File(content)) => {
                 self.check_growth(content.size(), 0, size)?;
                 let growth = Content::min_stored(size).saturating_sub(content.stored());
-                self.check_space(0, growth)?;
+                self.check_space(ino, 0, growth)?;
                 Some((content.size(), size))
             }
             (Some(_), Body::Directory(_)) => return Err(Refusal::IsADirectory),
             (Some(_), Body::Stream(_)) | (None, _) => None,
             (Some(_), _) => return Err(Refusal::Invalid),
         };
+        if let Some((_, size)) = resized {
+            self.check_znode_length(ino, size)?;
+        }
         let (zxid, stamp, now) = (self.zxid(), self.stamp(), self.now());
         self.update_inode(ino, |inode| {
             if let (Some((_, size)), Body::File(content)) = (resized, &mut inode.body) {
@@ -91,11 +94,10 @@ impl Txn<'_> {
         }
         let before = old.map_or(0, |old| name.len() + old.len()) as u64;
         let after = (name.len() + value.len()) as u64;
-        let total = ext.map_or(0, InodeExt::xattr_bytes);
-        if total + after - before > XATTRS_BYTES_MAX as u64 {
+        if !self.tree.xattr_fits(ino, name, value) {
             return Err(Refusal::XattrTooBig);
         }
-        self.check_space(0, after.saturating_sub(before))?;
+        self.check_space(ino, 0, after.saturating_sub(before))?;
         self.update_inode(ino, |inode| {
             inode.update_ext(|rare| rare.xattrs.insert(name.clone(), value.into()))
         });
@@ -145,6 +147,20 @@ impl Txn<'_> {
             inode.ctime = now;
         }
         self.emit(Change::Attributes { ino });
+    }
+}
+
+impl Tree {
+    /// Returns whether an xattr is within the limits on its own size and on those of one inode.
+    pub(crate) fn xattr_fits(&self, ino: Ino, name: &[u8], value: &[u8]) -> bool {
+        let ext = self.inodes.get(ino).and_then(|inode| inode.ext.as_deref());
+        let old = ext.and_then(|rare| rare.xattrs.get(name));
+        let replaced = old.map_or(0, |old| name.len() + old.len());
+        let others = ext.map_or(0, InodeExt::xattr_bytes) as usize - replaced;
+
+        name.len() <= XATTR_NAME_BYTES_MAX
+            && value.len() <= XATTR_VALUE_BYTES_MAX
+            && others + name.len() + value.len() <= XATTRS_BYTES_MAX
     }
 }
 

@@ -45,7 +45,7 @@ impl Txn<'_> {
         }
         self.check_size(0, manifest.len() as u64)?;
         let names = SNAPSHOTS_NAME.len() + STREAM_NAME.len() + name.len();
-        self.check_space(INODES_MAX, (names + manifest.len()) as u64)?;
+        self.check_space(snapshots.unwrap_or(host), INODES_MAX, (names + manifest.len()) as u64)?;
 
         let snapshots = snapshots.unwrap_or_else(|| {
             let directory = Directory::new(host, Role::Snapshots, self.zxid(), self.tree.name_key);
@@ -80,7 +80,7 @@ impl Txn<'_> {
             return Err(Refusal::AlreadyExists);
         }
         self.check_size(0, manifest.len() as u64)?;
-        self.check_space(0, (manifest.len() as u64).saturating_sub(old.stored()))?;
+        self.check_space(ino, 0, (manifest.len() as u64).saturating_sub(old.stored()))?;
         let (zxid, now) = (self.zxid(), self.now());
         let before = old.attributes(ino).size;
         self.update_inode(ino, |inode| {

@@ -68,7 +68,8 @@ impl Txn<'_> {
             return Err(Refusal::AlreadyExists);
         }
         let target = if let NewNode::Symlink { target } = &create.node { target.len() } else { 0 };
-        self.check_space(1, (name.len() + target) as u64)?;
+        self.check_space(create.parent, 1, (name.len() + target) as u64)?;
+        self.check_new_znode(create.parent, name)?;
         let inode = self.new_inode(create)?;
         let links = i32::from(inode.is_directory());
         let ino = self.add_inode(inode);
@@ -158,7 +159,8 @@ impl Txn<'_> {
         if inode.links >= LINKS_MAX {
             return Err(Refusal::TooManyLinks);
         }
-        self.check_space(0, name.len() as u64)?;
+        self.check_arrival(ino, None, parent, name.len())?;
+        self.check_tree_space(0, name.len() as u64)?;
         let now = self.now();
         if let Some(inode) = self.tree.inodes.get_mut(ino) {
             inode.links += 1;

@@ -25,7 +25,11 @@ impl Txn<'_> {
             }
             None => content.growth(offset, length),
         };
-        self.check_space(0, growth)?;
+        self.check_space(write.ino, 0, growth)?;
+        self.check_znode_length(
+            write.ino,
+            end.max(remainder.as_ref().map_or(size, Content::size)),
+        )?;
         let counts_as_append = write.place == WritePosition::End && self.tree.level >= 2;
         let (zxid, now) = (self.zxid(), self.now());
         self.update_inode(write.ino, |inode| {
@@ -104,7 +108,7 @@ impl Txn<'_> {
             span = Some((span.map_or(offset, |(from, _)| from), end));
         }
         let Some((from, to)) = span else { return Ok(Reply::Done) };
-        self.check_space(0, merged.stored().saturating_sub(content.stored()))?;
+        self.check_space(stored.ino, 0, merged.stored().saturating_sub(content.stored()))?;
         let (zxid, now) = (self.zxid(), self.now());
         self.update_inode(stored.ino, |inode| {
             if let Body::File(content) = &mut inode.body {
@@ -140,7 +144,8 @@ impl Txn<'_> {
             _ => self.check_growth(size, offset, length)?,
         };
         let new_size = if grows { size.max(end) } else { size };
-        self.check_space(0, Content::min_stored(new_size).saturating_sub(content.stored()))?;
+        self.check_space(ino, 0, Content::min_stored(new_size).saturating_sub(content.stored()))?;
+        self.check_znode_length(ino, new_size)?;
         let (zxid, now) = (self.zxid(), self.now());
         self.update_inode(ino, |inode| {
             if let Body::File(content) = &mut inode.body {

@@ -119,8 +119,9 @@ impl Txn<'_> {
         let free_name = [name, &fallback].into_iter().find(is_free).cloned();
         let would_cycle = self.is_within(queue, ino) != Ok(false);
         let (is_directory, from) = (self.directory(ino).is_ok(), self.entry_path(parent, cookie));
+        let can_move = !would_cycle && self.check_crossing(ino, parent, queue).is_ok();
         match free_name {
-            Some(name) if !would_cycle && self.may_requeue_znode(parent, queue, &name) => {
+            Some(name) if can_move && self.may_requeue_znode(parent, queue, &name) => {
                 let resolved = ResolvedEntry { cookie, ino, is_directory };
                 self.move_entry(&from, resolved, &EntryPath { parent: queue, name }, None);
             }

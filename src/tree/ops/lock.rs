@@ -57,7 +57,12 @@ impl Txn<'_> {
             return Err(Refusal::NotPermitted);
         }
         let session = self.live_session()?;
-        self.check_space(1, create.name.len() as u64)?;
+        self.check_lock_process(process)?;
+        self.check_space(create.parent, 1, create.name.len() as u64)?;
+        self.check_new_znode(create.parent, &create.name)?;
+        if !self.has_room_for_locks(1) {
+            return Err(Refusal::NoLocks);
+        }
         let mut inode = self.new_inode(create)?;
         inode.set_owner(session);
         let (ino, name) = (Ino(self.tree.next_ino), create.name.clone());
@@ -73,6 +78,7 @@ impl Txn<'_> {
             create.wait,
         )?;
         self.add_inode(inode);
+        self.tree.charge(create.parent, ino);
         match behind {
             Some(cookie) => self.tree.hide_ticket(create.parent, cookie, ino),
             None => {
@@ -118,7 +124,7 @@ impl Txn<'_> {
         let Some((cookie, visible)) = found.entries.find(name) else { return };
         if visible != ticket {
             self.unhide_ticket(directory, (cookie, sequence));
-            return self.drop_link(ticket);
+            return self.release_name(ticket);
         }
         if let Some((key, next)) = found.next_hidden(cookie) {
             self.unhide_ticket(directory, key);
@@ -127,7 +133,7 @@ impl Txn<'_> {
             self.remove_entry(directory, cookie);
         }
         self.touch_listing(directory, 0);
-        self.drop_link(ticket);
+        self.release_name(ticket);
     }
 
     /// Removes a ticket from the directory's hidden tickets.
@@ -145,6 +151,10 @@ impl Txn<'_> {
             return Err(Refusal::WouldBlock);
         }
         let (zxid, stamp) = (self.zxid(), self.stamp());
+        self.check_lock_process(&lock.who)?;
+        if !self.has_room_for_locks(1) && self.tree.locks.would_grow(session, zxid, lock) {
+            return Err(Refusal::NoLocks);
+        }
         let (granted, others) = self.tree.locks.lock(session, zxid, stamp, lock)?;
         self.emit_grants(others);
         Ok(match granted {
@@ -161,8 +171,16 @@ impl Txn<'_> {
         end: u64,
     ) -> Result<Reply, Refusal> {
         let owner = Owner { session: self.live_session()?, owner };
+        let span = Span { start, end };
+        if let Some(uid) = self.tree.locks.user_of_split_range(ino, owner, span) {
+            self.act_for(uid);
+            if !self.has_room_for_locks(1) {
+                return Err(Refusal::NoLocks);
+            }
+        }
+
         let zxid = self.zxid();
-        let granted = self.tree.locks.unlock(ino, owner, Span { start, end }, zxid)?;
+        let granted = self.tree.locks.unlock(ino, owner, span, zxid)?;
         self.emit_grants(granted);
         Ok(Reply::Done)
     }

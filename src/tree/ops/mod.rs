@@ -9,6 +9,6 @@ pub(crate) mod ephemeral;
 mod lock;
 pub(crate) mod orphan;
 mod remove;
-mod rename;
+pub(crate) mod rename;
 pub(crate) mod replace;
 pub(crate) mod roles;

@@ -36,14 +36,14 @@ impl Txn<'_> {
         }
         self.remove_entry(parent, cookie);
         self.touch_listing(parent, 0);
-        self.drop_link(ino);
+        self.release_name(ino);
     }
 
     fn remove_directory_entry(&mut self, parent: Ino, cookie: Cookie, ino: Ino) {
         self.track_directory_removal(parent, ino);
         self.remove_entry(parent, cookie);
         self.touch_listing(parent, -1);
-        self.drop_link(ino);
+        self.release_name(ino);
     }
 
     /// Removes an entry of any kind, without checks. A directory's contents are deleted later as

@@ -59,8 +59,11 @@ impl Txn<'_> {
             self.check_may_remove_name(to.parent, target.ino)?;
         } else {
             let growth = to.name.len().saturating_sub(from.name.len());
-            self.check_space(0, growth as u64)?;
+            let old_name = Some((from.parent, from.name.len()));
+            self.check_arrival(moved.ino, old_name, to.parent, to.name.len())?;
+            self.check_tree_space(0, growth as u64)?;
         }
+        self.check_znode_move(moved.ino, &from, &to)?;
         self.move_entry(&from, moved, &to, target);
         self.claim(&from, &to, moved.ino);
         Ok(Reply::Done)
@@ -112,7 +115,8 @@ impl Txn<'_> {
         if matches!(inode.body, Body::Stream(_)) {
             return Err(Refusal::NotPermitted);
         }
-        self.check_destination(inode, to.parent, &to.name)
+        self.check_destination(inode, to.parent, &to.name)?;
+        self.check_crossing(moved.ino, from.parent, to.parent)
     }
 
     /// Checks that `moved` may replace `target`.
@@ -169,7 +173,7 @@ impl Txn<'_> {
             self.touch_listing(to.parent, moved_directories - replaced);
         }
         if let Some(target) = target {
-            self.drop_link(target.ino);
+            self.release_name(target.ino);
         }
     }
 
@@ -198,8 +202,9 @@ impl Txn<'_> {
         }
     }
 
-    /// Updates the `ctime` of a moved inode and, for a directory, its parent.
+    /// Updates the `ctime` and the quotas of a moved inode and, for a directory, its parent.
     fn reparent(&mut self, ino: Ino, parent: Ino) {
+        self.settle_quotas(ino);
         let now = self.now();
         let inode = self.tree.inodes.get_mut(ino).expect(INODE_EXISTS);
         inode.ctime = now;

@@ -3,6 +3,8 @@
 use crate::limits::SLOTS_MAX;
 use crate::tree::access::fence::FENCE_XATTR;
 use crate::tree::access::root_squash::SQUASH_XATTR;
+use crate::tree::level::DIRECTORY_QUOTA_LEVEL;
+use crate::tree::space::QUOTA_XATTR;
 use crate::tree::txn::Txn;
 use crate::tree::{EphemeralOptions, Ino, Refusal, Reply, Role, Tree};
 use std::ops::RangeInclusive;
@@ -36,6 +38,7 @@ impl Txn<'_> {
             ROLE_XATTR => self.set_role(ino, value.unwrap_or(Role::Plain.name().as_bytes())),
             FENCE_XATTR => self.set_fence(ino, value.unwrap_or(b"")),
             SQUASH_XATTR => self.set_squash(ino, value.unwrap_or(b"0")),
+            QUOTA_XATTR if self.tree.level >= DIRECTORY_QUOTA_LEVEL => self.set_quota(ino, value),
             SLOTS_XATTR => self.set_slots(ino, value.unwrap_or(b"1")),
             BIND_XATTR => self.set_ephemeral_options(ino, |terms| {
                 terms.bound = match value.unwrap_or(b"host") {

@@ -57,6 +57,7 @@ pub enum Refusal {
     /// A built-in entry would be removed, renamed or replaced.
     Busy,
     NoXattr,
+    /// An xattr is too large, or a quota is used up.
     XattrTooBig,
     /// The lock is taken and the request does not wait.
     WouldBlock,
@@ -80,6 +81,15 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// A quota is used up. The enum cannot gain a variant, so this shares one whose errno is
+    /// ENOSPC. Only `SetXattr` can have the other meaning; see [`crate::tree::Tree::xattr_fits`].
+    pub(crate) const OVER_QUOTA: Refusal = Refusal::XattrTooBig;
+
+    /// Like [`Refusal::errno`], but EDQUOT for [`Refusal::OVER_QUOTA`].
+    pub(crate) fn errno_with_quotas(self) -> i32 {
+        if self == Refusal::OVER_QUOTA { libc::EDQUOT } else { self.errno() }
+    }
+
     /// Returns the errno for this rejection.
     pub fn errno(self) -> i32 {
         match self {

@@ -59,7 +59,7 @@ impl Txn<'_> {
             return Err(Refusal::Fenced);
         }
         self.check_znode_role(ino, role)?;
-        self.check_space(1, 0)?;
+        self.check_space(ino, 1, 0)?;
         // In an `ephemeral` directory, the new entry would otherwise belong to the mount.
         self.session = SessionId::NONE;
         let directory = self.promote_znode(ino);

@@ -146,8 +146,9 @@ impl Txn<'_> {
         if !self.tree.passes_fences(create.parent, self.session) {
             return Err(Refusal::Fenced);
         }
-        self.check_acl_fits(&state.acl)?;
-        self.check_space(2, name.len() as u64)?;
+        self.check_acl_fits(create.parent, &state.acl)?;
+        self.check_space(create.parent, 2, name.len() as u64)?;
+        self.check_new_znode(create.parent, &create.name)?;
         let new = NewZnode { name, data: None, acl: &state.acl, lifetime: Lifetime::Persistent };
         let file = self.create_znode(create.parent, &new, None);
         let inode = self.inode_mut(file);
@@ -162,7 +163,7 @@ impl Txn<'_> {
     pub fn graft_znode(&mut self, ino: Ino, state: &ZnodeState) -> Result<(), Refusal> {
         let Some(znode) = self.tree.znode_record(ino) else { return Ok(()) };
         if znode.acl != state.acl {
-            self.check_acl_fits(&state.acl)?;
+            self.check_acl_fits(ino, &state.acl)?;
             self.replace_acl(ino, state.acl.clone());
         }
         if state.is_null && self.tree.znodes().of(ino).is_some_and(|it| it.data_length() > 0) {
@@ -186,10 +187,10 @@ impl Txn<'_> {
         Ok(())
     }
 
-    fn check_acl_fits(&self, acl: &AclList) -> Result<(), Refusal> {
+    fn check_acl_fits(&self, at: Ino, acl: &AclList) -> Result<(), Refusal> {
         if acl.bytes() > ACL_BYTES_MAX as u64 {
             return Err(Refusal::Invalid);
         }
-        self.check_space(0, acl.bytes())
+        self.check_space(at, 0, acl.bytes())
     }
 }

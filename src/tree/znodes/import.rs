@@ -75,7 +75,7 @@ impl ZnodeImport {
     }
 
     fn txn(&mut self, session: SessionId) -> Txn<'_> {
-        Txn { tree: &mut self.0, session, changes: Vec::new() }
+        Txn::new(&mut self.0, session)
     }
 }
 

@@ -26,6 +26,7 @@ mod graft;
 mod import;
 mod invariants;
 mod lock_directories;
+mod mount_quotas;
 mod mount_rules;
 mod path;
 mod plan;
@@ -39,7 +40,6 @@ pub(crate) mod tests;
 mod totals;
 mod tracking;
 mod update;
-mod usage;
 mod view;
 
 pub(crate) use acl::*;

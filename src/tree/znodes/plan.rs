@@ -9,11 +9,11 @@ use super::path;
 use super::quotas::QuotaCheck;
 use super::request::{ANY_VERSION, CreateMode, Lifetime, Namespace, Operation, ZnodeError};
 use super::table::Origin;
-use super::usage::SubtreeUsage;
 use super::view::ZnodeView;
 use crate::limits::{ACL_BYTES_MAX, EPHEMERALS_MAX, LOCK_QUEUE_MAX};
+use crate::tree::space::SubtreeUsage;
 use crate::tree::txn::Txn;
-use crate::tree::{Content, Ino, Role, Scope, SessionId};
+use crate::tree::{Content, Ino, Refusal, Role, Scope, SessionId};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -35,6 +35,9 @@ pub(super) struct Plan<'a> {
     added_inodes: u64,
     added_bytes: u64,
     added_ephemerals: usize,
+    added_tickets: u64,
+    /// What the update adds to each directory's quota.
+    charges: BTreeMap<Ino, SubtreeUsage>,
 }
 
 /// A znode as the operations so far leave it.
@@ -80,6 +83,8 @@ impl<'a> Plan<'a> {
             added_inodes: 0,
             added_bytes: 0,
             added_ephemerals: 0,
+            added_tickets: 0,
+            charges: BTreeMap::new(),
         }
     }
 
@@ -87,6 +92,7 @@ impl<'a> Plan<'a> {
     /// znode, or of a new znode's parent, unless the update creates that.
     pub fn add(&mut self, operation: &Operation) -> Result<Option<Ino>, ZnodeError> {
         self.remaining -= 1;
+        let before = SubtreeUsage::new(self.added_inodes, self.added_bytes);
         let ino = match operation {
             Operation::Create { path, data, acl, mode } => {
                 self.create(path, self.data_bytes(data)?, acl, *mode)?
@@ -119,8 +125,43 @@ impl<'a> Plan<'a> {
             Operation::Fail(error) => return Err(*error),
         };
 
-        let space = self.txn.check_space(self.added_inodes, self.added_bytes);
+        let mut added = SubtreeUsage::new(self.added_inodes, self.added_bytes);
+        added += -before;
+
+        let space = self.txn.check_tree_space(self.added_inodes, self.added_bytes);
+        let space = space.and_then(|()| self.charge_directories(operation, added));
         space.map(|()| ino).map_err(|_| ZnodeError::QuotaExceeded)
+    }
+
+    /// Checks what an operation adds against the quotas of the directories above its znode.
+    fn charge_directories(
+        &mut self,
+        operation: &Operation,
+        added: SubtreeUsage,
+    ) -> Result<(), Refusal> {
+        let tree = &*self.txn.tree;
+        let path = match operation {
+            _ if tree.ledger.is_empty() || added == SubtreeUsage::default() => return Ok(()),
+            Operation::Create { path, .. } => parent_path(path).unwrap_or(path),
+            Operation::SetData { path, .. } | Operation::SetAcl { path, .. } => path,
+            Operation::Delete { .. } | Operation::Check { .. } | Operation::Fail(_) => {
+                return Ok(());
+            }
+        };
+
+        // A znode that this update creates has the quotas of the nearest one that is stored.
+        let Some(mut nearest) = tree.znodes().get(self.namespace, "/") else { return Ok(()) };
+        for name in path.split('/').filter(|name| !name.is_empty()) {
+            let Some(child) = nearest.child(name) else { break };
+            nearest = child;
+        }
+
+        for quota in tree.ledger.quotas_of(nearest.ino) {
+            let charge = self.charges.entry(quota).or_default();
+            *charge += added;
+            self.txn.check_quota(quota, *charge)?;
+        }
+        Ok(())
     }
 
     fn create(
@@ -143,6 +184,8 @@ impl<'a> Plan<'a> {
         if parent.role.has_tickets() {
             require(is_ephemeral, ZnodeError::BadArguments)?;
             self.check_ticket(&parent, &path)?;
+            self.added_tickets += 1;
+            require(self.txn.has_room_for_locks(self.added_tickets), ZnodeError::QuotaExceeded)?;
         }
         if is_ephemeral {
             self.added_ephemerals += 1;

@@ -1,13 +1,14 @@
 //! ZooKeeper's quotas, which limit the number of znodes and the bytes of data in a subtree.
 //!
 //! The quota of `/app` consists of the znodes `zookeeper_limits` and `zookeeper_stats` in
-//! `/zookeeper/quota/app`. Only the innermost quota above a znode is checked, as in ZooKeeper.
+//! `/zookeeper/quota/app`. A client is held only to the innermost quota above a znode, as in
+//! ZooKeeper.
 
 use super::events::EventKind;
 use super::request::{Namespace, ZnodeError};
-use super::usage::SubtreeUsage;
 use super::view::{ZnodeView, Znodes};
 use crate::limits::QUOTA_LIMITS_BYTES_MAX;
+use crate::tree::space::{QuotaLimits, SubtreeUsage};
 use std::collections::BTreeMap;
 
 const QUOTA_ROOT: &str = "/zookeeper/quota";
@@ -56,14 +57,29 @@ impl Limits {
 }
 
 /// A quota, and the path of the subtree that it limits.
-pub(super) struct Quota<'t, 'p> {
+pub(super) struct ZnodeQuota<'t, 'p> {
     pub subject: &'p str,
     directory: ZnodeView<'t>,
 }
 
+impl ZnodeQuota<'_, '_> {
+    /// Returns `None` if the quota only warns.
+    pub fn hard_limits(&self) -> Option<QuotaLimits> {
+        let Limits { znodes, bytes } = Limits::of(self.directory);
+        let hard = |limit: Option<Limit>| limit.filter(|it| it.is_hard).map(|it| it.value as u64);
+
+        let limits = QuotaLimits { bytes: hard(bytes), inodes: hard(znodes) };
+        (limits != QuotaLimits::default()).then_some(limits)
+    }
+}
+
 impl<'t> Znodes<'t> {
+    pub(super) fn has_quotas(self) -> bool {
+        self.get(Namespace::Main, QUOTA_ROOT).is_some_and(|root| root.child_count() > 0)
+    }
+
     /// Returns the quotas whose subtrees contain `path`, outermost first.
-    pub(super) fn quotas_above<'p>(self, path: &'p str) -> Vec<Quota<'t, 'p>> {
+    pub(super) fn quotas_above<'p>(self, path: &'p str) -> Vec<ZnodeQuota<'t, 'p>> {
         let mut quotas = Vec::new();
         let mut above = self.get(Namespace::Main, QUOTA_ROOT);
         let mut end = 0;
@@ -73,7 +89,7 @@ impl<'t> Znodes<'t> {
             let Some(directory) = above else { break };
             end += 1 + name.len();
             if directory.child(LIMITS_NAME).is_some() {
-                quotas.push(Quota { subject: &path[..end], directory });
+                quotas.push(ZnodeQuota { subject: &path[..end], directory });
             }
         }
         quotas
@@ -107,16 +123,16 @@ impl QuotaCheck {
         change: SubtreeUsage,
     ) -> Result<(), ZnodeError> {
         let quotas = znodes.quotas_above(path);
-        for Quota { subject, .. } in &quotas {
+        for ZnodeQuota { subject, .. } in &quotas {
             let usage = self.usage.entry((*subject).to_owned());
             *usage.or_insert_with(|| znodes.usage_at(subject)) += change;
         }
-        let Some(quota) = quotas.last().filter(|_| change.znodes >= 0) else { return Ok(()) };
+        let Some(quota) = quotas.last().filter(|_| change.count >= 0) else { return Ok(()) };
 
         let limits = Limits::of(quota.directory);
         let usage = self.usage[quota.subject];
         for (unit, limit, changed, used) in [
-            ("znodes", limits.znodes, change.znodes, usage.znodes),
+            ("znodes", limits.znodes, change.count, usage.count),
             ("bytes", limits.bytes, change.bytes, usage.bytes),
         ] {
             let exceeded = limit.filter(|limit| changed != 0 && used > limit.value);

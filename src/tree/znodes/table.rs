@@ -4,7 +4,7 @@ use super::acl::AclList;
 use super::events::EventLog;
 use super::following::Following;
 use super::request::{Lifetime, PasswordHash};
-use super::usage::SubtreeUsage;
+use crate::tree::space::SubtreeUsage;
 use crate::tree::tracked::{BeforeImage, Tracked};
 use crate::tree::{Ino, ReplicaId, SessionId, Stamp, Tree, Zxid};
 use crate::util::cow_map::CowMap;
@@ -195,6 +195,11 @@ impl ZnodeTable {
         self.nodes.iter().map(|(_, znode)| znode.stored()).sum()
     }
 
+    /// Returns the share of one inode in [`ZnodeTable::stored`].
+    pub fn stored_by(&self, ino: Ino) -> u64 {
+        self.nodes.get(ino).map_or(0, Znode::stored)
+    }
+
     /// Returns the ephemeral znodes of all sessions. Visits every znode.
     pub(in crate::tree) fn ephemeral_inodes(&self) -> impl Iterator<Item = Ino> {
         let ephemeral = self.nodes.iter().filter(|(_, it)| it.lifetime() == Lifetime::Ephemeral);
@@ -249,6 +254,7 @@ impl Tree {
             table.sweepable.insert(ino, ());
         }
         self.bytes += znode.stored();
+        self.ledger.resize(ino, 0, znode.stored());
         znode.acl = table.share(znode.acl);
         table.nodes.insert(ino, znode);
     }
@@ -265,6 +271,7 @@ impl Tree {
         }
         self.znodes.sweepable.remove(ino);
         self.bytes -= znode.stored();
+        self.ledger.resize(ino, znode.stored(), 0);
         Some(znode)
     }
 

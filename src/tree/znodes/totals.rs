@@ -5,9 +5,9 @@
 //! counts anew. They are part of neither snapshots nor the state hash.
 
 use super::request::Namespace;
-use super::usage::SubtreeUsage;
 use super::view::{ZnodeView, Znodes};
 use crate::tree::inode::{Body, Inode};
+use crate::tree::space::SubtreeUsage;
 use crate::tree::{Ino, Tree};
 
 impl Znodes<'_> {

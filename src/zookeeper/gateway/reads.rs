@@ -87,7 +87,7 @@ impl<'t, 'c> Reads<'t, 'c> {
     /// Returns the current data of a quota's statistics znode, or `None` for any other path.
     fn quota_usage(&mut self, path: &str) -> Option<Vec<u8>> {
         let usage = self.znodes.quota_statistics(path)?;
-        self.charge(usage.znodes as usize * VISIT_BYTES);
+        self.charge(usage.count as usize * VISIT_BYTES);
         Some(usage.to_data())
     }
 

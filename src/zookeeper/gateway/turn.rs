@@ -181,8 +181,8 @@ impl Turn<'_> {
         let mut usage = tree.usage();
         // A new znode can also turn its parent into a directory.
         usage.inodes += 2 * steps;
-        let is_full = usage.inodes > usage.limits.inodes
-            || usage.bytes + bytes as u64 > usage.limits.tree_bytes;
+        let capacity = tree.user_capacity();
+        let is_full = usage.inodes > capacity.inodes || usage.bytes + bytes as u64 > capacity.bytes;
         let ephemerals = match &self.connection.phase {
             Phase::Attached(it) => tree.znodes().ephemeral_count_of(it.session),
             _ => 0,

@@ -118,7 +118,7 @@ fn health_alarm(warning: Warning<'_>) -> Alarm {
     let kind = match warning {
         Warning::Listener(_) | Warning::Ensemble(_) | Warning::Key(_) => Kind::Member,
         Warning::Mount(_) | Warning::Offline(_) => Kind::Mount,
-        Warning::Disk(_) => Kind::Disk,
+        Warning::Disk(_) | Warning::Tree(_) => Kind::Disk,
         Warning::Observer(_) => Kind::Observer,
         Warning::Job(_) | Warning::Holder(_) => Kind::Job,
     };
