@@ -112,7 +112,7 @@ fn register_remote_service(node: &Node, backup: &Arc<Backup>, mounts: &Arc<Serve
         write_reply(&mut call, outcome)?;
         body.map_or(Ok(()), |rest| write_body(rest, call))
     };
-    node.bulk().offer(SERVICE, Arc::new(serve));
+    node.bulk().offer_to_all(SERVICE, Arc::new(serve));
 }
 
 /// Binds `RUN/NAME.sock`. Logs the error and returns `None` on failure.

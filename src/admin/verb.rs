@@ -74,6 +74,7 @@ verbs! {
     Sessions = "sessions",
     Status = "status",
     TokenIssue = "token.issue",
+    TokenIssueReader = "token.issue_reader",
     TokenIssueScoped = "token.issue_scoped",
     TokenList = "token.list",
     TokenRevoke = "token.revoke",

@@ -10,7 +10,7 @@ use super::strategy::parse_tasks;
 use crate::cluster::streams::RESTORE;
 use crate::peers::identity::Role;
 use crate::peers::rpc::call::Call;
-use crate::tree::{Ino, ObserverId, Tree, is_tree_node_name};
+use crate::tree::{Ino, ObserverId, Reach, Tree, is_tree_node_name};
 use rustix::io::Errno;
 use std::io;
 
@@ -63,6 +63,8 @@ pub(crate) enum NodeAction<'a> {
 pub(crate) enum Action<'a> {
     /// Read what the tree shows to every host: status, strategies and manifests.
     Inspect,
+    /// The same, of one node.
+    InspectNode(&'a str),
     OnNode(&'a str, NodeAction<'a>),
     BreakLock(Ino),
     /// Anything else, such as reading keys or changing the members.
@@ -82,6 +84,11 @@ pub(crate) enum Denial {
     OtherHost,
     #[error("permission denied: the token of this host does not let it write there")]
     OutOfScope,
+    #[error(
+        "permission denied: the token of this host lets it read only parts of the tree; name a \
+         node there"
+    )]
+    Unreadable,
 }
 
 impl From<Denial> for io::Error {
@@ -89,7 +96,9 @@ impl From<Denial> for io::Error {
         io::Error::from(match denial {
             Denial::ReplicasOnly => Errno::NOTSUP,
             Denial::Private => Errno::NOKEY,
-            Denial::Squashed | Denial::OtherHost | Denial::OutOfScope => Errno::ACCESS,
+            Denial::Squashed | Denial::OtherHost | Denial::OutOfScope | Denial::Unreadable => {
+                Errno::ACCESS
+            }
         })
     }
 }
@@ -117,8 +126,10 @@ pub(super) fn decide(
     let is_squashed = caller.token.map_or(tree.squashes_root(), |it| tree.token_squashes_root(it));
     let may_write = |ino| caller.token.is_none_or(|token| tree.token_may_write(token, ino));
 
+    require(may_read(tree, caller, action), Denial::Unreadable)?;
+
     let (name, action) = match action {
-        Action::Inspect => return Ok(()),
+        Action::Inspect | Action::InspectNode(_) => return Ok(()),
         Action::Administer => return Err(Denial::ReplicasOnly),
         Action::OnNode(_, NodeAction::Control { file: RESTORE, .. }) => {
             return Err(Denial::ReplicasOnly);
@@ -153,6 +164,20 @@ pub(super) fn decide(
     };
     let manages = observer.is_none_or(|it| tree.manages_node(it, node));
     require(is_open_to_all || manages, Denial::OtherHost)
+}
+
+/// Returns whether the caller's token lets it read what `action` is about, if that exists.
+fn may_read(tree: &Tree, caller: &Caller, action: Action<'_>) -> bool {
+    let Some(subtrees) = caller.token.and_then(|token| tree.token_subtrees(token)) else {
+        return true;
+    };
+
+    let path = match action {
+        Action::InspectNode(node) | Action::OnNode(node, _) => format!("/backup/node/{node}"),
+        Action::Inspect => "/backup".into(),
+        Action::BreakLock(_) | Action::Administer => return true,
+    };
+    subtrees.reach(path.as_bytes()) == Reach::Inside
 }
 
 /// Returns whether no new snapshot of a run displaces an old one.

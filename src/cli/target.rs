@@ -10,11 +10,12 @@ use crate::error::Error;
 use crate::node::{Program, TOKEN_PREFIX};
 use crate::observer::state::State;
 use crate::observer::{Observer, ObserverConfig, ObserverKind};
+use crate::tree::Subtrees;
 use crate::util::input;
 use rustix::process::{getegid, geteuid};
 use std::ffi::OsString;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,10 +113,19 @@ impl TargetArgs {
     /// With a quorum, the tree is at least as recent as this call; otherwise a warning is printed.
     /// Set `writable` to get a session, which changes require.
     pub fn remote(&self, writable: bool) -> Result<Option<RemoteTree>, Error> {
+        self.remote_at(writable, &[Path::new("/")])
+    }
+
+    /// Like [`TargetArgs::remote`], for a command that looks only at and below `paths`.
+    pub fn remote_at(
+        &self,
+        writable: bool,
+        paths: &[impl AsRef<Path>],
+    ) -> Result<Option<RemoteTree>, Error> {
         if !self.is_remote() {
             return Ok(None);
         }
-        let remote = self.connect(writable)?;
+        let remote = self.connect_to(writable, subtrees_at(paths))?;
         if !remote.observer.has_caught_up() {
             super::print_error("the cluster has no quorum: the data may be stale");
         }
@@ -136,13 +146,35 @@ impl TargetArgs {
 
     /// Starts an observer and blocks until it has the tree. Set `writable` to get a session.
     pub fn connect(&self, writable: bool) -> Result<RemoteTree, Error> {
+        self.connect_to(writable, None)
+    }
+
+    fn connect_to(&self, writable: bool, wanted: Option<Subtrees>) -> Result<RemoteTree, Error> {
         let kind = if writable { ObserverKind::Process } else { ObserverKind::Reader };
-        let observer = Observer::start(self.observer_config(kind)?)?;
+        let config = self.observer_config(kind)?;
+        let observer = match wanted {
+            Some(wanted) => Observer::start_narrow(config, wanted)?,
+            None => Observer::start(config)?,
+        };
+
         while !observer.wait_until_ready(POLL_INTERVAL)? {}
         let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());
         let owner = Owner { uid, gid, umask: umask() };
         Ok(RemoteTree { files: Files::new(Arc::new(observer.clone()), owner), observer })
     }
+}
+
+/// Returns the subtrees at `paths`, or `None` if one is the root or may lead anywhere.
+fn subtrees_at(paths: &[impl AsRef<Path>]) -> Option<Subtrees> {
+    let plain = |path: &Path| {
+        let names = path.components().filter_map(|component| match component {
+            Component::Normal(name) => Some(name.to_str()),
+            Component::ParentDir => Some(None),
+            _ => None,
+        });
+        Some(names.collect::<Option<Vec<_>>>()?.join("/")).filter(|path| !path.is_empty())
+    };
+    paths.iter().map(|path| plain(path.as_ref())).collect::<Option<Vec<_>>>().map(Subtrees::new)
 }
 
 /// Returns this process's umask.

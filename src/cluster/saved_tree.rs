@@ -35,6 +35,12 @@ impl SavedTree {
             return Err(refused(path, Refusal::Squashed));
         }
         let tree = current_tree(cluster).map_err(|failure| failed(path, failure))?;
+        if !tree.has_all_of(path) {
+            let path = escape::message(String::from_utf8_lossy(path));
+            let problem = "the token of this host lets it read only parts of it";
+            return Err(Error::Other(format!("cannot save {path}: {problem}")));
+        }
+
         let tree = match tree.at_path(path) {
             Some(Ino::ROOT) => tree.without_sessions(),
             _ => tree.extract(path).map_err(|error| refused(&error.path, error.refusal))?,

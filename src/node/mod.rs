@@ -47,6 +47,7 @@ mod known_peers;
 mod metrics;
 mod observer_link;
 pub mod offline;
+mod patch_queue;
 mod peer_handler;
 mod queues;
 mod received_snapshot;

@@ -53,6 +53,11 @@ impl PeerHandler for Shared {
         tokens::classify_denied(self, token)
     }
 
+    fn reads_whole_tree(&self, token: u64) -> bool {
+        let tree = self.tree.read();
+        tree.admits_mounts(token) && tree.token_subtrees(token).is_none()
+    }
+
     fn observe(self: Arc<Self>, mount: &Subject, key: u64, frames: Frames) -> io::Result<()> {
         observer_link::adopt(&self, mount, key, frames)
     }

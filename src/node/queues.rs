@@ -12,6 +12,7 @@ use crate::cluster::mount_host::LeaseCallback;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::rpc::observer::PREPARE_RESTART_TIMEOUT;
 use crate::replica::{ClientId, Failure, Input, MembersAnswer, PeerMessage, Persist, SnapshotMark};
+use crate::tree::projection::Viewer;
 use crate::tree::{Command, Incarnation, Level, Name, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crate::util::waker::Waker;
@@ -142,6 +143,11 @@ pub enum Job {
     /// Writes a snapshot if the log is long. `on_done` is dropped once none is being written.
     PrepareRestart {
         on_done: Sender<()>,
+    },
+    /// Starts to send a projection to an observer.
+    AddViewer {
+        client: ClientId,
+        viewer: Viewer,
     },
     /// Wakes the driver to check state outside the inbox.
     Wake,

@@ -7,16 +7,20 @@
 //! It wakes no connection. Entries are sent with the next update, for example when a writer waits
 //! for that observer, or else by a periodic flush. Idle observers therefore add no latency to a
 //! write, and little CPU time.
+//!
+//! An observer that gets a projection has its own queue of patches in place of the entries.
 
 use super::fanout::FanoutTree;
+use super::patch_queue::{PatchQueue, Queued};
 use super::recent_entries::{EntryFrame, RecentEntries};
 use crate::peers::identity::Subject;
-use crate::peers::rpc::observer::{Update, update_frame};
+use crate::peers::rpc::observer::{Update, entries_frame, update_frame};
 use crate::peers::wire::framed::Frames;
 use crate::peers::wire::polled::PolledStream;
 use crate::replica::ClientId;
 use crate::replica::clients::observers::Notice;
 use crate::tree::Zxid;
+use crate::tree::projection::Feed;
 use crate::util::mailbox::{Mailbox, Taken};
 use crate::util::waker::Waker;
 use bytes::Bytes;
@@ -25,8 +29,8 @@ use raft::eraftpb::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// This many bytes of entries are flushed at the shorter interval, even to strict observers.
@@ -104,6 +108,8 @@ pub struct SendQueue {
     wake_pending: AtomicBool,
     /// Whether the observer is relaxed: writes do not wait for it, and it may serve stale data.
     is_relaxed: bool,
+    /// Set if the observer gets a projection.
+    pub patches: OnceLock<Mutex<PatchQueue>>,
 }
 
 struct QueuedFrame {
@@ -160,14 +166,14 @@ impl SendQueues {
         let published = self.published();
         let queues = Vec::from_iter(self.queues.lock().values().cloned());
 
-        let has_unsent = |queue: &SendQueue| queue.next_entry() <= published || queue.len() > 0;
-        let due = queues.iter().filter(|queue| is_due(queue) && has_unsent(queue));
+        let due = queues.iter().filter(|queue| is_due(queue) && queue.has_unsent(published));
         let woken = Vec::from_iter(due.filter_map(|queue| queue.take_wake_signal()));
         if !woken.is_empty() {
             let _ = self.signals.send_all(woken.into_iter());
         }
 
-        let oldest_wanted = queues.iter().map(|queue| queue.next_entry());
+        let readers = queues.iter().filter(|queue| queue.patches.get().is_none());
+        let oldest_wanted = readers.map(|queue| queue.next_entry());
         self.recent.lock().drop_before(oldest_wanted.fold(published + 1, Zxid::min));
     }
 
@@ -191,6 +197,7 @@ impl SendQueues {
             signals: Arc::clone(&self.signals),
             wake_pending: AtomicBool::new(false),
             is_relaxed,
+            patches: OnceLock::new(),
         });
         self.queues.lock().insert(client, Arc::clone(&queue));
         queue
@@ -239,6 +246,30 @@ impl SendQueues {
         }
     }
 
+    /// Queues images and patches. Call this before their entries are published.
+    pub fn feed(&self, feeds: Vec<(ClientId, Feed)>) {
+        let mut last: Option<(Arc<[u8]>, Bytes)> = None;
+        for (client, feed) in feeds {
+            let Some(queue) = self.get(client) else { continue };
+            let patches = queue.patches.get().expect("a viewer has a queue of patches");
+
+            match feed {
+                Feed::Image(image) => {
+                    patches.lock().push(Queued::Image(image));
+                    queue.wake();
+                }
+                Feed::Patch { zxid, bytes } => {
+                    last.take_if(|(shared, _)| !Arc::ptr_eq(shared, &bytes));
+                    let (_, frame) = last.get_or_insert_with(|| {
+                        let frame = entries_frame(zxid, [&*bytes].into_iter());
+                        (bytes.clone(), frame.expect("a patch fits into a frame").into())
+                    });
+                    patches.lock().push(Queued::Patch { zxid, frame: frame.clone() });
+                }
+            }
+        }
+    }
+
     /// Forwards a notice from the replica to one observer.
     pub fn notify(&self, client: ClientId, notice: Notice) {
         let Some(queue) = self.get(client) else { return };
@@ -282,6 +313,14 @@ impl SendQueue {
 
     pub fn len(&self) -> usize {
         self.frames.lock().len()
+    }
+
+    fn has_unsent(&self, published: Zxid) -> bool {
+        let has_entries = match self.patches.get() {
+            Some(patches) => !patches.lock().is_empty(),
+            None => self.next_entry() <= published,
+        };
+        has_entries || self.len() > 0
     }
 
     pub fn take_keep_alive_ack(&self) -> Option<Update> {

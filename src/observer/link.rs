@@ -7,11 +7,15 @@ use super::relocation::Relocations;
 use super::search::{BACKOFF_MIN, Search, shuffled};
 use super::shared::{Connection, Failover, Job, Shared, Upstream};
 use crate::disk::SnapshotReader;
+use crate::peers::WriteHalf;
 use crate::peers::fanout::RelayServer;
 use crate::peers::rpc::bulk::fetch_as_mount;
 use crate::peers::rpc::observer::{NEWEST_SNAPSHOT, ReplicaConnection, Request, SNAPSHOTS, Update};
 use crate::session::interest::MOVE_REQUEST;
+use crate::peers::wire::framed::{append, invalid, kind};
 use crate::tree::ReplicaId;
+use crate::tree::entry::EntryError;
+use crate::tree::projection::{ImageReader, Piece, PieceKind};
 use crate::util::threads::Shutdown;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -59,6 +63,10 @@ fn push_merged(updates: &mut Vec<Update>, update: Update) {
         }
         (_, update) => updates.push(update),
     }
+}
+
+fn is_image(entries: &[Vec<u8>]) -> bool {
+    matches!(entries, [only] if Piece::parse(only).is_some_and(|it| it.kind != PieceKind::Patch))
 }
 
 impl Connection for Upstream {
@@ -124,7 +132,8 @@ impl Link {
     /// snapshot if the replica requires one.
     fn follow(&mut self, address: &str, connection: ReplicaConnection) -> io::Error {
         let ReplicaConnection { welcome, speaking, mut hearing } = connection;
-        if let Err(error) = speaking.set_timeouts(Some(IO_TIMEOUT), IO_TIMEOUT) {
+        let prepared = speaking.set_timeouts(Some(IO_TIMEOUT), IO_TIMEOUT);
+        if let Err(error) = prepared.and_then(|()| self.name_wanted_paths(&speaking)) {
             return error;
         }
         self.connections += 1;
@@ -138,13 +147,18 @@ impl Link {
         *self.shared.upstream.lock() = Some(upstream.clone());
         self.shared.send_job(Job::Connected(Box::new(upstream)));
         let mut is_first = true;
+        let mut image = ImageReader::default();
         let cause = loop {
             let mut updates = Vec::new();
+            let mut projection = None;
             let result = loop {
                 match self.fanout.next_update(&mut hearing, &writer) {
                     Ok(Update::SnapshotNeeded) => break Err(ErrorKind::NotFound.into()),
                     Ok(Update::Interest { id: MOVE_REQUEST, as_of: Some(to) }) => {
                         self.relocations.request(&self.shared, ReplicaId(to));
+                    }
+                    Ok(Update::Entries { entries, .. }) if is_image(&entries) => {
+                        break self.read_image(&mut image, &entries[0]).map(|it| projection = it);
                     }
                     Ok(update) => push_merged(&mut updates, update),
                     Err(error) => break Err(error),
@@ -153,8 +167,13 @@ impl Link {
                     break Ok(());
                 }
             };
+            if is_first && updates.is_empty() && result.is_err() {
+                self.stop_narrowing();
+            }
             let job = Job::Updates { connection: number, updates };
-            self.shared.inbox.send_all_within(INBOX_LENGTH_MAX, [job]);
+            self.shared
+                .inbox
+                .send_all_within(INBOX_LENGTH_MAX, [job].into_iter().chain(projection));
             // The driver's `Follow` must be the first request. Now that it is answered, the relay
             // can be announced.
             let result = if std::mem::take(&mut is_first) {
@@ -174,6 +193,32 @@ impl Link {
             ErrorKind::NotFound => self.fetch_snapshot(address).err().unwrap_or(cause),
             _ => cause,
         }
+    }
+
+    fn name_wanted_paths(&self, replica: &WriteHalf) -> io::Result<()> {
+        let Some(wanted) = &*self.shared.wanted.lock() else { return Ok(()) };
+
+        let mut frame = Vec::new();
+        append(&mut frame, kind::WANTED_PATHS, &Vec::from_iter(wanted.paths()))?;
+        replica.write(&frame)
+    }
+
+    /// Asks for the whole tree from now on, unless this host has a projection. An older replica
+    /// closes a connection that names paths.
+    fn stop_narrowing(&self) {
+        self.shared.wanted.lock().take_if(|_| !self.shared.tree.read().is_projection());
+    }
+
+    /// Adds a piece to an image. Returns the job that installs it, once it is complete.
+    fn read_image(&self, image: &mut ImageReader, piece: &[u8]) -> io::Result<Option<Job>> {
+        let piece = Piece::parse(piece).expect("it is a piece of an image");
+        let read = image.push(piece, self.shared.config.program.level);
+        if let Err(EntryError::Newer(newer)) = &read {
+            self.shared.fail(format!("the cluster's tree is {newer}"));
+        }
+
+        let tree = read.map_err(|error| invalid(error.to_string()))?;
+        Ok(tree.map(|tree| Job::Restore(Box::new(tree))))
     }
 
     /// Fetches the replica's newest snapshot and passes it to the driver. The same replica is

@@ -91,7 +91,7 @@ use crate::peers::identity::MountCertificate;
 use crate::peers::rpc::call::Call;
 use crate::peers::rpc::{bulk, observer};
 use crate::session::{Client, observer_name};
-use crate::tree::{Command, Ino, Program, Refusal, SessionId, Tree, Zxid};
+use crate::tree::{Command, Ino, Program, Refusal, SessionId, Subtrees, Tree, Zxid};
 use crate::util::threads::ThreadGroup;
 use crate::util::{panics, random};
 use parking_lot::RwLockReadGuard;
@@ -182,8 +182,26 @@ impl Observer {
         config: ObserverConfig,
         kept: Option<KeptSession>,
     ) -> Result<Observer, Error> {
+        Observer::start_with(config, kept, None)
+    }
+
+    /// Like [`Observer::start`], for a process that needs only some subtrees. It may get more.
+    pub(crate) fn start_narrow(
+        config: ObserverConfig,
+        wanted: Subtrees,
+    ) -> Result<Observer, Error> {
+        assert!(config.cache.is_none(), "a cache holds all that the host may read");
+        Observer::start_with(config, None, Some(wanted).filter(Subtrees::are_within_limits))
+    }
+
+    fn start_with(
+        config: ObserverConfig,
+        kept: Option<KeptSession>,
+        wanted: Option<Subtrees>,
+    ) -> Result<Observer, Error> {
+        let token = config.certificate.subject().incarnation;
         let cache = config.cache.as_deref();
-        let cache = cache.map(|cache| cache::open(cache, config.program.level)).transpose()?;
+        let cache = cache.map(|it| cache::open(it, config.program.level, token)).transpose()?;
         let (writer, cached) =
             cache.map_or((None, None), |(writer, cached)| (Some(writer), cached));
         let (was_cached, current_at) =
@@ -197,6 +215,7 @@ impl Observer {
         let relay_server = config.feeds.as_deref().map(start_relay).transpose()?;
         let shared = Arc::new(Shared::new(config, tree));
         *shared.current_at.lock() = current_at;
+        *shared.wanted.lock() = wanted;
         let client = session_client(&shared.config, kept)?;
         let driver = driver::Driver::new(Arc::clone(&shared), client, clock::now());
 

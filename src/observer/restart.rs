@@ -14,7 +14,9 @@ impl Observer {
     /// Has each replica with a long log write a snapshot, and waits a limited time for that. The
     /// observer keeps serving meanwhile.
     pub(crate) fn prepare_restart(&self) {
-        if self.running.shared.config.cache.is_some() || !self.has_quorum() {
+        let replays_log =
+            self.running.shared.config.cache.is_none() && !self.tree().is_projection();
+        if !replays_log || !self.has_quorum() {
             return;
         }
 

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::WriteHalf;
 use crate::peers::rpc::observer::{Request, Standing, Update};
-use crate::tree::{Command, Ino, ReplicaId, SessionId, Tree, Zxid};
+use crate::tree::{Command, Ino, ReplicaId, SessionId, Subtrees, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -53,6 +53,8 @@ pub struct Shared {
     pub current_at: Mutex<Option<SystemTime>>,
     /// Filled and emptied while `tree` is locked, so that both agree.
     pub unsaved: Mutex<Unsaved>,
+    /// The only paths that this observer needs, if it has named any.
+    pub(crate) wanted: Mutex<Option<Subtrees>>,
     /// The address to dial first after the current connection has ended.
     pub next_replica: Mutex<Option<String>>,
     /// The number of a connection that is about to be closed, on which no read lease is taken.
@@ -204,6 +206,7 @@ impl Shared {
             ticked_at: AtomicU64::new(0),
             current_at: Mutex::default(),
             unsaved: Mutex::default(),
+            wanted: Mutex::new(None),
             next_replica: Mutex::default(),
             leaving: AtomicU64::new(0),
             is_refusal_pending: AtomicBool::new(false),

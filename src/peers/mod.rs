@@ -109,6 +109,10 @@ pub trait PeerHandler: Send + Sync {
     fn classify_denied_token(&self, _token: u64) -> Reason {
         Reason::Other
     }
+    /// Returns whether the mounts of an admitted token may read everything.
+    fn reads_whole_tree(&self, _token: u64) -> bool {
+        true
+    }
     /// Serves an observer, or keeps `frames` for another thread to do so. `key` is the key number
     /// of its certificate.
     fn observe(self: Arc<Self>, mount: &Subject, key: u64, frames: Frames) -> io::Result<()>;

@@ -31,6 +31,8 @@ impl Replica {
         if !self.is_tree_loaded {
             self.restored(tree);
         }
+        tree.set_watched(!self.viewers.is_empty());
+
         let (before, mut applied) = (self.ctx.applied, Vec::with_capacity(committed.len()));
         for entry in committed {
             match self.apply_entry(tree, &entry, hook) {
@@ -48,6 +50,7 @@ impl Replica {
         }
         if self.ctx.applied > before {
             self.clients.find_kept(&self.ctx, tree);
+            self.watermarks.follow_orphans(tree, self.ctx.config.id);
             self.report_applied();
             self.observe_leader();
             self.change_members();
@@ -76,6 +79,8 @@ impl Replica {
         self.is_tree_loaded = true;
         self.bootstrap.reload(tree);
         self.sessions.reload(tree, now);
+        self.watermarks.reload(tree, self.ctx.config.id);
+        self.viewers.restart(tree);
         self.reload_members(tree);
         if let Err(fatal) = feature_level::check_level(&self.ctx, tree) {
             self.outbox.stop(fatal);
@@ -142,6 +147,8 @@ impl Replica {
         proposal: Proposal,
     ) -> Result<Option<Applied>, Fatal> {
         let outcome = tree.apply(zxid, stamp, &proposal);
+        self.viewers.follow(tree, &proposal, &outcome);
+
         let applied = self.handle_outcome(tree, zxid, stamp, proposal, outcome);
         feature_level::check_level(&self.ctx, tree).map(|()| applied)
     }
@@ -219,11 +226,13 @@ impl Replica {
                 if let Some(view) = tree.session(*session) {
                     self.sessions.opened(&view, self.ctx.now.monotonic);
                 }
+                self.watermarks.follow_session(tree, self.ctx.config.id, *session);
                 // The observer's earlier changes may not be visible on other mounts yet.
                 self.relay.await_visible(&self.ctx, &mut self.coherence, *session, tree.zxid());
             }
             Change::SessionEnded { session } => {
                 self.sessions.ended(*session);
+                self.watermarks.follow_session(tree, self.ctx.config.id, *session);
                 self.clients.session_ended(
                     &self.ctx,
                     &mut self.outbox,

@@ -83,11 +83,13 @@ pub use status::ReplicaStatus;
 
 use crate::error::Error;
 use crate::session::{Client, KeptSession};
+use crate::tree::projection::Viewers;
 use crate::tree::{SessionId, Tree};
 use crate::util::splitmix::mix;
 use clients::Clients;
 use clients::balance::Balancer;
 use clients::observers::Relay;
+use clients::watermarks::ObserverWatermarks;
 use coherence::Coherence;
 use consensus::commit_notice::LastAck;
 use consensus::detour::Detour;
@@ -129,6 +131,9 @@ pub struct Replica {
     clients: Clients,
     relay: Relay,
     balancer: Balancer,
+    watermarks: ObserverWatermarks,
+    /// The observers that get a projection in place of the log.
+    pub(crate) viewers: Viewers<ClientId>,
     sessions: SessionTable,
     coherence: Coherence,
 
@@ -178,6 +183,8 @@ impl Replica {
             clients: Clients::default(),
             relay: Relay::default(),
             balancer: Balancer::default(),
+            watermarks: ObserverWatermarks::default(),
+            viewers: Viewers::default(),
             sessions: SessionTable::default(),
             coherence: Coherence::new(&config),
             members: Membership::new(config.id, config.incarnation),

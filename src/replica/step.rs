@@ -43,13 +43,17 @@ impl Replica {
                 self.relay.add_observer(&self.ctx, &mut self.coherence, client, session, zxid)
             }
             Input::ObserverLeft { client } => {
+                self.viewers.remove(client);
                 self.relay.remove_observer(&mut self.coherence, client)
             }
             Input::Interest { client, id, as_of, marks } => {
                 let update = InterestUpdate { client, id, as_of, marks };
                 self.relay.on_interest(&self.ctx, &mut self.outbox, &mut self.coherence, update)
             }
-            Input::Relay { client, proposals } => self.relay.queue_proposals(client, proposals),
+            Input::Relay { client, mut proposals } => {
+                proposals.retain(|proposal| !self.watermarks.take_report(proposal));
+                self.relay.queue_proposals(client, proposals);
+            }
             Input::RelayKeepAlive { client, session, sent } => {
                 // This is the only way to learn the session of an observer that never writes.
                 self.relay.record_session(client, session);

@@ -23,6 +23,7 @@ impl Replica {
         self.tick_sessions();
         self.balance_observers();
         self.levels.tick(&self.ctx, &mut self.outbox, &self.inbound);
+        self.watermarks.tick(&self.ctx, &mut self.outbox);
         self.coherence.tick(&self.ctx, &mut self.outbox);
         self.proposer.broadcast_clock(&self.ctx, &mut self.outbox);
         self.expire(self.ctx.is_leader_overdue());

@@ -14,7 +14,7 @@ pub const EPHEMERAL: &str = "ephemeral";
 pub const MOVE: [&str; 2] = ["here", "there"];
 pub const QUEUE: &str = "queue";
 /// A marker file, created last.
-const READY: &str = "ready";
+pub const READY: &str = "ready";
 
 pub fn register(index: usize) -> String {
     format!("register{index}")

@@ -10,7 +10,8 @@ use super::history::{Attributed, Author, Authored, Erase, Origin};
 use super::level::{ATTENDANCE_LEVEL, Level, QUOTA_LEVEL, ZNODE_LEVEL};
 use super::znodes::{Attachment, FollowCommand, RequestPosition, ZnodeCommand, ZnodeReply};
 use super::{
-    Command, ConditionalBreak, Ino, Op, Refusal, Replace, Reply, ScopedToken, SkipZxids, XattrMode,
+    Command, ConditionalBreak, Ino, Op, OrphanCommand, ReadToken, Refusal, Replace,
+    ReplicaWatermark, Reply, ScopedToken, SkipZxids, XattrMode,
 };
 use crate::limits::PEER_FRAME_BYTES_MAX;
 use bincode::config::standard;
@@ -62,6 +63,9 @@ envelopes! {
     b"skip" => SkipZxids(SkipZxids),
     b"token" => IssueScopedToken(ScopedToken),
     b"follow" => Follow(FollowCommand),
+    b"orphans" => Orphans(OrphanCommand),
+    b"watermark" => Watermark(ReplicaWatermark),
+    b"reader" => IssueReadToken(ReadToken),
 }
 
 /// Defines both directions for results that [`Reply`] has no variant for. They carry no tag: the

@@ -15,6 +15,7 @@ impl Tree {
             || self.znodes.has_work()
             || !self.ended_sessions.is_empty()
             || !self.dirs_to_empty.is_empty()
+            || self.watermarks.first_passed().is_some()
     }
 
     /// Sets the budget of deferred work per entry, for tests. All replicas must use the same value,
@@ -37,6 +38,10 @@ impl Txn<'_> {
 
     /// Performs one batch of deferred work. Locks come first, because other clients wait for them.
     pub fn run_deferred_work(&mut self) {
+        if !self.tree.ended_sessions.is_empty() && !self.tree.watermarks.pending.is_empty() {
+            self.tree.raise_lowest_watermark();
+        }
+
         let mut budget = self.tree.work_budget;
         self.release_ended_locks(&mut budget);
         self.clean_up_client_sessions(&mut budget);
@@ -50,6 +55,7 @@ impl Txn<'_> {
         {
             self.empty_directory(directory, &mut budget);
         }
+        self.release_passed_orphans(&mut budget);
     }
 
     /// Removes an ended session's ephemeral entries, then releases its orphans, within `budget`.
@@ -63,7 +69,7 @@ impl Txn<'_> {
             *budget -= 1;
         }
         while *budget > 0
-            && let Some(ino) = self.first_open_orphan(session)
+            && let Some(ino) = self.first_kept_orphan(session)
         {
             self.release_orphan(ino, session);
             *budget -= 1;
@@ -90,9 +96,8 @@ impl Txn<'_> {
         }
     }
 
-    fn first_open_orphan(&self, session: SessionId) -> Option<Ino> {
-        let ((owner, ino), ()) = self.tree.open_orphans.from((session, Ino(0))).next()?;
-        (owner == session).then_some(ino)
+    fn first_kept_orphan(&self, session: SessionId) -> Option<Ino> {
+        self.tree.kept_by_name(session).next()
     }
 
     fn first_cookie(&self, directory: Ino) -> Option<u64> {

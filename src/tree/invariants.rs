@@ -169,7 +169,9 @@ impl Tree {
         }
         for (ino, orphan) in self.orphans.iter() {
             let open = open_in.remove(&ino).unwrap_or(0);
-            if orphan.open_count != open || (open == 0 && !self.dirs_to_empty.contains(ino)) {
+            let is_awaited = self.dirs_to_empty.contains(ino)
+                || self.watermarks.pending.contains((orphan.unlinked_at, ino));
+            if orphan.open_count != open || (open == 0 && !is_awaited) {
                 return Err(format!(
                     "orphan {ino} has open count {}, but is open in {open} sessions",
                     orphan.open_count
@@ -181,6 +183,7 @@ impl Tree {
             .iter()
             .map(|(ino, _)| ino)
             .chain(open_in.into_keys())
+            .chain(self.pending_orphans(0).map(|orphan| orphan.ino))
             .find(|ino| !self.orphans.contains(*ino))
         {
             return Err(format!("inode {ino} is open or pending deletion, but is not an orphan"));

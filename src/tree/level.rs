@@ -49,6 +49,10 @@ pub(crate) const DIRECTORY_QUOTA_LEVEL: Level = 5;
 pub(super) const RESERVE_LEVEL: Level = 5;
 /// The level from which the locks of a host and of the tree are limited.
 pub(super) const LOCK_LIMIT_LEVEL: Level = 5;
+/// The level from which observers release orphans by a watermark.
+pub(crate) const WATERMARK_LEVEL: Level = 5;
+/// The level that tokens with paths to read need.
+pub(crate) const READ_SCOPE_LEVEL: Level = 5;
 
 /// The maximum length of a version string, in bytes.
 const VERSION_BYTES_MAX: usize = 64;

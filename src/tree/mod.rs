@@ -64,6 +64,7 @@ mod level;
 pub mod locks;
 mod meta;
 mod ops;
+pub(crate) mod projection;
 mod queries;
 mod recovery;
 mod snapshot;
@@ -89,17 +90,17 @@ pub(crate) use access_tests::backup_nodes as backup_node_tests;
 pub(crate) use inode::content::Content;
 pub use inode::set_id::{SET_ID, set_id_lost};
 pub(crate) use lasting::{HELD, PAUSED, Xattr};
-pub(crate) use level::DIRECTORY_QUOTA_LEVEL;
-pub(crate) use level::SCOPE_LEVEL;
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
-pub(crate) use meta::scope::Scope;
-pub(crate) use meta::tokens::ScopedToken;
+pub(crate) use level::{DIRECTORY_QUOTA_LEVEL, READ_SCOPE_LEVEL, SCOPE_LEVEL, WATERMARK_LEVEL};
+pub(crate) use meta::scope::{Reach, Scope, Subtrees};
+pub(crate) use meta::tokens::{ReadToken, ScopedToken};
 pub use meta::tokens::{TOKEN_LIFE_MAX, TOKEN_USES_MAX, TOKENS_MAX, TokenView};
 pub(crate) use ops::conditional_break::ConditionalBreak;
 pub use ops::ephemeral::{CLAIMED, Leased};
 pub(crate) use ops::replace::{Replace, Revision};
 pub(crate) use ops::roles::REREGISTER_XATTR;
 pub use ops::roles::{BIND_XATTR, LEASE_XATTR, ROLE_XATTR, SLOTS_XATTR};
+pub(crate) use ops::watermarks::{OrphanCommand, ReplicaWatermark};
 pub(crate) use recovery::{BackupOrigin, LOST_HISTORY, LOST_TREE, SkipZxids, TREE_NODE, zxid_at};
 pub(crate) use space::{Capacity, QUOTA_XATTR, QuotaLimits, USAGE_XATTR};
 pub use types::arguments::*;
@@ -142,9 +143,10 @@ pub struct Tree {
     inodes: tracked::Tracked<Inode>,
     next_ino: u64,
     /// Unlinked inodes that cannot be freed yet.
-    orphans: CowMap<Ino, Orphan, 64>,
+    orphans: tracked::Tracked<Orphan>,
     /// For each session, the orphans that it has not released yet.
     open_orphans: CowMap<(SessionId, Ino), (), 64>,
+    watermarks: ops::watermarks::Watermarks,
     /// The inodes that have a fence. Derived from `inodes`.
     fenced: CowMap<Ino, (), 64>,
     /// Removed directories whose entries still await deferred deletion.
@@ -170,6 +172,8 @@ pub struct Tree {
     /// The units of deferred work per entry: [`WORK_IN_ONE_ENTRY_MAX`], except in tests.
     work_budget: usize,
     journal: history::Journal,
+    /// In a [`projection`], the token of the host that it is for.
+    projected_for: Option<u64>,
 }
 
 /// A command as the core sees it. Its level, permission, fences and dispatch are exhaustive matches
@@ -251,6 +255,9 @@ pub(crate) enum Op<'a> {
     SkipZxids(Payload<'a, SkipZxids>),
     IssueScopedToken(Payload<'a, ScopedToken>),
     Follow(Payload<'a, znodes::FollowCommand>),
+    Orphans(Payload<'a, OrphanCommand>),
+    Watermark(Payload<'a, ReplicaWatermark>),
+    IssueReadToken(Payload<'a, ReadToken>),
 }
 
 /// The built-in directories, as (inode, parent, name, mode, role).
@@ -309,8 +316,9 @@ impl Tree {
             digest: 0,
             inodes: tracked::Tracked::default(),
             next_ino: Ino::FIRST_FREE.0,
-            orphans: CowMap::new(),
+            orphans: tracked::Tracked::default(),
             open_orphans: CowMap::new(),
+            watermarks: Default::default(),
             fenced: CowMap::new(),
             dirs_to_empty: CowMap::new(),
             sessions: CowMap::new(),
@@ -328,6 +336,7 @@ impl Tree {
             ledger: space::Ledger::default(),
             work_budget: WORK_IN_ONE_ENTRY_MAX,
             journal: history::Journal::default(),
+            projected_for: None,
         }
     }
 

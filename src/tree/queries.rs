@@ -338,8 +338,14 @@ impl Tree {
     /// Returns the orphans that the session has not released. A mount uses this after a reset, when
     /// it may have missed [`super::Change::Orphaned`].
     pub fn kept_for(&self, session: SessionId) -> Vec<Ino> {
-        let open = self.open_orphans.from((session, Ino(0)));
-        open.take_while(|((owner, _), ())| *owner == session).map(|((_, ino), ())| ino).collect()
+        let has_watermark =
+            self.sessions.get(session).is_some_and(|it| it.has_watermark(self.level));
+        let pending = self.pending_orphans(session.0).take_while(|_| has_watermark);
+
+        let mut kept = Vec::from_iter(self.kept_by_name(session).chain(pending.map(|it| it.ino)));
+        kept.sort_unstable();
+        kept.dedup();
+        kept
     }
 
     /// Returns the cluster's members.

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A payload is a sequence of bincode records of one section. The sections are, in order: head,
-//! sessions, inodes, entries, orphans, open orphans, locks, appends, znodes, scopes, end. The end
-//! section holds a hash chain over all earlier frame headers, seeded with the level. It detects
+//! sessions, inodes, entries, orphans, open orphans, locks, appends, znodes, scopes, late, end.
+//! The end section holds a hash chain over all earlier frame headers, seeded with the level. It detects
 //! missing and reordered frames. Equal trees produce identical bytes.
 //!
 //! Every version that supports the tree's feature level can read the snapshot. Older versions stop
@@ -21,6 +21,7 @@ use super::locks::LockTable;
 use super::meta::session::{Session, SessionState};
 use super::meta::tokens::{TokenRecords, Tokens};
 use super::ops::orphan::Orphan;
+use super::ops::watermarks::{Marks, Watermarks};
 use super::types::cookie_key::Cookie;
 use super::znodes::ZnodeTable;
 use super::{
@@ -59,6 +60,16 @@ enum Section {
     Znodes = 10,
     /// From level 4 on.
     Scopes = 11,
+    /// From level 5 on.
+    Late = 12,
+}
+
+/// A record of [`Section::Late`]. The order of variants and fields is part of the disk format.
+#[derive(Encode, Decode)]
+enum LateRecord {
+    Orphan { ino: Ino, unlinked_at: Zxid, is_pending: bool, path: Option<Arc<[u8]>> },
+    Watermarks(Marks),
+    ProjectedFor { token: u64 },
 }
 
 /// The tree-wide state, stored in the first frame.
@@ -78,12 +89,12 @@ struct Head {
 
 /// One directory entry. Entries are separate records because a directory may have millions.
 #[derive(Encode, Decode)]
-struct EntryRecord<Bytes> {
-    directory: Ino,
-    cookie: Cookie,
-    name: Bytes,
-    ino: Ino,
-    owner: Option<SessionId>,
+pub(super) struct EntryRecord<Bytes> {
+    pub directory: Ino,
+    pub cookie: Cookie,
+    pub name: Bytes,
+    pub ino: Ino,
+    pub owner: Option<SessionId>,
 }
 
 fn config() -> impl bincode::config::Config {
@@ -139,6 +150,9 @@ impl Tree {
         for record in self.tokens.scope_records() {
             frames.record(Section::Scopes, &record)?;
         }
+        for record in self.late_records() {
+            frames.record(Section::Late, &record)?;
+        }
         frames.flush()?;
         let chain = frames.chain;
         frames.record(Section::End, &chain)?;
@@ -176,7 +190,10 @@ impl Tree {
             if section == Section::End {
                 let written: u64 = only_record(&payload)?;
                 return if written == chain {
-                    tree.rebuild_ledger();
+                    // Patches do not maintain the ledger.
+                    if !tree.is_projection() {
+                        tree.rebuild_ledger();
+                    }
                     Ok(tree)
                 } else {
                     Err(damaged("frames are missing or out of order"))
@@ -248,8 +265,46 @@ impl Tree {
             Section::Scopes => records(payload, |record| {
                 self.tokens.restore(record).ok_or_else(|| damaged("a scope has no token"))
             }),
+            Section::Late => records(payload, |record| self.read_late_record(record)),
             Section::End => Ok(()),
         }
+    }
+
+    /// Returns the records of [`Section::Late`]. A tree below level 5 has none, unless it is a
+    /// projection.
+    fn late_records(&self) -> impl Iterator<Item = LateRecord> {
+        let Watermarks { pending, marks } = &self.watermarks;
+
+        let orphans = self.orphans.iter().filter(|(_, it)| it.unlinked_at > 0 || it.path.is_some());
+        let orphans = orphans.map(|(ino, orphan)| LateRecord::Orphan {
+            ino,
+            unlinked_at: orphan.unlinked_at,
+            is_pending: pending.contains((orphan.unlinked_at, ino)),
+            path: orphan.path.clone(),
+        });
+        let marks = (*marks != Marks::default()).then(|| LateRecord::Watermarks(marks.clone()));
+        let projection = self.projected_for.map(|token| LateRecord::ProjectedFor { token });
+
+        orphans.chain(marks).chain(projection)
+    }
+
+    fn read_late_record(&mut self, record: LateRecord) -> io::Result<()> {
+        match record {
+            LateRecord::Orphan { ino, unlinked_at, is_pending, path } => {
+                let orphan = self.orphans.get_mut(ino);
+                let orphan =
+                    orphan.ok_or_else(|| damaged("a record refers to a missing orphan"))?;
+
+                orphan.unlinked_at = unlinked_at;
+                orphan.path = path;
+                if is_pending {
+                    self.watermarks.pending.insert((unlinked_at, ino), ());
+                }
+            }
+            LateRecord::Watermarks(marks) => self.watermarks.marks = marks,
+            LateRecord::ProjectedFor { token } => self.projected_for = Some(token),
+        }
+        Ok(())
     }
 
     fn read_head(&mut self, head: Head) {
@@ -267,7 +322,7 @@ impl Tree {
         self.znodes = ZnodeTable::starting_after(head.zxid);
     }
 
-    fn read_entry(&mut self, entry: EntryRecord<Box<[u8]>>) -> io::Result<()> {
+    pub(super) fn read_entry(&mut self, entry: EntryRecord<Box<[u8]>>) -> io::Result<()> {
         let directory = self.directory_mut(entry.directory);
         let directory =
             directory.ok_or_else(|| damaged("an entry refers to a missing directory"))?;
@@ -372,6 +427,7 @@ fn read_frame(
         9 => Section::Appends,
         10 => Section::Znodes,
         11 => Section::Scopes,
+        12 => Section::Late,
         other => return Err(damaged(format!("unknown section type {other}"))),
     };
     Ok((section, read))

@@ -185,11 +185,30 @@ impl<K: Key, V: Clone, const N: usize> CowMap<K, V, N> {
     /// Returns the number of chunks that are not shared with `other`.
     #[cfg(test)]
     pub fn unshared(&self, other: &Self) -> usize {
-        let shared = |chunk: &Chunk<K, V>| {
-            let of = other.chunks.get(other.chunk_of(chunk.low));
-            of.is_some_and(|of| Arc::ptr_eq(&of.items, &chunk.items))
-        };
-        self.chunks.iter().filter(|chunk| !shared(chunk)).count()
+        self.unshared_chunks(other).count()
+    }
+
+    /// Returns the new value of each key that differs from an `earlier` clone; `None` if it was
+    /// removed. Skips the chunks that the two share.
+    pub(crate) fn changes_since(&self, earlier: &Self) -> Vec<(K, Option<V>)>
+    where
+        V: PartialEq,
+    {
+        let old_items = earlier.unshared_chunks(self).flat_map(|chunk| chunk.items.iter());
+        let removed = old_items.filter(|(key, _)| !self.contains(*key));
+
+        let new_items = self.unshared_chunks(earlier).flat_map(|chunk| chunk.items.iter());
+        let changed = new_items.filter(|(key, value)| earlier.get(*key) != Some(value));
+
+        let removed = removed.map(|(key, _)| (*key, None));
+        removed.chain(changed.map(|(key, value)| (*key, Some(value.clone())))).collect()
+    }
+
+    fn unshared_chunks(&self, other: &Self) -> impl Iterator<Item = &Chunk<K, V>> {
+        self.chunks.iter().filter(move |chunk| {
+            let counterpart = other.chunks.get(other.chunk_of(chunk.items[0].0));
+            counterpart.is_none_or(|it| !Arc::ptr_eq(&it.items, &chunk.items))
+        })
     }
 
     /// Returns the index of the chunk that would hold `key`, or 0 if `key` precedes all chunks.

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[derive(Deserialize)]
-struct NodeFilter {
+pub(super) struct NodeFilter {
     /// The backup node, or `None` for all nodes.
-    host: Option<String>,
+    pub host: Option<String>,
 }
 
 #[derive(Deserialize)]

@@ -137,6 +137,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::Sessions => listing::sessions(request),
         Verb::Status => status::status(request),
         Verb::TokenIssue => token::issue(request),
+        Verb::TokenIssueReader => token::issue_reader(request),
         Verb::TokenIssueScoped => token::issue_scoped(request),
         Verb::TokenList => token::list(request),
         Verb::TokenRevoke => token::revoke(request),
@@ -155,8 +156,11 @@ fn authorize(
     };
     let on_target = |action| -> Result<(), AdminError> {
         let backup::TargetArguments { target, .. } = request.arguments()?;
-        let target = Target::resolve(&target, &backup::catalog(request))?;
-        decide(Action::OnNode(&target.node, action))
+        match Target::resolve(&target, &backup::catalog(request)) {
+            Ok(target) => decide(Action::OnNode(&target.node, action)),
+            // The error tells which nodes exist.
+            Err(error) => decide(Action::Inspect).and(Err(error.into())),
+        }
     };
     let on_control_file = |file| -> Result<(), AdminError> {
         let backup::JobArguments { host, what } = request.arguments()?;
@@ -164,12 +168,12 @@ fn authorize(
     };
 
     match verb {
-        Verb::BackupCheck
-        | Verb::BackupList
-        | Verb::BackupMatrix
-        | Verb::BackupPreview
-        | Verb::BackupQuorum
-        | Verb::BackupStatus => decide(Action::Inspect),
+        Verb::BackupQuorum => Ok(()),
+        Verb::BackupCheck | Verb::BackupMatrix => decide(Action::Inspect),
+        Verb::BackupList | Verb::BackupPreview | Verb::BackupStatus => {
+            let backup::NodeFilter { host } = request.arguments()?;
+            decide(host.as_deref().map_or(Action::Inspect, Action::InspectNode))
+        }
         Verb::BackupDiff
         | Verb::BackupFind
         | Verb::BackupRead

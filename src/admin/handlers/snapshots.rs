@@ -1,7 +1,7 @@
 //! Handlers for the `backup.*` requests that compare, search, filter and forget snapshots.
 
 use super::backup::{ReadHeader, TargetArguments, catalog};
-use super::{AdminError, AdminRequest, BodyWriter, to_json};
+use super::{Action, AdminError, AdminRequest, BodyWriter, Caller, NodeAction, to_json};
 use crate::backup::ForgetMode;
 use crate::backup::catalog::Catalog;
 use crate::backup::restore::{Output, RestoreFilter, SelectedTarget, Target, Wanted};
@@ -45,8 +45,13 @@ pub fn diff(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminErro
         Ok(new) if catalog.is_registered(&new.node) => Ok(new),
         _ => Target::in_node(&old.node, &format!("@{}", text.trim_start_matches('@'))),
     });
-    let new = new.map(|new| request.in_callers_zone(new?));
-    let diff = request.backup.diff(old, new.transpose()?)?;
+    let new = new.map(|new| request.in_callers_zone(new?)).transpose()?;
+    if let (Caller::Remote(host), Some(new)) = (&request.caller, &new) {
+        let action = Action::OnNode(&new.node, NodeAction::ReadFiles);
+        request.backup.authorize(request.node, host, action)?;
+    }
+
+    let diff = request.backup.diff(old, new)?;
     Ok((to_json(&diff.header)?, Box::new(move |to| diff.send(to))))
 }
 

@@ -4,6 +4,7 @@ use super::{AdminError, AdminRequest, to_json};
 use crate::cluster::Cluster;
 use crate::node::{Scope, TOKEN_LIFE_MAX, TokenTerms, TokenView};
 use crate::peers::identity::{Role, is_name};
+use crate::tree::Tree;
 use crate::util::clock::wall_clock;
 use crate::util::escape;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,11 @@ struct IssueArguments {
 #[derive(Deserialize)]
 struct ScopeArguments {
     scope: Scope,
+}
+
+#[derive(Deserialize)]
+struct ReadArguments {
+    read: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -55,11 +61,13 @@ pub struct TokenRow {
     seconds_left: u64,
     /// `None` if the token is unrestricted.
     scope: Option<Scope>,
+    /// The paths that its hosts read, or `None` for the whole tree.
+    read: Option<Vec<String>>,
 }
 
 impl TokenRow {
     /// Builds the row. `now` is in nanoseconds since the epoch.
-    fn new(token: &TokenView<'_>, scope: Option<&Scope>, now: u64) -> TokenRow {
+    fn new(token: &TokenView<'_>, tree: &Tree, now: u64) -> TokenRow {
         let state = match () {
             () if token.revoked => "revoked",
             () if token.expires <= now => "expired",
@@ -77,12 +85,15 @@ impl TokenRow {
             mounts: token.admits,
             state: state.into(),
             seconds_left: Duration::from_nanos(token.expires.saturating_sub(now)).as_secs(),
-            scope: scope.cloned(),
+            scope: tree.token_scope(token.id).cloned(),
+            read: tree.token_subtrees(token.id).map(|it| it.paths().map(String::from).collect()),
         }
     }
 
-    pub(crate) fn scope(&self) -> Option<&Scope> {
-        self.scope.as_ref()
+    /// Returns what the token's hosts may read and change, or `None` if it is unrestricted.
+    pub(crate) fn scope(&self) -> Option<String> {
+        let read = self.read.iter().flatten().map(|path| format!("read {path}, "));
+        Some(read.chain([self.scope.as_ref()?.to_string()]).collect())
     }
 
     /// Returns the cells of this row in `keepfs token list`.
@@ -109,11 +120,23 @@ pub fn issue(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 /// Like [`issue`], with a scope. It is a request of its own, because an older daemon would ignore a
 /// further argument and issue an unrestricted token.
 pub fn issue_scoped(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    issue_restricted(request, None)
+}
+
+/// Like [`issue_scoped`], for hosts that read only some paths.
+pub fn issue_reader(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    issue_restricted(request, Some(request.arguments::<ReadArguments>()?.read))
+}
+
+fn issue_restricted(
+    request: &AdminRequest<'_>,
+    read: Option<Vec<String>>,
+) -> Result<Value, AdminError> {
     let ScopeArguments { scope } = request.arguments()?;
     let scope = scope.normalized();
     let shown = escape::message(&scope);
 
-    let token = request.node.issue_scoped_token(requested_terms(request)?, scope)?;
+    let token = request.node.issue_scoped_token(requested_terms(request)?, scope, read)?;
     log::info!("{token:?} ({shown}) was issued to {}", request.caller);
     to_json(token.to_string())
 }
@@ -134,7 +157,7 @@ pub fn list(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let tree = request.node.tree();
     // The tree's timestamp advances only with commits, so use the local clock if it is later.
     let now = tree.stamp().max(wall_clock());
-    let rows = tree.tokens().map(|token| TokenRow::new(&token, tree.token_scope(token.id), now));
+    let rows = tree.tokens().map(|token| TokenRow::new(&token, &tree, now));
     to_json(rows.collect::<Vec<_>>())
 }
 

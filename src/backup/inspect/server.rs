@@ -22,7 +22,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub fn register_service(bulk: &Bulk, backup: &Arc<Backup>) {
     let backup = Arc::downgrade(backup);
     let service = move |mut call| backup.upgrade().map_or(Ok(()), |it| serve(&it, &mut call));
-    bulk.offer(SERVICE, Arc::new(service));
+    bulk.offer_to_all(SERVICE, Arc::new(service));
 }
 
 fn serve(backup: &Backup, call: &mut Call) -> io::Result<()> {
@@ -53,7 +53,8 @@ fn serve(backup: &Backup, call: &mut Call) -> io::Result<()> {
 
 fn authorize(backup: &Backup, caller: &Caller, request: &Request) -> Result<(), BackupError> {
     let action = match request {
-        Request::Nodes | Request::Snapshots { .. } => Action::Inspect,
+        Request::Nodes => Action::Inspect,
+        Request::Snapshots { node } => Action::InspectNode(node),
         Request::Start { node, strategy } => {
             Action::OnNode(node, NodeAction::Control { file: RUN, text: strategy })
         }

@@ -22,8 +22,8 @@ use std::process::ExitCode;
 /// directory. A mount receives only a certificate for its own key, which is valid until the token
 /// is revoked. It has no vote and never sees the cluster key.
 ///
-/// Every token can read the whole tree. --read-only, --write and --root-squash restrict what its
-/// hosts can change. They imply --role mount.
+/// A token can read the whole tree, unless it has --read. --read-only, --write and --root-squash
+/// restrict what its hosts can change. All four imply --role mount.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,6 +31,7 @@ Examples:
   keepfs serve --name web4 --data /var/lib/keepfs --listen 10.0.0.4:7411 --mount /keep --join TOKEN
   keepfs token --read-only --uses 20
   keepfs token --write /apps/shop --write /lock/shop --root-squash
+  keepfs token --read /config/shop --write /lock/shop
   keepfs token list
   keepfs token revoke 00c0ffee00c0ffee")]
 pub struct Args {
@@ -39,6 +40,7 @@ pub struct Args {
     /// Kind of host that may join: a replica stores data and votes, a mount does neither.
     #[arg(long, default_value = "replica", value_parser = ["replica", "mount"])]
     #[arg(default_value_if("read_only", "true", "mount"))]
+    #[arg(default_value_if("read", clap::builder::ArgPredicate::IsPresent, "mount"))]
     #[arg(default_value_if("write", clap::builder::ArgPredicate::IsPresent, "mount"))]
     #[arg(default_value_if("root_squash", "true", "mount"))]
     role: String,
@@ -52,6 +54,11 @@ pub struct Args {
     #[arg(long, default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(HOSTS_PER_TOKEN_MAX)))]
     uses: u32,
+    /// Send the hosts only what is at and below this path from the root of the tree, which must
+    /// exist, and the paths of --write. They can change only the latter. Can be given up to 32
+    /// times.
+    #[arg(long, value_name = "PATH")]
+    read: Vec<String>,
     /// Let the hosts change nothing, and take no locks.
     #[arg(long, conflicts_with = "write")]
     read_only: bool,
@@ -118,12 +125,17 @@ fn issue(daemon: &Daemon, args: &Args) -> Result<String, Error> {
     let mut arguments =
         json!({"role": args.role, "name": args.name, "uses": args.uses, "life": life});
 
-    let write = (args.read_only || !args.write.is_empty()).then(|| args.write.clone());
+    let is_restricted = args.read_only || !args.write.is_empty() || !args.read.is_empty();
+    let write = is_restricted.then(|| args.write.clone());
     if write.is_none() && !args.root_squash {
         return daemon.request(Verb::TokenIssue, arguments);
     }
     arguments["scope"] = json!(Scope { write, root_squash: args.root_squash });
-    daemon.request(Verb::TokenIssueScoped, arguments)
+    if args.read.is_empty() {
+        return daemon.request(Verb::TokenIssueScoped, arguments);
+    }
+    arguments["read"] = json!(args.read);
+    daemon.request(Verb::TokenIssueReader, arguments)
 }
 
 /// Returns the table of tokens. It has a column for scopes only if a token has one.
@@ -133,7 +145,7 @@ fn listing(rows: &[TokenRow]) -> String {
     heading.extend(has_scopes.then_some("SCOPE"));
 
     table(&heading, rows, |row| {
-        let scope = row.scope().map_or_else(|| "unrestricted".to_owned(), Scope::to_string);
+        let scope = row.scope().unwrap_or_else(|| "unrestricted".to_owned());
         row.cells().into_iter().chain(has_scopes.then_some(scope)).collect()
     })
 }

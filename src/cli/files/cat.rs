@@ -29,7 +29,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let paths = args.paths.iter().map(|path| args.site.resolve(path));
     let paths = paths.collect::<Result<Vec<_>, _>>()?;
-    let remote = args.site.remote(false)?;
+    let remote = args.site.remote_at(false, &paths)?;
     for path in &paths {
         match &remote {
             Some(remote) => {

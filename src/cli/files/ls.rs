@@ -52,7 +52,7 @@ struct Row {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let path = &args.site.resolve(&args.path)?;
-    let rows = match args.site.remote(false)? {
+    let rows = match args.site.remote_at(false, &[path])? {
         Some(remote) => remote.files.list(path).map(|entries| {
             let row = |entry: crate::client::Entry| Row {
                 is_directory: entry.attributes.is_directory(),

@@ -136,7 +136,7 @@ pub(super) fn accept(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
         };
         call.send(&outcome.map_err(|error| error.to_string()))
     };
-    bulk.offer(SERVICE, Arc::new(serve));
+    bulk.offer_to_all(SERVICE, Arc::new(serve));
 }
 
 fn write(files: &BackupDir, record: &Record) -> Result<(), Error> {

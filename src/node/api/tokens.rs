@@ -7,7 +7,8 @@ use crate::peers::identity::{Role, Token};
 use crate::peers::{EnrollError, Reason};
 use crate::replica::{Answer, Failure};
 use crate::tree::{
-    Command, Refusal, SCOPE_LEVEL, Scope, ScopedToken, TOKENS_MAX, TokenTerms, Tree,
+    Command, READ_SCOPE_LEVEL, ReadToken, Refusal, SCOPE_LEVEL, Scope, ScopedToken, TOKENS_MAX,
+    TokenTerms, Tree,
 };
 use crate::util::oneshot;
 use std::time::Duration;
@@ -26,11 +27,13 @@ impl Node {
         self.record_token(token.sealed.claims.id, terms).map(|()| token)
     }
 
-    /// Like [`Node::issue_token`], for a token whose hosts are restricted to `scope`.
+    /// Like [`Node::issue_token`], for a token whose hosts are restricted to `scope`. With
+    /// `read`, they get only those paths and the ones that they may write.
     pub(crate) fn issue_scoped_token(
         &self,
         terms: TokenTerms,
         scope: Scope,
+        read: Option<Vec<String>>,
     ) -> Result<Token, String> {
         if !terms.mount {
             return Err("a replica gets the cluster key, so its token cannot be restricted: use \
@@ -43,16 +46,23 @@ impl Node {
         let barrier = oneshot::call(|done| self.barrier(done));
         barrier.recv().unwrap_or(Err(Failure::Stopping)).map_err(retry_message)?;
         let level = self.tree().level();
-        if level < SCOPE_LEVEL {
+        let needed = if read.is_some() { READ_SCOPE_LEVEL } else { SCOPE_LEVEL };
+        if level < needed {
             return Err(format!(
-                "a restricted token needs feature level {SCOPE_LEVEL}, and the cluster has level \
+                "a restricted token needs feature level {needed}, and the cluster has level \
                  {level}: upgrade all replicas, because older ones cannot enforce it"
             ));
         }
         scope.check(&self.tree()).map_err(|error| error.to_string())?;
 
         let issued = ScopedToken { token: token.sealed.claims.id, terms, scope };
-        self.commit_record(issued.to_command()).map(|()| token)
+        let Some(read) = read else {
+            return self.commit_record(issued.to_command()).map(|()| token);
+        };
+
+        let reader = ReadToken { issued, read };
+        reader.check(&self.tree()).map_err(|error| error.to_string())?;
+        self.commit_record(reader.to_command()).map(|()| token)
     }
 
     /// Returns a token that is not recorded yet.

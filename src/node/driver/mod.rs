@@ -189,6 +189,10 @@ impl Driver {
                 self.replica.step(now, Input::Barrier { id });
             }
             Job::OutlastLease { client } => self.replica.set_outlasts_lease(client, true),
+            Job::AddViewer { client, viewer } => {
+                self.replica.viewers.add(client, viewer, &self.shared.tree.read());
+                self.shared.queues.send_queues.feed(self.replica.viewers.take_feeds());
+            }
             Job::FailPending => self.replica.expire(true),
             Job::ReadLease { client, done } => self.request_read_lease(now, client, done),
             Job::Received { from, messages } => {
@@ -421,6 +425,7 @@ impl Driver {
         };
         shared.published.metrics.record_batch(entries);
         let skip = self.replica.due_skip().cloned();
+        shared.queues.send_queues.feed(self.replica.viewers.take_feeds());
         shared.queues.send_queues.publish(batch.last, framed.filter(|_| skip.is_none()));
         self.publish(batch);
         if let Some(mark) = skip {

@@ -16,6 +16,7 @@ impl Driver {
         self.snapshot_trigger.restored();
         self.shared.published.metrics.snapshots_restored.add(1);
         info!("the tree is now the leader's snapshot at {last}");
+        self.shared.queues.send_queues.feed(self.replica.viewers.take_feeds());
         self.shared.queues.send_queues.publish(last, None);
         self.publish(Batch { last, applied: Vec::new(), reset: true });
     }

@@ -1,13 +1,16 @@
 //! One observer's connection: what it reads and writes when it has its turn.
 
 use super::entries::LogCursor;
+use super::patches::PatchCursor;
 use super::requests::RequestHandler;
 use super::turn::Turn;
+use crate::node::queues::Job;
 use crate::node::send_queue::{Arrival, LogReadResult, SendQueue};
 use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, Update};
-use crate::peers::wire::framed::{Frames, append, invalid, kind};
+use crate::peers::wire::framed::{Frames, append, decode, invalid, kind};
 use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
+use crate::tree::{Subtrees, Zxid};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -24,6 +27,8 @@ pub(super) struct Link {
     address: SocketAddr,
     frames: Frames<PolledStream>,
     requests: RequestHandler,
+    /// The paths to which the observer has narrowed what it wants, before its first request.
+    wanted: Option<Subtrees>,
     /// `None` until the observer's first request.
     follower: Option<Follower>,
     /// Whether the poller waits for room in the socket's buffer.
@@ -33,15 +38,29 @@ pub(super) struct Link {
 /// The sending side of a connection.
 struct Follower {
     queue: Arc<SendQueue>,
-    entries: LogCursor,
+    source: Source,
     status_due: Instant,
+}
+
+enum Source {
+    Log(LogCursor),
+    Projection(PatchCursor),
+    Nothing,
 }
 
 impl Link {
     pub fn new(client: ClientId, Arrival { mount, key, address, frames }: Arrival) -> Link {
         let requests = RequestHandler::new(&mount, key);
-        let name = mount.name;
-        Link { client, name, address, frames, requests, follower: None, awaits_socket: false }
+        Link {
+            client,
+            name: mount.name,
+            address,
+            frames,
+            requests,
+            wanted: None,
+            follower: None,
+            awaits_socket: false,
+        }
     }
 
     pub fn socket(&self) -> &TcpStream {
@@ -63,8 +82,8 @@ impl Link {
     }
 
     pub fn finish_read(&mut self, result: LogReadResult) {
-        if let Some(follower) = &mut self.follower {
-            follower.entries.finish_read(result);
+        if let Some(Follower { source: Source::Log(entries), .. }) = &mut self.follower {
+            entries.finish_read(result);
         }
     }
 
@@ -72,8 +91,15 @@ impl Link {
     pub fn receive(&mut self, turn: &mut Turn) -> io::Result<()> {
         self.frames.wire_mut().set_readable();
         loop {
-            match self.frames.expect(kind::REQUEST) {
-                Ok(request) => self.handle(turn, request)?,
+            match self.frames.next_frame() {
+                Ok((kind::REQUEST, payload)) => {
+                    let request = decode(payload)?;
+                    self.handle(turn, request)?;
+                }
+                Ok((kind::WANTED_PATHS, payload)) if self.follower.is_none() => {
+                    self.wanted = Some(Subtrees::new(decode::<Vec<String>>(payload)?));
+                }
+                Ok((kind, _)) => return Err(invalid(format!("unexpected frame of kind {kind}"))),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -86,9 +112,15 @@ impl Link {
             return Err(invalid("the observer sends requests but does not read the replies"));
         }
 
-        if let Request::Unfed { from } = request {
-            follower.entries.rewind(from);
-            follower.queue.wake();
+        match (&mut follower.source, &request) {
+            (Source::Log(entries), Request::Unfed { from }) => {
+                entries.rewind(*from);
+                follower.queue.wake();
+            }
+            (Source::Log(_), _) => {}
+            // Relays carry the log.
+            (_, Request::Feeds { .. } | Request::FedBy { .. }) => return Ok(()),
+            _ => {}
         }
         self.requests.handle(turn, &follower.queue, request)
     }
@@ -100,10 +132,19 @@ impl Link {
         };
         log::info!("the mount {} follows from {after} on", self.name);
 
+        let viewer = self.requests.viewer(turn.shared, self.wanted.take())?;
         let queue = turn.shared.queues.send_queues.open(self.client, relaxed);
-        let entries = LogCursor::new(Arc::clone(&queue), after);
+        let source = match viewer {
+            // A probe follows from the end of any log, and wants only replies.
+            Some(_) if after == Zxid::MAX => Source::Nothing,
+            Some(viewer) => {
+                turn.jobs.push(Job::AddViewer { client: self.client, viewer }, turn.now);
+                Source::Projection(PatchCursor::new(Arc::clone(&queue)))
+            }
+            None => Source::Log(LogCursor::new(Arc::clone(&queue), after)),
+        };
         queue.wake();
-        self.follower = Some(Follower { queue, entries, status_due: turn.now });
+        self.follower = Some(Follower { queue, source, status_due: turn.now });
 
         let session = session.filter(|session| self.requests.owns(turn.shared, *session));
         let zxid = (!relaxed).then_some(after);
@@ -156,7 +197,7 @@ impl Follower {
         let send_queues = &turn.shared.queues.send_queues;
         let count = send_queues.count();
         let offers = send_queues.fanout.lock().offers(self.queue.client.0, count);
-        if !offers.is_empty() {
+        if !offers.is_empty() && matches!(self.source, Source::Log(_)) {
             append(&mut frames, kind::UPDATE, &Update::Feeders(offers))?;
         }
 
@@ -173,7 +214,11 @@ impl Follower {
                 continue;
             }
 
-            let frames = self.entries.take(turn.shared)?;
+            let frames = match &mut self.source {
+                Source::Log(entries) => entries.take(turn.shared)?,
+                Source::Projection(patches) => Vec::from_iter(patches.take(turn.shared)?),
+                Source::Nothing => Vec::new(),
+            };
             if frames.is_empty() {
                 break;
             }

@@ -3,7 +3,8 @@
 //!
 //! [`poller`] is its event loop, and a [`link`] is one connection. That passes [`requests`] to the
 //! driver, and sends the observer's queue together with its [`entries`]. A second thread reads the
-//! log for observers that lag ([`log_reader`]).
+//! log for observers that lag ([`log_reader`]). An observer that reads only some subtrees gets
+//! [`patches`] instead of entries.
 //!
 //! An observer is trusted only as far as its certificate goes. It may propose only in sessions of
 //! its own name and key, and only commands that a mount issues. The peer listener closes the
@@ -13,6 +14,7 @@ mod entries;
 mod jobs;
 mod link;
 mod log_reader;
+mod patches;
 mod poller;
 mod requests;
 mod turn;

@@ -8,9 +8,11 @@ use crate::peers::identity::Subject;
 use crate::peers::rpc::observer::{LEASE_FLAG, PROBE, Request, Update};
 use crate::peers::wire::framed::invalid;
 use crate::replica::clients::observers::{Observer, may_propose};
+use crate::replica::clients::watermarks::reported_by;
 use crate::replica::{ClientId, Failure, Input};
 use crate::session::observer_name;
-use crate::tree::{Proposal, SessionId};
+use crate::tree::projection::Viewer;
+use crate::tree::{Proposal, SessionId, Subtrees};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -58,7 +60,13 @@ impl RequestHandler {
             }
             Request::Propose(proposals) => {
                 let proposals = self.authorize(turn.shared, proposals)?;
-                turn.step(Input::Relay { client, proposals });
+                let is_report = matches!(&proposals[..], [only] if reported_by(only).is_some());
+                let job = Job::Input(Input::Relay { client, proposals });
+                if is_report {
+                    turn.jobs.defer(job, self.session_timeout, turn.now);
+                } else {
+                    turn.jobs.push(job, turn.now);
+                }
             }
             Request::KeepAlive { session, sent } => self.keep_alive(turn, client, session, sent),
             Request::Visible { zxid } => turn.step(Input::Visible { client, zxid }),
@@ -83,6 +91,16 @@ impl RequestHandler {
             }
         }
         Ok(())
+    }
+
+    /// Returns what the observer gets, or `None` if that is the log. Fails if its token is gone,
+    /// and with it the record of what it may read.
+    pub fn viewer(&self, shared: &Shared, wanted: Option<Subtrees>) -> io::Result<Option<Viewer>> {
+        let tree = shared.tree.read();
+        if !tree.admits_mounts(self.token) {
+            return Err(invalid("the observer's token is revoked"));
+        }
+        Ok(tree.viewer(self.token, self.key, wanted))
     }
 
     pub fn owns(&self, shared: &Shared, session: SessionId) -> bool {

@@ -3,8 +3,11 @@
 //! A segment is named `CLUSTER-FIRST.journal` and holds consecutive entries from index `FIRST` on.
 //! Each record is the entry's length, a CRC-32 of its index and bytes (both u32 LE), and the bytes.
 //! Segments are never reopened for writing, so a torn record only ends its segment.
+//!
+//! For a projection the records are patches. Each stands for the entries up to its own index.
 
 use crate::disk::permissions;
+use crate::tree::projection::Piece;
 use crate::tree::{Level, Tree, Zxid, entry};
 use crate::util::fsync::sync_directory;
 use std::fs::{self, File};
@@ -35,7 +38,7 @@ impl Segment {
             writer.write_all(&(bytes.len() as u32).to_le_bytes())?;
             writer.write_all(&checksum(self.next, bytes).to_le_bytes())?;
             writer.write_all(bytes)?;
-            self.next += 1;
+            self.next = Piece::end_of(bytes, self.next) + 1;
         }
         writer.flush()?;
         self.file.sync_data()
@@ -78,9 +81,15 @@ impl SegmentFile {
             return Ok(());
         }
         let mut reader = BufReader::new(File::open(&self.path)?);
-        for index in self.first.. {
-            let Some(bytes) = read_record(&mut reader, index) else { break };
+        let mut next = self.first;
+        while let Some(bytes) = read_record(&mut reader, next) {
+            let index = Piece::end_of(&bytes, next);
+            next = index + 1;
             if index <= tree.zxid() {
+                continue;
+            }
+            if let Some(patch) = Piece::parse(&bytes) {
+                tree.apply_patch(patch, level, &|_, _| {}).map_err(io::Error::other)?;
                 continue;
             }
             if bytes.is_empty() {

@@ -25,11 +25,12 @@ pub struct Cached {
     pub current_at: Option<SystemTime>,
 }
 
-/// Opens the cache in `directory`, which is created if it is missing.
+/// Opens the cache in `directory`, which is created if it is missing. It is emptied if it was
+/// filled under another `token`, and one of the two reads only some subtrees.
 ///
 /// # Errors
 /// The directory cannot be used. Files that cannot be read are skipped with a warning.
-pub fn open(directory: &Path, level: Level) -> Result<(Writer, Option<Cached>), Error> {
+pub fn open(directory: &Path, level: Level, token: u64) -> Result<(Writer, Option<Cached>), Error> {
     permissions::create_directory(directory)?;
     let snapshots = Snapshots::open(directory.to_owned())?;
     let files = snapshots.list().map_err(Error::file("list", directory))?;
@@ -37,6 +38,7 @@ pub fn open(directory: &Path, level: Level) -> Result<(Writer, Option<Cached>), 
     let skip = |path: &Path, error: &std::io::Error| {
         log::warn!("skipping cache file {}: {error}", path.display());
     };
+    let paths = Vec::from_iter(files.iter().map(|file| file.path.clone()));
     let loaded = files.into_iter().find_map(|file| {
         let loaded = SnapshotReader::open(&file.path).and_then(|reader| reader.load(level));
         Some((loaded.inspect_err(|error| skip(&file.path, error)).ok()?.1, file))
@@ -47,6 +49,14 @@ pub fn open(directory: &Path, level: Level) -> Result<(Writer, Option<Cached>), 
         if let Err(error) = segment.replay(&mut tree, level) {
             skip(&segment.path, &error);
         }
+    }
+
+    if !tree.is_for(token) {
+        log::info!("emptying the cache in {}: it is of another token", directory.display());
+        for path in paths.iter().chain(segments.iter().map(|segment| &segment.path)) {
+            fs::remove_file(path).map_err(Error::file("remove", path))?;
+        }
+        return Ok((writer, None));
     }
     writer.resume(&snapshot, tree.zxid());
     let written = || fs::metadata(&snapshot.path).and_then(|metadata| metadata.modified()).ok();

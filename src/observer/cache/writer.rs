@@ -102,7 +102,7 @@ impl Writer {
         let (Some(cluster), applied) = (tree.cluster(), tree.zxid()) else { return };
         drop(tree);
         let has_changed = applied > self.flushed;
-        if unsaved.entries.is_empty() || unsaved.first + unsaved.entries.len() as u64 <= applied {
+        if unsaved.entries.is_empty() || unsaved.next <= applied {
             // Nothing happened, or a snapshot from the replica has replaced the tree.
             self.missing = if has_changed { applied } else { self.missing };
         } else if let Err(error) = self.append(cluster, &unsaved) {

@@ -1,10 +1,11 @@
-//! Applies log entries to the tree, publishes the changes, and replies to local callers.
+//! Applies log entries or patches to the tree, publishes the changes, and replies to local callers.
 
 use super::{DeferredReply, Driver};
 use crate::cluster::Failure;
 use crate::observer::ObserverKind;
 use crate::session::{PendingResult, READ_LEASE};
 use crate::tree::entry::{self, EntryError};
+use crate::tree::projection::{Patched, Piece, Proposed};
 use crate::tree::{
     Applied, Batch, Change, Command, Outcome, Proposal, Refusal, Reply, SetAttributes, TimeOrStamp,
     Tree, Zxid,
@@ -31,14 +32,19 @@ impl Driver {
         let now = self.now;
         let mut applied = Vec::new();
         for (zxid, bytes) in (first..).zip(entries) {
-            if zxid <= tree.zxid() {
+            let next = tree.zxid() + 1;
+            if zxid < next {
                 continue;
             }
-            match self.apply_entry(&mut tree, zxid, bytes, now) {
+            let outcome = match Piece::parse(bytes) {
+                Some(patch) => self.apply_patch(&mut tree, patch, now),
+                None => self.apply_entry(&mut tree, zxid, bytes, now),
+            };
+            match outcome {
                 Ok(batch_item) => {
                     applied.extend(batch_item);
                     if shared.config.cache.is_some() {
-                        shared.unsaved.lock().push(zxid, bytes);
+                        shared.unsaved.lock().push(next, bytes);
                     }
                 }
                 Err(EntryError::Newer(newer)) => {
@@ -76,6 +82,9 @@ impl Driver {
         bytes: &[u8],
         now: u64,
     ) -> Result<Option<Applied>, EntryError> {
+        if tree.is_projection() {
+            return Err(EntryError::Damaged("this host has only parts of the tree".into()));
+        }
         if zxid != tree.zxid() + 1 {
             return Err(EntryError::Damaged(format!("the tree is at index {}", tree.zxid())));
         }
@@ -86,29 +95,61 @@ impl Driver {
         let (stamp, proposal) = entry::decode(bytes, self.shared.config.program.level)?;
         self.shared.apply_hook.call(tree, &proposal);
         let Outcome { reply, changes } = tree.apply(zxid, stamp, &proposal);
-        self.complete_request(zxid, &proposal, &reply, &changes);
 
-        for change in &changes {
+        let origin = proposal.origin();
+        self.handle_outcome(zxid, Some(&Proposed { proposal, reply }), &changes, now);
+        Ok((!changes.is_empty()).then_some(Applied { zxid, stamp, origin, changes }))
+    }
+
+    /// Like [`Driver::apply_entry`], for a projection.
+    fn apply_patch(
+        &mut self,
+        tree: &mut Tree,
+        patch: Piece<'_>,
+        now: u64,
+    ) -> Result<Option<Applied>, EntryError> {
+        let hook = |tree: &Tree, proposal: &Proposal| self.shared.apply_hook.call(tree, proposal);
+        let Patched { own, origin, changes } =
+            tree.apply_patch(patch, self.shared.config.program.level, &hook)?;
+
+        let zxid = patch.zxid;
+        self.handle_outcome(zxid, own.as_ref(), &changes, now);
+        Ok((!changes.is_empty()).then(|| Applied { zxid, stamp: tree.stamp(), origin, changes }))
+    }
+
+    /// Updates the requests, the session and the interest set. A patch has only own proposals.
+    fn handle_outcome(
+        &mut self,
+        zxid: Zxid,
+        proposed: Option<&Proposed>,
+        changes: &[Change],
+        now: u64,
+    ) {
+        if let Some(Proposed { proposal, reply }) = proposed {
+            self.complete_request(zxid, proposal, reply, changes);
+        }
+
+        for change in changes {
             if let Change::SessionEnded { session } = change
                 && let Some(transition) = self.client.on_session_ended(*session)
             {
                 self.carry_out(transition);
             }
         }
-        if let Some(transition) = self.client.on_session_command(&proposal.command, &reply, now) {
+        if let Some(Proposed { proposal, reply }) = proposed
+            && let Some(transition) = self.client.on_session_command(&proposal.command, reply, now)
+        {
             self.carry_out(transition);
         }
 
-        let is_own = self.client.sessions().any(|own| own == proposal.session);
+        let proposer = proposed.map(|it| it.proposal.session);
+        let is_own = self.client.sessions().any(|own| Some(own) == proposer);
         if is_own {
-            self.shared.interest.learn_own(&changes);
+            self.shared.interest.learn_own(changes);
         }
         if let Some(pins) = self.caching.pins() {
-            pins.note(&changes, is_own);
+            pins.note(changes, is_own);
         }
-
-        let origin = proposal.origin();
-        Ok((!changes.is_empty()).then_some(Applied { zxid, stamp, origin, changes }))
     }
 
     /// Completes the local request that `proposal` belongs to, if any. If it made a visible change,
@@ -177,12 +218,14 @@ impl Driver {
         released.into_iter().for_each(|reply| self.queue_reply(reply.id, reply.answer));
     }
 
-    /// Replaces the tree with a snapshot, unless the tree is at least as new.
+    /// Replaces the tree with a snapshot or an image, unless the tree is at least as new.
     pub(super) fn restore(&mut self, new: Tree) {
         let shared = Arc::clone(&self.shared);
         let last = new.zxid();
         let mut tree = shared.tree.write();
-        if last <= tree.zxid() {
+        // The cache may hold a whole tree from before this host had its token.
+        let is_other_kind = last == tree.zxid() && new.is_projection() != tree.is_projection();
+        if last <= tree.zxid() && !is_other_kind {
             return;
         }
         let old = std::mem::replace(&mut *tree, new);

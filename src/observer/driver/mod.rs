@@ -8,6 +8,7 @@ mod apply;
 mod caching;
 mod idle;
 mod interest;
+mod orphans;
 mod readiness;
 mod requests;
 mod session;
@@ -83,6 +84,7 @@ pub struct Driver {
     awaited: Zxid,
     next_tick: u64,
     orphan_rounds: OrphanRounds,
+    watermark: orphans::Watermark,
     /// During shutdown: the id of the request that closes the session, and its deadline.
     shutdown: Option<(u64, u64)>,
 }
@@ -149,6 +151,7 @@ impl Driver {
             awaited: 0,
             next_tick: now,
             orphan_rounds: OrphanRounds::default(),
+            watermark: Default::default(),
             shutdown: None,
         }
     }
@@ -207,6 +210,9 @@ impl Driver {
     fn handle(&mut self, job: Job) {
         let now = self.now;
         match job {
+            Job::Submit { command, done, .. } if self.take_release(&command) => {
+                self.ready_replies.push((done, Ok(Reply::Done)));
+            }
             Job::Submit { session, command, done } => self.submit(session, command, done, now),
             Job::AwaitSession { callback } => {
                 let id = self.register_callback(Box::new(move |answer| match answer {

@@ -112,6 +112,11 @@ impl Driver {
             && let Some(session) = self.client.joins_keep_alive(now)
         {
             self.request(&Request::KeepAlive { session, sent: now });
+
+            // A projection does not show all orphans that wait for this host.
+            if self.shared.tree.read().is_projection() {
+                self.report_watermark(session);
+            }
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The lease stays valid until its deadline even while the session moves to another replica. The
 //! leader does not expire it earlier, and no other client proposes in it.
 
-use super::{Connection, Driver, Health, ObserverKind};
+use super::{Connection, Driver, Health};
 use crate::cluster::Event;
 use crate::peers::rpc::observer::Standing;
 use crate::session::{LeaseChange, Transition, revoke_grant};
@@ -30,19 +30,6 @@ impl Driver {
         self.shared.lease.end();
         self.deferred_replies.iter_mut().for_each(|reply| revoke_grant(&mut reply.answer));
         self.notify(Event::SessionLost(session));
-    }
-
-    /// Releases unlinked inodes, which the tree keeps until every session has released them. Only a
-    /// process without a mount does this here.
-    pub(super) fn release_orphans(&mut self) {
-        let is_due = self.shared.config.guest == ObserverKind::Process
-            && self.orphan_rounds.try_start(self.now);
-        let Some(session) = self.client.session().filter(|_| is_due) else { return };
-
-        let commands = self.shared.tree.read().letting_go(session);
-        for command in commands {
-            self.submit(session, command, self.orphan_rounds.callback(), self.now);
-        }
     }
 
     pub(super) fn extend_lease(&mut self) {
@@ -75,6 +62,7 @@ impl Driver {
         self.health = Health::new(self.shared.config.session_timeout.as_nanos() as u64, now);
         self.has_caught_up = false;
         self.reported_visible = 0;
+        self.watermark.reported = 0;
         self.upstream = Some(upstream);
         self.send_follow();
         self.publish_status();

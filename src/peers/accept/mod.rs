@@ -233,7 +233,9 @@ fn handle_connection(context: &Context, slot: &Slot, inbound: InboundConnection)
         Purpose::Bulk => {
             // Ignore any replica id that a mount claims.
             let from = if permissions == Permissions::Mount { ReplicaId(0) } else { hello.from };
-            context.bulk.serve_request(from, permissions, frames)
+            let reads_whole_tree = permissions != Permissions::Mount
+                || context.handler.reads_whole_tree(subject.incarnation);
+            context.bulk.serve_request(from, permissions, reads_whole_tree, frames)
         }
         Purpose::Join => answer_join(context, frames, &subject),
         Purpose::Observe => {

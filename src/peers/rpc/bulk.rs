@@ -23,7 +23,7 @@ use crate::tree::ReplicaId;
 use bincode::{Decode, Encode};
 use log::warn;
 use parking_lot::RwLock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +45,8 @@ pub struct Bulk {
     shared: Arc<Shared>,
     handlers: Arc<RwLock<BTreeMap<&'static str, Arc<dyn BulkHandler>>>>,
     services: Arc<RwLock<BTreeMap<&'static str, Service>>>,
+    /// The names of the services that a host may call although it cannot read the whole tree.
+    open_services: Arc<RwLock<BTreeSet<&'static str>>>,
 }
 
 /// The server side of one kind of transfer. Methods run on the connection's thread.
@@ -88,7 +90,12 @@ pub(crate) struct RemoteError {
 
 impl Bulk {
     pub(in crate::peers) fn new(shared: Arc<Shared>) -> Bulk {
-        Bulk { shared, handlers: Arc::default(), services: Arc::default() }
+        Bulk {
+            shared,
+            handlers: Arc::default(),
+            services: Arc::default(),
+            open_services: Arc::default(),
+        }
     }
 
     /// Returns this replica's current keyring.
@@ -104,6 +111,13 @@ impl Bulk {
     /// Registers `service` under `name`, for use with [`call`].
     pub fn offer(&self, name: &'static str, service: Service) {
         self.services.write().insert(name, service);
+    }
+
+    /// Like [`Bulk::offer`], but hosts that may read only some subtrees can call it too. The
+    /// service must reveal nothing else to them.
+    pub(crate) fn offer_to_all(&self, name: &'static str, service: Service) {
+        self.open_services.write().insert(name);
+        self.offer(name, service);
     }
 
     /// Drops all handlers and services.
@@ -165,10 +179,20 @@ impl Bulk {
         &self,
         from: ReplicaId,
         permissions: Permissions,
+        reads_whole_tree: bool,
         mut frames: Frames,
     ) -> io::Result<()> {
         frames.set_timeout(Some(DATA_TIMEOUT))?;
-        match frames.expect(kind::BULK_REQUEST)? {
+        let request = frames.expect(kind::BULK_REQUEST)?;
+        let is_open = |service: &str| self.open_services.read().contains(service);
+        if !reads_whole_tree && !matches!(&request, Request::Call { service } if is_open(service)) {
+            let problem = "the token of this host lets it read only parts of the tree: run the \
+                           command on a replica";
+            let error = io::Error::new(ErrorKind::PermissionDenied, problem);
+            return frames.send(kind::BULK_ERROR, &RemoteError::from_io(&error));
+        }
+
+        match request {
             Request::Push { kind, .. } if !permissions.may_push() => {
                 Err(invalid(format!("a mount is not allowed to push a {kind}")))
             }

@@ -32,6 +32,8 @@ pub mod kind {
     pub const REQUEST: u8 = 6;
     pub const UPDATE: u8 = 7;
     pub const CALL: u8 = 8;
+    /// The only paths that an observer wants. It precedes the first request.
+    pub const WANTED_PATHS: u8 = 9;
     pub const BULK_REQUEST: u8 = 16;
     pub const BULK_DATA: u8 = 17;
     pub const BULK_READY: u8 = 18;
@@ -42,7 +44,7 @@ pub mod kind {
     pub fn bytes_max(kind: u8) -> usize {
         match kind {
             HELLO | WELCOME | REDEEM | GRANT | BULK_READY => 4 << 10,
-            BULK_REQUEST | BULK_ERROR => 64 << 10,
+            BULK_REQUEST | BULK_ERROR | WANTED_PATHS => 64 << 10,
             BULK_RECEIPT => RECEIPT_BYTES_MAX + 16,
             BULK_DATA => CHUNK_BYTES + 16,
             REQUEST => REQUEST_BYTES_MAX,

@@ -10,6 +10,7 @@ pub mod observers;
 mod requests;
 #[cfg(test)]
 mod tests;
+pub(crate) mod watermarks;
 
 use super::coherence::{Coherence, PendingReply};
 use super::context::Context;

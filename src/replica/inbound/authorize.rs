@@ -67,7 +67,7 @@ pub(crate) struct ProposalContext<'a> {
 /// Decides whether the leader may append a forwarded proposal.
 ///
 /// A replica may propose in its own sessions, open or move sessions for itself, and declare its own
-/// version. All other commands without a session come only from the leader.
+/// version and watermark. All other commands without a session come only from the leader.
 pub(crate) fn authorize_proposal(
     proposal: &Proposal,
     context: &ProposalContext<'_>,
@@ -102,6 +102,9 @@ pub(crate) fn authorize_proposal(
                 }
             }
             Op::DeclareProgram { replica, .. } if *replica == context.from => {
+                ProposalVerdict::Propose
+            }
+            Op::Watermark(mark) if mark.decode().is_ok_and(|it| it.replica == context.from) => {
                 ProposalVerdict::Propose
             }
             _ => ProposalVerdict::Reject("only the leader may propose its command"),

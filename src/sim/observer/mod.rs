@@ -141,7 +141,14 @@ impl ObserverHost {
             match event {
                 Event::Batch(batch) => {
                     let tree = self.daemon.shared.tree.read();
-                    turn.checker.compare_digest(turn.now, turn.host, tree.zxid(), tree.digest());
+                    if !tree.is_projection() {
+                        turn.checker.compare_digest(
+                            turn.now,
+                            turn.host,
+                            tree.zxid(),
+                            tree.digest(),
+                        );
+                    }
                     self.reads.invalidate(batch.last, turn);
                 }
                 Event::SessionOpened(_) => {

@@ -7,6 +7,7 @@ mod faults;
 mod membership;
 mod migration;
 mod observer_links;
+mod projections;
 mod upgrades;
 mod zookeeper;
 

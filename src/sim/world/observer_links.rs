@@ -2,7 +2,7 @@
 //!
 //! A connection keeps its order. A lost packet or a cut link delays all that follows.
 
-use super::{Event, World};
+use super::{Event, World, projections};
 use crate::observer::shared::{Connection, Failover, Job, Shared};
 use crate::peers::rpc::observer::{LEASE_FLAG, Request, Standing, Update};
 use crate::replica::clients::observers::{Notice, may_propose};
@@ -11,7 +11,8 @@ use crate::sim::env::network::Delivery;
 use crate::sim::host::SESSION_TIMEOUT;
 use crate::sim::observer::{FIRST_HOST, ObserverHost, Turn, identity};
 use crate::sim::{MILLISECOND, SECOND};
-use crate::tree::{ReplicaId, Zxid};
+use crate::tree::projection::Feed;
+use crate::tree::{ReplicaId, Tree, Zxid};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ const RETRANSMISSION: u64 = 200 * MILLISECOND;
 
 #[derive(Default)]
 pub(in crate::sim) struct Observers {
-    hosts: Vec<ObserverHost>,
+    pub(super) hosts: Vec<ObserverHost>,
     /// Every connection that was ever made.
     links: Vec<Link>,
     /// The connection of each observer that has one.
@@ -36,6 +37,8 @@ pub(in crate::sim) struct Observers {
     barriers: Vec<RelayedBarrier>,
     /// The proposal of each committed entry.
     log: BTreeMap<Zxid, Vec<u8>>,
+    /// The unsent images and patches of each connection.
+    pub(super) feeds: BTreeMap<usize, Vec<Feed>>,
     /// Whether the programs begin no more calls.
     pub are_stopped: bool,
 }
@@ -71,8 +74,23 @@ pub(in crate::sim) enum ToReplica {
 pub(in crate::sim) enum ToObserver {
     Tick,
     Wake,
-    Updates { link: usize, updates: Vec<Update> },
-    Close { link: usize },
+    Updates {
+        link: usize,
+        updates: Vec<Update>,
+    },
+    Image {
+        link: usize,
+        tree: Box<Tree>,
+    },
+    /// Tells the checker what the projection must be, once it is at `zxid`.
+    Expect {
+        link: usize,
+        zxid: Zxid,
+        digest: u64,
+    },
+    Close {
+        link: usize,
+    },
 }
 
 struct Socket {
@@ -108,7 +126,16 @@ fn client_of(link: usize) -> ClientId {
     ClientId(FIRST_CLIENT + link as u64)
 }
 
+pub(super) fn link_of(client: ClientId) -> usize {
+    (client.0 - FIRST_CLIENT) as usize
+}
+
 impl Observers {
+    /// Returns the observer and the replica's host.
+    pub(super) fn ends_of(&self, link: usize) -> (usize, usize) {
+        (self.links[link].observer, self.links[link].host)
+    }
+
     pub fn record(&mut self, committed: &[Entry]) {
         for entry in committed.iter().filter(|_| !self.hosts.is_empty()) {
             let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
@@ -141,6 +168,12 @@ impl World {
                 let job = Job::Updates { connection: client_of(link).0, updates };
                 self.observers.links[link].heard_at = self.now;
                 self.observers.hosts[number].daemon.shared.send_job(job);
+            }
+            ToObserver::Image { link, tree } if open == Some(link) => {
+                self.observers.hosts[number].daemon.shared.send_job(Job::Restore(tree));
+            }
+            ToObserver::Expect { link, zxid, digest } if open == Some(link) => {
+                self.check_projection(number, zxid, digest);
             }
             ToObserver::Close { link } if open == Some(link) => self.disconnect(number),
             _ => {}
@@ -235,7 +268,8 @@ impl World {
     fn connect(&mut self, observer: usize, host: usize) {
         let shared = &self.observers.hosts[observer].daemon.shared;
         let running = self.hosts[host].running.as_ref().expect("the replica runs");
-        if shared.tree.read().zxid() + 1 < running.replica.status().log_first {
+        let is_too_old = shared.tree.read().zxid() + 1 < running.replica.status().log_first;
+        if is_too_old && projections::viewer(observer).is_none() {
             shared.send_job(Job::Restore(Box::new(running.tree.clone())));
         }
 
@@ -329,6 +363,10 @@ impl World {
             Request::Follow { after, session, .. } => {
                 let session = session.filter(|session| owns(*session));
                 self.observers.links[link].next = Some(after + 1);
+                if let Some(viewer) = projections::viewer(observer) {
+                    let running = self.hosts[host].running.as_mut().expect("the replica runs");
+                    running.replica.viewers.add(client, viewer, &running.tree);
+                }
                 self.send_status(link);
                 Input::ObserverCame { client, session, zxid: Some(after) }
             }
@@ -374,7 +412,7 @@ impl World {
     }
 
     pub fn notify_observer(&mut self, client: ClientId, notice: Notice) {
-        self.flush((client.0 - FIRST_CLIENT) as usize, Update::of_notice(notice));
+        self.flush(link_of(client), Update::of_notice(notice));
     }
 
     fn send_status(&mut self, link: usize) {
@@ -408,13 +446,19 @@ impl World {
             format_args!("h{host} > h{} {first}..{next} {update:?}", FIRST_HOST + observer),
         );
 
+        if let Some(viewer) = projections::viewer(observer) {
+            self.flush_projection(link, viewer, first);
+            let updates = Vec::from_iter(update);
+            return self.send_to_observer(link, ToObserver::Updates { link, updates });
+        }
+
         let entries = Vec::from_iter((first..next).map(|zxid| self.observers.log[&zxid].clone()));
         let entries = (first < next).then_some(Update::Entries { first, entries });
         let updates = entries.into_iter().chain(update).collect();
         self.send_to_observer(link, ToObserver::Updates { link, updates });
     }
 
-    fn send_to_observer(&mut self, link: usize, event: ToObserver) {
+    pub(super) fn send_to_observer(&mut self, link: usize, event: ToObserver) {
         let Link { observer: number, update_arrives_at, .. } = self.observers.links[link];
         let at = self.arrival(link).max(update_arrives_at);
 

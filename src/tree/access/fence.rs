@@ -80,6 +80,7 @@ impl Txn<'_> {
             if path[0] != b'/' || path.len() > XATTR_VALUE_BYTES_MAX {
                 return Err(Refusal::Invalid);
             }
+            self.check_may_read_path(path)?;
             self.tree.at_path(path).ok_or(Refusal::NotFound)?;
         }
         self.check_space(ino, 0, path.len() as u64)?;

@@ -51,6 +51,9 @@ macro_rules! exempt_from_file_rules {
             | Op::Work
             | Op::IssueToken { .. }
             | Op::IssueScopedToken(_)
+            | Op::IssueReadToken(_)
+            | Op::Orphans(_)
+            | Op::Watermark(_)
             | Op::RedeemToken { .. }
             | Op::RevokeToken { .. }
             | Op::DeclareProgram { .. }

@@ -33,6 +33,7 @@ impl Op<'_> {
             | Op::SetXattr { .. }
             | Op::RemoveXattr { .. }
             | Op::LetGo { .. }
+            | Op::Orphans(_)
             | Op::Lock(_)
             | Op::Unlock { .. }
             | Op::CancelWait { .. }
@@ -60,6 +61,7 @@ impl Op<'_> {
             | Op::BreakLock { .. }
             | Op::IssueToken { .. }
             | Op::IssueScopedToken(_)
+            | Op::IssueReadToken(_)
             | Op::RedeemToken { .. }
             | Op::RevokeToken { .. } => Permission::ReplicaSession,
             Op::Erase(_) => Permission::ReplicaSessionWhenApplied,
@@ -69,6 +71,7 @@ impl Op<'_> {
             | Op::Found { .. }
             | Op::SetMembers { .. }
             | Op::Work
+            | Op::Watermark(_)
             | Op::DeclareProgram { .. }
             | Op::RaiseLevel { .. } => Permission::Sessionless,
         }

@@ -6,10 +6,13 @@
 //! because it makes other hosts wait.
 //!
 //! The paths are resolved for each command, without following symbolic links.
+//!
+//! If the host reads only some [`Subtrees`], no result of a command depends on another path.
 
 use super::observer_certificate;
+use crate::tree::meta::scope::is_within;
 use crate::tree::txn::Txn;
-use crate::tree::{Ino, Op, Refusal, Scope, SessionId, Tree, Write};
+use crate::tree::{Ino, Op, Reach, Refusal, Scope, SessionId, Subtrees, Tree, Write};
 
 impl Tree {
     /// Returns whether root is mapped to `nobody` on the hosts that enrolled with `token`.
@@ -25,6 +28,21 @@ impl Tree {
     /// Like [`Tree::token_may_write`], for the token of the session's host.
     pub(crate) fn session_may_write(&self, session: SessionId, ino: Ino) -> bool {
         self.session_scope(session).is_none_or(|scope| self.is_in_scope(scope, ino))
+            && (!self.is_orphan(ino) || self.session_may_read(session, ino))
+    }
+
+    /// Returns whether the hosts of `token` get the inode with all that it holds.
+    pub(crate) fn token_may_read(&self, token: u64, ino: Ino) -> bool {
+        self.token_subtrees(token).is_none_or(|it| self.reach(it, ino) == Reach::Inside)
+    }
+
+    /// Like [`Tree::token_may_read`], for the token of the session's host.
+    pub(in crate::tree) fn session_may_read(&self, session: SessionId, ino: Ino) -> bool {
+        self.scoped_token_of_session(session).is_none_or(|token| self.token_may_read(token, ino))
+    }
+
+    fn session_subtrees(&self, session: SessionId) -> Option<&Subtrees> {
+        self.token_subtrees(self.scoped_token_of_session(session)?)
     }
 
     /// Returns the scope of the session's host, or `None` if it is unrestricted.
@@ -43,8 +61,12 @@ impl Tree {
     /// Returns whether the paths of `scope` cover the inode.
     pub(in crate::tree) fn is_in_scope(&self, scope: &Scope, ino: Ino) -> bool {
         let Some(paths) = &scope.write else { return true };
-        // The tree does not know where an unlinked file was, and programs use such files for
-        // temporary data. For a missing inode, the command itself reports the error.
+        if let Some(last) = self.orphans.get(ino).and_then(|orphan| orphan.path.as_ref()) {
+            return paths.iter().any(|top| is_within(last, top.as_bytes()));
+        }
+
+        // Programs use unlinked files for temporary data, and not every one has a recorded path.
+        // For a missing inode, the command itself reports the error.
         let Some(inode) = self.inodes.get(ino).filter(|inode| inode.links > 0) else {
             return !paths.is_empty();
         };
@@ -66,6 +88,13 @@ impl Txn<'_> {
     /// Returns `Squashed` if the inode is outside the scope of the proposing session.
     pub fn check_may_write(&self, ino: Ino) -> Result<(), Refusal> {
         if self.tree.session_may_write(self.session, ino) { Ok(()) } else { Err(Refusal::Squashed) }
+    }
+
+    /// Returns `Squashed` if the proposing session's host may not know what is at `path`.
+    pub fn check_may_read_path(&self, path: &[u8]) -> Result<(), Refusal> {
+        let Some(subtrees) = self.tree.session_subtrees(self.session) else { return Ok(()) };
+
+        if subtrees.reach(path) == Reach::Inside { Ok(()) } else { Err(Refusal::Squashed) }
     }
 
     /// Returns `Squashed` if `op` changes an inode outside the scope of the proposing session.
@@ -104,6 +133,7 @@ impl Txn<'_> {
             // These give up what the session has.
             Op::CloseSession
             | Op::LetGo { .. }
+            | Op::Orphans(_)
             | Op::Unlock { .. }
             | Op::CancelWait { .. }
             | Op::LeaveQueue { .. }
@@ -124,6 +154,8 @@ impl Txn<'_> {
             | Op::Work
             | Op::IssueToken { .. }
             | Op::IssueScopedToken(_)
+            | Op::IssueReadToken(_)
+            | Op::Watermark(_)
             | Op::RedeemToken { .. }
             | Op::RevokeToken { .. }
             | Op::DeclareProgram { .. }

@@ -33,6 +33,9 @@ impl Txn<'_> {
 
     pub(super) fn apply_edit(&mut self, caller: &Caller, edit: &Edit) -> Result<(), Refusal> {
         self.graft_for(caller.uid);
+        self.check_may_read_path(&edit.path)?;
+        edit.linked_path().map_or(Ok(()), |file| self.check_may_read_path(file))?;
+
         let (path, found) = (&edit.path[..], caller.find(self.tree, &edit.path)?);
         if found.is_some_and(|found| self.tree.ends_with_session(found.ino)) {
             return Err(Refusal::Busy);

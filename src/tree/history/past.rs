@@ -200,6 +200,7 @@ impl Past {
         let tree = &mut self.tree;
         (tree.sessions, tree.ended_sessions) = Default::default();
         (tree.orphans, tree.open_orphans, tree.dirs_to_empty) = Default::default();
+        tree.watermarks = Default::default();
         let locks = std::mem::take(&mut tree.locks);
         let mut owned = BTreeSet::from_iter(tree.znodes.ephemeral_inodes());
         for (ino, inode) in tree.inodes.iter() {

@@ -9,12 +9,14 @@
 
 mod counts;
 mod deadlock;
+mod delta;
 mod queries;
 mod queue;
 mod ranges;
 mod session_cleanup;
 mod tickets;
 
+use super::tracked::Tracked;
 use super::{Ino, Lock, LockOwner, Refusal, SessionId, Stamp, Zxid};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::util::cow_map::CowMap;
@@ -28,6 +30,7 @@ use ranges::Request;
 use std::sync::Arc;
 use tickets::TicketQueue;
 
+pub(super) use delta::{EarlierQueues, LockDelta};
 pub(crate) use queries::LockRequest;
 pub use ranges::{Owner, Span};
 pub use session_cleanup::{EndedLocks, EndedTicket};
@@ -38,9 +41,9 @@ pub use session_cleanup::{EndedLocks, EndedTicket};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LockTable {
     /// The byte-range queue of each locked file.
-    ranges: CowMap<Ino, Arc<RangeQueue>, 64>,
+    ranges: Tracked<Arc<RangeQueue>>,
     /// The ticket queue of each `lock` directory. A queue lives as long as its directory.
-    directories: CowMap<Ino, Arc<TicketQueue>, 64>,
+    directories: Tracked<Arc<TicketQueue>>,
     /// The files in which each owner holds or waits for ranges. Derived from `ranges`.
     files: CowMap<(SessionId, LockOwner, Ino), (), 64>,
     /// The number of holders and waiters in `ranges`.
@@ -260,7 +263,7 @@ impl LockTable {
 }
 
 /// Returns an inode's queue for writing, creating it if necessary.
-fn queue_mut<Q: Clone + Default>(queues: &mut CowMap<Ino, Arc<Q>, 64>, ino: Ino) -> &mut Q {
+fn queue_mut<Q: Clone + Default>(queues: &mut Tracked<Arc<Q>>, ino: Ino) -> &mut Q {
     if !queues.contains(ino) {
         queues.insert(ino, Arc::default());
     }
@@ -290,8 +293,8 @@ impl Encode for LockTable {
 impl<Context> Decode<Context> for LockTable {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let mut table = LockTable {
-            ranges: Decode::decode(decoder)?,
-            directories: Decode::decode(decoder)?,
+            ranges: CowMap::decode(decoder)?.into(),
+            directories: CowMap::decode(decoder)?.into(),
             ended_sessions: Decode::decode(decoder)?,
             deferred_grants: Decode::decode(decoder)?,
             ..LockTable::default()

@@ -390,6 +390,40 @@ impl RangeQueue {
     }
 }
 
+/// The difference between two states of a [`RangeQueue`]. `None` stands for a removal.
+#[derive(Encode, Decode)]
+pub(super) struct RangeDelta {
+    held: Vec<((Owner, u64), Option<Held>)>,
+    waiting: Vec<(Zxid, Option<Request>)>,
+}
+
+impl RangeDelta {
+    pub fn between(earlier: &RangeQueue, later: &RangeQueue) -> RangeDelta {
+        let held = later.held.changes_since(&earlier.held);
+        RangeDelta { held, waiting: later.waiting.changes_since(&earlier.waiting) }
+    }
+
+    /// Returns the owners of the new ranges and requests.
+    pub fn new_owners(&self) -> impl Iterator<Item = Owner> {
+        let held = self.held.iter().filter_map(|(_, held)| Some(held.as_ref()?.request.by));
+        held.chain(self.waiting.iter().filter_map(|(_, request)| Some(request.as_ref()?.by)))
+    }
+
+    /// Changes the earlier state into the later. Returns the owners that this concerns.
+    pub fn apply(self, queue: &mut RangeQueue, counts: &mut SessionCounts) -> Vec<Owner> {
+        let held = self.held.iter().filter_map(|(key, _)| queue.remove_held(*key));
+        let mut owners = Vec::from_iter(held.map(|held| held.request.by));
+        owners.extend(self.waiting.iter().filter_map(|(id, _)| Some(queue.dequeue(*id)?.by)));
+        owners.iter().for_each(|owner| counts.replace(owner.session, 1, 0));
+
+        self.new_owners().for_each(|owner| counts.replace(owner.session, 0, 1));
+        owners.extend(self.new_owners());
+        self.held.into_iter().filter_map(|(_, held)| held).for_each(|it| queue.insert_held(it));
+        self.waiting.into_iter().filter_map(|(_, wait)| wait).for_each(|it| queue.enqueue(it));
+        owners
+    }
+}
+
 /// Encodes only the held ranges and queued requests. Decoding rebuilds the other fields.
 impl Encode for RangeQueue {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {

@@ -26,7 +26,7 @@ pub struct EndedTicket {
 impl LockTable {
     /// Stops granting locks to the session. [`LockTable::take_back`] then releases what it has.
     pub fn end_session(&mut self, session: SessionId) {
-        if self.files_of(session).next().is_some() || self.tickets_of(session).next().is_some() {
+        if self.has_session(session) {
             self.ended_sessions.insert(session, ());
         }
     }

@@ -122,7 +122,43 @@ impl TicketQueue {
     }
 }
 
+/// The difference between two states of a [`TicketQueue`].
+#[derive(Encode, Decode)]
+pub(super) struct TicketDelta {
+    /// The later state, without tickets.
+    counters: TicketQueue,
+    /// `None` stands for a removal.
+    pub tickets: Vec<(u64, Option<Ticket>)>,
+}
+
+impl TicketDelta {
+    pub fn between(earlier: &TicketQueue, later: &TicketQueue) -> TicketDelta {
+        let counters = TicketQueue { tickets: CowMap::new(), ..*later };
+        TicketDelta { counters, tickets: later.tickets.changes_since(&earlier.tickets) }
+    }
+}
+
 impl LockTable {
+    /// Changes the earlier state of a directory's queue into the later.
+    pub(super) fn apply_ticket_delta(&mut self, directory: Ino, delta: TicketDelta) {
+        let queue = queue_mut(&mut self.directories, directory);
+        *queue = TicketQueue { tickets: std::mem::take(&mut queue.tickets), ..delta.counters };
+
+        for (sequence, ticket) in delta.tickets {
+            if let Some(old) = queue.remove(sequence) {
+                self.tickets.remove(old.ino);
+                self.session_tickets.remove((old.session, directory, sequence));
+                self.counts.replace(old.session, 1, 0);
+            }
+            if let Some(new) = ticket {
+                self.tickets.insert(new.ino, (directory, sequence));
+                self.session_tickets.insert((new.session, directory, sequence), ());
+                self.counts.replace(new.session, 0, 1);
+                queue.tickets.insert(sequence, new);
+            }
+        }
+    }
+
     /// Appends a ticket to a directory's queue. Also returns the grants to other tickets, which
     /// occur when this one completes a group at a barrier.
     ///

@@ -2,7 +2,7 @@
 
 use crate::tree::level::{
     FIRST_LEVEL, FOLLOW_LEVEL, GRAFT_LEVEL, HISTORY_LEVEL, LEVEL, Level, ORIGIN_LEVEL, Program,
-    SCOPE_LEVEL, SKIP_LEVEL,
+    READ_SCOPE_LEVEL, SCOPE_LEVEL, SKIP_LEVEL, WATERMARK_LEVEL,
 };
 use crate::tree::txn::Txn;
 use crate::tree::{
@@ -27,6 +27,8 @@ impl Op<'_> {
             Op::Graft(_) => GRAFT_LEVEL,
             Op::SkipZxids(_) => SKIP_LEVEL,
             Op::IssueScopedToken(_) => SCOPE_LEVEL,
+            Op::IssueReadToken(_) => READ_SCOPE_LEVEL,
+            Op::Orphans(_) | Op::Watermark(_) => WATERMARK_LEVEL,
             Op::Authored(_) | Op::Erase(_) => HISTORY_LEVEL,
             Op::Attributed(_) => ORIGIN_LEVEL,
             Op::Replace(_) | Op::ConditionalBreak(_) => 3,

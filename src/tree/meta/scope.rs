@@ -1,12 +1,14 @@
-//! The scope of a mount token: what the hosts that enroll with it may change.
+//! The scope of a mount token: what the hosts that enroll with it may change, and read.
 //!
-//! A scope is fixed when its token is issued. `tree/access/scope.rs` enforces it.
+//! A scope is fixed when its token is issued. `tree/access/scope.rs` enforces it for changes, and
+//! `tree/projection/` for reads.
 
 use crate::tree::types::name::check_name;
 use crate::tree::{Kind, Tree};
 use crate::util::escape;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The maximum number of paths in a scope. Each of its hosts' commands resolves all of them.
@@ -24,10 +26,24 @@ pub(crate) struct Scope {
     pub root_squash: bool,
 }
 
+/// The parts of the tree that a host reads: some paths, and everything below them. No path is below
+/// another. Each name follows a slash, so the root's path is empty.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct Subtrees(Vec<String>);
+
+/// The place of a path relative to some [`Subtrees`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reach {
+    Outside,
+    /// On the way to one of them. The root always is.
+    Above,
+    Inside,
+}
+
 /// The reason why a token cannot have a scope. The paths are escaped.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ScopeError {
-    #[error("a token can have at most {SCOPE_PATHS_MAX} paths to write below")]
+    #[error("a token can have at most {SCOPE_PATHS_MAX} paths to write, and as many to read")]
     TooManyPaths,
     #[error("{0} is longer than {SCOPE_PATH_BYTES_MAX} bytes")]
     TooLong(String),
@@ -35,7 +51,7 @@ pub(crate) enum ScopeError {
     Relative(String),
     #[error("{0} has a part that is not a file name, such as `.` or `..`")]
     BadName(String),
-    #[error("/ is the whole tree: leave out --write for a token that writes everywhere")]
+    #[error("/ is the whole tree: leave out the option that would restrict the token to it")]
     Root,
     #[error("{0} does not exist in the tree: create it first, and leave out the mount point")]
     Missing(String),
@@ -58,12 +74,59 @@ impl Scope {
 
     /// Checks the limits, and that each path leads to a file or directory of `tree`.
     pub fn check(&self, tree: &Tree) -> Result<(), ScopeError> {
-        let paths = self.write.as_deref().unwrap_or_default();
-        if paths.len() > SCOPE_PATHS_MAX {
-            return Err(ScopeError::TooManyPaths);
-        }
-        paths.iter().try_for_each(|path| check_syntax(path).and_then(|()| check_exists(path, tree)))
+        check_paths(self.write.as_deref().unwrap_or_default(), tree)
     }
+}
+
+impl Subtrees {
+    /// Returns the subtrees at these paths from the root, however their slashes are written.
+    pub fn new(paths: impl IntoIterator<Item = impl AsRef<str>>) -> Subtrees {
+        let normalize = |path: &str| String::from_iter(names(path).flat_map(|name| ["/", name]));
+        let all = BTreeSet::from_iter(paths.into_iter().map(|path| normalize(path.as_ref())));
+
+        let is_nested =
+            |path: &String| path.match_indices('/').any(|(end, _)| all.contains(&path[..end]));
+        Subtrees(all.iter().filter(|path| !is_nested(path)).cloned().collect())
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+
+    pub fn reach(&self, path: &[u8]) -> Reach {
+        if self.paths().any(|top| is_within(path, top.as_bytes())) {
+            Reach::Inside
+        } else if path.is_empty() || self.paths().any(|top| is_within(top.as_bytes(), path)) {
+            Reach::Above
+        } else {
+            Reach::Outside
+        }
+    }
+
+    /// Returns what is in both.
+    pub fn intersection(&self, other: &Subtrees) -> Subtrees {
+        let own = self.paths().filter(|path| other.reach(path.as_bytes()) == Reach::Inside);
+        let others = other.paths().filter(|path| self.reach(path.as_bytes()) == Reach::Inside);
+        Subtrees::new(own.chain(others))
+    }
+
+    /// Returns whether the paths are within the limits on their number and length.
+    pub fn are_within_limits(&self) -> bool {
+        self.0.len() <= SCOPE_PATHS_MAX && self.0.iter().all(|it| it.len() <= SCOPE_PATH_BYTES_MAX)
+    }
+}
+
+/// Returns whether `path` is `top` or below it.
+pub(in crate::tree) fn is_within(path: &[u8], top: &[u8]) -> bool {
+    path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest[0] == b'/')
+}
+
+/// Checks the limits, and that each path leads to a file or directory of `tree`.
+pub(super) fn check_paths(paths: &[String], tree: &Tree) -> Result<(), ScopeError> {
+    if paths.len() > SCOPE_PATHS_MAX {
+        return Err(ScopeError::TooManyPaths);
+    }
+    paths.iter().try_for_each(|path| check_syntax(path).and_then(|()| check_exists(path, tree)))
 }
 
 fn names(path: &str) -> impl Iterator<Item = &str> {

@@ -55,6 +55,21 @@ impl SessionState {
         self.answers.get(sequence)
     }
 
+    /// Returns what names the session's host, and nothing that would let another act in it.
+    pub fn public(&self) -> SessionState {
+        SessionState {
+            host: self.host.clone(),
+            client: self.client.clone(),
+            replica: ReplicaId(0),
+            moves: 0,
+            nonce: 0,
+            opened: self.opened,
+            timeout_ms: self.timeout_ms,
+            acknowledged: 0,
+            answers: Answers::default(),
+        }
+    }
+
     /// Drops the results that `proposal` acknowledges, and checks whether it is a duplicate.
     fn deduplicate(&mut self, proposal: &Proposal) -> DedupResult {
         self.acknowledged = self.acknowledged.max(proposal.acknowledged);
@@ -173,7 +188,13 @@ impl Txn<'_> {
         // A retry of the same move succeeds without effect.
         let is_new = moves > state.moves;
         if is_new {
-            (state.moves, state.replica) = (moves, replica);
+            let former = std::mem::replace(&mut state.replica, replica);
+            state.moves = moves;
+
+            let tree = &mut *self.tree;
+            if tree.sessions.get(session).is_some_and(|it| it.has_watermark(tree.level)) {
+                tree.watermarks.move_session(former, replica, tree.zxid);
+            }
             self.emit(Change::SessionMoved { session });
         } else if state.replica != replica {
             return Err(Refusal::SessionExpired);

@@ -8,8 +8,9 @@
 //! from a session to the [`Scope`] of its token.
 
 use crate::tree::level::MANY_HOSTS_LEVEL;
+use super::scope::{ScopeError, check_paths};
 use crate::tree::txn::Txn;
-use crate::tree::{Refusal, Reply, Scope, SessionId, Stamp, TokenTerms, Tree};
+use crate::tree::{Refusal, Reply, Scope, SessionId, Stamp, Subtrees, TokenTerms, Tree};
 use crate::util::cow_map::CowMap;
 use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,8 @@ pub(crate) struct Tokens {
     records: TokenRecords,
     /// The scopes by the id of their token.
     scopes: CowMap<u64, Arc<Scope>, 32>,
+    /// What the hosts of a scoped token read, unless that is the whole tree.
+    subtrees: CowMap<u64, Arc<Subtrees>, 32>,
     /// The scoped token of each certificate that has one. Derived from `records` and `scopes`.
     certificates: CowMap<u64, u64, 64>,
     /// The scoped token of each ZooKeeper session whose last gateway had one.
@@ -50,11 +53,37 @@ pub(crate) struct ScopedToken {
     pub scope: Scope,
 }
 
+/// Records a scoped token whose hosts get only `read`, and what they may write. The order of the
+/// fields is part of the disk format.
+#[derive(Encode, Decode)]
+pub(crate) struct ReadToken {
+    pub issued: ScopedToken,
+    pub read: Vec<String>,
+}
+
+impl ReadToken {
+    /// Checks the limits, and that each path leads to a file or directory of `tree`.
+    pub fn check(&self, tree: &Tree) -> Result<(), ScopeError> {
+        self.issued.scope.check(tree).and_then(|()| check_paths(&self.read, tree))
+    }
+}
+
 /// A record in the snapshot's section of scopes. The order of variants is part of the disk format.
 #[derive(Encode, Decode)]
 pub(crate) enum ScopeRecord {
-    Token { token: u64, scope: Arc<Scope> },
-    Client { session: SessionId, token: u64 },
+    Token {
+        token: u64,
+        scope: Arc<Scope>,
+    },
+    Client {
+        session: SessionId,
+        token: u64,
+    },
+    /// From level 5 on.
+    Subtrees {
+        token: u64,
+        subtrees: Arc<Subtrees>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -107,8 +136,12 @@ impl Tokens {
     pub fn scope_records(&self) -> impl Iterator<Item = ScopeRecord> {
         let scopes = self.scopes.iter();
         let clients = self.clients.iter();
+        let subtrees = self.subtrees.iter();
         (scopes.map(|(token, scope)| ScopeRecord::Token { token, scope: scope.clone() }))
             .chain(clients.map(|(session, &token)| ScopeRecord::Client { session, token }))
+            .chain(
+                subtrees.map(|(token, it)| ScopeRecord::Subtrees { token, subtrees: it.clone() }),
+            )
     }
 
     /// Adds a record of a snapshot. Returns `None` for the scope of an unknown token.
@@ -121,8 +154,28 @@ impl Tokens {
                 self.scopes.insert(token, scope);
             }
             ScopeRecord::Client { session, token } => self.set_of_client(session, Some(token)),
+            ScopeRecord::Subtrees { token, subtrees } => _ = self.subtrees.insert(token, subtrees),
         }
         Some(())
+    }
+
+    /// Returns only the token that a certificate was enrolled with, without its other hosts.
+    pub fn of_host(&self, token: u64, certificate: u64) -> Tokens {
+        let Some(record) = self.records.get(&token) else { return Tokens::default() };
+        let record = Token { joiners: [certificate].into(), revoked: false, ..record.clone() };
+        let mut own = Tokens::without_scopes([(token, record)].into());
+
+        if let Some(scope) = self.scopes.get(token).cloned() {
+            own.restore(ScopeRecord::Token { token, scope });
+        }
+        if let Some(subtrees) = self.subtrees.get(token).cloned() {
+            own.restore(ScopeRecord::Subtrees { token, subtrees });
+        }
+        own
+    }
+
+    pub fn has_scopes(&self) -> bool {
+        !self.scopes.is_empty()
     }
 
     pub fn has_scoped_hosts(&self) -> bool {
@@ -143,6 +196,7 @@ impl Tokens {
 
     fn remove(&mut self, token: u64) {
         let Some(record) = self.records.remove(&token) else { return };
+        self.subtrees.remove(token);
         if self.scopes.remove(token).is_some() {
             for certificate in record.joiners {
                 self.certificates.remove(certificate);
@@ -176,6 +230,11 @@ impl Tree {
     /// Returns the scope of a token, or `None` if it is unrestricted or unknown.
     pub(crate) fn token_scope(&self, token: u64) -> Option<&Scope> {
         self.tokens.scopes.get(token).map(|scope| &**scope)
+    }
+
+    /// Returns what a token's hosts read, or `None` if that is the whole tree.
+    pub(crate) fn token_subtrees(&self, token: u64) -> Option<&Subtrees> {
+        self.tokens.subtrees.get(token).map(|subtrees| &**subtrees)
     }
 
     /// Returns the token with which a certificate was enrolled, if that token has a scope.
@@ -232,6 +291,22 @@ impl Txn<'_> {
 
         let reply = self.issue_token(token, &terms)?;
         self.tree.tokens.scopes.insert(token, Arc::new(scope));
+        Ok(reply)
+    }
+
+    /// Like [`Txn::issue_scoped_token`], for hosts that read only parts of the tree.
+    ///
+    /// # Errors
+    /// Also `Invalid` if they could write everywhere, and if [`ReadToken::check`] fails.
+    pub fn issue_read_token(&mut self, request: ReadToken) -> Result<Reply, Refusal> {
+        request.check(self.tree).map_err(|_| Refusal::Invalid)?;
+        let ReadToken { issued, read } = request;
+        let write = issued.scope.write.as_ref().ok_or(Refusal::Invalid)?;
+
+        let token = issued.token;
+        let subtrees = Subtrees::new(read.iter().chain(write));
+        let reply = self.issue_scoped_token(issued)?;
+        self.tree.tokens.subtrees.insert(token, Arc::new(subtrees));
         Ok(reply)
     }
 

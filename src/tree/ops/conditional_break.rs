@@ -23,7 +23,9 @@ impl Txn<'_> {
         request: ConditionalBreak,
     ) -> Result<Reply, Refusal> {
         let ConditionalBreak { ino, token } = request;
-        self.live_session()?;
+        if !self.tree.session_may_read(self.live_session()?, ino) {
+            return Err(Refusal::Squashed);
+        }
 
         let newest = self.tree.locks.of(ino).iter().filter_map(|lock| lock.token).max();
         if newest.ok_or(Refusal::NotFound)? != token {

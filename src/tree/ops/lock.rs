@@ -7,6 +7,7 @@
 use crate::tree::inode::Inode;
 use crate::tree::inode::directory::Directory;
 use crate::tree::locks::{EndedTicket, LockGrant, Owner, Span};
+use crate::tree::projection::UNLISTED;
 use crate::tree::txn::Txn;
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::types::name::check_name;
@@ -124,7 +125,8 @@ impl Txn<'_> {
         let Some((cookie, visible)) = found.entries.find(name) else { return };
         if visible != ticket {
             self.unhide_ticket(directory, (cookie, sequence));
-            return self.release_name(ticket);
+            self.release_name(ticket);
+            return self.tree.record_last_path(ticket, directory, UNLISTED);
         }
         if let Some((key, next)) = found.next_hidden(cookie) {
             self.unhide_ticket(directory, key);
@@ -263,21 +265,21 @@ impl Tree {
 
     /// Rebuilds the hidden tickets of all directories from their queues and entries.
     pub(crate) fn rebuild_hidden_tickets(&mut self) {
-        let mut hidden = Vec::new();
-        for directory in self.locks.directories() {
-            let Some(Some(found)) = self.inodes.get(directory).map(Inode::directory) else {
-                continue;
-            };
-            for (_, name, ticket) in self.locks.tickets_after(directory, 0) {
-                if let Some((cookie, visible)) = found.entries.find(name)
-                    && visible != ticket
-                {
-                    hidden.push((directory, cookie, ticket));
-                }
-            }
+        for directory in Vec::from_iter(self.locks.directories()) {
+            self.rebuild_hidden_tickets_of(directory);
         }
-        for (directory, cookie, ticket) in hidden {
-            self.hide_ticket(directory, cookie, ticket);
-        }
+    }
+
+    pub(in crate::tree) fn rebuild_hidden_tickets_of(&mut self, directory: Ino) {
+        let Some(found) = self.inodes.get_mut(directory).and_then(Inode::directory_mut) else {
+            return;
+        };
+
+        let tickets = self.locks.tickets_after(directory, 0);
+        let hidden = tickets.filter_map(|(sequence, name, ticket)| {
+            let (cookie, visible) = found.entries.find(name)?;
+            (visible != ticket).then_some(((cookie, sequence), ticket))
+        });
+        found.hidden = hidden.collect();
     }
 }

@@ -12,3 +12,4 @@ mod remove;
 pub(crate) mod rename;
 pub(crate) mod replace;
 pub(crate) mod roles;
+pub(super) mod watermarks;

@@ -1,20 +1,42 @@
 //! Orphans: unlinked inodes that a mount may still have open.
 //!
 //! Opening a file is not logged, so the tree assumes that every live session has a newly unlinked
-//! inode open. The inode is freed once each of them has released it or ended.
+//! inode open. The inode is freed once each of them has released it or ended. The sessions of
+//! observers, which can be thousands, release it together by [`super::watermarks`].
 
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
+use crate::tree::level::READ_SCOPE_LEVEL;
 use crate::tree::locks::{Owner, Span};
+use crate::tree::tracked::BeforeImage;
 use crate::tree::txn::Txn;
-use crate::tree::{Change, Command, Ino, LockMode, Refusal, Reply, SessionId, Tree};
+use crate::tree::{Change, Command, Ino, LockMode, Refusal, Reply, SessionId, Tree, Zxid};
+use std::sync::Arc;
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Orphan {
     /// The number of sessions that have not released the inode. `Tree::open_orphans` lists them.
     pub open_count: u32,
+    /// The entry that unlinked it, or 0 if no watermark has to pass that.
+    pub unlinked_at: Zxid,
+    /// Its last path, which decides whose scope it is in. Recorded only while a token has a scope.
+    pub path: Option<Arc<[u8]>>,
 }
 
+impl BeforeImage for Orphan {}
+
 impl Tree {
+    /// Records that an orphan was `name` in `parent`, if a scope may depend on that.
+    pub(in crate::tree) fn record_last_path(&mut self, ino: Ino, parent: Ino, name: &[u8]) {
+        if self.level < READ_SCOPE_LEVEL || !self.tokens.has_scopes() {
+            return;
+        }
+
+        let path = self.entry_path(parent, name);
+        if let Some(orphan) = self.orphans.get_mut(ino) {
+            orphan.path = path.map(Arc::from);
+        }
+    }
+
     /// Returns the commands that release the orphans of a client without a mount, which must
     /// propose them periodically. Such a client has no open files but may hold a lock, so locked
     /// orphans are kept.
@@ -69,11 +91,33 @@ impl Txn<'_> {
 
     /// Marks an unlinked inode as possibly open in every live session.
     fn make_orphan(&mut self, ino: Ino) {
-        let sessions: Vec<SessionId> = self.tree.sessions.iter().map(|(id, _)| id).collect();
-        for session in &sessions {
-            self.tree.open_orphans.insert((*session, ino), ());
+        let tree = &mut *self.tree;
+        let mut orphan = Orphan::default();
+
+        for (id, session) in tree.sessions.iter() {
+            if session.has_watermark(tree.level) {
+                orphan.unlinked_at = tree.zxid;
+            } else {
+                tree.open_orphans.insert((id, ino), ());
+                orphan.open_count += 1;
+            }
         }
-        self.tree.orphans.insert(ino, Orphan { open_count: sessions.len() as u32 });
+
+        if orphan.unlinked_at != 0 {
+            tree.watermarks.pending.insert((orphan.unlinked_at, ino), ());
+        }
+        tree.orphans.insert(ino, orphan);
+
+        let lost_name = self.changes.iter().rev().find_map(|change| match change {
+            Change::Removed { parent, name, ino: lost }
+            | Change::Replaced { parent, name, old: lost, .. } => {
+                (*lost == ino).then_some((*parent, name))
+            }
+            _ => None,
+        });
+        if let Some((parent, name)) = lost_name {
+            tree.record_last_path(ino, parent, name);
+        }
     }
 
     /// Releases one session's reference to an orphan, and frees the inode if it was the last.
@@ -90,7 +134,10 @@ impl Txn<'_> {
     /// Frees an orphan that all sessions have released, unless it is a directory still being
     /// emptied.
     pub fn free_if_released(&mut self, ino: Ino) {
-        let is_released = self.tree.orphans.get(ino).is_some_and(|orphan| orphan.open_count == 0);
+        let is_released = self.tree.orphans.get(ino).is_some_and(|orphan| {
+            orphan.open_count == 0
+                && !self.tree.watermarks.pending.contains((orphan.unlinked_at, ino))
+        });
         if is_released && !self.tree.dirs_to_empty.contains(ino) {
             self.tree.orphans.remove(ino);
             self.free(ino);

@@ -34,6 +34,7 @@ impl Txn<'_> {
     /// does so for another process.
     pub fn execute_replace(&mut self, replace: Replace) -> Result<Reply, Refusal> {
         let Replace { path, seen, data } = replace;
+        self.check_may_read_path(&path)?;
         if self.tree.at_path(&path).and_then(|ino| self.tree.revision(ino)) != Some(seen) {
             return Err(Refusal::Stale);
         }

@@ -128,7 +128,7 @@ impl Refusal {
 /// these.
 ///
 /// The order of the variants must not change: their indexes are part of the state hash.
-#[derive(Clone, Debug, PartialEq, Eq, Encode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Change {
     /// The mode, owner, times, link count, xattrs or role changed. Also emitted for a directory
     /// after each change to its entries.
@@ -353,6 +353,9 @@ impl Op<'_> {
             | Op::Work
             | Op::IssueToken { .. }
             | Op::IssueScopedToken(_)
+            | Op::IssueReadToken(_)
+            | Op::Orphans(_)
+            | Op::Watermark(_)
             | Op::RedeemToken { .. }
             | Op::RevokeToken { .. }
             | Op::DeclareProgram { .. }

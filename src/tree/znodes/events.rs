@@ -12,6 +12,7 @@ use super::event_path::{EventPath, SharedPaths};
 use super::request::{Attachment, Namespace};
 use crate::limits::{UNSENT_EVENT_BYTES_MAX, ZNODE_EVENT_BYTES_MAX};
 use crate::tree::{SessionId, Zxid};
+use bincode::{Decode, Encode};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,7 +47,7 @@ pub(crate) enum EventKind {
 }
 
 /// The kinds of change that fire watches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ZnodeChange {
     Created,
     Deleted,

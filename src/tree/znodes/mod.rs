@@ -30,6 +30,7 @@ mod mount_quotas;
 mod mount_rules;
 mod path;
 mod plan;
+pub(super) mod projection;
 mod quotas;
 mod request;
 mod scope;

@@ -13,7 +13,7 @@ use super::view::ZnodeView;
 use crate::limits::{ACL_BYTES_MAX, EPHEMERALS_MAX, LOCK_QUEUE_MAX};
 use crate::tree::space::SubtreeUsage;
 use crate::tree::txn::Txn;
-use crate::tree::{Content, Ino, Refusal, Role, Scope, SessionId};
+use crate::tree::{Content, Ino, Reach, Refusal, Role, Scope, SessionId, Subtrees};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -24,6 +24,8 @@ pub(super) struct Plan<'a> {
     caller: &'a Credentials,
     /// The scope of the gateway's token.
     scope: Option<&'a Scope>,
+    /// What the gateway's host reads, unless that is the whole tree.
+    subtrees: Option<&'a Subtrees>,
     /// `None` unless the update must stay within ZooKeeper's quotas.
     quotas: Option<&'a mut QuotaCheck>,
     /// The number of operations that have not been added yet.
@@ -71,11 +73,14 @@ impl<'a> Plan<'a> {
         count: usize,
         quotas: Option<&'a mut QuotaCheck>,
     ) -> Plan<'a> {
+        let token = txn.tree.tokens.of_client(txn.session);
+
         Plan {
             txn,
             namespace,
             caller,
-            scope: txn.tree.tokens.of_client(txn.session).and_then(|it| txn.tree.token_scope(it)),
+            scope: token.and_then(|it| txn.tree.token_scope(it)),
+            subtrees: token.and_then(|it| txn.tree.token_subtrees(it)),
             quotas,
             remaining: count,
             stored: BTreeMap::new(),
@@ -274,7 +279,13 @@ impl<'a> Plan<'a> {
     /// creates, whose parent was checked.
     fn is_in_scope(&self, node: &Planned, needs: Permissions) -> bool {
         let stored = self.scope.zip(node.ino);
-        stored.is_none_or(|(scope, ino)| self.txn.tree.scope_allows(scope, ino, needs))
+        stored.is_none_or(|(scope, ino)| {
+            self.txn.tree.scope_allows(scope, ino, needs) && self.reach(ino) == Reach::Inside
+        })
+    }
+
+    fn reach(&self, ino: Ino) -> Reach {
+        self.subtrees.map_or(Reach::Inside, |subtrees| self.txn.tree.reach(subtrees, ino))
     }
 
     /// Returns the znode at `path`, or `None` if there is none at this point.
@@ -282,7 +293,8 @@ impl<'a> Plan<'a> {
         let node = match self.created.get(path) {
             Some(node) => node.clone(),
             None => {
-                let view = self.txn.tree.znodes().get(self.namespace, path)?;
+                let view = self.txn.tree.znodes().get(self.namespace, path);
+                let view = view.filter(|view| self.reach(view.ino) != Reach::Outside)?;
                 self.stored.get(&view.ino).cloned().unwrap_or_else(|| Planned::of(self.txn, view))
             }
         };

@@ -22,7 +22,7 @@ pub(crate) struct ZnodeTable {
     pub(super) root: Option<Ino>,
     pub(super) client_addresses: BTreeMap<ReplicaId, String>,
     pub(in crate::tree) nodes: Tracked<Znode>,
-    pub(super) sessions: CowMap<SessionId, Arc<ClientSession>, 64>,
+    pub(super) sessions: Tracked<Arc<ClientSession>, SessionId>,
     /// The sessions that have ended, and still have ephemeral znodes.
     pub(super) ending: BTreeSet<SessionId>,
     /// The gateways that do not attend to their sessions.

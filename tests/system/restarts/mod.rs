@@ -54,6 +54,18 @@ fn open_files_mounts_and_watches_carry_on() {
     run("files");
 }
 
+/// P8.
+#[test]
+fn a_host_works_in_its_subtrees_and_gets_no_others() {
+    run_on(&["observer"], "subtrees", &String::new);
+}
+
+/// F9.
+#[test]
+fn observers_release_a_removed_file_together() {
+    run_on(&["observer"], "removals", &String::new);
+}
+
 /// K2.
 #[test]
 fn locks_queues_entries_and_jobs_carry_on() {

@@ -1,0 +1,219 @@
+//! [`Image`]: the records that build a projection from nothing.
+
+use super::paths::{Path, join};
+use super::receive::ImageReader;
+use super::record::{Head, Piece, PieceKind, Record};
+use super::writer::{RecordWriter, Sight, Viewer};
+use crate::tree::access::observer_certificate;
+use crate::tree::inode::Inode;
+use crate::tree::types::cookie_key::Cookie;
+use crate::tree::{Ino, Level, Reach, SessionId, Tree, Zxid};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The size of the records in one piece.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// An iterator over the pieces of an image. It visits only the host's subtrees, a piece at a time.
+pub(crate) struct Image {
+    tree: Arc<Tree>,
+    viewer: Viewer,
+    writer: RecordWriter,
+    /// The bytes of `writer` that are in earlier pieces.
+    sent: usize,
+    /// The next step is the last.
+    steps: Vec<Step>,
+    is_complete: bool,
+}
+
+enum Step {
+    Start,
+    /// Writes the entries after a cookie, in a directory that the host reads.
+    List {
+        directory: Ino,
+        after: Cookie,
+    },
+    /// Writes the entries that lead from an ancestor to the subtrees.
+    Descend {
+        directory: Ino,
+        path: Path,
+    },
+    /// Writes the tickets that have no entry, and then the locks.
+    Locks {
+        ino: Ino,
+    },
+    /// Writes what the host's sessions keep, which needs the orphans.
+    Kept {
+        session: SessionId,
+    },
+}
+
+impl Image {
+    pub fn new(tree: Arc<Tree>, viewer: Viewer) -> Image {
+        let writer = RecordWriter::default();
+        Image { tree, viewer, writer, sent: 0, steps: vec![Step::Start], is_complete: false }
+    }
+
+    pub fn zxid(&self) -> Zxid {
+        self.tree.zxid
+    }
+
+    /// Returns the projection that a host builds from the pieces.
+    pub fn into_tree(mut self) -> Tree {
+        let mut reader = ImageReader::default();
+        let read = |piece: Vec<u8>| {
+            let piece = Piece::parse(&piece).expect("a piece has a header");
+            reader.push(piece, Level::MAX).expect("an image is consistent")
+        };
+        self.find_map(read).expect("an image has an end")
+    }
+
+    /// Returns whether the last piece was taken.
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    fn take_step(&mut self, tree: &Tree, step: Step) {
+        match step {
+            Step::Start => self.start(tree),
+            Step::List { directory, after } => self.list(tree, directory, after),
+            Step::Descend { directory, path } => self.descend(tree, directory, &path),
+            Step::Locks { ino } => self.put_locks(tree, ino),
+            Step::Kept { session } => self.writer.put_kept(tree, session),
+        }
+    }
+
+    fn start(&mut self, tree: &Tree) {
+        let Viewer { token, certificate, .. } = self.viewer;
+        let tokens = tree.tokens.of_host(token, certificate);
+        let scopes = tokens.scope_records().collect();
+        self.writer.put(Record::Token { token, records: tokens.records().clone(), scopes });
+        self.writer.put(Record::Head(Head::of(tree)));
+        self.writer.put(Record::Applied { stamp: tree.stamp, origin: SessionId::NONE });
+
+        let sessions = tree.sessions.iter();
+        let own =
+            sessions.filter(|it| observer_certificate(&it.1.state.client) == Some(certificate));
+        let own = BTreeSet::from_iter(own.map(|(session, _)| session));
+        for &session in &own {
+            self.writer.put_own_session(tree, session);
+            self.steps.push(Step::Kept { session });
+        }
+        for update in tree.znodes.of_gateways(&own) {
+            self.writer.put(Record::Znodes(update));
+        }
+
+        let orphans = tree.orphans.iter().filter_map(|(ino, it)| Some((ino, it.path.as_deref()?)));
+        for (ino, path) in orphans.chain([(Ino::ROOT, &[][..])]) {
+            self.visit(tree, ino, path);
+        }
+    }
+
+    /// Writes the inode at `path`, if the host gets it, and plans what it contains.
+    fn visit(&mut self, tree: &Tree, ino: Ino, path: &[u8]) -> Option<Sight> {
+        let inode = tree.inodes.get(ino)?;
+        match self.viewer.subtrees.reach_of(&[path], inode.is_directory()) {
+            Reach::Outside => None,
+            Reach::Inside => Some(self.visit_inside(tree, ino, inode)),
+            Reach::Above => {
+                self.writer.put_whole(tree, ino, inode, Sight::Ancestor);
+                self.steps.push(Step::Descend { directory: ino, path: path.into() });
+                Some(Sight::Ancestor)
+            }
+        }
+    }
+
+    fn visit_inside(&mut self, tree: &Tree, ino: Ino, inode: &Inode) -> Sight {
+        let sight = match inode.is_directory() || inode.links <= 1 {
+            true => Sight::Full { paths: 1 },
+            false => Sight::of(&self.viewer.subtrees, &tree.paths_of(ino), false).expect("a path"),
+        };
+        self.writer.put_whole(tree, ino, inode, sight);
+
+        if inode.is_directory() {
+            self.steps.extend([Step::Locks { ino }, Step::List { directory: ino, after: 0 }]);
+        } else {
+            self.put_locks(tree, ino);
+        }
+        sight
+    }
+
+    fn list(&mut self, tree: &Tree, directory: Ino, after: Cookie) {
+        let listed = tree.inodes.get(directory).and_then(Inode::directory).expect("a directory");
+
+        for (cookie, entry) in listed.entries.after(after) {
+            let inode = tree.inodes.get(entry.ino).expect("an entry has an inode");
+            let pauses = inode.is_directory() || self.is_piece_full();
+            if pauses {
+                self.steps.push(Step::List { directory, after: cookie });
+            }
+
+            let sight = self.visit_inside(tree, entry.ino, inode);
+            self.writer.put_entry(tree, directory, cookie, sight);
+            if pauses {
+                return;
+            }
+        }
+    }
+
+    fn descend(&mut self, tree: &Tree, directory: Ino, path: &[u8]) {
+        let listed = tree.inodes.get(directory).and_then(Inode::directory).expect("a directory");
+        let subtrees = Arc::clone(&self.viewer.subtrees);
+        let below = subtrees.paths().filter_map(|top| top.as_bytes().strip_prefix(path));
+        let names =
+            below.filter_map(|rest| rest.strip_prefix(b"/")?.split(|it| *it == b'/').next());
+
+        for name in BTreeSet::from_iter(names) {
+            if let Some((cookie, ino)) = listed.entries.find(name)
+                && let Some(sight) = self.visit(tree, ino, &join(path, name))
+            {
+                self.writer.put_entry(tree, directory, cookie, sight);
+            }
+        }
+    }
+
+    fn put_locks(&mut self, tree: &Tree, ino: Ino) {
+        let Some(delta) = tree.locks.whole_delta(ino) else { return };
+
+        let directory = tree.inodes.get(ino).and_then(Inode::directory);
+        for (_, &ticket) in directory.into_iter().flat_map(|it| it.hidden.iter()) {
+            self.visit_inside(
+                tree,
+                ticket,
+                tree.inodes.get(ticket).expect("a ticket has an inode"),
+            );
+        }
+        self.writer.put_locks(tree, ino, delta);
+    }
+
+    fn is_piece_full(&self) -> bool {
+        self.writer.bytes.len() - self.sent >= PIECE_BYTES
+    }
+}
+
+impl Iterator for Image {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        if self.is_complete {
+            return None;
+        }
+
+        if !self.is_piece_full() {
+            self.writer.bytes.drain(..std::mem::take(&mut self.sent));
+        }
+        let tree = Arc::clone(&self.tree);
+        while !self.is_piece_full()
+            && let Some(step) = self.steps.pop()
+        {
+            self.take_step(&tree, step);
+        }
+
+        self.is_complete = !self.is_piece_full();
+        let kind = if self.is_complete { PieceKind::ImageEnd } else { PieceKind::ImagePart };
+        let unsent = &self.writer.bytes[self.sent..];
+        let records = &unsent[..unsent.len().min(PIECE_BYTES)];
+        self.sent += records.len();
+        Some(Piece { kind, zxid: tree.zxid, records }.encode())
+    }
+}

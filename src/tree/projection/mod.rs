@@ -1,0 +1,105 @@
+//! Projections: trees that hold only some [`Subtrees`] of the cluster's tree.
+//!
+//! A host that may not read everything cannot apply the log. Its replica sends it an [`Image`] of
+//! its subtrees, and then a *patch* for each log entry that changes them. Both are sequences of the
+//! same records (`record`), which say what the state is and not how it came about.
+//!
+//! What a host gets depends only on the tree and on its paths (`paths`):
+//!
+//! * Inodes at or below a path, with their data, locks and znodes. A file's link count is the
+//!   number of its names there.
+//! * The directories on the way, with their owner, a read-only mode, and no other entries.
+//! * Orphans by their last path.
+//! * The host's own sessions and proposals, and the names of the sessions that hold its locks or
+//!   own its entries.
+//!
+//! On a replica, [`Viewers`] finds the hosts that an entry concerns. No other host costs anything.
+
+mod effects;
+mod image;
+mod patch;
+mod paths;
+mod receive;
+mod record;
+#[cfg(test)]
+mod tests;
+mod viewers;
+mod writer;
+
+pub(crate) use image::Image;
+pub(super) use paths::UNLISTED;
+pub(crate) use receive::{ImageReader, Patched, Proposed};
+pub(crate) use record::{Piece, PieceKind};
+pub(crate) use viewers::{Feed, Viewers};
+pub(crate) use writer::Viewer;
+
+use super::{Reach, Subtrees, Tree};
+use std::sync::Arc;
+
+impl Tree {
+    pub(crate) fn is_projection(&self) -> bool {
+        self.projected_for.is_some()
+    }
+
+    /// Returns whether the hosts of a token get this tree, as far as it can tell.
+    pub(crate) fn is_for(&self, token: u64) -> bool {
+        self.projected_for.map_or(self.token_subtrees(token).is_none(), |own| own == token)
+    }
+
+    /// Returns whether the tree has all that is at and below a path from the root.
+    pub(crate) fn has_all_of(&self, path: &[u8]) -> bool {
+        let subtrees = self.projected_for.and_then(|token| self.token_subtrees(token));
+        subtrees.is_none_or(|it| it.reach(path.strip_suffix(b"/").unwrap_or(path)) == Reach::Inside)
+    }
+
+    /// Returns what a host gets, or `None` if that is the log. It may want less than it may read.
+    pub(crate) fn viewer(
+        &self,
+        token: u64,
+        certificate: u64,
+        wanted: Option<Subtrees>,
+    ) -> Option<Viewer> {
+        let allowed = match (self.token_subtrees(token), &wanted) {
+            (Some(allowed), _) => allowed.clone(),
+            (None, Some(_)) => Subtrees::new(["/"]),
+            (None, None) => return None,
+        };
+
+        // A symbolic link can lead anywhere.
+        let narrowed =
+            wanted.filter(Subtrees::are_within_limits).map(|it| it.intersection(&allowed));
+        let narrowed =
+            narrowed.filter(|it| !it.paths().any(|path| self.meets_link(path, &allowed)));
+        Some(Viewer { token, certificate, subtrees: Arc::new(narrowed.unwrap_or(allowed)) })
+    }
+
+    /// Returns whether a path has a symbolic link that lies within `subtrees`.
+    fn meets_link(&self, path: &str, subtrees: &Subtrees) -> bool {
+        let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
+        let prefixes = ends.map(|end| &path.as_bytes()[..end]);
+
+        let mut readable = prefixes.filter(|prefix| subtrees.reach(prefix) == Reach::Inside);
+        readable.any(|it| self.at_path(it).is_some_and(|ino| self.symlink_target(ino).is_ok()))
+    }
+
+    /// Returns a hash that is equal for two projections at the same index, however they got there.
+    /// It leaves out what only an image brings up to date.
+    pub(crate) fn projection_digest(&self) -> u64 {
+        let mut tree = Tree { stamp: 0, tokens: Default::default(), ..self.clone() };
+        for (id, session) in self.sessions.iter() {
+            tree.session_mut(id).expect("a clone has the session").state = session.state.public();
+        }
+
+        let mut bytes = Vec::new();
+        tree.write_snapshot(&mut bytes).expect("writing to memory cannot fail");
+        xxhash_rust::xxh3::xxh3_64(&bytes)
+    }
+
+    /// Starts or stops keeping what [`Viewers::follow`] needs of each entry.
+    pub(crate) fn set_watched(&mut self, is_watched: bool) {
+        self.inodes.set_watched(is_watched);
+        self.orphans.set_watched(is_watched);
+        self.locks.set_watched(is_watched);
+        self.znodes.set_watched(is_watched);
+    }
+}

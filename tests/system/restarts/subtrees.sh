@@ -1,0 +1,80 @@
+# A host with --read gets only its subtrees, and works in them like any observer.
+. "$here/../backup/scenarios/common.sh"
+secret=top-secret
+mkdir -p o/config/{shop,other} o/lock/shop $nodes/{own,other} o/stage
+echo v1 >o/config/shop/app.conf
+echo $secret | tee o/config/other/$secret >$nodes/other/backup
+setfattr -n user.$secret -v $secret o/config
+
+kill -INT "${pid[h]}"; wait "${pid[h]}"
+rm -r h.data
+fails_with 'does not exist' keepfs token --at o.data --read /absent
+token=$(keepfs token --at o.data --uses 2 --read /config/shop --read /backup/strategy \
+    --write /lock/shop --write /backup/node/own)
+keepfs token list --at o.data | grep -q 'read /config/shop'
+start --cache --backups
+
+equal "$(ls h h/config | xargs)" 'h: backup config lock h/config: shop'
+holds h/config/shop/app.conf v1
+fails_with 'Permission denied' touch h/config/shop/new h/config/new
+never keepfs history h/config/shop
+fails_with 'only parts' keepfs tree save all.tree --path "$work/h/config"
+
+# Reads are current, and a rename across the boundary is a creation or a removal.
+inotifywait -m -e create,delete,modify --format '%e %f' h/config/shop >events 2>watching &
+soon grep established watching
+for version in {2..20}; do
+    echo v$version >o/config/shop/new && mv o/config/shop/new o/config/shop/app.conf
+    holds h/config/shop/app.conf v$version
+done
+echo moved >o/stage/f && mv o/stage/f o/config/shop/f
+holds h/config/shop/f moved
+mv o/config/shop/f o/stage/f
+never test -e h/config/shop/f
+soon grep 'CREATE f' events
+soon grep 'DELETE f' events
+mkdir o/stage/d && echo deep >o/stage/d/f && mv o/stage/d o/config/shop/d
+holds h/config/shop/d/f deep
+
+# An open file outlasts its name.
+exec 8<h/config/shop/app.conf
+rm o/config/shop/app.conf
+sleep 4
+equal "$(cat <&8)" v20
+exec 8<&-
+
+# Locks, also through a restart.
+exec 9>h/lock/shop/job && flock 9
+never flock -n o/lock/shop/job true
+restart --cache --backups 9>&-
+never flock -n o/lock/shop/job true
+exec 9>&-
+flock -w 20 o/lock/shop/job true
+keepfs lock h/lock/shop/job -- touch ran
+test -e ran
+
+# The lock of a file that has left the subtrees still ends with its descriptor.
+exec 9>h/lock/shop/left && flock 9
+mv o/lock/shop/left o/stage/left
+never flock -n o/stage/left true
+exec 9>&-
+flock -w 20 o/stage/left true
+
+# Backups of its own node, and of no other.
+echo dump >h/backup/node/own/backup
+holds h/backup/node/own/backup dump
+mkdir src && echo file >src/f
+echo "full path=$work/src" >$nodes/own/strategy && echo h >$nodes/own/host
+soon backup run own
+equal "$(at=h backup restore "own:$work/src/f" -)" file
+at=h fails_with 'only parts' backup restore other -
+at=h fails_with 'only parts' backup list
+
+# Commands without a mount.
+remote() { keepfs "$1" --cluster "$token" --state client --name client "${@:2}"; }
+equal "$(remote cat /config/shop/d/f)" deep
+fails_with 'No such file' remote cat /config/other/$secret
+equal "$(remote ls /config)" shop/
+
+stop
+never grep -rq $secret h.data
