@@ -7,6 +7,7 @@ use crate::tree::inode::content::Content;
 use crate::tree::inode::directory::Directory;
 use crate::tree::inode::set_id::SET_GID;
 use crate::tree::inode::{Body, Inode, Stream};
+use crate::tree::space::NameCharge;
 use crate::tree::txn::Txn;
 use crate::tree::types::name::{check_name, check_new_name};
 use crate::tree::{Create, Ino, Name, NewNode, Refusal, Reply, Role};
@@ -159,7 +160,7 @@ impl Txn<'_> {
         if inode.links >= LINKS_MAX {
             return Err(Refusal::TooManyLinks);
         }
-        self.check_arrival(ino, None, parent, name.len())?;
+        self.check_arrival(ino, None, NameCharge::new(parent, name))?;
         self.check_tree_space(0, name.len() as u64)?;
         let now = self.now();
         if let Some(inode) = self.tree.inodes.get_mut(ino) {

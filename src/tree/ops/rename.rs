@@ -2,6 +2,7 @@
 
 use crate::limits::DEPTH_MAX;
 use crate::tree::inode::{Body, Inode};
+use crate::tree::space::NameCharge;
 use crate::tree::txn::{INODE_EXISTS, Txn};
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::types::name::{check_name, check_new_name};
@@ -59,8 +60,8 @@ impl Txn<'_> {
             self.check_may_remove_name(to.parent, target.ino)?;
         } else {
             let growth = to.name.len().saturating_sub(from.name.len());
-            let old_name = Some((from.parent, from.name.len()));
-            self.check_arrival(moved.ino, old_name, to.parent, to.name.len())?;
+            let old_name = Some(NameCharge::new(from.parent, &from.name));
+            self.check_arrival(moved.ino, old_name, NameCharge::new(to.parent, &to.name))?;
             self.check_tree_space(0, growth as u64)?;
         }
         self.check_znode_move(moved.ino, &from, &to)?;

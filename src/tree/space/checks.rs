@@ -7,6 +7,19 @@ use crate::tree::level::LOCK_LIMIT_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::{Ino, Name, Refusal, SessionId, TicketInfo, Tree};
 
+/// What a name adds to the quotas of its directory.
+#[derive(Clone, Copy)]
+pub(crate) struct NameCharge {
+    parent: Ino,
+    bytes: u64,
+}
+
+impl NameCharge {
+    pub fn new(parent: Ino, name: &[u8]) -> NameCharge {
+        NameCharge { parent, bytes: name.len() as u64 }
+    }
+}
+
 impl Txn<'_> {
     /// Checks that the inode `at`, or the directory `at`, may grow by `inodes` and `bytes`.
     ///
@@ -41,22 +54,19 @@ impl Txn<'_> {
         if self.is_exempt_from_quotas() { Ok(()) } else { Err(refusal) }
     }
 
-    /// Checks that the quotas of `to` have room for a file that is linked there, with a new name
-    /// of `name_bytes`. `from` is the directory and the length of the name that it gives up.
+    /// Checks that quotas have room for a file that gets the name `new`, in place of `old`.
     pub fn check_arrival(
         &self,
         ino: Ino,
-        from: Option<(Ino, usize)>,
-        to: Ino,
-        name_bytes: usize,
+        old: Option<NameCharge>,
+        new: NameCharge,
     ) -> Result<(), Refusal> {
         let ledger = &self.tree.ledger;
 
-        for quota in ledger.quotas_of(to) {
-            let freed = from.filter(|(parent, _)| ledger.is_charged(*parent, quota));
-            let freed = freed.map_or(0, |(_, name_bytes)| name_bytes);
+        for quota in ledger.quotas_of(new.parent) {
+            let freed = old.filter(|old| ledger.is_charged(old.parent, quota));
 
-            let mut change = SubtreeUsage::of_resize(freed as u64, name_bytes as u64);
+            let mut change = SubtreeUsage::of_resize(freed.map_or(0, |old| old.bytes), new.bytes);
             if !ledger.is_charged(ino, quota) {
                 change += self.tree.charge_of(ino);
             }
@@ -78,7 +88,7 @@ impl Txn<'_> {
         } else if self.inode(ino)?.is_directory() {
             Err(Refusal::CrossDevice)
         } else {
-            self.check_arrival(ino, None, to, 0)
+            self.check_arrival(ino, None, NameCharge { parent: to, bytes: 0 })
         }
     }
 

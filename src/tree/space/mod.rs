@@ -16,6 +16,7 @@ mod tests;
 mod usage;
 
 pub(crate) use capacity::Capacity;
+pub(super) use checks::NameCharge;
 pub(super) use ledger::Ledger;
 pub(crate) use quota::{QUOTA_XATTR, Quota, QuotaLimits, USAGE_XATTR};
 pub(crate) use usage::SubtreeUsage;
