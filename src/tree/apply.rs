@@ -89,9 +89,7 @@ impl Txn<'_> {
             Op::Link { ino, parent, name } => self.link(ino, parent, name),
             Op::Unlink { parent, name } => self.unlink(parent, name),
             Op::RemoveDirectory { parent, name } => self.remove_directory(parent, name),
-            Op::Rename { from, name, to, new_name, how } => {
-                self.rename(from, name, to, new_name, how)
-            }
+            Op::Rename { from, name, to, new_name: n, how } => self.rename(from, name, to, n, how),
             Op::Write(write) => self.write(write),
             Op::SetAttributes { ino, set } => self.set_attributes(ino, set),
             Op::Allocate { ino, offset, length, how } => self.allocate(ino, offset, length, how),

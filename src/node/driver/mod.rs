@@ -25,6 +25,7 @@ use crate::replica::{
     Batch, ClientId, Effects, Failure, Fatal, Input, MembersAnswer, Moment, PeerMessage, Replica,
     ReplicaStatus, SnapshotMark,
 };
+use crate::tree::projection::Viewer;
 use crate::tree::{Change, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Taken;
 use crate::util::wake_batch;
@@ -189,10 +190,7 @@ impl Driver {
                 self.replica.step(now, Input::Barrier { id });
             }
             Job::OutlastLease { client } => self.replica.set_outlasts_lease(client, true),
-            Job::AddViewer { client, viewer } => {
-                self.replica.viewers.add(client, viewer, &self.shared.tree.read());
-                self.shared.queues.send_queues.feed(self.replica.viewers.take_feeds());
-            }
+            Job::AddViewer { client, viewer } => self.add_viewer(client, viewer),
             Job::FailPending => self.replica.expire(true),
             Job::ReadLease { client, done } => self.request_read_lease(now, client, done),
             Job::Received { from, messages } => {
@@ -232,6 +230,11 @@ impl Driver {
             Job::HandOver { on_done } => self.start_leader_transfer(now, Some(on_done)),
             Job::Stop => self.start_shutdown(now),
         }
+    }
+
+    fn add_viewer(&mut self, client: ClientId, viewer: Viewer) {
+        self.replica.viewers.add(client, viewer, &self.shared.tree.read());
+        self.shared.queues.send_queues.feed(self.replica.viewers.take_feeds());
     }
 
     /// Registers a request's callback and returns its request id.

@@ -7,7 +7,7 @@ use super::turn::Turn;
 use crate::node::queues::Job;
 use crate::node::send_queue::{Arrival, LogReadResult, SendQueue};
 use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, Update};
-use crate::peers::wire::framed::{Frames, append, decode, invalid, kind};
+use crate::peers::wire::framed::{Expected, Frames, append, decode, invalid, kind};
 use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
 use crate::tree::{Subtrees, Zxid};
@@ -91,7 +91,8 @@ impl Link {
     pub fn receive(&mut self, turn: &mut Turn) -> io::Result<()> {
         self.frames.wire_mut().set_readable();
         loop {
-            match self.frames.next_frame() {
+            match self.frames.next_expected(Expected::one_of(&[kind::REQUEST, kind::WANTED_PATHS]))
+            {
                 Ok((kind::REQUEST, payload)) => {
                     let request = decode(payload)?;
                     self.handle(turn, request)?;
@@ -99,7 +100,7 @@ impl Link {
                 Ok((kind::WANTED_PATHS, payload)) if self.follower.is_none() => {
                     self.wanted = Some(Subtrees::new(decode::<Vec<String>>(payload)?));
                 }
-                Ok((kind, _)) => return Err(invalid(format!("unexpected frame of kind {kind}"))),
+                Ok(_) => return Err(invalid("the observer names paths after its first request")),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             }

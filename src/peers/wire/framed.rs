@@ -386,7 +386,8 @@ mod tests {
     /// Returns the error for a stream that ends early. Reading on gives `UnexpectedEof`.
     fn error_of(wire: &[u8], expected: Expected<'_>) -> ErrorKind {
         let joiner = Some(Joiner::default());
-        let mut frames = Frames { wire, buffer: Vec::new(), used: 0, filled: 0, joiner };
+        let buffer = Vec::new();
+        let mut frames = Frames { wire, buffer, used: 0, filled: 0, joiner, read_bytes: 64 };
         frames.next_expected(expected).unwrap_err().kind()
     }
 

@@ -7,8 +7,8 @@
 //! A mount is recorded by the number of its certificate, which also names its sessions. That leads
 //! from a session to the [`Scope`] of its token.
 
-use crate::tree::level::MANY_HOSTS_LEVEL;
 use super::scope::{ScopeError, check_paths};
+use crate::tree::level::MANY_HOSTS_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::{Refusal, Reply, Scope, SessionId, Stamp, Subtrees, TokenTerms, Tree};
 use crate::util::cow_map::CowMap;
