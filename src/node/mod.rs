@@ -68,7 +68,7 @@ pub use crate::cluster::{
 };
 pub use crate::peers::identity::token::PREFIX as TOKEN_PREFIX;
 pub use crate::tree::{CLAIMED, Member, Program, ReplicaId, TOKEN_LIFE_MAX, TokenTerms, TokenView};
-pub(crate) use crate::tree::{Ino, NOBODY, Scope, check_name};
+pub(crate) use crate::tree::{Ino, NOBODY, Scope, Subtrees, check_name};
 pub use api::clients::NodeClient;
 pub use client_state::DetachedClient;
 pub(crate) use history::HistoryLimits;

@@ -199,9 +199,9 @@ impl Observer {
         kept: Option<KeptSession>,
         wanted: Option<Subtrees>,
     ) -> Result<Observer, Error> {
-        let token = config.certificate.subject().incarnation;
+        let host = config.certificate.subject();
         let cache = config.cache.as_deref();
-        let cache = cache.map(|it| cache::open(it, config.program.level, token)).transpose()?;
+        let cache = cache.map(|it| cache::open(it, config.program.level, host)).transpose()?;
         let (writer, cached) =
             cache.map_or((None, None), |(writer, cached)| (Some(writer), cached));
         let (was_cached, current_at) =

@@ -49,6 +49,7 @@ fn read(kind: u8, payload: &[u8]) -> Framed {
         kind::UPDATE => reencode::<Update>(kind, payload),
         kind::BULK_REQUEST => reencode::<Request>(kind, payload),
         kind::BULK_DATA | kind::BULK_RECEIPT | kind::CALL => reencode::<Vec<u8>>(kind, payload),
+        kind::WANTED_PATHS => reencode::<Vec<String>>(kind, payload),
         kind::BULK_READY => reencode::<u64>(kind, payload),
         kind::BULK_ERROR => reencode::<RemoteError>(kind, payload),
         other => panic!("unknown frame kind {other}"),
@@ -202,6 +203,7 @@ fn call_and_relay_frames() -> Vec<Framed> {
     vec![
         framed(kind::BULK_REQUEST, &Request::Call { service: "control".into() }),
         framed(kind::CALL, &b"{}".to_vec()),
+        framed(kind::WANTED_PATHS, &vec!["/config".to_owned()]),
         framed(kind::REQUEST, &observer::Request::Feeds { address }),
         framed(kind::REQUEST, &observer::Request::FedBy { feeder: 300 }),
         framed(kind::REQUEST, &observer::Request::Unfed { from: 251 }),

@@ -128,9 +128,7 @@ impl Txn<'_> {
                 self.amend_snapshot((host, name), seen, manifest, shows.as_ref())
             }
             Op::ForgetSnapshot { host, name, seen } => self.drop_manifest(host, name, seen),
-            Op::SetLimits { file_bytes, tree_bytes, inodes } => {
-                self.set_limits(file_bytes, tree_bytes, inodes)
-            }
+            Op::SetLimits { file_bytes: f, tree_bytes: t, inodes } => self.set_limits(f, t, inodes),
             Op::BreakLock { ino } => self.break_lock(ino),
             Op::EndEntry { parent, name, ino } => self.end_named(parent, name, ino),
             Op::EndEphemeral { ino, unrenewed } => self.end_ephemeral(ino, unrenewed),

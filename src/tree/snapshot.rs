@@ -7,8 +7,8 @@
 //!
 //! A payload is a sequence of bincode records of one section. The sections are, in order: head,
 //! sessions, inodes, entries, orphans, open orphans, locks, appends, znodes, scopes, late, end.
-//! The end section holds a hash chain over all earlier frame headers, seeded with the level. It detects
-//! missing and reordered frames. Equal trees produce identical bytes.
+//! The end section holds a hash chain over all earlier frame headers, seeded with the level. It
+//! detects missing and reordered frames. Equal trees produce identical bytes.
 //!
 //! Every version that supports the tree's feature level can read the snapshot. Older versions stop
 //! at the level byte.

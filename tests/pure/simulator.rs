@@ -44,7 +44,7 @@ fn a_run_without_faults_has_no_failures() {
 /// C1: observers see every acknowledged write, whichever files they read.
 #[test]
 fn fifty_observers_see_acknowledged_writes() {
-    let length = 2_000_000_000;
+    let length = 2_500_000_000;
     let settings =
         Settings { observers: 50, clients: 1, length, faults: false, ..Settings::default() };
     let report = run(3, &settings);
@@ -52,7 +52,8 @@ fn fifty_observers_see_acknowledged_writes() {
     assert!(report.counts.looks > 5_000, "{:?}", report.counts);
 }
 
-/// C1, L13: under faults, an observer's reads are current, and its job never overlaps the next.
+/// C1, L13, P8: under faults, an observer's reads are current, and its job never overlaps the next.
+/// Every second one has a projection, which equals that of a replica and holds no secret.
 #[test]
 fn observers_read_and_lock_safely_under_faults() {
     let settings = Settings { observers: 4, ..Settings::default() };

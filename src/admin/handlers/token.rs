@@ -2,9 +2,8 @@
 
 use super::{AdminError, AdminRequest, to_json};
 use crate::cluster::Cluster;
-use crate::node::{Scope, TOKEN_LIFE_MAX, TokenTerms, TokenView};
+use crate::node::{Scope, Subtrees, TOKEN_LIFE_MAX, TokenTerms, TokenView};
 use crate::peers::identity::{Role, is_name};
-use crate::tree::Tree;
 use crate::util::clock::wall_clock;
 use crate::util::escape;
 use serde::{Deserialize, Serialize};
@@ -67,7 +66,12 @@ pub struct TokenRow {
 
 impl TokenRow {
     /// Builds the row. `now` is in nanoseconds since the epoch.
-    fn new(token: &TokenView<'_>, tree: &Tree, now: u64) -> TokenRow {
+    fn new(
+        token: &TokenView<'_>,
+        scope: Option<&Scope>,
+        read: Option<&Subtrees>,
+        now: u64,
+    ) -> TokenRow {
         let state = match () {
             () if token.revoked => "revoked",
             () if token.expires <= now => "expired",
@@ -85,8 +89,8 @@ impl TokenRow {
             mounts: token.admits,
             state: state.into(),
             seconds_left: Duration::from_nanos(token.expires.saturating_sub(now)).as_secs(),
-            scope: tree.token_scope(token.id).cloned(),
-            read: tree.token_subtrees(token.id).map(|it| it.paths().map(String::from).collect()),
+            scope: scope.cloned(),
+            read: read.map(|it| it.paths().map(String::from).collect()),
         }
     }
 
@@ -134,7 +138,8 @@ fn issue_restricted(
 ) -> Result<Value, AdminError> {
     let ScopeArguments { scope } = request.arguments()?;
     let scope = scope.normalized();
-    let shown = escape::message(&scope);
+    let paths = read.iter().flatten().map(|path| format!("read {path}, "));
+    let shown = escape::message(String::from_iter(paths.chain([scope.to_string()])));
 
     let token = request.node.issue_scoped_token(requested_terms(request)?, scope, read)?;
     log::info!("{token:?} ({shown}) was issued to {}", request.caller);
@@ -157,7 +162,9 @@ pub fn list(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let tree = request.node.tree();
     // The tree's timestamp advances only with commits, so use the local clock if it is later.
     let now = tree.stamp().max(wall_clock());
-    let rows = tree.tokens().map(|token| TokenRow::new(&token, &tree, now));
+    let rows = tree.tokens().map(|token| {
+        TokenRow::new(&token, tree.token_scope(token.id), tree.token_subtrees(token.id), now)
+    });
     to_json(rows.collect::<Vec<_>>())
 }
 

@@ -78,7 +78,12 @@ impl SnapshotDiff {
     /// Returns the events that turn the old entries of the `cached` directories into the new ones.
     pub(super) fn namespace_events(&self, cached: &[Ino], view: &View) -> Vec<Event> {
         let version = |tree: &Tree, ino| tree.attributes(ino).map(|it| it.pzxid);
-        let differs = |ino: &Ino| version(&self.before, *ino) != version(&self.after, *ino);
+        // In a projection, the directories above the subtrees have no version.
+        let has_no_version =
+            |ino| self.after.is_projection() && version(&self.after, ino) == Some(0);
+        let differs = |ino: &Ino| {
+            has_no_version(*ino) || version(&self.before, *ino) != version(&self.after, *ino)
+        };
         let changed = cached.iter().copied().filter(differs).collect();
 
         NameDiff { before: &self.before, after: &self.after, view }.events(&changed)

@@ -140,7 +140,7 @@ impl Link {
             Some(_) if after == Zxid::MAX => Source::Nothing,
             Some(viewer) => {
                 turn.jobs.push(Job::AddViewer { client: self.client, viewer }, turn.now);
-                Source::Projection(PatchCursor::new(Arc::clone(&queue)))
+                Source::Projection(PatchCursor::new(Arc::clone(&queue), after))
             }
             None => Source::Log(LogCursor::new(Arc::clone(&queue), after)),
         };

@@ -15,18 +15,25 @@ pub(super) struct PatchCursor {
     queue: Arc<SendQueue>,
     /// The image that is being sent.
     image: Option<Box<Image>>,
+    /// The observer's index, until the first frame is sent.
+    start: Option<Zxid>,
 }
 
 impl PatchCursor {
-    pub fn new(queue: Arc<SendQueue>) -> PatchCursor {
+    pub fn new(queue: Arc<SendQueue>, after: Zxid) -> PatchCursor {
         queue.patches.get_or_init(Default::default);
         queue.set_next_entry(0);
-        PatchCursor { queue, image: None }
+        PatchCursor { queue, image: None, start: Some(after) }
     }
 
     /// Takes the next frame. Once all patches are sent, that tells the observer how far the log has
     /// come without concerning it.
     pub fn take(&mut self, shared: &Shared) -> io::Result<Option<Bytes>> {
+        // Release 0.1.4 takes this for its next entry, and stops because that is too new.
+        if let Some(after) = self.start.take() {
+            return frame(after + 1, &Piece::progress(after)).map(Some);
+        }
+
         if let Some(image) = &mut self.image {
             let zxid = image.zxid();
             let piece = image.next().expect("an incomplete image has another piece");

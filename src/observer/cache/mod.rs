@@ -10,6 +10,7 @@ pub use writer::Writer;
 
 use crate::disk::{SnapshotReader, Snapshots, permissions};
 use crate::error::Error;
+use crate::peers::identity::Subject;
 use crate::tree::{Level, Tree, Zxid};
 use std::fs;
 use std::path::Path;
@@ -26,11 +27,15 @@ pub struct Cached {
 }
 
 /// Opens the cache in `directory`, which is created if it is missing. It is emptied if it was
-/// filled under another `token`, and one of the two reads only some subtrees.
+/// filled under another token of the cluster, and may thus hold what `host` must not read.
 ///
 /// # Errors
 /// The directory cannot be used. Files that cannot be read are skipped with a warning.
-pub fn open(directory: &Path, level: Level, token: u64) -> Result<(Writer, Option<Cached>), Error> {
+pub fn open(
+    directory: &Path,
+    level: Level,
+    host: &Subject,
+) -> Result<(Writer, Option<Cached>), Error> {
     permissions::create_directory(directory)?;
     let snapshots = Snapshots::open(directory.to_owned())?;
     let files = snapshots.list().map_err(Error::file("list", directory))?;
@@ -51,7 +56,8 @@ pub fn open(directory: &Path, level: Level, token: u64) -> Result<(Writer, Optio
         }
     }
 
-    if !tree.is_for(token) {
+    let is_same_cluster = host.cluster.is_none_or(|own| tree.cluster() == Some(own));
+    if is_same_cluster && !tree.is_for(host.incarnation) {
         log::info!("emptying the cache in {}: it is of another token", directory.display());
         for path in paths.iter().chain(segments.iter().map(|segment| &segment.path)) {
             fs::remove_file(path).map_err(Error::file("remove", path))?;

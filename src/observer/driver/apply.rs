@@ -33,7 +33,7 @@ impl Driver {
         let mut applied = Vec::new();
         for (zxid, bytes) in (first..).zip(entries) {
             let next = tree.zxid() + 1;
-            if zxid < next {
+            if Piece::end_of(bytes, zxid) < next {
                 continue;
             }
             let outcome = match Piece::parse(bytes) {

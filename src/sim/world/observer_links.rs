@@ -11,7 +11,7 @@ use crate::sim::env::network::Delivery;
 use crate::sim::host::SESSION_TIMEOUT;
 use crate::sim::observer::{FIRST_HOST, ObserverHost, Turn, identity};
 use crate::sim::{MILLISECOND, SECOND};
-use crate::tree::projection::Feed;
+use crate::tree::projection::{Feed, Image, Piece, Viewer};
 use crate::tree::{ReplicaId, Tree, Zxid};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use raft::eraftpb::{Entry, EntryType};
@@ -38,7 +38,7 @@ pub(in crate::sim) struct Observers {
     /// The proposal of each committed entry.
     log: BTreeMap<Zxid, Vec<u8>>,
     /// The unsent images and patches of each connection.
-    pub(super) feeds: BTreeMap<usize, Vec<Feed>>,
+    feeds: BTreeMap<usize, Vec<Feed>>,
     /// Whether the programs begin no more calls.
     pub are_stopped: bool,
 }
@@ -126,13 +126,13 @@ fn client_of(link: usize) -> ClientId {
     ClientId(FIRST_CLIENT + link as u64)
 }
 
-pub(super) fn link_of(client: ClientId) -> usize {
+fn link_of(client: ClientId) -> usize {
     (client.0 - FIRST_CLIENT) as usize
 }
 
 impl Observers {
     /// Returns the observer and the replica's host.
-    pub(super) fn ends_of(&self, link: usize) -> (usize, usize) {
+    fn ends_of(&self, link: usize) -> (usize, usize) {
         (self.links[link].observer, self.links[link].host)
     }
 
@@ -458,11 +458,56 @@ impl World {
         self.send_to_observer(link, ToObserver::Updates { link, updates });
     }
 
-    pub(super) fn send_to_observer(&mut self, link: usize, event: ToObserver) {
+    fn send_to_observer(&mut self, link: usize, event: ToObserver) {
         let Link { observer: number, update_arrives_at, .. } = self.observers.links[link];
         let at = self.arrival(link).max(update_arrives_at);
 
         self.observers.links[link].update_arrives_at = at;
         self.schedule(at - self.now, Event::Observer { number, event });
+    }
+}
+
+/// The replica's end of a projection.
+impl World {
+    /// Sends the images and patches of a connection, and then how far the log has come.
+    fn flush_projection(&mut self, link: usize, viewer: Viewer, first: Zxid) {
+        let (observer, host) = self.observers.ends_of(link);
+        let running = self.hosts[host].running.as_mut().expect("the replica runs");
+        for (client, feed) in running.replica.viewers.take_feeds() {
+            self.observers.feeds.entry(link_of(client)).or_default().push(feed);
+        }
+
+        let tree = Arc::new(running.tree.clone());
+        let feeds = self.observers.feeds.remove(&link).unwrap_or_default();
+        let expected = (!feeds.is_empty()).then(|| Image::new(tree.clone(), viewer).into_tree());
+        for feed in feeds {
+            match feed {
+                Feed::Image(image) => self.send_image(link, image.into_tree()),
+                Feed::Patch { zxid, bytes } => self.send_patch(link, zxid, bytes.to_vec()),
+            }
+        }
+
+        if first <= tree.zxid() {
+            self.send_patch(link, tree.zxid(), Piece::progress(tree.zxid()));
+        }
+        if let Some(expected) = expected {
+            self.check_secrecy(observer, &expected);
+            let (zxid, digest) = (expected.zxid(), expected.projection_digest());
+            self.send_to_observer(link, ToObserver::Expect { link, zxid, digest });
+        }
+    }
+
+    fn send_image(&mut self, link: usize, tree: Tree) {
+        self.check_secrecy(self.observers.ends_of(link).0, &tree);
+        self.send_to_observer(link, ToObserver::Image { link, tree: Box::new(tree) });
+    }
+
+    fn send_patch(&mut self, link: usize, zxid: Zxid, patch: Vec<u8>) {
+        if projections::reveals_secret(&patch) {
+            self.checker.violation(self.now, format!("the patch at {zxid} reveals a secret"));
+        }
+
+        let updates = vec![Update::Entries { first: zxid, entries: vec![patch] }];
+        self.send_to_observer(link, ToObserver::Updates { link, updates });
     }
 }

@@ -4,10 +4,10 @@
 //! first in the queue has the directory entry. The others are hidden until their turn: they have a
 //! link count of 1 but no entry.
 
+use super::orphan::UNLISTED;
 use crate::tree::inode::Inode;
 use crate::tree::inode::directory::Directory;
 use crate::tree::locks::{EndedTicket, LockGrant, Owner, Span};
-use crate::tree::projection::UNLISTED;
 use crate::tree::txn::Txn;
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::types::name::check_name;

@@ -12,6 +12,9 @@ use crate::tree::txn::Txn;
 use crate::tree::{Change, Command, Ino, LockMode, Refusal, Reply, SessionId, Tree, Zxid};
 use std::sync::Arc;
 
+/// Stands for the name of a ticket that waits behind another of the same name.
+pub(in crate::tree) const UNLISTED: &[u8] = b".";
+
 #[derive(Clone, Default)]
 pub(crate) struct Orphan {
     /// The number of sessions that have not released the inode. `Tree::open_orphans` lists them.

@@ -27,7 +27,6 @@ mod viewers;
 mod writer;
 
 pub(crate) use image::Image;
-pub(super) use paths::UNLISTED;
 pub(crate) use receive::{ImageReader, Patched, Proposed};
 pub(crate) use record::{Piece, PieceKind};
 pub(crate) use viewers::{Feed, Viewers};
@@ -41,9 +40,10 @@ impl Tree {
         self.projected_for.is_some()
     }
 
-    /// Returns whether the hosts of a token get this tree, as far as it can tell.
+    /// Returns whether the hosts of a token get this tree. They enroll before they get any.
     pub(crate) fn is_for(&self, token: u64) -> bool {
-        self.projected_for.map_or(self.token_subtrees(token).is_none(), |own| own == token)
+        let reads_all = self.token(token).is_some() && self.token_subtrees(token).is_none();
+        self.projected_for.map_or(reads_all, |own| own == token)
     }
 
     /// Returns whether the tree has all that is at and below a path from the root.

@@ -1,10 +1,8 @@
 //! The paths that decide who gets an inode. Each name follows a slash, so the root's is empty.
 
 use crate::tree::inode::parent_hint::ParentHint;
+use crate::tree::ops::orphan::UNLISTED;
 use crate::tree::{Ino, Reach, Subtrees, Tree};
-
-/// Stands for the name of a ticket that waits behind another of the same name.
-pub(in crate::tree) const UNLISTED: &[u8] = b".";
 
 pub(super) type Path = Vec<u8>;
 

@@ -1,24 +1,39 @@
 # A host with --read gets only its subtrees, and works in them like any observer.
 . "$here/../backup/scenarios/common.sh"
 secret=top-secret
-mkdir -p o/config/{shop,other} o/lock/shop $nodes/{own,other} o/stage
+mkdir -p o/config/{shop,other} o/{lock,apps}/shop $nodes/{own,other} o/stage
 echo v1 >o/config/shop/app.conf
 echo $secret | tee o/config/other/$secret >$nodes/other/backup
 setfattr -n user.$secret -v $secret o/config
 
+# A command fetches only its paths.
+head -c 1000000 /dev/urandom | tee o/stage/large{1..4} >/dev/null
+sent() { awk '$1 == "lo:" { print $2 }' /proc/net/dev; }
+whole=(--cluster "$(keepfs token --role mount --at o.data)" --state whole --name whole)
+holds h/config/shop/app.conf v1
+restart --cache cache
+soon grep -rq $secret cache
+before=$(sent)
+equal "$(keepfs cat "${whole[@]}" /config/shop/app.conf)" v1
+(($(sent) - before < 500000)) || fail "cat --cluster took $(($(sent) - before)) bytes"
+ln -s config/shop o/current
+equal "$(keepfs cat "${whole[@]}" /current/app.conf)" v1
+
+# Its root is read-only.
+is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && ls "$1"; }
 kill -INT "${pid[h]}"; wait "${pid[h]}"
 rm -r h.data
 fails_with 'does not exist' keepfs token --at o.data --read /absent
 token=$(keepfs token --at o.data --uses 2 --read /config/shop --read /backup/strategy \
-    --write /lock/shop --write /backup/node/own)
+    --write /lock/shop --write /apps/shop --write /backup/node/own)
 keepfs token list --at o.data | grep -q 'read /config/shop'
-start --cache --backups
+start --cache cache --backups
+never grep -rq $secret cache
 
-equal "$(ls h h/config | xargs)" 'h: backup config lock h/config: shop'
+equal "$(ls h h/config | xargs)" 'h: apps backup config lock h/config: shop'
 holds h/config/shop/app.conf v1
 fails_with 'Permission denied' touch h/config/shop/new h/config/new
-never keepfs history h/config/shop
-fails_with 'only parts' keepfs tree save all.tree --path "$work/h/config"
+fails_with 'only parts' keepfs history h/config/shop
 
 # Reads are current, and a rename across the boundary is a creation or a removal.
 inotifywait -m -e create,delete,modify --format '%e %f' h/config/shop >events 2>watching &
@@ -35,6 +50,11 @@ soon grep 'CREATE f' events
 soon grep 'DELETE f' events
 mkdir o/stage/d && echo deep >o/stage/d/f && mv o/stage/d o/config/shop/d
 holds h/config/shop/d/f deep
+mv o/config/shop o/stage/shop
+keepfs wait h/config/shop/d/f --timeout 20 & waiter=$!
+sleep 1
+mv o/stage/shop o/config/shop
+wait $waiter
 
 # An open file outlasts its name.
 exec 8<h/config/shop/app.conf
@@ -46,7 +66,7 @@ exec 8<&-
 # Locks, also through a restart.
 exec 9>h/lock/shop/job && flock 9
 never flock -n o/lock/shop/job true
-restart --cache --backups 9>&-
+restart --cache cache --backups 9>&-
 never flock -n o/lock/shop/job true
 exec 9>&-
 flock -w 20 o/lock/shop/job true
@@ -54,8 +74,8 @@ keepfs lock h/lock/shop/job -- touch ran
 test -e ran
 
 # The lock of a file that has left the subtrees still ends with its descriptor.
-exec 9>h/lock/shop/left && flock 9
-mv o/lock/shop/left o/stage/left
+exec 9>h/apps/shop/left && flock 9
+mv o/apps/shop/left o/stage/left
 never flock -n o/stage/left true
 exec 9>&-
 flock -w 20 o/stage/left true
@@ -75,6 +95,12 @@ remote() { keepfs "$1" --cluster "$token" --state client --name client "${@:2}";
 equal "$(remote cat /config/shop/d/f)" deep
 fails_with 'No such file' remote cat /config/other/$secret
 equal "$(remote ls /config)" shop/
+echo put | remote put /apps/shop/note
+holds o/apps/shop/note put
+cluster=(--cluster "$token" --state client --name client)
+fails_with 'only parts' keepfs tree save all.tree --path /config "${cluster[@]}"
+keepfs tree save shop.tree --path /config/shop "${cluster[@]}"
 
 stop
-never grep -rq $secret h.data
+grep -rq deep cache
+never grep -rq $secret cache h.data

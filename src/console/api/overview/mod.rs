@@ -102,7 +102,9 @@ fn overview(call: &Call) -> Reply {
     let following = FollowStatus::of(&**call.cluster());
     alarms.extend(following.as_ref().and_then(alarms::of_following));
     let published = Status::alarms(&call.cluster().tree());
-    alarms.extend(alarms::of_backups(&published, backups, call.is_admin()));
+    if call.cluster().tree().has_all_of(b"/backup") {
+        alarms.extend(alarms::of_backups(&published, backups, call.is_admin()));
+    }
     let samples = call.state.samples.recent.lock().clone();
     reply::json(&Overview {
         health: match alarms.iter().map(|alarm| alarm.severity).max() {

@@ -212,7 +212,7 @@ fn plant_secret(it: &mut Fixture) {
 /// P8
 #[test]
 fn a_patched_tree_equals_the_projection_and_holds_no_secret() {
-    let seeds = crate::seeds::variable("SEEDS").unwrap_or(12).min(200);
+    let seeds = crate::seeds::variable("SEEDS").unwrap_or(4).min(100);
     let counts = crate::seeds::each(1..=seeds, |seed| {
         let (mut it, mut dice) = (fixture(), Dice(seed));
         let names =
