@@ -94,7 +94,7 @@ at=h fails_with 'only parts' backup list
 remote() { keepfs "$1" --cluster "$token" --state client --name client "${@:2}"; }
 equal "$(remote cat /config/shop/d/f)" deep
 fails_with 'No such file' remote cat /config/other/$secret
-equal "$(remote ls /config)" shop/
+equal "$(remote ls /config)" shop
 echo put | remote put /apps/shop/note
 holds o/apps/shop/note put
 cluster=(--cluster "$token" --state client --name client)
