@@ -34,7 +34,7 @@ pub mod kind {
     pub const CALL: u8 = 8;
     /// The only paths that an observer wants. It precedes the first request. Kinds 9 and
     /// 10 are those of pieces.
-    pub const WANTED_PATHS: u8 = 11;
+    pub(crate) const WANTED_PATHS: u8 = 11;
     pub const BULK_REQUEST: u8 = 16;
     pub const BULK_DATA: u8 = 17;
     pub const BULK_READY: u8 = 18;
