@@ -24,13 +24,13 @@ soon recorded 4 1
 crash_in_reply rm o/lock/q/first
 soon queued /lock/q 0
 
-# A crash between the two requests of one `open` does not cost the taker its ticket. If a thread was
-# already waiting in `read`, the crash comes during the second request instead, which then fails.
+# A crash between the two requests of one `open` does not cost the taker its ticket. If the crash comes
+# over a second late, the daemon has read the second request, which then fails.
 crash_after_first_request() {
     touch o/lock/q/first
     rm -f replies strace.log
-    strace -f -o replies -P /dev/fuse -e trace=read,writev -e inject=writev:delay_exit=1s \
-        -e inject=read:delay_enter=1s -p "${pid[h]}" 2>strace.log &
+    strace -f -o replies -P /dev/fuse -e trace=read,writev -e inject=read:delay_enter=1s \
+        -p "${pid[h]}" 2>strace.log &
     soon grep attached strace.log
     (echo $BASHPID >h/lock/q/me && : >holds && read -r -n 1 -u 7) & taker=$!
     soon grep -F '\214\377\377\377' replies # ESTALE
