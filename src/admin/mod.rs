@@ -16,6 +16,8 @@
 //!
 //! Each [`Verb`] has a handler function. A handler runs on its connection's
 //! thread, so a slow request never blocks the replica.
+//!
+//! The socket is `RUN/NAME.sock`, and a request has at most 64 KiB.
 
 mod client;
 mod error;

@@ -9,6 +9,16 @@
 //! A registration is a shared lock on [`REGISTRY`] whose command line is a [`Record`]. It needs no
 //! new kind of log entry, and ends with its session. No program's lock can be mistaken for one,
 //! because the kernel never passes the lock of a directory to a filesystem.
+//!
+//! The command line is JSON:
+//!
+//! ```text
+//! {"job":{"queue":INODE,"ticket":INODE|null,"token":ZXID,"shared":BOOL},"names":[HASH,...]}
+//! ```
+//!
+//! `queue` is the locked file or the lock directory. A HASH is the first 8 bytes, big-endian, of
+//! the SHA-256 of a path from the root, without the leading slash. Lock listings omit these locks,
+//! except in older releases.
 
 use crate::tree::{Command, Ino, Lock, LockMode, LockOwner, LockView, SessionId};
 use crate::tree::{SessionView, TicketInfo, Tree, Zxid};

@@ -9,6 +9,16 @@
 //!
 //! The replicas' logs may end at different entries. The term of a provisional snapshot encodes the
 //! end of the log, so that the cluster then agrees on one snapshot with all committed entries.
+//!
+//! The snapshot is written to `snapshots/migrated/`, and replacing `identity` commits the
+//! migration. The replica then deletes the old log and snapshots, and moves the snapshot up. After
+//! a crash, the next start completes that.
+//!
+//! The snapshot has the index 2^33. Its term consists of the old last term (16 bits), the old last
+//! index (33 bits) and the position among the members (3 bits). The replica's current term is 2^52.
+//! An election thus prefers the same log as before. The leader replaces every other provisional
+//! snapshot with its own. A member's incarnation is a hash of its id and name. `tests/releases/`
+//! has data directories of both formats.
 
 mod backups;
 mod convert;

@@ -9,6 +9,12 @@
 //!
 //! Ids are in the daemon's pid namespace, as in FUSE requests. Any thread id can stand for its
 //! process.
+//!
+//! `status cmdline comm statm cgroup limits mountinfo fdinfo`, and listing `fd`, do not take the
+//! exec lock. An exiting process frees its memory before it closes its files, so its `status` has
+//! no `Vm` lines. It holds no exec lock. A request therefore reads `status` first, and `stat`, for
+//! the flags and exit code, only of an exiting process. It reads `exe` only of a thread that waits
+//! in a CREATE or in an OPEN for writing, neither of which `execve` sends.
 
 pub(crate) mod acting_process;
 pub(crate) mod capabilities;

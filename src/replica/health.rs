@@ -6,6 +6,20 @@
 //! * A stalled leader transfers leadership, once the followers have shown that they commit without
 //!   it.
 //! * A replica that stays behind its leader stops renewing sessions, so that their locks pass on.
+//!
+//! A log write that takes a second is a stall. A stalled follower takes entries until 64 MiB wait
+//! for its disk, or until the term changes. A stalled leader appends an empty entry per heartbeat,
+//! and transfers once ten have committed without its disk. A replica stays behind if it has applied
+//! nothing for a second of a stall, or else for `session_timeout`.
+//!
+//! Applying from memory has these consequences:
+//!
+//! - Membership changes, a cluster's first entries and entries after a received snapshot wait for
+//!   the local disk.
+//! - A follower's visible index opens the leader's window and ends probing, as an acknowledgment
+//!   does.
+//! - A Raft snapshot can be ahead of the log. After a crash, the log then restarts after it.
+//! - Observers get such entries from memory (`node/unsynced.rs`).
 
 use super::context::Context;
 use super::log::persistence::STALL;

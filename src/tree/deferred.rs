@@ -4,6 +4,40 @@
 //! very many waiters. The entry that causes the work does the first batch, which is nearly always
 //! all of it. The leader then proposes [`super::Command::Work`] while [`Tree::has_work`] returns
 //! `true`. Each batch depends only on the tree, so all replicas do the same work.
+//!
+//! A batch has 1,000 removals, releases and grants. The order is locks, names, orphans, and the
+//! contents of removed directories.
+//!
+//! An ended session can do nothing more, and its host opens a new one without waiting. Until their
+//! turn comes, its ephemeral entries stay visible and its locks exclude others. A removed directory
+//! leaves its place at once, takes no new names, and is emptied afterward.
+//!
+//! The bound of each command:
+//!
+//! - `OpenSession`, `MoveSession`, `CloseSession`, `ExpireSessions`: 16,384 sessions, including
+//!   those not yet cleaned up (ENOSPC)
+//! - `Unlink`, `RemoveDirectory`, `Link`, `Create`: A few searches. An orphan is recorded for up to
+//!   16,384 sessions.
+//! - `Create` in a `sequential` directory: Skips 100 used numbers singly, then in doubling strides:
+//!   a few hundred searches
+//! - `Rename`: A few searches. A directory's new place has at most 4,096 ancestors (ENAMETOOLONG).
+//! - `Write`, `SetAttributes`, `Allocate`: `max_file_size`, at most 16 MiB. A chunk is copied if a
+//!   snapshot shares it.
+//! - `SetXattr`, `RemoveXattr`: 16 KiB of xattrs
+//! - `LetGo`: 1,000 inodes (EINVAL)
+//! - `Lock`, `Unlock`, `CancelWait`: The queue's length; 1,000 grants
+//! - Deadlock detection: 262,144 pairs. Beyond that, the request is queued.
+//! - `JoinQueue`, `DropTicket`: 65,536 tickets (ENOLCK); one search for a name's next ticket; 1,000
+//!   grants
+//! - `AsOwner`, `DropSetId`: The bound of the wrapped command; one inode
+//! - `EndEphemeral`, `EndEntry`: One removal or rename
+//! - `RecordSnapshot`: Three names, and a manifest within `max_file_size`
+//! - `Found`, `SetMembers`: The member list
+//! - `IssueToken`, `RedeemToken`, `RevokeToken`: 1,024 tokens (ENOSPC), 8,192 uses each. One that
+//!   observers used stays until it is revoked.
+//!
+//! A session caches at most 4,096 results. Orphans count toward the inode limit. These limits also
+//! bound the deferred work.
 
 use super::txn::Txn;
 use super::{Ino, Refusal, Reply, SessionId, Tree};

@@ -3,6 +3,22 @@
 //! A service owns a [`ThreadGroup`], and hands a [`Spawner`] or the [`Shutdown`] signal to its
 //! parts. A thread's helpers enter its group through [`spawn_child`]. A function that waits for a
 //! result owns a [`Task`] or a scoped thread. Only [`detach`] starts a thread without an owner.
+//!
+//! The node, its peer transport, an observer, each mount, the backup service and each listener own
+//! a `ThreadGroup`. Stopping or dropping the owner signals the group and joins it.
+//!
+//! A stop waits up to 10 s for the threads of `spawn`, which end when told to. It waits 1 s more
+//! for those of `spawn_blocking` and `spawn_child`, which a disk, a peer or a user's command can
+//! block. `detach` is for dials, probes, pipe readers and the `log` thread, which hold no node or
+//! lock.
+//!
+//! A thread that does not end in time is logged and abandoned. `tests/tidy/threads.rs` lists the
+//! callers of `detach`. After a fatal error the daemon exits without stopping its mounts' threads,
+//! which leaves the mounts dead. It does the same after a handover.
+//!
+//! `Node::stop` closes the log and unlocks the data directory, even while clones of the node exist.
+//! It keeps the lock only if a thread that may still write the log or a Raft snapshot was
+//! abandoned.
 
 use crate::error::Error;
 use crossbeam_channel::{

@@ -15,6 +15,34 @@
 //!
 //! Index files are untrusted, because any holder of the key can write one. Readers check each blob
 //! against its id, and writers verify a pack before they deduplicate against it.
+//!
+//! # The writer
+//!
+//! One thread reads, chunks and hashes. Up to three more compress, encrypt and store, each with its
+//! own packs, so only new blobs cross threads (`backup/restic/write/`).
+//!
+//! # restic clients
+//!
+//! A restic client uploads its snapshot file last (`backup/rest/`). keepfs then walks the
+//! snapshot's trees, collects receipts for all packs that they need, and commits the manifest.
+//! Indexes that name missing data are hidden from the client, so it uploads that data again.
+//!
+//! # Comparing and restoring in place
+//!
+//! `diff` walks two trees together and skips the subtrees whose ids are equal
+//! (`backup/restore/compare.rs`). `find` does that for each snapshot and its predecessor, so its
+//! cost follows the amount of change. Equal files have equal blobs only within one repository.
+//!
+//! A restore in place pays one `fsync` per file, so that a crash leaves either version. Afterward,
+//! the daemon sends the target's names again, without the restore's patterns.
+//! `backup/restore/leftovers.rs` compares them with the disk. A tree does not show whether a file
+//! was absent or left out, so each snapshot records its rules.
+//!
+//! # Recovery
+//!
+//! `keepfs recover --from` copies the repositories, reads the saved tree, and runs the catalog's
+//! rebuild on that tree in memory (`backup/recovery/`). The result is the first snapshot of a new
+//! cluster.
 
 mod backend;
 mod clamp_times;

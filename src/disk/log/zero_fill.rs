@@ -5,6 +5,9 @@
 //!
 //! Recovery does not depend on this. The zeros are synced together with the first record in them,
 //! so in either case a crash can leave a record that is cut short, or has zeros for some blocks.
+//!
+//! An `fdatasync` that also grows a file costs three times as much. Old files are deleted, not
+//! recycled.
 
 use std::ops::Range;
 

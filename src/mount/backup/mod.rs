@@ -1,4 +1,41 @@
 //! The state behind the files under `/backup`: streams, spooled directories and browsed snapshots.
+//!
+//! # Streams
+//!
+//! A filesystem can identify its writers, so keepfs detects a failed producer
+//! (`mount/backup/stream/producers.rs`):
+//!
+//! 1. At the open, and at each process's first write, the mount follows the pipes on standard input
+//!    upstream through `fdinfo`. It opens a pidfd for each process found.
+//! 2. The last close reads their exit statuses. They have usually exited, since their readers saw
+//!    the end of the data. A pidfd keeps the status from Linux 6.15 on; older kernels need
+//!    `procfs/exit_events.rs`.
+//! 3. The close waits at most a second for a producer that closed its pipe but still runs, because
+//!    that process may be waiting for this host.
+//! 4. The writer itself exits only after the close. It is watched for five more seconds, and the
+//!    manifest is amended.
+//!
+//! If a producer failed, the close fails. The snapshot is kept, because it may be the only copy.
+//!
+//! # Spooled directories
+//!
+//! If `backup` is a directory, file data waits on the local disk until the writers have exited. It
+//! is then stored as one tar stream (`mount/backup/spool/`). A snapshot per `close` would make a
+//! thousand for one `cp -r`, and would miss the renames that follow.
+//!
+//! # Browsing
+//!
+//! The tree stores only a manifest, and the mount shows a directory for it
+//! (`mount/backup/snapshots/`). The directory is listed. The manifest's name can still be opened,
+//! because scripts use it, and one name cannot be both.
+//!
+//! An inode number there is the manifest's inode plus a part, or a hash of the file's identity. It
+//! is thus stable across lookups and hosts, and shared by hard links. A table of the inodes that
+//! the kernel holds, 80 bytes each, prevents collisions.
+//!
+//! Nothing needs invalidation. The kernel caches nothing down to `files/`, and everything below is
+//! immutable. One loaded index serves all snapshots of a node (`backup/read/browse/`). Reads that
+//! may wait for a disk or a peer run on their own threads.
 
 pub(crate) mod snapshots;
 pub(crate) mod spool;

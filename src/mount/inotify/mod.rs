@@ -15,6 +15,21 @@
 //!
 //! A failure here loses an event, but never blocks a reply or an unmount. A process that executes a
 //! file while a write to it is being replayed does wait (see `ExecGuard`).
+//!
+//! # The helper's view
+//!
+//! The helper sets the modification time instead of writing or truncating. No data would be lost if
+//! the daemon ever mistook it for another process. In the overlay, a directory that has since been
+//! removed appears under a name in `.keepfs`.
+//!
+//! # Races with local programs
+//!
+//! A local change to a name overrides a pending event for it. The daemon checks that again while
+//! the kernel holds the directory lock for the helper.
+//!
+//! Other programs must not see the overlay, or disturb it. A name that is being replayed is
+//! therefore not cached, and neither is its absence. A lookup that leads to the target of a
+//! replayed directory move waits for that move.
 
 mod deliver;
 mod event;

@@ -1,6 +1,11 @@
 //! The FUSE lookup counts, which tell which inodes the kernel holds and what it may cache of each.
 //!
 //! An inode that the kernel does not hold needs no invalidation.
+//!
+//! The mount records each inode that the kernel holds, in 16 bytes, in a sorted map of chunks. The
+//! kernel may hold millions. A hash map would be faster, but five times as large. A page per range
+//! of inode numbers would be smaller only until most inodes in it are deleted, because numbers are
+//! never reused.
 
 use crate::mount::journal::Journal;
 use crate::tree::{Ino, Name};

@@ -2,6 +2,11 @@
 //!
 //! The FUSE library would unmount whatever is at the path when its session ends, even another
 //! program's mount.
+//!
+//! keepfs opens the topmost mount with `O_PATH`, compares it with its own, and unmounts it through
+//! `/proc/self/fd`. Mount and device numbers are reused, so a match counts only while `/dev/fuse`
+//! is connected. The descriptor is held only briefly, because it makes every `umount` fail with
+//! EBUSY. For an unprivileged user, `fusermount3` unmounts by path.
 
 use crate::error::errno_of;
 use crate::mount::kernel::device::DEVICE;

@@ -3,6 +3,48 @@
 //! The mount stops reading requests, and finishes those that can change the tree, so none is
 //! applied twice. The rest are waits and reads. They go back into the kernel's queue for the
 //! successor.
+//!
+//! # Stopping
+//!
+//! 1. End the inotify helper, whose requests a successor would take for real changes.
+//! 2. Park the request threads (`mount/parking.rs`). New requests stay in the kernel's queue.
+//! 3. Wait for the requests that can change the tree (`mount/in_flight.rs`), and fail those that
+//!    cannot finish.
+//! 4. Discard further replies, and have the kernel queue the unanswered requests again
+//!    (`FUSE_NOTIFY_RESEND`). Only reads, waits and backup requests are left by then.
+//! 5. Save the state, and exit without closing the session.
+//!
+//! An invalidation can wait for a request that nobody reads, and no signal ends that wait. Names
+//! are therefore left to the successor from step 2 on, and pages from step 4 on. If a page blocks
+//! in step 3, the mount serves again and starts over.
+//!
+//! # Between two daemons
+//!
+//! The keeper invalidates all attributes. The kernel checks a directory's permissions before it
+//! uses a cached name, so every path then waits.
+//!
+//! The keeper answers the closes that have no effect, and holds the other requests. It answers
+//! EINTR to a caller that is being killed. When the successor is ready, it has the kernel resend
+//! the rest. It resends sparingly, because in many kernels a resend that races with a signal uses
+//! freed memory.
+//!
+//! A resent request keeps its age, and a connection its request timeout. The keeper therefore
+//! enforces the deadlines of the waits, and passes them on (`mount/pending/request_timeout.rs`).
+//!
+//! After `op_timeout` it fails all requests but the reads of open files. Closes may be among them,
+//! so the saved handles are void from then on. The keeper enters those closes in the holdings.
+//!
+//! # Starting
+//!
+//! The successor resumes the session with a move, as an observer does when it changes its replica.
+//! Without saved handles it reopens those of the holdings, and releases whatever else the session
+//! has (`mount/recovery.rs`). If there is no session to resume, a new one would end the old one, so
+//! the successor first waits for the jobs and the guard (`mount/guard/mod.rs`) to exit.
+//!
+//! fuser expects an INIT request, which it gets from a socket. The connection then replaces that
+//! socket (`mount/kernel/device.rs`). Before it serves, the mount invalidates what has changed, by
+//! comparing the saved listings with its tree (`mount/invalidate/catch_up.rs`). The same comparison
+//! yields the inotify events. A resent lock request takes up its old place in the queue.
 
 use super::persistent::{Persistent, Requests};
 use super::{MountHandle, REPLAY_STOP_TIMEOUT, pin};

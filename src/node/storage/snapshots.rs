@@ -1,5 +1,17 @@
 //! Raft snapshots: decides when one is due, writes it in the background, and transfers it to
 //! replicas and observers that are behind the start of the log.
+//!
+//! A snapshot is due when the log has grown by 64 MiB or by the last snapshot's size, whichever is
+//! more. It is also due after one entry per 256 bytes of that size, within 200,000 to 1,000,000
+//! entries. That bounds the replay at a restart.
+//!
+//! Raft's `MsgSnapshot` carries only metadata. The leader first streams the file over a separate
+//! connection (`peers/rpc/bulk.rs`), and the receiver steps the message once the file is verified.
+//! Files arrive one at a time, and leave free space for the log.
+//!
+//! A received file keeps a temporary name until Raft accepts it and the log is about to restart
+//! after it (`node/received_snapshot.rs`). The previous snapshot is kept in case the newest is
+//! damaged.
 
 use crate::disk::SnapshotReader;
 use crate::node::queues::Job;

@@ -1,4 +1,127 @@
 //! Sockets, TLS streams and frames: the layers below every protocol between hosts.
+//!
+//! # Peer protocol
+//!
+//! "bincode" means bincode 2 in its standard configuration, and "LE" little-endian.
+//!
+//! Connections use TLS 1.3 with certificates at both ends and no session tickets. They carry the
+//! frames of `frame.rs`, in version 3, of these kinds:
+//!
+//! - 1, 2: `Hello` (at most 4 KiB) and `Welcome`: the sender's identity, and whether it is
+//!   admitted; bincode
+//! - 3: a replica message
+//! - 4, 5: `Redeem` and `Grant` (join tokens)
+//! - 6, 7: observer messages
+//! - 8: a value of a call
+//! - 9, 10: a piece of a frame, and its last piece
+//! - 16 to 20: the bulk channel: request, data (at most 256 KiB), ready, receipt, error
+//!
+//! The dialer's first frame is a `Hello`. Each kind has a maximum length. A longer frame ends the
+//! connection before it is read. A replica dials each other replica twice with the same `Hello`.
+//! The second connection carries heartbeats, keep-alives and read index messages.
+//!
+//! # Replica messages
+//!
+//! The payload is a `PeerMessage` in bincode. keepfs uses the `context` of two Raft messages:
+//!
+//! - An empty append whose `context` is the byte 3 says that the entry at its `index` is durable on
+//!   the leader. The entry is committed once it is durable on the receiver. Other contexts are
+//!   ignored; older versions put 1 or 2 there.
+//! - The `context` of an acknowledgment is the index acknowledged early (8 bytes, LE). See
+//!   `replica/coherence/early_ack.rs`.
+//!
+//! Only older versions send `Pledge`, `Stand` (treated as a `Pledge`) and `Recall` (answered with
+//! `Discharge`).
+//!
+//! # Observer messages
+//!
+//! Kinds 6 and 7 carry an observer's requests (at most 4 MiB) and its replica's messages, in
+//! bincode. Entries have the same form as in the log, preceded by the index of the first.
+//!
+//! An observer reports the inodes that it has served as 16-bit marks. A mark is the upper 16 bits
+//! of the inode number times 0x9e3779b97f4a7c15. A reply to such a report with the id 2^64 - 2 asks
+//! the observer to move to the replica whose id it carries. Earlier releases ignore it.
+//!
+//! Between observers, the two kinds carry the SHA-256 of a payload of entries that a replica has
+//! announced, and that payload.
+//!
+//! # Calls
+//!
+//! A call begins as a request on the bulk channel. Its frames carry values of the service `backup`,
+//! or bytes of the service `control` as on the control socket. The service `members` sends one JSON
+//! string with the replica's view of the members. The service `backup-inspect` serves an observer's
+//! console (`src/backup/inspect/protocol.rs`).
+//!
+//! An observer without a cache calls the service `prepare-restart` on each replica before a
+//! restart. The replica writes a snapshot if its log is long, and answers with an empty frame.
+//! Earlier releases refuse the call.
+//!
+//! A replica with a stalled disk calls the service `disk-stall` on each peer. It sends a JSON
+//! string with `member`, `data` and `seconds` four times a second, and hangs up when the stall
+//! ends. A release without the service refuses the call.
+//!
+//! Each replica keeps a call to the service `health` open on each peer, and sends a JSON string
+//! with `disk`, `lost_mount` and `wrong_key_file` every second. A report is valid for 15 s.
+//!
+//! An observer calls `observer-record` with a JSON string: its mount's `path`, and the `state`
+//! `mounted`, `lost` or `retired`. The replica writes or removes `/backup/.observers/HOST@CRC`,
+//! where `CRC` is the CRC-32 of the path. That file is JSON with `host`, `path`, `key`, `token` and
+//! `mounted`.
+//!
+//! Observers and replicas read the history's blocks through the call `history-select`. They send a
+//! `Selection` (`src/tree/history/keys.rs`), and receive blocks from its zxid backward, with at
+//! least the selected records. If a replica refuses that call, they use the call `history`, which
+//! takes a zxid and yields all records. Neither depends on the feature level.
+//!
+//! # Pieces
+//!
+//! A frame of kind 6 or 7 can be split into pieces of at most 32 KiB. Whole frames may come between
+//! the pieces. Pieces are sent only if TLS has negotiated the application protocol `keepfs-pieces`.
+//! A second connection, as between replicas, would halve the number of observers per replica.
+//!
+//! The pacer's period is 100 ms plus two round trips, and its window at least 16 KiB. In return for
+//! short queues, keepfs yields to other programs that fill them.
+//!
+//! # Certificates
+//!
+//! The cluster's certificate authority (CA) uses Ed25519. Its seed is HKDF-SHA256 of the cluster
+//! key, with salt `keepfs` and info `certificate authority 1`. Its certificate is identical on
+//! every host: serial 1, valid from 1970 to 9999, named after its public key. Dates are never
+//! checked.
+//!
+//! The CA signs one certificate for each process, with a fresh Ed25519 key at each start. The only
+//! subject alternative name is the URI `keepfs:ROLE/NAME/INCARNATION/CLUSTER`:
+//!
+//! | Part | Value |
+//! |---|---|
+//! | ROLE | `replica` or `mount` |
+//! | INCARNATION | 16 hex digits; for a mount, the id of its token |
+//! | CLUSTER | 32 hex digits, or `-` during bootstrap or join |
+//!
+//! # Join tokens
+//!
+//! A token is `keepfs-token-` followed by hex digits. They encode, in bincode:
+//!
+//! 1. the addresses;
+//! 2. the SHA-256 of the CA's certificate;
+//! 3. the token's id and role;
+//! 4. the MAC of those: HMAC-SHA256 with a key derived from the cluster key (info `tokens 1`).
+//!
+//! The log records what a token allows (`IssueToken`), its uses (`RedeemToken`) and its revocation
+//! (`RevokeToken`). The tree keeps the record until the token expires. It keeps that of a used
+//! mount token until the token is revoked. A scope is only in that record, not in the token or a
+//! certificate. The record identifies a mount by the number of its certificate, which also names
+//! its sessions.
+//!
+//! A host that joins with a token first sends a `Redeem` frame. It contains the id with its MAC,
+//! the host's name, and one of these:
+//!
+//! - For a replica, a number of its own.
+//! - For a mount, an Ed25519 public key (32 bytes) and that key's signature over the bincode of
+//!   (`keepfs mount's key 1`, the key, the id with its MAC, the name).
+//!
+//! The answer is a `Grant`: the text of the key file, or a certificate and the CAs' (DER), or the
+//! reason for a refusal.
 
 pub(crate) mod backlog;
 mod fragments;

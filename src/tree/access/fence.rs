@@ -3,7 +3,7 @@
 //! The xattr `user.keepfs.fence` contains the path of the lock. It protects the inode, its names
 //! and everything below it.
 //!
-//! Level 1 has weaker rules (see `docs/reference/formats.md`). They are kept so that old logs
+//! Level 1 has weaker rules (see `tree/meta/level_upgrade.rs`). They are kept so that old logs
 //! replay with the same results.
 
 use super::exempt_from_file_rules;

@@ -1,4 +1,74 @@
 //! The feature level of each command, and the commands that raise the cluster's level.
+//!
+//! Level 1 is everything that no later level lists.
+//!
+//! # Level 2
+//!
+//! - `AsOwner`, `DropSetId`, `LeaveQueue`, `EndEntry` and `Place::Truncated`. At level 1, mounts
+//!   send the nearest level 1 command instead.
+//! - `RenameHow::Claim`, and one claim on an inode at a time.
+//! - Section 9 of a Raft snapshot.
+//! - One mount at a time for SQLite's `-shm` file.
+//! - A fence requires all bytes of its lock instead of any, and checks all names of a file instead
+//!   of 64. It treats clients with one certificate as one host.
+//! - A file that exceeds a lowered size limit can be shortened, and modified within its length.
+//! - Under `root_squash`, an owner may name the group that an inode already has, and the
+//!   set-group-ID bit that a directory already has.
+//!
+//! # Level 3
+//!
+//! - Znodes and ZooKeeper sessions. Their commands (`src/tree/znodes/request.rs`) are the bincode
+//!   value of a `SetXattr` with the name `zk` on inode 0. The result is the name in a `Created`
+//!   reply.
+//! - Grafts, which `keepfs tree restore` and `keepfs undo` need. Their edits
+//!   (`src/tree/graft/command.rs`) travel in the same way, under the name `graft`.
+//! - Commands with their author, under the name `by`, and erasures from the history, under `erase`
+//!   (`src/tree/history/commands.rs`).
+//! - The console's compare-and-set of a file's content, under `replace`
+//!   (`src/tree/ops/replace.rs`).
+//! - The break of a lock by its fencing token, under `break` (`src/tree/ops/conditional_break.rs`).
+//! - Observers that run backups.
+//! - Section 10 of a Raft snapshot, from the first start of a ZooKeeper listener on.
+//!
+//! # Level 4
+//!
+//! - Commands with their origin, under `from` (`src/tree/history/origin.rs`), and the guards among
+//!   a graft's edits (`src/tree/graft/guard.rs`).
+//! - Tokens with a scope, under `token` (`src/tree/meta/tokens.rs`), and the rules for their
+//!   sessions (`src/tree/access/scope.rs`). Section 11 of a Raft snapshot, once there is such a
+//!   token.
+//! - A skip of zxids, under `skip` (`src/tree/recovery.rs`). Its value is the new index. The log
+//!   continues there after a snapshot, without this entry and those behind it
+//!   (`src/replica/skip.rs`).
+//! - An `ip` entry of an ACL with leading zeros, such as `010.0.0.1`, permits writes
+//!   (`src/tree/znodes/acl.rs`).
+//! - `UpdateWithinQuotas`, a request under `zk` that fails beyond a hard quota
+//!   (`src/tree/znodes/quotas.rs`).
+//! - The absences of ZooKeeper gateways: `Attendance` under `zk` (`src/tree/znodes/request.rs`),
+//!   and a record for each among the znodes of a Raft snapshot.
+//! - `Work` deletes the ephemeral znodes of an ended session beyond the first 1,000
+//!   (`src/tree/znodes/sessions.rs`). A Raft snapshot has a record for each such session.
+//! - The commands that follow a ZooKeeper ensemble, under `follow`
+//!   (`src/tree/znodes/follow/command.rs`). Until the cut-over, a last record among a Raft
+//!   snapshot's znodes (`src/tree/znodes/following.rs`).
+//! - The rules that keep observers out of other hosts' backup nodes
+//!   (`src/tree/access/backup_nodes.rs`).
+//! - The withdrawal of one replica's client address removes all (`src/tree/znodes/built_in.rs`).
+//!
+//! # Level 5
+//!
+//! - Up to 16,384 sessions instead of 4,096 (`src/tree/meta/session.rs`), and 8,192 uses of a token
+//!   instead of 64 (`src/tree/meta/tokens.rs`).
+//! - Quotas of directories, in the xattr `user.keepfs.quota` (`src/tree/space/quota.rs`). An orphan
+//!   lists its quotas in `user.keepfs.charged`. An exceeded quota is the refusal `XattrTooBig`.
+//! - ZooKeeper's hard quotas hold for mounts (`src/tree/znodes/mount_quotas.rs`).
+//! - Root's reserve, and the limits on locks (`src/tree/space/checks.rs`). A host sends every
+//!   command of a user with its author or origin, if the command can have one.
+//! - The envelopes `orphans` and `watermark`, by which observers release orphans, and `reader`, a
+//!   token with paths to read. Section 12 of a snapshot has the watermarks and the orphans' last
+//!   paths.
+//! - Images and patches take the place of entries for such a token's hosts, on the wire and in
+//!   their cache (`src/tree/projection/record.rs`).
 
 use crate::tree::level::{
     FIRST_LEVEL, FOLLOW_LEVEL, GRAFT_LEVEL, HISTORY_LEVEL, LEVEL, Level, ORIGIN_LEVEL, Program,

@@ -16,6 +16,68 @@
 //! pings. The gateway expires the ZooKeeper [`sessions`] attached through it. When the lease ends,
 //! all connections close. While the gateway cannot prove its [`presence`], it holds their output.
 //! In both cases the reaper expires the sessions that are not resumed.
+//!
+//! The writes from one pass over the sockets reach the driver as one batch. The driver wakes the
+//! gateway once for each batch of answers. A gateway without watches is not woken by other hosts'
+//! writes.
+//!
+//! # Pipelined reads
+//!
+//! A queued read is evaluated just before its connection's next write is applied. The gateway takes
+//! these results together with the tree's events, in log order. It holds each reply until the
+//! earlier requests have theirs, and holds later events behind it. Meanwhile no reply carries a
+//! later zxid, from which `setWatches` would miss those events.
+//!
+//! A read is queued only if the estimated size of its reply fits the limits. Otherwise it holds
+//! back later writes. If a Raft snapshot skips a queued read's position, the connection closes.
+//!
+//! # Watches
+//!
+//! The tree's primitive operations record an event, with path and ACL, for each change of a znode
+//! by a client or a mount. A gateway takes all new events before it answers a read, under the same
+//! lock, so an event precedes any reply that shows its change. The change feed only wakes the
+//! gateway: it names inodes, whose paths may be gone by the time it is read.
+//!
+//! A host retains 8 MiB of events, and up to 256 MiB of those that its gateway has yet to send. The
+//! entry with the most events does not count toward that. When a session ends, its events share the
+//! paths of their directories, so they take about as much memory as the znodes' names did.
+//!
+//! A connection buffers 8 KiB of events. For each further one it keeps a bit, and sends it from the
+//! tree's copy when the client has read on (`zookeeper/gateway/backlog.rs`). Its replies wait
+//! behind these events. If the host drops one, only that connection closes. If a Raft snapshot
+//! replaces the tree, all connections with watches close. Clients then set their watches again.
+//!
+//! # Sessions of a failed gateway
+//!
+//! 1. Every 300 ms a gateway sends a *pulse*: a keep-alive and a read barrier. It sends to a client
+//!    only while a successful pulse is *valid*: for 1.5 s, or a tenth of the client's timeout if
+//!    that is longer (`zookeeper/gateway/presence.rs`).
+//! 2. After a second without a keep-alive, the leader records in the tree that the gateway is
+//!    *absent*. A gateway that sees this holds its output, and ends the absence with an entry of
+//!    its own. A false alarm thus closes no connection.
+//! 3. A session expires when the absence has lasted for that validity plus its timeout. If the
+//!    gateway's keepfs session has ended, the count starts at 1.5 s.
+//!
+//! Every replica counts that time while it has a quorum, and the leader saves the count in the
+//! tree. Elections and restarts therefore only pause it. A gateway that starts to serve leaves the
+//! sessions of its predecessor to the reaper. The header of `zookeeper/reaper.rs` has the argument
+//! for safety.
+//!
+//! One entry ends a session and deletes 1,000 of its ephemeral znodes. The rest is deferred work
+//! (`tree/deferred.rs`), because a longer entry could cost the gateways their leases. For the same
+//! reason, sessions expire in rounds of about 2,000 sessions and znodes.
+//!
+//! # Lock queues
+//!
+//! Joining a queue walks over none of its contenders. In a directory with the role `lock`, a ticket
+//! is found from its alias by bisection, because the numbers in aliases rise along the queue. Only
+//! the `getChildren` of a client's recipe is linear, as its reply is.
+//!
+//! # Kerberos
+//!
+//! keepfs loads MIT's GSSAPI library at run time, so that one binary builds and runs without it.
+//! Verifying a ticket reads the keytab and writes the replay cache. A thread of its own does that,
+//! and only the ticket's connection waits.
 
 mod availability;
 mod backlog;

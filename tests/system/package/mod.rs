@@ -1,4 +1,14 @@
 //! Tests of the Debian package, and of the commands that follow its installation.
+//!
+//! This module packages the binary under test, runs `lintian`, and installs the package into copies
+//! of a minimal Debian, `target/debian-root`. Three such hosts in namespaces run
+//! `docs/getting-started.md` as written, with a stand-in for `systemctl`. One host in user-mode
+//! Linux covers installation, `keepfs init`, upgrade and purge under the real systemd. Another
+//! boots, is upgraded and shuts down under running programs. Podman runs the commands of
+//! `docs/guides/containers.md`, with that Debian as the base image.
+//!
+//! `.ci/check-install` runs `cargo install` from the packaged crate and from a git URL, as static
+//! musl builds if rustup has that target. No test builds the `dist` profile.
 
 mod fixture;
 mod getting_started;

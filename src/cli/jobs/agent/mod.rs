@@ -10,6 +10,8 @@
 //! agent <-- control socket: new channels ------ watchdog, supervisor
 //!       <-- channel: one JSON line each way --> any process that has the channel
 //! ```
+//!
+//! The agent is detached, because the job's supervisor would otherwise wait for it.
 
 mod server;
 

@@ -2,6 +2,21 @@
 //!
 //! A Rust test owns the cluster, and runs one script of this directory against it. The scripts are
 //! written on `harness.mjs`.
+//!
+//! A script drives Chromium through `playwright-core`, and can use the mounts and kill and restart
+//! daemons. One browser runs at a time. Only these tests need Node.js, version 18 or later.
+//!
+//! A script fails on an uncaught error in a page, a violation of the content security policy, an
+//! `alert()`, or a request to another origin. `check` in `harness.mjs` also runs `axe-core` in the
+//! light and the dark theme, and fails if the page scrolls sideways at a width of 390 pixels.
+//!
+//! Variables, with their defaults:
+//!
+//! - `KEEPFS_TEST_SCREENSHOTS=DIR`: a directory for screenshots of each checked or failed page
+//!   (none)
+//! - `KEEPFS_TEST_ASSETS=src/console/web`: scripts and styles to use without a rebuild (those in
+//!   the binary)
+//! - `KEEPFS_TEST_BROWSER_SECONDS=10`: how long a script waits for one condition (90)
 
 use crate::support::cluster::Cluster;
 use crate::support::console::Role;
