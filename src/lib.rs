@@ -70,7 +70,7 @@
 //!    of them sees it.
 //!
 //! A read is served from the local copy of the tree, without network traffic.
-//! `docs/reference/semantics.md` states the guarantees and their limits.
+//! `docs/reference/semantics.md` states the guarantees, and `limits.md` beside it their limits.
 
 pub mod client;
 pub mod cluster;

@@ -32,7 +32,7 @@ enum Source {
     Zookeeper(ZookeeperArgs),
 }
 
-/// Import the znodes and sessions of a stopped ZooKeeper.
+/// Import the znodes and sessions of a stopped ZooKeeper, or follow a running one.
 ///
 /// Reads the snapshot and transaction logs that ZOO_CFG points to, and never writes to them. Of an
 /// ensemble, stop all members and import the one with the highest zxid. The import asks the

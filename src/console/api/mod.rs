@@ -24,16 +24,14 @@ pub(super) fn find(name: &str) -> Option<&'static Route> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::fs;
 
     #[test]
     fn the_reference_lists_exactly_the_routes() {
-        let pages = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/api"));
-        let text: String =
-            pages.unwrap().map(|page| fs::read_to_string(page.unwrap().path()).unwrap()).collect();
-        let headings = text.lines().filter(|line| line.starts_with("## `")).map(str::to_owned);
-        let routes =
-            super::routes().map(|route| format!("## `{} /api/v1/{}`", route.method(), route.name));
-        assert_eq!(BTreeSet::from_iter(headings), BTreeSet::from_iter(routes));
+        let page = include_str!("../../../docs/reference/api/README.md");
+        let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let listed = BTreeSet::from_iter(rows.map(str::to_owned));
+
+        let routes = super::routes().map(|it| format!("{} /api/v1/{}", it.method(), it.name));
+        assert_eq!(listed, BTreeSet::from_iter(routes));
     }
 }

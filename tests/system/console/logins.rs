@@ -5,15 +5,12 @@ use crate::support::console::{Api, Role, WAIT_TIMEOUT, curl, start_cluster};
 use crate::support::guest::ObserverProcess;
 use crate::support::{KEEPFS, can_mount, eventually, free_address, is_root};
 use serde_json::json;
-use std::fs;
 
 /// Returns the name of each route with this method. A unit test keeps the reference complete.
 fn routes(method: &str) -> Vec<String> {
-    let pages = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/api")).unwrap();
-    let text: String =
-        pages.map(|page| fs::read_to_string(page.unwrap().path()).unwrap()).collect();
-    let heading = format!("## `{method} /api/v1/");
-    let names = text.lines().filter_map(|line| line.strip_prefix(&heading)?.strip_suffix('`'));
+    let page = include_str!("../../../docs/reference/api/README.md");
+    let row = format!("| `{method} /api/v1/");
+    let names = page.lines().filter_map(|line| line.strip_prefix(&row)?.split('`').next());
     let names: Vec<String> = names.map(str::to_owned).collect();
     assert!(!names.is_empty());
     names

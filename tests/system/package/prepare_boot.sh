@@ -1,4 +1,4 @@
-# Sets up a host before systemd starts: a replica, and the units of docs/operations/systemd.md.
+# Sets up a host before systemd starts: a replica, and the units of docs/operations/restarts.md.
 set -eu
 dpkg -i /root/keepfs_*-1_*.deb
 keepfs init --name web1 --listen 127.0.0.1
@@ -7,7 +7,7 @@ echo 'web1 /srv/extra keepfs nofail,_netdev,x-systemd.after=keepfs.service' > /e
 
 cd /etc/systemd/system
 for unit in app.service app-reload.path; do
-    sed -n "/^# $unit/,/^\`/{/^\`/!p}" /usr/share/doc/keepfs/docs/operations/systemd.md > $unit
+    sed -n "/^# $unit/,/^\`/{/^\`/!p}" /usr/share/doc/keepfs/docs/operations/restarts.md > $unit
 done
 
 cat >> app.service <<'END'

@@ -1,12 +1,12 @@
-//! Generates `docs/reference/commands.md`, an index of the commands, from their `--help`.
+//! Generates `docs/reference/commands.md`, which has what the commands share, from their `--help`.
 
 use super::{assert_current, output_of, paragraph, table};
 
 const INTRODUCTION: &str = "\
 # Commands
 
-`keepfs COMMAND --help` and `man keepfs-COMMAND` have each command's arguments, options and
-examples. `man mount.keepfs` describes the helper of `mount -t keepfs`.
+`keepfs --help` lists the commands by task. `keepfs COMMAND --help` and `man keepfs-COMMAND` have
+each one's arguments, options and examples. `man mount.keepfs` describes `mount -t keepfs`.
 
 ";
 const SHARED_INTRODUCTION: &str = "\
@@ -18,16 +18,16 @@ Many commands have these options. One that takes a path uses that path's mount b
 /// Their descriptions are taken from `keepfs backup`, which has all of them.
 const SHARED_OPTIONS: [&str; 5] = ["--at", "--cluster", "--state", "--name", "--json"];
 /// These subcommands inherit the option, so their help lists it.
-const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `forget`, `pause`, \
-    `resume`, `rebuild-catalog` and the subcommands for keys and passwords.";
+const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `forget`, `delete`, \
+    `pause`, `resume`, `rebuild-catalog` and the subcommands for keys and passwords.";
 const EXIT_CODES: &str = "\
 ## Exit codes
 
 | Code | Meaning |
 |---|---|
 | 0 | Success |
-| 1 | Failure, or a check such as `status` or `doctor` found a problem |
-| 2 | Invalid arguments or settings |
+| 1 | Failure, a refused value, or a check such as `status` or `doctor` found a problem |
+| 2 | The command line cannot be parsed, or the settings are invalid |
 | 3 | The cluster refuses this host permanently |
 | 32 | `mount -t keepfs` failed |
 | 70 | A daemon panicked |
@@ -49,7 +49,6 @@ pub struct Help {
 
 /// The subcommands under one heading. The top level has a heading for each task.
 struct Group {
-    heading: String,
     commands: Vec<Entry>,
 }
 
@@ -71,7 +70,7 @@ impl Help {
         {
             let mut commands = take_list(&mut rest, heading);
             commands.retain(|entry| entry.term != "help");
-            groups.push(Group { heading: heading.trim_end_matches(":\n").into(), commands });
+            groups.push(Group { commands });
         }
 
         take_list(&mut rest, "Arguments:\n");
@@ -108,23 +107,21 @@ fn take_list(text: &mut &str, heading: &str) -> Vec<Entry> {
     entries
 }
 
-/// One line of the index.
+/// A command or subcommand.
 struct Command {
     /// The words after `keepfs`.
     name: String,
-    description: String,
     has_cluster_option: bool,
 }
 
 /// Returns the commands of `group` below `parent`, each followed by its subcommands.
 fn commands(parent: &[&str], group: &Group) -> Vec<Command> {
     let mut all = Vec::new();
-    for Entry { term, description } in &group.commands {
+    for Entry { term, .. } in &group.commands {
         let words = [parent, &[term]].concat();
         let help = Help::of(&words);
         all.push(Command {
             name: words[1..].join(" "),
-            description: description.trim().into(),
             has_cluster_option: help.option("--cluster").is_some(),
         });
         all.extend(help.groups.iter().flat_map(|group| commands(&words, group)));
@@ -147,16 +144,9 @@ fn shared_options(commands: &[Command]) -> String {
 
 #[test]
 fn the_page_is_current() {
-    let mut page = INTRODUCTION.to_owned();
-    let mut all = Vec::new();
-    for group in Help::of(&["keepfs"]).groups {
-        let commands = commands(&["keepfs"], &group);
-        let rows = commands.iter().map(|it| [format!("`{}`", it.name), it.description.clone()]);
-        page += &format!("## {}\n\n{}", group.heading, table(["Command", "Description"], rows));
-        all.extend(commands);
-    }
+    let groups = Help::of(&["keepfs"]).groups;
+    let all = Vec::from_iter(groups.iter().flat_map(|group| commands(&["keepfs"], group)));
 
-    page += &shared_options(&all);
-    page += EXIT_CODES;
+    let page = [INTRODUCTION, &shared_options(&all), EXIT_CODES].concat();
     assert_current("commands.md", &page);
 }

@@ -1,7 +1,7 @@
 //! Generates `docs/reference/settings.md` from `keepfs config` and `keepfs serve --help`.
 
 use super::commands::Help;
-use super::{assert_current, output_of, paragraph};
+use super::{assert_current, output_of, table};
 
 const INTRODUCTION: &str = "\
 # Settings
@@ -15,7 +15,7 @@ A daemon takes each setting from the first of these that has it:
    `/etc/keepfs.toml`.
 4. The default.
 
-`keepfs config` prints a sample file, and `keepfs serve --check` validates the settings.
+`keepfs config` describes every setting, and `keepfs serve --check` validates them.
 
 ## Durations, sizes and times
 
@@ -52,12 +52,15 @@ that they understood on standard error. A time has at most 100 bytes.
 - These are refused: a time of day that has not come yet, a local time that a change of the clocks
   skipped or repeated, another zone's abbreviation, an unknown `TZ`, and dates such as `01/02/2026`.
 
+## All settings
+
+A setting without a value here is unset, or has a default that `keepfs config` explains.
+
 ";
 
 /// One entry of the sample file.
 struct Setting {
     name: String,
-    description: String,
     /// The value in TOML.
     value: String,
     is_default: bool,
@@ -66,16 +69,21 @@ struct Setting {
 impl Setting {
     fn parse(entry: &str) -> Setting {
         let lines: Vec<&str> = entry.lines().map(|line| line[1..].trim()).collect();
-        let [description @ .., label, assignment] = &lines[..] else { panic!("{entry}") };
+        let [.., label, assignment] = &lines[..] else { panic!("{entry}") };
         let (name, value) = assignment.split_once(" = ").expect("NAME = VALUE");
-        let (description, is_default) = (description.join(" "), *label == "Default value:");
-        Setting { name: name.into(), description, value: value.into(), is_default }
+        Setting { name: name.into(), value: value.into(), is_default: *label == "Default value:" }
     }
 
     /// Returns the flag of `keepfs serve` that has this setting's name or an alias of that name.
     fn flag(&self, serve: &Help) -> Option<String> {
         let flag = format!("--{}", self.name.replace('_', "-"));
         serve.option(&flag).is_some().then_some(flag)
+    }
+
+    fn row(&self, serve: &Help) -> [String; 3] {
+        let default = if self.is_default { format!("`{}`", self.value) } else { String::new() };
+        let flag = self.flag(serve).map(|flag| format!("`{flag}`")).unwrap_or_default();
+        [format!("`{}`", self.name), default, flag]
     }
 }
 
@@ -84,11 +92,7 @@ fn the_page_is_current() {
     let (sample, serve) = (output_of(&["keepfs", "config"]), Help::of(&["keepfs", "serve"]));
     let settings: Vec<Setting> = sample.split("\n\n").skip(1).map(Setting::parse).collect();
 
-    let mut page = INTRODUCTION.to_owned();
-    for setting @ Setting { name, description, value, is_default } in &settings {
-        let label = if *is_default { "Default" } else { "Example" };
-        let flag = setting.flag(&serve).map(|flag| format!(" Flag: `{flag}`.")).unwrap_or_default();
-        page += &format!("## {name}\n\n{}{label}: `{value}`.{flag}\n\n", paragraph(description));
-    }
+    let rows = settings.iter().map(|setting| setting.row(&serve));
+    let page = INTRODUCTION.to_owned() + &table(["Setting", "Default", "Flag"], rows);
     assert_current("settings.md", &page);
 }
