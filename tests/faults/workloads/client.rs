@@ -4,6 +4,7 @@
 use super::process::Assignment;
 use crate::history::{Call, Content, Host, Record, Recorder, Span, Time};
 use crate::support::dice::Rng;
+use crate::testbed::WAIT_TIMEOUT;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::cell::RefCell;
 use std::fs::File;
@@ -55,6 +56,9 @@ impl Client {
     /// Calls `step` until the coordinator asks to stop, with random pauses of this mean length.
     pub fn repeat(&self, mean_pause_ms: usize, step: impl Fn(&Client)) {
         let mean_pause_ms = mean_pause_ms * self.assignment.stage.pause_factor as usize;
+        // The coordinator waits for a step of each workload, so no pause may use up its time.
+        let mean_pause_ms = mean_pause_ms.min(WAIT_TIMEOUT.as_millis() as usize / 4);
+
         while !self.stops_within(Duration::from_millis(self.roll(2 * mean_pause_ms + 1) as u64)) {
             step(self);
         }
