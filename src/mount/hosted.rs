@@ -59,7 +59,7 @@ impl MountCore {
         let is_idle = self.cluster.is_observer()
             && self.cluster.has_quorum()
             && self.read_lease.is_idle()
-            && self.handles.holdings().is_empty();
+            && self.handles.holdings().is_idle();
         (is_idle && time > read_lease::TICK).then_some(time)
     }
 

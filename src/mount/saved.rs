@@ -20,7 +20,7 @@ use crate::mount::pending::request_timeout::TimeLeft;
 use crate::mount::pending::waiters::{Wait, WaiterInfo};
 use crate::mount::tickets::saved::SavedTickets;
 use crate::procfs::processes::process_of;
-use crate::tree::{LockOwner, Tree};
+use crate::tree::{LockOwner, Tree, Zxid};
 use bincode::config::standard;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -41,7 +41,8 @@ pub(super) struct SavedMount {
     pub files: SavedFiles,
 }
 
-/// The open files and what belongs to them. They are valid only if no request has failed since.
+/// The open files and what belongs to them. Once requests have failed, only the holdings say
+/// what is still open and locked.
 #[derive(Encode, Decode)]
 pub(super) struct SavedFiles {
     handles: SavedHandles,
@@ -196,6 +197,35 @@ impl Mount {
         self.locks.restore(files.locks);
         self.tickets.restore(files.tickets);
         self.ephemerals.restore(files.ephemerals);
+    }
+
+    /// Restores the writers and locks that are left after the keeper has failed requests. They were
+    /// saved with the tree at `saved_at`.
+    pub(super) fn restore_remaining_files(&self, files: SavedFiles, saved_at: Zxid) {
+        let handles = &self.core.handles;
+        // Read them first: restoring a handle can record it again.
+        let records = handles.holdings().all().into_iter();
+        let open = BTreeSet::from_iter(records.filter_map(Record::file).map(|file| file.fh));
+
+        let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
+        handles.restore(files.handles.writers(), commands);
+        self.core.cache.restore(files.kernel);
+
+        for handle in handles.all().into_iter().filter(|handle| !open.contains(&handle.fh)) {
+            self.core.remove_handle(handle.fh);
+            // Its close has failed, so another writer must not apply its truncation.
+            if handle.truncates() && handles.truncators(handle.ino).is_empty() {
+                handles.take_truncation(handle.ino, None);
+            }
+        }
+
+        self.tickets.restore_queues(files.tickets);
+        self.recover_locks();
+        // An older tree will yet report each break.
+        let is_caught_up = self.core.cluster.tree().zxid() >= saved_at;
+        if is_caught_up {
+            self.locks.fence_broken(&files.locks);
+        }
     }
 }
 

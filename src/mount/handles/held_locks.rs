@@ -25,7 +25,7 @@ impl Table {
 
     /// Records `fh` and the other handles of its file, which tell the holders of a lock apart.
     /// Returns `false` if it is closed.
-    fn record_users(&mut self, fh: u64) -> bool {
+    pub(super) fn record_users(&mut self, fh: u64) -> bool {
         let Some(handle) = self.handles.get(&fh).cloned() else { return false };
 
         if self.open[&handle.ino].handles > 1 && !self.has_open_file_records(handle.ino) {

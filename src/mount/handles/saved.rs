@@ -69,14 +69,27 @@ struct SavedRead {
     age: Duration,
 }
 
+impl SavedHandles {
+    pub(crate) fn writers(mut self) -> SavedHandles {
+        self.0.retain(|handle| handle.flags & libc::O_ACCMODE != libc::O_RDONLY);
+        self
+    }
+}
+
 impl Handles {
     pub(crate) fn all(&self) -> Vec<Arc<Handle>> {
         self.table.lock().handles.values().cloned().collect()
     }
 
-    /// Saves the table and stops journaling.
+    /// Saves the table and stops journaling. The writers also enter the holdings, where the keeper
+    /// records their closes if no daemon comes in time.
     pub(crate) fn save(&self) -> SavedHandles {
         let mut table = self.table.lock();
+        let writers = table.handles.values().filter(|handle| handle.is_writable());
+        for fh in Vec::from_iter(writers.map(|handle| handle.fh)) {
+            table.record_users(fh);
+        }
+
         table.journal = None;
         table.holdings.file = None;
         SavedHandles(table.handles.values().filter_map(|handle| table.save(handle)).collect())
@@ -113,7 +126,7 @@ impl Handles {
         }
     }
 
-    /// Reopens a file through which a lock is held. Its writes fail like those of any other,
+    /// Reopens a file through which a lock is held, unless it was saved. Its writes then fail,
     /// because a deferred truncation or the state of a mapping may be lost.
     pub(crate) fn recover_locked(&self, file: OpenFile, kind: HandleKind) {
         let mode = if file.flags & libc::O_ACCMODE == libc::O_RDONLY {

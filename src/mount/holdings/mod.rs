@@ -24,7 +24,8 @@ pub(crate) enum Record {
     Wait(WaitingCall),
 }
 
-/// A handle of a file on which this mount has had or awaited a lock since it was opened.
+/// A handle of a file on which this mount has had or awaited a lock since it was opened, or that
+/// had a writer at a handover.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct OpenFile {
     pub fh: u64,
@@ -191,8 +192,9 @@ impl Holdings {
         holdings
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
+    /// Returns whether nothing is held or awaited.
+    pub fn is_idle(&self) -> bool {
+        self.records.values().all(|stored| stored.record.file().is_some())
     }
 
     pub fn all(&self) -> Vec<Record> {

@@ -42,6 +42,12 @@ impl SavedCache {
             undelivered: undelivered.into_iter().map(SavedEvent::of).collect(),
         }
     }
+
+    /// Adds the files that may be mapped. The kernel keeps a page whose write-back has failed.
+    pub fn add_mapped_files(&mut self, mount: &Mount) {
+        let mappers = mount.core.handles.all().into_iter().filter(|handle| handle.may_map());
+        self.stale_pages.extend(mappers.map(|handle| handle.ino));
+    }
 }
 
 /// The point up to which an earlier daemon has kept the cache coherent.

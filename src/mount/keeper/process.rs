@@ -178,7 +178,7 @@ impl KeeperProcess {
         })?)
     }
 
-    /// Voids the saved handles and waits. Other calls fail only if they cannot be resent.
+    /// Voids the saved locks and waits. Other calls fail only if they cannot be resent.
     fn expire(&mut self) -> io::Result<()> {
         match &mut self.phase {
             Phase::Waiting { closes: Some(closes), .. } => {

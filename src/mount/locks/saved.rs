@@ -89,6 +89,19 @@ impl Locks {
             self.lock_broken(*ino, *owner);
         }
     }
+
+    /// Fences the recovered holders whose locks were broken since `saved`. Those of an ended
+    /// session are fenced by its end, and stay in the holdings for the guard.
+    pub(in crate::mount) fn fence_broken(&self, saved: &SavedLocks) {
+        let tree = self.core.cluster.frozen();
+
+        for &(ino, owner) in saved.held.difference(&held_in(&saved.holders, &tree)) {
+            let session = saved.holders.session((ino, owner));
+            if session.is_some_and(|session| tree.client_of(session).is_some()) {
+                self.lock_broken(ino, owner);
+            }
+        }
+    }
 }
 
 fn held_in(holders: &Holders, tree: &Tree) -> BTreeSet<Key> {

@@ -142,7 +142,7 @@ fn take_over(
     let point = description.point.clone();
     match &saved {
         Some(_) if is_expired => {
-            log::warn!("{}: taken over too late; continuing as after a crash", point.display())
+            log::warn!("{}: taken over late; calls may have failed meanwhile", point.display())
         }
         Some(_) => log::info!("{}: taken over with its open files", point.display()),
         None => {}
@@ -228,20 +228,26 @@ fn restore(
         mount.snapshots.inodes.restore(saved.snapshot_inodes);
         mount.past_views.restore(saved.past_views);
         gap.saved = Some(saved.cache);
-        files = (!is_expired).then_some(saved.files);
+        files = Some(saved.files);
     }
 
     let header = shared.holdings.header();
-    let needs_cleanup = files.is_none() || header.needs_cleanup;
+    let needs_cleanup = files.is_none() || is_expired || header.needs_cleanup;
     let inherited = mount.continue_holdings(&shared.holdings);
     let readers = Journal::open(&shared.readers)?;
     match files {
-        Some(files) => mount.restore_files(files),
-        None => {
-            mount.recover_locks();
-            if !is_expired {
+        Some(files) if !is_expired => mount.restore_files(files),
+        files => {
+            match files {
+                Some(files) => mount.restore_remaining_files(files, progress.zxid),
+                None => mount.recover_locks(),
+            }
+            if is_expired {
+                gap.saved.iter_mut().for_each(|cache| cache.add_mapped_files(mount));
+            } else {
                 mount.recover_waits(&inherited.waits);
             }
+
             core.handles.recover(&readers, &core.cluster.frozen(), session);
             mount.close_lost_flocks(&inherited.waits);
         }

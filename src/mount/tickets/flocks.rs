@@ -30,7 +30,7 @@ pub struct Flocks(pub(super) Mutex<Table>);
 
 #[derive(Clone, Default, Encode, Decode)]
 pub(super) struct Table {
-    by_handle: BTreeMap<u64, Flock>,
+    pub by_handle: BTreeMap<u64, Flock>,
     /// The handle through which each ticket was locked. Closing it removes the ticket.
     pub holders: BTreeMap<Ino, u64>,
     /// The handles whose `flock` waited under the previous daemon, and has not been sent again yet.

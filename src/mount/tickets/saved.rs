@@ -49,6 +49,15 @@ impl Tickets {
         }
     }
 
+    /// Restores only the queues of the open handles. An `flock` would otherwise bypass them.
+    pub(in crate::mount) fn restore_queues(&self, mut saved: SavedTickets) {
+        for handle in self.core.handles.all() {
+            if let Some(flock) = saved.flocks.by_handle.remove(&handle.fh) {
+                self.flocks.insert(handle.fh, flock);
+            }
+        }
+    }
+
     /// Expects a call that waited for the ticket `view` under a daemon that has crashed.
     pub(in crate::mount) fn recover_wait(self: &Arc<Self>, call: WaitingCall, view: LockView) {
         let (name, ticket) = view.ticket.expect("the call waits for a ticket");

@@ -9,6 +9,10 @@ keepfs lock h/job -- sh -c 'trap "" TERM; echo $$ >job; exec sleep 300' 2>job.lo
 soon test -s job
 flock o/job sh -c '! grep -s VmRSS /proc/$(cat job)/status' 3>&- & next=$!
 soon queued /job 2
+mkdir h/lock/q
+exec 4>>h/log 5>>h/locked 6>h/lock/q/me
+flock 5
+flock 6 && flock -u 6
 
 stop
 fails_with 'not connected' timeout 20 stat h/conf
@@ -21,5 +25,10 @@ never wait $job
 echo v2 >o/conf
 start
 equal "$(cat <&3) $(flock h/job cat h/conf)" "v2 v2"
+echo line >&4
+fails_with 'Input/output error' eval 'echo line >&5'
+equal "$(cat o/log o/locked)" line
+echo $$ >o/lock/q/other
+never flock -n 6
 wait $script
 test -e ended || fail "the script stopped halfway"

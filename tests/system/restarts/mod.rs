@@ -160,7 +160,7 @@ fn a_holder_is_stopped_before_its_lock_passes_on() {
     run("guard");
 }
 
-/// K1, L4, L13.
+/// K1, K6, L4, L13.
 #[test]
 fn a_session_outlasts_an_outage_of_the_whole_cluster() {
     run("outage");

@@ -14,7 +14,7 @@ exec 4>>h/idle 5>>h/busy
 others=(o ${pid[p]:+p})
 end_others() { signal_others KILL; for host in "${others[@]}"; do wait "${pid[$host]}" || :; done; }
 start_others() {
-    for host in "${others[@]}"; do launch "$host" 4>&- 5>&-; done
+    for host in "${others[@]}"; do launch "$host" 4>&- 5>&- 6>&- 7>&- 8>&-; done
     soon is_ready o
     soon is_ready h
 }
@@ -52,4 +52,46 @@ soon flock -n o/released true
 touch go
 wait $holder
 wait $waiter
+
+# All daemons stay away until calls fail. Locks and open files outlast that too.
+rm go job.pid
+mkdir h/lock/q
+for name in replaced kept mapped ranged; do echo old >h/$name; done
+flock h/job sh -c "echo \$\$ >job.pid; $until_go" & holder=$!
+(exec 9>>h/locked; flock 9; : >locked; eval "$until_go"; echo line >&9) & locker=$!
+(exec 9>h/lock/q/me; : >ticket; eval "$until_go"; echo text >&9) & taker=$!
+sleep 300 >h/kept & leaver=$!
+python3 - <<'END' & mapper=$!
+import fcntl, mmap, os, time
+page = mmap.mmap(os.open("h/mapped", os.O_RDWR), 4)
+ranged = os.open("h/ranged", os.O_RDWR)
+fcntl.lockf(ranged, fcntl.LOCK_EX, 1)
+page[0:1] = b"O"
+page.flush()
+open("mapped", "w").close()
+while not os.path.exists("go"):
+    time.sleep(0.1)
+page[1:2] = b"L"
+page.flush()
+os.write(ranged, b"new")
+END
+soon ls job.pid locked ticket mapped
+soon grep sleep /proc/$leaver/comm
+exec 6>h/replaced 7>>h/kept 8<>h/unlinked
+rm h/unlinked
+
+end_others
+stop
+fails_with 'not connected' stat h/idle
+kill $leaver && never wait $leaver
+launch h --persistent-mount 4>&- 5>&- 6>&- 7>&- 8>&-
+start_others
+grep -q 'taken over late' h.log
+for lock in /job /locked /lock/q /ranged; do queued $lock 1; done
+for descriptor in 4 6 7 8; do echo new >&$descriptor; done
+
+touch go
+for process in $holder $locker $taker $mapper; do wait $process; done
+equal "$(tail -qn 1 o/{idle,locked,ranged,mapped} /dev/fd/8 | xargs)" "new line new OLd new"
+equal "$(cat o/{replaced,kept} | xargs)" "new old new"
 never grep 'is lost' h.log
