@@ -10,10 +10,11 @@ use crate::backup::strategy::path_pattern::wildcard;
 use crate::backup::strategy::{ExcludeFile, Strategy, WalkSettings};
 use crate::error::Error;
 use crate::limits::STRATEGY_BYTES_MAX;
-use crate::util::input;
+use crate::util::{escape, input};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The most matches of one `path`. A walk compares each entry with all of them.
@@ -106,8 +107,29 @@ impl Sources {
                 || is_virtual(path)
                 || rules.is_tagged(path))
         })?;
+
+        let mut matched = found.iter().flat_map(|it| it.ancestors().take_while(|it| *it != base));
+        if let Some(link) = matched.find(|path| is_foreign_link(path)) {
+            self.warnings.push(format!(
+                "{} is a user's link to another user's files, which are backed up in its place: \
+                 exclude it, or back up {} without wildcards",
+                escape::line(link.display()),
+                base.display()
+            ));
+        }
+
         Ok(if found.is_empty() { literal } else { found })
     }
+}
+
+/// Returns whether `path` is a symbolic link whose owner has not chosen the backup's paths, and
+/// does not own its target.
+fn is_foreign_link(path: &Path) -> bool {
+    let Ok(link) = path.symlink_metadata() else { return false };
+    let Ok(target) = path.metadata() else { return false };
+
+    let daemon = rustix::process::geteuid().as_raw();
+    link.is_symlink() && ![0, daemon, target.uid()].contains(&link.uid())
 }
 
 /// Returns the sorted matches of `pattern`, whose components up to `base` have no wildcard.

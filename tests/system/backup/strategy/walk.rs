@@ -38,6 +38,24 @@ fn wildcards_are_expanded_in_each_run_unless_the_path_exists() {
 }
 
 #[test]
+fn a_run_warns_if_a_wildcard_follows_a_users_link_to_foreign_files() {
+    if !crate::support::is_root() {
+        return;
+    }
+    let Some(runs) = BackupFixture::single_replica() else { return };
+
+    runs.sh("mkdir -p $s/home/u; ln -s $s/sub $s/home/u/data");
+    stored(&runs, "path=$s/home/*/data");
+    runs.sh("! grep warning $a$n/run");
+
+    runs.sh("chown -h 65534 $s/home/u/data");
+    for pattern in ["*/data", "*/data/two"] {
+        stored(&runs, &format!("path=$s/home/{pattern}"));
+        runs.sh("grep \"home/u/data is a user's link\" $a$n/run");
+    }
+}
+
+#[test]
 fn exclude_files_and_tags_leave_entries_out() {
     let Some(runs) = BackupFixture::single_replica() else { return };
     runs.sh(r"cd $s; mkdir cache fake own; touch {cache,fake,own}/x own/.nobackup {a,b}.log 'c d'
