@@ -2,7 +2,8 @@
 //!
 //! `after` undoes what `before` did, such as stopping a database. It is therefore recorded on the
 //! host's disk before a run begins, and the record is removed when the hook has ended. If a run
-//! loses its daemon or its scheduler, its hook is *abandoned*, and the host runs it by itself.
+//! loses its daemon or its scheduler, its hook is *abandoned*, and the host runs it by itself,
+//! followed by `failed`.
 
 use super::command;
 use crate::backup::file_id::FileId;
@@ -32,6 +33,8 @@ pub struct AfterHook {
     pub strategy: String,
     pub command: String,
     pub limit: Option<Duration>,
+    /// The `failed` hook, for a run that is interrupted.
+    pub failed: Option<String>,
 }
 
 /// The recorded hooks of one host.
@@ -107,16 +110,23 @@ impl AfterHooks {
         self.abandoned.lock().drain(..).for_each(|hook| self.run_alone(&hook));
     }
 
-    fn run_alone(&self, AfterHook { node, strategy, command, limit }: &AfterHook) {
+    fn run_alone(&self, AfterHook { node, strategy, command, limit, failed }: &AfterHook) {
         let name = escape::line(node);
-        log::warn!("backup of {name}: running the `after` hook of an interrupted run");
+        log::warn!("backup of {name}: running the hooks of an interrupted run");
 
-        let variables = [("KEEPFS_SNAPSHOT", ""), ("KEEPFS_STRATEGY", strategy.as_str())];
-        let tally = ProgressTracker::default();
-        tally.stop("the `after` hook of an interrupted run takes too long");
-        if let Err(error) = command::hook(node, command, &variables, &tally, CLEANUP_GRACE, *limit)
-        {
-            log::error!("backup of {name}: {error}");
+        let run = |command: &str, result| {
+            let variables = [result, ("KEEPFS_STRATEGY", strategy.as_str())];
+            let tally = ProgressTracker::default();
+            tally.stop("a hook of an interrupted run takes too long");
+
+            let outcome = command::hook(node, command, &variables, &tally, CLEANUP_GRACE, *limit);
+            if let Err(error) = outcome {
+                log::error!("backup of {name}: {error}");
+            }
+        };
+        run(command, ("KEEPFS_SNAPSHOT", ""));
+        if let Some(failed) = failed {
+            run(failed, ("KEEPFS_ERROR", "the run was interrupted"));
         }
 
         self.remove_record(node);

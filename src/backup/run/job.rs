@@ -113,13 +113,14 @@ impl Job {
             std::thread::sleep(POLL_INTERVAL);
         }
 
-        let Some(command) = task.strategy.after.clone() else { return Ok(()) };
+        let Some(command) = after_command(task) else { return Ok(()) };
         let node = &self.node.name;
         let hook = AfterHook {
             node: node.clone(),
             strategy: task.name.clone(),
             command,
             limit: task.timeouts.hook,
+            failed: task.strategy.failed.clone(),
         };
         match &self.agent {
             Some(agent) => agent.hook(node, Hook::announcing(&hook), &self.progress.tally)?,
@@ -130,7 +131,7 @@ impl Job {
 
     /// Runs the hook that [`Job::record_after_hook`] has recorded.
     fn run_after_hook(&self, task: &Task, snapshot: &str) -> Result<(), Error> {
-        let command = &task.strategy.after;
+        let command = &after_command(task);
         let snapshot = ("KEEPFS_SNAPSHOT", snapshot);
         match (command, &self.agent) {
             (None, _) => Ok(()),
@@ -200,6 +201,12 @@ impl Job {
         };
         self.runner.paths.run(&node.name, task, host, &base, progress, remote)
     }
+}
+
+/// Returns the task's `after` hook. With only `failed` it is a no-op, whose record carries that.
+fn after_command(task: &Task) -> Option<String> {
+    let no_op = task.strategy.failed.as_ref().map(|_| ":".to_owned());
+    task.strategy.after.clone().or(no_op)
 }
 
 /// Names the daemon's stop as the cause of a failure. A stream that it aborts reports only EIO.

@@ -13,6 +13,7 @@ fn begin_run(runs: &BackupFixture, host: &str, name: &str) {
 period = 1d
 command = touch $s.{name}; while echo dump; do sleep 0.1; done
 after = sleep 0.3; echo \$KEEPFS_STRATEGY >> ${{a%/*}}/{host}/hooks
+failed = echo \$KEEPFS_ERROR > $s.failed.{name}
 END
         echo {name} > $a$n/strategy"#
     ));
@@ -39,6 +40,18 @@ fn a_replica_runs_the_after_hook_at_its_stop_or_after_its_crash() {
     runs.cluster.run(&[2]);
     runs.until("grep crashed $a/hooks");
     assert_eq!(runs.sh("xargs < $a/hooks"), "stopped crashed");
+    runs.until("grep stopping $s.failed.stopped && grep interrupted $s.failed.crashed");
+
+    runs.sh(r#"cat > $a/backup/strategy/bare <<END
+period = 1d
+command = touch $s.bare; while echo dump; do sleep 0.1; done
+failed = touch $s.failed.bare
+END
+        mkdir $b/backup/node/bare; echo bare > $b/backup/node/bare/strategy"#);
+    runs.until("test -e $s.bare");
+    runs.cluster.replicas[1].kill();
+    runs.cluster.run(&[1]);
+    runs.until("test -e $s.failed.bare");
 }
 
 /// B35
@@ -69,4 +82,5 @@ fn an_observer_runs_the_after_hook_whichever_daemon_ends() {
     runs.cluster.run(&[0]);
     runs.until("grep orphaned $a/hooks");
     assert_eq!(runs.sh("xargs < $a/hooks"), "stopped crashed canceled orphaned");
+    runs.until("ls $s.failed.{stopped,crashed,orphaned}");
 }
