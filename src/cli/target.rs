@@ -5,7 +5,9 @@
 
 use super::at::AtArgs;
 use crate::client::{Files, Owner};
+use crate::cluster::history::FullStatus;
 use crate::config::{self, Config, Flags};
+use crate::console::member_view::{Dial, MemberView};
 use crate::error::Error;
 use crate::node::{Program, Subtrees, TOKEN_PREFIX};
 use crate::observer::state::State;
@@ -80,6 +82,25 @@ impl TargetArgs {
 
     pub fn is_remote(&self) -> bool {
         self.cluster().is_some()
+    }
+
+    pub fn has_cluster_flag(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    /// Returns the status of the cluster, with the members as its leader sees them.
+    pub fn remote_status(&self) -> Result<FullStatus, Error> {
+        let remote = self.connect(false)?;
+        let mut full = FullStatus::of(&remote.observer);
+
+        let observer = remote.observer.clone();
+        let dial: Dial = Arc::new(move |replica, service| observer.call_replica(replica, service));
+        if let Some(view) = MemberView::of_leader(&dial, &full.status) {
+            view.apply_to(&mut full);
+        }
+
+        remote.leave();
+        Ok(full)
     }
 
     /// Returns the path that the argument `path` stands for: see [`AtArgs::resolve`].

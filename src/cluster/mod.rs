@@ -64,6 +64,7 @@ pub(crate) mod mounted_inode;
 pub(crate) mod mounted_quota;
 pub(crate) mod orphan_rounds;
 pub(crate) mod pipelining;
+pub(crate) mod problems;
 pub(crate) mod release_queue;
 pub(crate) mod saved_tree;
 pub(crate) mod session_lease;

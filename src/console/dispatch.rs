@@ -1,5 +1,6 @@
 //! Authenticates an API request, and runs its handler.
 
+use super::api;
 use super::call::Call;
 use super::error::ApiError;
 use super::host::Host;
@@ -7,7 +8,7 @@ use super::reply::Reply;
 use super::route::{self, Kind, Route};
 use super::state::State;
 use super::token::{Login, LoginError, Role, Scope};
-use super::{api, health};
+use crate::cluster::problems;
 use crate::http::request::{bearer_token, client_ip};
 use crate::tree::Zxid;
 use crate::util::{escape, panics};
@@ -96,7 +97,7 @@ fn verify(host: &Host, token: &str, scope: Scope) -> Result<Login, LoginError> {
 fn handle(route: &Route, call: &Call) -> Reply {
     let status = call.status();
     let reply = if route.kind == Kind::Change && !status.quorum {
-        let cause = health::no_quorum_message(status);
+        let cause = problems::no_quorum(status).message;
         Err(ApiError::Unavailable(format!("nothing was changed; {cause}")))
     } else {
         // Handlers change the daemon's state only by commands, so a panic need not end a replica.

@@ -3,8 +3,8 @@
 
 use super::reply::Reply;
 use super::state::{Phase, State};
-use crate::cluster::Status;
 use crate::cluster::history::FullStatus;
+use crate::cluster::problems::{self, Kind, Problem};
 use crate::http::response::text;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
@@ -13,9 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const STARTING: &str = "keepfs is starting";
-const OFFLINE: &str = "this host is offline";
-/// The number of entries by which a host may lag and still count as current.
-pub(super) const LAG_MAX: u64 = 10_000;
 /// The stall of the thread that updates the tree after which the daemon counts as hung.
 const STALL_MAX: Duration = Duration::from_secs(15);
 
@@ -25,7 +22,7 @@ pub(super) fn liveness(state: Option<&State>) -> Response {
 }
 
 /// Answers `/readyz`, which succeeds if this host can commit a write, its tree is current and its
-/// disk works.
+/// disk and mount work.
 pub(super) async fn readiness(state: Option<Arc<State>>) -> Reply {
     let Some(state) = state else { return Ok(verdict(Some(STARTING.into()))) };
     // A stalled thread may hold the lock that the status needs.
@@ -35,12 +32,7 @@ pub(super) async fn readiness(state: Option<Arc<State>>) -> Reply {
     let pool = state.pools.checks.clone();
     let check = move || {
         let full = FullStatus::of(&*state.host.cluster);
-        let disk = full.local_stall().map(ToString::to_string);
-        let listener = full.health.closed_listener.as_ref().map(ToString::to_string);
-        let offline = (!full.health.offline_mounts.is_empty()).then(|| OFFLINE.to_owned());
-
-        let cause = unready_reason(&state, &full.status).or(disk).or(listener);
-        Ok(verdict(cause.into_iter().chain(offline).reduce(|cause, more| cause + "; " + &more)))
+        Ok(verdict(unready_reason(with_daemon(&state, problems::find(&full)))))
     };
     pool.run(check).await
 }
@@ -51,22 +43,22 @@ pub(super) async fn metrics(state: Arc<State>) -> Reply {
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response())
 }
 
-/// Returns the reason why the host cannot serve, or `None` if it can.
-pub(super) fn unready_reason(state: &State, status: &Status) -> Option<String> {
-    let lag = status.commit.saturating_sub(status.applied);
+/// Puts the problem of a daemon that starts, stops or hangs before the cluster's.
+pub(super) fn with_daemon(state: &State, found: Vec<Problem>) -> Vec<Problem> {
     let phase = *state.phase.lock();
-    match phase {
+    let reason = match phase {
         Phase::Stopping => Some("keepfs is stopping".into()),
-        _ if !status.quorum => Some(no_quorum_message(status)),
+        _ if found.iter().any(|problem| problem.kind == Kind::NoQuorum) => None,
         Phase::Starting => Some(STARTING.into()),
-        _ if lag > LAG_MAX => Some(format!("catching up: {lag} log entries behind")),
-        _ if status.session.is_none() => Some("this host has no session with the cluster".into()),
         Phase::Serving => stall(state),
-    }
+    };
+    reason.map(problems::not_serving).into_iter().chain(found).collect()
 }
 
-pub(super) fn no_quorum_message(status: &Status) -> String {
-    format!("no quorum: {}", status.reason.as_deref().unwrap_or("no leader is known"))
+/// Returns the reasons why the host cannot serve, or `None` if it can.
+pub(super) fn unready_reason(problems: Vec<Problem>) -> Option<String> {
+    let failing = problems.into_iter().filter(|problem| problem.kind.fails_readiness());
+    failing.map(|problem| problem.message).reduce(|all, more| all + "; " + &more)
 }
 
 fn stall(state: &State) -> Option<String> {
@@ -80,5 +72,18 @@ fn verdict(problem: Option<String>) -> Response {
     match problem {
         None => text(StatusCode::OK, "ok"),
         Some(problem) => text(StatusCode::SERVICE_UNAVAILABLE, problem),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readiness_judges_each_problem() {
+        for case in problems::cases::Case::all() {
+            let expected = case.fails("readyz").then_some(case.problem.message);
+            assert_eq!(unready_reason(problems::find(&case.full)), expected);
+        }
     }
 }

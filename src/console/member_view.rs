@@ -7,6 +7,7 @@
 use crate::cluster::activity::Activity;
 use crate::cluster::disk_stalls::DiskStall;
 use crate::cluster::health::Health;
+use crate::cluster::history::FullStatus;
 use crate::cluster::{Cluster, MemberStatus, Status};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::Call;
@@ -32,7 +33,7 @@ pub(crate) type Dial = Arc<dyn Fn(ReplicaId, &str) -> io::Result<Call> + Send + 
 
 /// One host's view of the members. It travels as JSON.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct MemberView {
+pub(crate) struct MemberView {
     pub host: String,
     /// Whether the host has connections to all members, which an observer does not.
     pub is_complete: bool,
@@ -56,6 +57,28 @@ impl MemberView {
             stalled_disks: disks.stalls,
             health: Some(health),
         }
+    }
+
+    /// Asks the leader in `status`. Returns `None` if it does not answer.
+    pub fn of_leader(dial: &Dial, status: &Status) -> Option<MemberView> {
+        let leader = status.members.iter().find(|it| Some(&it.name) == status.leader.as_ref())?;
+        MemberView::fetch(dial, ReplicaId(leader.id)).ok()
+    }
+
+    /// Replaces what `full` says of other hosts.
+    pub fn apply_to(&self, full: &mut FullStatus) {
+        full.status.members.clone_from(&self.members);
+        full.stalled_disks.clone_from(&self.stalled_disks);
+
+        let Some(shared) = self.health.clone() else { return };
+        let own = std::mem::take(&mut full.health);
+        full.health = Health {
+            full_tree: own.full_tree,
+            offline_mounts: own.offline_mounts,
+            signaled_processes: own.signaled_processes,
+            closed_listener: own.closed_listener,
+            ..shared
+        };
     }
 
     fn fetch(dial: &Dial, replica: ReplicaId) -> io::Result<MemberView> {

@@ -3,15 +3,15 @@
 //! A list is a table with a heading, whose columns are separated by two or more spaces. Everything
 //! else is `name: value` lines.
 
-use crate::cluster::disk_stalls::DiskStall;
-use crate::cluster::following::FollowStatus;
-use crate::cluster::health::{DiskSpace, Health};
-use crate::cluster::history::{FullStatus, Reach};
+use crate::cluster::health::DiskSpace;
+use crate::cluster::history::FullStatus;
+use crate::cluster::problems::{self, Kind, Problem, Severity};
 use crate::cluster::{MemberStatus, Status};
 use crate::limits;
 use crate::tree::{
     Capacity, FIRST_LEVEL, LockMode, LockView, Name, SessionId, SessionView, Stamp, Usage,
 };
+use crate::util::units::age;
 use crate::util::{escape, size};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -25,35 +25,84 @@ pub struct Lock {
     pub host: Name,
 }
 
-/// The clock offset, in seconds, above which the status reports a replica's clock.
-const CLOCK_OFF_SECS: f64 = 1.0;
+/// The lines of the status that `keepfs status` prints only with `--verbose`.
+const RAFT_DETAILS: [&str; 8] =
+    ["id", "term", "session", "applied", "commit", "log first", "snapshot", "digest"];
 
 /// Renders the status as `name: value` lines, followed by warnings and the table of members.
 pub fn status(status: &Status) -> String {
-    status_with(status, None, None, &[], None, &Health::default())
+    full_status(&status.clone().into())
 }
 
-/// Like [`status`], with lines for the history, a pending upgrade, the disks and warnings.
+/// Renders `.keepfs/status`. Scripts search it, so no line repeats a field or a member's row.
 pub(crate) fn full_status(full: &FullStatus) -> String {
-    let text = status_with(
-        &full.status,
-        full.history.as_ref(),
-        full.newer_binary.as_deref(),
-        &full.stalled_disks,
-        full.following.as_ref(),
-        &full.health,
-    );
-    if full.rehearsal { format!("{}\n\n{text}", FullStatus::REHEARSAL) } else { text }
+    let line = |Problem { kind, message, remedy, .. }| match kind {
+        Kind::NoQuorum | Kind::NotServing | Kind::Unreachable | Kind::Lagging => String::new(),
+        Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing | Kind::TreeFull => {
+            format!("{message}; {remedy}\n")
+        }
+        Kind::Upgrade => format!("{message}: {remedy}\n"),
+        _ => message + "\n",
+    };
+    let warnings: String = problems::find(full).into_iter().map(line).collect();
+
+    rehearsal(full) + &pairs(&fields(full)) + &warnings + "\n" + &members(&full.status.members)
 }
 
-fn status_with(
-    status: &Status,
-    history: Option<&Reach>,
-    newer_binary: Option<&str>,
-    stalls: &[DiskStall],
-    following: Option<&FollowStatus>,
-    health: &Health,
-) -> String {
+/// Renders the start of `keepfs status`: one line with the verdict, and then the problems.
+pub(crate) fn verdict(full: &FullStatus, problems: &[Problem]) -> String {
+    let word = match problems::worst(problems) {
+        None => "OK",
+        Some(Severity::Warning) => "WARNING",
+        Some(Severity::Critical) => "CRITICAL",
+    };
+    let count = match problems.len() {
+        0 => String::new(),
+        1 => "1 problem; ".to_owned(),
+        count => format!("{count} problems; "),
+    };
+
+    let mut text = format!("{word}: {count}{}\n", margin(full));
+    for Problem { message, remedy, .. } in problems {
+        let _ = writeln!(text, "  * {message}\n    -> {remedy}");
+    }
+    text
+}
+
+/// Says how far the cluster is from losing its quorum.
+fn margin(full: &FullStatus) -> String {
+    if !full.status.quorum {
+        return "this host cannot write".into();
+    }
+    if !full.knows_members() {
+        return "this observer reaches a quorum; ask a replica whether all are up".into();
+    }
+
+    let voters = Vec::from_iter(full.status.members.iter().filter(|member| !member.learner));
+    let is_stalled = |name: &str| full.stalled_disks.iter().any(|stall| stall.member == name);
+    let working = voters.iter().filter(|it| it.reachable && !is_stalled(&it.name)).count();
+
+    let share = format!("{working} of {} replicas up", voters.len());
+    match working.saturating_sub(voters.len() / 2 + 1) {
+        0 => format!("{share}, and the next failure stops writes"),
+        spare => format!("{share}, and {spare} may fail"),
+    }
+}
+
+/// Renders the rest of `keepfs status`.
+pub(crate) fn details(full: &FullStatus, is_verbose: bool) -> String {
+    let mut fields = fields(full);
+    fields.retain(|(name, _)| is_verbose || !RAFT_DETAILS.contains(name));
+
+    rehearsal(full) + &pairs(&fields) + "\n" + &members(&full.status.members)
+}
+
+fn rehearsal(full: &FullStatus) -> String {
+    if full.rehearsal { format!("{}\n\n", FullStatus::REHEARSAL) } else { String::new() }
+}
+
+fn fields(full: &FullStatus) -> Vec<(&'static str, String)> {
+    let FullStatus { status, history, following, health, .. } = full;
     let leader = match &status.leader {
         Some(leader) => format!("{leader} (for {})", age(status.leader_since_secs)),
         None => format!("none (for {})", age(status.leader_since_secs)),
@@ -83,26 +132,10 @@ fn status_with(
         ("pid", status.pid.to_string()),
         ("data", escaped(status.data.as_os_str().as_encoded_bytes())),
     ];
-    lines.extend(history.map(|reach| ("history", escape::line(reach))));
+    lines.extend(history.iter().map(|reach| ("history", escape::line(reach))));
     lines.extend(free_space(&health.disks).map(|space| ("disk free", space)));
-    lines.extend(following.map(|following| ("following", following.to_string())));
-
-    let mut text = pairs(&lines);
-    text.extend(following.and_then(FollowStatus::problem).map(|it| escape::line(it) + "\n"));
-    text.extend(stalls.iter().map(|stall| escape::line(stall) + "\n"));
-    text.extend(health.warnings().map(|warning| escape::line(warning) + "\n"));
-    if let Some(path) = newer_binary.map(escape::line) {
-        text += &format!("a newer binary is waiting at {path}: restart this daemon to use it\n");
-    }
-    for (name, off) in skewed_clocks(&status.members) {
-        text += &format!("clock of {name} is {off}\n");
-    }
-    for reached in &status.reached {
-        text += &format!("limit reached {} ago: {}\n", age(reached.secs_ago), reached.says);
-    }
-    text.extend(status.alarms.iter().map(|alarm| format!("backup of {}\n", escape::line(alarm))));
-    text.push('\n');
-    text + &members(&status.members)
+    lines.extend(following.iter().map(|following| ("following", following.to_string())));
+    lines
 }
 
 /// Returns the free space of each replica, or `None` if none is known.
@@ -122,16 +155,6 @@ fn level(status: &Status) -> String {
         true => status.level.to_string(),
         false => format!("{} ({highest} when {} can)", status.level, behind.join(", ")),
     }
-}
-
-/// Returns the name and formatted offset of each replica whose clock is off.
-pub(crate) fn skewed_clocks(members: &[MemberStatus]) -> Vec<(String, String)> {
-    let skew = |member: &MemberStatus| {
-        let off = member.clock_off_secs.filter(|secs| secs.abs() > CLOCK_OFF_SECS)?;
-        let direction = if off > 0.0 { "ahead" } else { "behind" };
-        Some((escaped(member.name.as_bytes()), format!("{:.1} s {direction}", off.abs())))
-    };
-    members.iter().filter_map(skew).collect()
 }
 
 /// Renders only the leader's name, for `$(cat .keepfs/leader)`. Empty if there is no leader.
@@ -278,16 +301,6 @@ fn byte_range(start: u64, end: u64) -> String {
 
 fn age_of(since: Stamp, now: Stamp) -> String {
     age(now.saturating_sub(since) / 1_000_000_000)
-}
-
-/// Formats a number of seconds in its two largest units.
-fn age(secs: u64) -> String {
-    match secs {
-        0..60 => format!("{secs}s"),
-        60..3600 => format!("{}m{:02}s", secs / 60, secs % 60),
-        3600..86_400 => format!("{}h{:02}m", secs / 3600, secs / 60 % 60),
-        _ => format!("{}d{:02}h", secs / 86_400, secs / 3600 % 24),
-    }
 }
 
 /// Renders `name: value` lines with aligned values.

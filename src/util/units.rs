@@ -112,3 +112,13 @@ pub(crate) fn position_of_name(names: &[&str], word: &str) -> Option<usize> {
     let word = word.to_lowercase();
     names.iter().position(|name| word.len() >= 3 && name.starts_with(&word))
 }
+
+/// Formats a number of seconds in its two largest units.
+pub(crate) fn age(secs: u64) -> String {
+    match secs {
+        0..60 => format!("{secs}s"),
+        60..3600 => format!("{}m{:02}s", secs / 60, secs % 60),
+        3600..86_400 => format!("{}h{:02}m", secs / 3600, secs / 60 % 60),
+        _ => format!("{}d{:02}h", secs / 86_400, secs / 3600 % 24),
+    }
+}

@@ -72,6 +72,9 @@ enum BackupCommand {
         /// Do not fail for a node or task that only waits for its first backup.
         #[arg(long)]
         allow_waiting: bool,
+        /// Show every task, as the node's file `status` does.
+        #[arg(short, long)]
+        verbose: bool,
     },
     /// List snapshots, oldest first.
     List {
@@ -219,8 +222,9 @@ fn through_observer(at: &AtArgs) -> Option<Result<Daemon, Error>> {
 
 fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
     let success = match &args.verb {
-        BackupCommand::Status { node, allow_waiting } => {
-            let is_healthy = report::status(&daemon, node.as_deref(), args.json, *allow_waiting)?;
+        BackupCommand::Status { node, allow_waiting, verbose } => {
+            let is_healthy =
+                report::status(&daemon, node.as_deref(), args.json, *allow_waiting, *verbose)?;
             report::check_quorum(&daemon) && is_healthy
         }
         BackupCommand::List { node } => report::list(&daemon, node.as_deref(), args.json)?,

@@ -6,15 +6,16 @@ use crate::backup::model::entry::{Entry, EntryKind};
 use crate::backup::model::stored_text::{OldStatus, report_fields};
 use crate::backup::read::verify::Report;
 use crate::backup::restore::{Frame, Output, receive};
+use crate::backup::run::bytes;
 use crate::backup::run::status::health::missing_host;
 use crate::backup::run::status::matrix::{Copy, Row, columns};
 use crate::backup::run::status::summary::Assessment;
-use crate::backup::run::{age, bytes};
 use crate::cli::print;
 use crate::error::Error;
 use crate::mount::control::table;
 use crate::util::escape;
 use crate::util::threads;
+use crate::util::units::age;
 use indicatif::{ProgressBar, ProgressStyle};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -33,12 +34,17 @@ pub fn status(
     node: Option<&str>,
     json: bool,
     allow_waiting: bool,
+    is_verbose: bool,
 ) -> Result<bool, Error> {
     let nodes = request_status(daemon, node)?;
 
     if json {
         let rows: Vec<Value> = nodes.iter().map(as_json).collect();
         print(format!("{:#}\n", Value::from(rows)).as_bytes())?;
+    } else if nodes.is_empty() {
+        print(b"There are no backups yet; `keepfs backup schedule PATH` sets one up.\n")?;
+    } else if let Some(text) = as_table(&nodes).filter(|_| !is_verbose) {
+        print(text.as_bytes())?;
     } else {
         print(nodes.iter().map(as_text).collect::<Vec<_>>().join("\n").as_bytes())?;
     }
@@ -72,6 +78,7 @@ fn assess_old(mut row: StatusRow) -> AssessedRow {
         is_waiting: false,
         activity: old.activity,
         fields: report_fields(&row.status),
+        brief: None,
     };
 
     if !row.is_here {
@@ -120,6 +127,37 @@ pub fn with_progress<T>(daemon: &Daemon, node: &str, wait: impl FnOnce() -> T) -
     outcome
 }
 
+/// Renders a row for each node, and the reasons below. Returns `None` if the daemon is too old.
+fn as_table(nodes: &[AssessedRow]) -> Option<String> {
+    let mut rows = Vec::new();
+    let mut notes = String::new();
+
+    for AssessedRow { row, assessment } in nodes {
+        let brief = assessment.brief.as_ref()?;
+        let (good, others): (Vec<_>, Vec<_>) = brief.copies.iter().partition(|it| it.1 == "ok");
+        let mut copies = format!("{} of {}", good.len(), brief.copies.len());
+        copies.extend(others.iter().map(|(holder, state)| format!(", {holder}={state}")));
+
+        rows.push(vec![
+            row.node.clone(),
+            brief.verdict.clone(),
+            row.host.clone().unwrap_or("-".into()),
+            brief.age_seconds.map_or("never".into(), |seconds| format!("{} ago", age(seconds))),
+            brief.next_due.clone().unwrap_or("-".into()),
+            if brief.copies.is_empty() { "-".into() } else { copies },
+        ]);
+
+        let activity = assessment.activity.as_ref().map(|step| format!("running: {step}"));
+        for note in brief.reasons.iter().chain(&activity) {
+            notes += &format!("{}: {}\n", escape::line(&row.node), escape::line(note));
+        }
+    }
+
+    let heading = ["NODE", "HEALTH", "HOST", "LAST GOOD", "NEXT RUN", "COPIES"];
+    let gap = if notes.is_empty() { "" } else { "\n" };
+    Some(table(&heading, &rows, Vec::clone) + gap + &notes)
+}
+
 fn as_text(AssessedRow { row, .. }: &AssessedRow) -> String {
     format!("node = {}\n{}", escape::line(&row.node), escape::lines(&row.status))
 }
@@ -129,6 +167,7 @@ fn as_json(AssessedRow { row, assessment }: &AssessedRow) -> Value {
     value["node"] = json!(row.node);
     value["host"] = json!(row.host);
     value["host_is_here"] = json!(row.is_here);
+    value["age_seconds"] = json!(assessment.brief.as_ref().and_then(|it| it.age_seconds));
     value["healthy"] = json!(assessment.is_healthy);
     value
 }
@@ -235,7 +274,7 @@ pub fn matrix(daemon: &Daemon, json: bool) -> Result<bool, Error> {
     heading.extend(&columns);
     let now = Timestamp::now();
     let ago = |at: Option<&String>| match at.and_then(|at| at.parse().ok()) {
-        Some(at) => age(at, now),
+        Some(at) => age(now.duration_since(at).as_secs().try_into().unwrap_or(0)),
         None => "never".to_owned(),
     };
     let text = table(&heading, &rows, |row| {

@@ -1,19 +1,25 @@
 //! `keepfs status`: shows the cluster status as seen by the mounts and daemons on this host.
 
 use crate::admin::{Daemon, Verb, find_mount, start_hint};
-use crate::cli::at::{self, AtArgs};
+use crate::cli::at;
+use crate::cli::target::TargetArgs;
 use crate::cluster::history::FullStatus;
+use crate::cluster::problems::{self, Kind, Problem, Severity};
 use crate::error::Error;
-use crate::report::text::full_status;
+use crate::report::text;
+use crate::util::escape;
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Show the leader, the reachable replicas, and whether the cluster has a quorum.
+/// Show whether the cluster is fine, and what to do if not.
 ///
-/// Exits with 0 if every queried mount or daemon reports a quorum, and with 1 otherwise. A replica
-/// whose own disk is stalled also gives 1, and so do a full tree and a cluster that should
-/// follow a ZooKeeper ensemble and does not.
+/// The first line is the verdict: OK, WARNING, or CRITICAL if this host's users are affected. Each
+/// problem follows with its remedy.
+///
+/// Exits with 1 if a queried mount or daemon has no quorum, a stalled disk or a full tree, or
+/// cannot follow or replace a ZooKeeper ensemble. Use --check to fail for every problem.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -23,68 +29,135 @@ Examples:
   keepfs status --json /keep | jq .leader
   until keepfs status /keep >/dev/null; do sleep 1; done     wait for a quorum")]
 #[command(mut_arg("at", at::default_to_all))]
+#[command(mut_arg("cluster", |it| it.conflicts_with("at").help("Cluster to ask instead")))]
 pub struct Args {
     /// The same as --at.
-    #[arg(value_name = "WHERE", conflicts_with = "at")]
+    #[arg(value_name = "WHERE", conflicts_with_all = ["at", "cluster"])]
     daemon: Option<PathBuf>,
     #[command(flatten)]
-    at: AtArgs,
+    site: TargetArgs,
+    /// Also show Raft's term and counters.
+    #[arg(short, long)]
+    verbose: bool,
+    /// Act as a monitoring plugin: print only the verdict and the problems, and exit with 0 (OK),
+    /// 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN: nothing answers).
+    #[arg(long)]
+    check: bool,
     /// Print one JSON object per line for each mount or daemon. If a query fails, its object has
     /// only `at` and `error`.
     #[arg(long)]
     json: bool,
 }
 
+/// The verdicts, with a monitoring plugin's exit codes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Verdict {
+    Ok = 0,
+    Warning = 1,
+    Critical = 2,
+    Unknown = 3,
+}
+
+/// What one mount or daemon has answered.
+struct Answer {
+    at: PathBuf,
+    status: Result<FullStatus, Error>,
+    problems: Vec<Problem>,
+}
+
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let results = match args.at.given().or(args.daemon.as_deref()) {
-        Some(at) => vec![(at.to_owned(), query_one(at))],
-        None => query_all(),
+    let mut answers = match query(args) {
+        Err(error) if args.check => vec![Answer::new(PathBuf::new(), Err(error))],
+        answers => answers?,
     };
-    if results.is_empty() {
+    if args.check {
+        // A monitor reads the first line.
+        answers.sort_by_key(|it| Reverse((it.verdict() == Verdict::Critical, it.verdict())));
+    }
+
+    for (position, answer) in answers.iter().enumerate() {
+        let gap = if position > 0 { "\n" } else { "" };
+        let at = escape::line(answer.at.display());
+        let place = if answers.len() > 1 { format!(" ({at})\n") } else { "\n".into() };
+
+        let text = match &answer.status {
+            _ if args.json => format!("{}\n", answer.to_json()),
+            Ok(full) => {
+                gap.to_owned() + &render(full, &answer.problems, args).replacen('\n', &place, 1)
+            }
+            Err(error) if args.check => format!("{gap}UNKNOWN: {}\n", escape::line(error)),
+            Err(error) => {
+                crate::cli::print_error(error);
+                continue;
+            }
+        };
+        crate::cli::print(text.as_bytes())?;
+    }
+
+    let has_failed = answers.iter().any(Answer::has_failed);
+    Ok(ExitCode::from(if args.check { answers[0].verdict() as u8 } else { has_failed.into() }))
+}
+
+fn render(full: &FullStatus, problems: &[Problem], args: &Args) -> String {
+    let verdict = text::verdict(full, problems);
+    if args.check && !args.verbose {
+        return verdict;
+    }
+    verdict + "\n" + &text::details(full, args.verbose)
+}
+
+impl Answer {
+    fn new(at: PathBuf, status: Result<FullStatus, Error>) -> Answer {
+        let problems = status.as_ref().map(problems::find).unwrap_or_default();
+        Answer { at, status, problems }
+    }
+
+    fn verdict(&self) -> Verdict {
+        match problems::worst(&self.problems) {
+            _ if self.status.is_err() => Verdict::Unknown,
+            None => Verdict::Ok,
+            Some(Severity::Warning) => Verdict::Warning,
+            Some(Severity::Critical) => Verdict::Critical,
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.status.is_err() || self.problems.iter().any(|problem| problem.kind.fails_status())
+    }
+
+    fn to_json(&self) -> Value {
+        let mut object = match &self.status {
+            Ok(status) => json!(status),
+            Err(error) => return json!({"at": self.at, "error": error.to_string()}),
+        };
+        object["at"] = json!(self.at);
+        object["verdict"] = json!(self.verdict());
+        object["problems"] = json!(self.problems);
+        object
+    }
+}
+
+/// Returns at least one answer. `KEEPFS_CLUSTER` does not count: scripts that set it for other
+/// commands rely on hearing of this host.
+fn query(args: &Args) -> Result<Vec<Answer>, Error> {
+    if let Some(at) = args.site.at.given().or(args.daemon.as_deref()) {
+        return Ok(vec![Answer::new(at.to_owned(), query_one(at))]);
+    }
+    if args.site.has_cluster_flag() {
+        let mut answer = Answer::new("/".into(), Ok(args.site.remote_status()?));
+        // This process only reads, and so has no session.
+        answer.problems.retain(|problem| problem.kind != Kind::NotServing);
+        return Ok(vec![answer]);
+    }
+
+    let all = query_all();
+    if all.is_empty() {
         let hint = start_hint::for_any_daemon();
         let message = format!("no keepfs is running {}; {hint}", start_hint::search_scope());
         return Err(Daemon::denial().unwrap_or(Error::Other(message)));
     }
-    let several = results.len() > 1;
-    let mut all_are_healthy = true;
-    for (position, (at, status)) in results.into_iter().enumerate() {
-        all_are_healthy &= status.as_ref().is_ok_and(is_healthy);
-        let text = match (status, args.json) {
-            (status, true) => format!("{}\n", to_json(&at, &status)),
-            (Err(error), false) if several => {
-                crate::cli::print_error(&error);
-                continue;
-            }
-            (Err(error), false) => return Err(error),
-            (Ok(status), false) if several => {
-                let gap = if position > 0 { "\n" } else { "" };
-                format!("{gap}{}\n{}", at.display(), full_status(&status))
-            }
-            (Ok(status), false) => full_status(&status),
-        };
-        crate::cli::print(text.as_bytes())?;
-    }
-    Ok(if all_are_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn is_healthy(full: &FullStatus) -> bool {
-    let is_behind = full.following.as_ref().is_some_and(|it| it.problem().is_some());
-    let is_closed = full.health.closed_listener.is_some();
-    full.status.quorum
-        && full.local_stall().is_none()
-        && !is_behind
-        && !is_closed
-        && full.health.old_ensemble.is_none()
-        && full.health.full_tree.is_empty()
-}
-
-fn to_json(at: &Path, status: &Result<FullStatus, Error>) -> Value {
-    let mut object = match status {
-        Ok(status) => json!(status),
-        Err(error) => json!({ "error": error.to_string() }),
-    };
-    object["at"] = json!(at);
-    object
+    Ok(all.into_iter().map(|(at, status)| Answer::new(at, status)).collect())
 }
 
 /// Returns the status of the mount or daemon that `at` names.
@@ -120,4 +193,29 @@ fn query_all() -> Vec<(PathBuf, Result<FullStatus, Error>)> {
         }
     }
     results
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::problems::cases::Case;
+
+    #[test]
+    fn the_status_reports_each_problem() {
+        for case in Case::all() {
+            let text = text::verdict(&case.full, &problems::find(&case.full));
+            let lines = Vec::from_iter(text.lines());
+            assert!(lines[0].starts_with(&case.severity().to_uppercase()), "{text}");
+            assert!(lines[1].ends_with(&case.problem.message), "{text}");
+            assert!(lines[2].ends_with(&case.problem.remedy), "{text}");
+
+            let expected = (case.fails("status"), json!(case.severity()));
+            let answer = Answer::new("/k".into(), Ok(case.full));
+            assert_eq!(
+                (answer.has_failed(), answer.to_json()["verdict"].take()),
+                expected,
+                "{text}"
+            );
+        }
+    }
 }

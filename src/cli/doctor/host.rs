@@ -2,8 +2,9 @@
 
 use super::{Finding, Severity};
 use crate::admin::{Daemon, Verb, find_mount};
+use crate::cluster::MemberStatus;
 use crate::cluster::history::FullStatus;
-use crate::cluster::{MemberStatus, Status};
+use crate::cluster::problems::{self, Kind, Problem};
 use crate::daemon::loopback;
 use crate::procfs::mountinfo::TYPE;
 use crate::util::{disk_reserve, secret_file};
@@ -16,13 +17,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The clock offset, in seconds, above which file times mislead `make` and `rsync`.
-const MAX_CLOCK_OFFSET_SECS: f64 = 1.0;
 /// The fdatasync latency above which users notice, since every write waits for one.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The fraction of a tree limit above which a warning is given.
-const NEARLY_FULL: f64 = 0.9;
 
 /// Checks every mount and daemon on this host.
 pub fn examine() -> Vec<Finding> {
@@ -76,7 +73,6 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
         }
     };
     let mut findings = examine_replica(mount, &full);
-    findings.extend(check_tree_limits(mount));
     if full.local_stall().is_none() {
         findings.extend(super::restarts::examine(mount, &full.status));
     }
@@ -88,44 +84,17 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
 
 fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
     let status = &full.status;
-    let mut findings = vec![check_quorum(at, status)];
+    let mut findings = examine_cluster(at, full);
     findings.extend(check_addresses(at, &status.members));
-    findings.extend(
-        full.health
-            .offline_mounts
-            .iter()
-            .map(|mount| Finding::new("reads", at, Severity::Warning, mount.to_string())),
-    );
-    findings.extend(
-        full.health
-            .signaled_processes
-            .iter()
-            .map(|process| Finding::new("lock holder", at, Severity::Warning, process.to_string())),
-    );
-    findings.extend(full.health.closed_listener.iter().map(|listener| {
-        Finding::new("zookeeper", at, Severity::Wrong, listener.to_string())
-            .with_remedy("free the port, or give this host another one and restart it")
-    }));
-    findings.extend(
-        full.health
-            .old_ensemble
-            .iter()
-            .map(|it| Finding::new("zookeeper", at, Severity::Wrong, it.to_string())),
-    );
-    findings.extend(full.health.wrong_key_files.iter().map(|file| {
-        Finding::new("key", at, Severity::Warning, file.to_string())
-            .with_remedy("put the cluster's key back; to change it, use `keepfs key rotate`")
-    }));
+
     if status.is_of_observer() {
-        findings.extend(status.members.iter().filter_map(|member| check_reachable(at, member)));
+        // An observer is connected to only one member, so the others are probed.
+        let is_down = |it: &&MemberStatus| !it.reachable && !accepts_connections(&it.address);
+        let down = status.members.iter().filter(is_down).map(problems::unreachable);
+        findings.extend(down.map(|problem| to_finding(at, problem)));
         findings.extend(check_private("state directory", &status.data, "this host's certificate"));
         return findings;
     }
-    findings.extend(status.members.iter().flat_map(|member| examine_member(at, member)));
-    findings.extend(full.stalled_disks.iter().map(|stall| {
-        Finding::new("disk", at, Severity::Wrong, stall.to_string())
-            .with_remedy(format!("check the device and the kernel log on {}", stall.member))
-    }));
 
     // The remaining checks would wait for the disk.
     if full.local_stall().is_some() {
@@ -138,70 +107,34 @@ fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
     findings
 }
 
-fn check_quorum(at: &Path, status: &Status) -> Finding {
-    if status.quorum {
-        let message = match &status.leader {
-            Some(leader) => format!("the cluster accepts writes; the leader is {leader}"),
-            None => "the cluster accepts writes".to_owned(),
-        };
-        return Finding::new("quorum", at, Severity::Ok, message);
-    }
-    let reason = status.reason.clone().unwrap_or_else(|| "no leader is known".into());
-    Finding::new(
-        "quorum",
-        at,
-        Severity::Wrong,
-        format!("the cluster cannot accept writes: {reason}"),
-    )
-    .with_remedy(
-        "start the missing members; if they are permanently lost, see `keepfs recover \
-                 --help`",
-    )
+fn examine_cluster(at: &Path, full: &FullStatus) -> Vec<Finding> {
+    let leader = full.status.leader.as_ref().map(|leader| format!("; the leader is {leader}"));
+    let message = format!("the cluster accepts writes{}", leader.unwrap_or_default());
+    let quorum = full.status.quorum.then(|| Finding::new("quorum", at, Severity::Ok, message));
+
+    let problems = problems::find(full).into_iter().map(|problem| to_finding(at, problem));
+    quorum.into_iter().chain(problems).collect()
 }
 
-fn examine_member(at: &Path, member: &MemberStatus) -> Vec<Finding> {
-    let (name, mut findings) = (&member.name, Vec::new());
-    if !member.is_self && !member.reachable {
-        let last_contact = match member.heard_secs_ago {
-            Some(seconds) => format!("was last heard from {seconds:.0} s ago"),
-            None => "has not been heard from since this replica started".into(),
-        };
-        let message = format!("{name} ({}) {last_contact}", member.address);
-        let remedy = match accepts_connections(&member.address) {
-            true => "its port is open, so it may be hung or use a different cluster key; \
-                         check its log"
-                .to_owned(),
-            false => unreachable_remedy(name),
-        };
-        findings.push(Finding::new("member", at, Severity::Wrong, message).with_remedy(remedy));
-    }
-    if let Some(off) = member.clock_off_secs.filter(|off| off.abs() > MAX_CLOCK_OFFSET_SECS) {
-        let message = format!(
-            "the clock of {name} is {:.1} s {}",
-            off.abs(),
-            if off > 0.0 { "ahead" } else { "behind" }
-        );
-        let remedy = format!("enable NTP on {name} (`timedatectl set-ntp true`, or chrony)");
-        findings.push(Finding::new("clock", at, Severity::Warning, message).with_remedy(remedy));
-    }
-    findings
-}
+fn to_finding(at: &Path, Problem { kind, message, remedy, .. }: Problem) -> Finding {
+    let about = match kind {
+        Kind::NoQuorum => "quorum",
+        Kind::NotServing | Kind::Upgrade => "keepfs",
+        Kind::OwnDiskStalled | Kind::DiskStalled | Kind::DiskFilling => "disk",
+        Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing => "mount",
+        Kind::Offline => "reads",
+        Kind::ClosedListener | Kind::OldEnsemble | Kind::Following => "zookeeper",
+        Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "room",
+        Kind::Unreachable | Kind::Lagging => "member",
+        Kind::Clock => "clock",
+        Kind::KeyFile => "key",
+        Kind::LockHolder => "lock holder",
+        Kind::Job => "job",
+        Kind::Backup => "backup",
+    };
 
-/// Reports a member that an observer cannot reach. An observer is connected to only one member, so
-/// the others are probed.
-fn check_reachable(at: &Path, member: &MemberStatus) -> Option<Finding> {
-    let MemberStatus { name, address, reachable, .. } = member;
-    let message = format!("{name} ({address}) cannot be reached from this host");
-    let finding =
-        Finding::new("member", at, Severity::Wrong, message).with_remedy(unreachable_remedy(name));
-    (!reachable && !accepts_connections(address)).then_some(finding)
-}
-
-fn unreachable_remedy(name: &str) -> String {
-    format!(
-        "nothing listens at that address: start the member or check the network; if it is \
-         permanently lost, run `keepfs member replace {name}`"
-    )
+    let state = if kind.fails_doctor() { Severity::Wrong } else { Severity::Warning };
+    Finding::new(about, at, state, message).with_remedy(remedy)
 }
 
 /// Reports member addresses that other hosts cannot connect to.
@@ -307,30 +240,6 @@ fn sync_time(data: &Path, sync: fn(&File) -> bool) -> Option<Duration> {
     times.get(times.len() / 2).copied()
 }
 
-/// Warns if the tree is close to its size or inode limit.
-fn check_tree_limits(mount: &Path) -> Vec<Finding> {
-    let at = mount.to_owned();
-    let Ok(Ok(stats)) = find_mount::with_timeout(mount, move || statvfs(&at)) else {
-        return Vec::new();
-    };
-    let used_fraction = |free: u64, all: u64| 1.0 - free as f64 / all.max(1) as f64;
-    let full = [
-        ("bytes", used_fraction(stats.f_bavail, stats.f_blocks), "--tree-size SIZE"),
-        ("files", used_fraction(stats.f_ffree, stats.f_files), "--inodes N"),
-    ];
-    let near = full.into_iter().filter(|(_, share, _)| *share > NEARLY_FULL);
-    let findings = near.map(|(resource, share, flag)| {
-        let message = format!(
-            "the tree uses {:.0} % of its limit on {resource}; at the limit, writes fail with ENOSPC",
-            share * 100.0
-        );
-        let remedy =
-            format!("remove unneeded files, or raise the limit with `keepfs limits {flag}`");
-        Finding::new("room", mount, Severity::Warning, message).with_remedy(remedy)
-    });
-    findings.collect()
-}
-
 /// Warns if `updatedb` is not configured to skip keepfs mounts.
 fn check_updatedb() -> Option<Finding> {
     let path = Path::new("/etc/updatedb.conf");
@@ -360,6 +269,17 @@ mod tests {
         };
         let members: Vec<MemberStatus> = member_addresses.iter().enumerate().map(member).collect();
         check_addresses(Path::new("/keep"), &members).into_iter().map(|found| found.says).collect()
+    }
+
+    #[test]
+    fn the_doctor_reports_each_problem() {
+        for case in problems::cases::Case::all() {
+            let found = examine_cluster(Path::new("/k"), &case.full).pop().unwrap();
+            let state = if case.fails("doctor") { Severity::Wrong } else { Severity::Warning };
+
+            let expected = (state, case.problem.message, Some(case.problem.remedy));
+            assert_eq!((found.state, found.says, found.remedy), expected);
+        }
     }
 
     #[test]

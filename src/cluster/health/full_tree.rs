@@ -3,10 +3,11 @@
 use crate::limits::TREE_RESERVE_SHARE;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// A limit of the tree of which at most root's reserve is left.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum FullTree {
     Bytes,
@@ -29,23 +30,43 @@ impl FullTree {
         ];
         full.into_iter().flatten().collect()
     }
+
+    /// Returns how much of its bytes and inodes the tree uses.
+    pub fn percentages(tree: &Tree) -> BTreeMap<FullTree, u64> {
+        let usage = tree.usage();
+        BTreeMap::from([
+            (FullTree::Bytes, usage.bytes * 100 / usage.limits.tree_bytes.max(1)),
+            (FullTree::Inodes, usage.inodes * 100 / usage.limits.inodes.max(1)),
+        ])
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            FullTree::Bytes => "bytes",
+            FullTree::Inodes => "inodes",
+            FullTree::Locks => "locks",
+        }
+    }
+
+    pub fn remedy(self) -> &'static str {
+        match self {
+            FullTree::Bytes => {
+                "remove files, or raise the limit with `keepfs limits --tree-size SIZE`"
+            }
+            FullTree::Inodes => "remove files, or raise the limit with `keepfs limits --inodes N`",
+            FullTree::Locks => {
+                "find the holders with `keepfs locks`, or raise both --inodes and --tree-size with \
+                 `keepfs limits`"
+            }
+        }
+    }
 }
 
 impl fmt::Display for FullTree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            FullTree::Bytes => {
-                "the tree is full: users have no bytes left; remove files, or raise the limit with \
-                 `keepfs limits --tree-size SIZE`"
-            }
-            FullTree::Inodes => {
-                "the tree is full: users have no inodes left; remove files, or raise the limit \
-                 with `keepfs limits --inodes N`"
-            }
-            FullTree::Locks => {
-                "the tree is full: users can take no more locks; find the holders with `keepfs \
-                 locks`, or raise both --inodes and --tree-size with `keepfs limits`"
-            }
-        })
+        match self {
+            FullTree::Locks => f.write_str("the tree is full: users can take no more locks"),
+            _ => write!(f, "the tree is full: users have no {} left", self.name()),
+        }
     }
 }

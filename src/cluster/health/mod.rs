@@ -1,7 +1,7 @@
 //! Conditions that need an operator although the cluster can commit.
 //!
-//! A daemon's monitor (`daemon/health/`) decides them, and [`Health`] carries them to the status,
-//! the metrics and the console. Only closed ZooKeeper ports and offline mounts affect readiness.
+//! A daemon's monitor (`daemon/health/`) observes them, and [`Health`] carries them to the status,
+//! where `problems` judges them.
 
 pub(crate) mod failed_jobs;
 pub(crate) mod fingerprint;
@@ -9,7 +9,6 @@ pub(crate) mod full_tree;
 pub(crate) mod observers;
 
 use crate::util::prometheus::Page;
-use crate::util::size::bytes;
 use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
 use full_tree::FullTree;
@@ -186,36 +185,7 @@ impl fmt::Display for OldEnsemble {
     }
 }
 
-/// One condition. It is displayed with untrusted names, which the caller must escape.
-pub(crate) enum Warning<'a> {
-    Listener(&'a ClosedListener),
-    Ensemble(&'a OldEnsemble),
-    Key(&'a WrongKeyFile),
-    Mount(&'a LostMount),
-    Offline(&'a OfflineMount),
-    Holder(&'a SignaledProcess),
-    Tree(&'a FullTree),
-    Disk(&'a DiskSpace),
-    Observer(&'a MissingObserver),
-    Job(&'a FailedJob),
-}
-
 impl Health {
-    /// Returns the conditions, the most urgent first.
-    pub fn warnings(&self) -> impl Iterator<Item = Warning<'_>> {
-        let listener = self.closed_listener.iter().map(Warning::Listener);
-        listener
-            .chain(self.old_ensemble.iter().map(Warning::Ensemble))
-            .chain(self.offline_mounts.iter().map(Warning::Offline))
-            .chain(self.wrong_key_files.iter().map(Warning::Key))
-            .chain(self.lost_mounts.iter().map(Warning::Mount))
-            .chain(self.full_tree.iter().map(Warning::Tree))
-            .chain(self.disks.iter().filter(|disk| disk.filling).map(Warning::Disk))
-            .chain(self.missing_observers.iter().map(Warning::Observer))
-            .chain(self.signaled_processes.iter().map(Warning::Holder))
-            .chain(self.failed_jobs.iter().map(Warning::Job))
-    }
-
     /// Renders a replica's metrics. The name of a job is a path in the tree, so it is left out.
     pub fn metrics(&self) -> String {
         let mut page = Page::new("keepfs");
@@ -255,32 +225,5 @@ impl DiskSpace {
         let size_bytes = used_bytes.saturating_add(free_bytes);
         let filling = free_bytes < AMPLE_BYTES.min(size_bytes / 100 * FREE_PERCENT_MIN);
         DiskSpace { member, free_bytes, size_bytes, filling }
-    }
-}
-
-impl fmt::Display for Warning<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Warning::Mount(LostMount { host, path }) => {
-                write!(f, "the mount of {host} at {path} is lost; restart its daemon")
-            }
-            Warning::Disk(DiskSpace { member, free_bytes, size_bytes, .. }) => write!(
-                f,
-                "the disk of {member} is filling up: {} of {} free",
-                bytes(*free_bytes),
-                bytes(*size_bytes)
-            ),
-            Warning::Observer(MissingObserver { host, path, record }) => write!(
-                f,
-                "observer {host} ({path}) is missing; if it is retired, remove {record} in the tree"
-            ),
-            Warning::Listener(listener) => write!(f, "{listener}"),
-            Warning::Ensemble(ensemble) => write!(f, "{ensemble}"),
-            Warning::Offline(mount) => write!(f, "{mount}"),
-            Warning::Holder(process) => write!(f, "{process}"),
-            Warning::Tree(limit) => write!(f, "{limit}"),
-            Warning::Key(file) => write!(f, "{file}"),
-            Warning::Job(job) => write!(f, "{job}"),
-        }
     }
 }

@@ -31,6 +31,7 @@ use super::{Cluster, Status};
 use crate::tree::history::{Focus, Past, Selection};
 use crate::tree::{Stamp, Tree, Zxid};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind};
 
@@ -94,6 +95,8 @@ pub(crate) struct FullStatus {
     pub rehearsal: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub following: Option<FollowStatus>,
+    #[serde(default)]
+    pub tree_percent: BTreeMap<FullTree, u64>,
     #[serde(flatten)]
     pub health: Health,
 }
@@ -113,6 +116,7 @@ impl FullStatus {
         status.mounted &= !health.is_own_mount_lost;
         let following = FollowStatus::of(cluster);
         let rehearsal = cluster.tree().is_rehearsal();
+        let tree_percent = FullTree::percentages(&cluster.tree());
         FullStatus {
             status,
             history,
@@ -120,13 +124,35 @@ impl FullStatus {
             stalled_disks: disks.stalls,
             rehearsal,
             following,
+            tree_percent,
             health,
         }
+    }
+
+    /// Returns whether the members are listed as one of them sees them. An observer is connected
+    /// to only one.
+    pub fn knows_members(&self) -> bool {
+        !self.status.is_of_observer() || self.status.members.iter().any(|member| member.is_self)
     }
 
     /// Returns the stall of this host's own disk.
     pub fn local_stall(&self) -> Option<&DiskStall> {
         self.stalled_disks.iter().find(|stall| stall.member == self.status.name)
+    }
+}
+
+impl From<Status> for FullStatus {
+    fn from(status: Status) -> FullStatus {
+        FullStatus {
+            status,
+            history: None,
+            newer_binary: None,
+            stalled_disks: Vec::new(),
+            rehearsal: false,
+            following: None,
+            tree_percent: BTreeMap::new(),
+            health: Health::default(),
+        }
     }
 }
 

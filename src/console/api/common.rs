@@ -22,6 +22,7 @@
 //! Takes the path and query of a download route as `url`. Returns a `url` that starts this download
 //! without an `Authorization` header, for one minute and with the caller's role.
 
+use crate::cluster::problems;
 use crate::console::call::Call;
 use crate::console::health;
 use crate::console::reply::{self, Reply};
@@ -42,7 +43,7 @@ struct HostStatus<'a> {
     time: String,
     zxid: String,
     quorum: bool,
-    /// The reason why `/readyz` fails.
+    /// The reason why this host cannot write.
     problem: Option<String>,
     login: LoginRow<'a>,
 }
@@ -57,13 +58,15 @@ struct LoginRow<'a> {
 
 fn status(call: &Call) -> Reply {
     let status = call.status();
+    let problems = health::with_daemon(&call.state, Vec::from_iter(problems::of_writes(status)));
+
     reply::json(&HostStatus {
         host: &status.name,
         version: env!("BUILD_VERSION"),
         time: format!("{:.3}", jiff::Timestamp::now()),
         zxid: status.applied.to_string(),
         quorum: status.quorum,
-        problem: health::unready_reason(&call.state, status),
+        problem: health::unready_reason(problems),
         login: LoginRow {
             id: format!("{:016x}", call.login.id),
             user: &call.login.user,

@@ -7,7 +7,9 @@ use crate::cluster::health::{
     ClosedListener, DiskSpace, Health, HealthSource, ListenerOffer, LostMount, OldEnsemble,
     WrongKeyFile,
 };
+use crate::cluster::history::FullStatus;
 use crate::cluster::metrics::MetricSource;
+use crate::cluster::problems;
 use crate::zookeeper::ListenerState;
 use crate::zookeeper::follow::former;
 use parking_lot::Mutex;
@@ -139,6 +141,9 @@ impl HealthSource for Findings {
 
 impl MetricSource for Findings {
     fn render(&self) -> String {
-        self.health().metrics()
+        let full = FullStatus::of(&*self.cluster);
+        let page = problems::metrics(&problems::find(&full));
+
+        if full.status.is_of_observer() { page } else { page + &full.health.metrics() }
     }
 }

@@ -77,6 +77,7 @@ impl HealthMonitor {
             threads: ThreadGroup::default(),
             registration: Some(registration.clone()),
         };
+        registration.cluster.add_metrics(Arc::<Findings>::downgrade(&monitor.findings));
 
         monitor.repeat(move |findings| match registration.update(findings) {
             Ok(()) => INTERVAL,

@@ -30,6 +30,7 @@ impl Operator {
             "command": [health, is_healthy, is_healthy, is_healthy, true],
             "file": [true, true],
             "failing": u8::from(!is_healthy).to_string(),
+            "row": health,
             "page": health,
             "overview has a backup alarm": !is_healthy,
             "keepfs status names it": !is_healthy,
@@ -50,7 +51,8 @@ impl Operator {
     fn reports(&self, node: &str, health: &str, cause: &str) -> Value {
         let sh = |script: &str| self.runs.try_sh(&format!("node={node}; {script}"));
         let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
-        let text = sh("$k backup status $node --at $a");
+        let text = sh("$k backup status $node --verbose --at $a");
+        let table = sh("$k backup status $node --at $a | awk 'NR == 2 { print $2 }'");
         let json = sh("$k backup status $node --at $a --json");
         let row = &parse(&json.out)[0];
         let file = sh("cat $a/backup/node/$node/status").out;
@@ -67,6 +69,7 @@ impl Operator {
             ],
             "file": [file.contains(&format!("\nhealth = {health}\n")), file.contains(cause)],
             "failing": gauge.split_whitespace().last(),
+            "row": table.out.trim(),
             "page": page["nodes"][0]["health"],
             "overview has a backup alarm": alarms.any(|alarm| alarm["kind"] == "backup"),
             "keepfs status names it": cluster_status.contains(&format!("backup of {node}: ")),
@@ -93,7 +96,7 @@ fn all_reports_agree_that_a_backup_a_strategy_or_a_host_is_missing() {
     operator.expect("web", "failed", "/backup/strategy/nightly was emptied");
     runs.sh("echo period = 1d > $a/backup/strategy/nightly; rm $a$n/strategy");
     operator.expect("web", "failed", "`strategy` was emptied or removed");
-    runs.fails("$k backup status --allow-waiting --at $a", "alarm = ");
+    runs.fails("$k backup status --allow-waiting --at $a", "web: its `strategy` was emptied");
     runs.sh("sync $b; grep -x 'keepfs_backup_alarms{node=\"web\"} 1' $b/.keepfs/metrics");
     runs.sh("$k backup pause web --at $a");
     operator.expect("web", "paused", "state = paused");

@@ -29,6 +29,8 @@ fn reports_without_a_quorum_show_the_last_state_and_fail() {
     for command in commands {
         runs.until(&format!("$k backup {command} > $s.said && grep web $s.said"));
     }
+    runs.until("$k backup status --at $a | grep -E '^web +ok +a +[0-9m]+s ago .* 2 of 2$'");
+
     runs.cluster.replicas[1].kill();
     runs.until("! $k status $a");
     for command in commands {
@@ -66,7 +68,7 @@ fn lost_data_in_any_task_and_a_missing_strategy_are_reported() {
     assert_eq!(runs.sh("wc -l < $a$n/hold; $k backup restore web@20:$s/one - --at $a"), "2\none");
     runs.until("test $(grep -c 'last drill' $a$n/status) = 2");
     runs.sh("mv $a/backup/strategy/{own,other}");
-    wait_for_problem(&runs, "alarm = strategy, line 1");
+    wait_for_problem(&runs, "web: strategy, line 1");
     runs.sh("mv $a/backup/strategy/{other,own}");
     wait_until_healthy(&runs);
 
@@ -74,7 +76,7 @@ fn lost_data_in_any_task_and_a_missing_strategy_are_reported() {
     runs.sh(&format!("find {data}/backup/repository/*/data -type f -size +100k -delete"));
     wait_for_problem(&runs, "a=damaged");
     runs.fails("$k backup verify web --at $a", "not all of it can be read");
-    wait_for_problem(&runs, "last good = never");
+    wait_for_problem(&runs, "^web .* never ");
     runs.fails("$k backup verify web --at $a", "not all of it can be read");
     runs.fails("echo yes > $a$n/drill", "Input/output error");
 }

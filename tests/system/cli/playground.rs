@@ -370,9 +370,7 @@ fn the_exit_code_of_status_reports_the_quorum() {
     });
     let doctor = playground.try_sh(&format!("{KEEPFS} doctor $k/a"));
     assert_eq!(doctor.code, Some(1), "{doctor:?}");
-    for finding in
-        ["the cluster cannot accept writes", "b (127.0.0.1:", "`keepfs member replace c`"]
-    {
+    for finding in ["no quorum: ", "b is unreachable at 127.0.0.1:", "`keepfs member replace c`"] {
         assert!(doctor.out.contains(finding), "{finding}: {doctor:?}");
     }
     let ran = playground.try_sh(&format!("{KEEPFS} status $k"));

@@ -15,6 +15,13 @@ fn await_overview(api: &Api, description: &str, holds: impl Fn(&Value) -> bool) 
     eventually(description, WAIT_TIMEOUT, || holds(&api.get("overview", &[]).ok()));
 }
 
+fn await_check(cluster: &Cluster, place: &str, code: i32, text: &str) {
+    eventually(&format!("{place}: {text}"), WAIT_TIMEOUT, || {
+        let ran = cluster.try_sh(&format!("{KEEPFS} status --check {place}"), WAIT_TIMEOUT);
+        ran.code == Some(code) && ran.out.contains(text)
+    });
+}
+
 /// Silence alone would count only after two election timeouts, which are 20 s here.
 #[test]
 fn a_replica_is_unreachable_once_its_connection_closes() {
@@ -53,6 +60,8 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
         await_overview(api, "the cluster is healthy", |it| it["health"] == "healthy");
     }
 
+    await_check(&cluster, "$a", 0, "OK: 3 of 3 replicas up, and 1 may fail");
+
     cluster.transfer_leadership(0);
     await_overview(&apis[0], "a leads", |it| it["leader"] == "a");
     await_overview(&apis[0], "c has answered a", |it| it["members"][2]["lag_entries"] == 0);
@@ -72,6 +81,13 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
         it["samples"].as_array().unwrap().iter().any(|it| it["change_seconds"].as_f64() > Some(0.0))
     });
 
+    let remote = format!("--cluster {} --state $a.state", guest::token(&cluster, 0));
+    for place in ["$a", "$b", &remote] {
+        await_check(&cluster, place, 1, "stops writes\n  * replica c is unreachable");
+    }
+    await_check(&cluster, "$c", 3, "UNKNOWN: ");
+    cluster.sh(r#"grep '^keepfs_problems{severity="warning"} [1-9]' $a/.keepfs/metrics"#);
+
     let killed = Instant::now();
     cluster.replicas[1].kill();
     apis.remove(1);
@@ -90,6 +106,7 @@ fn every_host_reports_a_dead_replica_and_a_lost_quorum() {
         });
         get(api, "/healthz").expect(200, "ok");
     }
+    await_check(&cluster, "$a", 2, "CRITICAL: ");
     let admin = cluster.console(0, Role::Admin);
     admin.post("locks/break", json!({})).expect(503, "nothing was changed; no quorum");
 
@@ -110,9 +127,8 @@ fn a_failed_backup_is_an_alarm_whose_command_viewers_do_not_see() {
     let cluster = start_cluster(1);
     cluster.sh(r#"mkdir $a/backup/node/db
         echo 'full command="false secret" period=1h alarm=1s' > $a/backup/node/db/strategy"#);
-    await_overview(&cluster.console(0, Role::Admin), "both alarms are open", |it| {
-        let alarms = it["alarms"].to_string();
-        alarms.contains("one backup node has failed") && alarms.contains("backup of db: ")
+    await_overview(&cluster.console(0, Role::Admin), "the alarm is open", |it| {
+        it["backups"]["failed"] == 1 && it["alarms"].to_string().contains("backup of db: ")
     });
     let overview = cluster.console(0, Role::Viewer).get("overview", &[]);
     overview.expect(200, "open backup alarms: 1");

@@ -1,14 +1,16 @@
 //! Backup status queries for clients that ask a daemon directly, without a mount.
 
 use super::files::{BackupDir, Node};
-use super::record::Survey;
+use super::health::Verdict;
+use super::history::parse_time;
+use super::record::{NodeRecord, Survey};
 use super::sheet::StatusSheet;
 use crate::cluster::Cluster;
 use crate::tree::Ino;
 use crate::util::escape;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The backup status of one node.
@@ -32,6 +34,43 @@ pub(crate) struct Assessment {
     pub activity: Option<String>,
     /// The status as a JSON object.
     pub fields: serde_json::Value,
+    /// `None` from a daemon of an earlier release.
+    pub brief: Option<Brief>,
+}
+
+/// A node's row in `keepfs backup status`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Brief {
+    pub verdict: String,
+    /// The age of the oldest among its tasks' last good backups; `None` if a task has none.
+    pub age_seconds: Option<u64>,
+    /// The state of each copy of the newest snapshot, by its holder.
+    pub copies: BTreeMap<String, String>,
+    pub next_due: Option<String>,
+    /// The reasons for the verdict, the worst first.
+    pub reasons: Vec<String>,
+}
+
+impl Brief {
+    fn new(record: &NodeRecord, verdict: &Verdict, now: Timestamp) -> Brief {
+        let good = record.tasks.iter().map(|task| parse_time(&task.record.good.as_ref()?.at));
+        let age = good.min().flatten().map(|oldest| now.duration_since(oldest).as_secs());
+
+        let stored = record.copies.iter().filter(|copies| copies.newest.is_some());
+        let cells = stored.flat_map(|copies| copies.cells()).filter(|it| it.state != "elsewhere");
+
+        // A failure is often an alarm too.
+        let mut seen = BTreeSet::new();
+        let reasons = verdict.problems().into_iter().filter_map(|problem| problem.detail);
+
+        Brief {
+            verdict: verdict.health.name().to_owned(),
+            age_seconds: age.map(|seconds| seconds.try_into().unwrap_or(0)),
+            copies: cells.map(|cell| (cell.holder, cell.state)).collect(),
+            next_due: record.report.next_due.values().min().cloned(),
+            reasons: reasons.filter(|reason| seen.insert(reason.clone())).collect(),
+        }
+    }
 }
 
 /// Computes the status of one node or of all, sorted by name.
@@ -45,6 +84,8 @@ pub(crate) fn assess(survey: &Survey, only: Option<&str>) -> Vec<(NodeStatus, As
         let record = survey.record(&node);
         let verdict = record.verdict(now);
         let sheet = StatusSheet::new(&record, &verdict, now);
+        let brief = Some(Brief::new(&record, &verdict, now));
+
         let status = NodeStatus {
             node: node.name,
             is_here: record.host_state.runs_backups(),
@@ -56,6 +97,7 @@ pub(crate) fn assess(survey: &Survey, only: Option<&str>) -> Vec<(NodeStatus, As
             is_waiting: verdict.health.is_waiting(),
             activity: record.report.activity,
             fields: sheet.to_json(),
+            brief,
         };
         (status, assessment)
     };

@@ -30,7 +30,8 @@ mod alarms;
 mod backups;
 
 use crate::cluster::following::FollowStatus;
-use crate::cluster::{MemberStatus, Status};
+use crate::cluster::history::FullStatus;
+use crate::cluster::{MemberStatus, problems};
 use crate::console::call::Call;
 use crate::console::health;
 use crate::console::member_view::MemberView;
@@ -38,7 +39,7 @@ use crate::console::reply::{self, Reply};
 use crate::console::route::Route;
 use crate::console::sampler::Sample;
 use crate::report::rows;
-use alarms::{Alarm, Severity};
+use alarms::Alarms;
 use backups::BackupCounts;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -48,8 +49,8 @@ pub(super) const ROUTES: &[Route] = &[Route::slow("overview", overview)];
 
 #[derive(Serialize)]
 struct Overview<'a> {
-    health: Health,
-    alarms: Vec<Alarm>,
+    #[serde(flatten)]
+    alarms: Alarms,
     host: &'a str,
     observer: bool,
     cluster: Option<&'a str>,
@@ -65,16 +66,6 @@ struct Overview<'a> {
     memory_bytes: u64,
     limits: rows::Limits,
     samples: VecDeque<Sample>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Health {
-    Healthy,
-    /// Writes work, but an alarm is open.
-    Degraded,
-    /// This host cannot write.
-    Unavailable,
 }
 
 #[derive(Serialize)]
@@ -122,23 +113,14 @@ fn overview(call: &Call) -> Reply {
     };
     let view = call.state.members.get(&**call.cluster(), &call.host().dial, status);
     let backups = BackupCounts::of(&*call.host().backups);
-    let amended = activity.disks.amend(status.clone());
-    let mut alarms =
-        alarms::find(status, &view, &usage, health::unready_reason(&call.state, &amended));
-    let following = FollowStatus::of(&**call.cluster());
-    alarms.extend(following.as_ref().and_then(alarms::of_following));
-    let published = Status::alarms(&call.cluster().tree());
-    if call.cluster().tree().has_all_of(b"/backup") {
-        alarms.extend(alarms::of_backups(&published, backups, call.is_admin()));
-    }
     let samples = call.state.samples.recent.lock().clone();
+
+    let mut full = FullStatus::of(&**call.cluster());
+    view.apply_to(&mut full);
+    let problems = health::with_daemon(&call.state, problems::find(&full));
+
     reply::json(&Overview {
-        health: match alarms.iter().map(|alarm| alarm.severity).max() {
-            None => Health::Healthy,
-            Some(Severity::Warning) => Health::Degraded,
-            Some(Severity::Critical) => Health::Unavailable,
-        },
-        alarms,
+        alarms: Alarms::new(problems, call.is_admin()),
         host: &status.name,
         observer: status.is_of_observer(),
         cluster: status.cluster.as_deref(),
@@ -150,7 +132,7 @@ fn overview(call: &Call) -> Reply {
         members_seen_by: &view.host,
         sessions,
         backups,
-        following,
+        following: full.following,
         memory_bytes: activity.resident_bytes,
         limits: rows::limits(&usage),
         samples,

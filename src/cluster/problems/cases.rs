@@ -1,0 +1,91 @@
+//! A status for each kind of problem. The tests of every report go through all of them.
+
+use super::{FullStatus, Problem};
+use serde_json::{Value, json};
+
+/// On each line: the kind; the checks that fail; a field of the status, and its value.
+const TABLE: &str = r#"
+no_quorum        status,doctor,readyz,writes quorum false
+not_serving      readyz,writes        session null
+not_serving      readyz,writes        commit 20000
+own_disk_stalled status,doctor,readyz stalled_disks [{"member":"a","data":"/d","seconds":3}]
+own_mount_lost   readyz               lost_mounts [{"host":"a","path":"/k"}]
+offline          readyz               offline_mounts [{"path":"/k","fails_reads":true}]
+closed_listener  status,doctor,readyz closed_listener {"host":"a","reason":"busy"}
+old_ensemble     status,doctor        old_ensemble {"leader":"zk1"}
+following        status,doctor        following/digests "diverged"
+following        status,doctor        following/reason "refused"
+tree_full        status,doctor        full_tree ["locks"]
+unreachable      doctor               members/0/reachable false
+disk_stalled     doctor               stalled_disks [{"member":"b","data":"/d","seconds":3}]
+lagging          - members/0/behind 20000
+clock            - members/0/clock_off_secs -2.5
+disk_filling     - disks [{"member":"b","free_bytes":1,"size_bytes":99,"filling":true}]
+key_file         - wrong_key_files [{"host":"b","path":"/key","reason":"empty"}]
+mount_lost       - lost_mounts [{"host":"b","path":"/k"}]
+observer_missing - missing_observers [{"host":"g","path":"/k\n","record":"/r"}]
+tree_filling     - tree_percent/bytes 90
+limit_reached    - reached [{"limit":"inodes","secs_ago":5,"says":"limited"}]
+lock_holder      - signaled_processes [{"pid":7,"name":"sh","effect":"killed"}]
+job              - failed_jobs [{}]
+backup           - alarms ["db"]
+upgrade          - newer_binary "/usr/bin/keepfs"
+"#;
+
+const HEALTHY: &str = r#"{
+    "name": "a", "id": 1, "pid": 1, "data": "/d", "mounted": false, "level": 1, "role": "leader",
+    "term": 1, "leader_since_secs": 0, "quorum": true, "applied": 1, "commit": 1, "log_first": 1,
+    "snapshot": 0, "digest": "", "session": "1", "session_left_ms": 1, "session_timeout_ms": 1,
+    "tree_percent": {"bytes": 89},
+    "following": {"phase": "live", "heard_secs_ago": 0, "digests": "agree", "members": []},
+    "members": [{
+        "id": 2, "name": "b", "address": "", "learner": false, "is_self": false, "reachable": true
+    }]
+}"#;
+
+pub(crate) struct Case {
+    pub full: FullStatus,
+    /// The only problem of `full`.
+    pub problem: Problem,
+    failing: &'static str,
+}
+
+impl Case {
+    pub fn all() -> impl Iterator<Item = Case> {
+        TABLE.trim().lines().map(Case::parse)
+    }
+
+    fn parse(line: &'static str) -> Case {
+        let words = Vec::from_iter(line.split_whitespace());
+        let [kind, failing, path, value] = words[..] else { panic!("{line}") };
+
+        let mut status: Value = serde_json::from_str(HEALTHY).unwrap();
+        let field = path.split('/').fold(&mut status, |parent, key| match key.parse::<usize>() {
+            Ok(index) => &mut parent[index],
+            Err(_) => &mut parent[key],
+        });
+        *field = serde_json::from_str(value).unwrap();
+
+        let full = serde_json::from_value(status).unwrap();
+        let [problem] = super::find(&full).try_into().expect(line);
+        assert_eq!(json!(problem.kind), kind);
+        Case { full, problem, failing }
+    }
+
+    pub fn fails(&self, check: &str) -> bool {
+        self.failing.contains(check)
+    }
+
+    pub fn severity(&self) -> &'static str {
+        if self.fails("status") || self.fails("readyz") { "critical" } else { "warning" }
+    }
+}
+
+#[test]
+fn the_metrics_count_each_problem() {
+    for case in Case::all() {
+        let page = super::metrics(&super::find(&case.full));
+        let sample = format!("keepfs_problems{{severity=\"{}\"}} 1\n", case.severity());
+        assert!(page.contains(&sample) && page.contains("} 0\n"), "{:?}", case.problem);
+    }
+}

@@ -1,0 +1,298 @@
+//! Decides what is wrong with a cluster, as one host sees it.
+//!
+//! [`find`] turns a status into the one list of problems. `keepfs status`, `keepfs doctor`,
+//! `/readyz`, the metrics and the console only filter and print that list.
+
+use super::following::FollowStatus;
+use super::health::observers::MissingObserver;
+use super::health::{DiskSpace, LostMount};
+use super::history::FullStatus;
+use super::{MemberStatus, Status};
+use crate::util::escape;
+use crate::util::prometheus::Page;
+use crate::util::size::bytes;
+use crate::util::units::age;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::fmt::Display;
+
+/// The number of entries by which a host may lag and still count as current.
+const LAG_MAX: u64 = 10_000;
+/// The clock offset above which file times mislead `make` and `rsync`.
+const CLOCK_OFF_SECS_MAX: f64 = 1.0;
+/// The share of a limit from which the tree is nearly full.
+const NEARLY_FULL_PERCENT: u64 = 90;
+
+/// A condition that needs an operator. Its texts are escaped.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Problem {
+    pub kind: Kind,
+    pub severity: Severity,
+    pub message: String,
+    pub remedy: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    Warning,
+    /// The users of this host are affected now.
+    Critical,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Kind {
+    NoQuorum,
+    /// The cluster has a quorum, but this host cannot use it yet.
+    NotServing,
+    OwnDiskStalled,
+    OwnMountLost,
+    Offline,
+    ClosedListener,
+    OldEnsemble,
+    Following,
+    TreeFull,
+    Unreachable,
+    Lagging,
+    DiskStalled,
+    DiskFilling,
+    Clock,
+    KeyFile,
+    MountLost,
+    ObserverMissing,
+    TreeFilling,
+    LimitReached,
+    LockHolder,
+    Job,
+    Backup,
+    Upgrade,
+}
+
+impl Kind {
+    pub fn stops_writes(self) -> bool {
+        matches!(self, Kind::NoQuorum | Kind::NotServing)
+    }
+
+    /// Returns whether clients should go to another host.
+    pub fn fails_readiness(self) -> bool {
+        use Kind::{ClosedListener, Offline, OwnDiskStalled, OwnMountLost};
+        self.stops_writes()
+            || matches!(self, OwnDiskStalled | OwnMountLost | Offline | ClosedListener)
+    }
+
+    /// Returns whether `keepfs status` exits with 1. Scripts rely on this set.
+    pub fn fails_status(self) -> bool {
+        use Kind::{ClosedListener, Following, NoQuorum, OldEnsemble, OwnDiskStalled, TreeFull};
+        matches!(
+            self,
+            NoQuorum | OwnDiskStalled | ClosedListener | OldEnsemble | Following | TreeFull
+        )
+    }
+
+    /// Returns whether `keepfs doctor` exits with 1.
+    pub fn fails_doctor(self) -> bool {
+        self.fails_status() || matches!(self, Kind::Unreachable | Kind::DiskStalled)
+    }
+
+    pub fn problem(self, message: impl Display, remedy: impl Display) -> Problem {
+        let is_critical = self.fails_readiness() || self.fails_status();
+        Problem {
+            kind: self,
+            severity: if is_critical { Severity::Critical } else { Severity::Warning },
+            message: escape::line(message),
+            remedy: escape::line(remedy),
+        }
+    }
+}
+
+/// Returns all problems, the most urgent first.
+pub(crate) fn find(full: &FullStatus) -> Vec<Problem> {
+    let mut found = Vec::from_iter(of_writes(&full.status));
+    if full.knows_members() {
+        found.extend(full.status.members.iter().flat_map(of_member));
+    }
+    add_disks(&mut found, full);
+    add_hosts(&mut found, full);
+    add_zookeeper(&mut found, full);
+    add_limits(&mut found, full);
+    add_work(&mut found, full);
+
+    found.sort_by_key(|problem| Reverse(problem.severity));
+    found
+}
+
+/// Returns the highest severity, or `None` if all is well.
+pub(crate) fn worst(problems: &[Problem]) -> Option<Severity> {
+    problems.iter().map(|problem| problem.severity).max()
+}
+
+pub(crate) fn metrics(problems: &[Problem]) -> String {
+    let count = |severity| problems.iter().filter(|it| it.severity == severity).count();
+    let counts = [("warning", count(Severity::Warning)), ("critical", count(Severity::Critical))];
+
+    let mut page = Page::new("keepfs");
+    page.gauges("problems", "Problems that `keepfs status` lists.", "severity", counts.into_iter());
+    page.finish()
+}
+
+/// Returns the problem that keeps this host from writing.
+pub(crate) fn of_writes(status: &Status) -> Option<Problem> {
+    let lag = status.commit.saturating_sub(status.applied);
+
+    if !status.quorum {
+        Some(no_quorum(status))
+    } else if lag > LAG_MAX {
+        Some(not_serving(format!("catching up: {lag} log entries behind")))
+    } else {
+        status.session.is_none().then(|| not_serving("this host has no session with the cluster"))
+    }
+}
+
+pub(crate) fn no_quorum(status: &Status) -> Problem {
+    Kind::NoQuorum.problem(
+        format!("no quorum: {}", status.reason.as_deref().unwrap_or("no leader is known")),
+        "start or reconnect the missing replicas; if most are lost for good, read `keepfs recover \
+         --help`",
+    )
+}
+
+pub(crate) fn not_serving(reason: impl Display) -> Problem {
+    Kind::NotServing.problem(reason, "if this lasts, read this daemon's log")
+}
+
+pub(crate) fn unreachable(member: &MemberStatus) -> Problem {
+    let MemberStatus { name, address, .. } = member;
+    let heard = member.heard_secs_ago.map(|secs| format!(", last heard {} ago", age(secs as u64)));
+
+    Kind::Unreachable.problem(
+        format!("replica {name} is unreachable at {address}{}", heard.unwrap_or_default()),
+        format!(
+            "start it, or check its log and the network; if its data is lost, run `keepfs member \
+             replace {name}`"
+        ),
+    )
+}
+
+fn of_member(member: &MemberStatus) -> Vec<Problem> {
+    let name = &member.name;
+    let mut found = Vec::new();
+
+    if !member.is_self && !member.reachable {
+        found.push(unreachable(member));
+    } else if let Some(lag) = member.behind.filter(|lag| *lag > LAG_MAX) {
+        let message = format!("replica {name} is {lag} log entries behind");
+        found.push(Kind::Lagging.problem(message, "if this lasts, check its disk and its link"));
+    }
+
+    if let Some(off) = member.clock_off_secs.filter(|off| off.abs() > CLOCK_OFF_SECS_MAX) {
+        let direction = if off > 0.0 { "ahead" } else { "behind" };
+        found.push(Kind::Clock.problem(
+            format!("clock of {name} is {:.1} s {direction}", off.abs()),
+            format!("enable NTP on {name} (`timedatectl set-ntp true`, or chrony)"),
+        ));
+    }
+    found
+}
+
+fn add_disks(found: &mut Vec<Problem>, full: &FullStatus) {
+    for stall in &full.stalled_disks {
+        let is_own = stall.member == full.status.name && !full.status.is_of_observer();
+        let kind = if is_own { Kind::OwnDiskStalled } else { Kind::DiskStalled };
+        let remedy = format!("check the device and the kernel log on {}", stall.member);
+        found.push(kind.problem(stall, remedy));
+    }
+
+    for disk in full.health.disks.iter().filter(|disk| disk.filling) {
+        let DiskSpace { member, free_bytes, size_bytes, .. } = disk;
+        let space = format!("{} of {} free", bytes(*free_bytes), bytes(*size_bytes));
+        found.push(Kind::DiskFilling.problem(
+            format!("the disk of {member} is filling up: {space}"),
+            "free some space there: a replica stops when its log cannot grow",
+        ));
+    }
+}
+
+fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
+    for mount in &full.health.offline_mounts {
+        found.push(Kind::Offline.problem(mount, "reconnect this host to a quorum"));
+    }
+
+    for file in &full.health.wrong_key_files {
+        let remedy = "put the cluster's key back; to change it, use `keepfs key rotate`";
+        found.push(Kind::KeyFile.problem(file, remedy));
+    }
+
+    for LostMount { host, path } in &full.health.lost_mounts {
+        let is_own = *host == full.status.name && !full.status.mounted;
+        let kind = if is_own { Kind::OwnMountLost } else { Kind::MountLost };
+        let message = format!("the mount of {host} at {path} is lost");
+        found.push(kind.problem(message, "restart its daemon"));
+    }
+
+    for MissingObserver { host, path, record } in &full.health.missing_observers {
+        found.push(Kind::ObserverMissing.problem(
+            format!("observer {host} ({path}) is missing"),
+            format!("if it is retired, remove {record} in the tree"),
+        ));
+    }
+
+    if let Some(path) = &full.newer_binary {
+        let message = format!("a newer binary is waiting at {path}");
+        found.push(Kind::Upgrade.problem(message, "restart this daemon to use it"));
+    }
+}
+
+fn add_zookeeper(found: &mut Vec<Problem>, full: &FullStatus) {
+    if let Some(listener) = &full.health.closed_listener {
+        let remedy = "free the port, or give this host another one and restart it";
+        found.push(Kind::ClosedListener.problem(listener, remedy));
+    }
+
+    if let Some(ensemble) = &full.health.old_ensemble {
+        found.push(Kind::OldEnsemble.problem(ensemble, "disable ZooKeeper's service on its hosts"));
+    }
+
+    if let Some(message) = full.following.as_ref().and_then(FollowStatus::problem) {
+        let remedy = "if this lasts, check the ensemble and read the log of keepfs's leader";
+        found.push(Kind::Following.problem(message, remedy));
+    }
+}
+
+fn add_limits(found: &mut Vec<Problem>, full: &FullStatus) {
+    for limit in &full.health.full_tree {
+        found.push(Kind::TreeFull.problem(limit, limit.remedy()));
+    }
+
+    for (limit, percent) in &full.tree_percent {
+        if *percent >= NEARLY_FULL_PERCENT && !full.health.full_tree.contains(limit) {
+            let message = format!("the tree is at {percent}% of its limit on {}", limit.name());
+            found.push(Kind::TreeFilling.problem(message, limit.remedy()));
+        }
+    }
+
+    for reached in &full.status.reached {
+        found.push(Kind::LimitReached.problem(
+            format!("limit reached {} ago: {}", age(reached.secs_ago), reached.says),
+            "check the program whose change was refused; this warning ends after an hour",
+        ));
+    }
+}
+
+fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
+    for process in &full.health.signaled_processes {
+        found.push(Kind::LockHolder.problem(process, "check that its work gets done"));
+    }
+
+    for job in &full.health.failed_jobs {
+        found.push(Kind::Job.problem(job, "correct it, and run it with `keepfs once --retry`"));
+    }
+
+    for alarm in &full.status.alarms {
+        let remedy = "read `keepfs backup status`, correct the cause, and run the backup";
+        found.push(Kind::Backup.problem(format!("backup of {alarm}"), remedy));
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod cases;
