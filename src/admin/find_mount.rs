@@ -57,12 +57,18 @@ pub fn resolve_with_timeout(path: &Path) -> Result<PathBuf, Error> {
 /// relative path may lead into a directory that the mount hides.
 pub fn resolve_in_mount(path: &Path) -> Result<PathBuf, Error> {
     let found = resolved(path)?;
-    containing(&found).map(|_| found).ok_or_else(|| {
-        Error::Other(format!(
-            "{} is not in a keepfs mount; start the daemon, or name a cluster with --cluster",
-            path.display()
-        ))
-    })
+    containing(&found).map(|_| found).ok_or_else(|| outside(path))
+}
+
+/// Returns the error for a path that is in no keepfs mount.
+pub(crate) fn outside(path: &Path) -> Error {
+    let mounts = Vec::from_iter(all().iter().map(|mount| mount.display().to_string()));
+    let advice = if mounts.is_empty() {
+        "this host has none: mount the tree, or name a cluster with --cluster".to_owned()
+    } else {
+        format!("the tree is at {}", mounts.join(", "))
+    };
+    Error::Other(format!("{} is not in a keepfs mount; {advice}", path.display()))
 }
 
 /// Makes `path` absolute and resolves the links in its parent, to match `/proc/self/mounts`. The

@@ -63,12 +63,20 @@ impl AtArgs {
     }
 
     /// Returns the path on this host that the argument `path` stands for. With `--at`, a path that
-    /// is in no keepfs mount is relative to the selected mount point.
+    /// is in no keepfs mount is relative to the selected mount point. Without it, only a path that
+    /// can mean nothing else is: its first name is in the tree, and not in this host's root.
     ///
     /// # Errors
     /// Fails if `path` is in another keepfs mount than the selected one.
     pub fn resolve(&self, path: &Path) -> Result<PathBuf, Error> {
-        let Some(at) = self.given() else { return Ok(path.to_owned()) };
+        let Some(at) = self.given() else {
+            let is_in_tree = |top: &Path| {
+                let owned = top.to_owned();
+                find_mount::with_timeout(top, move || !is_missing(&owned)).unwrap_or(false)
+            };
+            return Ok(self.as_tree_path(path, is_in_tree).unwrap_or_else(|| path.to_owned()));
+        };
+
         let mount = named_mount(at)?;
         match mount_containing(&find_mount::resolved(path)?) {
             None => Ok(mount.join(path.strip_prefix("/").unwrap_or(path))),
@@ -82,14 +90,32 @@ impl AtArgs {
         }
     }
 
+    /// Returns an absolute `path` in the selected mount, if this host's root lacks its first name,
+    /// and `accepts` takes that name's place in the mount.
+    pub fn as_tree_path(&self, path: &Path, accepts: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+        let inside = path.strip_prefix("/").ok()?;
+        let top = inside.iter().next()?;
+
+        // A listing does not wait for a mount that hangs.
+        if std::fs::read_dir("/").ok()?.flatten().any(|entry| entry.file_name() == top) {
+            return None;
+        }
+        let mount = find_mount::root_mount(&self.mount().ok()?)?;
+        accepts(&mount.join(top)).then(|| mount.join(inside))
+    }
+
     /// Like [`AtArgs::resolve`], but a path in any keepfs mount overrides `--at`. Released versions
     /// of `locks`, `once` and `elect` accept that combination.
     pub fn resolve_unless_mounted(&self, path: &Path) -> Result<PathBuf, Error> {
-        if self.at.is_none() || mount_containing(&find_mount::resolved(path)?).is_some() {
+        if self.at.is_some() && mount_containing(&find_mount::resolved(path)?).is_some() {
             return Ok(path.to_owned());
         }
         self.resolve(path)
     }
+}
+
+pub fn is_missing(path: &Path) -> bool {
+    path.symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
 }
 
 /// Returns whether `at` is a single word, which may be a daemon's name.

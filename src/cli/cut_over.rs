@@ -24,10 +24,10 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs cut-over --wait
+  keepfs zookeeper cut-over --wait
 
   After ZooKeeper has stopped, with a copy of a second member's dataDir:
-    keepfs cut-over --logs /tmp/zk2 --force")]
+    keepfs zookeeper cut-over --logs /tmp/zk2 --force")]
 pub struct Args {
     /// Say which members to stop, and cut over as soon as all have stopped.
     #[arg(long)]

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs export zookeeper /var/lib/zookeeper")]
+  keepfs zookeeper export /var/lib/zookeeper")]
 pub struct Args {
     #[command(subcommand)]
     format: Format,
@@ -41,12 +41,12 @@ enum Format {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs export zookeeper /var/lib/zookeeper
+  keepfs zookeeper export /var/lib/zookeeper
   chown -R zookeeper: /var/lib/zookeeper
 
   From a stopped replica:
-    keepfs export zookeeper /var/lib/zookeeper --data /var/lib/keepfs")]
-struct ZookeeperArgs {
+    keepfs zookeeper export /var/lib/zookeeper --data /var/lib/keepfs")]
+pub struct ZookeeperArgs {
     /// ZooKeeper's `dataDir`. Its `version-2` must be missing or empty.
     dir: PathBuf,
     /// Read the data directory of a stopped replica, with its whole log.
@@ -56,8 +56,14 @@ struct ZookeeperArgs {
     at: AtArgs,
 }
 
-pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let Format::Zookeeper(args) = &args.format;
+impl Args {
+    pub fn zookeeper(&self) -> &ZookeeperArgs {
+        let Format::Zookeeper(args) = &self.format;
+        args
+    }
+}
+
+pub fn run(args: &ZookeeperArgs) -> Result<ExitCode, Error> {
     let destination = Destination::check(&args.dir)?;
 
     match &args.data {

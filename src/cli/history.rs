@@ -105,7 +105,7 @@ pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
     let UndoArgs { to, dry_run, .. } = *args;
     show_time("--to", to);
     if !args.force && !args.site.is_remote() {
-        check_link(&args.path)?;
+        check_link(&args.site.resolve(&args.path)?)?;
     }
 
     let action =
@@ -142,7 +142,11 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
     // As for other programs, a final slash stands for the directory that a link points to.
     let is_followed = !site.is_remote() && path.as_os_str().as_encoded_bytes().ends_with(b"/");
     let followed = is_followed.then(|| path.canonicalize().ok()).flatten();
-    let path = site.resolve(followed.as_deref().unwrap_or(path))?;
+    let mut path = site.resolve(followed.as_deref().unwrap_or(path))?;
+    if !site.is_remote() {
+        // Even the first name may have been removed from the tree.
+        path = site.at.as_tree_path(&path, |_| true).unwrap_or(path);
+    }
 
     let (progress, dry_run) = (ProgressBar::new_spinner(), action.is_read_only());
     let printer =
@@ -174,7 +178,11 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
         Err(error) if error.kind() == ErrorKind::BrokenPipe && dry_run => {}
         Err(error) => return Err(Error::file(attempt, path)(error)),
         Ok(()) if matches!(action, Action::List { .. }) && printer.rows.get() == 0 => {
-            super::print_error(format!("no changes of {} were found", path.display()));
+            let message = format!("no changes of {} were found", path.display());
+            if !json && !site.is_remote() && at::is_missing(&path) {
+                return Err(Error::Other(format!("{message}, and it does not exist")));
+            }
+            super::print_error(message);
         }
         Ok(()) if matches!(action, Action::Erase) && json => {
             super::print_line(json!({ "erased": path.to_string_lossy() }));

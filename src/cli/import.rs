@@ -21,7 +21,7 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs import zookeeper zoo.cfg --data /var/lib/keepfs > /etc/keepfs.toml")]
+  keepfs zookeeper import zoo.cfg --data /var/lib/keepfs > /etc/keepfs.toml")]
 pub struct Args {
     #[command(subcommand)]
     source: Source,
@@ -46,17 +46,17 @@ enum Source {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs import zookeeper /etc/zookeeper/conf/zoo.cfg --data /var/lib/keepfs > /etc/keepfs.toml
+  keepfs zookeeper import /etc/zookeeper/conf/zoo.cfg --data /var/lib/keepfs > /etc/keepfs.toml
   keepfs serve
 
   Follow a running ensemble, with /zk as a read-only copy:
-    keepfs import zookeeper zoo.cfg --follow --data /var/lib/keepfs > /etc/keepfs.toml
+    keepfs zookeeper import zoo.cfg --follow --data /var/lib/keepfs > /etc/keepfs.toml
     keepfs serve
 
   Try it while ZooKeeper runs:
-    keepfs import zookeeper zoo.cfg --rehearse --data /tmp/trial > trial.toml
+    keepfs zookeeper import zoo.cfg --rehearse --data /tmp/trial > trial.toml
     keepfs serve --config trial.toml")]
-struct ZookeeperArgs {
+pub struct ZookeeperArgs {
     /// ZooKeeper's configuration file.
     zoo_cfg: PathBuf,
     /// Data directory to create. If it exists, it must be empty.
@@ -80,8 +80,14 @@ struct ZookeeperArgs {
     follow: bool,
 }
 
-pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let Source::Zookeeper(args) = &args.source;
+impl Args {
+    pub fn zookeeper(&self) -> &ZookeeperArgs {
+        let Source::Zookeeper(args) = &self.source;
+        args
+    }
+}
+
+pub fn run(args: &ZookeeperArgs) -> Result<ExitCode, Error> {
     let progress = Terminal::new();
     let data = find_mount::resolved(&args.data)?;
     seed::check_vacant(&data)?;

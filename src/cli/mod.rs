@@ -50,13 +50,6 @@ use cluster::sessions;
 use cluster::status;
 use cluster::token;
 use cluster::unlock;
-use files::cat;
-use files::create;
-use files::ls;
-use files::mkdir;
-use files::mv;
-use files::put;
-use files::rm;
 use files::wait;
 use files::watch;
 use jobs::agent;
@@ -83,17 +76,13 @@ use std::process::ExitCode;
 /// A replicated filesystem for cluster coordination. Every host mounts the same tree, and `ls`,
 /// `echo`, `mv` and `flock` are its client library.
 #[derive(Parser)]
-#[command(version = env!("BUILD_VERSION"), max_term_width = 100, arg_required_else_help = true)]
+#[command(version = env!("BUILD_VERSION"), arg_required_else_help = true)]
 #[command(after_help = "\
-Try it:
-  keepfs playground /tmp/k                 run three local replicas, mounted at /tmp/k/{a,b,c}
-  echo v1 > /tmp/k/a/x; cat /tmp/k/b/x     in another shell: write to one mount, read another
-
-Run it:
-  keepfs init                              create a cluster, with this host as its first replica
-  keepfs up /keep                          run one replica; others can join later
-  keepfs serve --help                      run a replica of a cluster
-  keepfs mount --help                      mount the tree on a host that is not a replica
+Start here:
+  keepfs playground /tmp/k   try three local replicas, mounted at /tmp/k/{a,b,c}
+  keepfs up /keep            run one replica in this terminal; others can join
+  keepfs install             install the program and its units without a package
+  keepfs init                create a cluster, with this host as first replica
 
 Exit codes, unless a command's help lists others: 0 success; 1 failure; 2 invalid arguments or
 settings; 3 the cluster refuses this host permanently; 70 a daemon panicked.")]
@@ -122,7 +111,6 @@ enum CliCommand {
     Sessions(sessions::Args),
     Locks(locks::Args),
     Limits(limits::Args),
-    Inspect(inspect::Args),
     Recover(recover::Args),
     Import(import::Args),
     CutOver(cut_over::Args),
@@ -130,15 +118,8 @@ enum CliCommand {
     Export(export::Args),
     Install(install::Args),
     Role(role::Args),
-    Create(create::Args),
     Backup(backup::Args),
     Tree(tree::Args),
-    Cat(cat::Args),
-    Put(put::Args),
-    Ls(ls::Args),
-    Mkdir(mkdir::Args),
-    Mv(mv::Args),
-    Rm(rm::Args),
     History(history::HistoryArgs),
     Undo(history::UndoArgs),
     Lock(lock::Args),
@@ -147,8 +128,22 @@ enum CliCommand {
     Elect(elect::Args),
     Wait(wait::Args),
     Watch(watch::Args),
-    Bench(bench::Args),
     Doctor(doctor::Args),
+    /// List, read, write, move and remove files, also without a mount.
+    ///
+    /// The word `file` can be left out, as in `keepfs cat PATH`.
+    #[command(subcommand)]
+    File(files::FileCommand),
+    #[command(flatten)]
+    FileAlias(files::FileCommand),
+    /// Move from a ZooKeeper ensemble to keepfs, or back.
+    #[command(subcommand)]
+    Zookeeper(ZookeeperCommand),
+    /// Inspect a data directory, or measure a filesystem.
+    #[command(subcommand)]
+    Debug(DebugCommand),
+    #[command(flatten)]
+    DebugAlias(DebugCommand),
     #[command(hide = true)]
     Replay(replay::Args),
     #[command(hide = true)]
@@ -159,6 +154,19 @@ enum CliCommand {
     Agent(agent::Args),
     #[command(hide = true)]
     KillLeftovers(kill_leftovers::Args),
+}
+
+#[derive(Subcommand)]
+enum DebugCommand {
+    Inspect(inspect::Args),
+    Bench(bench::Args),
+}
+
+#[derive(Subcommand)]
+enum ZookeeperCommand {
+    Import(import::ZookeeperArgs),
+    CutOver(cut_over::Args),
+    Export(export::ZookeeperArgs),
 }
 
 /// What a build of the `dev` profile tells those who may judge keepfs by its speed.
@@ -197,22 +205,14 @@ pub fn main() -> ExitCode {
         CliCommand::Sessions(args) => sessions::run(&args),
         CliCommand::Locks(args) => locks::run(&args),
         CliCommand::Limits(args) => limits::run(&args),
-        CliCommand::Inspect(args) => inspect::run(&args),
         CliCommand::Recover(args) => recover::run(&args),
-        CliCommand::Import(args) => import::run(&args),
+        CliCommand::Import(args) => import::run(args.zookeeper()),
         CliCommand::CutOver(args) => cut_over::run(args),
         CliCommand::Config(args) => config::run(&args),
-        CliCommand::Export(args) => export::run(&args),
+        CliCommand::Export(args) => export::run(args.zookeeper()),
         CliCommand::Install(args) => install::run(&args),
         CliCommand::Backup(args) => backup::run(&args),
         CliCommand::Role(args) => role::run(&args),
-        CliCommand::Create(args) => create::run(&args),
-        CliCommand::Cat(args) => cat::run(&args),
-        CliCommand::Put(args) => put::run(&args),
-        CliCommand::Ls(args) => ls::run(&args),
-        CliCommand::Mkdir(args) => mkdir::run(&args),
-        CliCommand::Mv(args) => mv::run(&args),
-        CliCommand::Rm(args) => rm::run(&args),
         CliCommand::Tree(args) => tree::run(&args),
         CliCommand::History(args) => history::history(&args),
         CliCommand::Undo(args) => history::undo(&args),
@@ -222,8 +222,17 @@ pub fn main() -> ExitCode {
         CliCommand::Elect(args) => elect::run(&args),
         CliCommand::Wait(args) => wait::run(args),
         CliCommand::Watch(args) => watch::run(args),
-        CliCommand::Bench(args) => bench::run(&args),
         CliCommand::Doctor(args) => doctor::run(&args),
+        CliCommand::File(command) | CliCommand::FileAlias(command) => files::run(command),
+        CliCommand::Zookeeper(command) => match command {
+            ZookeeperCommand::Import(args) => import::run(&args),
+            ZookeeperCommand::CutOver(args) => cut_over::run(args),
+            ZookeeperCommand::Export(args) => export::run(&args),
+        },
+        CliCommand::Debug(command) | CliCommand::DebugAlias(command) => match command {
+            DebugCommand::Inspect(args) => inspect::run(&args),
+            DebugCommand::Bench(args) => bench::run(&args),
+        },
         CliCommand::Replay(args) => replay::run(&args),
         CliCommand::MountKeeper(args) => mount_keeper::run(&args),
         CliCommand::LockGuard(args) => lock_guard::run(&args),
@@ -237,7 +246,9 @@ pub fn main() -> ExitCode {
 
 /// Parses the command line. Exits if it is invalid, or asks for the help or the version.
 fn parse() -> Cli {
-    let mut matches = help::grouped(Cli::command()).get_matches();
+    let matches = help::grouped(Cli::command()).try_get_matches();
+    let mut matches = matches.unwrap_or_else(|error| help::exit(error));
+
     let parsed = Cli::from_arg_matches_mut(&mut matches);
     parsed.unwrap_or_else(|error| error.format(&mut Cli::command()).exit())
 }

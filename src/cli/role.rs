@@ -55,6 +55,9 @@ pub struct Args {
     /// Do not create entries again, as is the case initially.
     #[arg(long, conflicts_with = "reregister")]
     no_reregister: bool,
+    /// Print the role and its options as JSON.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     at: AtArgs,
 }
@@ -115,12 +118,14 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         _ if find_mount::containing(&directory).is_none() => {
             Err(rustix::io::Errno::OPNOTSUPP.into())
         }
+        true if args.json => Ok(()),
         true => show(&directory).map(super::print_line),
         false => xattrs
             .iter()
             .try_for_each(|(xattr, value)| set(&directory, xattr, value))
             .and_then(|()| set_reregister(args, &directory)),
     }
+    .and_then(|()| if args.json { to_json(&directory).map(super::print_line) } else { Ok(()) })
     .map_err(|error| role_error(&args.directory, error))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -191,6 +196,19 @@ fn show(directory: &Path) -> io::Result<String> {
         shown += " --reregister";
     }
     Ok(shown)
+}
+
+/// An option that the role does not have is `null`.
+fn to_json(directory: &Path) -> io::Result<serde_json::Value> {
+    let number = |xattr: &[u8]| find_mount::xattr(directory, xattr).ok()?.parse::<u32>().ok();
+
+    Ok(serde_json::json!({
+        "role": find_mount::xattr(directory, ROLE_XATTR)?,
+        "slots": number(SLOTS_XATTR),
+        "bind": find_mount::xattr(directory, BIND_XATTR).ok(),
+        "lease_seconds": number(LEASE_XATTR),
+        "reregister": binds_processes(directory) && has_reregister(directory),
+    }))
 }
 
 /// Sets an xattr unless it already has `value`. Skipping the write lets this succeed on another

@@ -109,7 +109,7 @@ impl TargetArgs {
             let message = "--at cannot be combined with --cluster or KEEPFS_CLUSTER";
             return Err(Error::Other(message.into()));
         }
-        self.at.resolve(path)
+        if self.is_remote() { Ok(path.to_owned()) } else { self.at.resolve(path) }
     }
 
     /// Returns the arguments that give a child process the same target. A token from the

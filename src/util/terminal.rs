@@ -15,12 +15,19 @@ pub fn print_line(line: impl Display) {
 /// Prints `keepfs: PROBLEM` to standard error, ignoring write errors. Control characters are
 /// escaped, so the message is always one line.
 pub fn print_error(problem: impl Display) {
-    let problem = escape::line(problem);
+    let problem = without_errno(&escape::line(problem));
     let line = match ERROR_FORMAT.get() {
         Some(format) => format(problem),
         None => format!("keepfs: {problem}"),
     };
     let _ = writeln!(io::stderr(), "{line}");
+}
+
+/// Removes the `(os error 2)` with which Rust ends the description of an errno.
+fn without_errno(text: &str) -> String {
+    let is_number = |rest: &str| rest.strip_suffix(')').is_some_and(|it| it.parse::<u8>().is_ok());
+    let split = text.rsplit_once(" (os error ").filter(|(_, rest)| is_number(rest));
+    split.map_or(text, |(description, _)| description).to_owned()
 }
 
 /// Makes [`print_error`] build its line with `format`. Only the first call takes effect.

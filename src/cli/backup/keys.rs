@@ -9,6 +9,15 @@ use std::io::{self, IsTerminal, Read};
 /// Maximum size of a secret read from a file or pipe, in bytes.
 const SECRET_BYTES_MAX: u64 = 4096;
 
+#[derive(clap::Subcommand)]
+pub enum KeyCommand {
+    Password(Password),
+    RecoveryKey(RecoveryKey),
+    Unlock(Unlock),
+    Restic(Restic),
+    Login(Login),
+}
+
 /// Print the restic password of a node's repository.
 ///
 /// Store it as safely as the root password. With this password and any replica's disk, restic can
@@ -20,6 +29,7 @@ Example:
   restic -r /var/lib/keepfs/backup/node/db1 snapshots")]
 pub struct Password {
     /// Name of the backup node, as listed in /backup/node.
+    #[arg(value_name = "NODE")]
     host: String,
     /// Replace the password and print the new one.
     ///
@@ -40,8 +50,10 @@ pub struct Password {
 Examples:
   keepfs backup recovery-key web1 | lpr            print the key on paper
   keepfs backup unlock web1                        enter it on another replica, then restore
-  RESTIC_PASSWORD=7f3a-... restic -r /var/lib/keepfs/backup/node/web1 restore latest --target /new
-                                                   restore from any copy, without keepfs")]
+
+  Restore from any copy, without keepfs:
+  RESTIC_PASSWORD=7f3a-... restic -r /var/lib/keepfs/backup/node/web1 restore latest --target /new\
+")]
 pub struct RecoveryKey {
     /// Name of the backup node.
     node: String,
@@ -95,7 +107,17 @@ pub struct Login {
     node: String,
 }
 
-pub fn login(daemon: &Daemon, args: &Login, json: bool) -> Result<(), Error> {
+pub fn run(daemon: &Daemon, command: &KeyCommand, json: bool) -> Result<(), Error> {
+    match command {
+        KeyCommand::Password(args) => password(daemon, args, json),
+        KeyCommand::RecoveryKey(args) => recovery_key(daemon, args, json),
+        KeyCommand::Unlock(args) => unlock(daemon, args),
+        KeyCommand::Restic(args) => restic(daemon, args, json),
+        KeyCommand::Login(args) => login(daemon, args, json),
+    }
+}
+
+fn login(daemon: &Daemon, args: &Login, json: bool) -> Result<(), Error> {
     let node = &args.node;
     let secret: String = daemon.request(Verb::BackupLogin, json!({ "host": node }))?;
     let text = match json {
@@ -105,7 +127,7 @@ pub fn login(daemon: &Daemon, args: &Login, json: bool) -> Result<(), Error> {
     crate::cli::print(text.as_bytes())
 }
 
-pub fn restic(daemon: &Daemon, args: &Restic, json: bool) -> Result<(), Error> {
+fn restic(daemon: &Daemon, args: &Restic, json: bool) -> Result<(), Error> {
     let ResticLogin { repository, password } =
         daemon.request(Verb::BackupRestic, json!({ "host": args.node }))?;
     let text = match json {
@@ -118,7 +140,7 @@ pub fn restic(daemon: &Daemon, args: &Restic, json: bool) -> Result<(), Error> {
     crate::cli::print(text.as_bytes())
 }
 
-pub fn password(daemon: &Daemon, args: &Password, json: bool) -> Result<(), Error> {
+fn password(daemon: &Daemon, args: &Password, json: bool) -> Result<(), Error> {
     let host = &args.host;
     if args.rotate {
         let new_key = daemon.request(Verb::BackupNewPassword, json!({ "host": host }))?;
@@ -133,14 +155,14 @@ pub fn password(daemon: &Daemon, args: &Password, json: bool) -> Result<(), Erro
     crate::cli::print(text.as_bytes())
 }
 
-pub fn recovery_key(daemon: &Daemon, args: &RecoveryKey, json: bool) -> Result<(), Error> {
+fn recovery_key(daemon: &Daemon, args: &RecoveryKey, json: bool) -> Result<(), Error> {
     let RecoveryKey { node, replace } = args;
     let new_key =
         daemon.request(Verb::BackupRecoveryKey, json!({"host": node, "replace": replace}))?;
     print_new_key(node, "recovery_key", &new_key, json)
 }
 
-pub fn unlock(daemon: &Daemon, args: &Unlock) -> Result<(), Error> {
+fn unlock(daemon: &Daemon, args: &Unlock) -> Result<(), Error> {
     let node = &args.node;
     if io::stdin().is_terminal() {
         eprint!("Recovery key or password of {node}: ");

@@ -31,7 +31,7 @@ use std::process::ExitCode;
 ///
 /// Each subcommand contacts a daemon on this host and must be run as root or as the daemon's user.
 /// On an observer, or with --cluster, it contacts a remote replica; `schedule`, `forget`, `delete`,
-/// `pause`, `resume`, `rebuild-catalog` and those for keys and passwords do not support that.
+/// `pause`, `resume`, `rebuild-catalog` and `key` do not support that.
 ///
 /// Exit codes: 0 success; 1 an error or a problem with the backups, such as a failed run, an
 /// incomplete restore, or a node whose last backup failed.
@@ -77,6 +77,7 @@ enum BackupCommand {
         verbose: bool,
     },
     /// List snapshots, oldest first.
+    #[command(alias = "snapshots")]
     List {
         /// Name of the backup node [default: all nodes].
         node: Option<String>,
@@ -88,7 +89,7 @@ enum BackupCommand {
         /// NODE[@SNAPSHOT][:PATH], as for `keepfs backup restore`.
         target: String,
         /// List subdirectories recursively.
-        #[arg(short = 'R', long)]
+        #[arg(short, long, short_alias = 'R')]
         recursive: bool,
     },
     Diff(compare::DiffArgs),
@@ -130,7 +131,7 @@ enum BackupCommand {
         /// Name of the backup node.
         node: String,
         /// Only show which snapshots would be deleted and how much space that would free.
-        #[arg(long)]
+        #[arg(short = 'n', long)]
         dry_run: bool,
     },
     /// Protect a snapshot from pruning, regardless of retention rules.
@@ -188,11 +189,11 @@ Examples:
         target: String,
     },
     RebuildCatalog(rebuild::Args),
-    Password(keys::Password),
-    RecoveryKey(keys::RecoveryKey),
-    Unlock(keys::Unlock),
-    Restic(keys::Restic),
-    Login(keys::Login),
+    /// Show and change the passwords, recovery keys and logins of a node.
+    #[command(subcommand)]
+    Key(keys::KeyCommand),
+    #[command(flatten)]
+    KeyAlias(keys::KeyCommand),
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
@@ -258,13 +259,9 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
             let is_complete = report::matrix(&daemon, args.json)?;
             report::check_quorum(&daemon) && is_complete
         }
-        BackupCommand::Password(what) => keys::password(&daemon, what, args.json).map(|()| true)?,
-        BackupCommand::RecoveryKey(what) => {
-            keys::recovery_key(&daemon, what, args.json).map(|()| true)?
+        BackupCommand::Key(what) | BackupCommand::KeyAlias(what) => {
+            keys::run(&daemon, what, args.json).map(|()| true)?
         }
-        BackupCommand::Login(what) => keys::login(&daemon, what, args.json).map(|()| true)?,
-        BackupCommand::Unlock(what) => keys::unlock(&daemon, what).map(|()| true)?,
-        BackupCommand::Restic(what) => keys::restic(&daemon, what, args.json).map(|()| true)?,
     };
     Ok(if success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

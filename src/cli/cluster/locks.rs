@@ -51,6 +51,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             let at = &args.site.at;
             let path = args.path.as_deref().map(|path| at.resolve_unless_mounted(path));
             match path.transpose()?.or_else(|| observer_mount(at)) {
+                // A script may ask before the first holder has created the file.
+                Some(path) if !args.json && is_missing(&path)? => {
+                    return Err(Error::Other(format!("{} does not exist", path.display())));
+                }
                 Some(path) => read_from_mount(&path, file)?,
                 None => {
                     let code = sessions::print_listing(at, Verb::Locks, args.json)?;
@@ -79,6 +83,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn is_missing(path: &Path) -> Result<bool, Error> {
+    let owned = path.to_owned();
+    find_mount::with_timeout(path, move || crate::cli::at::is_missing(&owned))
+}
+
 fn warn_if_cut_off(status: Result<Status, Error>) {
     if status.is_ok_and(|status| !status.quorum) {
         crate::cli::print_error("this host reaches no quorum: the locks may have passed on");
@@ -100,7 +109,7 @@ fn read_from_mount(path: &Path, file: ControlFile) -> Result<(Vec<u8>, PathBuf),
     let path = find_mount::absolute(path)?;
     let mount = find_mount::containing(&path)
         .and_then(|point| procfs::mountinfo::at(&point))
-        .ok_or_else(|| Error::Other(format!("{} is not in a keepfs mount", path.display())))?;
+        .ok_or_else(|| find_mount::outside(&path))?;
     let tree_path = mount.root.join(path.strip_prefix(&mount.point).unwrap_or(&path));
     if mount.root == Path::new("/") {
         let listing = find_mount::read_control(&mount.point, file.name())?;

@@ -50,7 +50,7 @@ pub struct Args {
     /// Data directory to create, or that of the surviving or moved replica.
     data: PathBuf,
     /// Make this replica the only member of a new cluster.
-    #[arg(long, required_unless_present_any = ["moved", "from"])]
+    #[arg(long)]
     force: bool,
     /// Confirm that acknowledged changes may be lost. Required with --force.
     #[arg(long, requires = "force")]
@@ -70,6 +70,13 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let name = offline::trust_place(&args.data)?;
         crate::cli::print(format!("{name} can vote again.\n").as_bytes())?;
         return Ok(ExitCode::SUCCESS);
+    }
+    if !args.force {
+        crate::cli::print_error(
+            "say what was lost: for files, use `keepfs backup restore` or `keepfs undo`; for one \
+             replica, `keepfs member replace`; for all, --from; else read `keepfs recover --help`",
+        );
+        return Ok(ExitCode::from(2));
     }
     if !args.yes_lose_acknowledged_changes {
         return Err(Error::Other(

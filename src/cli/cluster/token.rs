@@ -10,6 +10,7 @@ use crate::node::Scope;
 use crate::peers::identity::Token;
 use crate::peers::identity::token::PREFIX;
 use crate::util::input;
+use clap::builder::PossibleValue;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -19,11 +20,11 @@ use std::process::ExitCode;
 /// cluster has committed it.
 ///
 /// A replica that joins with the token receives the cluster key and stores it in its data
-/// directory. A mount receives only a certificate for its own key, which is valid until the token
-/// is revoked. It has no vote and never sees the cluster key.
+/// directory. An observer receives only a certificate for its own key, which is valid until the
+/// token is revoked. It has no vote and never sees the cluster key.
 ///
 /// A token can read the whole tree, unless it has --read. --read-only, --write and --root-squash
-/// restrict what its hosts can change. All four imply --role mount.
+/// restrict what its hosts can change. All four imply --role observer.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -37,12 +38,13 @@ Examples:
 pub struct Args {
     #[command(subcommand)]
     verb: Option<TokenCommand>,
-    /// Kind of host that may join: a replica stores data and votes, a mount does neither.
-    #[arg(long, default_value = "replica", value_parser = ["replica", "mount"])]
-    #[arg(default_value_if("read_only", "true", "mount"))]
-    #[arg(default_value_if("read", clap::builder::ArgPredicate::IsPresent, "mount"))]
-    #[arg(default_value_if("write", clap::builder::ArgPredicate::IsPresent, "mount"))]
-    #[arg(default_value_if("root_squash", "true", "mount"))]
+    /// Kind of host that may join: a replica stores data and votes, an observer does neither.
+    #[arg(long, default_value = "replica")]
+    #[arg(value_parser = ["replica".into(), PossibleValue::new("observer").alias("mount")])]
+    #[arg(default_value_if("read_only", "true", "observer"))]
+    #[arg(default_value_if("read", clap::builder::ArgPredicate::IsPresent, "observer"))]
+    #[arg(default_value_if("write", clap::builder::ArgPredicate::IsPresent, "observer"))]
+    #[arg(default_value_if("root_squash", "true", "observer"))]
     role: String,
     /// Accept only a host with this name [default: any name].
     #[arg(long)]
@@ -69,6 +71,9 @@ pub struct Args {
     /// Map root on the hosts to the user nobody.
     #[arg(long)]
     root_squash: bool,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    json: bool,
     #[command(flatten)]
     at: AtArgs,
 }
@@ -76,11 +81,7 @@ pub struct Args {
 #[derive(clap::Subcommand)]
 enum TokenCommand {
     /// List the cluster's tokens.
-    List {
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
-    },
+    List,
     /// Revoke a token.
     ///
     /// No further host can join with it, and mounts that enrolled with it are disconnected within a
@@ -94,10 +95,15 @@ enum TokenCommand {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let daemon = args.at.daemon()?;
     let text = match &args.verb {
+        None if args.json => {
+            let token = issue(&daemon, args)?;
+            let id = format!("{:016x}", parse_token_id(&token)?);
+            format!("{:#}\n", json!({"id": id, "token": token}))
+        }
         None => format!("{}\n", issue(&daemon, args)?),
-        Some(TokenCommand::List { json }) => {
+        Some(TokenCommand::List) => {
             let rows: Vec<TokenRow> = daemon.request(Verb::TokenList, json!({}))?;
-            match json {
+            match args.json {
                 true => format!("{:#}\n", json!(rows)),
                 false => listing(&rows),
             }
@@ -112,7 +118,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     if args.verb.is_none() && args.role == "replica" {
         crate::cli::print_error(format_args!(
             "made a new token, valid for {}: it admits a replica, which receives the cluster key; \
-             see also --role mount, `keepfs token list` and `keepfs token revoke`",
+             see also --role observer, `keepfs token list` and `keepfs token revoke`",
             args.ttl
         ));
     }
@@ -122,8 +128,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 /// Issues a token, and returns its text.
 fn issue(daemon: &Daemon, args: &Args) -> Result<String, Error> {
     let life = u64::try_from(args.ttl.0.as_nanos()).unwrap_or(u64::MAX);
-    let mut arguments =
-        json!({"role": args.role, "name": args.name, "uses": args.uses, "life": life});
+    let role = if args.role == "replica" { "replica" } else { "mount" };
+    let mut arguments = json!({"role": role, "name": args.name, "uses": args.uses, "life": life});
 
     let is_restricted = args.read_only || !args.write.is_empty() || !args.read.is_empty();
     let write = is_restricted.then(|| args.write.clone());

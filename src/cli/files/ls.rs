@@ -51,7 +51,9 @@ struct Row {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let path = &args.site.resolve(&args.path)?;
+    let is_mount = args.path == Path::new("/") && !args.site.is_remote();
+    let path = &if is_mount { args.site.at.mount()? } else { args.site.resolve(&args.path)? };
+
     let rows = match args.site.remote_at(false, &[path])? {
         Some(remote) => remote.files.list(path).map(|entries| {
             let row = |entry: crate::client::Entry| Row {

@@ -36,7 +36,7 @@ pub struct Args {
     #[command(flatten)]
     wanted: Condition,
     /// Give up after SECS seconds [default: wait indefinitely].
-    #[arg(short, long, value_name = "SECS", value_parser = lock::seconds)]
+    #[arg(short = 'w', short_alias = 't', long, value_name = "SECS", value_parser = lock::seconds)]
     timeout: Option<Duration>,
     #[command(flatten)]
     site: TargetArgs,

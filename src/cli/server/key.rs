@@ -43,7 +43,7 @@ enum KeyCommand {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs key rotate begin  /etc/keepfs.key      then copy the file to every host
+  keepfs key rotate begin /etc/keepfs.key       then copy the file to every host
   keepfs key rotate switch /etc/keepfs.key      then copy it again
   keepfs key rotate finish /etc/keepfs.key      and once more")]
 struct Rotate {

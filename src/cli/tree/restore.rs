@@ -54,7 +54,7 @@ pub struct Args {
     #[arg(long)]
     delete: bool,
     /// Check FILE and list the changes, without making them.
-    #[arg(long)]
+    #[arg(short = 'n', long)]
     dry_run: bool,
     /// Accept the copy of a whole tree that has nothing in it, as a new cluster's has.
     #[arg(long)]

@@ -1,0 +1,53 @@
+//! Answers a guessed command by its meaning. clap goes by spelling, which leads from `restore` to
+//! `recover`.
+
+use clap::Error;
+use clap::error::{ContextKind, ContextValue};
+
+/// Words that are no commands, and the advice for them.
+struct Guess {
+    words: &'static str,
+    advice: &'static str,
+}
+
+const GUESSES: [Guess; 13] = [
+    Guess {
+        words: "restore revert rollback",
+        advice: "`keepfs backup restore` restores a backup, `keepfs undo` reverts a change, and \
+                 `keepfs recover --from` rebuilds a lost cluster",
+    },
+    Guess { words: "snapshot snapshots", advice: "`keepfs backup list` lists the snapshots" },
+    Guess { words: "health check info leader", advice: "`keepfs status` shows the cluster" },
+    Guess { words: "start run", advice: "`keepfs up DIR` or `keepfs serve` runs a replica" },
+    Guess { words: "restart reload", advice: "use `systemctl restart keepfs`, or `reload`" },
+    Guess { words: "umount unmount down", advice: "`keepfs stop DIR` ends a mount" },
+    Guess { words: "join", advice: "`keepfs init --join TOKEN` joins a cluster" },
+    Guess { words: "nodes peers replicas", advice: "`keepfs member list` lists the replicas" },
+    Guess { words: "get set list delete remove", advice: "for files, see `keepfs file --help`" },
+    Guess { words: "log logs", advice: "see `keepfs history PATH`, or `journalctl -u keepfs`" },
+    Guess { words: "login ui web", advice: "`keepfs console login` opens the web console" },
+    Guess { words: "quota", advice: "`keepfs limits DIR` shows and sets a quota" },
+    Guess { words: "version", advice: "use `keepfs --version`" },
+];
+
+/// The starts of the flags that can destroy something. Only the help, which warns, offers them.
+const DESTRUCTIVE: [&str; 7] =
+    ["--force", "--delete", "--erase", "--in-place", "--yes", "--replace", "--take-over"];
+
+/// Corrects the tips of `error`. `first` is the first word of the command line.
+pub fn improve(error: &mut Error, first: &str) {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let unknown = context(ContextKind::InvalidSubcommand);
+    let suggested = context(ContextKind::SuggestedArg);
+
+    let guess = GUESSES.iter().find(|guess| guess.words.split(' ').any(|word| word == first));
+    if let Some(Guess { advice, .. }) = guess.filter(|_| unknown == first) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
+    }
+
+    if DESTRUCTIVE.iter().any(|flag| suggested.starts_with(flag)) {
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::Usage);
+    }
+}
