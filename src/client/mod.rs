@@ -68,6 +68,8 @@ pub struct Files {
     owner: Owner,
     /// The command to which the history attributes the changes.
     issuer: Issuer,
+    /// Takes the place of `issuer`.
+    origin: Option<Origin>,
 }
 
 /// The owner and umask of the files that a client creates.
@@ -115,7 +117,11 @@ impl Files {
         let program = program.file_name().unwrap_or_default().to_string_lossy();
         let end = (0..=PROGRAM_BYTES_MAX).rfind(|end| program.is_char_boundary(*end));
         let program = &program[..end.unwrap_or_default()];
-        Files { cluster, owner, issuer: Issuer::new(program, Extent::Burst) }
+        Files { cluster, owner, issuer: Issuer::new(program, Extent::Burst), origin: None }
+    }
+
+    pub(crate) fn with_origin(self, origin: Origin) -> Files {
+        Files { origin: Some(origin), ..self }
     }
 
     /// Returns the underlying cluster interface.
@@ -259,6 +265,14 @@ impl Files {
         Ok(name.unwrap_or_else(|| path.to_owned()))
     }
 
+    /// Appends `data` in one write, and creates the file if it is missing.
+    pub(crate) fn append(&self, path: &Path, data: &[u8]) -> io::Result<()> {
+        match self.resolve_for_write(path)?.1 {
+            Some(file) => self.write(file.ino, WritePosition::End, data),
+            None => self.create(path, data).map(drop),
+        }
+    }
+
     /// Creates a directory. Succeeds without a change if the name exists, whatever its type.
     pub fn make_directory(&self, path: &Path, mode: u32) -> io::Result<()> {
         let (resolved, existing, _) = self.resolve_for_write(path)?;
@@ -371,6 +385,9 @@ impl Files {
         let uid = self.owner.uid;
 
         let tree = self.cluster.tree();
+        if let Some(origin) = &self.origin {
+            return Ok(tree.with_origin(command, origin.clone()));
+        }
         Ok(match tree.level() >= Origin::LEVEL {
             true => tree.with_origin(command, self.issuer.origin(uid, tree.zxid())),
             false => tree.with_author(command, Author { uid, pid: std::process::id() }),

@@ -68,6 +68,7 @@ const ASSETS: &[Asset] = assets![
     "pages/tree/endings.js",
     "pages/tree/entries.js",
     "pages/tree/history.js",
+    "pages/tree/names.js",
     "pages/tree/outline.js",
     "pages/tree/paths.js",
     "pages/tree/search.js",

@@ -4,14 +4,17 @@ use super::error::ApiError;
 use super::host::Host;
 use super::state::State;
 use super::token::{Login, Role};
+use crate::client::{Files, Owner};
 use crate::cluster::issuer::Issuer;
 use crate::cluster::{Cluster, Status};
 use crate::tree::Tree;
 use crate::tree::history::{Extent, Origin};
 use crate::util::escape;
 use bytes::Bytes;
+use rustix::process::{getegid, geteuid};
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
+use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -72,6 +75,20 @@ impl Call {
     pub fn origin(&self) -> Origin {
         let origin = Issuer::new("console", Extent::Whole).origin(0, self.cluster().tree().zxid());
         Origin { login: Some(self.login.user.as_str().into()), ..origin }
+    }
+
+    /// Makes changes under this request's origin. New files belong to the daemon's user.
+    pub fn change_files(
+        &self,
+        change: impl FnOnce(&Files) -> io::Result<()>,
+    ) -> Result<(), ApiError> {
+        let owner = Owner { uid: geteuid().as_raw(), gid: getegid().as_raw(), umask: 0o022 };
+        let files = Files::new(self.cluster().clone(), owner).with_origin(self.origin());
+
+        change(&files).map_err(|error| match error.raw_os_error() {
+            Some(libc::EIO | libc::ETIMEDOUT) => ApiError::OutcomeUnknown,
+            _ => error.into(),
+        })
     }
 
     /// Runs `change`, and logs it with its user and its outcome.

@@ -8,21 +8,29 @@ import { notice } from './widgets.js';
 const TOAST_MS = 8000;
 
 // Asks for confirmation, and then awaits `action`. If that throws, the dialog stays open and shows
-// the error. Resolves to whether the action has succeeded.
-export function confirmAction({ title, body, confirmLabel, danger, action }) {
+// the error. Resolves to whether the action has succeeded. `fields` maps names to
+// `{ label, value, multiline }`, and `action` gets their values by those names.
+export function confirmAction({ title, body, fields = {}, confirmLabel, danger, action }) {
+  const onkeydown = ({ key, repeat, isComposing }) => {
+    if (key === 'Enter' && !repeat && !isComposing) confirm.click();
+  };
+  const inputs = Object.entries(fields).map(([name, { value, multiline }]) => (multiline
+    ? h('textarea', { name, value, rows: 6, spellcheck: false })
+    : h('input', { name, value, required: true, spellcheck: false, onkeydown })));
   const problem = h('div', { role: 'alert' });
   const cancel = h('button', { autofocus: true, onclick: () => dialog.close() }, 'Cancel');
   const confirm = h('button', { class: danger ? 'danger' : 'primary', onclick: run }, confirmLabel);
   const dialog = h('dialog', { 'aria-labelledby': 'dialog-title' },
     h('h2', { id: 'dialog-title' }, title),
-    h('div.stack', body),
+    h('div.stack', body, inputs.map((input) => h('label.field', fields[input.name].label, input))),
     problem,
     h('div.actions', cancel, confirm));
 
   async function run() {
+    if (!inputs.every((input) => input.reportValidity())) return;
     confirm.disabled = cancel.disabled = true;
     try {
-      await action();
+      await action(Object.fromEntries(inputs.map(({ name, value }) => [name, value])));
       dialog.close('done');
     } catch (error) {
       if (dialog.open) patch(problem, notice('bad', sentence(error.message)));
@@ -30,7 +38,7 @@ export function confirmAction({ title, body, confirmLabel, danger, action }) {
       // After a conflict, the same request would fail again.
       confirm.disabled = error.status === 409;
       cancel.disabled = false;
-      cancel.focus();
+      (inputs[0] ?? cancel).focus();
     }
     refresh();
   }
@@ -39,6 +47,7 @@ export function confirmAction({ title, body, confirmLabel, danger, action }) {
   dialog.oncancel = () => !cancel.disabled;
   document.body.append(dialog);
   dialog.showModal();
+  inputs[0]?.focus();
   return new Promise((resolve) => {
     dialog.onclose = () => {
       dialog.remove();

@@ -162,6 +162,7 @@
 //! | 503 | The node's host is unavailable, or there is no quorum. |
 
 mod contents;
+mod host_files;
 mod nodes;
 mod params;
 mod snapshots;
@@ -177,6 +178,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::slow("backups/compare", contents::compare),
     Route::download("backups/download", contents::download),
     Route::change("backups/run", nodes::run),
+    Route::change("backups/schedule", host_files::schedule),
+    Route::change("backups/restore", host_files::restore),
 ];
 
 impl From<BackupError> for ApiError {

@@ -1,7 +1,7 @@
 //! The API of the Tree page.
 //!
 //! Reads use a frozen copy of the tree. A path reaches an inode only through [`view::View`], which
-//! applies the rule for viewers. Each change has a preview, which the user confirms.
+//! applies the rule for viewers. An edit or undo has a preview, which the user confirms.
 //!
 //! Every route takes `path`. It starts at the tree's root with `/`, has at most 16 KiB, and
 //! contains no `..`. Symbolic links are not followed. `limit` is 100 by default and at most 1,000.
@@ -164,6 +164,7 @@ mod edit;
 mod entry;
 mod history;
 mod list;
+mod names;
 mod pattern;
 mod search;
 mod stat;
@@ -183,4 +184,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::change("tree/edit", edit::edit),
     Route::change("tree/undo/preview", undo::preview),
     Route::change("tree/undo", undo::undo),
+    Route::change("tree/create", names::create),
+    Route::change("tree/rename", names::rename),
+    Route::change("tree/remove", names::remove),
 ];

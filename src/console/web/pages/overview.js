@@ -60,12 +60,14 @@ function summary({ alarms, members, health }) {
   return `${reachable}; ${margin}. ${open}`;
 }
 
-function alarm({ severity, kind, message }) {
+function alarm({ severity, kind, message, remedy }) {
   return h('li',
     severity === 'critical' ? badge('Critical', 'bad') : badge('Warning', 'warn'),
     h('p.break', sentence(message),
       kind === 'backup' && [' ', h('a', { href: '/backups' }, 'Show backups')],
-      kind === 'job' && [' ', h('a', { href: '/locks?tab=jobs' }, 'Show jobs')]));
+      kind === 'job' && [' ', h('a', { href: '/locks?tab=jobs' }, 'Show jobs')],
+      h('br'),
+      h('span.muted', sentence(remedy).split('`').map((it, at) => (at % 2 ? h('code', it) : it)))));
 }
 
 const PHASES = { live: 'Live', loading: 'Loading', stopped: 'Stopped' };
@@ -86,7 +88,8 @@ function following({ phase, behind, heard_secs_ago, digests }) {
 
 function backupFigure(backups) {
   if (!backups) return 'Unknown';
-  return backups.nodes ? `${count(backups.ok)} of ${count(backups.nodes)} ok` : 'None';
+  const { nodes, failed, waiting } = backups;
+  return nodes ? `${count(nodes - failed - waiting)} of ${count(nodes)} saved` : 'None';
 }
 
 function figures({ leader, leader_seconds, term, sessions, backups, limits, memory_bytes }) {

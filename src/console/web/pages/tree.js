@@ -10,6 +10,7 @@ import { content, loadContent } from './tree/content.js';
 import { draftLinks, editor } from './tree/editor.js';
 import { marks } from './tree/entries.js';
 import { changeList, loadHistory } from './tree/history.js';
+import { nameButtons } from './tree/names.js';
 import { loadOutline, outline } from './tree/outline.js';
 import { baseName, lineage, treeUrl } from './tree/paths.js';
 import { loadSearch, searchForm, searchResults } from './tree/search.js';
@@ -43,7 +44,8 @@ function render(data, params) {
     h('div.tree-page',
       outline(data.rows, data.path),
       h('section.card', { key: data.path, 'aria-label': 'Selected path' },
-        h('div.card-header', breadcrumbs(data.path), data.stat && marks(data.stat)),
+        h('div.card-header', breadcrumbs(data.path),
+          data.stat && [marks(data.stat), nameButtons(data.path, data.stat)]),
         params.search
           ? searchResults(data, params)
           : [views(data, params), h('div', { key: params.tab }, panel(data, params))])),

@@ -1,7 +1,7 @@
 // The Backups page, from the first node to a downloaded file.
 
 import { readFile } from 'node:fs/promises';
-import { assert, check, hosts, lacks, login, run, sh, shows } from './harness.mjs';
+import { assert, check, eventually, hosts, lacks, login, run, sh, shows } from './harness.mjs';
 
 const NODE = '<img src=x onerror=alert(1)> & #?\\';
 const SHOWN_NODE = `${NODE}\\`;
@@ -63,6 +63,37 @@ await run({
     assert.equal(await sh('tar -xOf "$1"', await save(page, 'Download as tar')), 'new');
     await page.waitForResponse(/backups\/snapshots/);
     assert(!requests.includes('/api/v1/backups/files'), 'a live update reads no repository');
+  },
+
+  async 'an administrator schedules a backup, and restores from it'() {
+    const site = await sh('mkdir "my site"; echo page > "my site/index"; realpath "my site"');
+    const page = await login(hosts[0], 'admin', '/backups');
+    const dialog = page.getByRole('dialog');
+    const submit = async (label, value, answer) => {
+      await dialog.getByLabel(label).fill(value);
+      await page.keyboard.press('Enter');
+      await shows(page, answer);
+    };
+
+    await button(page, 'Schedule a backup').click();
+    await dialog.getByLabel('Period').fill('1d before=date');
+    await submit('File or directory', '/no/such', 'exists on a');
+    await submit('File or directory', site, 'Invalid backup strategy');
+    await submit('Period', '6h', 'is scheduled.');
+    await button(page, 'Schedule a backup').click();
+    await submit('File or directory', site, 'the same source');
+    await submit('File or directory', await sh('realpath hook'), 'hook is scheduled.');
+    assert.equal(await sh('wc -l < $a/backup/node/a/strategy'), '2');
+
+    const list = 'keepfs backup list a --at $a | grep "complete.*my site"';
+    const [, snapshot] = (await eventually('the first backup', () => sh(list))).split(/ +/);
+    await page.goto(`/backups?node=a&snapshot=${encodeURIComponent(snapshot)}`);
+    await button(page, 'Restore').click();
+    await dialog.getByLabel('Path in the snapshot').fill(site);
+    await submit('Destination', site, 'is not empty');
+    await check(page, 'backups-restore');
+    await submit('Destination', `${site} again`, 'Restored to');
+    assert.equal(await readFile(`${site} again/index`, 'utf8'), 'page\n');
   },
 
   async 'a viewer sees states, but no files and no buttons'() {

@@ -46,7 +46,18 @@ await run({
     await shows(page, `Replica ${leader.name} is unreachable`);
     await shows(page, 'one more failure stops writes');
     await shows(page, 'Needs attention');
+    await shows(page, `keepfs member replace ${leader.name}`);
+
+    // The widest that the members' table gets, without the wait.
+    await page.route('/api/v1/overview*', async (route) => {
+      const json = await (await route.fetch()).json();
+      const address = 'replica-17.storage.eu-central.example.com:7411';
+      json.members.forEach((member) => Object.assign(member, { address, silent_seconds: 3599 }));
+      await route.fulfill({ json });
+    });
+    await shows(page, 'Silent for 59 min');
     await check(page, 'overview-degraded');
+    await page.unrouteAll({ behavior: 'ignoreErrors' });
   },
 
   async 'without a quorum every page works and says so, until the quorum returns'() {

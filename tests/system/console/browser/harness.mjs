@@ -153,7 +153,7 @@ async function watchForProblems(context, origin) {
   });
 }
 
-/** Checks a page's accessibility in both themes and its narrow layout, and saves screenshots. */
+/** Checks a page's accessibility in both themes and its two layouts, and saves screenshots. */
 export async function check(page, name) {
   if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(`${axe.source};0`);
   await page.setViewportSize(NARROW);
@@ -161,6 +161,9 @@ export async function check(page, name) {
   const width = await page.evaluate(() => document.documentElement.scrollWidth);
   if (width > NARROW.width) problems.push(`${name}: ${width} px wide on a narrow screen`);
   await page.setViewportSize(WIDE);
+  const cut = await page.locator('.table-scroll').evaluateAll((tables) =>
+    tables.filter((it) => it.scrollWidth > it.clientWidth + 1).map((it) => it.ariaLabel));
+  if (cut.length > 0) problems.push(`${name}: tables are cut off on a wide screen: ${cut}`);
   // Only colors differ between the themes, so the other rules run once.
   await audit(page, name, 'dark', { runOnly: ['color-contrast', 'link-in-text-block'] });
   await audit(page, name, 'light', {});

@@ -120,6 +120,40 @@ await run({
     await shows(page.getByRole('listitem').first(), '+b=2');
   },
 
+  async 'an administrator creates, renames and deletes a file, and undoes that'() {
+    await change('mkdir notes; echo kept > notes/taken');
+    const page = await login(a, 'admin', '/tree?path=/notes');
+    const dialog = page.getByRole('dialog');
+    await press(page, 'New file');
+    await dialog.getByLabel('Name').fill(MARKUP);
+    await dialog.getByLabel('Content').fill('first\n');
+    await check(page, 'tree-create');
+    await confirm(page, 'Create');
+    assert.equal(await stored(`/notes/${MARKUP}`), 'first\n');
+
+    await press(page, 'Rename');
+    const refusals = {
+      '/notes/taken': 'already exists',
+      '/nowhere/x': 'does not exist',
+      '/lock/x': 'has the role locks',
+      '/backup/strategy/x': 'belongs to the backups',
+    };
+    for (const [path, refusal] of Object.entries(refusals)) {
+      await dialog.getByLabel('New path').fill(path);
+      await page.keyboard.press('Enter');
+      await shows(dialog, refusal);
+    }
+    await dialog.getByLabel('New path').fill('/renamed');
+    await confirm(page, 'Rename');
+    await page.getByRole('heading', { name: 'renamed' }).waitFor();
+
+    await press(page, 'Delete');
+    await confirm(page, 'Delete');
+    assert.equal(await sh('sync $a; test ! -e $a/renamed; cat $a/notes/*'), 'kept');
+    assert.match(await sh('keepfs undo $a/renamed'), /reverted: .*console/);
+    assert.equal(await stored('/renamed'), 'first\n');
+  },
+
   async 'a draft survives a conflict, a removal and a lost quorum'() {
     await change('echo old > motd');
     const page = await login(a, 'admin', '/tree?path=/motd');

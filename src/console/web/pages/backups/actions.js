@@ -1,11 +1,13 @@
-// The buttons that start a backup or a download.
+// The buttons that schedule or start a backup, a restore or a download.
 
 import { download, get, hostStatus, isAdmin, post } from '../../api.js';
 import { confirmAction, toast } from '../../dialogs.js';
 import { h } from '../../dom.js';
 import { bytes, sentence } from '../../format.js';
-import { refresh } from '../../router.js';
+import { navigate, refresh } from '../../router.js';
 import { icon } from '../../widgets.js';
+import { changeButton } from '../tree/buttons.js';
+import { treeUrl } from '../tree/paths.js';
 import { sourceLabel } from './labels.js';
 
 // The daemon reads every directory of an archive before it answers.
@@ -39,6 +41,43 @@ async function confirmRun(node, strategy, sources) {
   });
   if (isRequested) toast(`A backup of ${node.name} is requested.`, 'info');
 }
+
+export const scheduleButton = () => changeButton('primary', 'Schedule a backup', () => {
+  const { host } = hostStatus();
+  return confirmAction({
+    title: `Schedule a backup of ${host}`,
+    body: h('p.muted', `This adds a line to /backup/node/${host}/strategy, which you can edit.`),
+    fields: {
+      path: { label: `File or directory on ${host}` },
+      period: { label: 'Period, such as 6h or 1w at sun 04:00', value: '1d at 02:00' },
+      keep: { label: 'Snapshots to keep, such as daily 7, weekly 4', value: 'all' },
+    },
+    confirmLabel: 'Schedule',
+    async action(values) {
+      await post('backups/schedule', { host, ...values });
+      toast(`A backup of ${values.path} is scheduled.`);
+    },
+  });
+});
+
+export const restoreButton = ({ node, snapshot, path }) => changeButton('small', 'Restore', () => {
+  const { host } = hostStatus();
+  return confirmAction({
+    title: `Restore from ${node}`,
+    body: h('p.muted', 'The destination must be new or empty, so nothing is overwritten.'),
+    fields: {
+      to: { label: `Destination on ${host}` },
+      path: { label: 'Path in the snapshot', value: path },
+    },
+    confirmLabel: 'Restore',
+    async action(values) {
+      const reply = await post('backups/restore', { host, node, snapshot, ...values });
+      if (reply.finished) return toast(`Restored to ${values.to} on ${host}.`);
+      toast('The restore goes on. This file shows its progress and its result.', 'info');
+      navigate(treeUrl(reply.report));
+    },
+  });
+});
 
 // Returns a button with `text`, or with only an icon and the accessible `label`.
 export function downloadButton(params, { text, label }) {

@@ -5,7 +5,7 @@ import { h } from '../../dom.js';
 import { bytes, count, plural } from '../../format.js';
 import { href, navigate } from '../../router.js';
 import { badge, card, emptyState, notice, pageHeader, stat, table, time } from '../../widgets.js';
-import { runButton } from './actions.js';
+import { runButton, scheduleButton } from './actions.js';
 import { PROBLEMS, link, muted, nodeLink, staleNotice, stateBadge } from './labels.js';
 import { copiesAndSchedule } from './matrix.js';
 import { dueTime, upcoming } from './schedule.js';
@@ -30,7 +30,7 @@ function render(report, params) {
   const shown = nodes.filter((node) => [node.name, node.host, node.health].some(matches));
   const reason = isAdmin() ? 'the list is at its limit' : 'viewers see only public nodes';
   return [
-    pageHeader('Backups', { actions: nodes.length > 0 && filterInput(params) }),
+    pageHeader('Backups', { actions: [nodes.length > 0 && filterInput(params), scheduleButton()] }),
     staleNotice(report),
     omitted > 0 && notice('info', `${plural(omitted, 'node')} not shown: ${reason}.`),
     omitted === 0 && nodes.every(({ name }) => name === TREE_NODE) &&

@@ -5,7 +5,7 @@ import { h } from '../../dom.js';
 import { bytes, duration, sentence } from '../../format.js';
 import { href, refresh } from '../../router.js';
 import { card, emptyState, facts, notice, pageHeader, tabs, time } from '../../widgets.js';
-import { downloadButton } from './actions.js';
+import { downloadButton, restoreButton } from './actions.js';
 import { changesCard } from './changes.js';
 import { filesCard } from './files.js';
 import {
@@ -68,8 +68,9 @@ function render({ page, path, contents, report }, params) {
   const title = trail(link({}, 'Backups'), link({ node }, node), snapshotTitle(snapshot));
   const stream = snapshot.has_stream && page.streams_readable &&
     downloadButton({ node, snapshot: name }, { text: 'Download stream' });
+  const restore = snapshot.has_files && restoreButton({ node, snapshot: name, path });
   return [
-    pageHeader([title, ' ', snapshotBadge(snapshot, report)], { actions: stream }),
+    pageHeader([title, ' ', snapshotBadge(snapshot, report)], { actions: [stream, restore] }),
     staleNotice(page),
     state !== 'bad' && damageNotice(report, name),
     (problem || WARNINGS[state]) &&

@@ -40,10 +40,10 @@ function lag({ lag_entries: entries, reachable }) {
 
 export function memberTable({ members }) {
   const roundTrip = ({ round_trip_seconds: seconds }) => (seconds ? duration(seconds) : '–');
+  const replica = ({ name, address }) => [h('strong', name), h('br'), h('code', address)];
   const columns = [
-    { title: 'Replica', cell: (member) => h('strong', member.name) },
+    { title: 'Replica', class: 'break', cell: replica },
     { title: 'State', cell: state },
-    { title: 'Address', cell: (member) => h('code', member.address) },
     { title: 'Version', class: 'wide-only', cell: (member) => member.version ?? '–' },
     { title: 'Disk free', class: 'number wide-only', cell: freeSpace },
     { title: 'Round trip', class: 'number wide-only', cell: roundTrip },
