@@ -3,7 +3,7 @@
 use super::sessions;
 use crate::admin::Verb;
 use crate::admin::find_mount;
-use crate::cli::at::{AtArgs, existing_in_mount};
+use crate::cli::at::{AtArgs, existing_in_mount, is_missing};
 use crate::cli::target::{RemoteTree, TargetArgs};
 use crate::cluster::Status;
 use crate::error::Error;
@@ -43,6 +43,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let file = if args.json { ControlFile::LocksJson } else { ControlFile::Locks };
+    let mut local: Option<PathBuf> = None;
     let (text, tree_path) = match args.site.remote(false)? {
         Some(remote) => {
             read_from_cluster(&remote, args.path.as_deref().unwrap_or(Path::new("/")), file)?
@@ -51,11 +52,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             let at = &args.site.at;
             let path = args.path.as_deref().map(|path| at.resolve_unless_mounted(path));
             match path.transpose()?.or_else(|| observer_mount(at)) {
-                // A script may ask before the first holder has created the file.
-                Some(path) if !args.json && is_missing(&path)? => {
-                    return Err(Error::Other(format!("{} does not exist", path.display())));
-                }
-                Some(path) => read_from_mount(&path, file)?,
+                Some(path) => read_from_mount(local.insert(path), file)?,
                 None => {
                     let code = sessions::print_listing(at, Verb::Locks, args.json)?;
                     warn_if_cut_off(at.daemon()?.request(Verb::Status, Value::Null));
@@ -78,14 +75,14 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         };
         let lines = text.lines().enumerate().filter(is_selected);
         let lines: String = lines.map(|(_, line)| format!("{line}\n")).collect();
+
+        // With --json, a script may ask before the first holder has created the file.
+        if let Some(path) = local.filter(|path| lines.lines().count() == 1 && is_missing(path)) {
+            return Err(Error::Other(format!("{} does not exist", path.display())));
+        }
         crate::cli::print(lines.as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn is_missing(path: &Path) -> Result<bool, Error> {
-    let owned = path.to_owned();
-    find_mount::with_timeout(path, move || crate::cli::at::is_missing(&owned))
 }
 
 fn warn_if_cut_off(status: Result<Status, Error>) {

@@ -34,6 +34,7 @@ pub struct Args {
 #[derive(clap::Subcommand)]
 enum MemberCommand {
     /// List the members, and show which of them vote and are reachable.
+    #[command(alias = "ls")]
     List,
     /// Add a replica to the membership before it starts.
     ///

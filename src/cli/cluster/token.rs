@@ -81,6 +81,7 @@ pub struct Args {
 #[derive(clap::Subcommand)]
 enum TokenCommand {
     /// List the cluster's tokens.
+    #[command(alias = "ls")]
     List,
     /// Revoke a token.
     ///

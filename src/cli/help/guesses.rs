@@ -3,6 +3,7 @@
 
 use clap::Error;
 use clap::error::{ContextKind, ContextValue};
+use std::path::Path;
 
 /// Words that are no commands, and the advice for them.
 struct Guess {
@@ -42,12 +43,19 @@ pub fn improve(error: &mut Error, first: &str) {
 
     let guess = GUESSES.iter().find(|guess| guess.words.split(' ').any(|word| word == first));
     if let Some(Guess { advice, .. }) = guess.filter(|_| unknown == first) {
-        error.remove(ContextKind::SuggestedSubcommand);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
+        advise(error, advice);
+    }
+    if first == "backup" && Path::new(&unknown).exists() {
+        advise(error, "`keepfs backup schedule PATH` backs up files");
     }
 
     if DESTRUCTIVE.iter().any(|flag| suggested.starts_with(flag)) {
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Usage);
     }
+}
+
+fn advise(error: &mut Error, advice: &'static str) {
+    error.remove(ContextKind::SuggestedSubcommand);
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
 }

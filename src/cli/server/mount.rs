@@ -37,7 +37,7 @@ use std::time::Duration;
 /// the replicas' addresses. The mount behaves like a replica's. Reads are served from local memory,
 /// writes go to the cluster, and locks are cluster-wide.
 ///
-/// The host enrolls with a token from `keepfs token --role mount`. The same command keeps working
+/// The host enrolls with a token from `keepfs token --role observer`. The same command still works
 /// after a reboot, until the token is revoked.
 ///
 /// Runs in the foreground until SIGTERM, Ctrl-C or `umount`. Without a terminal, SIGHUP reloads the
@@ -49,7 +49,7 @@ recovered cluster, another cluster's cache), so starting it again will not help.
 
 Examples:
   Issue a token on a replica's host:
-    keepfs token --role mount --name web7
+    keepfs token --role observer --name web7
   Mount on web7 with that token:
     keepfs mount keepfs-token-... /keep
   Mount again later, with the stored certificate:
@@ -273,7 +273,7 @@ fn read_token(file: &Path) -> Result<String, Error> {
     let text = input::read_text(file, TOKEN_FILE_BYTES_MAX).map_err(unreadable)?;
     let token = input::pasted(&text);
     if !token.starts_with(TOKEN_PREFIX) {
-        return Err(invalid("it has no token: get one from `keepfs token --role mount`".into()));
+        return Err(invalid("it has no token: run `keepfs token --role observer`".into()));
     }
     if secret_file::is_exposed(&file.metadata().map_err(unreadable)?) {
         return Err(invalid("other users have access to it: run `chmod 600` on it".into()));

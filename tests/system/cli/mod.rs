@@ -2,6 +2,7 @@
 
 mod at;
 mod bench;
+mod careless;
 mod examples;
 mod history;
 mod history_catch_up;

@@ -4,7 +4,7 @@
 mod apt;
 mod kernels;
 mod seal;
-mod users;
+pub mod users;
 
 use crate::support::cluster::quoted;
 use crate::support::events::WAIT_FOR_POLLS;

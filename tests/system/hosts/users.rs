@@ -5,7 +5,7 @@ use crate::support::has_programs;
 
 /// Hides this host's other daemons, and sets `$user` to a wrapper that drops root. That user may
 /// run `$keepfs` and write to `home`.
-pub(super) const SETUP: &str = r#"grep -w fuse.keepfs /proc/mounts | cut -d ' ' -f 2 | xargs -r umount -lnci
+pub const SETUP: &str = r#"grep -w fuse.keepfs /proc/mounts | cut -d ' ' -f 2 | xargs -r umount -lnci
     mount -t tmpfs -o mode=755 none /run; unset KEEPFS_RUN XDG_RUNTIME_DIR
     chmod 755 .; install $keepfs .; keepfs=$PWD/keepfs; install -d -o 4711 home
     user='setpriv --reuid 4711 --regid 4711 --clear-groups'
