@@ -54,6 +54,12 @@ impl AtArgs {
         daemon.filter(Daemon::is_listening).map_or_else(|| Daemon::find(None), Ok)
     }
 
+    /// Reads the listing `name` in `.keepfs` of the selected mount, in place of a request that has
+    /// failed with `error`. That works for every user, and on an observer.
+    pub fn listing_or(&self, name: &str, error: Error) -> Result<Vec<u8>, Error> {
+        self.mount().and_then(|mount| find_mount::read_control(&mount, name)).or(Err(error))
+    }
+
     /// Returns the mount point of the selected replica or observer.
     pub fn mount(&self) -> Result<PathBuf, Error> {
         match self.given() {

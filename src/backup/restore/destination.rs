@@ -53,8 +53,8 @@ pub(crate) fn check_unused(path: &Path) -> Result<(), Error> {
 fn in_use(path: &Path) -> Error {
     let state = if path.is_dir() { "is not empty" } else { "exists" };
     Error::Backup(format!(
-        "{} {state}, and nothing is overwritten: restore into a new directory, or use \
-         `keepfs backup restore --in-place`",
+        "{} {state}, and nothing is overwritten: restore into a new directory, or preview \
+         `keepfs backup restore --in-place --dry-run`",
         path.display()
     ))
 }

@@ -100,7 +100,7 @@ pub fn find(daemon: &Daemon, args: &FindArgs, json: bool) -> Result<bool, Error>
         Some(format!("{} {snapshot} {entry}", mark(difference.kind)))
     })?;
     if !has_match {
-        print_error(format!("nothing matches in {target}"));
+        print_error(format!("nothing matches in {target}: {}", patterns.join(" ")));
     }
     Ok(is_complete && has_match)
 }

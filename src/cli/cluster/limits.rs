@@ -76,7 +76,13 @@ fn tree_limits(args: &Args) -> Result<Value, Error> {
     let tree = args.tree_size.map(|size| size.0);
 
     let arguments = json!({ "file_bytes": file, "tree_bytes": tree, "inodes": args.inodes });
-    args.at.daemon()?.request(Verb::Limits, arguments)
+    match args.at.daemon().and_then(|daemon| daemon.request(Verb::Limits, arguments)) {
+        Err(error) if file.or(tree).or(args.inodes).is_none() => {
+            serde_json::from_slice(&args.at.listing_or("limits.json", error)?)
+                .map_err(|error| Error::Other(format!("cannot parse the limits: {error}")))
+        }
+        answer => answer,
+    }
 }
 
 /// Makes the requested change to a directory's quota, and returns the result.

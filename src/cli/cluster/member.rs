@@ -75,9 +75,16 @@ enum MemberCommand {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let daemon = args.at.daemon()?;
     let (verb, arguments) = request(&args.what);
-    let members: Value = daemon.request(verb, arguments)?;
+    let members: Value = match args.at.daemon().and_then(|it| it.request(verb, arguments)) {
+        // The JSON cannot say that an observer does not know whether a member is reachable.
+        Err(error) if matches!(args.what, MemberCommand::List) && !args.json => {
+            crate::cli::print(&args.at.listing_or("members", error)?)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        answer => answer?,
+    };
+
     if args.json {
         crate::cli::print(format!("{members:#}\n").as_bytes())?;
         return Ok(ExitCode::SUCCESS);

@@ -17,7 +17,10 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    print_listing(&args.at, Verb::Sessions, args.json)
+    print_listing(&args.at, Verb::Sessions, args.json).or_else(|error| {
+        let name = if args.json { "sessions.json" } else { "sessions" };
+        crate::cli::print(&args.at.listing_or(name, error)?).map(|()| ExitCode::SUCCESS)
+    })
 }
 
 /// Prints the listing that the admin request `verb` returns.

@@ -87,6 +87,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     match &args.dir {
         Some(dir) => {
             let dir = find_mount::resolve_with_timeout(dir)?;
+            let examined = dir.clone();
+            if !args.json && find_mount::with_timeout(&dir, move || at::is_missing(&examined))? {
+                return Err(Error::Other(format!("{} does not exist", dir.display())));
+            }
+
             let other = args.other.as_deref().map(find_mount::resolve_with_timeout).transpose()?;
             let filesystem = filesystems::containing(&dir)?;
             let mount = (filesystem.name == table::TYPE).then(|| filesystem.mount.clone());

@@ -60,6 +60,15 @@ impl EachPath {
         let Some((parent, name)) = path.parent().zip(path.file_name()) else {
             return Err(Error::file("use", path)(ErrorKind::InvalidFilename.into()));
         };
-        Ok(find_mount::resolve_in_mount(&Path::new(".").join(parent))?.join(name))
+        let parent = find_mount::resolved(&Path::new(".").join(parent))?;
+        let entry = parent.join(name);
+
+        match find_mount::containing(&parent) {
+            Some(_) => Ok(entry),
+            None if find_mount::is_mounted(&entry) => {
+                Err(Error::Other(format!("{} is the mount point itself", path.display())))
+            }
+            None => Err(find_mount::outside(&path)),
+        }
     }
 }

@@ -34,7 +34,7 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 #[command(after_help = "\
 The command's environment contains:
   KEEPFS_LOCK    the locked path
-  KEEPFS_TOKEN   a fencing token that increases with each grant; other services can use it to
+  KEEPFS_TOKEN   a fencing token that increases with each grant; other services can use it to \
                  reject late requests from a previous holder
 
 Exit codes: that of the command, or

@@ -26,9 +26,19 @@ fn assert_needs_root(start: &str, commands: &[&str]) {
 
 #[test]
 fn a_user_is_told_that_the_daemon_of_a_mount_needs_root() {
-    let commands =
-        ["locks", "sessions", "limits", "member list", "token", "backup status", "locks --at k"];
-    assert_needs_root("up env KEEPFS_RUN=$PWD/run", &commands);
+    let commands = [
+        "locks",
+        "limits --inodes 5000",
+        "member transfer one",
+        "token",
+        "backup status",
+        "locks --at k",
+    ];
+    let start = "up env KEEPFS_RUN=$PWD/run
+        $user $keepfs sessions | grep -w one >&2
+        $user $keepfs member list | grep voter >&2
+        $user $keepfs limits | grep inodes >&2";
+    assert_needs_root(start, &commands);
 }
 
 #[test]
