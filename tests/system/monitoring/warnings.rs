@@ -2,7 +2,7 @@
 
 use super::{SOON, until};
 use crate::support::cluster::Cluster;
-use crate::support::console::{Role, start_cluster};
+use crate::support::console::{Role, curl, start_cluster};
 use crate::support::guest::ObserverProcess;
 use crate::support::zookeeper::LISTENER_SETTINGS;
 use crate::support::{KEEPFS, can_make_namespaces, can_mount, eventually, free_address};
@@ -42,7 +42,7 @@ fn a_replica_warns_of_the_lost_mount_and_the_filling_disk_of_its_peer() {
         "mkdir -p {data}; cd {data}; mount -t tmpfs -o size=200m,mode=700 none {data}
          cp -a . {data}"
     ));
-    cluster.replicas[0].http = Some(free_address());
+    cluster.replicas.iter_mut().for_each(|replica| replica.http = Some(free_address()));
     cluster.run(&[0, 1]);
     cluster.wait_ready();
     await_metric(&cluster, r#"disk_size_bytes{member="b"} 209715200"#);
@@ -60,6 +60,7 @@ fn a_replica_warns_of_the_lost_mount_and_the_filling_disk_of_its_peer() {
     await_warning(&cluster, "the mount of b at ", r#".lost_mounts[0].host == "b" and .mounted"#);
     await_metric(&cluster, r#"mount_lost{host="b"} 1"#);
     cluster.sh("jq -e '.mounted == false' $b.volume/.keepfs/status.json");
+    curl(&format!("{}/readyz", cluster.http(1)), &[]).expect(503, "the mount of b at ");
 
     cluster
         .sh("mount --bind $b.volume $b; umount $b.volume; jq -e .mounted $b/.keepfs/status.json");

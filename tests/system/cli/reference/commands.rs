@@ -13,13 +13,15 @@ const SHARED_INTRODUCTION: &str = "\
 ## Shared options
 
 Many commands have these options. One that takes a path uses that path's mount by default.
+A path from the tree's root, as `history` prints it, works unless its first name is also in this
+host's `/`. With several mounts, or such a name, add `--at`.
 
 ";
 /// Their descriptions are taken from `keepfs backup`, which has all of them.
 const SHARED_OPTIONS: [&str; 5] = ["--at", "--cluster", "--state", "--name", "--json"];
 /// These subcommands inherit the option, so their help lists it.
 const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `forget`, `delete`, \
-    `pause`, `resume`, `rebuild-catalog` and the subcommands for keys and passwords.";
+    `pause`, `resume`, `rebuild-catalog` and `key`.";
 const EXIT_CODES: &str = "\
 ## Exit codes
 
@@ -36,7 +38,8 @@ const EXIT_CODES: &str = "\
 | 77 | A job, `wait` or `watch` has no mount, daemon, quorum or permission |
 | 126, 127 | The command of a job or of `watch` cannot be run, or was not found |
 
-Otherwise, `lock` and `once` exit with the code of their command.
+Otherwise, `lock` and `once` exit with the code of their command. `status --check` has
+[its own codes](../operations/monitoring.md#health-checks-in-scripts).
 ";
 /// In a list, clap indents a term by less than this, and a description below it by at least this.
 const DESCRIPTION_INDENT: usize = 10;
