@@ -1,4 +1,4 @@
-//! Lifecycle of a replica's daemon: startup, the supervision loop, and shutdown.
+//! Starts and stops a replica's daemon. In between, it runs `life_cycle`, as an observer does.
 //!
 //! The daemon starts the HTTP port, the node, the backup service, the ZooKeeper listener, the admin
 //! socket and the mounts, in that order. On a stop signal it transfers leadership and stops them.
@@ -10,12 +10,13 @@ pub(crate) mod health;
 pub(crate) mod http;
 mod json_log;
 mod key_watch;
+pub(crate) mod life_cycle;
 mod log_queue;
 pub(crate) mod logging;
 pub(crate) mod loopback;
 pub(crate) mod malloc_trim;
 pub(crate) mod reload;
-pub(crate) mod sd_notify;
+mod sd_notify;
 pub(crate) mod signals;
 mod zookeeper;
 
@@ -28,7 +29,7 @@ use crate::backup::{Backup, BackupConfig, run};
 use crate::cluster::Cluster;
 use crate::cluster::history::FullStatus;
 use crate::config::Config;
-use crate::console::{Phase, member_view};
+use crate::console::member_view;
 use crate::disk::{DataDirectory, permissions};
 use crate::error::Error;
 use crate::migration;
@@ -37,28 +38,25 @@ use crate::mount::keeper::Predecessors;
 use crate::node::{Node, Start, founders};
 use crate::tree::Program;
 use crate::util::panics;
-use crossbeam_channel::{Receiver, select};
+use crossbeam_channel::{Receiver, never};
 use health::HealthMonitor;
 use http::HttpPort;
 use key_watch::KeyWatch;
+use life_cycle::{LifeCycle, POLL_INTERVAL};
 use malloc_trim::HeapTrimmer;
 use reload::Settings;
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit,
 };
-use sd_notify::ServiceNotifier;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::OnceLock;
-use std::time::Duration;
 use zookeeper::ZooKeeperService;
 
 /// The build that this process reports, if it overrides [`Program::this`].
 pub static PROGRAM: OnceLock<Program> = OnceLock::new();
 
-/// Interval between health checks and housekeeping in the supervision loop.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Soft limit on open file descriptors that a replica requests.
 const FD_LIMIT: u64 = 32_768;
 /// The same for a host with a ZooKeeper listener, which needs one for each client.
@@ -172,24 +170,26 @@ fn serve(
             zookeeper.offer.clone(),
         )?;
         backup.start_abandoned_hooks()?;
-        http.enter(Phase::Serving);
-        announce();
-        let mut notifier = ServiceNotifier::from_env();
-        notifier.ready(node);
+
         let mut spare_key = migration::SpareKey::in_directory(node.data());
         let mut key = KeyWatch::new(node);
-        let outcome = supervise(node, &mounts, settings, stop, |node| {
+        let tick = || {
+            check(node)?;
+            logging::register_members(node.members());
+            mounts.sweep();
             health.set_wrong_key_file(key.poll());
             spare_key.remove_after(|| node.tree().zxid());
-            memory.tick(node);
-            notifier.tick(node, node.silent_for());
-            zookeeper.tick(node)
-        });
+            zookeeper.tick(node).map(|()| POLL_INTERVAL)
+        };
+
+        let stalled_for = &|| node.silent_for();
+        let life =
+            LifeCycle { cluster: node, http: &http, memory, stop, ended: never(), stalled_for };
+        let outcome = life.run(settings, announce, |new| mounts.apply_config(new, None), tick);
+
         // A script can overwrite the key and restart the daemon between two ticks.
         key.poll();
-        notifier.stopping();
-        http.enter(Phase::Stopping);
-        if is_persistent && outcome.as_ref().is_ok_and(|signal| signals::is_restart(*signal)) {
+        if is_persistent && outcome.as_ref().is_ok_and(|it| it.is_some_and(signals::is_restart)) {
             node.prepare_restart();
         }
         if outcome.is_ok() {
@@ -200,18 +200,22 @@ fn serve(
         outcome
     });
     drop(zookeeper);
-    // After a failure, leave a dead mount, so that scripts get errors instead of using the
-    // underlying directory. A replica that failed to bootstrap is about to start again, so its
-    // mounts must also stop their threads.
+    stop_mounts(&mounts, node, &outcome);
+    drop(admin_socket);
+    backup.stop();
+    outcome.map(drop)
+}
+
+/// After a failure, leaves dead mounts, so that scripts get errors instead of using the underlying
+/// directory. A replica that failed to bootstrap is about to start again, so its mounts must also
+/// stop their threads.
+fn stop_mounts(mounts: &ServedMounts, node: &Node, outcome: &Result<Option<i32>, Error>) {
     mounts.shutdown(match outcome {
-        Ok(signal) if signals::is_restart(signal) => MountHandle::hand_over,
+        Ok(Some(signal)) if signals::is_restart(*signal) => MountHandle::hand_over,
         Ok(_) => MountHandle::unmount,
         Err(_) if node.is_founding() => MountHandle::leave_dead_for_the_next,
         Err(_) => MountHandle::leave_dead,
     });
-    drop(admin_socket);
-    backup.stop();
-    outcome.map(drop)
 }
 
 /// Starts the backup service, with the tree's own backup and the listener for restic.
@@ -235,35 +239,10 @@ fn start_backup(settings: &Settings<'_>, node: &Node) -> Result<Arc<Backup>, Err
     Ok(backup)
 }
 
-/// Handles signals and calls `on_tick` periodically, until the node fails or a stop signal, which
-/// it returns.
-fn supervise(
-    node: &Node,
-    mounts: &ServedMounts,
-    settings: &mut Settings<'_>,
-    stop: &Receiver<i32>,
-    mut on_tick: impl FnMut(&Node) -> Result<(), Error>,
-) -> Result<i32, Error> {
-    loop {
-        logging::register_members(node.members());
-        select! {
-            recv(stop) -> signal => match signal.unwrap_or_default() {
-                signal if settings.is_reload_signal(signal) => settings.reload(|new| mounts.apply_config(new, None)),
-                signal => {
-                    log::info!("signal {signal}: stopping");
-                    return Ok(signal);
-                }
-            },
-            default(POLL_INTERVAL) => {
-                if let Some(reason) = node.failed() {
-                    let kind = if node.was_refused() { Error::Refused } else { Error::Other };
-                    return Err(kind(reason));
-                }
-                mounts.sweep();
-                on_tick(node)?;
-            }
-        }
-    }
+/// Fails if the node has failed.
+fn check(node: &Node) -> Result<(), Error> {
+    let Some(reason) = node.failed() else { return Ok(()) };
+    Err(if node.was_refused() { Error::Refused(reason) } else { Error::Other(reason) })
 }
 
 /// Disables core dumps and tracing by other processes of the same user (root is exempt). The

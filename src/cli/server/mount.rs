@@ -8,12 +8,11 @@ use crate::cli::refused_mount;
 use crate::cli::target::base_observer_config;
 use crate::cluster::Cluster;
 use crate::config::{self, Config, Flags};
-use crate::console::Phase;
 use crate::daemon::health::{HealthMonitor, Registration};
 use crate::daemon::http::{HttpPort, HttpService};
+use crate::daemon::life_cycle::{LifeCycle, POLL_INTERVAL};
 use crate::daemon::malloc_trim::HeapTrimmer;
 use crate::daemon::reload::Settings;
-use crate::daemon::sd_notify::ServiceNotifier;
 use crate::daemon::{self, check_settings, signals};
 use crate::error::Error;
 use crate::mount::keeper::{Predecessor, Predecessors};
@@ -25,7 +24,7 @@ use crate::observer::{Observer, ObserverConfig, ObserverKind};
 use crate::util::{input, secret_file};
 use crate::zookeeper::reaper::Reaper;
 use crate::zookeeper::{DeferredServer, Server};
-use crossbeam_channel::{Receiver, select};
+use crossbeam_channel::Receiver;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -119,8 +118,6 @@ pub struct Args {
     config: Option<PathBuf>,
 }
 
-/// Interval between checks of the observer's readiness and health.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The size limit of a token file, in bytes.
 const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -325,7 +322,7 @@ fn serve(
     settings: &mut Settings<'_>,
     mut apply_settings: impl FnMut(&Config) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut memory = HeapTrimmer::new();
+    let memory = &mut HeapTrimmer::new();
     let mut is_reload_due = false;
     let patience = predecessor.as_ref().and_then(Predecessor::time_left).unwrap_or(Duration::MAX);
     while !observer.wait_until_ready_within(POLL_INTERVAL, patience)? {
@@ -345,46 +342,36 @@ fn serve(
     observer.set_health_source(health.source());
     // Hooks may use the mount, so the agent starts after it and stops before it.
     let agent = agent.map(Agent::start).transpose()?;
-    http.enter(Phase::Serving);
-    let mut notifier = announce(observer, mounted.mountpoint());
+    if is_reload_due {
+        settings.reload(&mut apply_settings);
+    }
 
+    let point = mounted.mountpoint().to_owned();
+    let ended = mounted.ended().clone();
     let mut saved_replicas = Vec::new();
     let mut last_zxid = 0;
-    loop {
-        let pause = pause(observer, &mounted, &mut last_zxid);
-        if std::mem::take(&mut is_reload_due) {
-            settings.reload(&mut apply_settings);
-        }
-        select! {
-            recv(stop) -> signal => match signal.unwrap_or_default() {
-                signal if settings.is_reload_signal(signal) => is_reload_due = true,
-                signal => {
-                    log::info!("signal {signal}: stopping");
-                    notifier.stopping();
-                    http.enter(Phase::Stopping);
-                    drop(agent);
-                    stop_mount(mounted, health, observer, settings, signal);
-                    return Ok(());
-                }
-            },
-            recv(mounted.ended()) -> _ => {
-                observer.check()?;
-                log::info!("unmounted from outside: stopping");
-                notifier.stopping();
-                return Ok(());
-            }
-            default(pause) => notifier.tick(observer, observer.silent_for()),
-        }
-        if let Err(error) = observer.check() {
-            // Leave a dead mount, so that scripts get errors instead of using the underlying
-            // directory.
-            MountHandle::leave_dead(mounted);
-            return Err(error);
-        }
+    let tick = || {
+        observer.check()?;
         mounted.tick();
-        memory.tick(observer);
         reaper.iter_mut().for_each(|reaper| reaper.tick_without_gateway(observer));
         save_replicas(observer, state, &mut saved_replicas);
+        Ok(pause(observer, &mounted, &mut last_zxid))
+    };
+
+    let stalled_for = &|| observer.silent_for();
+    let life = LifeCycle { cluster: observer, http: &http, memory, stop, ended, stalled_for };
+    match life.run(settings, || announce(&point), apply_settings, tick) {
+        Ok(Some(signal)) => {
+            drop(agent);
+            stop_mount(mounted, health, observer, settings, signal);
+            Ok(())
+        }
+        Ok(None) => observer.check().map(|()| log::info!("unmounted from outside: stopping")),
+        Err(error) => {
+            // Scripts must get errors instead of using the underlying directory.
+            MountHandle::leave_dead(mounted);
+            Err(error)
+        }
     }
 }
 
@@ -397,14 +384,10 @@ fn pause(observer: &Observer, mounted: &MountHandle, last_zxid: &mut u64) -> Dur
     mounted.idle_time().filter(|_| is_unchanged).unwrap_or_default().max(POLL_INTERVAL)
 }
 
-/// Tells the user, waiting scripts and systemd that the tree is mounted.
-fn announce(observer: &Observer, mount: &Path) -> ServiceNotifier {
+/// Tells the user and waiting scripts that the tree is mounted.
+fn announce(mount: &Path) {
     crate::cli::print_line(format_args!("{} is mounted. Ctrl-C unmounts it.", mount.display()));
     crate::cli::print_line("ready");
-
-    let mut notifier = ServiceNotifier::from_env();
-    notifier.ready(observer);
-    notifier
 }
 
 /// Hands the mount over if `signal` announces a restart, and otherwise unmounts.
