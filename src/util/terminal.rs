@@ -24,7 +24,7 @@ pub fn print_error(problem: impl Display) {
 }
 
 /// Removes the `(os error 2)` with which Rust ends the description of an errno.
-fn without_errno(text: &str) -> String {
+pub(crate) fn without_errno(text: &str) -> String {
     let is_number = |rest: &str| rest.strip_suffix(')').is_some_and(|it| it.parse::<u8>().is_ok());
     let split = text.rsplit_once(" (os error ").filter(|(_, rest)| is_number(rest));
     split.map_or(text, |(description, _)| description).to_owned()

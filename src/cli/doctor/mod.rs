@@ -16,6 +16,7 @@ use crate::admin::find_mount;
 use crate::error::Error;
 use crate::procfs::mountinfo as table;
 use crate::util::escape;
+use crate::util::terminal::without_errno;
 use serde::Serialize;
 use std::fmt::{self, Display};
 use std::path::PathBuf;
@@ -87,11 +88,6 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     match &args.dir {
         Some(dir) => {
             let dir = find_mount::resolve_with_timeout(dir)?;
-            let examined = dir.clone();
-            if !args.json && find_mount::with_timeout(&dir, move || at::is_missing(&examined))? {
-                return Err(Error::Other(format!("{} does not exist", dir.display())));
-            }
-
             let other = args.other.as_deref().map(find_mount::resolve_with_timeout).transpose()?;
             let filesystem = filesystems::containing(&dir)?;
             let mount = (filesystem.name == table::TYPE).then(|| filesystem.mount.clone());
@@ -122,7 +118,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
 impl Finding {
     fn new(about: &'static str, at: impl Into<PathBuf>, state: Severity, says: String) -> Finding {
-        Finding { about, at: at.into(), state, says, remedy: None }
+        Finding { about, at: at.into(), state, says: without_errno(&says), remedy: None }
     }
 
     fn with_remedy(mut self, remedy: impl Into<String>) -> Finding {

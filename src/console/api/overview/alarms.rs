@@ -29,11 +29,17 @@ struct Alarm {
 
 impl Alarms {
     /// The problem of a backup may quote a command, so viewers get only their number.
-    pub fn new(mut problems: Vec<Problem>, is_admin: bool) -> Alarms {
+    /// `lacks_backups` says that the page could not get its report of the backups.
+    pub fn new(mut problems: Vec<Problem>, is_admin: bool, lacks_backups: bool) -> Alarms {
         let is_private = |problem: &mut Problem| !is_admin && problem.kind == Kind::Backup;
         let private = Vec::from_iter(problems.extract_if(.., is_private));
         let message = format!("open backup alarms: {}", private.len());
         problems.extend(private.into_iter().next().map(|first| Problem { message, ..first }));
+
+        if lacks_backups {
+            let message = "the state of the backups is unknown";
+            problems.push(Kind::Backup.problem(message, "run `keepfs backup status`"));
+        }
 
         let health = if problems.iter().any(|problem| problem.kind.stops_writes()) {
             Health::Unavailable
@@ -77,7 +83,7 @@ mod tests {
     #[test]
     fn the_overview_shows_each_problem() {
         for case in Case::all() {
-            let shown = serde_json::json!(Alarms::new(problems::find(&case.full), true));
+            let shown = serde_json::json!(Alarms::new(problems::find(&case.full), true, false));
             let health = if case.fails("writes") { "unavailable" } else { "degraded" };
 
             assert_eq!(shown["health"], health, "{shown}");

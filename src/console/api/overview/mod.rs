@@ -6,8 +6,8 @@
 //!
 //! - `health`: `healthy`; `degraded` with an open alarm; `unavailable` if this host cannot write or
 //!   is far behind
-//! - `alarms`: Each with a `severity` (`warning`, `critical`), a `message`, a `remedy`, and a `kind`:
-//!   `readiness`, `member`, `mount`, `disk`, `observer`, `job`, `clock`, `limit`, `backup`,
+//! - `alarms`: Each with a `severity` (`warning`, `critical`), a `message`, a `remedy`, and a
+//!   `kind`: `readiness`, `member`, `mount`, `disk`, `observer`, `job`, `clock`, `limit`, `backup`,
 //!   `following` or `upgrade`
 //! - `host`, `observer`: The daemon's name, and whether it is an observer
 //! - `cluster`, `feature_level`, `term`: The cluster's id, feature level and Raft term
@@ -117,14 +117,11 @@ fn overview(call: &Call) -> Reply {
 
     let mut full = FullStatus::of(&**call.cluster());
     view.apply_to(&mut full);
-    let mut problems = health::with_daemon(&call.state, problems::find(&full));
-    if backups.is_none() && call.cluster().tree().has_all_of(b"/backup") {
-        let message = "the state of the backups is unknown";
-        problems.push(problems::Kind::Backup.problem(message, "run `keepfs backup status`"));
-    }
+    let problems = health::with_daemon(&call.state, problems::find(&full));
+    let lacks_backups = backups.is_none() && call.cluster().tree().has_all_of(b"/backup");
 
     reply::json(&Overview {
-        alarms: Alarms::new(problems, call.is_admin()),
+        alarms: Alarms::new(problems, call.is_admin(), lacks_backups),
         host: &status.name,
         observer: status.is_of_observer(),
         cluster: status.cluster.as_deref(),

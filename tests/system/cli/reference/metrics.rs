@@ -99,7 +99,7 @@ fn the_page_is_current() {
     assert_eq!(ran.code, Some(0), "{ran:?}");
 
     let mut replica = metrics_of(&cluster, 0, "keepfs_backup_last_complete_bytes");
-    let mut observer = metrics_of(&cluster, 1, "keepfs_tree_age_seconds");
+    let mut observer = metrics_of(&cluster, 1, "keepfs_problems");
     let backups = replica.extract_if(.., |it| it.name.starts_with("keepfs_backup_")).collect();
     let zookeeper = observer.extract_if(.., |it| it.name.contains("_zookeeper_")).collect();
     let common: Vec<Metric> = replica.extract_if(.., |it| observer.contains(it)).collect();
