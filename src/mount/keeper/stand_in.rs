@@ -3,13 +3,13 @@
 //! At first that is only FLUSH. Each child of a process closes the descriptors that it inherits, so
 //! a script with an open file could otherwise run no command, not even the next daemon. Later every
 //! request fails with ENOTCONN, except the reads of open files: a shell would take a failed read
-//! for the end of its script.
+//! for the end of its script. Nor does an unlock fail, because no program repeats one.
 //!
 //! The other requests are read and held, and the kernel resends them only for the successor. In
 //! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
-use crate::mount::holdings::{HeldTicket, Holdings, Place, Record};
+use crate::mount::holdings::{HeldTicket, Holdings, LockKind, Place, Record};
 use crate::mount::journal::Journal;
 use crate::mount::kernel::KernelNotifier;
 use crate::mount::kernel::device::{self, WRITE_BYTES_MAX};
@@ -57,7 +57,7 @@ pub(super) struct StandIn {
     lookups: Table,
     readers: Table,
     holdings: Holdings,
-    /// Whether reads go on waiting when other requests fail. That needs a kernel that can resend.
+    /// Whether reads and unlocks go on waiting when other requests fail. The kernel must resend.
     pub holds_reads: bool,
     /// At most one for each blocked thread, and the kernel's background requests.
     held: Vec<Request>,
@@ -73,15 +73,39 @@ struct Request {
     opcode: u32,
     ino: Ino,
     is_read: bool,
+    unlock: Option<Unlock>,
     thread: u32,
-    /// Valid for WRITE, FLUSH and RELEASE.
+    /// Valid for WRITE, FLUSH, RELEASE and unlocks.
     handle: u64,
     /// Valid for FLUSH.
     lock_owner: u64,
     deadline: Option<Instant>,
 }
 
+/// The arguments of a SETLK or SETLKW that releases a range.
+#[derive(Clone, Copy)]
+struct Unlock {
+    owner: u64,
+    is_whole: bool,
+}
+
+impl Unlock {
+    /// Parses a `struct fuse_lk_in`. Returns `None` if it asks for a lock.
+    fn parse(body: &[u8]) -> Option<Unlock> {
+        let [_, owner, start, end, rest] = *body.as_chunks::<8>().0.first_chunk()?;
+        let kind = i32::from_ne_bytes(*rest.first_chunk()?);
+        let is_whole = u64::from_ne_bytes(start) == 0 && u64::from_ne_bytes(end) >= i64::MAX as u64;
+
+        (kind == libc::F_UNLCK).then_some(Unlock { owner: u64::from_ne_bytes(owner), is_whole })
+    }
+}
+
 impl Request {
+    /// Returns whether the call can be repeated, and would do harm by failing.
+    fn outlasts_daemon(&self) -> bool {
+        self.is_read || self.unlock.is_some()
+    }
+
     fn is_late(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
@@ -137,7 +161,7 @@ impl StandIn {
     }
 
     /// Reads the requests that a crashed daemon had not answered, which the kernel has put first.
-    /// Reads of open files and waits in a queue are held. Any other may have taken effect.
+    /// Reads of open files, unlocks and waits in a queue are held. No other may be repeated.
     pub fn sort_out_resent(&mut self, closes: &Closes) {
         while let Some(length) = self.read() {
             let Some(mut request) = self.receive(length) else { continue };
@@ -149,7 +173,7 @@ impl StandIn {
                 return self.answer_or_hold(request, Some(closes));
             }
 
-            if request.is_read || self.is_queued(&request) {
+            if request.outlasts_daemon() || self.is_queued(&request) {
                 // Its age is unknown, so it may have no time left.
                 request.deadline = self.max_wait.map(|_| Instant::now());
                 self.answer_or_hold(request, Some(closes));
@@ -246,6 +270,7 @@ impl StandIn {
             opcode,
             ino: Ino(word(header, 2)),
             is_read: opcode == READ || opcode == GETATTR && flags & GETATTR_FH != 0,
+            unlock: Unlock::parse(body).filter(|_| matches!(opcode, SETLK | SETLKW)),
             thread,
             handle: word(body, 0),
             lock_owner: word(body, 2),
@@ -274,9 +299,26 @@ impl StandIn {
         }
     }
 
+    /// Records the unlock of a whole file. Returns `false` for any other request.
+    fn record_unlock(&mut self, request: &Request) -> bool {
+        let Some(Unlock { owner, is_whole: true }) = request.unlock else { return false };
+
+        for lock in self.holdings.locks_of(request.handle) {
+            if let LockKind::Ticket { ticket, by_flock: true, .. } = lock.kind {
+                self.holdings.end_ticket(ticket);
+            }
+        }
+        self.holdings.end_owner(request.ino, owner);
+        true
+    }
+
     fn answer_or_hold(&mut self, request: Request, closes: Option<&Closes>) {
+        if closes.is_none() && self.record_unlock(&request) {
+            return self.reply(&request, 0);
+        }
+
         let Request { handle, lock_owner, thread, .. } = request;
-        let may_wait = closes.is_some() || self.holds_reads && request.is_read;
+        let may_wait = closes.is_some() || self.holds_reads && request.outlasts_daemon();
         let errno = match (request.opcode, closes) {
             (INTERRUPT, _) => libc::ENOSYS,
             (FLUSH, Some(closes)) if !closes.has_effect(handle, lock_owner, thread) => {

@@ -53,7 +53,7 @@ impl Tickets {
     pub(in crate::mount) fn restore_queues(&self, mut saved: SavedTickets) {
         for handle in self.core.handles.all() {
             if let Some(flock) = saved.flocks.by_handle.remove(&handle.fh) {
-                self.flocks.insert(handle.fh, flock);
+                self.flocks.insert(handle.fh, Flock { ticket: None, ..flock });
             }
         }
     }

@@ -66,9 +66,17 @@ import fcntl, mmap, os, time
 page = mmap.mmap(os.open("h/mapped", os.O_RDWR), 4)
 ranged = os.open("h/ranged", os.O_RDWR)
 fcntl.lockf(ranged, fcntl.LOCK_EX, 1)
+whole, part = (os.open(name, os.O_RDWR | os.O_CREAT) for name in ["h/whole", "h/part"])
+fcntl.lockf(whole, fcntl.LOCK_EX, 1)
+fcntl.lockf(part, fcntl.LOCK_EX, 1)
 page[0:1] = b"O"
 page.flush()
 open("mapped", "w").close()
+while not os.path.exists("failing"):
+    time.sleep(0.1)
+fcntl.lockf(whole, fcntl.LOCK_UN)
+open("unlocked", "w").close()
+fcntl.lockf(part, fcntl.LOCK_UN, 1)
 while not os.path.exists("go"):
     time.sleep(0.1)
 page[1:2] = b"L"
@@ -84,14 +92,28 @@ end_others
 stop
 fails_with 'not connected' stat h/idle
 kill $leaver && never wait $leaver
+touch failing
+soon test -e unlocked
 launch h --persistent-mount 4>&- 5>&- 6>&- 7>&- 8>&-
 start_others
 grep -q 'taken over late' h.log
 for lock in /job /locked /lock/q /ranged; do queued $lock 1; done
+for lock in /whole /part; do soon queued $lock 0; done
 for descriptor in 4 6 7 8; do echo new >&$descriptor; done
 
 touch go
 for process in $holder $locker $taker $mapper; do wait $process; done
 equal "$(tail -qn 1 o/{idle,locked,ranged,mapped} /dev/fd/8 | xargs)" "new line new OLd new"
 equal "$(cat o/{replaced,kept} | xargs)" "new old new"
+
+# A ticket that is unlocked meanwhile passes on, although its descriptor stays open.
+KEEPFS_LOST_LOCK=ignore KEEPFS_OP_TIMEOUT=3s restart
+mkdir h/lock/left && exec 6>h/lock/left/me && flock 6
+end_others
+stop
+fails_with 'not connected' stat h/idle
+flock -u 6
+KEEPFS_LOST_LOCK=ignore launch h --persistent-mount 4>&- 5>&- 6>&- 7>&- 8>&-
+start_others
+soon queued /lock/left 0
 never grep 'is lost' h.log
