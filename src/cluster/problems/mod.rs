@@ -150,11 +150,15 @@ pub(crate) fn of_writes(status: &Status) -> Option<Problem> {
 }
 
 pub(crate) fn no_quorum(status: &Status) -> Problem {
-    Kind::NoQuorum.problem(
-        format!("no quorum: {}", status.reason.as_deref().unwrap_or("no leader is known")),
+    let reason = status.reason.as_deref().unwrap_or("no leader is known");
+    let remedy = if status.is_of_observer() {
+        "check this host's network, and run `keepfs status` on a replica"
+    } else {
         "start or reconnect the missing replicas; if most are lost for good, read `keepfs recover \
-         --help`",
-    )
+         --help`"
+    };
+
+    Kind::NoQuorum.problem(format!("no quorum: {reason}"), remedy)
 }
 
 pub(crate) fn not_serving(reason: impl Display) -> Problem {
@@ -169,7 +173,7 @@ pub(crate) fn unreachable(member: &MemberStatus) -> Problem {
         format!("replica {name} is unreachable at {address}{}", heard.unwrap_or_default()),
         format!(
             "start it, or check its log and the network; if its data is lost, run `keepfs member \
-             replace {name}`"
+             replace {name}` on a replica with a quorum"
         ),
     )
 }
@@ -233,7 +237,7 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
     for MissingObserver { host, path, record } in &full.health.missing_observers {
         found.push(Kind::ObserverMissing.problem(
             format!("observer {host} ({path}) is missing"),
-            format!("if it is retired, remove {record} in the tree"),
+            format!("start or reconnect it; if it is retired, remove {record} in the tree"),
         ));
     }
 
