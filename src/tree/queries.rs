@@ -135,21 +135,28 @@ impl Tree {
 
     /// Returns the directory and name of one of the inode's entries.
     pub fn place(&self, ino: Ino) -> Option<(Ino, &[u8])> {
-        self.resolve_hint(ino, self.inodes.get(ino)?.parent_hint)
+        self.resolve_hint(ino, self.inodes.get(ino)?.parent_hint)?.next()
     }
 
     /// Returns the directory and name of each of the inode's entries.
     pub fn places(&self, ino: Ino) -> impl Iterator<Item = (Ino, &[u8])> {
         let hints = self.inodes.get(ino).into_iter().flat_map(Inode::parent_hints);
-        hints.filter_map(move |hint| self.resolve_hint(ino, hint))
+        hints.filter_map(move |hint| self.resolve_hint(ino, hint)?.next())
     }
 
-    fn resolve_hint(&self, ino: Ino, hint: ParentHint) -> Option<(Ino, &[u8])> {
+    /// Returns the inode's entries that have this hint. There is seldom more than one.
+    pub(super) fn resolve_hint(
+        &self,
+        ino: Ino,
+        hint: ParentHint,
+    ) -> Option<impl Iterator<Item = (Ino, &[u8])>> {
         let parent = hint.parent()?;
         let (first, end) = hint.cookie_range();
         let entries = self.inodes.get(parent)?.directory()?.entries.after(first.max(1) - 1);
-        let mut candidates = entries.take_while(|(cookie, _)| *cookie < end);
-        Some((parent, candidates.find(|(_, entry)| entry.ino == ino)?.1.name.as_bytes()))
+
+        let candidates = entries.take_while(move |(cookie, _)| *cookie < end);
+        let own = candidates.filter(move |(_, entry)| entry.ino == ino);
+        Some(own.map(move |(_, entry)| (parent, entry.name.as_bytes())))
     }
 
     /// Resolves a path from the root, without following symbolic links.
@@ -161,25 +168,33 @@ impl Tree {
     /// Returns a path from the root to the inode, or `None` if it has no name or is deeper than
     /// [`DEPTH_MAX`]. Costs a few lookups per ancestor.
     pub fn path(&self, ino: Ino) -> Option<Vec<u8>> {
-        let mut names = Vec::new();
-        let mut current = ino;
-        while current != Ino::ROOT {
-            if names.len() > DEPTH_MAX {
-                return None;
-            }
-            let (parent, name) = self.place(current)?;
-            names.push(name);
-            current = parent;
-        }
-        if names.is_empty() {
+        if ino == Ino::ROOT {
             return Some(vec![b'/']);
         }
+
+        let (top, path) = self.climb(ino, DEPTH_MAX + 1);
+        (top == Ino::ROOT).then_some(path)
+    }
+
+    /// Follows at most `steps` names upward. Returns the inode that this leads to, and the path
+    /// from there, with a slash before each name.
+    pub(super) fn climb(&self, ino: Ino, steps: usize) -> (Ino, Vec<u8>) {
+        let mut names = Vec::new();
+        let mut top = ino;
+        while top != Ino::ROOT
+            && names.len() < steps
+            && let Some((parent, name)) = self.place(top)
+        {
+            names.push(name);
+            top = parent;
+        }
+
         let mut path = Vec::new();
         for name in names.into_iter().rev() {
             path.push(b'/');
             path.extend_from_slice(name);
         }
-        Some(path)
+        (top, path)
     }
 
     /// Returns the name, under `snapshots/`, of the snapshot that a `backup` stream refers to.

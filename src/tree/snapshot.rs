@@ -79,12 +79,44 @@ struct Head {
     stamp: Stamp,
     digest: u64,
     next_ino: u64,
+    cluster: ClusterState,
+    tokens: TokenRecords,
+}
+
+/// The part of the head that projections have too.
+#[derive(Clone, Encode, Decode)]
+pub(super) struct ClusterState {
     members: Vec<Member>,
     programs: BTreeMap<ReplicaId, Program>,
-    cluster: Option<u128>,
+    id: Option<u128>,
     limits: TreeLimits,
     name_key: NameKey,
-    tokens: TokenRecords,
+}
+
+impl ClusterState {
+    pub fn of(tree: &Tree) -> ClusterState {
+        ClusterState {
+            members: tree.members.clone(),
+            programs: tree.programs.clone(),
+            id: tree.cluster,
+            limits: tree.limits,
+            name_key: tree.name_key,
+        }
+    }
+
+    /// Returns whether `tree` still has this state. The id and the key never change.
+    pub fn is_current(&self, tree: &Tree) -> bool {
+        let ClusterState { members, programs, limits, id: _, name_key: _ } = self;
+        *members == tree.members && *programs == tree.programs && *limits == tree.limits
+    }
+
+    pub fn store(self, tree: &mut Tree) {
+        tree.members = self.members;
+        tree.programs = self.programs;
+        tree.cluster = self.id;
+        tree.limits = self.limits;
+        tree.name_key = self.name_key;
+    }
 }
 
 /// One directory entry. Entries are separate records because a directory may have millions.
@@ -114,11 +146,7 @@ impl Tree {
             stamp: self.stamp,
             digest: self.digest,
             next_ino: self.next_ino,
-            members: self.members.clone(),
-            programs: self.programs.clone(),
-            cluster: self.cluster,
-            limits: self.limits,
-            name_key: self.name_key,
+            cluster: ClusterState::of(self),
             tokens: self.tokens.records().clone(),
         };
         frames.record(Section::Head, &head)?;
@@ -312,11 +340,7 @@ impl Tree {
         self.stamp = head.stamp;
         self.digest = head.digest;
         self.next_ino = head.next_ino;
-        self.members = head.members;
-        self.programs = head.programs;
-        self.cluster = head.cluster;
-        self.limits = head.limits;
-        self.name_key = head.name_key;
+        head.cluster.store(self);
         self.tokens = Tokens::without_scopes(head.tokens);
         self.journal = Journal::starting_after(head.zxid);
         self.znodes = ZnodeTable::starting_after(head.zxid);

@@ -50,6 +50,10 @@ impl<V: BeforeImage, K: Key> Tracked<V, K> {
         self.logs[HISTORY] = Some(Vec::new());
     }
 
+    pub fn is_watched(&self) -> bool {
+        self.logs[PROJECTIONS].is_some()
+    }
+
     /// Starts or stops keeping values for [`Tracked::take_watched`].
     pub fn set_watched(&mut self, is_watched: bool) {
         self.logs[PROJECTIONS] = is_watched.then(Vec::new);

@@ -223,9 +223,7 @@ impl Driver {
         let shared = Arc::clone(&self.shared);
         let last = new.zxid();
         let mut tree = shared.tree.write();
-        // The cache may hold a whole tree from before this host had its token.
-        let is_other_kind = last == tree.zxid() && new.is_projection() != tree.is_projection();
-        if last <= tree.zxid() && !is_other_kind {
+        if last <= tree.zxid() {
             return;
         }
         let old = std::mem::replace(&mut *tree, new);

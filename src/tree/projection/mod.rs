@@ -97,6 +97,10 @@ impl Tree {
 
     /// Starts or stops keeping what [`Viewers::follow`] needs of each entry.
     pub(crate) fn set_watched(&mut self, is_watched: bool) {
+        if is_watched == self.inodes.is_watched() {
+            return;
+        }
+
         self.inodes.set_watched(is_watched);
         self.orphans.set_watched(is_watched);
         self.locks.set_watched(is_watched);

@@ -1,6 +1,5 @@
 //! The paths that decide who gets an inode. Each name follows a slash, so the root's is empty.
 
-use crate::tree::inode::parent_hint::ParentHint;
 use crate::tree::ops::orphan::UNLISTED;
 use crate::tree::{Ino, Reach, Subtrees, Tree};
 
@@ -28,24 +27,10 @@ impl Tree {
 
     /// Returns the path of `name` in `parent`, or `None` below an orphan without a recorded path.
     pub(in crate::tree) fn entry_path(&self, parent: Ino, name: &[u8]) -> Option<Path> {
-        let mut names = vec![name];
-        let mut current = parent;
-        let mut path = loop {
-            if current == Ino::ROOT {
-                break Path::new();
-            }
-            let Some((above, name)) = self.place(current) else {
-                break self.orphans.get(current)?.path.as_ref()?.to_vec();
-            };
-            names.push(name);
-            current = above;
-        };
+        let (top, below) = self.climb(parent, usize::MAX);
+        let above = if top == Ino::ROOT { &[] } else { self.orphans.get(top)?.path.as_deref()? };
 
-        for name in names.into_iter().rev() {
-            path.push(b'/');
-            path.extend_from_slice(name);
-        }
-        Some(path)
+        Some([above, &below, b"/", name].concat())
     }
 
     /// Returns the path of each of an inode's names, or the one that stands in for them.
@@ -66,16 +51,8 @@ impl Tree {
 
     /// Like [`Tree::places`], but also tells apart two names that have the same hint.
     pub(super) fn names_of(&self, ino: Ino) -> Vec<(Ino, &[u8])> {
-        let entries_at = |hint: ParentHint| {
-            let parent = hint.parent()?;
-            let (first, end) = hint.cookie_range();
-            let later = self.inodes.get(parent)?.directory()?.entries.after(first.max(1) - 1);
-            let own = later.take_while(move |it| it.0 < end).filter(move |it| it.1.ino == ino);
-            Some(own.map(move |(_, entry)| (parent, entry.name.as_bytes())))
-        };
-
         let hints = self.inodes.get(ino).into_iter().flat_map(|inode| inode.parent_hints());
-        let mut names = Vec::from_iter(hints.filter_map(entries_at).flatten());
+        let mut names = Vec::from_iter(hints.filter_map(|it| self.resolve_hint(ino, it)).flatten());
         names.sort_unstable();
         names.dedup();
         names

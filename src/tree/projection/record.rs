@@ -13,14 +13,12 @@ use crate::tree::inode::{Inode, content};
 use crate::tree::locks::LockDelta;
 use crate::tree::meta::session::SessionState;
 use crate::tree::meta::tokens::{ScopeRecord, TokenRecords};
-use crate::tree::snapshot::EntryRecord;
+use crate::tree::snapshot::{ClusterState, EntryRecord};
 use crate::tree::znodes::projection::{ZnodeHead, ZnodeUpdate};
 use crate::tree::{
-    Change, Ino, Level, Member, Name, NameKey, Program, Proposal, Refusal, ReplicaId, Reply,
-    SessionId, Stamp, Tree, TreeLimits, Zxid,
+    Change, Ino, Level, Name, Proposal, Refusal, Reply, SessionId, Stamp, Tree, Zxid,
 };
 use bincode::{Decode, Encode};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const MARK: u8 = 255;
@@ -145,44 +143,26 @@ pub(super) enum Form {
 /// The state of the cluster that every host gets.
 #[derive(Clone, Encode, Decode)]
 pub(super) struct Head {
-    members: Vec<Member>,
-    programs: BTreeMap<ReplicaId, Program>,
     pub level: Level,
-    cluster: Option<u128>,
-    limits: TreeLimits,
-    name_key: NameKey,
+    cluster: ClusterState,
     znodes: ZnodeHead,
 }
 
 impl Head {
     pub fn of(tree: &Tree) -> Head {
-        Head {
-            members: tree.members.clone(),
-            programs: tree.programs.clone(),
-            level: tree.level,
-            cluster: tree.cluster,
-            limits: tree.limits,
-            name_key: tree.name_key,
-            znodes: tree.znodes.head(),
-        }
+        Head { level: tree.level, cluster: ClusterState::of(tree), znodes: tree.znodes.head() }
     }
 
-    /// Returns whether `tree` still has this head. The cluster and its key never change.
+    /// Returns whether `tree` still has this head.
     pub fn is_current(&self, tree: &Tree) -> bool {
-        self.members == tree.members
-            && self.programs == tree.programs
-            && self.level == tree.level
-            && self.limits == tree.limits
+        self.level == tree.level
+            && self.cluster.is_current(tree)
             && self.znodes == tree.znodes.head()
     }
 
     pub fn store(self, tree: &mut Tree) {
-        tree.members = self.members;
-        tree.programs = self.programs;
         tree.level = self.level;
-        tree.cluster = self.cluster;
-        tree.limits = self.limits;
-        tree.name_key = self.name_key;
+        self.cluster.store(tree);
         tree.znodes.set_head(self.znodes);
     }
 }
