@@ -152,6 +152,23 @@ impl TargetArgs {
         Ok(Some(remote))
     }
 
+    /// Like [`TargetArgs::remote`], for a command that writes, creates or removes `paths`.
+    pub fn remote_to_change(
+        &self,
+        paths: &[impl AsRef<Path>],
+    ) -> Result<Option<RemoteTree>, Error> {
+        let mut paths = paths.iter().map(AsRef::as_ref);
+        let directories = Vec::from_iter(paths.clone().map(|path| path.parent().unwrap_or(path)));
+        let Some(remote) = self.remote_at(true, &directories)? else { return Ok(None) };
+
+        // The replica looks for links only on the way to the directories.
+        if paths.any(|path| remote.files.may_lead_out(path)) {
+            remote.leave();
+            return self.remote(true);
+        }
+        Ok(Some(remote))
+    }
+
     /// Builds the observer's configuration for the selected cluster, enrolling first if necessary.
     pub fn observer_config(&self, kind: ObserverKind) -> Result<ObserverConfig, Error> {
         let flags = Flags::default().set("name", self.name.as_ref());

@@ -154,6 +154,18 @@ impl Files {
         Ok(PathBuf::from(OsString::from_vec(canonical?)))
     }
 
+    /// Returns whether this client has only parts of the tree, and `path` may lead out of them.
+    pub(crate) fn may_lead_out(&self, path: &Path) -> bool {
+        let tree = self.cluster.tree();
+        let is_detour = |prefix: &Path| {
+            let ino = tree.at_path(prefix.as_os_str().as_bytes());
+            prefix.ends_with("..") || ino.is_some_and(|ino| tree.symlink_target(ino).is_ok())
+        };
+
+        let plain = PathBuf::from_iter(path.components().filter(|it| *it != Component::CurDir));
+        tree.is_projection() && plain.ancestors().any(is_detour)
+    }
+
     /// Returns a file's content. Fails for a backup stream, whose data is not in the tree.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let is_squashed = self.cluster.squashes(self.owner.uid);

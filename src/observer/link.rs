@@ -196,6 +196,10 @@ impl Link {
     }
 
     fn name_wanted_paths(&self, replica: &WriteHalf) -> io::Result<()> {
+        // A tree that has begun with the log goes on with it.
+        if self.shared.tree.read().zxid() > 0 {
+            self.stop_narrowing();
+        }
         let Some(wanted) = &*self.shared.wanted.lock() else { return Ok(()) };
 
         let mut frame = Vec::new();

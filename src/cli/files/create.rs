@@ -35,7 +35,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let path = &args.site.resolve(&args.path)?;
-    if let Some(remote) = args.site.remote_at(true, &[path.parent().unwrap_or(path)])? {
+    if let Some(remote) = args.site.remote_to_change(&[path])? {
         let content = args.content.as_ref().map(|content| format!("{content}\n"));
         let created = remote.files.create(path, content.unwrap_or_default().as_bytes());
         let created = remote.finish(created)?;

@@ -23,12 +23,16 @@ pub struct EachPath {
 
 impl EachPath {
     /// Calls `operation` for each path, even after a failure. It gets no [`Files`] for a mount.
+    /// `other` is a further path that it may change.
     pub fn run(
         &self,
         paths: &[PathBuf],
+        other: Option<&Path>,
         operation: impl Fn(Option<&Files>, &Path) -> Result<(), Error>,
     ) -> Result<ExitCode, Error> {
-        let remote = self.site.remote(true)?;
+        let changed = Vec::from_iter(paths.iter().map(PathBuf::as_path).chain(other));
+        let remote = self.site.remote_to_change(&changed)?;
+
         let (mut rows, mut code) = (Vec::new(), ExitCode::SUCCESS);
         for path in paths {
             let files = remote.as_ref().map(|remote| &remote.files);

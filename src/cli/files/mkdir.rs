@@ -28,7 +28,8 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    args.each.run(&args.paths, |files, path| {
+    let any_ancestor = args.parents.then_some(std::path::Path::new("/"));
+    args.each.run(&args.paths, any_ancestor, |files, path| {
         let created = match files {
             Some(files) => files.create_directory(path, args.parents),
             None => DirBuilder::new().recursive(args.parents).create(path),

@@ -41,7 +41,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let names_directory =
         args.sources.len() > 1 || args.dest.as_os_str().as_bytes().ends_with(b"/");
     let flags = if args.no_clobber { RenameFlags::NOREPLACE } else { RenameFlags::empty() };
-    args.each.run(&args.sources, |files, old| {
+    args.each.run(&args.sources, Some(&dest), |files, old| {
         let is_directory = match files {
             Some(files) => files.look(&dest, true).is_ok_and(|found| found.is_directory()),
             None => dest.is_dir(),

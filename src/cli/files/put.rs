@@ -44,7 +44,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
     let content = input::read(io::stdin().lock(), FILE_BYTES_MAX);
     let content = content.map_err(Error::file("read", "standard input"))?;
-    let put = match args.site.remote_at(true, &[path.parent().unwrap_or(path)])? {
+    let put = match args.site.remote_to_change(&[path])? {
         Some(remote) => {
             if let Err(error) = check_not_ephemeral(&remote.files, path) {
                 remote.leave();

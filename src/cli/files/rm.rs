@@ -32,7 +32,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    args.each.run(&args.paths, |files, path| {
+    args.each.run(&args.paths, None, |files, path| {
         let style = ProgressStyle::with_template("{spinner} {pos} removed");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is well-formed"));
         let removed = match files {

@@ -14,7 +14,12 @@ pub(super) fn viewer(observer: usize) -> Option<Viewer> {
     paths.extend([layout::register(0), format!("lock/{QUEUE}")]);
 
     let subtrees = Arc::new(Subtrees::new(paths));
-    (observer % 2 == 1).then_some(Viewer { token: 1, certificate: observer as u64, subtrees })
+    (observer % 2 == 1).then_some(Viewer {
+        token: 1,
+        certificate: observer as u64,
+        subtrees,
+        allowed: None,
+    })
 }
 
 /// Returns whether `bytes` contain a name that no viewer may read.

@@ -32,7 +32,7 @@ pub(crate) use record::{Piece, PieceKind};
 pub(crate) use viewers::{Feed, Viewers};
 pub(crate) use writer::Viewer;
 
-use super::{Reach, Subtrees, Tree};
+use super::{READ_SCOPE_LEVEL, Reach, Subtrees, Tree};
 use std::sync::Arc;
 
 impl Tree {
@@ -61,16 +61,26 @@ impl Tree {
     ) -> Option<Viewer> {
         let allowed = match (self.token_subtrees(token), &wanted) {
             (Some(allowed), _) => allowed.clone(),
-            (None, Some(_)) => Subtrees::new(["/"]),
-            (None, None) => return None,
+            // Below that level, the host's next replica may be unable to continue a projection.
+            (None, Some(_)) if self.level >= READ_SCOPE_LEVEL => Subtrees::new(["/"]),
+            (None, _) => return None,
         };
 
-        // A symbolic link can lead anywhere.
-        let narrowed =
-            wanted.filter(Subtrees::are_within_limits).map(|it| it.intersection(&allowed));
-        let narrowed =
-            narrowed.filter(|it| !it.paths().any(|path| self.meets_link(path, &allowed)));
-        Some(Viewer { token, certificate, subtrees: Arc::new(narrowed.unwrap_or(allowed)) })
+        let allowed = Arc::new(allowed);
+        let whole = Viewer { token, certificate, subtrees: allowed.clone(), allowed: None };
+        let Some(wanted) = wanted.filter(Subtrees::are_within_limits) else { return Some(whole) };
+
+        let subtrees = Arc::new(wanted.intersection(&allowed));
+        Some(Viewer { subtrees, allowed: Some(allowed), ..whole })
+    }
+
+    /// Returns the viewer with all that it may read, if a path that it wants has a symbolic link.
+    /// That can lead anywhere.
+    fn widened(&self, viewer: &Viewer) -> Option<Viewer> {
+        let allowed = viewer.allowed.as_ref()?;
+        let has_link = viewer.subtrees.paths().any(|path| self.meets_link(path, allowed));
+
+        has_link.then(|| Viewer { subtrees: allowed.clone(), allowed: None, ..*viewer })
     }
 
     /// Returns whether a path has a symbolic link that lies within `subtrees`.

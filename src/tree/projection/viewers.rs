@@ -1,6 +1,6 @@
 //! [`Viewers`]: the hosts to which a replica sends projections, indexed by their paths.
 
-use super::effects::{Effects, Topic};
+use super::effects::{Effects, NameChange, Topic};
 use super::image::Image;
 use super::patch::{AppliedEntry, Audience, NeedsImage};
 use super::paths::join;
@@ -102,6 +102,7 @@ impl<Id: Copy + Ord> Viewers<Id> {
 
     /// Adds a host, and queues its image. The tree must be watched from its next entry on.
     pub fn add(&mut self, id: Id, viewer: Viewer, tree: &Tree) {
+        let viewer = tree.widened(&viewer).unwrap_or(viewer);
         self.remove(id);
         self.known.get_or_insert_with(|| Known::of(tree));
 
@@ -128,8 +129,8 @@ impl<Id: Copy + Ord> Viewers<Id> {
         self.known = (!self.is_empty()).then(|| Known::of(tree));
         self.shared_tree = Weak::new();
 
-        for id in Vec::from_iter(self.all.keys().copied()) {
-            self.queue_image(id, tree);
+        for (id, viewer) in self.all.clone() {
+            self.add(id, viewer, tree);
         }
     }
 
@@ -160,6 +161,11 @@ impl<Id: Copy + Ord> Viewers<Id> {
             certificates: &known.certificates,
             head: is_head_new.then_some(&known.head),
         };
+
+        // These get only their new image. After a patch, they would take it for old.
+        let widened = self.behind_new_links(entry);
+        widened.keys().for_each(|id| self.remove(*id));
+
         for (audience, ids) in self.audiences(entry) {
             let patch = entry.patch_for(&audience).map(Arc::<[u8]>::from);
             for id in ids {
@@ -172,6 +178,24 @@ impl<Id: Copy + Ord> Viewers<Id> {
 
         known.remove_ended(&outcome.changes);
         self.known = Some(known);
+        widened.into_iter().for_each(|(id, viewer)| self.add(id, viewer, tree));
+    }
+
+    /// Returns the hosts into whose wanted paths an entry has put a symbolic link, widened.
+    fn behind_new_links(&self, entry: AppliedEntry<'_>) -> BTreeMap<Id, Viewer> {
+        let AppliedEntry { tree, effects, outcome, .. } = entry;
+        let may_bring_link =
+            |ino| effects.had_entries(tree, ino) || tree.symlink_target(ino).is_ok();
+        let names = outcome.changes.iter().filter_map(NameChange::of);
+
+        let mut widened = BTreeMap::new();
+        for change in names.filter(|change| change.new.is_some_and(may_bring_link)) {
+            let Some(path) = effects.path_of(change.parent, change.name) else { continue };
+            let paths = self.paths_about(&Topic { path, concerns_below: true });
+            let ids = paths.into_iter().flat_map(|path| &self.by_path[path]);
+            widened.extend(ids.filter_map(|id| Some((*id, tree.widened(&self.all[id])?))));
+        }
+        widened
     }
 
     fn queue_image(&mut self, id: Id, tree: &Tree) {

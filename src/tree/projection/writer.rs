@@ -25,6 +25,8 @@ pub(crate) struct Viewer {
     /// The number of its certificate, which names its sessions.
     pub certificate: u64,
     pub subtrees: Arc<Subtrees>,
+    /// All that it may read, if it has asked for less.
+    pub allowed: Option<Arc<Subtrees>>,
 }
 
 #[derive(Default)]

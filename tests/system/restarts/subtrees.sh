@@ -13,11 +13,31 @@ whole=(--cluster "$(keepfs token --role mount --at o.data)" --state whole --name
 holds h/config/shop/app.conf v1
 restart --cache cache
 soon grep -rq $secret cache
-before=$(sent)
-equal "$(keepfs cat "${whole[@]}" /config/shop/app.conf)" v1
-(($(sent) - before < 500000)) || fail "cat --cluster took $(($(sent) - before)) bytes"
+narrow() {
+    local before=$(sent)
+    keepfs "$1" "${whole[@]}" "${@:2}"
+    (($(sent) - before < 500000)) || fail "$1 --cluster took $(($(sent) - before)) bytes"
+}
+narrow cat /config/shop/app.conf >got
+holds got v1
+narrow mkdir /config/shop/made
+narrow mv /config/shop/made /apps/shop
+narrow wait /apps/shop/made
+narrow rm -r /apps/shop/made
+never test -e o/apps/shop/made
+
+# A symbolic link leads out of them, even one that comes later.
+followers() { grep -c 'the mount whole follows from' o.log; }
+before=$(followers)
+keepfs wait "${whole[@]}" /current/app.conf --timeout 60 & waiter=$!
+is_waiting() { (($(followers) > before)); }
+soon is_waiting
 ln -s config/shop o/current
+wait $waiter
 equal "$(keepfs cat "${whole[@]}" /current/app.conf)" v1
+ln -s ../stage/target o/apps/link
+echo through | keepfs put "${whole[@]}" /apps/link
+holds o/stage/target through
 
 # Its root is read-only.
 is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && ls "$1"; }
@@ -95,6 +115,8 @@ remote() { keepfs "$1" --cluster "$token" --state client --name client "${@:2}";
 equal "$(remote cat /config/shop/d/f)" deep
 fails_with 'No such file' remote cat /config/other/$secret
 equal "$(remote ls /config)" shop
+remote lock /lock/shop/job -- touch ran-remotely
+test -e ran-remotely
 echo put | remote put /apps/shop/note
 holds o/apps/shop/note put
 cluster=(--cluster "$token" --state client --name client)

@@ -18,7 +18,7 @@ const SCOPES: [&[&str]; 5] = [
 
 fn viewer(number: usize) -> Viewer {
     let subtrees = Arc::new(Subtrees::new(SCOPES[number]));
-    Viewer { token: 1, certificate: CERTIFICATE + number as u64, subtrees }
+    Viewer { token: 1, certificate: CERTIFICATE + number as u64, subtrees, allowed: None }
 }
 
 fn image(tree: &Tree, number: usize) -> Image {
