@@ -169,7 +169,7 @@ impl<'a> Turn<'a> {
     ) -> Response<'a> {
         let response = self.reads(session).query(query, target);
         if watch && let Some(kinds) = watch_kinds(query, &response) {
-            self.shared.watches.add(self.id, target, kinds)?;
+            self.shared.watches.add(self.id, self.connection.address.ip(), target, kinds)?;
         }
         response
     }
@@ -215,7 +215,7 @@ impl<'a> Turn<'a> {
     }
 
     fn watch(&mut self, path: &str, kinds: WatchKinds) -> Result<(), ErrorCode> {
-        self.shared.watches.add(self.id, self.target(path), kinds)
+        self.shared.watches.add(self.id, self.connection.address.ip(), self.target(path), kinds)
     }
 
     fn restore_watches(&mut self, watches: &SetWatches<'_>) -> Result<(), ErrorCode> {

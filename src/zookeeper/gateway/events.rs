@@ -105,7 +105,8 @@ impl Gateway {
                 return;
             }
 
-            match watch.map(|kinds| self.shared.watches.add(read.id, read.target(), kinds)) {
+            let host = connection.address.ip();
+            match watch.map(|kinds| self.shared.watches.add(read.id, host, read.target(), kinds)) {
                 None | Some(Ok(())) => connection.held.hold_response(*zxid, &frames[frame.clone()]),
                 Some(Err(error)) => {
                     let mut refusal = Vec::new();

@@ -42,5 +42,7 @@ pub(super) const REQUEST_ACL_BYTES_MAX: usize = 4 << 20;
 pub(super) const WATCH_OVERHEAD_BYTES: usize = 128;
 /// The watches of one connection.
 pub(super) const CONNECTION_WATCH_BYTES_MAX: usize = 64 << 20;
+/// The watches of the connections from one address, so that one host leaves room for the others.
+pub(super) const HOST_WATCH_BYTES_MAX: usize = WATCH_BYTES_MAX / 2;
 /// The watches of all connections.
 pub(super) const WATCH_BYTES_MAX: usize = 512 << 20;

@@ -1,11 +1,14 @@
 //! The watches of all connections, indexed by path and by connection.
 
 use super::effects::ConnectionId;
-use super::limits::{CONNECTION_WATCH_BYTES_MAX, WATCH_BYTES_MAX, WATCH_OVERHEAD_BYTES};
+use super::limits::{
+    CONNECTION_WATCH_BYTES_MAX, HOST_WATCH_BYTES_MAX, WATCH_BYTES_MAX, WATCH_OVERHEAD_BYTES,
+};
 use crate::tree::znodes::{Namespace, ZnodeChange};
 use crate::zookeeper::protocol::codes::ErrorCode;
 use crate::zookeeper::protocol::request::WatchKinds;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The place of a znode in the tree.
@@ -27,6 +30,8 @@ struct Table {
     /// The number of paths of each length whose watchers have included a recursive one. A change
     /// looks up only the ancestors of these lengths.
     recursive_lengths: BTreeMap<usize, usize>,
+    /// Has no zeros.
+    bytes_by_host: BTreeMap<IpAddr, usize>,
     bytes: usize,
 }
 
@@ -42,8 +47,8 @@ struct Watcher {
     kinds: WatchKinds,
 }
 
-#[derive(Default)]
 struct WatchedPaths {
+    host: IpAddr,
     paths: BTreeSet<Arc<str>>,
     bytes: usize,
 }
@@ -69,14 +74,15 @@ impl Watches {
         watched.into_iter().flat_map(|watched| &watched.paths).map(|path| &**path)
     }
 
-    /// Adds watches, or fails with `QuotaExceeded`.
+    /// Adds watches for a connection from `host`, or fails with `QuotaExceeded`.
     pub fn add(
         &mut self,
         id: ConnectionId,
+        host: IpAddr,
         target: Target<'_>,
         kinds: WatchKinds,
     ) -> Result<(), ErrorCode> {
-        self.0.entry(target.namespace).or_default().add(id, target.path, kinds)
+        self.0.entry(target.namespace).or_default().add(id, host, target.path, kinds)
     }
 
     /// Fails with `NoWatcher` unless the connection has one of these watches.
@@ -98,7 +104,8 @@ impl Watches {
 
     pub fn remove_connection(&mut self, id: ConnectionId) {
         for table in self.0.values_mut() {
-            for path in table.by_connection.remove(&id).unwrap_or_default().paths {
+            let paths = table.by_connection.get(&id).map(|own| own.paths.clone());
+            for path in paths.unwrap_or_default() {
                 table.remove(id, &path, WatchKinds::ALL);
             }
         }
@@ -112,9 +119,16 @@ impl Watches {
 }
 
 impl Table {
-    fn add(&mut self, id: ConnectionId, path: &str, kinds: WatchKinds) -> Result<(), ErrorCode> {
+    fn add(
+        &mut self,
+        id: ConnectionId,
+        host: IpAddr,
+        path: &str,
+        kinds: WatchKinds,
+    ) -> Result<(), ErrorCode> {
         let own = self.by_connection.get(&id);
         let is_full = own.map_or(0, |own| own.bytes) + cost(path) > CONNECTION_WATCH_BYTES_MAX
+            || self.bytes_by_host.get(&host).unwrap_or(&0) + cost(path) > HOST_WATCH_BYTES_MAX
             || self.bytes + cost(path) > WATCH_BYTES_MAX;
         if is_full && !own.is_some_and(|own| own.paths.contains(path)) {
             return Err(ErrorCode::QuotaExceeded);
@@ -131,9 +145,11 @@ impl Table {
             Ok(index) => watchers.sorted[index].kinds = watchers.sorted[index].kinds.with(kinds),
             Err(index) => {
                 watchers.sorted.insert(index, Watcher { id, kinds });
-                let own = self.by_connection.entry(id).or_default();
+                let none = WatchedPaths { host, paths: BTreeSet::new(), bytes: 0 };
+                let own = self.by_connection.entry(id).or_insert(none);
                 own.paths.insert(shared_path);
                 own.bytes += cost(path);
+                *self.bytes_by_host.entry(host).or_default() += cost(path);
                 self.bytes += cost(path);
             }
         }
@@ -154,13 +170,18 @@ impl Table {
         } else if sorted.len() < sorted.capacity() / 4 {
             sorted.shrink_to_fit();
         }
+
+        let own = self.by_connection.get_mut(&id).expect("a watcher has its paths");
+        own.paths.remove(path);
+        own.bytes -= cost(path);
         self.bytes -= cost(path);
-        if let Some(own) = self.by_connection.get_mut(&id) {
-            own.paths.remove(path);
-            own.bytes -= cost(path);
-            if own.paths.is_empty() {
-                self.by_connection.remove(&id);
-            }
+        match self.bytes_by_host[&own.host] - cost(path) {
+            0 => self.bytes_by_host.remove(&own.host),
+            bytes => self.bytes_by_host.insert(own.host, bytes),
+        };
+
+        if own.paths.is_empty() {
+            self.by_connection.remove(&id);
         }
     }
 
@@ -214,4 +235,29 @@ impl Watchers {
 
 fn cost(path: &str) -> usize {
     WATCH_OVERHEAD_BYTES + path.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_host_gets_half_of_the_watches() {
+        let path = "/".repeat(WATCH_BYTES_MAX / 64 - WATCH_OVERHEAD_BYTES);
+        let target = Target { namespace: Namespace::Main, path: &path };
+        let mut ids = (0..100).map(ConnectionId);
+        let mut fill = |watches: &mut Watches, host: u8| {
+            let add = |id| watches.add(id, [10, 0, 0, host].into(), target, WatchKinds::DATA).ok();
+            ids.by_ref().map_while(add).count()
+        };
+
+        let mut watches = Watches::default();
+        assert_eq!([1, 2, 3].map(|host| fill(&mut watches, host)), [32, 32, 0]);
+
+        watches.remove_connection(ConnectionId(0));
+        assert_eq!([2, 1].map(|host| fill(&mut watches, host)), [0, 1]);
+
+        watches.fire(target, ZnodeChange::Deleted);
+        assert!(watches.0[&Namespace::Main].bytes_by_host.is_empty());
+    }
 }
