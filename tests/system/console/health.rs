@@ -195,3 +195,17 @@ fn an_observer_whose_port_is_in_use_does_not_spend_its_token() {
     let tokens = cluster.sh(&format!("{KEEPFS} token --at $a list"));
     assert!(tokens.contains("1 of 1"), "one use must be left: {tokens}");
 }
+
+#[test]
+fn a_host_that_cannot_read_the_backups_raises_no_alarm_about_them() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = start_cluster(1);
+    let token = cluster.sh(&format!("mkdir $a/app && {KEEPFS} token --at $a --read /app"));
+    let options = ["--http", &free_port().to_string()];
+    let observer = ObserverProcess::enroll(&cluster, "o", token.trim(), &options);
+
+    let api = Api::login(&observer.mount, Role::Viewer);
+    await_overview(&api, "there is no alarm", |it| it["alarms"] == json!([]));
+}

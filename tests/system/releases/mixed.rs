@@ -137,3 +137,20 @@ fn commands_of_level_3_mean_the_same_to_0_1_3() {
     }
     assert_digests_agree(&cluster);
 }
+
+#[test]
+fn a_host_of_0_1_4_stops_if_its_token_reads_only_subtrees() {
+    let release = Release::V0_1_4;
+    if !can_mount() || !release.is_built() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let old = quoted(&release.program());
+
+    let script = format!(
+        "mkdir $a/app && token=$({KEEPFS} token --at $a --read /app)
+        {old} mount --name old --state $a.state $token $a.old 2>&1"
+    );
+    let result = cluster.try_sh(&script, SOON);
+    assert!(result.code == Some(3) && result.out.contains("level"), "{}", result.out);
+}
