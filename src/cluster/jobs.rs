@@ -145,7 +145,7 @@ pub(crate) fn predecessor(
     let found = all.iter().filter(|entry| entry.waiter < since).filter_map(|entry| {
         let record =
             Record::decode(entry).filter(|record| record.excludes(entry.session, &own, tree))?;
-        let session = tree.session(entry.session)?;
+        let session = tree.locking_session(entry.session)?;
         let is_broken =
             record.job.ticket.is_some_and(|ticket_ino| tree.ticket(Ino(ticket_ino)).is_none());
         Some(Predecessor {

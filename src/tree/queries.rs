@@ -3,6 +3,7 @@
 use super::inode::parent_hint::ParentHint;
 use super::inode::{Body, Inode};
 use super::locks::{LockGrant, LockRequest, Owner, Span};
+use super::meta::session::Session;
 use super::{
     Attributes, DirectoryEntry, Ino, LockMode, LockView, Member, Name, Refusal, Reply, SessionId,
     SessionView, Stamp, Tree, Usage, Zxid,
@@ -293,8 +294,18 @@ impl Tree {
 
     /// Returns a live session, or `None` if it has ended or never existed.
     pub fn session(&self, session: SessionId) -> Option<SessionView> {
-        let record = self.sessions.get(session)?;
-        Some(SessionView {
+        self.sessions.get(session).map(|record| self.view_of(session, record))
+    }
+
+    /// Like [`Tree::session`], for the session of a lock. A projection does not know whether that
+    /// of another host is live, and takes it to be.
+    pub(crate) fn locking_session(&self, session: SessionId) -> Option<SessionView> {
+        let foreign = self.ended_sessions.get(session).filter(|_| self.is_projection());
+        self.sessions.get(session).or(foreign).map(|record| self.view_of(session, record))
+    }
+
+    fn view_of(&self, session: SessionId, record: &Session) -> SessionView {
+        SessionView {
             session,
             host: record.state.host.clone(),
             client: record.state.client.clone(),
@@ -303,7 +314,7 @@ impl Tree {
             timeout_ms: record.state.timeout_ms,
             ephemerals: record.ephemerals.len(),
             locks: self.locks.count_of(session),
-        })
+        }
     }
 
     /// Returns the number of live sessions.
