@@ -6,25 +6,30 @@
 //! `cargo bench --bench observers` takes four minutes and plots `target/tmp/observers.svg`. `-- 10
 //! 50` selects the observer counts, and `--files N` the size of the tree.
 //!
-//! `cargo bench --bench observers -- fleet` runs a thousand observers without mounts instead,
-//! beside ZooKeeper. Add `--help` for its options.
+//! These words after `--` select another benchmark. Add `--help` for its options.
+//!
+//! * `fleet`: a thousand observers without mounts, beside ZooKeeper.
+//! * `tree-size`: a scoped host and `cat --cluster`, in a small and in a large tree.
+//! * `soak`: memory and disk space under a mixed load, through many compactions of the log.
 
 #[path = "../speed/cpu.rs"]
 #[allow(dead_code)]
 mod cpu;
 mod fleet;
 mod plot;
+mod soak;
 #[path = "../../tests/support/mod.rs"]
 mod support;
+mod tree_size;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use support::cluster::{Cluster, quoted};
-use support::{KEEPFS, detach, eventually, send};
+use support::{KEEPFS, detach, send};
 
 /// The duration of each measurement, with one writer and with eight.
 const SPAN: Duration = Duration::from_secs(4);
@@ -39,6 +44,8 @@ fn main() -> ExitCode {
     match args.first().map(String::as_str) {
         Some("fleet") => return fleet::run(&args),
         Some("fleet-worker") => fleet::serve_as_worker(),
+        Some("soak") => return soak::run(&args),
+        Some("tree-size") => return tree_size::run(&args),
         _ => {}
     }
 
@@ -90,6 +97,17 @@ fn fill(cluster: &Cluster, files: usize) {
     for writer in 0..WRITERS {
         fs::write(cluster.path(0, &format!("many/written-{writer}")), "").unwrap();
     }
+    create_config(cluster);
+}
+
+/// Returns a mount token. `args` go to `keepfs token`.
+fn issue_token(cluster: &Cluster, args: &str) -> String {
+    let at = quoted(&cluster.replicas[0].data);
+    cluster.sh(&format!("{KEEPFS} token --at {at} --role mount {args}")).trim().to_owned()
+}
+
+/// Creates the file that every observer reads.
+fn create_config(cluster: &Cluster) {
     fs::create_dir(cluster.path(0, "config")).unwrap();
     fs::write(cluster.path(0, "config/all"), "read by all").unwrap();
 }
@@ -144,22 +162,23 @@ struct Observer {
 
 impl Observer {
     fn start(cluster: &Cluster, mode: &str, number: usize) -> Observer {
-        let name = format!("{mode}-{number}");
-        let at = quoted(&cluster.replicas[0].data);
-        let token = cluster.sh(&format!("{KEEPFS} token --at {at} --role mount --name {name}"));
-        let (mount, state) = (cluster.dir.path().join(&name), format!("{name}.state"));
+        let options: &[&str] = if mode == "relaxed" { &["-o", "relaxed"] } else { &[] };
+        Observer::enroll(cluster, &format!("{mode}-{number}"), &issue_token(cluster, ""), options)
+    }
+
+    fn enroll(cluster: &Cluster, name: &str, token: &str, options: &[&str]) -> Observer {
+        let (mount, state) = (cluster.dir.path().join(name), format!("{name}.state"));
         let log = File::create(cluster.dir.path().join(format!("{name}.log"))).unwrap();
         let mut command = Command::new(KEEPFS);
-        command.args(["mount", "--name", &name, "--state"]).arg(cluster.dir.path().join(state));
-        if mode == "relaxed" {
-            command.args(["-o", "relaxed"]);
-        }
-        command.arg(token).arg(&mount).stdin(Stdio::null());
+        command.args(["mount", "--name", name, "--state"]).arg(cluster.dir.path().join(state));
+        command.args(options).arg(token).arg(&mount).stdin(Stdio::null());
         command.stdout(log.try_clone().unwrap()).stderr(log);
         let begun = Instant::now();
         let process = command.spawn().unwrap();
-        let is_mounted = |at: &Path| at.join(".keepfs/status").exists();
-        eventually("the observer is mounted", Duration::from_secs(60), || is_mounted(&mount));
+        while !mount.join("config/all").exists() {
+            assert!(begun.elapsed() < Duration::from_secs(60), "{name} is not mounted");
+            sleep(Duration::from_millis(1));
+        }
         let attached = begun.elapsed();
         assert_eq!(fs::read(mount.join("config/all")).unwrap(), b"read by all");
         Observer { process, mount, attached }
@@ -172,4 +191,11 @@ impl Drop for Observer {
         let _ = self.process.wait();
         detach(&self.mount);
     }
+}
+
+/// Returns a process's resident memory in MiB, without the pages of its program.
+fn memory_mib(pid: u32) -> f64 {
+    let status = keepfs::procfs::status(pid).expect("the process runs");
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    line.trim_end_matches("kB").trim().parse::<f64>().unwrap() / 1024.0
 }

@@ -21,15 +21,15 @@ impl Wake for Unpark {
     }
 }
 
-/// Enrolls a host, and starts its observer and the thread that watches.
-pub fn start(name: &str, token: &str, arrivals: Arc<Arrivals>) -> Inspect {
+/// Enrolls a host, and waits until its observer has the tree.
+pub fn enroll(name: &str, token: &str, kind: ObserverKind) -> Observer {
     let token: Token = token.trim().parse().expect("a token");
     let defaults = defaults();
     let config = ObserverConfig {
         certificate: Arc::new(redeem_mount(&token, name).expect("the host enrolls")),
         replicas: token.addresses,
         program: Program::this(),
-        guest: ObserverKind::Mount,
+        guest: kind,
         op_timeout: defaults.op_timeout.0,
         session_timeout: SESSION_TIMEOUT,
         visibility_timeout: defaults.visibility_timeout.0,
@@ -40,6 +40,12 @@ pub fn start(name: &str, token: &str, arrivals: Arc<Arrivals>) -> Inspect {
 
     let observer = Observer::start(config).expect("the observer starts");
     while !observer.wait_until_ready(Duration::from_secs(1)).expect("it is admitted") {}
+    observer
+}
+
+/// Starts an observer and the thread that watches.
+pub fn start(name: &str, token: &str, arrivals: Arc<Arrivals>) -> Inspect {
+    let observer = enroll(name, token, ObserverKind::Mount);
     let session = observer.wait_for_session().expect("a session opens");
 
     let watcher = observer.clone();

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use system::{Keepfs, System, ZooKeeper};
 use worker::{Census, Worker};
 
+pub use keepfs_client::enroll;
 pub use worker::serve as serve_as_worker;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,11 +40,14 @@ struct Options {
     /// The number of processes that run them.
     #[arg(long, default_value_t = 4)]
     processes: usize,
+    /// The number of observers that each process starts at the same time.
+    #[arg(long, default_value_t = 4)]
+    at_once: usize,
     /// The binary of the replicas. The observers are built into the benchmark.
     #[arg(long, default_value = KEEPFS)]
     keepfs: PathBuf,
     /// Further arguments of `keepfs token`. The observers read /config/all.
-    #[arg(long, default_value = "", allow_hyphen_values = true)]
+    #[arg(long, default_value = "--read /config", allow_hyphen_values = true)]
     token_args: String,
     /// The seconds of each measurement.
     #[arg(long, default_value_t = 20)]
@@ -51,6 +55,10 @@ struct Options {
     /// The seconds of writes before ZooKeeper is measured, in which its JVM compiles.
     #[arg(long, default_value_t = 60)]
     warm_up: u64,
+    /// The milliseconds between two unread writes. Without `--read`, every observer applies each
+    /// write, and here they all share the replicas' cores.
+    #[arg(long, default_value_t = 0)]
+    write_pause: u64,
     /// Leaves ZooKeeper out.
     #[arg(long)]
     no_zookeeper: bool,
@@ -74,7 +82,7 @@ struct Column {
 /// Runs the benchmark. Fails if keepfs loses a session.
 pub fn run(args: &[String]) -> ExitCode {
     let options = Options::parse_from(args);
-    let keepfs = Keepfs::start(&options.keepfs, &options.token_args);
+    let keepfs = Keepfs::start(&options.keepfs, &options.token_args, options.at_once);
     let mut columns = vec![measure("keepfs", keepfs, &options, Duration::from_secs(1))];
 
     if !options.no_zookeeper && Path::new(ZOOKEEPER_JAR).exists() {
@@ -93,18 +101,22 @@ fn measure(
     warm_up: Duration,
 ) -> Column {
     let span = Duration::from_secs(options.seconds);
+    let pause = Duration::from_millis(options.write_pause);
     eprintln!("{name}: without clients; load {}", cpu::load());
-    time_unread_writes(&system, warm_up);
-    let alone = measure_costs(&system, span);
+    time_unread_writes(&system, warm_up, pause);
+    let alone = measure_costs(&system, span, pause);
 
     eprintln!("{name}: starting {} clients", options.clients);
     let share = |index: usize| (options.clients + index) / options.processes;
     let setups = (0..options.processes).map(|index| system.setup(index, share(index)));
-    let mut workers = Vec::from_iter(setups.map(|setup| Worker::start(&setup)));
+    let setups = Vec::from_iter(setups);
+    let began = Instant::now();
+    let mut workers = Vec::from_iter(setups.iter().map(Worker::start));
     workers.iter_mut().for_each(|worker| _ = worker.await_version(0));
 
-    eprintln!("{name}: with clients; load {}", cpu::load());
-    let loaded = measure_costs(&system, span);
+    eprintln!("{name}: all have started in {:.1?}; load {}", began.elapsed(), cpu::load());
+    let loaded = measure_costs(&system, span, pause);
+    eprintln!("{name}: writing the watched file");
     let last_watcher = time_watched_writes(&system, &mut workers, span);
 
     eprintln!("{name}: restarting the leader of {:?}", census(&mut workers));
@@ -113,7 +125,7 @@ fn measure(
     Column { name, alone, loaded, last_watcher, after_restart: census(&mut workers) }
 }
 
-fn measure_costs(system: &impl System, span: Duration) -> Costs {
+fn measure_costs(system: &impl System, span: Duration, pause: Duration) -> Costs {
     let pids = system.pids();
     let used = || pids.iter().map(|pid| cpu::used(*pid).expect("the server runs")).sum::<u64>();
 
@@ -122,12 +134,13 @@ fn measure_costs(system: &impl System, span: Duration) -> Costs {
     sleep(span);
     let idle_cpu = (used() - before) as f64 / span.as_nanos() as f64;
 
-    Costs { idle_cpu, unread_write: time_unread_writes(system, span) }
+    Costs { idle_cpu, unread_write: time_unread_writes(system, span, pause) }
 }
 
-fn time_unread_writes(system: &impl System, span: Duration) -> Duration {
+fn time_unread_writes(system: &impl System, span: Duration, pause: Duration) -> Duration {
     let mut write = system.writer(UNREAD);
     median_within(span, || {
+        sleep(pause);
         let began = Instant::now();
         write(&[b'k'; 100]);
         began.elapsed()

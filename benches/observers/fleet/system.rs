@@ -30,14 +30,15 @@ pub struct Keepfs {
     cluster: Cluster,
     /// The command that issues a token, without its number of uses.
     issue_token: String,
+    at_once: usize,
 }
 
 impl Keepfs {
-    pub fn start(program: &Path, token_args: &str) -> Keepfs {
+    pub fn start(program: &Path, token_args: &str, at_once: usize) -> Keepfs {
         let cluster = Cluster::start_as(program, 3, &[]);
         let at = quoted(&cluster.replicas[0].data);
         let issue_token = format!("{} token --at {at} --role mount {token_args}", quoted(program));
-        let keepfs = Keepfs { cluster, issue_token };
+        let keepfs = Keepfs { cluster, issue_token, at_once };
 
         for file in [WATCHED, UNREAD].map(|path| keepfs.on_leader(path)) {
             fs::create_dir(file.parent().unwrap()).unwrap();
@@ -66,7 +67,11 @@ impl System for Keepfs {
         let tokens = (0..count.div_ceil(HOSTS_PER_TOKEN)).map(issue);
         let tokens = tokens.flat_map(|token| std::iter::repeat_n(token, HOSTS_PER_TOKEN));
 
-        Setup::Keepfs { name_prefix: format!("w{worker}"), tokens: tokens.take(count).collect() }
+        Setup::Keepfs {
+            name_prefix: format!("w{worker}"),
+            tokens: tokens.take(count).collect(),
+            at_once: self.at_once,
+        }
     }
 
     fn restart_leader(&mut self) {

@@ -22,6 +22,7 @@ pub enum Setup {
     Keepfs {
         name_prefix: String,
         tokens: Vec<String>,
+        at_once: usize,
     },
     ZooKeeper {
         addresses: Vec<String>,
@@ -45,7 +46,7 @@ pub struct Census {
 }
 
 /// Returns the state of one client.
-pub type Inspect = Box<dyn Fn() -> Census>;
+pub type Inspect = Box<dyn Fn() -> Census + Send>;
 
 /// Records when the clients of a worker get each version.
 pub struct Arrivals {
@@ -158,6 +159,11 @@ impl Drop for Worker {
 
 /// Runs as a worker until standard input ends.
 pub fn serve() -> ! {
+    env_logger::init();
+    // Linux shares the cores between sessions first. In the servers' session, thousands of threads
+    // would starve them, as clients on other hosts cannot.
+    rustix::process::setsid().unwrap();
+
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
 
@@ -187,7 +193,7 @@ fn start_clients(setup: &Setup) -> (Arc<Arrivals>, Vec<Inspect>) {
     let arrivals = Arc::new(arrivals);
 
     let start = |number: usize| match setup {
-        Setup::Keepfs { name_prefix, tokens } => {
+        Setup::Keepfs { name_prefix, tokens, .. } => {
             let name = format!("{name_prefix}-{number}");
             keepfs_client::start(&name, &tokens[number], Arc::clone(&arrivals))
         }
@@ -195,6 +201,14 @@ fn start_clients(setup: &Setup) -> (Arc<Arrivals>, Vec<Inspect>) {
             zookeeper_client::start(addresses.clone(), number, Arc::clone(&arrivals))
         }
     };
-    let clients = (0..clients).map(start).collect();
+    let clients = match setup {
+        Setup::Keepfs { at_once, .. } => std::thread::scope(|scope| {
+            let lane =
+                |first| move || Vec::from_iter((first..clients).step_by(*at_once).map(start));
+            let threads = Vec::from_iter((0..*at_once).map(|first| scope.spawn(lane(first))));
+            threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+        }),
+        Setup::ZooKeeper { .. } => (0..clients).map(start).collect(),
+    };
     (arrivals, clients)
 }
