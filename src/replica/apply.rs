@@ -186,6 +186,7 @@ impl Replica {
         self.proposer.on_applied(&self.ctx, tree, &proposal.command, &outcome);
         let Outcome { reply, changes } = outcome;
         self.relay.track_changes(&mut self.coherence, zxid, proposal.session, &changes);
+        self.relay.wake_opener(&proposal.command);
         let affects_mounts = changes.iter().any(Change::shows);
         let answer = || reply.clone().map_err(Failure::Refused);
         let is_local = self.clients.answer_applied(

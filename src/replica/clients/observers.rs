@@ -25,6 +25,8 @@ pub(crate) struct Relay {
     observers: BTreeSet<ClientId>,
     /// The observer that uses each session.
     by_session: BTreeMap<SessionId, ClientId>,
+    /// The nonce with which each observer is opening a session.
+    opening: BTreeMap<ClientId, u64>,
     /// Proposals to send to the leader.
     proposals: Vec<Proposal>,
     /// Observers that are waiting for entries that were just applied.
@@ -120,6 +122,7 @@ impl Relay {
 
     pub(crate) fn remove_observer(&mut self, coherence: &mut Coherence, client: ClientId) {
         self.observers.remove(&client);
+        self.opening.remove(&client);
         self.by_session.retain(|_, owner| *owner != client);
         coherence.set_mount(client, false);
         coherence.drop_replies(client);
@@ -137,6 +140,10 @@ impl Relay {
     /// Queues an observer's proposals for the leader.
     pub(crate) fn queue_proposals(&mut self, client: ClientId, proposals: Vec<Proposal>) {
         for proposal in &proposals {
+            if let Command::OpenSession { nonce, .. } = proposal.command {
+                self.opening.insert(client, nonce);
+            }
+
             let session = match &proposal.command {
                 Command::MoveSession { session, .. } => *session,
                 _ => proposal.session,
@@ -194,6 +201,16 @@ impl Relay {
         });
         let concerned: Vec<ClientId> = concerned.chain(by).collect();
         self.to_wake.extend(concerned);
+    }
+
+    /// Wakes the observer that has asked for a session with this applied command, if any.
+    pub(crate) fn wake_opener(&mut self, command: &Command) {
+        if let Command::OpenSession { nonce, .. } = command
+            && let Some((&client, _)) = self.opening.iter().find(|(_, own)| *own == nonce)
+        {
+            self.opening.remove(&client);
+            self.to_wake.insert(client);
+        }
     }
 
     /// Sends the notices that are due to observers.

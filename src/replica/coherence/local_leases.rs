@@ -29,6 +29,7 @@ impl Coherence {
         }
 
         mount.leased_until = Some(now + READ_LEASE);
+        self.leased.insert(client);
         true
     }
 
@@ -69,14 +70,19 @@ impl Coherence {
         self.peer_leases.expire(now);
         self.abandoned.retain(|lease| now < lease.until);
 
-        for mount in self.mounts.values_mut() {
+        self.leased.retain(|client| {
+            let Some(mount) = self.mounts.get_mut(client) else { return false };
             mount.leased_until.take_if(|until| *until <= now);
-        }
+            mount.leased_until.is_some()
+        });
     }
 
     /// Returns the index that all holders of a lease show, apart from the mount of `caller`.
     pub(super) fn min_leased_locally(&self, caller: Option<ClientId>) -> Zxid {
-        let shown = self.min_unsettled(caller, |mount| mount.leased_until.is_some());
-        self.abandoned.iter().map(|lease| lease.visible).fold(shown, Zxid::min)
+        let behind = self.leased.intersection(&self.unsettled).filter(|it| Some(**it) != caller);
+        let holders = behind.map(|it| &self.mounts[it]).filter(|it| it.leased_until.is_some());
+
+        let shown = holders.map(|mount| mount.visible_index(self.applied));
+        shown.chain(self.abandoned.iter().map(|lease| lease.visible)).fold(Zxid::MAX, Zxid::min)
     }
 }

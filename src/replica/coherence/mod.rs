@@ -63,6 +63,8 @@ pub(crate) struct Coherence {
     early_acks: EarlyAcks,
     delays: ObserverDelays,
     pub(super) peer_leases: PeerLeases,
+    /// The mounts that may have a lease.
+    leased: BTreeSet<ClientId>,
     abandoned: Vec<AbandonedLease>,
     is_stopping: bool,
 }
@@ -171,6 +173,7 @@ impl Coherence {
             early_acks: EarlyAcks::default(),
             delays: ObserverDelays::default(),
             peer_leases: PeerLeases::default(),
+            leased: BTreeSet::new(),
             abandoned: Vec::new(),
             is_stopping: false,
         }
@@ -240,8 +243,12 @@ impl Coherence {
             self.any_interest.extend_with(|union| union.learn_own(changes));
         }
 
+        // When many observers connect, each would otherwise confirm the session of every other.
+        let is_of_sessions = |change: &Change| {
+            matches!(change, Change::SessionOpened { .. } | Change::SessionMoved { .. })
+        };
         let is_touched = |interest: &Interest| interest.is_touched_by(changes);
-        if !self.any_interest.may_match(is_touched) {
+        if changes.iter().all(is_of_sessions) || !self.any_interest.may_match(is_touched) {
             return;
         }
 
@@ -389,14 +396,13 @@ impl Coherence {
 
     /// Returns the index that is visible on all local mounts that are in sync or hold a lease.
     fn visible_index(&mut self) -> Zxid {
-        let least = self.min_unsettled(None, |mount| mount.in_sync).min(self.applied);
+        let least = self.min_in_sync(None).min(self.applied);
         self.visible = self.visible.max(least.min(self.min_leased_locally(None)));
         self.visible
     }
 
     /// Returns the peers whose changes became visible here since the last call.
-    fn take_peers_to_notify(&mut self) -> BTreeSet<ReplicaId> {
-        let visible = self.visible_index();
+    fn take_peers_to_notify(&mut self, visible: Zxid) -> BTreeSet<ReplicaId> {
         let served = self.awaited.partition_point(|awaited| awaited.index <= visible);
         self.awaited.drain(..served).map(|awaited| awaited.origin).collect()
     }
@@ -482,18 +488,14 @@ impl Coherence {
 
     /// Returns the index that is visible on all in-sync local mounts except `client`'s own.
     fn min_visible_locally(&self, client: ClientId) -> Zxid {
-        self.min_unsettled(Some(client), |mount| mount.in_sync)
+        self.min_in_sync(Some(client))
     }
 
-    /// Returns the index that the selected local mounts show, apart from that of `caller`.
+    /// Returns the index that the in-sync local mounts show, apart from that of `caller`.
     /// `Zxid::MAX` means that they show all that is applied.
-    fn min_unsettled(
-        &self,
-        caller: Option<ClientId>,
-        is_selected: impl Fn(&MountProgress) -> bool,
-    ) -> Zxid {
+    fn min_in_sync(&self, caller: Option<ClientId>) -> Zxid {
         let others = self.unsettled.iter().filter(|client| Some(**client) != caller);
-        let selected = others.map(|client| &self.mounts[client]).filter(|mount| is_selected(mount));
+        let selected = others.map(|client| &self.mounts[client]).filter(|mount| mount.in_sync);
         selected.map(|mount| mount.visible_index(self.applied)).min().unwrap_or(Zxid::MAX)
     }
 
@@ -552,7 +554,7 @@ impl Coherence {
     /// Sends the visible index to the peers whose changes have become visible here.
     pub(super) fn notify_peers(&mut self, outbox: &mut Outbox) {
         let zxid = self.visible_index();
-        for peer in self.take_peers_to_notify() {
+        for peer in self.take_peers_to_notify(zxid) {
             outbox.send(peer, PeerMessage::Visible { zxid });
         }
     }
