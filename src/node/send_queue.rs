@@ -270,16 +270,22 @@ impl SendQueues {
         }
     }
 
-    /// Forwards a notice from the replica to one observer.
-    pub fn notify(&self, client: ClientId, notice: Notice) {
-        let Some(queue) = self.get(client) else { return };
-
-        match Update::of_notice(notice) {
-            ack @ Some(Update::KeptAlive { .. }) => *queue.keep_alive_ack.lock() = ack,
-            Some(update) => queue.push_update(self.published(), &update),
-            None => {}
+    /// Forwards the replica's notices to their observers. They share one wake-up.
+    pub fn notify(&self, notices: Vec<(ClientId, Notice)>) {
+        let mut woken = Vec::new();
+        for (client, notice) in notices {
+            let Some(queue) = self.get(client) else { continue };
+            match Update::of_notice(notice) {
+                ack @ Some(Update::KeptAlive { .. }) => *queue.keep_alive_ack.lock() = ack,
+                Some(update) => queue.push_update(self.published(), &update),
+                None => {}
+            }
+            woken.extend(queue.take_wake_signal());
         }
-        queue.wake();
+
+        if !woken.is_empty() {
+            let _ = self.signals.send_all(woken.into_iter());
+        }
     }
 
     /// Has the cluster's status sent to every observer now.
@@ -387,7 +393,7 @@ mod tests {
         let queue = queues.open(ClientId(1), false);
         queue.set_next_entry(1);
         publish(&queues, 1);
-        queues.notify(queue.client, Notice::Awaited { zxid: 1 });
+        queues.notify(vec![(queue.client, Notice::Awaited { zxid: 1 })]);
         publish(&queues, 2);
         assert!(queue.take_frame().is_none());
 

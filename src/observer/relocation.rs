@@ -4,7 +4,7 @@
 //! would otherwise wait for, and reconnects as after a failure. Its session moves with it.
 
 use super::failover::probe;
-use super::search::dial;
+use super::search::{Handshake, dial};
 use super::shared::{Shared, Upstream};
 use crate::session::READ_LEASE;
 use crate::tree::ReplicaId;
@@ -52,7 +52,7 @@ impl Relocations {
 fn relocate(shared: &Shared, upstream: &Upstream, address: &str) -> io::Result<()> {
     let shutdown = Shutdown::current();
     let began = Instant::now();
-    probe(dial(shared, address)?, &shutdown)?;
+    probe(dial(shared, address, &Handshake::default())?, &shutdown)?;
     if began.elapsed() > TEST_TIMEOUT {
         return Err(ErrorKind::TimedOut.into());
     }

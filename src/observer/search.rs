@@ -6,7 +6,9 @@ use crate::peers::rpc::observer::{self, Rejection, ReplicaConnection};
 use crate::util::random;
 use crate::util::threads::{self, Shutdown};
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use parking_lot::Mutex;
 use std::io;
+use std::net::{self, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +27,9 @@ enum Outcome<T> {
     Failed(io::Error),
 }
 
+/// The socket of a thread, while that waits for a handshake.
+pub(super) type Handshake = Mutex<Option<TcpStream>>;
+
 /// One thread for each address, which retries until it succeeds or the search is dropped.
 pub struct Search<T> {
     shared: Arc<Shared>,
@@ -32,7 +37,17 @@ pub struct Search<T> {
     /// Keeps `outcomes` connected after the last thread has ended.
     _sender: Sender<(String, Outcome<T>)>,
     _cancel: Sender<()>,
+    handshakes: Vec<Arc<Handshake>>,
     pub rejections: Rejections,
+}
+
+/// Withdraws the other attempts, so that busy replicas skip them.
+impl<T> Drop for Search<T> {
+    fn drop(&mut self) {
+        for socket in self.handshakes.iter().filter_map(|handshake| handshake.lock().take()) {
+            let _ = socket.shutdown(net::Shutdown::Both);
+        }
+    }
 }
 
 impl<T: Send + 'static> Search<T> {
@@ -46,19 +61,27 @@ impl<T: Send + 'static> Search<T> {
             shared.tree.read().members().iter().map(|member| member.address.clone()).collect();
         let rejections = Rejections::new(addresses.len(), members, shared.config.op_timeout);
         let ((sender, outcomes), (cancel, cancellation)) = (unbounded(), Shutdown::channel());
+        let mut handshakes = Vec::new();
+
         for (position, address) in (0..).zip(addresses) {
             let (shared, sender) = (Arc::clone(shared), sender.clone());
             let cancellation = cancellation.clone();
+            let handshake = Arc::<Handshake>::default();
+            handshakes.push(Arc::clone(&handshake));
+
             threads::detach("dial", move || {
                 let report = |outcome| drop(sender.send((address.clone(), outcome)));
                 let (mut pause, mut backoff) = (STAGGER * position, BACKOFF_MIN);
                 while cancellation.sleep(pause) {
-                    let admitted = dial(&shared, &address).inspect(|_| report(Outcome::Admitted));
+                    let admitted =
+                        dial(&shared, &address, &handshake).inspect(|_| report(Outcome::Admitted));
                     match admitted.and_then(|followed| check(followed, &cancellation)) {
                         Ok(found) => return report(Outcome::Found(found)),
                         Err(error) => report(Outcome::Failed(error)),
                     }
-                    (pause, backoff) = (backoff, (backoff * 2).min(BACKOFF_MAX));
+
+                    pause = jittered(backoff);
+                    backoff = BACKOFF_MAX.min(2 * backoff);
                 }
             })?;
         }
@@ -67,6 +90,7 @@ impl<T: Send + 'static> Search<T> {
             outcomes,
             _sender: sender,
             _cancel: cancel,
+            handshakes,
             rejections,
         })
     }
@@ -93,14 +117,29 @@ impl<T: Send + 'static> Search<T> {
 }
 
 /// Connects to the replica at `address`, and checks that the local tree belongs to its cluster.
-pub(super) fn dial(shared: &Shared, address: &str) -> io::Result<ReplicaConnection> {
-    let connection = observer::follow(address, &shared.config.certificate)?;
+pub(super) fn dial(
+    shared: &Shared,
+    address: &str,
+    handshake: &Handshake,
+) -> io::Result<ReplicaConnection> {
+    let on_connect = |socket: &TcpStream| *handshake.lock() = socket.try_clone().ok();
+    let connection = observer::follow_with(address, &shared.config.certificate, &on_connect);
+    *handshake.lock() = None;
+
+    let connection = connection?;
     let own = shared.tree.read().cluster();
     match (connection.welcome.cluster, own) {
         (None, _) => Err(io::Error::other("its cluster is still bootstrapping")),
         (Some(theirs), Some(own)) if theirs != own => Err(io::Error::other(Rejection::OtherTree)),
         _ => Ok(connection),
     }
+}
+
+/// Returns a random time from half of `pause` to all of it, so that observers which have failed
+/// together do not retry together.
+fn jittered(pause: Duration) -> Duration {
+    let [share] = random::bytes().unwrap_or([0]);
+    pause - pause / 2 * u32::from(share) / u32::from(u8::MAX)
 }
 
 /// Shuffles addresses, so that the observers of a failed replica spread over the others.

@@ -381,13 +381,21 @@ pub fn connect_as_non_member(
     client: Arc<ClientConfig>,
     purpose: Purpose,
 ) -> io::Result<(Frames, Welcome)> {
-    socket::dial_until(address, |stream| {
-        let wire = TlsStream::dial(stream, client.clone(), HELLO_TIMEOUT)?;
-        if wire.subject()?.role != Role::Replica {
-            return Err(denied(format!("{address} is not a replica").into()));
-        }
-        handshake_as_non_member(wire, purpose)
-    })
+    socket::dial_until(address, |stream| greet_as_non_member(stream, address, &client, purpose))
+}
+
+/// Like [`connect_as_non_member`], on a socket that is connected to `address`.
+pub(crate) fn greet_as_non_member(
+    stream: std::net::TcpStream,
+    address: &str,
+    client: &Arc<ClientConfig>,
+    purpose: Purpose,
+) -> io::Result<(Frames, Welcome)> {
+    let wire = TlsStream::dial(stream, client.clone(), HELLO_TIMEOUT)?;
+    if wire.subject()?.role != Role::Replica {
+        return Err(denied(format!("{address} is not a replica").into()));
+    }
+    handshake_as_non_member(wire, purpose)
 }
 
 /// Performs the handshake as a non-member on an established TLS stream.

@@ -378,9 +378,7 @@ impl Driver {
                 }
             }
         });
-        for (client, notice) in effects.notices {
-            self.shared.queues.send_queues.notify(client, notice);
-        }
+        self.shared.queues.send_queues.notify(effects.notices);
         for (id, answer) in effects.members {
             if let Some(reply) = self.pending_membership.remove(&id) {
                 let _ = reply.send(answer);

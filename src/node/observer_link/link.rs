@@ -77,8 +77,8 @@ impl Link {
         self.follower.as_ref().map(|follower| follower.status_due)
     }
 
-    pub fn set_status_due(&mut self, at: Instant) {
-        self.follower.iter_mut().for_each(|follower| follower.status_due = at);
+    pub fn hasten_status(&mut self, at: Instant) {
+        self.follower.iter_mut().for_each(|it| it.status_due = it.status_due.min(at));
     }
 
     pub fn finish_read(&mut self, result: LogReadResult) {

@@ -6,6 +6,7 @@
 use super::jobs::Jobs;
 use super::link::Link;
 use super::turn::Turn;
+use crate::node::api::status;
 use crate::node::send_queue::Signal;
 use crate::node::shared::Shared;
 use crate::peers::rpc::observer::STATUS_INTERVAL;
@@ -28,6 +29,8 @@ const WAKER: u64 = u64::MAX;
 const EVENTS_MAX: usize = 256;
 /// The shortest time between two searches for observers whose status is due.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// The observers that are told of a lost quorum at one time.
+const WAVE_OBSERVERS: u32 = 32;
 /// The limit on the requests that have arrived in part, from all observers together. The
 /// connection with the most is then closed.
 const UNPARSED_BYTES_MAX: usize = 256 << 20;
@@ -127,10 +130,7 @@ impl Poller {
     fn handle_signal(&mut self, turn: &mut Turn, signal: Signal) {
         match signal {
             Signal::Ready(client) => _ = self.turns.insert(client, turn.now),
-            Signal::StatusChanged => {
-                self.links.values_mut().for_each(|link| link.set_status_due(turn.now));
-                self.sweep_at = Some(turn.now);
-            }
+            Signal::StatusChanged => self.announce_status(turn.now),
             Signal::Connected(arrival) => {
                 self.add(turn, Link::new(turn.shared.next_client(), *arrival));
             }
@@ -141,6 +141,18 @@ impl Poller {
                 }
             }
         }
+    }
+
+    /// Brings every status forward. An observer that hears of no quorum soon dials all replicas,
+    /// so that news goes out in waves, and an election is over before most have it.
+    fn announce_status(&mut self, now: Instant) {
+        let has_quorum = status::for_observer(&self.shared).quorum;
+        let pause = if has_quorum { Duration::ZERO } else { SWEEP_INTERVAL };
+
+        for (position, link) in (0..).zip(self.links.values_mut()) {
+            link.hasten_status(now + pause * (position / WAVE_OBSERVERS));
+        }
+        self.sweep_at = Some(now);
     }
 
     fn add(&mut self, turn: &mut Turn, link: Link) {

@@ -36,6 +36,8 @@ impl Driver {
     pub(super) fn probe(&mut self) {
         if self.health.take_probe(self.now) {
             self.request(&Request::Barrier { id: PROBE });
+            // The two then stay in step, and one packet answers both.
+            self.client.hasten_keep_alive();
         }
     }
 

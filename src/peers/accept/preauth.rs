@@ -148,12 +148,18 @@ impl Preauth {
         listener: &TcpListener,
         config: impl Fn() -> Arc<ServerConfig>,
     ) -> io::Result<()> {
-        for _ in 0..ACCEPTS_MAX {
+        for position in 0..ACCEPTS_MAX {
             let (stream, from) = match listener.accept() {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             };
+            // Otherwise a long queue would take all the time for dialers that have given up.
+            // The first is read in any case, so that the log explains a single failure.
+            if position > 0 && has_hung_up(&stream) {
+                continue;
+            }
+
             let prepared = socket::prepare(&stream).and_then(|()| stream.set_nonblocking(true));
             let tls = ServerConnection::new(config()).map_err(tls_error);
             match prepared.and(tls) {
@@ -192,6 +198,10 @@ impl Preauth {
             counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address);
         self.pending.iter().position(|one| Some(one.from.ip()) == busiest).unwrap_or(0)
     }
+}
+
+fn has_hung_up(stream: &TcpStream) -> bool {
+    poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
 }
 
 fn closed_message(from: SocketAddr, error: &io::Error) -> String {
@@ -279,5 +289,30 @@ impl PendingConnection {
         let mut wire = TlsStream::accepted(self.stream, self.tls);
         wire.set_timeout(Some(HELLO_TIMEOUT))?;
         Ok(Progress::Identified(Box::new(InboundConnection { wire, first, from: self.from })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::server::ResolvesServerCertUsingSni;
+    use std::net::Shutdown;
+
+    #[test]
+    fn queued_dialers_that_have_given_up_get_no_handshake() {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ServerConfig::builder_with_provider(provider);
+        let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        let config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
+
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let dialers = [(); 3].map(|()| TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        dialers[1].shutdown(Shutdown::Both).unwrap();
+
+        let mut preauth = Preauth::default();
+        preauth.accept(&listener, || Arc::new(config.clone())).unwrap();
+        let pending = Vec::from_iter(preauth.pending.iter().map(|connection| connection.from));
+        assert_eq!(pending, [0, 2].map(|number| dialers[number].local_addr().unwrap()));
     }
 }

@@ -1,10 +1,11 @@
 //! The protocol between an observer and the replica that it follows. One connection carries
 //! [`Request`]s to the replica and [`Update`]s back.
 
-use crate::peers::handshake::{Purpose, Reason, TurnedAway, Welcome, connect_as_non_member};
+use crate::peers::handshake::{Purpose, Reason, TurnedAway, Welcome, greet_as_non_member};
 use crate::peers::identity::MountCertificate;
 use crate::peers::wire::backlog::Priority;
 use crate::peers::wire::framed::{Frames, append, kind};
+use crate::peers::wire::socket;
 use crate::peers::wire::split::{ReadHalf, WriteHalf};
 use crate::peers::wire::tls_stream::AuthenticationError;
 use crate::replica::Mark;
@@ -12,6 +13,7 @@ use crate::replica::clients::observers::Notice;
 use crate::tree::{Proposal, ReplicaId, SessionId, Zxid};
 use bincode::{Decode, Encode};
 use std::io;
+use std::net::TcpStream;
 use std::time::Duration;
 
 /// The bulk transfer kind of Raft snapshots.
@@ -158,7 +160,20 @@ pub struct ReplicaConnection {
 /// Connects to the replica at `address` as an observer. The caller must send [`Request::Follow`]
 /// first.
 pub fn follow(address: &str, certificate: &MountCertificate) -> io::Result<ReplicaConnection> {
-    let (frames, welcome) = connect_as_non_member(address, certificate.client(), Purpose::Observe)?;
+    follow_with(address, certificate, &|_| {})
+}
+
+/// Like [`follow`], and passes each socket to `on_connect` before its handshake.
+pub(crate) fn follow_with(
+    address: &str,
+    certificate: &MountCertificate,
+    on_connect: &dyn Fn(&TcpStream),
+) -> io::Result<ReplicaConnection> {
+    let (frames, welcome) = socket::dial_until(address, |stream| {
+        on_connect(&stream);
+        greet_as_non_member(stream, address, &certificate.client(), Purpose::Observe)
+    })?;
+
     let (speaking, hearing) = frames.split();
     Ok(ReplicaConnection { welcome, speaking, hearing })
 }

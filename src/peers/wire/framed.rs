@@ -364,7 +364,7 @@ impl<W: Read> Frames<W> {
         }
         let needed = self.filled + self.read_bytes;
         if self.buffer.len() < needed {
-            self.buffer.resize(needed, 0);
+            super::socket::extend_buffer(&mut self.buffer, needed);
         } else if self.buffer.len() > 4 * needed {
             self.buffer.truncate(needed);
             self.buffer.shrink_to_fit();

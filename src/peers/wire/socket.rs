@@ -41,6 +41,15 @@ pub fn dial_until<T>(
     Err(failed.unwrap_or(unreachable))
 }
 
+/// Extends a read buffer to `length` bytes. The pages of a new one stay untouched until data comes.
+pub(super) fn extend_buffer(buffer: &mut Vec<u8>, length: usize) {
+    if buffer.is_empty() {
+        *buffer = vec![0; length];
+    } else {
+        buffer.resize(length, 0);
+    }
+}
+
 /// Disables Nagle's algorithm and enables the detection of dead peers.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;

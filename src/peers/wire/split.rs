@@ -176,7 +176,7 @@ impl Read for ReadHalf {
                 }
             }
             // The buffer keeps its length: zeroing it for every read would cost more than the read.
-            self.ciphertext.resize(IO_BYTES, 0);
+            socket::extend_buffer(&mut self.ciphertext, IO_BYTES);
             (self.used, self.filled) = (0, 0);
             self.filled = with_socket_timeout(|| (&*self.inner.stream).read(&mut self.ciphertext))?;
             if self.filled == 0 {

@@ -165,7 +165,7 @@ impl TlsStream {
     fn read_and_decrypt(&mut self) -> io::Result<()> {
         if self.used == self.filled {
             self.apply_deadline()?;
-            self.ciphertext.resize(READ_BYTES, 0);
+            socket::extend_buffer(&mut self.ciphertext, READ_BYTES);
             self.filled = with_socket_timeout(|| (&*self.stream).read(&mut self.ciphertext))?;
             self.used = 0;
         }
@@ -200,7 +200,7 @@ impl TlsStream {
                 if !std::mem::take(may_read_socket) {
                     return Err(ErrorKind::WouldBlock.into());
                 }
-                self.ciphertext.resize(READ_BYTES, 0);
+                socket::extend_buffer(&mut self.ciphertext, READ_BYTES);
                 self.filled = socket::read_nonblocking(&self.stream, &mut self.ciphertext)?;
                 self.used = 0;
             }
