@@ -124,11 +124,11 @@ fails_with 'only parts' keepfs tree save all.tree --path /config "${cluster[@]}"
 keepfs tree save shop.tree --path /config/shop "${cluster[@]}"
 
 # A job waits for another host's job whose lock file was replaced.
-keepfs lock o/lock/shop/old -- sh -c 'touch began; until test -e end; do sleep .1; done' & job=$!
+keepfs lock o/apps/shop/old -- sh -c 'touch began; until test -e end; do sleep .1; done' & job=$!
 soon test -e began
-mv o/lock/shop/{old,moved}
-locker=(--cluster "$(keepfs token --at o.data --read /lock --write /lock)" --state locker)
-keepfs lock "${locker[@]}" --name locker /lock/shop/old -- test -e end 2>warned & next=$!
+mv o/apps/shop/{old,moved}
+locker=(--cluster "$(keepfs token --at o.data --read /apps --write=/{apps,lock})" --state locker)
+keepfs lock "${locker[@]}" --name locker /apps/shop/old -- test -e end 2>warned & next=$!
 soon test -s warned
 touch end
 wait $job

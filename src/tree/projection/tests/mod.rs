@@ -311,10 +311,14 @@ fn a_command_gets_the_paths_that_it_names_unless_they_have_a_link() {
 
     let paths = |wanted: &str| {
         let viewer = it.tree.viewer(2, 2, Some(Subtrees::new([wanted]))).unwrap();
+        let viewer = it.tree.widened(&viewer).unwrap_or(viewer);
         Vec::from_iter(viewer.subtrees.paths()).join(" ")
     };
     assert_eq!(["/a/b", "/a/link", "/a/link/a"].map(paths), ["/a/b", "", ""]);
     assert!(it.tree.viewer(2, 2, None).is_none());
+
+    it.tree.level = 4;
+    assert!(it.tree.viewer(2, 2, Some(Subtrees::new(["/a/b"]))).is_none());
 }
 
 /// U4: the file holds entries, then their patches, an image and the snapshot, one per line.
