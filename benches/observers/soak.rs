@@ -22,8 +22,8 @@ const PERIODS: u32 = 9;
 /// The limit on a peak in the last third of the run, relative to that before.
 const GROWTH_MAX: f64 = 1.1;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
-/// One round in this many also writes a large file, and opens a session.
-const LARGE_ROUND: usize = 16;
+/// One round in this many opens a session.
+const SESSION_ROUND: usize = 16;
 
 #[derive(Parser)]
 #[command(name = "soak")]
@@ -32,7 +32,7 @@ struct Options {
     #[arg(long, default_value_t = 1800)]
     seconds: u64,
     /// The size of the large files. With 0, only the number of entries causes compactions.
-    #[arg(long, default_value_t = 1000)]
+    #[arg(long, default_value_t = 512)]
     large_kib: usize,
 }
 
@@ -160,9 +160,9 @@ impl Load<'_> {
             fs::rename(&draft, own.join(&saved)).unwrap();
             assert_eq!(fs::read_to_string(other.join(&saved)).unwrap(), name);
             flock(File::open(own.join("all")).unwrap(), FlockOperation::LockExclusive).unwrap();
+            fs::write(own.join(format!("large-{worker}")), &self.large).unwrap();
 
-            if round % LARGE_ROUND == 0 {
-                fs::write(own.join(format!("large-{worker}")), &self.large).unwrap();
+            if round % SESSION_ROUND == 0 {
                 self.remove_without_mount(&format!("/config/{name}"));
             } else {
                 fs::remove_dir(own.join(&name)).unwrap();
