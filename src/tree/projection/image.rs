@@ -1,13 +1,12 @@
 //! [`Image`]: the records that build a projection from nothing.
 
 use super::paths::{Path, join};
-use super::receive::ImageReader;
 use super::record::{Head, Piece, PieceKind, Record};
 use super::writer::{RecordWriter, Sight, Viewer};
 use crate::tree::access::observer_certificate;
 use crate::tree::inode::Inode;
 use crate::tree::types::cookie_key::Cookie;
-use crate::tree::{Ino, Level, Reach, SessionId, Tree, Zxid};
+use crate::tree::{Ino, Reach, SessionId, Tree, Zxid};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -59,11 +58,12 @@ impl Image {
     }
 
     /// Returns the projection that a host builds from the pieces.
+    #[cfg(any(test, feature = "sim"))]
     pub fn into_tree(mut self) -> Tree {
-        let mut reader = ImageReader::default();
+        let mut reader = super::ImageReader::default();
         let read = |piece: Vec<u8>| {
             let piece = Piece::parse(&piece).expect("a piece has a header");
-            reader.push(piece, Level::MAX).expect("an image is consistent")
+            reader.push(piece, crate::tree::Level::MAX).expect("an image is consistent")
         };
         self.find_map(read).expect("an image has an end")
     }
