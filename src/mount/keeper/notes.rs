@@ -43,8 +43,8 @@ impl Notes {
         self.0.write_all_at(&[1], 0)
     }
 
-    /// Returns whether requests may have failed. Closes and unlocks would be among them, so the
-    /// saved handles and locks are then out of date.
+    /// Returns whether requests may have failed. The keeper has then answered closes and unlocks,
+    /// so the saved handles and locks are out of date.
     pub fn is_expired(&self) -> bool {
         let mut byte = [0];
         self.0.read_exact_at(&mut byte, 0).is_err() || byte != [0]

@@ -28,7 +28,7 @@ use std::time::Duration;
 /// The version of the protocol, the journals, the holdings and the header of the notes. Version 1
 /// lacks the holdings.
 const VERSION: u8 = 2;
-/// Voids the saved handles. Without holdings, also fails the calls with which jobs check locks.
+/// Voids the saved locks. Without holdings, also fails the calls with which jobs check locks.
 pub(super) const EXPIRE: u8 = b'e';
 /// Makes the keeper exit.
 pub(super) const RETIRE: u8 = b'r';

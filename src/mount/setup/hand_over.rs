@@ -31,8 +31,9 @@
 //! A resent request keeps its age, and a connection its request timeout. The keeper therefore
 //! enforces the deadlines of the waits, and passes them on (`mount/pending/request_timeout.rs`).
 //!
-//! After `op_timeout` it fails all requests but the reads of open files. Closes may be among them,
-//! so the saved handles are void from then on. The keeper enters those closes in the holdings.
+//! After `op_timeout` it fails all requests but unlocks and the reads of open files. It enters
+//! closes and unlocks in the holdings, which then tell the successor what is left of the saved
+//! writers and locks.
 //!
 //! # Starting
 //!
