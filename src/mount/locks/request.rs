@@ -102,7 +102,8 @@ impl Locks {
     fn effective_holder(&self, caller: Caller, range: &Range, process: u32) -> u32 {
         let handle = self.core.handles.get(range.fh).filter(|_| range.is_whole());
         let opener = handle.map(|handle| handle.opener).filter(|opener| *opener != caller.pid);
-        let opener = opener.and_then(processes::process_of);
+        let opener = opener.and_then(processes::process_of).filter(|opener| *opener != process);
+
         let is_ancestor = |of: &u32| processes::with_ancestors(process).skip(1).any(|it| it == *of);
         opener.filter(is_ancestor).unwrap_or(caller.pid)
     }
