@@ -24,7 +24,7 @@ pub struct Keepfs(Cluster);
 impl Keepfs {
     pub fn start(replicas: usize) -> io::Result<Keepfs> {
         let cluster = Cluster::start_chosen(replicas, LONG_TIMEOUTS);
-        // Create the repositories now, so that their one-time cost of 0.5 s is not measured.
+        // Create the repositories now, as for the other programs.
         for node in ["stream", "files"] {
             fs::create_dir(cluster.path(0, &format!("backup/node/{node}")))?;
             fs::write(cluster.path(0, &format!("backup/node/{node}/backup")), "first")?;

@@ -27,7 +27,7 @@ pub struct Credentials {
     /// The password that `restic -r DIRECTORY` asks for.
     pub password: String,
     /// The decrypted master key: the encryption key (32 bytes), then the MAC's `k` and `r` (16
-    /// bytes each). Storing it avoids running scrypt (134 MB) on every open.
+    /// bytes each). Storing it avoids running scrypt on every open.
     #[serde(with = "hexadecimal")]
     pub master_key: Vec<u8>,
     /// The content of the `config` file, encrypted.

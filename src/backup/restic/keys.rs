@@ -2,38 +2,69 @@
 //! password.
 
 use super::backend::unsupported;
-use super::{ZSTD_LEVEL, engine_error, file_id, master_key, rustic, rustic_id};
+use super::{ZSTD_LEVEL, crypto, engine_error, file_id, master_key, rustic, rustic_id};
 use crate::backup::file_id::FileId;
 use crate::backup::model::credentials::{Credentials, KeyFile, KeyFileKind};
 use crate::error::Error;
 use crate::limits::BACKUP_PACK_BYTES;
+use crate::util::random;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustic_core::repofile::MasterKey;
+use rustic_core::repofile::{self, MasterKey};
 use rustic_core::{
     BytesList, ConfigOptions, Credentials as RusticCredentials, FileType, Id, KeyOptions,
     ReadBackend, RusticResult, WriteBackend,
 };
 use std::sync::Arc;
 
-/// Generates the config, master key and first key file of a new repository. Writes nothing to disk.
-pub fn create(password: &str) -> Result<Credentials, Error> {
+/// scrypt's cost for a repository's first password. Its 128 random bits cannot be guessed at any
+/// cost, and the usual one takes 128 MiB and a third of a second.
+const RANDOM_PASSWORD_COST: u32 = 1 << 10;
+
+/// Generates the config, master key, password and first key file of a new repository. Writes
+/// nothing to disk.
+pub fn create() -> Result<Credentials, Error> {
     let files = Arc::new(KeyBackend::default());
     let repository = rustic(files.clone())?
-        .init(&RusticCredentials::password(password), &KeyOptions::default(), &config())
+        .init(&RusticCredentials::Masterkey(MasterKey::new()), &KeyOptions::default(), &config())
         .map_err(|error| engine_error("create a repository", *error))?;
     let (_, config) = files.find(FileType::Config, None)?;
-    let (key_id, key) = files.find(FileType::Key, None)?;
+
+    let password = hex::encode(random::bytes::<16>()?);
+    let key = first_key_file(&repository.key(), &password)?;
+
     Ok(Credentials {
         version: 1,
         repository: repository.config().id.to_hex().parse()?,
-        password: password.to_owned(),
+        password,
         master_key: key_bytes(repository.key()),
         config,
-        key_id,
+        key_id: FileId::of(&key),
         key,
         others: Vec::new(),
     })
+}
+
+/// Returns the content of a key file for a random password.
+fn first_key_file(master_key: &MasterKey, password: &str) -> Result<Vec<u8>, Error> {
+    let mut file = repofile::KeyFile {
+        hostname: None,
+        username: None,
+        created: None,
+        kdf: "scrypt".to_owned(),
+        n: RANDOM_PASSWORD_COST,
+        r: 8,
+        p: 1,
+        data: Vec::new(),
+        salt: random::bytes::<64>()?.to_vec(),
+    };
+
+    let derived = file.kdf_key(&password).map_err(|error| engine_error("derive a key", *error))?;
+    let (encrypt, mac_k, mac_r) = derived.to_keys();
+    let plain = serde_json::to_vec(master_key).expect("a key can be serialized");
+    file.data = crypto::encrypt(&[encrypt, mac_k, mac_r].concat(), &plain)?;
+
+    Ok(serde_json::to_vec(&file).expect("a key file can be serialized"))
 }
 
 /// Returns a new key file that encrypts the master key `key` with `password`. Writes nothing to
@@ -158,13 +189,13 @@ mod tests {
 
     #[test]
     fn each_key_file_opens_only_with_its_password() {
-        let mut credentials = create("one").unwrap();
+        let mut credentials = create().unwrap();
         let key = credentials.master_key.clone();
         let added = add(&credentials, &key, "other").unwrap();
         assert_eq!(FileId::of(&added.content), added.id);
         assert_eq!(unlock(&credentials, "other").unwrap(), None);
         credentials.others.push(added);
-        assert_eq!(unlock(&credentials, "one").unwrap().as_ref(), Some(&key));
+        assert_eq!(unlock(&credentials, &credentials.password).unwrap().as_ref(), Some(&key));
         assert_eq!(unlock(&credentials, "other").unwrap(), Some(key));
         assert_eq!(unlock(&credentials, "").unwrap(), None);
         credentials.others[0].of = KeyFileKind::Ended;

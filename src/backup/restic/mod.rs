@@ -67,7 +67,6 @@ use super::model::progress::ProgressTracker;
 use super::repository::Repository;
 use super::store::ledger::FileKey;
 use crate::error::Error;
-use crate::util::random;
 use backend::RepositoryBackend;
 use read::browse;
 use read::inspect;
@@ -97,7 +96,7 @@ pub struct RusticEngine;
 
 impl Engine for RusticEngine {
     fn create(&self) -> Result<Credentials, Error> {
-        keys::create(&hex::encode(random::bytes::<16>()?))
+        keys::create()
     }
 
     fn add_key(&self, repository: &Repository, password: &str) -> Result<KeyFile, Error> {
