@@ -8,8 +8,8 @@ use crate::backup::restic::write::filter::{self, is_block_device};
 use crate::error::Error;
 use ignore::{DirEntry, WalkBuilder};
 use jiff::Timestamp;
-use rustic_core::LocalSourceSaveOptions;
 use rustic_core::repofile::{Metadata, Node, NodeType};
+use rustic_core::{LocalSourceSaveOptions, XattrOption};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::fs;
@@ -211,11 +211,19 @@ impl NodeBuilder {
     }
 
     fn describe(&self, entry: DirEntry) -> Result<Entry, Failure> {
-        let described = LocalSourceSaveOptions::default().map_entry(entry)?;
+        let xattr_count = count_attributes(entry.path());
+        let mut options = LocalSourceSaveOptions::default();
+        options.set_xattrs = matches!(xattr_count, Ok(0)).then_some(XattrOption::No);
+
+        let described = options.map_entry(entry)?;
         let (path, mut node) = (described.path, described.node);
-        let xattr_error = match count_attributes(&path) {
+        let xattr_error = match xattr_count {
             Ok(count) if count == node.meta.extended_attributes.len() => None,
-            Ok(_) => Some(io::Error::other("some could not be read")),
+            Ok(_) => {
+                // The entry may have vanished since its attributes were counted.
+                fs::symlink_metadata(&path)?;
+                Some(io::Error::other("some could not be read"))
+            }
             Err(error) if is_absent(&error) => return Err(error.into()),
             Err(error) => Some(error),
         };
