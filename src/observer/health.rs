@@ -29,11 +29,15 @@ pub struct Health {
     target: Option<Zxid>,
 }
 
+/// Returns [`Health::interval`] for a session with this timeout.
+pub fn interval_for(session_timeout: u64) -> u64 {
+    (session_timeout / 8).min(INTERVAL_MAX)
+}
+
 impl Health {
     pub fn new(session_timeout: u64, now: u64) -> Health {
-        let interval = (session_timeout / 8).min(INTERVAL_MAX);
         Health {
-            interval,
+            interval: interval_for(session_timeout),
             reports_quorum: None,
             confirmed_at: now,
             probed_at: None,

@@ -1,16 +1,18 @@
 //! The link thread. It connects to a replica, passes its updates to the driver, and connects to
 //! another when the connection fails.
 
-use super::failover;
 use super::fanout::Fanout;
 use super::relocation::Relocations;
 use super::search::{BACKOFF_MIN, Search, shuffled};
 use super::shared::{Connection, Failover, Job, Shared, Upstream};
+use super::{failover, health};
 use crate::disk::SnapshotReader;
 use crate::peers::WriteHalf;
 use crate::peers::fanout::RelayServer;
 use crate::peers::rpc::bulk::fetch_as_mount;
-use crate::peers::rpc::observer::{NEWEST_SNAPSHOT, ReplicaConnection, Request, SNAPSHOTS, Update};
+use crate::peers::rpc::observer::{
+    NEWEST_SNAPSHOT, ReplicaConnection, Request, SNAPSHOTS, STATUS_INTERVAL, Update,
+};
 use crate::peers::wire::framed::{append, invalid, kind};
 use crate::session::interest::MOVE_REQUEST;
 use crate::tree::ReplicaId;
@@ -22,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Read and write timeout of the connection. A healthy replica reports every second.
+/// Read and write timeout of the connection, while the replica reports every [`STATUS_INTERVAL`].
 const IO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Inbox length at which the link stops reading from the replica, for backpressure.
 const INBOX_LENGTH_MAX: usize = 256;
@@ -62,6 +64,35 @@ fn push_merged(updates: &mut Vec<Update>, update: Update) {
             entries.extend(more);
         }
         (_, update) => updates.push(update),
+    }
+}
+
+/// The read timeout of a connection.
+///
+/// After a keep-alive's ack, a healthy replica may be silent until the next one. The timeout grows
+/// by as much as that is later than a status would be.
+struct SilenceLimit {
+    current: Duration,
+    extension: Duration,
+    acked_at: Option<Instant>,
+}
+
+impl SilenceLimit {
+    fn new(session_timeout: Duration) -> SilenceLimit {
+        let interval = health::interval_for(session_timeout.as_nanos() as u64);
+        let extension = Duration::from_nanos(interval).saturating_sub(STATUS_INTERVAL);
+        SilenceLimit { current: IO_TIMEOUT, extension, acked_at: None }
+    }
+
+    /// Returns the timeout after `updates`, if it has changed.
+    fn after(&mut self, updates: &[Update], now: Instant) -> Option<Duration> {
+        if updates.iter().any(|update| matches!(update, Update::KeptAlive { .. })) {
+            self.acked_at = Some(now);
+        }
+
+        let is_extended = self.acked_at.is_some_and(|at| now < at + self.extension);
+        let timeout = if is_extended { IO_TIMEOUT + self.extension } else { IO_TIMEOUT };
+        (std::mem::replace(&mut self.current, timeout) != timeout).then_some(timeout)
     }
 }
 
@@ -148,10 +179,11 @@ impl Link {
         self.shared.send_job(Job::Connected(Box::new(upstream)));
         let mut is_first = true;
         let mut image = ImageReader::default();
+        let mut silence = SilenceLimit::new(self.shared.config.session_timeout);
         let cause = loop {
             let mut updates = Vec::new();
             let mut projection = None;
-            let result = loop {
+            let mut result = loop {
                 match self.fanout.next_update(&mut hearing, &writer) {
                     Ok(Update::SnapshotNeeded) => break Err(ErrorKind::NotFound.into()),
                     Ok(Update::Interest { id: MOVE_REQUEST, as_of: Some(to) }) => {
@@ -170,6 +202,10 @@ impl Link {
             if is_first && updates.is_empty() && result.is_err() {
                 self.stop_narrowing();
             }
+            if let Some(timeout) = silence.after(&updates, Instant::now()) {
+                result = result.and_then(|()| writer.set_timeouts(Some(timeout), IO_TIMEOUT));
+            }
+
             let job = Job::Updates { connection: number, updates };
             self.shared
                 .inbox
@@ -242,5 +278,26 @@ impl Link {
         self.shared.send_job(Job::Restore(Box::new(tree)));
         *self.shared.next_replica.lock() = Some(address.to_owned());
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::SessionId;
+
+    #[test]
+    fn only_the_silence_after_an_ack_may_be_longer() {
+        let ack = [Update::KeptAlive { session: SessionId(1), sent: 0 }];
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+
+        let mut limit = SilenceLimit::new(Duration::from_secs(10));
+        assert_eq!(limit.after(&[], at(0)), None);
+        assert_eq!(limit.after(&ack, at(0)), Some(Duration::from_millis(2550)));
+        assert_eq!(limit.after(&[], at(1)), None);
+        assert_eq!(limit.after(&[], at(550)), Some(IO_TIMEOUT));
+
+        assert_eq!(SilenceLimit::new(Duration::from_secs(4)).after(&ack, start), None);
     }
 }

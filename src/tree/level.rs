@@ -42,7 +42,7 @@ pub(super) const DEFERRED_EPHEMERALS_LEVEL: Level = 4;
 /// The level of a cluster that follows a ZooKeeper ensemble.
 pub(super) const FOLLOW_LEVEL: Level = 4;
 /// The level of the higher limits on sessions and on the hosts of one token.
-pub(super) const MANY_HOSTS_LEVEL: Level = 5;
+pub(crate) const MANY_HOSTS_LEVEL: Level = 5;
 /// The level from which directories have quotas, and ZooKeeper's hard quotas hold for mounts.
 pub(crate) const DIRECTORY_QUOTA_LEVEL: Level = 5;
 /// The level from which a share of the tree's limits is reserved for root.

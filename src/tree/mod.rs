@@ -90,7 +90,9 @@ pub(crate) use access_tests::backup_nodes as backup_node_tests;
 pub(crate) use inode::content::Content;
 pub use inode::set_id::{SET_ID, set_id_lost};
 pub(crate) use lasting::{HELD, PAUSED, Xattr};
-pub(crate) use level::{DIRECTORY_QUOTA_LEVEL, READ_SCOPE_LEVEL, SCOPE_LEVEL, WATERMARK_LEVEL};
+pub(crate) use level::{
+    DIRECTORY_QUOTA_LEVEL, MANY_HOSTS_LEVEL, READ_SCOPE_LEVEL, SCOPE_LEVEL, WATERMARK_LEVEL,
+};
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
 pub(crate) use meta::scope::{Reach, Scope, Subtrees};
 pub(crate) use meta::tokens::{ReadToken, ScopedToken};

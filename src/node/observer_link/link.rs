@@ -6,11 +6,11 @@ use super::requests::RequestHandler;
 use super::turn::Turn;
 use crate::node::queues::Job;
 use crate::node::send_queue::{Arrival, LogReadResult, SendQueue};
-use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, Update};
+use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, STATUS_INTERVAL_AFTER_ACK, Update};
 use crate::peers::wire::framed::{Expected, Frames, append, decode, invalid, kind};
 use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
-use crate::tree::{Subtrees, Zxid};
+use crate::tree::{MANY_HOSTS_LEVEL, Subtrees, Zxid};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -189,21 +189,27 @@ impl Follower {
     /// keep-alive ack, which saves it a packet of its own.
     fn take_urgent(&mut self, turn: &mut Turn) -> io::Result<Vec<u8>> {
         let mut frames = Vec::new();
-        match self.queue.take_keep_alive_ack() {
-            Some(ack) => append(&mut frames, kind::UPDATE, &ack)?,
+        let ack = self.queue.take_keep_alive_ack();
+        match &ack {
+            Some(ack) => append(&mut frames, kind::UPDATE, ack)?,
             None if turn.now < self.status_due => return Ok(frames),
             None => {}
         }
 
-        let send_queues = &turn.shared.queues.send_queues;
-        let count = send_queues.count();
-        let offers = send_queues.fanout.lock().offers(self.queue.client.0, count);
-        if !offers.is_empty() && matches!(self.source, Source::Log(_)) {
-            append(&mut frames, kind::UPDATE, &Update::Feeders(offers))?;
+        if matches!(self.source, Source::Log(_)) {
+            let send_queues = &turn.shared.queues.send_queues;
+            let count = send_queues.count();
+            let offers = send_queues.fanout.lock().offers(self.queue.client.0, count);
+            if !offers.is_empty() {
+                append(&mut frames, kind::UPDATE, &Update::Feeders(offers))?;
+            }
         }
 
         frames.extend_from_slice(turn.status_frame()?);
-        self.status_due = turn.now + STATUS_INTERVAL;
+
+        let is_patient = ack.is_some() && turn.shared.tree.read().level() >= MANY_HOSTS_LEVEL;
+        let interval = if is_patient { STATUS_INTERVAL_AFTER_ACK } else { STATUS_INTERVAL };
+        self.status_due = turn.now + interval;
         Ok(frames)
     }
 

@@ -26,8 +26,11 @@ pub(crate) const PREPARE_RESTART: &str = "prepare-restart";
 pub(crate) const PREPARE_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time after which a replica repeats its status. An observer takes 2 s of silence for a
-/// failure. This is over half the default keep-alive interval, because an ack brings a status too.
+/// failure.
 pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(700);
+/// The same after the status that goes with a keep-alive's ack, from feature level 5. The next ack
+/// normally comes first, so an idle observer gets no other packet.
+pub(crate) const STATUS_INTERVAL_AFTER_ACK: Duration = Duration::from_millis(1500);
 
 /// The id of the barriers with which an observer tests its replica. Callers' ids start at 1.
 pub(crate) const PROBE: u64 = 0;
@@ -78,7 +81,7 @@ pub enum Update {
     /// The reply to [`Request::Barrier`]. Everything committed before the request has an index up
     /// to `zxid`. `None` means that no quorum confirmed the index in time.
     Barrier { id: u64, zxid: Option<Zxid> },
-    /// The cluster's status, sent when it changes and at least once a second.
+    /// The cluster's status, sent when it changes and at least every 1.5 s.
     Standing(Standing),
     /// Writers are waiting for the observer to report [`Request::Visible`] for `zxid`.
     Awaited { zxid: Zxid },
