@@ -5,7 +5,7 @@
 
 use crate::cluster::health::DiskSpace;
 use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, Kind, Problem, Severity};
+use crate::cluster::problems::{self, Kind, Problem, Verdict};
 use crate::cluster::{MemberStatus, Status};
 use crate::limits;
 use crate::tree::{
@@ -51,11 +51,7 @@ pub(crate) fn full_status(full: &FullStatus) -> String {
 
 /// Renders the start of `keepfs status`: one line with the verdict, and then the problems.
 pub(crate) fn verdict(full: &FullStatus, problems: &[Problem]) -> String {
-    let word = match problems::worst(problems) {
-        None => "OK",
-        Some(Severity::Warning) => "WARNING",
-        Some(Severity::Critical) => "CRITICAL",
-    };
+    let word = Verdict::of(problems).word();
     let count = match problems.len() {
         0 => String::new(),
         1 => "1 problem; ".to_owned(),

@@ -4,7 +4,7 @@ use crate::admin::{Daemon, Verb, find_mount, start_hint};
 use crate::cli::at;
 use crate::cli::target::TargetArgs;
 use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, Kind, Problem, Severity};
+use crate::cluster::problems::{self, Kind, Problem, Verdict};
 use crate::error::Error;
 use crate::report::text;
 use crate::util::escape;
@@ -40,23 +40,13 @@ pub struct Args {
     #[arg(short, long)]
     verbose: bool,
     /// Act as a monitoring plugin: print only the verdict and the problems, and exit with 0 (OK),
-    /// 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN: nothing answers).
+    /// 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN: nothing answers, or a wrong argument).
     #[arg(long)]
     check: bool,
     /// Print one JSON object per line for each mount or daemon. If a query fails, its object has
     /// only `at` and `error`.
     #[arg(long)]
     json: bool,
-}
-
-/// The verdicts, with a monitoring plugin's exit codes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Verdict {
-    Ok = 0,
-    Warning = 1,
-    Critical = 2,
-    Unknown = 3,
 }
 
 /// What one mount or daemon has answered.
@@ -86,7 +76,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             Ok(full) => {
                 gap.to_owned() + &render(full, &answer.problems, args).replacen('\n', &place, 1)
             }
-            Err(error) if args.check => format!("{gap}UNKNOWN: {}\n", escape::line(error)),
+            Err(error) if args.check => {
+                format!("{gap}{}: {}\n", Verdict::Unknown.word(), escape::line(error))
+            }
             Err(error) => {
                 crate::cli::print_error(error);
                 continue;
@@ -114,12 +106,7 @@ impl Answer {
     }
 
     fn verdict(&self) -> Verdict {
-        match problems::worst(&self.problems) {
-            _ if self.status.is_err() => Verdict::Unknown,
-            None => Verdict::Ok,
-            Some(Severity::Warning) => Verdict::Warning,
-            Some(Severity::Critical) => Verdict::Critical,
-        }
+        if self.status.is_ok() { Verdict::of(&self.problems) } else { Verdict::Unknown }
     }
 
     fn has_failed(&self) -> bool {

@@ -3,6 +3,7 @@
 mod guesses;
 mod wrap;
 
+use crate::cluster::problems::Verdict;
 use clap::Command;
 use clap::error::ErrorKind;
 use std::io::{self, IsTerminal, Write};
@@ -37,6 +38,13 @@ pub(super) fn exit(mut error: clap::Error) -> ! {
     if !matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand) {
         let first = std::env::args_os().nth(1).unwrap_or_default();
         guesses::improve(&mut error, &first.to_string_lossy());
+
+        // A monitor would take the usual code, 2, for a critical cluster.
+        if first == "status" && std::env::args_os().any(|word| word == "--check") {
+            super::print_line(format_args!("{}: invalid arguments", Verdict::Unknown.word()));
+            let _ = error.print();
+            std::process::exit(Verdict::Unknown as i32);
+        }
         error.exit();
     }
 

@@ -69,6 +69,36 @@ pub(crate) enum Kind {
     Upgrade,
 }
 
+/// The answer to "is it fine?", with a monitoring plugin's exit code.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Verdict {
+    Ok = 0,
+    Warning = 1,
+    Critical = 2,
+    /// There is no status to judge.
+    Unknown = 3,
+}
+
+impl Verdict {
+    pub fn of(problems: &[Problem]) -> Verdict {
+        match problems.iter().map(|problem| problem.severity).max() {
+            None => Verdict::Ok,
+            Some(Severity::Warning) => Verdict::Warning,
+            Some(Severity::Critical) => Verdict::Critical,
+        }
+    }
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Verdict::Ok => "OK",
+            Verdict::Warning => "WARNING",
+            Verdict::Critical => "CRITICAL",
+            Verdict::Unknown => "UNKNOWN",
+        }
+    }
+}
+
 impl Kind {
     pub fn stops_writes(self) -> bool {
         matches!(self, Kind::NoQuorum | Kind::NotServing)
@@ -120,11 +150,6 @@ pub(crate) fn find(full: &FullStatus) -> Vec<Problem> {
 
     found.sort_by_key(|problem| Reverse(problem.severity));
     found
-}
-
-/// Returns the highest severity, or `None` if all is well.
-pub(crate) fn worst(problems: &[Problem]) -> Option<Severity> {
-    problems.iter().map(|problem| problem.severity).max()
 }
 
 pub(crate) fn metrics(problems: &[Problem]) -> String {
