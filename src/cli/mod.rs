@@ -38,7 +38,8 @@ mod tree;
 
 use crate::daemon::signals;
 use crate::error::Error;
-use crate::node::Program;
+use crate::node::{Program, TOKEN_PREFIX};
+use crate::procfs::own_arguments;
 use crate::util::terminal::{print_error, print_line};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use cluster::inspect;
@@ -248,9 +249,17 @@ pub fn main() -> ExitCode {
 fn parse() -> Cli {
     let matches = help::grouped(Cli::command()).try_get_matches();
     let mut matches = matches.unwrap_or_else(|error| help::exit(error));
+    hide_tokens();
 
     let parsed = Cli::from_arg_matches_mut(&mut matches);
     parsed.unwrap_or_else(|error| error.format(&mut Cli::command()).exit())
+}
+
+/// Removes join tokens from what `ps` shows of this process, once its arguments are parsed.
+fn hide_tokens() {
+    if let Err(error) = own_arguments::hide_after(TOKEN_PREFIX) {
+        print_error(format_args!("other users may see the token in `ps`: {error}"));
+    }
 }
 
 /// Prints `error` and returns the exit code for it: `code`, unless it is a permanent refusal.

@@ -27,6 +27,7 @@ pub(crate) mod hidden;
 pub(crate) mod lock_fds;
 pub mod mountinfo;
 pub(crate) mod open_files;
+pub(crate) mod own_arguments;
 mod pidfd;
 pub(crate) mod pipes;
 pub mod processes;
@@ -273,6 +274,14 @@ pub(crate) fn listening_ports(id: u32, proof: u64) -> Option<Vec<u16>> {
 
 // These reads can block on the process's memory: on a change of its mappings, or on a page fault
 // served by any filesystem, including this one. Do not use them on a thread that serves requests.
+
+fn own_stat() -> io::Result<String> {
+    read_text("/proc/self/stat")
+}
+
+fn own_memory() -> io::Result<fs::File> {
+    fs::File::options().read(true).write(true).open("/proc/self/mem")
+}
 
 /// Returns the NUL-terminated arguments of a process. Empty for a kernel thread or an exited
 /// process.

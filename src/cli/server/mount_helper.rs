@@ -86,6 +86,8 @@ pub fn command() -> clap::Command {
 /// Runs the mount helper and returns its exit code.
 pub fn main() -> ExitCode {
     let args = Args::parse();
+    crate::cli::hide_tokens();
+
     match mount(&args) {
         Ok(()) => {
             if args.verbose {

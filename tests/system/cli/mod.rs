@@ -13,3 +13,4 @@ mod service;
 mod startup_errors;
 mod times;
 mod undo;
+mod warnings;

@@ -19,6 +19,7 @@ fn it_overwrites_nothing_and_never_creates_a_second_cluster() {
         ("--name 'a b'", "name"),
         ("--listen 0.0.0.0", "--advertise"),
         ("--listen 10.77.0.9", "10.77.0.9:7411"),
+        ("--join - < /dev/zero", "that `keepfs init` printed"),
         ("--join ''", "that `keepfs init` printed"),
         ("--http 0", "http takes a port"),
         ("--http 0.0.0.0:7411", "the port is in use"),
@@ -81,7 +82,7 @@ fn a_failed_join_names_its_cause_and_can_be_repeated() {
     web2.sh(NOTHING_WRITTEN);
 
     // The token has a single use, which the failures have not taken from this host.
-    web2.sh(&format!("{join} --no-start"));
+    web2.sh(&format!("echo {join} | keepfs init --join - --no-start"));
     assert!(web1.sh("keepfs init").contains("Warning: web2 "));
     for host in [web2, web2, web1] {
         assert!(host.sh(&join).contains("is ready. Replicas: web1, web2."));

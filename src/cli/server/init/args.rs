@@ -23,7 +23,8 @@ Examples:
   keepfs init --listen 10.0.0.1      choose one of this host's addresses
   keepfs init --replicas 5           on a replica: print the command to grow to five")]
 pub struct Args {
-    /// Join the cluster that issued this token.
+    /// Join the cluster that issued this token. With `-`, read the token from standard input, so
+    /// that neither `sudo` nor the shell's history shows it.
     #[arg(long, value_name = "TOKEN")]
     pub(super) join: Option<String>,
     /// Name of this replica [default: the host name].

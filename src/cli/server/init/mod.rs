@@ -26,17 +26,19 @@ use error::InitError;
 use serde_json::json;
 use settings::{KEY_PATH, NewSettings};
 use std::fs;
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 const TOKEN_LIFE: Duration = Duration::from_secs(3600);
+/// A line that is cut off here is too long for a token.
+const TOKEN_LINE_BYTES_MAX: u64 = 8 << 10;
 const INVALID_TOKEN: &str = "invalid or incomplete token: paste the whole line that `keepfs init` \
                              printed, or run `keepfs init` on a replica for a new one";
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let token = args.join.as_deref().map(input::pasted).map(str::parse::<Token>);
-    let token = token.transpose().map_err(|_| Error::Configuration(INVALID_TOKEN.into()))?;
+    let token = args.join.as_deref().map(read_token).transpose()?;
     if !rustix::process::geteuid().is_root() {
         return Err(InitError::NotRoot.into());
     }
@@ -65,6 +67,26 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         invite(&node, names.len(), args.replicas.into())?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Parses the value of `--join`, where `-` stands for a line of standard input.
+fn read_token(given: &str) -> Result<Token, Error> {
+    let parse = |text: &str| {
+        input::pasted(text).parse().map_err(|_| Error::Configuration(INVALID_TOKEN.into()))
+    };
+    if given != "-" {
+        return parse(given);
+    }
+
+    if io::stdin().is_terminal() {
+        print_line("Paste the token:");
+    }
+    let mut line = String::new();
+    let read = io::stdin().lock().take(TOKEN_LINE_BYTES_MAX).read_line(&mut line);
+    read.map_err(Error::file("read", "standard input"))?;
+
+    // The user may paste the whole command.
+    parse(line.split_whitespace().last().unwrap_or_default())
 }
 
 /// Returns a warning with its remedy, or `None` if the member is a reachable voter.
