@@ -195,6 +195,15 @@ impl Flags {
 }
 
 impl Config {
+    /// Returns the limits with which a new cluster starts.
+    pub(crate) fn limits(&self) -> TreeLimits {
+        TreeLimits {
+            file_bytes: self.max_file_size.0,
+            tree_bytes: self.max_tree_size.0,
+            inodes: self.max_inodes,
+        }
+    }
+
     /// Calls [`Config::load`] with this process's environment. If `file` is `None`, reads the file
     /// that `KEEPFS_CONFIG` names, if any.
     pub fn of_process(file: Option<&Path>, flags: Flags) -> Result<Config, Error> {
@@ -268,11 +277,7 @@ impl Config {
             election_timeout: self.election_timeout.0,
             heartbeat: self.heartbeat.0,
             visibility_timeout: self.visibility_timeout.0,
-            limits: TreeLimits {
-                file_bytes: self.max_file_size.0,
-                tree_bytes: self.max_tree_size.0,
-                inodes: self.max_inodes,
-            },
+            limits: self.limits(),
         })
     }
 }

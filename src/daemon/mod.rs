@@ -18,6 +18,7 @@ pub(crate) mod malloc_trim;
 pub(crate) mod reload;
 mod sd_notify;
 pub(crate) mod signals;
+mod unused_limits;
 mod zookeeper;
 
 use super::admin::AdminSocket;
@@ -52,6 +53,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::OnceLock;
+use unused_limits::UnusedLimits;
 use zookeeper::ZooKeeperService;
 
 /// The build that this process reports, if it overrides [`Program::this`].
@@ -168,15 +170,18 @@ fn serve(
             mounts.primary_point(),
             zookeeper.listener(),
             zookeeper.offer.clone(),
+            settings.shared(),
         )?;
         backup.start_abandoned_hooks()?;
 
         let mut spare_key = migration::SpareKey::in_directory(node.data());
         let mut key = KeyWatch::new(node);
+        let mut unused_limits = UnusedLimits::new(&settings.current);
         let tick = || {
             check(node)?;
             logging::register_members(node.members());
             mounts.sweep();
+            unused_limits.poll(node);
             health.set_wrong_key_file(key.poll());
             spare_key.remove_after(|| node.tree().zxid());
             zookeeper.tick(node).map(|()| POLL_INTERVAL)

@@ -1,6 +1,7 @@
 //! Reloads a daemon's settings on SIGHUP. Only `log` and the mount flags can change at run time.
 
 use super::logging;
+use crate::cluster::health::SharedSettings;
 use crate::config::{
     Config, DaemonConfig, HistoryConfig, HttpConfig, LoggingConfig, RestartConfig, ZooKeeperConfig,
 };
@@ -42,6 +43,20 @@ impl<'a> Settings<'a> {
     pub fn fixed(loaded: DaemonConfig) -> Settings<'a> {
         let DaemonConfig { core: current, history, http, logging, restarts, zookeeper } = loaded;
         Settings { current, history, http, logging, restarts, zookeeper, loader: None }
+    }
+
+    pub(super) fn shared(&self) -> SharedSettings {
+        let bucket = self.current.bucket.as_deref().unwrap_or_default();
+        let mut shared = SharedSettings::from([
+            ("bucket".into(), bucket.trim_end_matches('/').into()),
+            ("tree_backup".into(), self.history.tree_backup.0.as_millis().to_string()),
+        ]);
+
+        if let Some(listener) = self.zookeeper.listener() {
+            let value = listener.publish_addresses.to_string();
+            shared.insert("zookeeper_publish_addresses".into(), value);
+        }
+        shared
     }
 
     /// Returns whether `signal` requests a [`Settings::reload`]. Any other signal stops the daemon.

@@ -119,7 +119,7 @@ fn examine_cluster(at: &Path, full: &FullStatus) -> Vec<Finding> {
 fn to_finding(at: &Path, Problem { kind, message, remedy, .. }: Problem) -> Finding {
     let about = match kind {
         Kind::NoQuorum => "quorum",
-        Kind::NotServing | Kind::Upgrade => "keepfs",
+        Kind::NotServing | Kind::Upgrade | Kind::Setting => "keepfs",
         Kind::OwnDiskStalled | Kind::DiskStalled | Kind::DiskFilling => "disk",
         Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing => "mount",
         Kind::Offline => "reads",

@@ -7,7 +7,7 @@ use crate::backup::run::agent::{Agent, AgentConfig};
 use crate::cli::refused_mount;
 use crate::cli::target::base_observer_config;
 use crate::cluster::Cluster;
-use crate::config::{self, Config, Flags};
+use crate::config::{self, Config, DEFAULT_FILE, Flags};
 use crate::daemon::health::{HealthMonitor, Registration};
 use crate::daemon::http::{HttpPort, HttpService};
 use crate::daemon::life_cycle::{LifeCycle, POLL_INTERVAL};
@@ -126,7 +126,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let mut settings = Settings::load(&read)?;
     let config = &settings.current;
     daemon::init_process(config);
-    warn_of_unused(config);
+    warn_of_unused(args, config);
     if settings.http.listener().is_some() || settings.zookeeper.listener().is_some() {
         daemon::raise_fd_limit(&settings);
     }
@@ -196,8 +196,15 @@ impl Args {
     }
 }
 
-/// Logs a warning for each configured setting that applies only to replicas.
-fn warn_of_unused(config: &Config) {
+/// Logs a warning for each configured setting that applies only to replicas, and for their file.
+fn warn_of_unused(args: &Args, config: &Config) {
+    let has_file = args.config.is_some() || std::env::var_os("KEEPFS_CONFIG").is_some();
+    if !has_file && Path::new(DEFAULT_FILE).exists() {
+        log::warn!(
+            "`keepfs mount` ignores {DEFAULT_FILE}; to use that file, name it with --config"
+        );
+    }
+
     let used = Config {
         name: config.name.clone(),
         mount_options: config.mount_options.clone(),

@@ -39,6 +39,8 @@ pub(crate) struct Health {
     pub offline_mounts: Vec<OfflineMount>,
     pub signaled_processes: Vec<SignaledProcess>,
     pub wrong_key_files: Vec<WrongKeyFile>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differing_settings: Vec<DifferingSetting>,
     pub missing_observers: Vec<MissingObserver>,
     pub failed_jobs: Vec<FailedJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,6 +121,16 @@ impl fmt::Display for SignaledProcess {
         };
         write!(f, "process {} ({}) {effect}", self.pid, self.name)
     }
+}
+
+/// A replica's values of the settings on which all replicas should agree, by name.
+pub(crate) type SharedSettings = BTreeMap<String, String>;
+
+/// One of the [`SharedSettings`], for which `host` has another value than this replica.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct DifferingSetting {
+    pub host: String,
+    pub setting: String,
 }
 
 /// A key file that does not hold the cluster's key.

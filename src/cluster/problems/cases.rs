@@ -22,6 +22,7 @@ lagging          - members/0/behind 20000
 clock            - members/0/clock_off_secs -2.5
 disk_filling     - disks [{"member":"b","free_bytes":1,"size_bytes":99,"filling":true}]
 key_file         - wrong_key_files [{"host":"b","path":"/key","reason":"empty"}]
+setting          - differing_settings [{"host":"b","setting":"bucket"}]
 mount_lost       - lost_mounts [{"host":"b","path":"/k"}]
 observer_missing - missing_observers [{"host":"g","path":"/k\n","record":"/r"}]
 tree_filling     - tree_percent/bytes 90

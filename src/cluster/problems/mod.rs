@@ -5,7 +5,7 @@
 
 use super::following::FollowStatus;
 use super::health::observers::MissingObserver;
-use super::health::{DiskSpace, LostMount};
+use super::health::{DifferingSetting, DiskSpace, LostMount};
 use super::history::FullStatus;
 use super::{MemberStatus, Status};
 use crate::util::escape;
@@ -59,6 +59,7 @@ pub(crate) enum Kind {
     DiskFilling,
     Clock,
     KeyFile,
+    Setting,
     MountLost,
     ObserverMissing,
     TreeFilling,
@@ -250,6 +251,13 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
     for file in &full.health.wrong_key_files {
         let remedy = "put the cluster's key back; to change it, use `keepfs key rotate`";
         found.push(Kind::KeyFile.problem(file, remedy));
+    }
+
+    for DifferingSetting { host, setting } in &full.health.differing_settings {
+        found.push(Kind::Setting.problem(
+            format!("the setting {setting} differs between {} and {host}", full.status.name),
+            "give every replica the same value, and restart it",
+        ));
     }
 
     for LostMount { host, path } in &full.health.lost_mounts {

@@ -4,8 +4,8 @@ use super::mount_table::MountTable;
 use super::tree_scan::TreeScan;
 use crate::cluster::Cluster;
 use crate::cluster::health::{
-    ClosedListener, DiskSpace, Health, HealthSource, ListenerOffer, LostMount, OldEnsemble,
-    WrongKeyFile,
+    ClosedListener, DifferingSetting, DiskSpace, Health, HealthSource, ListenerOffer, LostMount,
+    OldEnsemble, SharedSettings, WrongKeyFile,
 };
 use crate::cluster::history::FullStatus;
 use crate::cluster::metrics::MetricSource;
@@ -30,6 +30,8 @@ pub(super) struct Report {
     pub lost_mount: Option<LostMount>,
     pub wrong_key_file: Option<WrongKeyFile>,
     pub listener: Option<ListenerOffer>,
+    #[serde(default)]
+    pub settings: SharedSettings,
 }
 
 struct Received {
@@ -129,11 +131,19 @@ impl HealthSource for Findings {
 
         let mut reports = self.reports.lock();
         reports.retain(|_, received| received.at.elapsed() < REPORT_LIFETIME);
+        let own = |setting: &str| reports.get(&self.name)?.report.settings.get(setting);
         for (member, Received { report, .. }) in reports.iter() {
             health.listeners.extend(report.listener.clone().map(|it| (member.clone(), it)));
             health.disks.extend(report.disk.clone());
             health.lost_mounts.extend(report.lost_mount.clone());
             health.wrong_key_files.extend(report.wrong_key_file.clone());
+
+            for (setting, value) in &report.settings {
+                if own(setting).is_some_and(|own| own != value) {
+                    let found = DifferingSetting { host: member.clone(), setting: setting.clone() };
+                    health.differing_settings.push(found);
+                }
+            }
         }
         health
     }

@@ -14,7 +14,7 @@ mod tree_scan;
 pub(crate) use registration::Registration;
 
 use crate::cluster::Cluster;
-use crate::cluster::health::{HealthSource, ListenerOffer, WrongKeyFile};
+use crate::cluster::health::{HealthSource, ListenerOffer, SharedSettings, WrongKeyFile};
 use crate::error::Error;
 use crate::node::Node;
 use crate::util::threads::{Shutdown, ThreadGroup};
@@ -43,6 +43,7 @@ impl HealthMonitor {
         mount: Option<PathBuf>,
         listener: Option<Listener>,
         offer: ListenerOffer,
+        settings: SharedSettings,
     ) -> Result<HealthMonitor, Error> {
         let findings = Arc::new(Findings::new(Arc::new(node.clone()), mount, listener));
         let monitor = HealthMonitor { findings, threads: Default::default(), registration: None };
@@ -59,7 +60,7 @@ impl HealthMonitor {
             }
         })?;
 
-        let mut reporter = Reporter::new(node.clone(), offer);
+        let mut reporter = Reporter::new(node.clone(), offer, settings);
         monitor.repeat(move |findings| {
             reporter.report(findings);
             INTERVAL

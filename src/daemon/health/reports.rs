@@ -2,7 +2,7 @@
 
 use super::findings::{Findings, REPORT_LIFETIME, Report};
 use crate::cluster::Cluster;
-use crate::cluster::health::{DiskSpace, ListenerOffer};
+use crate::cluster::health::{DiskSpace, ListenerOffer, SharedSettings};
 use crate::node::Node;
 use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
@@ -21,12 +21,13 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Reporter {
     node: Node,
     listener: ListenerOffer,
+    settings: SharedSettings,
     calls: BTreeMap<ReplicaId, Call>,
 }
 
 impl Reporter {
-    pub fn new(node: Node, listener: ListenerOffer) -> Reporter {
-        Reporter { node, listener, calls: BTreeMap::new() }
+    pub fn new(node: Node, listener: ListenerOffer, settings: SharedSettings) -> Reporter {
+        Reporter { node, listener, settings, calls: BTreeMap::new() }
     }
 
     /// Adds this replica's report to `findings`, and sends it to the reachable peers.
@@ -36,6 +37,7 @@ impl Reporter {
             lost_mount: findings.lost_mount(),
             wrong_key_file: findings.wrong_key_file.lock().clone(),
             listener: Some(self.listener.clone()),
+            settings: self.settings.clone(),
         };
         let text = serde_json::to_string(&report).expect("a report is plain data");
         findings.add_report(self.node.name(), report);

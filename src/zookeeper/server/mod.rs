@@ -46,6 +46,13 @@ impl Server {
         backups: Option<BackupView>,
     ) -> Result<Server, Error> {
         let authenticator = Authenticator::load(&settings)?;
+        if settings.kerberos.removes_realm && settings.sasl_super_users == ["super"] {
+            log::warn!(
+                "the Kerberos principal `super` of this realm passes every ACL: name the \
+                 administrators in zookeeper_sasl_super_users"
+            );
+        }
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime
             .map_err(|error| Error::Other(format!("cannot start the ZooKeeper server: {error}")))?;

@@ -174,4 +174,6 @@ fn another_replica_notices_that_the_tree_is_not_saved() {
 
     operator.runs.sh("echo one > $a$n/backup");
     operator.expect(".keepfs-tree", "failed", "has not been saved for several periods");
+    operator.runs.until("$k status $a | grep 'the setting tree_backup differs between a and b'");
+    assert_eq!(operator.runs.sh("$k status $a | grep -c differs"), "1");
 }

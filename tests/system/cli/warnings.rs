@@ -17,3 +17,19 @@ fn a_token_leaves_the_command_line() {
     let Some(output) = run_in_namespace(script) else { return };
     assert_eq!(output, "keepfs-token-x o\n--cluster=keepfs-token-x /f\n");
 }
+
+#[test]
+fn settings_without_an_effect_are_named() {
+    let script = r#"export KEEPFS_MAX_FILE_SIZE=2MiB
+        up env 2> log; kill $!; wait $!
+        up env KEEPFS_MAX_INODES=5000 2>> log
+        wait_until grep -q max_inodes log; grep -o 'keepfs limits [^`]*' log
+
+        mkdir etc; touch etc/keepfs.toml; mount --bind etc /etc
+        for flag in '' --config=/etc/keepfs.toml; do
+            $keepfs mount --state state $flag $address o 2>&1 | grep -c 'ignores /etc/' || true
+        done
+    "#;
+    let Some(output) = run_in_namespace(script) else { return };
+    assert_eq!(output, "keepfs limits --inodes 5000\n1\n0\n");
+}

@@ -167,6 +167,17 @@ fn the_java_client_gets_the_same_identities_and_refusals_as_from_zookeeper() {
 }
 
 #[test]
+fn a_realm_that_has_the_default_administrator_gets_a_warning() {
+    let Some(realm) = Realm::start() else { return };
+    let keepfs = realm.start_keepfs(&[
+        ("KEEPFS_ZOOKEEPER_SASL_SUPER_USERS", "super"),
+        ("KEEPFS_ZOOKEEPER_KERBEROS_REMOVE_REALM", "true"),
+    ]);
+
+    keepfs.replicas[0].wait_for_log("`super` of this realm passes every ACL");
+}
+
+#[test]
 fn kazoo_logs_in_with_kerberos_or_a_password_on_one_port() {
     let Some(realm) = Realm::start().filter(|_| has_kazoo() && has_python_kerberos()) else {
         return;

@@ -61,6 +61,7 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         | Kind::DiskStalled
         | Kind::ClosedListener
         | Kind::OldEnsemble
+        | Kind::Setting
         | Kind::KeyFile => "member",
         Kind::OwnMountLost | Kind::MountLost | Kind::Offline => "mount",
         Kind::DiskFilling => "disk",
