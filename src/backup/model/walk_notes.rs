@@ -21,6 +21,9 @@ pub(crate) struct Notes {
     pub tagged: PathList,
     /// The entries that each exclude pattern matched.
     pub matches: BTreeMap<String, PathList>,
+    /// Whether a znode was stored without its ACL.
+    #[serde(skip)]
+    pub has_znode_acls: bool,
     /// The mount points that the walk entered.
     #[serde(skip)]
     pub mount_points: Vec<PathBuf>,

@@ -34,6 +34,9 @@ use std::sync::Arc;
 /// were read.
 const PASSES_MAX: usize = 3;
 
+const ZNODE_ACL_WARNING: &str = "the ACLs of znodes are not stored: exclude the znodes, and \
+                                 restore them from a saved tree, such as those of .keepfs-tree";
+
 /// The findings of earlier runs, for comparison in a [`scan`].
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Earlier {
@@ -219,6 +222,7 @@ pub fn scan<T>(
     let mut warnings = excludes::warnings(&strategy.exclude, &notes);
     warnings.extend(strategy.paths.iter().filter_map(|path| without_contents(path)));
     warnings.extend(sources.warnings);
+    warnings.extend(notes.has_znode_acls.then(|| ZNODE_ACL_WARNING.to_owned()));
     let scan = Scan {
         run: describe(task, &selection, tally)?,
         roots: selection.roots.iter().map(|root| lossy(root)).collect(),

@@ -3,6 +3,7 @@
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::{Command, Ino, Kind, RenameMode};
+use crate::util::escape;
 use fuser::{Errno, RenameFlags, ReplyEmpty};
 use std::sync::Arc;
 
@@ -47,6 +48,10 @@ impl Mount {
         } else {
             return reply.error(Errno::EINVAL);
         };
+        if let Err(errno) = self.check_znode_acls(caller, (from, name), (to, new_name)) {
+            return reply.error(errno);
+        }
+
         let removed_dir = match how {
             RenameMode::Replace => self.directory_at(to, new_name),
             RenameMode::NoReplace | RenameMode::Exchange | RenameMode::Claim(_) => None,
@@ -54,6 +59,37 @@ impl Mount {
         let (name, new_name) = (name.into(), new_name.into());
         let command = Command::Rename { from, name, to, new_name, how };
         self.submit_with_dir_locks(caller, [from, to], command, removed_dir, reply);
+    }
+
+    /// Lets only root and its owner rename a file over a protected znode: a descriptor of that
+    /// file would read what clients store there. Warns if the moved znode loses an ACL.
+    fn check_znode_acls(
+        &self,
+        caller: Caller,
+        (from, name): (Ino, &[u8]),
+        (to, new_name): (Ino, &[u8]),
+    ) -> Result<(), Errno> {
+        let tree = self.core.cluster.tree();
+        let znodes = tree.znodes();
+        if znodes.of(from).is_none() {
+            return Ok(());
+        }
+
+        if let Ok(target) = tree.lookup(to, new_name)
+            && znodes.of(target).is_some_and(|it| it.is_protected())
+            && let Some(attributes) = tree.attributes(target)
+            && ![0, self.core.view.attr(&attributes).uid].contains(&caller.uid)
+        {
+            return Err(Errno::EPERM);
+        }
+
+        if let Ok(moved) = tree.lookup(from, name)
+            && znodes.of(moved).is_some_and(|it| it.acl().names_identities())
+        {
+            let path = escape::line(String::from_utf8_lossy(&tree.path(moved).unwrap_or_default()));
+            log::warn!("moving the znode {path} drops its ACL: set it again with a client");
+        }
+        Ok(())
     }
 
     /// Returns the inode of this entry if it is a directory.

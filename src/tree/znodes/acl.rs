@@ -218,6 +218,11 @@ impl AclList {
         self.0.iter().map(|entry| 8 + entry.identity.id.len() as u64).sum()
     }
 
+    /// Returns whether it has an entry other than `world`, which no mode can express.
+    pub fn names_identities(&self) -> bool {
+        !self.0.iter().all(AclEntry::is_world)
+    }
+
     fn world_permissions(&self) -> Permissions {
         let entries = self.0.iter().filter(|entry| entry.is_world());
         entries.fold(Permissions::NONE, |all, entry| all | entry.permissions)

@@ -128,9 +128,7 @@ impl Txn<'_> {
     /// Returns whether the inode `moved` may become the znode `target`. If a client has protected
     /// that, its ACL must not end up on a file that another local user can read or write.
     fn may_take_over(&self, moved: Ino, target: ZnodeView<'_>) -> bool {
-        let is_protected =
-            target.znode.origin == Origin::Client && target.acl().mode(false) & 0o006 != 0o006;
-        !is_protected
+        !target.is_protected()
             || self.main_znode(moved).is_some_and(|moved| {
                 moved.znode.origin == Origin::Mount
                     && [0, target.inode.uid].contains(&moved.inode.uid)

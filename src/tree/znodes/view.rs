@@ -203,6 +203,11 @@ impl<'t> ZnodeView<'t> {
         &self.znode.acl
     }
 
+    /// Returns whether a client has created it, and its ACL keeps others from reading or writing.
+    pub fn is_protected(self) -> bool {
+        self.znode.origin == Origin::Client && self.acl().mode(false) & 0o006 != 0o006
+    }
+
     /// Returns whether the caller has at least one of the `wanted` permissions.
     pub fn allows(self, caller: &Credentials, wanted: Permissions) -> bool {
         self.effective_acl().allows(caller, wanted)

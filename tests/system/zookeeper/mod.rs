@@ -25,6 +25,7 @@ mod logins;
 mod migration_guide;
 mod mount;
 mod ordering;
+mod protection;
 mod quotas;
 mod read_only;
 mod recipes;

@@ -65,6 +65,11 @@ impl TreeEntry {
         self.tree.read(self.inode.ino, 0, usize::MAX).ok().map(ContentSource::Memory)
     }
 
+    /// Returns whether it is a znode whose ACL its mode cannot bring back.
+    pub fn loses_acl(&self) -> bool {
+        self.tree.znodes().of(self.inode.ino).is_some_and(|it| it.acl().names_identities())
+    }
+
     pub fn node(&self) -> Node {
         let Attributes { ino, kind, mode, links, ctime, .. } = self.inode;
         let name = self.path.file_name().unwrap_or_default().as_bytes();

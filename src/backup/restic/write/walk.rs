@@ -96,6 +96,9 @@ impl Walk {
             // A failure above a root is reported for the root.
             Found::Ancestor(entry) => describer.describe(entry).ok(),
             Found::InTree(it) => {
+                if it.loses_acl() {
+                    describer.tally.notes().has_znode_acls = true;
+                }
                 describer.admit(Entry { node: it.node(), open: it.content(), path: it.path })
             }
             Found::OnDisk(Ok(entry)) => describer.entry(entry),
