@@ -239,6 +239,7 @@ impl Backup {
             Some(cluster.clone()),
             &config,
         )?;
+        backup.ingest.bulk.get_or_init(|| bulk.clone());
         let runs =
             run::Runs::start(backup.runs_config(config.location.clone(), key_file), client, &root)?;
         let runs = Arc::new(runs);

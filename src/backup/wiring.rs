@@ -268,6 +268,7 @@ impl Wiring<'_> {
             threads: self.threads.clone(),
             committer,
             on_abort: OnceLock::new(),
+            bulk: OnceLock::new(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod acceptance;
 pub(crate) mod commit;
+mod key_search;
 pub(crate) mod sink;
 pub(crate) mod stream;
 pub(crate) mod writer;

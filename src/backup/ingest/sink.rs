@@ -7,6 +7,7 @@
 //! The engine treats a read error as the end of the stream, so a [`StreamDigest`] records what was
 //! really delivered and how the stream ended.
 
+use super::key_search::KeySearch;
 use crate::backup::file_id::{FileId, Hasher};
 use crate::backup::metrics::Metrics;
 use crate::backup::truncation::TruncationChecker;
@@ -103,6 +104,7 @@ pub struct StreamDigest {
     digest: Hasher,
     /// The reason why the stream may be incomplete.
     pub flaw: Option<String>,
+    pub has_cluster_key: bool,
     /// `None` while the stream is open.
     pub end: Option<StreamEnd>,
 }
@@ -131,6 +133,7 @@ pub struct StreamInput {
     digest: Arc<Mutex<StreamDigest>>,
     metrics: Arc<Metrics>,
     checker: TruncationChecker,
+    key_search: Option<KeySearch>,
     current: Vec<u8>,
     /// The number of bytes of `current` that the engine has read.
     consumed: usize,
@@ -151,6 +154,7 @@ impl StreamInput {
         stopping: Receiver<()>,
         store_errors: Receiver<Error>,
         metrics: Arc<Metrics>,
+        key_search: Option<KeySearch>,
     ) -> (StreamInput, Arc<Mutex<StreamDigest>>) {
         let digest = Arc::new(Mutex::new(StreamDigest::default()));
         let now = Instant::now();
@@ -162,6 +166,7 @@ impl StreamInput {
             digest: digest.clone(),
             metrics,
             checker: TruncationChecker::start(),
+            key_search,
             current: Vec::new(),
             consumed: 0,
             next_offset: 0,
@@ -225,6 +230,7 @@ impl StreamInput {
             let mut witness = self.digest.lock();
             witness.bytes += length;
             witness.digest.update(&data);
+            witness.has_cluster_key |= self.key_search.as_mut().is_some_and(|it| it.finds(&data));
         }
         self.checker.write(&data);
         self.metrics.add_written(length);

@@ -9,6 +9,7 @@
 
 use super::acceptance;
 use super::commit::{Committer, SnapshotCommit, StoreErrorChannel};
+use super::key_search::{self, KeySearch};
 use super::sink::{Origin, Sink, StreamDigest, StreamEnd, StreamInput, StreamOp, WriterReply};
 use super::writer::Writer;
 use crate::backup::catalog::{Catalog, newest_first};
@@ -20,6 +21,7 @@ use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::strategy::{STREAM, StorageOptions};
 use crate::cluster::streams::{StoredStream, StreamSink};
 use crate::error::Error;
+use crate::peers::rpc::bulk::Bulk;
 use crate::tree::TRUST_XATTR;
 use crate::util::threads::Spawner;
 use crossbeam_channel::{Receiver, bounded, select, unbounded};
@@ -41,6 +43,8 @@ pub struct StreamIngest {
     pub threads: Spawner,
     /// Set by the scheduler, which starts later.
     pub on_abort: OnceLock<Box<OnAbort>>,
+    /// The source of the current cluster key, if there is a cluster.
+    pub bulk: OnceLock<Bulk>,
 }
 
 impl StreamIngest {
@@ -138,6 +142,7 @@ impl Stream {
             ingest.threads.shutdown().receiver().clone(),
             error_receiver.clone(),
             ingest.metrics.clone(),
+            ingest.bulk.get().map(|bulk| KeySearch::new(bulk.keyring().signs())),
         );
         ingest.write_locks.wait(&self.host);
         let stored = self.store(input, &digest, (error_sender, error_receiver));
@@ -189,7 +194,9 @@ impl Stream {
             let flaw = stream_digest.lock().flaw.clone().or(unpacked.flaw);
             draft.reason = acceptance::suspect_reason(flaw, shrinkage);
             let shrink_warning = self.shrink_warning(draft.bytes).filter(|_| !is_outsider);
-            draft.warning = shrink_warning.or(unpacked.warning);
+            let key_warning = stream_digest.lock().has_cluster_key.then_some(key_search::WARNING);
+            let warnings = [key_warning.map(String::from), shrink_warning.or(unpacked.warning)];
+            draft.warning = warnings.into_iter().flatten().reduce(|all, it| all + "; " + &it);
             draft.writer.clone_from(&self.writer.name);
             draft.expanded = (unpacked.entries > 0).then_some(unpacked.entries);
             draft.directory = self.origin == Origin::Directory;

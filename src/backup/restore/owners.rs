@@ -11,6 +11,7 @@ use std::fmt;
 #[derive(Default)]
 pub(crate) struct Owners {
     by_name: bool,
+    entries_with_acls: u64,
     /// `None` if the name has the saved id here.
     seen: BTreeMap<SavedOwner, Option<ChangedOwner>>,
 }
@@ -46,11 +47,14 @@ pub(crate) struct ChangedOwner {
 impl Owners {
     /// With `by_name`, entries get the ids that their owners' names have on this host.
     pub fn new(by_name: bool) -> Owners {
-        Owners { by_name, seen: BTreeMap::new() }
+        Owners { by_name, ..Owners::default() }
     }
 
     /// Takes the names out of `entry`, and leaves the ids that it is restored with.
     pub(super) fn resolve(&mut self, entry: &mut Entry) {
+        let has_acl = entry.attributes.iter().any(|(name, _)| name.starts_with("system.posix_acl"));
+        self.entries_with_acls += u64::from(has_acl);
+
         let OwnerNames { user, group } = OwnerNames::take_from(entry);
         if let Some((uid, gid)) = entry.owner {
             entry.owner = Some((self.id(Kind::User, user, uid), self.id(Kind::Group, group, gid)));
@@ -74,6 +78,19 @@ impl Owners {
     /// Returns `false` if owners were to be mapped by name, and this host lacks one of the names.
     pub fn is_complete(&self) -> bool {
         !self.by_name || self.changed().all(|changed| changed.mapped)
+    }
+
+    /// Returns a warning if ids seem to differ here, and ACLs were restored. A snapshot has no
+    /// names for the ids in those.
+    pub fn acl_warning(&self) -> Option<String> {
+        let count = self.entries_with_acls;
+        let ids_differ = self.by_name || self.changed().next().is_some();
+
+        (count > 0 && ids_differ).then(|| {
+            format!(
+                "the ACLs of {count} entries keep their saved ids: check them with `getfacl -Rs`"
+            )
+        })
     }
 
     /// Returns whether mapping by name would have changed an owner.

@@ -85,6 +85,7 @@ pub fn preview_node(
             let note = "matches are those of the last run; the node's host shows current ones";
             preview.note = Some(note.into());
         }
+        preview.warnings.extend(task.password_warning().map(String::from));
         preview
     };
     backup_dir.tasks(node).0.iter().filter(|task| !task.is_of_streams()).map(preview).collect()

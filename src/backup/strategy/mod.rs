@@ -19,6 +19,7 @@ mod keep;
 mod lists;
 mod name;
 mod parse;
+mod password;
 pub(crate) mod path_pattern;
 mod period;
 mod released;

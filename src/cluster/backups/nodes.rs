@@ -99,7 +99,7 @@ pub(crate) enum ProblemKind {
     Prune,
     RecoveryKey,
     Unreviewed,
-    /// The last snapshot of a task has a warning.
+    /// A task, or its last snapshot, has a warning.
     Snapshot,
     /// Its `status` reports a failure that no other problem explains. Older replicas send it.
     Status,

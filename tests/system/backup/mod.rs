@@ -21,6 +21,7 @@ mod status;
 mod strategy;
 mod streams;
 mod tree;
+mod warnings;
 
 use crate::support::{self, can_mount, eventually, has_programs};
 use fixture::{BackupFixture, CREATE_SPECIAL_FILES, LIST, SOON};

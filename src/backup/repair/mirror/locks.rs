@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::util::threads::Shutdown;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// Time limit for the renewals of one sync. New snapshots wait meanwhile.
@@ -82,6 +83,18 @@ fn retention(bucket: &Bucket, sample: &str) -> Result<Option<Retention>, Error> 
                 bucket.url()
             )))
         }
-        DefaultRetention::Hidden | DefaultRetention::None => Ok(None),
+        // Such credentials are common for a bucket without locks, so this is no failure.
+        DefaultRetention::Hidden => {
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                log::warn!(
+                    "if {} locks objects, their locks will run out: the credentials lack \
+                     s3:GetBucketObjectLockConfiguration",
+                    bucket.url()
+                );
+            });
+            Ok(None)
+        }
+        DefaultRetention::None => Ok(None),
     }
 }

@@ -9,12 +9,14 @@ use crate::backup::model::manifest::timestamp;
 use crate::backup::strategy::Strategy;
 use crate::backup::strategy::task::Task;
 use crate::cluster::backups::{Health, Problem, ProblemKind};
-use crate::tree::UNREVIEWED;
+use crate::tree::{UNREVIEWED, is_tree_node_name};
 use crate::util::escape;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
 /// The longest that a scheduled backup may be late before that is an alarm.
 const LATE_MAX: SignedDuration = SignedDuration::from_hours(24);
+/// The age of the last stream from which a node without any deadline gets a notice.
+const SILENCE_MAX: SignedDuration = SignedDuration::from_hours(48);
 
 /// The decision on one node, with its reasons.
 pub(crate) struct Verdict {
@@ -93,6 +95,7 @@ impl NodeRecord {
             review.host();
             review.strategy();
             review.tasks();
+            review.silence(now);
             review.copies();
             review.upkeep();
         }
@@ -167,6 +170,12 @@ impl Review<'_> {
             self.fail_with_alarm(ProblemKind::Strategy, format!("strategy, {fault}"));
         }
 
+        for task in &record.declared {
+            if let Some(warning) = task.password_warning() {
+                self.notice(ProblemKind::Snapshot, format!("{}: {warning}", task.name));
+            }
+        }
+
         for stopped in record.reviewed.iter().filter(|it| it.successor.is_none()) {
             let message = format!(
                 "an observer's unreviewed edit has stopped the task {}: review `strategy`, and \
@@ -213,6 +222,29 @@ impl Review<'_> {
             if let Some((deadline, task)) = deadlines.min_by_key(|(deadline, _)| deadline.at) {
                 self.alarm(deadline.message, Onset::At(deadline.at), Some(task));
             }
+        }
+    }
+
+    /// Notes that the writers of a node have stopped, if no setting says how often they write.
+    fn silence(&mut self, now: Timestamp) {
+        let record = self.record;
+        let has_no_limit = |it: &Task| {
+            it.is_of_streams() && it.strategy.alarm.is_none() && it.strategy.period.is_none()
+        };
+        // The tree is saved only when it changes.
+        let may_rest = record.paused.is_some() || is_tree_node_name(record.name.as_bytes());
+        if may_rest || !record.declared.iter().all(has_no_limit) {
+            return;
+        }
+
+        let times = record.tasks.iter().filter_map(|it| parse_time(&it.record.good.as_ref()?.at));
+        if let Some(last) = times.max().filter(|last| now.duration_since(*last) > SILENCE_MAX) {
+            let message = format!(
+                "no backup since {}, and no alarm is set: add one to its `strategy`, as in \
+                 `stream alarm=8d`, or pause the node",
+                timestamp(last)
+            );
+            self.notice(ProblemKind::Snapshot, message);
         }
     }
 

@@ -203,3 +203,23 @@ fn a_task_is_overdue_one_period_and_at_most_a_day_after_it_was_due() {
         assert_eq!(at.to_string(), expected, "{settings}");
     }
 }
+
+#[test]
+fn streams_that_have_stopped_get_a_notice_unless_that_is_expected() {
+    let stop = |node: &mut NodeRecord| {
+        node.declared.clear();
+        node.tasks[0].task = Task::of_streams();
+        node.tasks[0].record.good.as_mut().unwrap().at = "2026-12-26T00:00:00Z".into();
+    };
+
+    check("ok", "ok", 0, |it| it.declared.clear());
+    check("warning", "ok", 0, stop);
+    check("ok", "ok", 0, |it| {
+        stop(it);
+        it.declared = vec![task("stream alarm=8d")];
+    });
+    check("ok", "ok", 0, |it| {
+        stop(it);
+        it.name = crate::tree::TREE_NODE.into();
+    });
+}

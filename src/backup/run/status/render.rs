@@ -111,6 +111,7 @@ pub fn restore_report(
     line(&mut text, "entries", restored.entries);
     line(&mut text, "size", bytes(restored.bytes));
     owners.changed().take(MISSING_MAX).for_each(|changed| line(&mut text, "owner", changed));
+    owners.acl_warning().iter().for_each(|warning| line(&mut text, "warning", warning));
     for missing in restored.missing.iter().take(MISSING_MAX) {
         line(&mut text, "missing", format!("{}: {}", missing.path, missing.why));
     }

@@ -142,6 +142,7 @@ impl Summary<'_> {
 
     fn print_owners(&self) {
         self.owners.changed().for_each(|changed| print_error(changed.to_string()));
+        self.owners.acl_warning().into_iter().for_each(print_error);
 
         if self.owners.could_map() {
             print_error("--owners-by-name gives files the ids that their owners have here");

@@ -280,3 +280,17 @@ fn locks_keep_their_mode_and_a_deleted_node_leaves_the_bucket() {
     runs.sh(&format!("{KEEPFS} backup delete --at $a $(basename $n)"));
     eventually("the bucket is empty", SOON, || server.state().objects.is_empty());
 }
+
+#[test]
+fn credentials_that_cannot_see_object_locks_get_a_warning() {
+    if !can_mount() {
+        return;
+    }
+    let server = Server::start(None);
+    server.state().hides_lock_rule = true;
+    let all = [LONG_TIMEOUTS, &settings(&server)].concat();
+    let runs = BackupFixture::on(Cluster::start_with(1, all.leak()));
+
+    runs.sh("cp $s/one $a$n/backup");
+    runs.cluster.replicas[0].wait_for_log("their locks will run out");
+}

@@ -30,6 +30,7 @@ pub struct State {
     /// The reply to `?object-lock`, and the headers of every reply.
     pub lock_rule: String,
     pub headers: &'static str,
+    pub hides_lock_rule: bool,
     /// The body of each `?retention` request.
     pub renewals: Vec<String>,
     stopped: bool,
@@ -134,7 +135,7 @@ impl State {
             );
         }
         if target.contains("?object-lock") {
-            return (200, self.lock_rule.clone().into());
+            return (if self.hides_lock_rule { 403 } else { 200 }, self.lock_rule.clone().into());
         }
         if target.contains("?retention") {
             self.renewals.push(String::from_utf8(body).unwrap());

@@ -33,7 +33,7 @@ export const PROBLEMS = {
   prune: { tone: 'warn', title: 'Old snapshots are not pruned' },
   recovery_key: { tone: 'warn', title: 'There is no recovery key' },
   unreviewed: { tone: 'warn', title: 'An edit awaits review' },
-  snapshot: { tone: 'warn', title: 'The last snapshot has a warning' },
+  snapshot: { tone: 'warn', title: 'A task has a warning' },
 };
 
 export const toneOf = (state) => TONES[state];
