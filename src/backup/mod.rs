@@ -367,7 +367,9 @@ impl Backup {
     /// Returns `None` without a scheduler.
     fn survey(&self) -> Option<run::status::record::Survey> {
         let backup_dir = self.runs.as_ref()?.backup_dir();
-        Some(run::status::record::Survey::take(backup_dir, self.catalog.clone(), &self.overview))
+        let survey =
+            run::status::record::Survey::take(backup_dir, self.catalog.clone(), &self.overview);
+        Some(survey.seen_from_here())
     }
 }
 

@@ -24,7 +24,8 @@ const RUNS_MAX: usize = 200;
 
 pub fn list(reporter: &Reporter, overview: &Overview) -> NodeList {
     let all = reporter.backup_dir.nodes();
-    let survey = Survey::take(reporter.backup_dir.clone(), reporter.catalog.clone(), overview);
+    let survey = Survey::take(reporter.backup_dir.clone(), reporter.catalog.clone(), overview)
+        .seen_from_here();
     let runs = (RUNS_IN_ALL / all.len().max(1)).clamp(RUNS_MIN, RUNS_MAX);
     let report =
         |node: &Node| NodeFacts { reporter, node, record: survey.record(node) }.report(runs);

@@ -1,7 +1,8 @@
 //! Tests of backups and restores that succeed, but need a warning.
 
 use super::fixture::BackupFixture;
-use crate::support::{has_programs, is_root};
+use crate::support::cluster::Cluster;
+use crate::support::{can_mount, has_programs, is_root};
 
 #[test]
 fn the_cluster_key_in_a_stream_and_a_password_in_a_command_are_reported() {
@@ -34,4 +35,21 @@ fn a_restore_by_name_says_that_acls_keep_their_ids() {
     let restore = |rest| runs.sh(&format!("$k backup restore --at $a web:$s {rest} 2>&1"));
     assert!(!restore("$s.same").contains("ACLs"));
     assert!(restore("$s.mapped --owners-by-name").contains("the ACLs of 1 entries keep"));
+}
+
+#[test]
+fn a_copy_stops_counting_as_soon_as_its_replica_is_unreachable() {
+    if !can_mount() {
+        return;
+    }
+    let settings = &[("KEEPFS_SESSION_TIMEOUT", "40s"), ("KEEPFS_ELECTION_TIMEOUT", "2s")];
+    let mut runs = BackupFixture::on(Cluster::start_with(3, settings));
+    runs.cluster.transfer_leadership(0);
+    runs.sh("echo dump > $a$n/backup");
+    runs.until("$k backup matrix --at $a | grep web");
+
+    runs.cluster.replicas[2].kill();
+    runs.until("$k status $a | grep 'replica c is unreachable'");
+    assert!(runs.sh("$k backup status --at $a").contains("2 of 3, c=away"));
+    runs.fails("$k backup matrix --at $a", "away");
 }

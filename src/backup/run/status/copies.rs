@@ -61,8 +61,7 @@ impl Copies {
             if let Some(copy) = self.row.copies.get_mut(&holder.replica)
                 && matches!(&*copy.state, "behind" | "unknown")
             {
-                let is_active = reports.is_active(&holder.replica);
-                copy.state = if is_active { "ok" } else { "away" }.into();
+                copy.state = if reports.is_away(&holder.replica) { "away" } else { "ok" }.into();
             }
         }
     }

@@ -8,6 +8,7 @@ use super::files::BackupDir;
 use crate::backup::model::manifest::Verified;
 use crate::backup::repair::overview::NodeOverview;
 use crate::backup::transfer::peers::{BucketStatus, COPIES, CopyStatus, LOCATION};
+use crate::cluster::Status;
 use crate::error::Error;
 use crate::tree::Ino;
 use crate::util::escape;
@@ -141,7 +142,9 @@ pub fn publish(
 
 /// Builds one row per node, sorted by name, from the states that the replicas published.
 pub fn rows(backup_dir: &BackupDir, all: &BTreeMap<String, NodeOverview>) -> Vec<Row> {
-    CopyReports::read(backup_dir).rows(all)
+    let mut reports = CopyReports::read(backup_dir);
+    reports.mark_unreachable(backup_dir);
+    reports.rows(all)
 }
 
 /// What the replicas have published about their copies, sorted by replica.
@@ -150,6 +153,8 @@ pub(crate) struct CopyReports(Vec<ReplicaReport>);
 struct ReplicaReport {
     name: String,
     is_active: bool,
+    /// Whether its copies do not count. A dead replica is active until its session expires.
+    is_away: bool,
     nodes: BTreeMap<String, CopyStatus>,
 }
 
@@ -158,9 +163,24 @@ impl CopyReports {
         let report = |name: String| {
             let json = backup_dir.read(Ino::BACKUP, &format!("{COPIES}{name}")).unwrap_or_default();
             let nodes = serde_json::from_slice(&json).unwrap_or_default();
-            ReplicaReport { is_active: backup_dir.is_active(&name), name, nodes }
+            let is_active = backup_dir.is_active(&name);
+            ReplicaReport { is_active, is_away: !is_active, name, nodes }
         };
         CopyReports(backup_dir.replicas().into_iter().map(report).collect())
+    }
+
+    /// Stops counting the copies on the replicas that this one does not reach. Without a quorum, it
+    /// may be the one that is cut off, and so cannot tell.
+    pub fn mark_unreachable(&mut self, backup_dir: &BackupDir) {
+        let Status { members, quorum: true, .. } = backup_dir.0.status() else { return };
+
+        for report in &mut self.0 {
+            report.is_away |= members.iter().any(|it| it.name == report.name && !it.reachable);
+        }
+    }
+
+    pub fn is_away(&self, replica: &str) -> bool {
+        self.0.iter().any(|report| report.name == replica && report.is_away)
     }
 
     pub fn is_active(&self, replica: &str) -> bool {
@@ -181,7 +201,7 @@ impl CopyReports {
                 return Copy { state: "unknown".into(), verified: None };
             };
             let state = match here.missing {
-                _ if !report.is_active => "away",
+                _ if report.is_away => "away",
                 0 if is_newest(&here.snapshot) => OK,
                 _ if here.elsewhere => "elsewhere",
                 0 => "behind",

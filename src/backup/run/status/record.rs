@@ -116,6 +116,13 @@ impl Survey {
         }
     }
 
+    /// Adds what only this replica knows. That suits an answer, but not the files in the tree,
+    /// which would change with every lost connection.
+    pub fn seen_from_here(mut self) -> Survey {
+        self.copy_reports.mark_unreachable(&self.backup_dir);
+        self
+    }
+
     pub fn record(&self, node: &Node) -> NodeRecord {
         let (declared, faults) = self.backup_dir.tasks(node);
         self.record_with(node, History::load(&self.backup_dir, node), &declared, &faults)
