@@ -149,8 +149,13 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
     }
 
     let (progress, dry_run) = (ProgressBar::new_spinner(), action.is_read_only());
+    let is_root = if site.is_remote() {
+        path == Path::new("/")
+    } else {
+        locate(&path)?.1.as_os_str().is_empty()
+    };
     let printer =
-        Printer { json, dry_run, progress, rows: Cell::new(0), users: RefCell::default() };
+        Printer { json, dry_run, is_root, progress, rows: Cell::new(0), users: RefCell::default() };
     let emit = &|output| printer.print(output);
     let request =
         |path: &Path| Request { path: path.as_os_str().as_encoded_bytes().into(), action };
@@ -234,6 +239,8 @@ fn describe_outside(outside: &Outside, command: &CommandRow) -> String {
 struct Printer {
     json: bool,
     dry_run: bool,
+    /// Whether the path is the root of a mount, where any write anywhere is the last command.
+    is_root: bool,
     progress: ProgressBar,
     rows: Cell<u64>,
     /// The names of user ids on this host.
@@ -314,6 +321,14 @@ impl Printer {
                 ),
                 None => "the history shows no earlier change of this path".into(),
             });
+        }
+
+        if self.is_root && report.reverted.is_some() && summary.created == 0 {
+            let way_back = if self.dry_run { "" } else { "; undo a listed path to take this back" };
+            lines.push(format!(
+                "warning: the last command in the whole tree removed nothing: to get removed files \
+                 back, undo their own paths{way_back}"
+            ));
         }
 
         let note = if self.dry_run { " (dry run: nothing was changed)" } else { "" };

@@ -1,4 +1,4 @@
-//! Tests of what a daemon does about arguments and settings that would silently do harm.
+//! Tests of what keepfs does about arguments and settings that would silently do harm.
 
 use crate::hosts::run_in_namespace;
 
@@ -32,4 +32,16 @@ fn settings_without_an_effect_are_named() {
     "#;
     let Some(output) = run_in_namespace(script) else { return };
     assert_eq!(output, "keepfs limits --inodes 5000\n1\n0\n");
+}
+
+#[test]
+fn an_undo_of_the_whole_tree_warns_if_it_brings_nothing_back() {
+    let script = r#"up env; echo precious > k/f; rm k/f
+        $keepfs undo -n k | grep -c warning || true
+        echo later > k/log
+        $keepfs undo k | grep -c warning
+        $keepfs undo k/log >&2; $keepfs undo k/f >&2; cat k/f k/log
+    "#;
+    let Some(output) = run_in_namespace(script) else { return };
+    assert_eq!(output, "0\n1\nprecious\nlater\n");
 }
