@@ -32,8 +32,8 @@ mod names;
 #[doc(hidden)]
 pub use crate::compat::client::*;
 
-pub(crate) use crate::tree::REREGISTER_XATTR;
 pub use crate::tree::{BIND_XATTR, FENCE_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
+pub(crate) use crate::tree::{REREGISTER_XATTR, SQUASH_XATTR, TRUST_XATTR};
 pub use changes::{ChangedPaths, Changes};
 pub use locks::{LockRequest, Locks, Target};
 

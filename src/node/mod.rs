@@ -67,8 +67,8 @@ pub use crate::cluster::{
     Answer, Cluster, Done, Event, Failure, MemberStatus, SessionCallback, Status,
 };
 pub use crate::peers::identity::token::PREFIX as TOKEN_PREFIX;
+pub(crate) use crate::tree::{Binding, Ino, NOBODY, Scope, Subtrees, check_name};
 pub use crate::tree::{CLAIMED, Member, Program, ReplicaId, TOKEN_LIFE_MAX, TokenTerms, TokenView};
-pub(crate) use crate::tree::{Ino, NOBODY, Scope, Subtrees, check_name};
 pub use api::clients::NodeClient;
 pub use client_state::DetachedClient;
 pub(crate) use history::HistoryLimits;

@@ -14,6 +14,7 @@ mod rebuild;
 mod report;
 mod restore;
 mod schedule;
+mod store;
 mod times;
 
 pub(super) use restore::progress_bar;
@@ -30,8 +31,8 @@ use std::process::ExitCode;
 /// Manage backups and restore files.
 ///
 /// Each subcommand contacts a daemon on this host and must be run as root or as the daemon's user.
-/// On an observer, or with --cluster, it contacts a remote replica; `schedule`, `forget`, `delete`,
-/// `pause`, `resume`, `rebuild-catalog` and `key` do not support that.
+/// On an observer, or with --cluster, it contacts a remote replica; `forget`, `delete`, `pause`,
+/// `resume`, `rebuild-catalog` and `key` do not support that. `schedule` and `store` need a mount.
 ///
 /// Exit codes: 0 success; 1 an error or a problem with the backups, such as a failed run, an
 /// incomplete restore, or a node whose last backup failed.
@@ -43,6 +44,7 @@ use std::process::ExitCode;
 #[command(after_help = "\
 Examples:
   keepfs backup schedule /etc                    back up /etc of this host every night
+  keepfs backup store db1 -- pg_dump app         back up a dump
   keepfs backup status                           show the backup status of all nodes
   keepfs backup list web1                        list the snapshots of web1
   keepfs backup ls web1:/etc                     list /etc in the newest snapshot
@@ -96,6 +98,7 @@ enum BackupCommand {
     Find(compare::FindArgs),
     Restore(restore::Args),
     Schedule(schedule::Args),
+    Store(store::Args),
     /// Run a node's backups now and wait for them to finish.
     ///
     /// The backups run on the node's host. Ctrl-C stops waiting but does not cancel the run.
@@ -197,16 +200,19 @@ Examples:
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
+    if let BackupCommand::Store(what) = &args.verb {
+        return store::run(&args.site, what, args.json).map(|()| ExitCode::SUCCESS);
+    }
     times::show(&args.verb);
 
     let daemon = if args.site.is_remote() && args.site.at.given().is_none() {
         let config = args.site.observer_config(ObserverKind::Reader)?;
         Daemon::Remote(config.replicas, config.certificate)
     } else {
-        args.site.at.daemon().or_else(|error| match &args.verb {
-            BackupCommand::Schedule(what) => Err(what.advice_for_observer().unwrap_or(error)),
-            _ => through_observer(&args.site.at).unwrap_or(Err(error)),
-        })?
+        args.site
+            .at
+            .daemon()
+            .or_else(|error| through_observer(&args.site.at).unwrap_or(Err(error)))?
     };
     run_subcommand(args, daemon.clone()).map_err(|error| daemon.refusal_or(error))
 }
@@ -239,7 +245,8 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Pause { node } => set_paused(&daemon, node, true, args.json)?,
         BackupCommand::Resume { node } => set_paused(&daemon, node, false, args.json)?,
         BackupCommand::Restore(what) => restore::run(&daemon, what, args.json)?,
-        BackupCommand::Schedule(what) => schedule::run(&daemon, what, args.json)?,
+        BackupCommand::Schedule(what) => schedule::run(&daemon, &args.site, what, args.json)?,
+        BackupCommand::Store(_) => unreachable!("it needs no daemon"),
         BackupCommand::Run { node, what } => {
             run_job(&daemon, Verb::BackupRun, node, what, args.json)?
         }

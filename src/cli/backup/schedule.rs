@@ -3,9 +3,11 @@
 use crate::admin::{Daemon, Verb, find_mount};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{self, Strategy};
-use crate::cli::print_line;
+use crate::cli::target::TargetArgs;
+use crate::cli::{at, print_error, print_line};
 use crate::cluster::Status;
 use crate::error::Error;
+use crate::node::Binding;
 use crate::util::escape;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -15,9 +17,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Back up files of this replica's host on a schedule.
+/// Back up files of this host on a schedule.
 ///
-/// Adds a line to /backup/node/NODE/strategy in the replica's mount, and then reports as `keepfs
+/// Adds a line to /backup/node/NODE/strategy in this host's mount, and then reports as `keepfs
 /// backup check NODE` does. Edit that file to change or remove the schedule. Repeating the command
 /// changes nothing.
 #[derive(clap::Args)]
@@ -38,20 +40,19 @@ pub struct Args {
     /// Leave out the files that match this .gitignore pattern. Repeatable.
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
-    /// Name of the backup node [default: the replica's name].
+    /// Name of the backup node [default: this host's name].
     #[arg(long)]
     node: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
 enum ScheduleError {
-    #[error("the replica has no mount of the whole tree")]
+    #[error("this host has no mount of the whole tree")]
     NoMount,
-    #[error(
-        "this host is an observer. Run its `keepfs mount` with --backups, create the directory \
-         {directory}, and add this line to the file `strategy` in it: {line}"
-    )]
-    Observer { directory: PathBuf, line: String },
+    #[error("this needs a mount, and does not work with --cluster or KEEPFS_CLUSTER")]
+    Remote,
+    #[error("this observer has not offered backups yet; it does so when mounted with --backups")]
+    NoAgent,
     #[error("a strategy cannot hold {0:?}, which has control characters or is not UTF-8")]
     NotText(OsString),
     #[error("{0}")]
@@ -72,12 +73,9 @@ impl From<ScheduleError> for Error {
     }
 }
 
-pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
+pub fn run(daemon: &Daemon, site: &TargetArgs, args: &Args, json: bool) -> Result<bool, Error> {
     let line = args.strategy_line()?;
-    let replica = daemon.request::<Status>(Verb::Status, Value::Null)?.name;
-    let mounts: Vec<PathBuf> = daemon.request(Verb::MountList, Value::Null)?;
-    let mount = mounts.iter().find(|point| find_mount::is_mounted(point));
-    let backup = mount.ok_or(ScheduleError::NoMount)?.join("backup");
+    let Host { name: host, backup } = Host::find(daemon, site)?;
     let parse = |text: &[u8]| -> Result<Vec<Task>, strategy::Fault> {
         let find = |name: &str| fs::read(backup.join("strategy").join(name)).ok();
         strategy::parse_tasks(text, &find).into_iter().collect()
@@ -85,8 +83,8 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
     let new = parse(line.as_bytes()).map_err(|fault| ScheduleError::Invalid(fault.why))?;
     let new = new.first().expect("a valid line is a task");
 
-    let node = args.node.as_ref().unwrap_or(&replica);
-    let file = register(&backup, node, &replica)?.join("strategy");
+    let node = args.node.as_ref().unwrap_or(&host);
+    let file = register(&backup, node, &host)?.join("strategy");
     let text = read_or_empty(&file)?;
     let old =
         parse(&text).map_err(|fault| ScheduleError::InvalidFile { file: file.clone(), fault })?;
@@ -101,23 +99,47 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
     if !json {
         print_line(escape::line(format_args!("Scheduled in {}.", file.display())));
     }
+    if matches!(daemon, Daemon::Remote(..)) && new.strategy.keep.is_some() {
+        print_error("an observer's --keep applies once a replica removes the node's `.unreviewed`");
+    }
     // This node's strategy is valid. The report may also list the errors of other nodes.
     super::check::run(daemon, Some(node), json)?;
     Ok(true)
 }
 
-impl Args {
-    /// Returns an error that says how to schedule the backup, if this host is only an observer.
-    pub(super) fn advice_for_observer(&self) -> Option<Error> {
-        let mount = find_mount::observer_only()?;
-        let node = self.node.clone().or_else(|| Some(find_mount::status(&mount).ok()?.name))?;
-        let directory = mount.join("backup/node").join(node);
-        Some(match self.strategy_line() {
-            Ok(line) => ScheduleError::Observer { directory, line }.into(),
-            Err(error) => error,
-        })
-    }
+/// The replica or observer whose files are to be backed up.
+struct Host {
+    name: String,
+    /// `/backup` in its mount.
+    backup: PathBuf,
+}
 
+impl Host {
+    fn find(daemon: &Daemon, site: &TargetArgs) -> Result<Host, Error> {
+        if let Daemon::Local(_) = daemon {
+            let name = daemon.request::<Status>(Verb::Status, Value::Null)?.name;
+            let mounts: Vec<PathBuf> = daemon.request(Verb::MountList, Value::Null)?;
+            let mount = mounts.iter().find(|point| find_mount::is_mounted(point));
+            return Ok(Host { name, backup: mount.ok_or(ScheduleError::NoMount)?.join("backup") });
+        }
+        if site.is_remote() && site.at.given().is_none() {
+            return Err(ScheduleError::Remote.into());
+        }
+
+        let mount = site.at.mount()?;
+        let host = Host { name: find_mount::status(&mount)?.name, backup: mount.join("backup") };
+        let strategies = host.backup.join("strategy");
+        if at::is_missing(&strategies) {
+            return Err(ScheduleError::NoMount.into());
+        }
+        if at::is_missing(&strategies.join(Binding::file_name(&host.name))) {
+            return Err(ScheduleError::NoAgent.into());
+        }
+        Ok(host)
+    }
+}
+
+impl Args {
     fn strategy_line(&self) -> Result<String, Error> {
         let mut line = String::from("auto");
         let mut add = |key: &str, value: &OsStr| {
@@ -146,13 +168,13 @@ fn absolute(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Returns the node's directory, creating it if needed. Fails if another host runs the node.
-fn register(backup: &Path, node: &str, replica: &str) -> Result<PathBuf, Error> {
+fn register(backup: &Path, node: &str, this_host: &str) -> Result<PathBuf, Error> {
     crate::node::check_name(node).map_err(|_| ScheduleError::NodeName(node.to_owned()))?;
     let directory = backup.join("node").join(node);
     let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&directory);
     created.map_err(Error::file("create", &directory))?;
     match strategy::host_name(&read_or_empty(&directory.join("host"))?) {
-        Some(host) if host != replica => {
+        Some(host) if host != this_host => {
             Err(ScheduleError::OtherHost { node: node.to_owned(), host }.into())
         }
         _ => Ok(directory),

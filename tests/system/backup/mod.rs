@@ -18,6 +18,7 @@ mod scenarios;
 mod secrets;
 mod spool;
 mod status;
+mod store;
 mod strategy;
 mod streams;
 mod tree;

@@ -44,7 +44,6 @@ fn a_schedule_runs_and_keeps_the_other_lines() {
     let token = host.sh("keepfs token --role mount");
     observer.sh(&format!("setsid -f keepfs mount --backups {token} /keep &> /var/log/keepfs"));
     observer.sh("until mkdir /keep/backup/node/web2; do sleep 0.1; done");
-    observer.fails("keepfs backup schedule /srv", "create the directory /keep/backup/node/web2,");
     observer.fails("keepfs token list", "on a replica's host");
 
     // A failure on an observer is in the replica's metrics until a retry has succeeded.

@@ -20,8 +20,8 @@ host's `/`. With several mounts, or such a name, add `--at`.
 /// Their descriptions are taken from `keepfs backup`, which has all of them.
 const SHARED_OPTIONS: [&str; 5] = ["--at", "--cluster", "--state", "--name", "--json"];
 /// These subcommands inherit the option, so their help lists it.
-const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `forget`, `delete`, \
-    `pause`, `resume`, `rebuild-catalog` and `key`.";
+const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `store`, `forget`, \
+    `delete`, `pause`, `resume`, `rebuild-catalog` and `key`.";
 const EXIT_CODES: &str = "\
 ## Exit codes
 

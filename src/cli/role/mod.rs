@@ -1,12 +1,18 @@
 //! `keepfs role`: shows and sets the role of a directory through its xattrs.
 
+mod access;
+
 use crate::admin::find_mount;
 use crate::cli::at::{self, AtArgs};
-use crate::client::{BIND_XATTR, LEASE_XATTR, REREGISTER_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
+use crate::client::{
+    BIND_XATTR, FENCE_XATTR, LEASE_XATTR, REREGISTER_XATTR, ROLE_XATTR, Role, SLOTS_XATTR,
+    SQUASH_XATTR, TRUST_XATTR,
+};
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;
 use crate::node::CLAIMED;
 use crate::util::units;
+use access::AccessArgs;
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use rustix::fs::XattrFlags;
@@ -14,7 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Show or set a directory's role.
+/// Show or set a directory's role, and which hosts may change it.
 ///
 /// The role determines how entries created in the directory behave. The role and its options are
 /// stored in the xattrs user.keepfs.role, user.keepfs.slots, user.keepfs.bind, user.keepfs.lease
@@ -29,6 +35,7 @@ Examples:
   keepfs role /keep/lock/gpu lock --slots 4      allow four holders at once
   keepfs role /keep/start barrier --slots 3      block until three participants have arrived
   keepfs role /keep/work queue                   requeue an entry if its consumer dies
+  keepfs role /keep/db --fence /keep/lock/db     refuse changes without that lock
   setfattr -n user.keepfs.role -v ephemeral /keep/services/web       set a role without keepfs")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
@@ -55,7 +62,9 @@ pub struct Args {
     /// Do not create entries again, as is the case initially.
     #[arg(long, conflicts_with = "reregister")]
     no_reregister: bool,
-    /// Print the role and its options as JSON.
+    #[command(flatten)]
+    access: AccessArgs,
+    /// Print the role and all options as JSON, including the fence, trust and root squashing.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -114,19 +123,25 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         ));
     }
 
-    match xattrs.is_empty() && !args.reregister && !args.no_reregister {
-        _ if find_mount::containing(&directory).is_none() => {
-            Err(rustix::io::Errno::OPNOTSUPP.into())
-        }
-        true if args.json => Ok(()),
-        true => show(&directory).map(super::print_line),
-        false => xattrs
+    let failed = |error| role_error(&args.directory, error);
+    let mount = find_mount::containing(&directory);
+    let mount = mount.ok_or_else(|| failed(rustix::io::Errno::OPNOTSUPP.into()))?;
+
+    let changes_role = !xattrs.is_empty() || args.reregister || args.no_reregister;
+    if changes_role {
+        xattrs
             .iter()
             .try_for_each(|(xattr, value)| set(&directory, xattr, value))
-            .and_then(|()| set_reregister(args, &directory)),
+            .map_err(failed)?;
+        set_reregister(args, &directory).map_err(failed)?;
     }
-    .and_then(|()| if args.json { to_json(&directory).map(super::print_line) } else { Ok(()) })
-    .map_err(|error| role_error(&args.directory, error))?;
+    args.access.apply(&mount, &directory)?;
+
+    if args.json {
+        super::print_line(to_json(&directory).map_err(failed)?);
+    } else if !changes_role && args.access == AccessArgs::default() {
+        super::print_line(show(&directory).map_err(failed)?);
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -201,6 +216,7 @@ fn show(directory: &Path) -> io::Result<String> {
 /// An option that the role does not have is `null`.
 fn to_json(directory: &Path) -> io::Result<serde_json::Value> {
     let number = |xattr: &[u8]| find_mount::xattr(directory, xattr).ok()?.parse::<u32>().ok();
+    let trust = find_mount::xattr(directory, TRUST_XATTR).unwrap_or_default();
 
     Ok(serde_json::json!({
         "role": find_mount::xattr(directory, ROLE_XATTR)?,
@@ -208,6 +224,9 @@ fn to_json(directory: &Path) -> io::Result<serde_json::Value> {
         "bind": find_mount::xattr(directory, BIND_XATTR).ok(),
         "lease_seconds": number(LEASE_XATTR),
         "reregister": binds_processes(directory) && has_reregister(directory),
+        "fence": find_mount::xattr(directory, FENCE_XATTR).ok(),
+        "trust": Vec::from_iter(trust.split([' ', ',', '\n']).filter(|host| !host.is_empty())),
+        "root_squash": find_mount::xattr(directory, SQUASH_XATTR).is_ok_and(|it| it == "1"),
     }))
 }
 

@@ -1,0 +1,101 @@
+//! The options of `keepfs role` that say which hosts may change a directory.
+
+use crate::admin::find_mount;
+use crate::cli::at;
+use crate::client::{FENCE_XATTR, SQUASH_XATTR, TRUST_XATTR};
+use crate::error::Error;
+use rustix::fs::{XattrFlags, removexattr, setxattr};
+use rustix::io::Errno;
+use std::path::{Path, PathBuf};
+
+/// The directories, other than nodes, on which trust has an effect.
+const TRUSTING: [&str; 3] = ["backup/node", "backup/lock", "backup/observer-lock"];
+
+#[derive(clap::Args, Default, PartialEq)]
+#[group(skip)]
+pub struct AccessArgs {
+    /// Let only the host that holds this lock change the directory.
+    #[arg(long, value_name = "LOCK")]
+    fence: Option<PathBuf>,
+    /// Remove the fence.
+    #[arg(long, conflicts_with = "fence")]
+    no_fence: bool,
+    /// Trust exactly these hosts, or `*` for all, with a backup node, /backup/node or /backup/lock.
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',', value_parser = host)]
+    trust: Vec<String>,
+    /// Trust no other host, as is the case initially.
+    #[arg(long, conflicts_with = "trust")]
+    no_trust: bool,
+    /// Map root on all observers to `nobody`. The directory must be the root of the tree.
+    #[arg(long)]
+    root_squash: bool,
+    /// Stop mapping root.
+    #[arg(long, conflicts_with = "root_squash")]
+    no_root_squash: bool,
+}
+
+impl AccessArgs {
+    /// Applies the options to the resolved `directory` in `mount`.
+    pub fn apply(&self, mount: &Path, directory: &Path) -> Result<(), Error> {
+        let squashes = self.root_squash || self.no_root_squash;
+        if squashes && directory != mount {
+            let mount = mount.display();
+            return Err(Error::Other(format!(
+                "root squashing covers the whole tree: name {mount}"
+            )));
+        }
+
+        let is_node = directory.parent() == Some(&mount.join("backup/node"));
+        let can_trust = is_node || TRUSTING.iter().any(|it| mount.join(it) == directory);
+        if !self.trust.is_empty() && !can_trust {
+            let others = TRUSTING.join(", /");
+            return Err(Error::Other(format!("--trust needs a backup node, or one of /{others}")));
+        }
+
+        let lock = self.fence.as_deref().map(|lock| lock_in(mount, lock)).transpose()?;
+        if self.no_fence {
+            change(directory, FENCE_XATTR, b"")?;
+        }
+        if self.no_trust || !self.trust.is_empty() {
+            change(directory, TRUST_XATTR.as_bytes(), self.trust.join(" ").as_bytes())?;
+        }
+        if squashes {
+            change(directory, SQUASH_XATTR, if self.root_squash { b"1" } else { b"0" })?;
+        }
+
+        // The fence comes last, because it refuses the other changes.
+        lock.map_or(Ok(()), |it| change(directory, FENCE_XATTR, it.as_os_str().as_encoded_bytes()))
+    }
+}
+
+fn host(name: &str) -> Result<String, String> {
+    if name != "*" {
+        crate::node::check_name(name).map_err(|error| error.to_string())?;
+    }
+    Ok(name.into())
+}
+
+/// Returns the path of `lock` from the mount's root. It may be given in that form already.
+fn lock_in(mount: &Path, lock: &Path) -> Result<PathBuf, Error> {
+    let resolved = find_mount::resolved(lock)?;
+    let inside = resolved.strip_prefix(mount).or(lock.strip_prefix("/")).unwrap_or(lock);
+
+    if at::is_missing(&mount.join(inside)) {
+        let [lock, mount] = [lock, mount].map(Path::display);
+        return Err(Error::Other(format!("the lock {lock} does not exist in {mount}")));
+    }
+    Ok(Path::new("/").join(inside))
+}
+
+/// Sets an xattr, or removes it if `value` is empty.
+fn change(directory: &Path, xattr: &[u8], value: &[u8]) -> Result<(), Error> {
+    let changed = match value {
+        [] => removexattr(directory, xattr),
+        _ => setxattr(directory, xattr, value, XattrFlags::empty()),
+    };
+
+    match changed {
+        Ok(()) | Err(Errno::NODATA) => Ok(()),
+        Err(errno) => Err(Error::file("change the access to", directory)(errno.into())),
+    }
+}
