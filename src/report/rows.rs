@@ -3,6 +3,7 @@
 use super::text::Lock;
 use crate::limits;
 use crate::tree::{Capacity, SessionId, SessionView, Usage};
+use crate::util::moment;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -14,6 +15,7 @@ struct SessionRow {
     replica: u64,
     /// Nanoseconds since the epoch.
     opened: u64,
+    opened_time: String,
     timeout_ms: u32,
     ephemerals: usize,
     locks: usize,
@@ -41,6 +43,7 @@ struct LockRow {
     command: Option<String>,
     /// Nanoseconds since the epoch.
     since: u64,
+    since_time: String,
     token: Option<u64>,
 }
 
@@ -75,6 +78,7 @@ pub fn sessions(sessions: &[SessionView], own: Option<SessionId>) -> String {
         client: lossy(&view.client),
         replica: view.replica.0,
         opened: view.opened,
+        opened_time: moment::rfc_3339(view.opened),
         timeout_ms: view.timeout_ms,
         ephemerals: view.ephemerals,
         locks: view.locks,
@@ -100,6 +104,7 @@ pub fn locks(locks: &[Lock], reader: u32) -> String {
         door: view.door(),
         command: (reader == 0 || reader == view.uid).then(|| lossy(&view.command)),
         since: view.since,
+        since_time: moment::rfc_3339(view.since),
         token: view.token,
     });
     json(&rows.collect::<Vec<_>>())

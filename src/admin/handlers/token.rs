@@ -6,6 +6,7 @@ use crate::node::{Scope, Subtrees, TOKEN_LIFE_MAX, TokenTerms, TokenView};
 use crate::peers::identity::{Role, is_name};
 use crate::util::clock::wall_clock;
 use crate::util::escape;
+use crate::util::moment;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::time::Duration;
@@ -48,6 +49,8 @@ pub struct TokenRow {
     name: Option<String>,
     /// The expiry in cluster time, in nanoseconds since the epoch.
     expires: u64,
+    /// The same in RFC 3339. Older daemons do not send it.
+    expires_time: Option<String>,
     /// The total number of hosts that may enroll.
     uses: u32,
     /// The number of uses that remain.
@@ -84,6 +87,7 @@ impl TokenRow {
             role: role.to_string(),
             name: token.terms.name.clone(),
             expires: token.expires,
+            expires_time: Some(moment::rfc_3339(token.expires)),
             uses: token.terms.uses,
             left: token.left,
             mounts: token.admits,

@@ -170,6 +170,15 @@ pub(crate) fn report_fields(text: &str) -> Value {
                 let values = object.entry(key).or_insert_with(|| json!([]));
                 values.as_array_mut().into_iter().for_each(|all| all.push(json!(value)));
             }
+            "bytes" => {
+                for (name, count) in value.split(' ').filter_map(|pair| pair.split_once(':')) {
+                    object.insert(format!("{name}_bytes"), json!(count.parse::<u64>().ok()));
+                }
+            }
+            "took" => {
+                let seconds = value.trim_end_matches(" s").parse::<u64>().ok();
+                object.extend([("took_seconds".into(), json!(seconds)), (key, json!(value))]);
+            }
             "copies" => {
                 object.insert(key, value.split(' ').collect());
             }

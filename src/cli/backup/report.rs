@@ -364,6 +364,7 @@ pub fn entry_to_json(path: &str, entry: &Entry) -> Value {
         "path": path, "type": type_names(&entry.kind).1, "size": entry.size, "user": user,
         "group": group, "mode": entry.mode.map(|mode| format!("{mode:04o}")),
         "modified": modified(entry).map(|at| at.to_string()), "link": link_target(entry),
+        "uid": user, "gid": group,
     })
 }
 

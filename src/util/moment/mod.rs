@@ -218,3 +218,8 @@ pub(crate) fn own_zone_name() -> String {
 pub(crate) fn zone_named(name: &str) -> Result<TimeZone, jiff::Error> {
     DateTimeParser::new().parse_time_zone(name)
 }
+
+/// Formats nanoseconds since the epoch for JSON: in RFC 3339 and UTC.
+pub(crate) fn rfc_3339(nanoseconds: u64) -> String {
+    Timestamp::from_nanosecond(nanoseconds.into()).expect("a u64 ends in the year 2554").to_string()
+}

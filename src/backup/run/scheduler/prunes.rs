@@ -268,5 +268,11 @@ fn describe(DeferredRepack { unused, min_budget, budget, .. }: &DeferredRepack) 
 
 fn format_sizes(plan: &PrunePlan) -> String {
     let format_packs = |packs: &Packs| format!("{} in {} files", bytes(packs.bytes), packs.count);
-    format!("frees = {}\nleaves = {}\n", format_packs(&plan.goes), format_packs(&plan.stays))
+    format!(
+        "frees = {}\nleaves = {}\nbytes = frees:{} leaves:{}\n",
+        format_packs(&plan.goes),
+        format_packs(&plan.stays),
+        plan.goes.bytes,
+        plan.stays.bytes
+    )
 }

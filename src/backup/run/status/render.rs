@@ -35,6 +35,13 @@ pub fn run_report(trigger: &str, results: &[TaskResult]) -> String {
                     line(&mut text, "read", bytes(run.read));
                 }
                 line(&mut text, "added", bytes(manifest.packs.bytes));
+                let read = run.map_or(manifest.bytes, |run| run.read);
+                let added = manifest.packs.bytes;
+                line(
+                    &mut text,
+                    "bytes",
+                    format!("size:{} read:{read} added:{added}", manifest.bytes),
+                );
                 let copies: Vec<_> =
                     manifest.holders.iter().map(|holder| holder.replica.as_str()).collect();
                 line(&mut text, "copies", copies.join(" "));
@@ -84,6 +91,7 @@ pub fn verify_report(host: &str, result: &Result<Report, Error>) -> String {
     }
     line(&mut text, "entries", report.entries);
     line(&mut text, "read", bytes(report.bytes));
+    line(&mut text, "bytes", format!("read:{}", report.bytes));
     report.lost.iter().for_each(|lost| line(&mut text, "lost", lost));
     if let Some(why) = &report.reason {
         line(&mut text, report.state.name(), why);
