@@ -4,6 +4,7 @@ mod at;
 mod bench;
 mod careless;
 mod examples;
+mod guides;
 mod history;
 mod history_catch_up;
 mod mounting;
