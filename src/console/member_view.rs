@@ -10,7 +10,7 @@ use crate::cluster::health::Health;
 use crate::cluster::history::FullStatus;
 use crate::cluster::{Cluster, MemberStatus, Status};
 use crate::peers::rpc::bulk::Bulk;
-use crate::peers::rpc::call::Call;
+use crate::peers::rpc::call::{Call, Endpoint, Json};
 use crate::tree::ReplicaId;
 use crate::util::threads;
 use parking_lot::{Condvar, Mutex};
@@ -20,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const SERVICE: &str = "members";
+const SERVICE: Endpoint<(), Json<MemberView>> = Endpoint::new("members", AGE_MAX);
 /// The shortest time between two calls to the leader.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the request that starts a call waits for it.
@@ -31,7 +31,7 @@ const AGE_MAX: Duration = Duration::from_secs(5);
 /// Calls a service on a replica.
 pub(crate) type Dial = Arc<dyn Fn(ReplicaId, &str) -> io::Result<Call> + Send + Sync>;
 
-/// One host's view of the members. It travels as JSON.
+/// One host's view of the members.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct MemberView {
     pub host: String,
@@ -82,18 +82,15 @@ impl MemberView {
     }
 
     fn fetch(dial: &Dial, replica: ReplicaId) -> io::Result<MemberView> {
-        let mut call = dial(replica, SERVICE)?;
-        call.set_timeout(Some(AGE_MAX))?;
-        Ok(serde_json::from_str(&call.receive::<String>()?)?)
+        Ok(SERVICE.call(|service| dial(replica, service), &())?.0)
     }
 }
 
 /// Offers a replica's view to the consoles of other hosts.
 pub(crate) fn offer(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
-    let serve = move |mut call: Call| {
-        call.send(&serde_json::to_string(&MemberView::local(&*cluster, &cluster.status()))?)
-    };
-    bulk.offer(SERVICE, Arc::new(serve));
+    let serve =
+        move |mut call: Call| call.send(&Json(MemberView::local(&*cluster, &cluster.status())));
+    bulk.offer(SERVICE.name, Arc::new(serve));
 }
 
 /// The leader's latest view.

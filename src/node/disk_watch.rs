@@ -7,7 +7,7 @@
 use super::shared::Shared;
 use crate::cluster::disk_stalls::DiskStall;
 use crate::peers::identity::Role;
-use crate::peers::rpc::call::Call;
+use crate::peers::rpc::call::{Call, Endpoint, Json};
 use crate::tree::ReplicaId;
 use crate::util::threads::{Shutdown, SpawnError};
 use crossbeam_channel::Sender;
@@ -17,7 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const SERVICE: &str = "disk-stall";
+const SERVICE: Endpoint<Json<DiskStall>, ()> = Endpoint::new("disk-stall", REPORT_TIMEOUT);
 /// The time between two checks of the disk's health, and between two reports.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How long a report counts if its sender falls silent.
@@ -28,7 +28,11 @@ const REDIAL_PAUSE: Duration = Duration::from_secs(2);
 /// Starts to watch the local disk, and to accept the peers' reports.
 pub(super) fn start(shared: &Arc<Shared>) -> Result<(), SpawnError> {
     let receiver = shared.clone();
-    shared.services.peers.bulk().offer(SERVICE, Arc::new(move |call| receive(&receiver, call)));
+    shared
+        .services
+        .peers
+        .bulk()
+        .offer(SERVICE.name, Arc::new(move |call| receive(&receiver, call)));
 
     shared.spawn("disk-watch", |shared| {
         while shared.threads.shutdown().sleep(INTERVAL) {
@@ -80,17 +84,16 @@ fn start_reporter(shared: &Arc<Shared>, peer: ReplicaId) -> Sender<()> {
 }
 
 fn report(shared: &Shared, peer: ReplicaId, ended: &Shutdown) -> io::Result<()> {
-    let mut call = shared.services.peers.bulk().call(peer, SERVICE)?;
-    call.set_timeout(Some(REPORT_TIMEOUT))?;
+    let first = shared.disk_stall().ok_or_else(|| io::Error::other("the stall has ended"))?;
+    let bulk = shared.services.peers.bulk();
+    let mut call = SERVICE.open(|service| bulk.call(peer, service), &Json(first))?;
 
-    loop {
+    while ended.sleep(INTERVAL) {
         if let Some(stall) = shared.disk_stall() {
-            call.send(&serde_json::to_string(&stall)?)?;
-        }
-        if !ended.sleep(INTERVAL) {
-            return Ok(());
+            call.send(&Json(stall))?;
         }
     }
+    Ok(())
 }
 
 /// Publishes a peer's reports until its call ends. A replica can only report its own disk.
@@ -99,11 +102,9 @@ fn receive(shared: &Shared, mut call: Call) -> io::Result<()> {
     if peer.role != Role::Replica {
         return Err(io::Error::other(format!("{} is no replica, and has no log", peer.name)));
     }
-    call.set_timeout(Some(REPORT_TIMEOUT))?;
 
     let stalls = &shared.published.peer_stalls;
-    while let Ok(json) = call.receive::<String>()
-        && let Ok(stall) = serde_json::from_str::<DiskStall>(&json)
+    while let Ok(Json(stall)) = SERVICE.accept(&mut call)
         && stall.member == peer.name
     {
         stalls.lock().insert(peer.name.clone(), stall);

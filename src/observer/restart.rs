@@ -5,10 +5,8 @@
 
 use super::Observer;
 use crate::cluster::Cluster;
-use crate::peers::rpc::observer::{PREPARE_RESTART, PREPARE_RESTART_TIMEOUT};
-use crate::tree::ReplicaId;
+use crate::peers::rpc::observer::PREPARE_RESTART;
 use crate::util::threads;
-use std::io;
 
 impl Observer {
     /// Has each replica with a long log write a snapshot, and waits a limited time for that. The
@@ -23,9 +21,10 @@ impl Observer {
         let replicas = Vec::from_iter(self.tree().members().iter().map(|member| member.id));
         std::thread::scope(|scope| {
             for replica in replicas {
+                let dial = move |service: &str| self.call_replica(replica, service);
                 let ask = move || {
                     // It may be down, or run a release without the service.
-                    if let Err(error) = self.ask_for_snapshot(replica) {
+                    if let Err(error) = PREPARE_RESTART.call(dial, &()) {
                         log::debug!("replica {replica} has not prepared a snapshot: {error}");
                     }
                 };
@@ -34,11 +33,5 @@ impl Observer {
                 }
             }
         });
-    }
-
-    fn ask_for_snapshot(&self, replica: ReplicaId) -> io::Result<()> {
-        let mut call = self.call_replica(replica, PREPARE_RESTART)?;
-        call.set_timeout(Some(PREPARE_RESTART_TIMEOUT))?;
-        call.receive()
     }
 }

@@ -2,20 +2,15 @@
 
 use super::cache::ReportCache;
 use super::protocol::{NextChunk, Reply, Request, SERVICE};
-use crate::backup::remote::Dial;
 use crate::cluster::backups::{
     BackupError, Backups, CompareQuery, Comparison, Content, Download, FilePage, NodeList, Report,
     SnapshotList,
 };
 use crate::cluster::snapshots::Snapshot;
-use crate::peers::rpc::call::Call;
-use bincode::{Decode, Encode};
+use crate::peers::rpc::call::{Call, Dial};
+use bincode::Decode;
 use bytes::{Buf, Bytes};
 use std::io::{self, Read};
-use std::time::Duration;
-
-/// A call fails if the replica sends nothing for this long.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Forwards each call to a replica.
 pub(crate) struct RemoteBackups {
@@ -33,45 +28,43 @@ impl RemoteBackups {
 impl Backups for RemoteBackups {
     fn nodes(&self) -> Result<Report<NodeList>, BackupError> {
         let dial = self.dial.clone();
-        self.nodes.get("", move || ask(&mut connect(&dial)?, &Request::Nodes))
+        self.nodes.get("", move || receive(&mut open(&dial, &Request::Nodes)?))
     }
 
     fn snapshots(&self, node: &str) -> Result<Report<SnapshotList>, BackupError> {
         let (dial, request) = (self.dial.clone(), Request::Snapshots { node: node.into() });
-        self.snapshots.get(node, move || ask(&mut connect(&dial)?, &request))
+        self.snapshots.get(node, move || receive(&mut open(&dial, &request)?))
     }
 
     fn files(&self, of: &Snapshot, path: &[u8], from: &[u8]) -> Result<FilePage, BackupError> {
         let request = Request::Files { of: of.clone(), path: path.into(), from: from.into() };
-        ask(&mut connect(&self.dial)?, &request)
+        receive(&mut open(&self.dial, &request)?)
     }
 
     fn compare(&self, query: &CompareQuery) -> Result<Comparison, BackupError> {
-        ask(&mut connect(&self.dial)?, &Request::Compare(query.clone()))
+        receive(&mut open(&self.dial, &Request::Compare(query.clone()))?)
     }
 
     fn download(&self, of: &Snapshot, content: &Content) -> Result<Download, BackupError> {
-        let mut call = connect(&self.dial)?;
-        let info = ask(&mut call, &Request::Download { of: of.clone(), content: content.clone() })?;
+        let request = Request::Download { of: of.clone(), content: content.clone() };
+        let mut call = open(&self.dial, &request)?;
+        let info = receive(&mut call)?;
         Ok(Download { info, reader: Box::new(Chunks { call, unread: Bytes::new() }) })
     }
 
     fn start(&self, node: &str, strategy: &str) -> Result<(), BackupError> {
         let request = Request::Start { node: node.into(), strategy: strategy.into() };
-        ask(&mut connect(&self.dial)?, &request)
+        receive(&mut open(&self.dial, &request)?)
     }
 }
 
-fn connect(dial: &Dial) -> Result<Call, BackupError> {
+fn open(dial: &Dial, request: &Request) -> Result<Call, BackupError> {
     let failed = |error| BackupError::Unavailable(format!("cannot reach a replica: {error}"));
-    let mut call = dial(SERVICE).map_err(failed)?;
-    call.set_timeout(Some(REPLY_TIMEOUT)).map_err(failed)?;
-    Ok(call)
+    SERVICE.open(&**dial, request).map_err(failed)
 }
 
-fn ask<T: Decode<()>>(call: &mut Call, request: &impl Encode) -> Result<T, BackupError> {
+fn receive<T: Decode<()>>(call: &mut Call) -> Result<T, BackupError> {
     let lost = |error| BackupError::Unavailable(format!("the replica did not answer: {error}"));
-    call.send(request).map_err(lost)?;
     loop {
         match call.receive().map_err(lost)? {
             Reply::KeepAlive => {}
@@ -90,7 +83,8 @@ struct Chunks {
 impl Read for Chunks {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unread.is_empty() {
-            let chunk = ask::<Vec<u8>>(&mut self.call, &NextChunk);
+            self.call.send(&NextChunk)?;
+            let chunk = receive::<Vec<u8>>(&mut self.call);
             let chunk = chunk.inspect_err(|error| log::error!("backup: download failed: {error}"));
             self.unread = chunk.map_err(io::Error::other)?.into();
         }

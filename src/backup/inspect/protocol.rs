@@ -5,9 +5,13 @@
 
 use crate::cluster::backups::{BackupError, CompareQuery, Content};
 use crate::cluster::snapshots::Snapshot;
+use crate::peers::rpc::call::Endpoint;
 use bincode::{Decode, Encode};
+use std::time::Duration;
 
-pub const SERVICE: &str = "backup-inspect";
+/// The value in a reply depends on the request.
+pub const SERVICE: Endpoint<Request, Reply<()>> =
+    Endpoint::new("backup-inspect", Duration::from_secs(10));
 
 /// The arguments of a method. Do not reorder the variants: their position is the wire tag.
 #[derive(Encode, Decode)]

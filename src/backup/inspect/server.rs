@@ -22,7 +22,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub fn register_service(bulk: &Bulk, backup: &Arc<Backup>) {
     let backup = Arc::downgrade(backup);
     let service = move |mut call| backup.upgrade().map_or(Ok(()), |it| serve(&it, &mut call));
-    bulk.offer_to_all(SERVICE, Arc::new(service));
+    bulk.offer_to_all(SERVICE.name, Arc::new(service));
 }
 
 fn serve(backup: &Backup, call: &mut Call) -> io::Result<()> {

@@ -4,21 +4,15 @@
 
 use super::{Reply, Request, SERVICE};
 use crate::cluster::streams::{StoredStream, StreamDone, StreamSink, StreamSource};
-use crate::peers::rpc::call::Call;
+use crate::peers::rpc::call::{Call, Dial};
 use crate::util::threads::{self, Shutdown};
 use crossbeam_channel::{RecvTimeoutError, Sender, unbounded};
 use rustix::io::Errno;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// A connection fails if the replica sends nothing for this long.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A reader closes its connection after being idle for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A function that connects to the named service on any replica.
-pub type Dial = Arc<dyn Fn(&str) -> io::Result<Call> + Send + Sync>;
 
 /// A connection to the backup service. Requests fail with the replica's errno, or with `ENOTCONN`
 /// once the connection is lost.
@@ -27,10 +21,9 @@ pub struct Connection(Option<Call>);
 impl Connection {
     /// Connects and sends the first request. Returns the connection and the reply.
     pub fn open(dial: &Dial, first: &Request) -> io::Result<(Connection, Reply)> {
-        let mut call = dial(SERVICE).map_err(disconnected)?;
-        call.set_timeout(Some(REPLY_TIMEOUT))?;
+        let call = SERVICE.open(&**dial, first).map_err(disconnected)?;
         let mut connection = Connection(Some(call));
-        connection.request(first).map(|reply| (connection, reply))
+        connection.receive().map(|reply| (connection, reply))
     }
 
     /// Sends a request and waits for its reply.

@@ -1,6 +1,6 @@
 //! The client side, used by mounts on hosts that are not replicas.
 
-use super::call::{Connection, Dial, RemoteSink, RemoteSource};
+use super::call::{Connection, RemoteSink, RemoteSource};
 use super::{Reply, Request};
 use crate::backup::catalog::text_files;
 use crate::backup::read::browse::{ListingCache, describe};
@@ -11,6 +11,7 @@ use crate::cluster::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
 use crate::cluster::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::peers::rpc::call::Dial;
 use crate::tree::Tree;
 use crate::util::threads;
 use rustix::io::Errno;
@@ -39,7 +40,7 @@ impl Remote {
         let node = path.strip_prefix("/backup/node/").and_then(|it| it.strip_suffix("/strategy"));
         let Some(node) = node.map(str::to_owned) else { return done(Ok(())) };
         let (dial, text) = (self.dial.clone(), text.to_vec());
-        let check = move || agent::check_strategy(dial(agent::SERVICE), node, text, is_appended);
+        let check = move || agent::check_strategy(&dial, node, text, is_appended);
         if let Err(error) = threads::spawn_child("backup call", move || done(check())) {
             log::error!("{error}");
         }

@@ -11,16 +11,16 @@ mod call;
 mod client;
 mod server;
 
-pub(crate) use call::Dial;
 pub use client::Remote;
 pub(super) use server::register_service;
 
 use crate::cluster::snapshots::{DirectoryId, Snapshot, SnapshotEntry};
 use crate::cluster::streams::StoredStream;
+use crate::peers::rpc::call::Endpoint;
 use bincode::{Decode, Encode};
+use std::time::Duration;
 
-/// The name of the RPC service.
-const SERVICE: &str = "backup";
+const SERVICE: Endpoint<Request, Reply> = Endpoint::new("backup", Duration::from_secs(10));
 
 /// A client's request. Do not reorder the variants: their position is the wire tag.
 #[derive(Clone, Encode, Decode)]

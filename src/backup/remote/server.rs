@@ -36,7 +36,7 @@ pub fn register_service(bulk: &Bulk, backup: &Arc<Backup>, cluster: Arc<dyn Clus
         let caller = Caller::of(&call)?;
         Server { backup, cluster, caller, call, sink: None, source: None }.run()
     };
-    bulk.offer_to_all(SERVICE, Arc::new(serve));
+    bulk.offer_to_all(SERVICE.name, Arc::new(serve));
 }
 
 /// The state of one client connection.

@@ -206,7 +206,7 @@ impl Runs {
                 wait(|done| runs.check_saved(&path, text, mode, done))
             })
         };
-        bulk.offer_to_all(agent::SERVICE, Arc::new(serve));
+        bulk.offer_to_all(agent::SERVICE.name, Arc::new(serve));
     }
 
     /// Sends the request `argument`, written to a node's `run`, `prune` or `drill`, to the node's

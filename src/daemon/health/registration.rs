@@ -10,7 +10,7 @@ use crate::cluster::health::observers::{self, DIRECTORY, RECORD_BYTES_MAX, RECOR
 use crate::error::Error;
 use crate::peers::identity::{MountCertificate, Subject};
 use crate::peers::rpc::bulk::Bulk;
-use crate::peers::rpc::call::Call;
+use crate::peers::rpc::call::{Call, Dial, Endpoint, Json};
 use crate::tree::{Command, Create, Ino, NewNode};
 use crate::util::threads::ThreadGroup;
 use serde::{Deserialize, Serialize};
@@ -19,13 +19,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-const SERVICE: &str = "observer-record";
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const SERVICE: Endpoint<Json<Request>, Result<(), String>> =
+    Endpoint::new("observer-record", Duration::from_secs(2));
 
-/// Calls a service on any replica.
-type Dial = Arc<dyn Fn(&str) -> io::Result<Call> + Send + Sync>;
-
-/// An observer's request, as JSON. The reply is a `Result<(), String>`.
 #[derive(Serialize, Deserialize)]
 struct Request {
     path: String,
@@ -107,7 +103,9 @@ impl Registration {
         let this = self.clone();
         threads.spawn_blocking("health", move || drop(done.send(this.send(state))))?;
 
-        outcome.recv_timeout(CALL_TIMEOUT).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        outcome
+            .recv_timeout(SERVICE.timeout)
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
     fn request(&self, state: MountState) -> Request {
@@ -115,10 +113,7 @@ impl Registration {
     }
 
     fn send(&self, state: MountState) -> io::Result<()> {
-        let mut call = (self.dial)(SERVICE)?;
-        call.set_timeout(Some(CALL_TIMEOUT))?;
-        call.send(&serde_json::to_string(&self.request(state))?)?;
-        call.receive::<Result<(), String>>()?.map_err(io::Error::other)
+        SERVICE.call(&*self.dial, &Json(self.request(state)))?.map_err(io::Error::other)
     }
 }
 
@@ -126,8 +121,7 @@ impl Registration {
 pub(super) fn accept(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
     let files = BackupDir::new(cluster);
     let serve = move |mut call: Call| {
-        call.set_timeout(Some(CALL_TIMEOUT))?;
-        let request: Request = serde_json::from_str(&call.receive::<String>()?)?;
+        let Json(request) = SERVICE.accept(&mut call)?;
         let record = request.record(&call.subject()?, call.key()?);
 
         let outcome = match request.state {
@@ -136,7 +130,7 @@ pub(super) fn accept(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
         };
         call.send(&outcome.map_err(|error| error.to_string()))
     };
-    bulk.offer_to_all(SERVICE, Arc::new(serve));
+    bulk.offer_to_all(SERVICE.name, Arc::new(serve));
 }
 
 fn write(files: &BackupDir, record: &Record) -> Result<(), Error> {

@@ -6,7 +6,7 @@ use crate::cluster::health::{DiskSpace, ListenerOffer, SharedSettings};
 use crate::node::Node;
 use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
-use crate::peers::rpc::call::Call;
+use crate::peers::rpc::call::{Call, Endpoint, Json};
 use crate::tree::ReplicaId;
 use crate::util::statvfs::statvfs;
 use std::collections::BTreeMap;
@@ -14,8 +14,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-const SERVICE: &str = "health";
-const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+const SERVICE: Endpoint<Json<Report>, ()> = Endpoint::new("health", Duration::from_secs(1));
 
 /// The sending side.
 pub(super) struct Reporter {
@@ -39,25 +38,19 @@ impl Reporter {
             listener: Some(self.listener.clone()),
             settings: self.settings.clone(),
         };
-        let text = serde_json::to_string(&report).expect("a report is plain data");
-        findings.add_report(self.node.name(), report);
+        findings.add_report(self.node.name(), report.clone());
+        let report = Json(report);
 
         let mut open = std::mem::take(&mut self.calls);
         for member in self.node.status().members.iter().filter(|it| it.reachable && !it.is_self) {
             let id = ReplicaId(member.id);
+            let sent = match open.remove(&id) {
+                Some(mut call) => call.send(&report).map(|()| call),
+                None => SERVICE.open(|service| self.node.bulk().call(id, service), &report),
+            };
             // A peer refuses the call while it starts, or if it runs an earlier release.
-            if let Ok(mut call) = open.remove(&id).map_or_else(|| self.dial(id), Ok)
-                && call.send(&text).is_ok()
-            {
-                self.calls.insert(id, call);
-            }
+            self.calls.extend(sent.map(|call| (id, call)));
         }
-    }
-
-    fn dial(&self, peer: ReplicaId) -> io::Result<Call> {
-        let mut call = self.node.bulk().call(peer, SERVICE)?;
-        call.set_timeout(Some(SEND_TIMEOUT))?;
-        Ok(call)
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
@@ -77,12 +70,12 @@ pub(super) fn accept(bulk: &Bulk, findings: Weak<Findings>) {
         }
 
         call.set_timeout(Some(REPORT_LIFETIME))?;
-        while let Ok(text) = call.receive::<String>()
+        while let Ok(Json(report)) = call.receive()
             && let Some(findings) = findings.upgrade()
         {
-            findings.add_report(&peer.name, serde_json::from_str(&text)?);
+            findings.add_report(&peer.name, report);
         }
         Ok(())
     };
-    bulk.offer(SERVICE, Arc::new(serve));
+    bulk.offer(SERVICE.name, Arc::new(serve));
 }

@@ -196,7 +196,7 @@ pub fn offer(shared: &Arc<Shared>) {
         shared.queues.prepare_restart();
         call.send(&())
     };
-    bulk.offer(observer::PREPARE_RESTART, Arc::new(prepare));
+    bulk.offer(observer::PREPARE_RESTART.name, Arc::new(prepare));
 }
 
 /// Receives the leader's snapshots, one at a time, and serves the newest snapshot to observers.

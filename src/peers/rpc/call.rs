@@ -5,14 +5,83 @@
 
 use crate::peers::identity::Subject;
 use crate::peers::wire::framed::{CHUNK_BYTES, Expected, Frames, decode, kind};
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io::{self, Cursor, ErrorKind, Read, Write};
+use std::marker::PhantomData;
 use std::net::TcpStream;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A handler that serves one call on the connection's thread.
 pub type Service = Arc<dyn Fn(Call) -> io::Result<()> + Send + Sync>;
+
+/// Connects to the named service on any replica.
+pub(crate) type Dial = Arc<dyn Fn(&str) -> io::Result<Call> + Send + Sync>;
+
+/// The declaration of a service, for both ends. A request of the type `()` is not sent.
+pub(crate) struct Endpoint<Request, Reply> {
+    pub name: &'static str,
+    /// How long the other end may stay silent.
+    pub timeout: Duration,
+    messages: PhantomData<fn(Request) -> Reply>,
+}
+
+impl<Request: Encode + Decode<()>, Reply: Decode<()>> Endpoint<Request, Reply> {
+    pub const fn new(name: &'static str, timeout: Duration) -> Self {
+        Endpoint { name, timeout, messages: PhantomData }
+    }
+
+    /// Connects and sends the request. The rest of the call is the caller's.
+    pub fn open(
+        &self,
+        dial: impl FnOnce(&str) -> io::Result<Call>,
+        request: &Request,
+    ) -> io::Result<Call> {
+        let mut call = dial(self.name)?;
+        call.set_timeout(Some(self.timeout))?;
+        if size_of::<Request>() > 0 {
+            call.send(request)?;
+        }
+        Ok(call)
+    }
+
+    /// Makes a call that ends with its first reply.
+    pub fn call(
+        &self,
+        dial: impl FnOnce(&str) -> io::Result<Call>,
+        request: &Request,
+    ) -> io::Result<Reply> {
+        self.open(dial, request)?.receive()
+    }
+
+    /// Receives a request on the replica.
+    pub fn accept(&self, call: &mut Call) -> io::Result<Request> {
+        call.set_timeout(Some(self.timeout))?;
+        call.receive()
+    }
+}
+
+/// A value that travels as a string of JSON, so that it can gain fields.
+pub(crate) struct Json<T>(pub T);
+
+impl<T: Serialize> Encode for Json<T> {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let text = serde_json::to_string(&self.0);
+        text.map_err(|error| EncodeError::OtherString(error.to_string()))?.encode(encoder)
+    }
+}
+
+impl<T: DeserializeOwned> Decode<()> for Json<T> {
+    fn decode<D: Decoder<Context = ()>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let value = serde_json::from_str(&String::decode(decoder)?);
+        value.map(Json).map_err(|error| DecodeError::OtherString(error.to_string()))
+    }
+}
 
 /// One end of a call. By default it has no timeout and waits as long as the peer is connected.
 pub struct Call {

@@ -1,7 +1,7 @@
 //! The calls through which a host reads a replica's history. The caller sends its request, receives
 //! blocks from the newest to the oldest, and hangs up when it has enough.
 
-use super::call::Call;
+use super::call::{Call, Endpoint};
 use crate::tree::Zxid;
 use crate::tree::history::Selection;
 use bincode::{Decode, Encode};
@@ -9,20 +9,18 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::time::Duration;
 
 /// The service that takes a zxid, for hosts that lack [`SELECT_SERVICE`].
-pub(crate) const SERVICE: &str = "history";
-/// The service that takes a [`Selection`].
-pub(crate) const SELECT_SERVICE: &str = "history-select";
+pub(crate) const SERVICE: Endpoint<Zxid, Transfer> = Endpoint::new("history", TIMEOUT);
+pub(crate) const SELECT_SERVICE: Endpoint<Selection, Transfer> =
+    Endpoint::new("history-select", TIMEOUT);
 /// How long the replica may stay silent. It waits less than that for its disk and its peers.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes an encoded block, and returns whether it wants the next one.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> bool;
-/// Calls a service on a replica.
-pub(crate) type Dial<'a> = &'a dyn Fn(&str) -> io::Result<Call>;
 
 /// A replica's messages. A variant's position is its wire tag.
 #[derive(Encode, Decode)]
-enum Transfer {
+pub(crate) enum Transfer {
     /// A block of this length follows as a byte stream.
     Block {
         bytes: u64,
@@ -31,25 +29,31 @@ enum Transfer {
 }
 
 /// Reads all records back from `from`, from a replica of any release.
-pub(crate) fn read_back(dial: Dial<'_>, from: Zxid, each: Sink<'_>) -> io::Result<()> {
+pub(crate) fn read_back(
+    dial: &dyn Fn(&str) -> io::Result<Call>,
+    from: Zxid,
+    each: Sink<'_>,
+) -> io::Result<()> {
     match select(dial, &Selection::everything(from), each) {
         Err(error) if error.kind() == ErrorKind::Unsupported => {
-            receive(dial(SERVICE)?, &from, each)
+            receive(SERVICE.open(dial, &from)?, each)
         }
         result => result,
     }
 }
 
 /// Reads the selected records. Fails with `Unsupported` if no replica takes the call.
-pub(crate) fn select(dial: Dial<'_>, selection: &Selection, each: Sink<'_>) -> io::Result<()> {
-    let call =
-        dial(SELECT_SERVICE).map_err(|error| io::Error::new(ErrorKind::Unsupported, error))?;
-    receive(call, selection, each)
+pub(crate) fn select(
+    dial: &dyn Fn(&str) -> io::Result<Call>,
+    selection: &Selection,
+    each: Sink<'_>,
+) -> io::Result<()> {
+    let call = SELECT_SERVICE.open(dial, selection);
+    receive(call.map_err(|error| io::Error::new(ErrorKind::Unsupported, error))?, each)
 }
 
-fn receive(mut call: Call, request: &impl Encode, each: Sink<'_>) -> io::Result<()> {
-    call.set_timeout(Some(TIMEOUT))?;
-    call.send(request)?;
+/// Receives the blocks that [`send`] sends.
+pub(crate) fn receive(mut call: Call, each: Sink<'_>) -> io::Result<()> {
     loop {
         let length = match call.receive()? {
             Transfer::Block { bytes } => bytes,
@@ -66,18 +70,16 @@ fn receive(mut call: Call, request: &impl Encode, each: Sink<'_>) -> io::Result<
     }
 }
 
-/// Answers a call with the blocks that `read` yields for its request.
-pub(crate) fn serve<Request: Decode<()>>(
+/// Answers a call with the blocks that `read` yields.
+pub(crate) fn send(
     mut call: Call,
-    read: impl FnOnce(Request, Sink<'_>) -> io::Result<()>,
+    read: impl FnOnce(Sink<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    call.set_timeout(Some(TIMEOUT))?;
-    let request = call.receive()?;
     // The caller's reader may be waiting for a pager.
     call.set_timeout(None)?;
 
     let mut sent = Ok(());
-    let read = read(request, &mut |block| {
+    let read = read(&mut |block| {
         let announced = call.send(&Transfer::Block { bytes: block.len() as u64 });
         sent = announced.and_then(|()| call.write_all(block));
         sent.is_ok()

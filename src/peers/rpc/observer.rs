@@ -1,6 +1,7 @@
 //! The protocol between an observer and the replica that it follows. One connection carries
 //! [`Request`]s to the replica and [`Update`]s back.
 
+use super::call::Endpoint;
 use crate::peers::handshake::{Purpose, Reason, TurnedAway, Welcome, greet_as_non_member};
 use crate::peers::identity::MountCertificate;
 use crate::peers::wire::backlog::Priority;
@@ -21,7 +22,8 @@ pub const SNAPSHOTS: &str = "snapshot";
 /// The name under which an observer fetches the newest snapshot.
 pub const NEWEST_SNAPSHOT: &str = "newest";
 /// The service that answers once the replica has little log after its newest snapshot.
-pub(crate) const PREPARE_RESTART: &str = "prepare-restart";
+pub(crate) const PREPARE_RESTART: Endpoint<(), ()> =
+    Endpoint::new("prepare-restart", PREPARE_RESTART_TIMEOUT);
 /// How long a daemon that is about to restart waits for a snapshot.
 pub(crate) const PREPARE_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 

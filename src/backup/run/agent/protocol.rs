@@ -3,13 +3,15 @@
 use crate::backup::restic::write::remote::{BlobReply, BlobRequest};
 use crate::backup::run::after_hooks::AfterHook;
 use crate::error::Error;
+use crate::peers::rpc::call::Endpoint;
 use bincode::{Decode, Encode};
 use jiff::Zoned;
 use jiff::tz::{Offset, TimeZone};
 use std::time::Duration;
 
-/// The name of the RPC service.
-pub const SERVICE: &str = "backup-agent";
+pub const SERVICE: Endpoint<Hello, Instruction> = Endpoint::new("backup-agent", SILENCE_MAX);
+/// The same service, for [`Hello::Check`].
+pub const CHECK: Endpoint<Hello, i32> = Endpoint::new(SERVICE.name, Duration::from_secs(10));
 /// A connection fails if the other end misses its keep-alives for this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(60);
 

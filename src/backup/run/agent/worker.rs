@@ -1,6 +1,6 @@
 //! The agent on an observer: stays connected to one replica, and starts the steps that it sends.
 
-use super::protocol::{Hello, Instruction, SERVICE, SILENCE_MAX, Step, StrategyEdit, Zone};
+use super::protocol::{CHECK, Hello, Instruction, SERVICE, Step, StrategyEdit, Zone};
 use super::step::StepRunner;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::after_hooks::{AfterHooks, DRAIN_TIMEOUT};
@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::peers::identity::MountCertificate;
 use crate::peers::rpc::bulk;
-use crate::peers::rpc::call::Call;
+use crate::peers::rpc::call::{Call, Dial};
 use crate::util::escape;
 use crate::util::threads::{Spawner, ThreadGroup};
 use crossbeam_channel::{Sender, bounded};
@@ -148,11 +148,11 @@ impl Worker {
 
     /// Opens an idle connection, and waits until the replica has admitted it.
     fn connect(&self, address: &str, answered: &Sender<()>) -> io::Result<Call> {
-        let mut call = bulk::call(&[address.to_owned()], &self.config.certificate, SERVICE)?;
-        *self.idle.lock() = call.socket();
-        call.set_timeout(Some(SILENCE_MAX))?;
+        let dial = |name: &str| bulk::call(&[address.to_owned()], &self.config.certificate, name);
         let uid = rustix::process::geteuid().as_raw();
-        call.send(&Hello::Ready { uid, zone: Zone::local() })?;
+        let mut call = SERVICE.open(dial, &Hello::Ready { uid, zone: Zone::local() })?;
+        *self.idle.lock() = call.socket();
+
         let answer = call.receive()?;
         let _ = answered.try_send(());
         match answer {
@@ -209,17 +209,12 @@ impl Worker {
 /// Has a replica validate the new text of a node's `strategy`, and record a rejection. If no
 /// replica answers, the text passes, and the node's `status` reports its errors later.
 pub fn check_strategy(
-    call: io::Result<Call>,
+    dial: &Dial,
     node: String,
     text: Vec<u8>,
     is_appended: bool,
 ) -> io::Result<()> {
-    let errno = call.and_then(|mut call| {
-        call.set_timeout(Some(START_TIMEOUT))?;
-        call.send(&Hello::Check(StrategyEdit { node, text, is_appended }))?;
-        call.receive()
-    });
-    match errno {
+    match CHECK.call(&**dial, &Hello::Check(StrategyEdit { node, text, is_appended })) {
         Ok(0) | Err(_) => Ok(()),
         Ok(errno) => Err(io::Error::from_raw_os_error(errno)),
     }
