@@ -3,7 +3,7 @@
 use crate::admin::Verb;
 use crate::cli::at::AtArgs;
 use crate::cluster::mounted_inode::MountedInode;
-use crate::cluster::mounted_quota::MountedQuota;
+use crate::cluster::mounted_quota::{MountedQuota, ZooKeeperQuota};
 use crate::config::Size;
 use crate::error::Error;
 use serde_json::{Value, json};
@@ -19,6 +19,8 @@ use std::process::ExitCode;
 ///
 /// A quota limits a directory with everything below it. A change beyond it fails with EDQUOT, also
 /// for root. Only root can set one, on a host that has no scope and does not squash root.
+///
+/// A quota that ZooKeeper's `setquota` has given DIR is shown too, as `znodes` and `znode bytes`.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -88,7 +90,9 @@ fn tree_limits(args: &Args) -> Result<Value, Error> {
 /// Makes the requested change to a directory's quota, and returns the result.
 fn quota(args: &Args, directory: &Path) -> Result<MountedQuota, Error> {
     let metadata = directory.metadata().map_err(Error::file("find", directory))?;
-    if !metadata.is_dir() || MountedInode::at(directory).is_none() {
+    // A znode is a file until it gets a child.
+    let has_quota = || matches!(ZooKeeperQuota::read(directory), Ok(Some(_)));
+    if !(metadata.is_dir() || has_quota()) || MountedInode::at(directory).is_none() {
         let shown = directory.display();
         return Err(Error::Other(format!("{shown} is not a directory in a keepfs mount")));
     }

@@ -287,6 +287,7 @@ fn virtual_value(tree: &Tree, attributes: &Attributes, name: &[u8]) -> Option<St
         return Some(value);
     }
     let directory = attributes.kind == Kind::Directory;
+    let zookeeper_limits = || tree.znodes().own_quota_limits(attributes.ino);
     Some(match name {
         b"zxid" => tree.zxid().to_string(),
         b"inode" => MountedInode::xattr_value(tree, attributes.ino)?,
@@ -302,7 +303,10 @@ fn virtual_value(tree: &Tree, attributes: &Attributes, name: &[u8]) -> Option<St
         b"slots" => tree.slots(attributes.ino)?.to_string(),
         b"bind" => if tree.terms(attributes.ino)?.bound { "process" } else { "host" }.to_owned(),
         b"quota" => tree.quota_limits(attributes.ino)?.to_string(),
-        b"usage" => tree.quota(attributes.ino)?.usage_text(),
+        b"usage" => tree.quota(attributes.ino)?.used.xattr_value(),
+        b"zookeeper_quota" => zookeeper_limits()?.hard.if_any()?.to_string(),
+        b"zookeeper_soft_quota" => zookeeper_limits()?.soft.if_any()?.to_string(),
+        b"zookeeper_usage" => tree.znodes().own_quota_usage(attributes.ino)?.xattr_value(),
         b"lease" => tree.terms(attributes.ino)?.lease.to_string(),
         b"sequence" => tree.ticket(attributes.ino)?.sequence.to_string(),
         b"token" => match tree.ticket(attributes.ino) {

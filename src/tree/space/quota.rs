@@ -33,7 +33,12 @@ impl QuotaLimits {
             }
         }
 
-        (limits != QuotaLimits::default()).then_some(limits)
+        limits.if_any()
+    }
+
+    /// Returns `None` if nothing is limited.
+    pub fn if_any(self) -> Option<QuotaLimits> {
+        (self != QuotaLimits::default()).then_some(self)
     }
 }
 
@@ -63,10 +68,12 @@ impl Quota {
 
         if is_exceeded { Err(Refusal::OVER_QUOTA) } else { Ok(()) }
     }
+}
 
+impl SubtreeUsage {
     /// Returns the value of [`USAGE_XATTR`].
-    pub fn usage_text(&self) -> String {
-        let SubtreeUsage { count, bytes } = self.used;
+    pub fn xattr_value(self) -> String {
+        let SubtreeUsage { count, bytes } = self;
         QuotaLimits { bytes: Some(bytes as u64), inodes: Some(count as u64) }.to_string()
     }
 }

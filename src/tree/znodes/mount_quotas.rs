@@ -1,6 +1,7 @@
 //! Holds a mount's commands to the hard limits of ZooKeeper's quotas.
 
 use super::path::{self, DATA_NAME};
+use super::quotas::Limits;
 use super::request::Namespace;
 use super::view::Znodes;
 use crate::tree::inode::Inode;
@@ -23,9 +24,25 @@ impl Znodes<'_> {
 
         let above = self.quotas_above(&path).into_iter();
         let quotas = above.filter_map(|quota| {
-            Some(Quota { limits: quota.hard_limits()?, used: self.usage_at(quota.subject) })
+            Some(Quota {
+                limits: quota.limits().hard.if_any()?,
+                used: self.usage_at(quota.subject),
+            })
         });
         quotas.collect()
+    }
+
+    /// Returns the limits of the quota that the znode `ino` itself has.
+    pub(crate) fn own_quota_limits(self, ino: Ino) -> Option<Limits> {
+        let path = self.path_for_quotas(ino)?;
+        let innermost = self.quotas_above(&path).pop()?;
+        (innermost.subject == path).then(|| innermost.limits())
+    }
+
+    /// Returns what counts against that quota.
+    pub(crate) fn own_quota_usage(self, ino: Ino) -> Option<SubtreeUsage> {
+        self.own_quota_limits(ino)?;
+        Some(self.usage_at(&self.path_for_quotas(ino)?))
     }
 
     /// Returns the path of the znode that holds an inode, unless no quota can apply to it.
@@ -91,7 +108,8 @@ impl Txn<'_> {
 
     fn check_hard_quotas(&mut self, added: Share, removed: Option<Share>) -> Result<(), Refusal> {
         let above = self.tree.znodes().quotas_above(&added.path).into_iter();
-        let hard = Vec::from_iter(above.filter_map(|it| Some((it.subject, it.hard_limits()?))));
+        let hard =
+            Vec::from_iter(above.filter_map(|it| Some((it.subject, it.limits().hard.if_any()?))));
 
         for (subject, limits) in hard {
             let is_inside = |share: &&Share| {

@@ -15,18 +15,12 @@ const QUOTA_ROOT: &str = "/zookeeper/quota";
 const LIMITS_NAME: &str = "zookeeper_limits";
 const STATISTICS_NAME: &str = "zookeeper_stats";
 
-/// The bound on one measure of a subtree.
-#[derive(Clone, Copy, Debug, PartialEq)]
-struct Limit {
-    value: i64,
-    /// Whether it refuses writes. A soft limit only warns.
-    is_hard: bool,
-}
-
+/// The limits of one quota. No measure has both kinds.
 #[derive(Debug, Default, PartialEq)]
-struct Limits {
-    znodes: Option<Limit>,
-    bytes: Option<Limit>,
+pub(crate) struct Limits {
+    pub hard: QuotaLimits,
+    /// These only warn.
+    pub soft: QuotaLimits,
 }
 
 impl Limits {
@@ -37,14 +31,16 @@ impl Limits {
             let mut values = text.rsplit([',', ';']).filter_map(|pair| {
                 pair.strip_prefix(key)?.strip_prefix('=')?.split('=').next()?.parse::<i64>().ok()
             });
-            values.next().filter(|value| *value >= 0)
-        };
-        let limit = |hard: &str, soft: &str| match value_of(hard) {
-            Some(value) => Some(Limit { value, is_hard: true }),
-            None => value_of(soft).map(|value| Limit { value, is_hard: false }),
+            u64::try_from(values.next()?).ok()
         };
 
-        Limits { znodes: limit("countHardLimit", "count"), bytes: limit("byteHardLimit", "bytes") }
+        let hard =
+            QuotaLimits { bytes: value_of("byteHardLimit"), inodes: value_of("countHardLimit") };
+        let soft = QuotaLimits {
+            bytes: value_of("bytes").filter(|_| hard.bytes.is_none()),
+            inodes: value_of("count").filter(|_| hard.inodes.is_none()),
+        };
+        Limits { hard, soft }
     }
 
     /// Returns the limits in a quota's directory. There are none without its statistics znode.
@@ -63,13 +59,8 @@ pub(super) struct ZnodeQuota<'t, 'p> {
 }
 
 impl ZnodeQuota<'_, '_> {
-    /// Returns `None` if the quota only warns.
-    pub fn hard_limits(&self) -> Option<QuotaLimits> {
-        let Limits { znodes, bytes } = Limits::of(self.directory);
-        let hard = |limit: Option<Limit>| limit.filter(|it| it.is_hard).map(|it| it.value as u64);
-
-        let limits = QuotaLimits { bytes: hard(bytes), inodes: hard(znodes) };
-        (limits != QuotaLimits::default()).then_some(limits)
+    pub fn limits(&self) -> Limits {
+        Limits::of(self.directory)
     }
 }
 
@@ -129,17 +120,18 @@ impl QuotaCheck {
         }
         let Some(quota) = quotas.last().filter(|_| change.count >= 0) else { return Ok(()) };
 
-        let limits = Limits::of(quota.directory);
+        let Limits { hard, soft } = quota.limits();
         let usage = self.usage[quota.subject];
-        for (unit, limit, changed, used) in [
-            ("znodes", limits.znodes, change.count, usage.count),
-            ("bytes", limits.bytes, change.bytes, usage.bytes),
+        for (unit, hard, soft, changed, used) in [
+            ("znodes", hard.inodes, soft.inodes, change.count, usage.count),
+            ("bytes", hard.bytes, soft.bytes, change.bytes, usage.bytes),
         ] {
-            let exceeded = limit.filter(|limit| changed != 0 && used > limit.value);
-            let Some(Limit { value, is_hard }) = exceeded else { continue };
+            let limit = hard.or(soft).map(|limit| limit as i64);
+            let Some(limit) = limit.filter(|limit| changed != 0 && used > *limit) else { continue };
 
             let subject = quota.subject.into();
-            self.excess = Some(EventKind::OverQuota { subject, limit: value, unit, is_hard });
+            let is_hard = hard.is_some();
+            self.excess = Some(EventKind::OverQuota { subject, limit, unit, is_hard });
             if is_hard {
                 return Err(ZnodeError::QuotaExceeded);
             }
@@ -154,17 +146,15 @@ mod tests {
 
     #[test]
     fn limits_are_parsed_in_old_and_new_form() {
-        let hard = |value| Some(Limit { value, is_hard: true });
-        let soft = |value| Some(Limit { value, is_hard: false });
-
-        for (text, znodes, bytes) in [
-            ("count=4,bytes=-1", soft(4), None),
-            ("count=4,bytes=5=;byteHardLimit=-1;countHardLimit=0", hard(0), soft(5)),
-            ("count=-1,bytes=-1=;byteHardLimit=9", None, hard(9)),
-            ("count=,bytes=many;countHardLimit", None, None),
-            ("", None, None),
+        for (text, hard, soft) in [
+            ("count=4,bytes=-1", "", "inodes=4"),
+            ("count=4,bytes=5=;byteHardLimit=-1;countHardLimit=0", "inodes=0", "bytes=5"),
+            ("count=-1,bytes=-1=;byteHardLimit=9", "bytes=9", ""),
+            ("count=,bytes=many;countHardLimit", "", ""),
+            ("", "", ""),
         ] {
-            assert_eq!(Limits::parse(text), Limits { znodes, bytes }, "{text}");
+            let limits = Limits::parse(text);
+            assert_eq!([limits.hard.to_string(), limits.soft.to_string()], [hard, soft], "{text}");
         }
     }
 }

@@ -17,9 +17,9 @@ const SETTINGS: Settings = &[
 
 fn start_enforcing(count: usize) -> Cluster {
     let cluster = start_cluster_as(Path::new(KEEPFS), count, SETTINGS);
-    eventually("all replicas are at level 4", WAIT_TIMEOUT, || {
+    eventually("all replicas are at level 5", WAIT_TIMEOUT, || {
         let mut statuses = cluster.replicas.iter().map(|replica| replica.status());
-        statuses.all(|status| status.is_some_and(|it| it["level"].as_u64() >= Some(4)))
+        statuses.all(|status| status.is_some_and(|it| it["level"].as_u64() >= Some(5)))
     });
     cluster
 }
@@ -94,7 +94,11 @@ fn clients_of_different_servers_cannot_exceed_a_quota_together() {
     let mut cluster = start_enforcing(3);
     let mut clients = Vec::from_iter(cluster.zookeepers().iter().map(|it| Client::connect(it)));
     clients[0].create("/app", b"", Mode::Persistent);
-    set_quota(&mut clients[0], "/app", "countHardLimit=51");
+    set_quota(&mut clients[0], "/app", "bytes=9=;countHardLimit=51");
+    let shown = |path: &str| {
+        cluster.sh(&format!("sync $a; {KEEPFS} limits $a{path} | sed -n /^znode/p | xargs"))
+    };
+    assert!(shown("/zk/app").contains("znodes used 1"), "a znode without children");
 
     for client in &mut clients {
         (0..40).for_each(|_| client.send(&Request::create("/app/n", b"", Mode::Sequential)));
@@ -105,6 +109,13 @@ fn clients_of_different_servers_cannot_exceed_a_quota_together() {
         errors.extend((0..40).filter_map(|_| client.receive().unwrap().outcome.err()));
     }
     assert_eq!(errors, [Code::QUOTA_EXCEEDED; 70]);
+
+    let limits = shown("/zk/app");
+    for row in ["znodes 51", "znodes used 51", "znode bytes -", "znode bytes soft 9"] {
+        assert!(limits.contains(row), "{limits}");
+    }
+    assert_eq!(shown("/zk"), "");
+    assert!(cluster.try_sh("touch $a/zk/app/file", WAIT_TIMEOUT).err.contains("quota exceeded"));
 
     cluster.replicas[2].stop();
     cluster.run(&[2]);
