@@ -190,7 +190,9 @@ impl TargetArgs {
         let kind = if writable { ObserverKind::Process } else { ObserverKind::Reader };
         let config = self.observer_config(kind)?;
         let observer = match wanted {
-            Some(wanted) => Observer::start_narrow(config, wanted)?,
+            Some(wanted) => {
+                Observer::start_narrow(config, wanted.paths().map(String::from).collect())?
+            }
             None => Observer::start(config)?,
         };
 

@@ -102,12 +102,22 @@ impl Record {
         serde_json::from_slice(&registration.command).ok()
     }
 
+    /// Returns whether the job's lock may have moved to where this host does not see it. The job
+    /// then counts as running for as long as it is registered.
+    fn is_out_of_sight(&self, tree: &Tree) -> bool {
+        tree.is_projection() && tree.attributes(Ino(self.job.queue)).is_none()
+    }
+
     /// Returns whether this job, which runs in `session`, must end before `later` may start.
     fn excludes(&self, session: SessionId, later: &Record, tree: &Tree) -> bool {
         let HeldLock { queue, ticket, token, shared } = self.job;
         if shared && later.job.shared || !self.names.iter().any(|name| later.names.contains(name)) {
             return false;
         }
+        if self.is_out_of_sight(tree) {
+            return true;
+        }
+
         let is_other_lock = queue != later.job.queue;
         match ticket {
             Some(ticket) => is_other_lock || tree.ticket(Ino(ticket)).is_none(),
@@ -146,8 +156,8 @@ pub(crate) fn predecessor(
         let record =
             Record::decode(entry).filter(|record| record.excludes(entry.session, &own, tree))?;
         let session = tree.locking_session(entry.session)?;
-        let is_broken =
-            record.job.ticket.is_some_and(|ticket_ino| tree.ticket(Ino(ticket_ino)).is_none());
+        let is_broken = !record.is_out_of_sight(tree)
+            && record.job.ticket.is_some_and(|ticket_ino| tree.ticket(Ino(ticket_ino)).is_none());
         Some(Predecessor {
             host: String::from_utf8_lossy(&session.host).into_owned(),
             pid: entry.pid,

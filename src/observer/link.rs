@@ -239,7 +239,7 @@ impl Link {
         let Some(wanted) = &*self.shared.wanted.lock() else { return Ok(()) };
 
         let mut frame = Vec::new();
-        append(&mut frame, kind::WANTED_PATHS, &Vec::from_iter(wanted.paths()))?;
+        append(&mut frame, kind::WANTED_PATHS, wanted)?;
         replica.write(&frame)
     }
 

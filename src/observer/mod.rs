@@ -91,7 +91,8 @@ use crate::peers::identity::MountCertificate;
 use crate::peers::rpc::call::Call;
 use crate::peers::rpc::{bulk, observer};
 use crate::session::{Client, observer_name};
-use crate::tree::{Command, Ino, Program, Refusal, SessionId, Subtrees, Tree, Zxid};
+use crate::tree::projection::Wanted;
+use crate::tree::{Command, Ino, Program, Refusal, SessionId, Tree, Zxid};
 use crate::util::threads::ThreadGroup;
 use crate::util::{panics, random};
 use parking_lot::RwLockReadGuard;
@@ -188,16 +189,16 @@ impl Observer {
     /// Like [`Observer::start`], for a process that needs only some subtrees. It may get more.
     pub(crate) fn start_narrow(
         config: ObserverConfig,
-        wanted: Subtrees,
+        paths: Vec<String>,
     ) -> Result<Observer, Error> {
         assert!(config.cache.is_none(), "a cache holds all that the host may read");
-        Observer::start_with(config, None, Some(wanted).filter(Subtrees::are_within_limits))
+        Observer::start_with(config, None, Some(paths))
     }
 
     fn start_with(
         config: ObserverConfig,
         kept: Option<KeptSession>,
-        wanted: Option<Subtrees>,
+        paths: Option<Vec<String>>,
     ) -> Result<Observer, Error> {
         let host = config.certificate.subject();
         let cache = config.cache.as_deref();
@@ -215,8 +216,9 @@ impl Observer {
         let relay_server = config.feeds.as_deref().map(start_relay).transpose()?;
         let shared = Arc::new(Shared::new(config, tree));
         *shared.current_at.lock() = current_at;
-        *shared.wanted.lock() = wanted;
         let client = session_client(&shared.config, kept)?;
+        let wanted = paths.map(|paths| Wanted { paths, client: client.name().clone() });
+        *shared.wanted.lock() = wanted.filter(Wanted::is_within_limits);
         let driver = driver::Driver::new(Arc::clone(&shared), client, clock::now());
 
         let running = Running {

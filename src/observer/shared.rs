@@ -14,7 +14,8 @@ use crate::error::Error;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::WriteHalf;
 use crate::peers::rpc::observer::{Request, Standing, Update};
-use crate::tree::{Command, Ino, ReplicaId, SessionId, Subtrees, Tree, Zxid};
+use crate::tree::projection::Wanted;
+use crate::tree::{Command, Ino, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -54,7 +55,7 @@ pub struct Shared {
     /// Filled and emptied while `tree` is locked, so that both agree.
     pub unsaved: Mutex<Unsaved>,
     /// The only paths that this observer needs, if it has named any.
-    pub(crate) wanted: Mutex<Option<Subtrees>>,
+    pub(crate) wanted: Mutex<Option<Wanted>>,
     /// The address to dial first after the current connection has ended.
     pub next_replica: Mutex<Option<String>>,
     /// The number of a connection that is about to be closed, on which no read lease is taken.

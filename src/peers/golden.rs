@@ -13,6 +13,7 @@ use super::rpc::observer::{self, Standing, Update};
 use super::wire::frame;
 use super::wire::framed::{append, decode, kind};
 use crate::replica::PeerMessage;
+use crate::tree::projection::Wanted;
 use crate::tree::{Command, Ino, LEVEL, Level, Member, Proposal, ReplicaId, SessionId};
 use bincode::error::{AllowedEnumVariants, DecodeError};
 use bincode::{Decode, Encode};
@@ -49,7 +50,7 @@ fn read(kind: u8, payload: &[u8]) -> Framed {
         kind::UPDATE => reencode::<Update>(kind, payload),
         kind::BULK_REQUEST => reencode::<Request>(kind, payload),
         kind::BULK_DATA | kind::BULK_RECEIPT | kind::CALL => reencode::<Vec<u8>>(kind, payload),
-        kind::WANTED_PATHS => reencode::<Vec<String>>(kind, payload),
+        kind::WANTED_PATHS => reencode::<Wanted>(kind, payload),
         kind::BULK_READY => reencode::<u64>(kind, payload),
         kind::BULK_ERROR => reencode::<RemoteError>(kind, payload),
         other => panic!("unknown frame kind {other}"),
@@ -203,7 +204,10 @@ fn call_and_relay_frames() -> Vec<Framed> {
     vec![
         framed(kind::BULK_REQUEST, &Request::Call { service: "control".into() }),
         framed(kind::CALL, &b"{}".to_vec()),
-        framed(kind::WANTED_PATHS, &vec!["/config".to_owned()]),
+        framed(
+            kind::WANTED_PATHS,
+            &Wanted { paths: vec!["/config".into()], client: [b'm'].into() },
+        ),
         framed(kind::REQUEST, &observer::Request::Feeds { address }),
         framed(kind::REQUEST, &observer::Request::FedBy { feeder: 300 }),
         framed(kind::REQUEST, &observer::Request::Unfed { from: 251 }),

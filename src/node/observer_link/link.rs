@@ -10,7 +10,8 @@ use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, STATUS_INTERVAL_AFTE
 use crate::peers::wire::framed::{Expected, Frames, append, decode, invalid, kind};
 use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
-use crate::tree::{MANY_HOSTS_LEVEL, Subtrees, Zxid};
+use crate::tree::projection::Wanted;
+use crate::tree::{MANY_HOSTS_LEVEL, Zxid};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(super) struct Link {
     frames: Frames<PolledStream>,
     requests: RequestHandler,
     /// The paths to which the observer has narrowed what it wants, before its first request.
-    wanted: Option<Subtrees>,
+    wanted: Option<Wanted>,
     /// `None` until the observer's first request.
     follower: Option<Follower>,
     /// Whether the poller waits for room in the socket's buffer.
@@ -98,7 +99,7 @@ impl Link {
                     self.handle(turn, request)?;
                 }
                 Ok((kind::WANTED_PATHS, payload)) if self.follower.is_none() => {
-                    self.wanted = Some(Subtrees::new(decode::<Vec<String>>(payload)?));
+                    self.wanted = Some(decode(payload)?);
                 }
                 Ok(_) => return Err(invalid("the observer names paths after its first request")),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),

@@ -11,8 +11,8 @@ use crate::replica::clients::observers::{Observer, may_propose};
 use crate::replica::clients::watermarks::reported_by;
 use crate::replica::{ClientId, Failure, Input};
 use crate::session::observer_name;
-use crate::tree::projection::Viewer;
-use crate::tree::{Proposal, SessionId, Subtrees};
+use crate::tree::projection::{Viewer, Wanted};
+use crate::tree::{Proposal, SessionId};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -95,7 +95,7 @@ impl RequestHandler {
 
     /// Returns what the observer gets, or `None` if that is the log. Fails if its token is gone,
     /// and with it the record of what it may read.
-    pub fn viewer(&self, shared: &Shared, wanted: Option<Subtrees>) -> io::Result<Option<Viewer>> {
+    pub fn viewer(&self, shared: &Shared, wanted: Option<Wanted>) -> io::Result<Option<Viewer>> {
         let tree = shared.tree.read();
         if !tree.admits_mounts(self.token) {
             return Err(invalid("the observer's token is revoked"));

@@ -18,7 +18,7 @@ pub(super) fn viewer(observer: usize) -> Option<Viewer> {
         token: 1,
         certificate: observer as u64,
         subtrees,
-        allowed: None,
+        narrowed: None,
     })
 }
 

@@ -102,8 +102,14 @@ impl LockTable {
         }
     }
 
+    /// Returns the files and directories whose locks the session holds or waits for.
+    pub(in crate::tree) fn queues_of(&self, session: SessionId) -> impl Iterator<Item = Ino> {
+        let files = self.files_of(session).map(|(_, file)| file);
+        files.chain(self.tickets_of(session).map(|(directory, _)| directory))
+    }
+
     /// Returns whether the session holds or waits for any lock.
     pub(in crate::tree) fn has_session(&self, session: SessionId) -> bool {
-        self.files_of(session).next().is_some() || self.tickets_of(session).next().is_some()
+        self.queues_of(session).next().is_some()
     }
 }

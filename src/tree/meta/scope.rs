@@ -109,11 +109,11 @@ impl Subtrees {
         let others = other.paths().filter(|path| self.reach(path.as_bytes()) == Reach::Inside);
         Subtrees::new(own.chain(others))
     }
+}
 
-    /// Returns whether the paths are within the limits on their number and length.
-    pub fn are_within_limits(&self) -> bool {
-        self.0.len() <= SCOPE_PATHS_MAX && self.0.iter().all(|it| it.len() <= SCOPE_PATH_BYTES_MAX)
-    }
+/// Returns whether the paths are within the limits on their number and length.
+pub(in crate::tree) fn are_within_limits(paths: &[String]) -> bool {
+    paths.len() <= SCOPE_PATHS_MAX && paths.iter().all(|it| it.len() <= SCOPE_PATH_BYTES_MAX)
 }
 
 /// Returns whether `path` is `top` or below it.

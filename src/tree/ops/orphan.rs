@@ -28,9 +28,11 @@ pub(crate) struct Orphan {
 impl BeforeImage for Orphan {}
 
 impl Tree {
-    /// Records that an orphan was `name` in `parent`, if a scope may depend on that.
+    /// Records that an orphan was `name` in `parent`, if a scope may depend on that, or the
+    /// projection of a job that has locked it.
     pub(in crate::tree) fn record_last_path(&mut self, ino: Ino, parent: Ino, name: &[u8]) {
-        if self.level < READ_SCOPE_LEVEL || !self.tokens.has_scopes() {
+        let is_needed = self.tokens.has_scopes() || self.locks.holder(ino).is_some();
+        if self.level < READ_SCOPE_LEVEL || !is_needed {
             return;
         }
 

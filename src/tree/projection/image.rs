@@ -2,7 +2,8 @@
 
 use super::paths::{Path, join};
 use super::record::{Head, Piece, PieceKind, Record};
-use super::writer::{RecordWriter, Sight, Viewer};
+use super::viewer::Viewer;
+use super::writer::{RecordWriter, Sight};
 use crate::tree::access::observer_certificate;
 use crate::tree::inode::Inode;
 use crate::tree::types::cookie_key::Cookie;

@@ -23,14 +23,15 @@ mod receive;
 mod record;
 #[cfg(test)]
 mod tests;
+mod viewer;
 mod viewers;
 mod writer;
 
 pub(crate) use image::Image;
 pub(crate) use receive::{ImageReader, Patched, Proposed};
 pub(crate) use record::{Piece, PieceKind};
+pub(crate) use viewer::{Viewer, Wanted};
 pub(crate) use viewers::{Feed, Viewers};
-pub(crate) use writer::Viewer;
 
 use super::{READ_SCOPE_LEVEL, Reach, Subtrees, Tree};
 use std::sync::Arc;
@@ -57,7 +58,7 @@ impl Tree {
         &self,
         token: u64,
         certificate: u64,
-        wanted: Option<Subtrees>,
+        wanted: Option<Wanted>,
     ) -> Option<Viewer> {
         let allowed = match (self.token_subtrees(token), &wanted) {
             (Some(allowed), _) => allowed.clone(),
@@ -66,30 +67,11 @@ impl Tree {
             (None, _) => return None,
         };
 
-        let allowed = Arc::new(allowed);
-        let whole = Viewer { token, certificate, subtrees: allowed.clone(), allowed: None };
-        let Some(wanted) = wanted.filter(Subtrees::are_within_limits) else { return Some(whole) };
-
-        let subtrees = Arc::new(wanted.intersection(&allowed));
-        Some(Viewer { subtrees, allowed: Some(allowed), ..whole })
-    }
-
-    /// Returns the viewer with all that it may read, if a path that it wants has a symbolic link.
-    /// That can lead anywhere.
-    fn widened(&self, viewer: &Viewer) -> Option<Viewer> {
-        let allowed = viewer.allowed.as_ref()?;
-        let has_link = viewer.subtrees.paths().any(|path| self.meets_link(path, allowed));
-
-        has_link.then(|| Viewer { subtrees: allowed.clone(), allowed: None, ..*viewer })
-    }
-
-    /// Returns whether a path has a symbolic link that lies within `subtrees`.
-    fn meets_link(&self, path: &str, subtrees: &Subtrees) -> bool {
-        let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
-        let prefixes = ends.map(|end| &path.as_bytes()[..end]);
-
-        let mut readable = prefixes.filter(|prefix| subtrees.reach(prefix) == Reach::Inside);
-        readable.any(|it| self.at_path(it).is_some_and(|ino| self.symlink_target(ino).is_ok()))
+        let whole = Viewer { token, certificate, subtrees: Arc::new(allowed), narrowed: None };
+        Some(match wanted.filter(Wanted::is_within_limits) {
+            Some(wanted) => whole.narrowed_to(wanted),
+            None => whole,
+        })
     }
 
     /// Returns a hash that is equal for two projections at the same index, however they got there.

@@ -5,7 +5,7 @@ use super::image::Image;
 use super::patch::{AppliedEntry, Audience, NeedsImage};
 use super::paths::join;
 use super::record::Head;
-use super::writer::Viewer;
+use super::viewer::Viewer;
 use crate::tree::access::observer_certificate;
 use crate::tree::znodes::projection::{Recipients, SentAbsences};
 use crate::tree::{Change, Op, Outcome, Proposal, SessionId, Subtrees, Tree, Zxid};
@@ -163,7 +163,7 @@ impl<Id: Copy + Ord> Viewers<Id> {
         };
 
         // These get only their new image. After a patch, they would take it for old.
-        let widened = self.behind_new_links(entry);
+        let widened = self.widened_by(entry);
         widened.keys().for_each(|id| self.remove(*id));
 
         for (audience, ids) in self.audiences(entry) {
@@ -181,21 +181,33 @@ impl<Id: Copy + Ord> Viewers<Id> {
         widened.into_iter().for_each(|(id, viewer)| self.add(id, viewer, tree));
     }
 
-    /// Returns the hosts into whose wanted paths an entry has put a symbolic link, widened.
-    fn behind_new_links(&self, entry: AppliedEntry<'_>) -> BTreeMap<Id, Viewer> {
-        let AppliedEntry { tree, effects, outcome, .. } = entry;
+    /// Returns the hosts that need more subtrees after an entry, widened.
+    fn widened_by(&self, entry: AppliedEntry<'_>) -> BTreeMap<Id, Viewer> {
+        let AppliedEntry { tree, effects, outcome, proposal, proposer, .. } = entry;
         let may_bring_link =
             |ino| effects.had_entries(tree, ino) || tree.symlink_target(ino).is_ok();
-        let names = outcome.changes.iter().filter_map(NameChange::of);
+        let may_take_lock =
+            |ino| effects.had_entries(tree, ino) || tree.locks.holder(ino).is_some();
 
-        let mut widened = BTreeMap::new();
-        for change in names.filter(|change| change.new.is_some_and(may_bring_link)) {
-            let Some(path) = effects.path_of(change.parent, change.name) else { continue };
-            let paths = self.paths_about(&Topic { path, concerns_below: true });
-            let ids = paths.into_iter().flat_map(|path| &self.by_path[path]);
-            widened.extend(ids.filter_map(|id| Some((*id, tree.widened(&self.all[id])?))));
+        let mut ids: BTreeSet<Id> = BTreeSet::new();
+        for change in outcome.changes.iter().filter_map(NameChange::of) {
+            if (change.new.is_some_and(may_bring_link) || change.old.is_some_and(may_take_lock))
+                && let Some(path) = effects.path_of(change.parent, change.name)
+            {
+                let paths = self.paths_about(&Topic { path, concerns_below: true });
+                ids.extend(paths.into_iter().flat_map(|path| &self.by_path[path]));
+            }
         }
-        widened
+
+        // A file can move while the request for its lock is on the way.
+        if effects.queues.inodes().next().is_some()
+            && let Some(of_host) = proposer.and_then(|it| self.by_certificate.get(&it))
+            && let Some((_, client)) = tree.client_of(proposal.session)
+        {
+            ids.extend(of_host.iter().filter(|id| self.all[*id].is_narrowed_by(client)));
+        }
+
+        ids.into_iter().filter_map(|id| Some((id, tree.widened(&self.all[&id])?))).collect()
     }
 
     fn queue_image(&mut self, id: Id, tree: &Tree) {

@@ -18,17 +18,6 @@ use std::sync::Arc;
 /// The bits of a mode that an ancestor keeps.
 const READ_AND_SEARCH: u32 = 0o555;
 
-/// A host that gets a projection.
-#[derive(Clone)]
-pub(crate) struct Viewer {
-    pub token: u64,
-    /// The number of its certificate, which names its sessions.
-    pub certificate: u64,
-    pub subtrees: Arc<Subtrees>,
-    /// All that it may read, if it has asked for less.
-    pub allowed: Option<Arc<Subtrees>>,
-}
-
 #[derive(Default)]
 pub(super) struct RecordWriter {
     pub bytes: Vec<u8>,

@@ -18,7 +18,7 @@ const SCOPES: [&[&str]; 5] = [
 
 fn viewer(number: usize) -> Viewer {
     let subtrees = Arc::new(Subtrees::new(SCOPES[number]));
-    Viewer { token: 1, certificate: CERTIFICATE + number as u64, subtrees, allowed: None }
+    Viewer { token: 1, certificate: CERTIFICATE + number as u64, subtrees, narrowed: None }
 }
 
 fn image(tree: &Tree, number: usize) -> Image {
@@ -50,11 +50,16 @@ impl Replay {
         replay
     }
 
-    /// Applies an entry, and returns the changes that each host has seen.
-    fn apply(&mut self, entry: &[u8]) -> Vec<Vec<Change>> {
+    fn follow(&mut self, entry: &[u8]) -> (Proposal, Outcome) {
         let (stamp, proposal) = entry::decode(entry, LEVEL).unwrap();
         let outcome = self.tree.apply(self.tree.zxid() + 1, stamp, &proposal);
         self.viewers.follow(&mut self.tree, &proposal, &outcome);
+        (proposal, outcome)
+    }
+
+    /// Applies an entry, and returns the changes that each host has seen.
+    fn apply(&mut self, entry: &[u8]) -> Vec<Vec<Change>> {
+        let (proposal, outcome) = self.follow(entry);
         let seen = self.deliver();
 
         for (number, host) in self.hosts.iter_mut().enumerate() {
@@ -304,13 +309,55 @@ fn a_change_elsewhere_costs_a_host_nothing() {
     assert_eq!((replay.patches, replay.images), (0, SCOPES.len()));
 }
 
+fn wanted(path: &str, client: &str) -> Option<Wanted> {
+    Some(Wanted { paths: vec![path.into()], client: client.as_bytes().into() })
+}
+
+/// J12
+#[test]
+fn a_command_keeps_the_file_that_it_locks_wherever_that_moves() {
+    let client = format!("mount-{CERTIFICATE:016x}");
+    for (moved, locks_first) in [("/a/a/f", true), ("/a", true), ("/a/a/f", false)] {
+        let mut it = fixture();
+        it.make("/a/a/f", NewNode::File, 0o644).unwrap();
+        let ino = it.ino("/a/a/f").unwrap();
+        let session = open_session(&mut it, client.clone());
+        let who = TicketInfo { pid: 1, uid: 0, command: Box::default() };
+        let lock =
+            Lock { ino, owner: 1, start: 0, end: 9, mode: LockMode::Shared, wait: true, who };
+
+        let mut replay = Replay::new(it.tree.clone());
+        let connect = |replay: &mut Replay, number, client: &str| {
+            let viewer = replay.tree.viewer(2, CERTIFICATE, wanted("/a/a", client)).unwrap();
+            replay.viewers.add(number, viewer, &replay.tree);
+        };
+        connect(&mut replay, 0, &client);
+        connect(&mut replay, 1, "another process");
+
+        it.log.clear();
+        for locks in [locks_first, !locks_first] {
+            match locks {
+                true => it.apply(session, Command::Lock(lock.clone())).unwrap(),
+                false => it.rename(moved, "/s/new").unwrap(),
+            };
+        }
+        it.log.iter().for_each(|entry| _ = replay.follow(entry));
+        connect(&mut replay, 2, &client);
+        replay.deliver();
+
+        let sees_lock = [0, 1, 2].map(|number| replay.hosts[number].lock_holder(ino).is_some());
+        assert_eq!(sees_lock, [true, false, true], "{moved}");
+        assert_eq!(replay.hosts[0].at_path(b"/b"), None);
+    }
+}
+
 #[test]
 fn a_command_gets_the_paths_that_it_names_unless_they_have_a_link() {
     let mut it = fixture();
     it.make("/a/link", NewNode::Symlink { target: b"../b"[..].into() }, 0o777).unwrap();
 
-    let paths = |wanted: &str| {
-        let viewer = it.tree.viewer(2, 2, Some(Subtrees::new([wanted]))).unwrap();
+    let paths = |path: &str| {
+        let viewer = it.tree.viewer(2, 2, wanted(path, "job")).unwrap();
         let viewer = it.tree.widened(&viewer).unwrap_or(viewer);
         Vec::from_iter(viewer.subtrees.paths()).join(" ")
     };
@@ -318,7 +365,7 @@ fn a_command_gets_the_paths_that_it_names_unless_they_have_a_link() {
     assert!(it.tree.viewer(2, 2, None).is_none());
 
     it.tree.level = 4;
-    assert!(it.tree.viewer(2, 2, Some(Subtrees::new(["/a/b"]))).is_none());
+    assert!(it.tree.viewer(2, 2, wanted("/a/b", "job")).is_none());
 }
 
 /// U4: the file holds entries, then their patches, an image and the snapshot, one per line.
