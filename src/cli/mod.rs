@@ -53,7 +53,6 @@ use cluster::token;
 use cluster::unlock;
 use files::wait;
 use files::watch;
-use jobs::agent;
 use jobs::elect;
 use jobs::lock;
 use jobs::once;
@@ -73,6 +72,7 @@ use server::{lock_guard, mount_keeper};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use target::agent;
 
 /// A replicated filesystem for cluster coordination. Every host mounts the same tree, and `ls`,
 /// `echo`, `mv` and `flock` are its client library.

@@ -2,7 +2,6 @@
 //!
 //! The leader is the holder of an exclusive lock on the election's file.
 
-use super::agent::Agent;
 use super::runner::exit_code::{LOST, UNAVAILABLE};
 use super::runner::{
     self, InheritedSignals, JobHooks, JobOutcome, Leftovers, LockRequest, Lockable, Ownership, Task,
@@ -10,6 +9,7 @@ use super::runner::{
 use super::{job_files, lock};
 use crate::admin::find_mount;
 use crate::cli::target::TargetArgs;
+use crate::cli::target::agent::Agent;
 use crate::cli::{print_error, refused_mount};
 use crate::error::Error;
 use rustix::fs::Access;

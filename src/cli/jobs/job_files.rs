@@ -2,9 +2,9 @@
 //!
 //! The files are readable by all users, and writable by those who may run the job.
 
-use super::agent::Agent;
 use super::runner::Lockable;
 use crate::cli::at::AtArgs;
+use crate::cli::target::agent::Agent;
 use crate::error::Error;
 use std::path::{Path, PathBuf};
 

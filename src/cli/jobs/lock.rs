@@ -1,6 +1,5 @@
 //! `keepfs lock`: runs a command for exactly as long as it holds a cluster-wide lock.
 
-use super::agent::{Agent, AgentRequest};
 use super::runner::exit_code::{BUSY, LOST, UNAVAILABLE};
 use super::runner::{
     self, InheritedSignals, JobOutcome, Leftovers, LockLoss, LockRequest, Lockable, Ownership, Task,
@@ -8,6 +7,7 @@ use super::runner::{
 use crate::admin::find_mount;
 use crate::cli::at;
 use crate::cli::target::TargetArgs;
+use crate::cli::target::agent::{Agent, AgentRequest};
 use crate::cli::{print_error, role};
 use crate::config;
 use crate::error::Error;

@@ -1,9 +1,7 @@
 //! Subcommands that run a command under a lock: `lock`, `once` and `elect`.
 
-pub(crate) mod agent;
 pub(crate) mod elect;
 mod job_files;
 pub(crate) mod lock;
 pub(crate) mod once;
-mod queue;
 pub(crate) mod runner;

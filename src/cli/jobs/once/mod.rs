@@ -6,7 +6,6 @@
 mod period;
 mod users;
 
-use super::agent::{Agent, AgentRequest};
 use super::runner::exit_code::{LOST, UNAVAILABLE};
 use super::runner::{
     self, InheritedSignals, JobHooks, JobOutcome, Leftovers, LockRequest, Lockable, Ownership,
@@ -16,6 +15,7 @@ use super::{job_files, lock};
 use crate::admin::find_mount;
 use crate::cli::print_error;
 use crate::cli::target::TargetArgs;
+use crate::cli::target::agent::{Agent, AgentRequest};
 use crate::client::{ROLE_XATTR, Role};
 use crate::cluster::job_runs::{self, Records, Run};
 use crate::error::Error;

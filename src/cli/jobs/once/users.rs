@@ -6,7 +6,7 @@
 //! user can suppress a job in root's crontab.
 
 use crate::admin::find_mount;
-use crate::cli::jobs::agent::{Agent, AgentRequest, FileInfo};
+use crate::cli::target::agent::{Agent, AgentRequest, FileInfo};
 use crate::client::unsquashed;
 use crate::cluster::job_runs::Records;
 use crate::error::Error;

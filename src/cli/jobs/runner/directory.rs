@@ -1,7 +1,7 @@
 //! Creates the `once` and `elect` directories, in which every user may create jobs.
 
 use super::lock_file::SHARED_DIRECTORY_MODE;
-use crate::cli::jobs::agent::{Agent, AgentRequest};
+use crate::cli::target::agent::{Agent, AgentRequest};
 use crate::error::Error;
 use crate::mount::make_job_directory;
 use std::fs::{self, File};

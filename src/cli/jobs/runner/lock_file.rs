@@ -1,9 +1,9 @@
 //! A job's lock file, accessed through a local mount or through an agent.
 
 use crate::admin::find_mount;
-use crate::cli::jobs::agent::{Agent, AgentRequest, Channel, FileOwner};
-use crate::cli::jobs::queue::queue_of;
 use crate::cli::role;
+use crate::cli::target::agent::{Agent, AgentRequest, Channel, FileOwner};
+use crate::cli::target::queue::queue_of;
 use crate::client::unsquashed;
 use crate::cluster::jobs::Predecessor;
 use crate::error::Error;

@@ -2,7 +2,7 @@
 
 use super::directory;
 use super::lock_file::{Lockable, Ownership};
-use crate::cli::jobs::agent::Agent;
+use crate::cli::target::agent::Agent;
 use crate::daemon::signals;
 use crate::error::Error;
 use nix::unistd::{ForkResult, fork};

@@ -1,7 +1,7 @@
 //! The server side of the agent. Each channel is served by its own thread.
 
 use super::{AgentError, AgentRequest, FileInfo, FileOwner, Reply, RequestFrame};
-use crate::cli::jobs::queue::queue_of;
+use crate::cli::target::queue::queue_of;
 use crate::cli::target::{RemoteTree, TargetArgs};
 use crate::client::{Files, LockRequest, Locks, Target};
 use crate::cluster::jobs::{self, HeldLock, Predecessor, REGISTRY, Record};

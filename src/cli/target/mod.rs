@@ -3,6 +3,9 @@
 //! With `--cluster`, the process enrolls if necessary and runs an observer without a mount for the
 //! duration of the command.
 
+pub(crate) mod agent;
+pub(crate) mod queue;
+
 use super::at::AtArgs;
 use crate::client::{Files, Owner};
 use crate::cluster::history::FullStatus;
