@@ -340,7 +340,7 @@ fn holder(tree: &Tree, ino: Ino) -> Option<String> {
     if let Some((name, _)) = lock.ticket {
         return Some(String::from_utf8_lossy(&name).into_owned());
     }
-    let host = tree.session(lock.session)?.host;
+    let host = tree.locking_session(lock.session)?.host;
     Some(format!("{}:{}", String::from_utf8_lossy(&host), lock.pid))
 }
 

@@ -90,6 +90,7 @@ restart --cache cache --backups 9>&-
 never flock -n o/lock/shop/job true
 exec 9>&-
 flock -w 20 o/lock/shop/job true
+flock o/apps/shop/held -c 'sync h; getfattr -n user.keepfs.holder h/apps/shop/held' | grep '"o:'
 keepfs lock h/lock/shop/job -- touch ran
 test -e ran
 
