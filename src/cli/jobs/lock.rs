@@ -221,7 +221,10 @@ pub fn lost_message(path: &Path, loss: LockLoss, started: bool) -> String {
     let cause = match loss {
         // Before a fencing token is granted, the cause of the loss is unknown.
         LockLoss::Session if !started => "lost",
-        LockLoss::Session | LockLoss::Superseded => "lost with this host's session",
+        LockLoss::Session => {
+            "given up, because the cluster did not renew this host's lease in time"
+        }
+        LockLoss::Superseded => "lost with this host's session",
         LockLoss::Daemon => "lost with this host's daemon",
         LockLoss::Broken => "broken",
         LockLoss::Displaced => "released, because its file was removed, renamed or replaced",

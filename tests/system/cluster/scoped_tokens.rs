@@ -157,6 +157,9 @@ fn check_files(cluster: &Cluster, reader: &Host, writer: &Host, squashed: &Host)
         echo dump > backup/node/own/backup; cat app/file backup/node/own/backup"
     );
     assert_eq!(writer.runs(cluster, &inside), "2\ndump");
+    let jobs = format!("{KEEPFS} lock app/job true 2>&1; far lock /app/job true 2>&1");
+    assert_eq!(writer.runs(cluster, &jobs).matches("can overlap").count(), 2);
+    assert_eq!(squashed.runs(cluster, "far lock /tmp/lock true 2>&1"), "");
     writer.is_denied(cluster, &["flock etc/conf true", "mv app/file tmp/", "mv app moved"]);
 
     assert_eq!(reader.runs(cluster, "cat etc/key backup/node/db/backup"), "key\ngood");

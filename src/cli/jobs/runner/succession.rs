@@ -25,16 +25,26 @@ pub fn wait(
     must_wait: &dyn Fn() -> bool,
 ) -> Result<Option<Report>, Error> {
     let mut waiting: Option<(Predecessor, Duration)> = None;
+    let mut may_register = true;
     loop {
-        let found = match locked.register(request.shared) {
+        let registered = if may_register { locked.register(request.shared) } else { Ok(None) };
+        let found = match registered {
             Ok(found) => found,
             Err(error) if error.raw_os_error() == Some(libc::ENOLCK) => {
                 return Ok(Some(Report::LostBeforeStart(
                     lock_monitor.loss().unwrap_or(LockLoss::Session),
                 )));
             }
-            // Under `root_squash`, the mode of `/lock` can keep a host out of the registry.
-            Err(error) if error.raw_os_error() == Some(libc::EACCES) => None,
+            Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
+                print_error(format_args!(
+                    "jobs on {} can overlap if it is removed or replaced, because this host may \
+                     not use /lock: its token needs `--write /lock`, and a squashed root must be \
+                     able to read it",
+                    locked.path.display()
+                ));
+                may_register = false;
+                None
+            }
             Err(error) => {
                 let lost = lock_monitor.loss().map(|loss| Some(Report::LostBeforeStart(loss)));
                 return lost.ok_or_else(|| Error::file("register the job of", &locked.path)(error));
