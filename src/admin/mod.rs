@@ -23,6 +23,7 @@ mod client;
 mod error;
 pub(crate) mod find_mount;
 mod handlers;
+pub(crate) mod query;
 pub(crate) mod served_mounts;
 mod server;
 mod socket_path;

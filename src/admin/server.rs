@@ -113,6 +113,7 @@ fn register_remote_service(node: &Node, backup: &Arc<Backup>, mounts: &Arc<Serve
         body.map_or(Ok(()), |rest| write_body(rest, call))
     };
     node.bulk().offer_to_all(SERVICE, Arc::new(serve));
+    super::query::offer(node);
 }
 
 /// Binds `RUN/NAME.sock`. Logs the error and returns `None` on failure.

@@ -323,6 +323,12 @@ impl Files {
         self.look(path, true)
     }
 
+    pub(crate) fn set_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
+        let ino = self.look(path, true)?.ino;
+        let set = SetAttributes { mode: Some(mode), ..SetAttributes::default() };
+        self.execute(Command::SetAttributes { ino, set }).map(drop)
+    }
+
     /// Returns the host name and process id of a holder of the file's lock, or `None` if it is
     /// free.
     pub fn holder(&self, path: &Path) -> io::Result<Option<(String, u32)>> {

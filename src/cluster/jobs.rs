@@ -29,6 +29,7 @@ use std::time::Duration;
 
 /// The directory `/lock`, which cannot be removed and which every user may read.
 pub(crate) const REGISTRY: Ino = Ino::LOCK;
+pub(crate) const REGISTRY_PATH: &str = "/lock";
 /// The most hard links of a locked file that are registered, besides the path the user gave.
 const NAMES_MAX: usize = 8;
 /// The most symbolic links followed in one path, as in the kernel.

@@ -3,17 +3,20 @@
 use super::sessions;
 use crate::admin::Verb;
 use crate::admin::find_mount;
+use crate::admin::query::Query;
 use crate::cli::at::{AtArgs, existing_in_mount, is_missing};
-use crate::cli::target::{RemoteTree, TargetArgs};
+use crate::cli::target::TargetArgs;
 use crate::cluster::Status;
 use crate::error::Error;
-use crate::mount::control::{ControlFile, Listings, escaped};
+use crate::mount::control::{ControlFile, escaped};
 use crate::procfs;
 use rustix::process::geteuid;
 use serde_json::Value;
+use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 /// The kernel's size limit for an xattr value, in bytes.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
@@ -44,11 +47,9 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let file = if args.json { ControlFile::LocksJson } else { ControlFile::Locks };
     let mut local: Option<PathBuf> = None;
-    let (text, tree_path) = match args.site.remote(false)? {
-        Some(remote) => {
-            read_from_cluster(&remote, args.path.as_deref().unwrap_or(Path::new("/")), file)?
-        }
-        None => {
+    let (text, tree_path) = match args.site.is_remote() {
+        true => read_from_cluster(args)?,
+        false => {
             let at = &args.site.at;
             let path = args.path.as_deref().map(|path| at.resolve_unless_mounted(path));
             match path.transpose()?.or_else(|| observer_mount(at)) {
@@ -124,16 +125,19 @@ fn read_from_mount(path: &Path, file: ControlFile) -> Result<(Vec<u8>, PathBuf),
 }
 
 /// Like [`read_from_mount`], but reads directly from the cluster.
-fn read_from_cluster(
-    remote: &RemoteTree,
-    path: &Path,
-    file: ControlFile,
-) -> Result<(Vec<u8>, PathBuf), Error> {
-    let tree_path = remote.files.place(path).unwrap_or_else(|_| Path::new("/").join(path));
-    let listing =
-        Listings::render_once(Arc::clone(remote.files.cluster()), file, geteuid().as_raw());
-    let listing = listing.map_err(Error::file("list the locks of", path))?;
-    Ok((listing.unwrap_or_default().to_vec(), tree_path))
+fn read_from_cluster(args: &Args) -> Result<(Vec<u8>, PathBuf), Error> {
+    let given = args.path.as_deref().unwrap_or(Path::new("/"));
+    let path = given.as_os_str().as_encoded_bytes().into();
+    let query = Query::Locks { path, json: args.json, uid: geteuid().as_raw() };
+
+    let mut blocks = Vec::new();
+    let outcome = args.site.query(&query, |block| {
+        blocks.push(block.to_vec());
+        Ok(())
+    })?;
+    let blocks = outcome.and_then(|()| blocks.try_into().or(Err(ErrorKind::InvalidData.into())));
+    let [tree_path, listing]: [_; 2] = blocks.map_err(Error::file("list the locks of", given))?;
+    Ok((listing, OsString::from_vec(tree_path).into()))
 }
 
 /// Returns whether `path` equals `base` or is below it.

@@ -41,7 +41,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let path = &args.site.resolve(&args.path)?;
     debug_assert!(args.breaks);
-    let (daemon, ino) = match args.site.remote_at(false, &[path])? {
+    let (daemon, ino) = match args.site.remote_at(&[path])? {
         Some(remote) => {
             let config = args.site.observer_config(ObserverKind::Reader)?;
             let lookup = remote.files.look(path, true);

@@ -3,7 +3,6 @@
 use super::each_path::EachPath;
 use crate::cli::at;
 use crate::error::Error;
-use std::fs::DirBuilder;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -28,12 +27,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let any_ancestor = args.parents.then_some(std::path::Path::new("/"));
-    args.each.run(&args.paths, any_ancestor, |files, path| {
-        let created = match files {
-            Some(files) => files.create_directory(path, args.parents),
-            None => DirBuilder::new().recursive(args.parents).create(path),
-        };
-        created.map_err(Error::file("create", path))
+    args.each.run(&args.paths, None, |files, path| {
+        files.create_directory(path, args.parents).map_err(Error::file("create", path))
     })
 }

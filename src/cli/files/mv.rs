@@ -3,8 +3,6 @@
 use super::each_path::EachPath;
 use crate::cli::at;
 use crate::error::Error;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -40,20 +38,14 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let dest = args.each.site.resolve(&args.dest)?;
     let names_directory =
         args.sources.len() > 1 || args.dest.as_os_str().as_bytes().ends_with(b"/");
-    let flags = if args.no_clobber { RenameFlags::NOREPLACE } else { RenameFlags::empty() };
     args.each.run(&args.sources, Some(&dest), |files, old| {
-        let is_directory = match files {
-            Some(files) => files.look(&dest, true).is_ok_and(|found| found.is_directory()),
-            None => dest.is_dir(),
-        };
-        let moves_into = (is_directory || names_directory) && !args.no_target_directory;
+        let moves_into =
+            (files.is_directory(&dest) || names_directory) && !args.no_target_directory;
         let name = old.file_name().filter(|_| moves_into);
-        let new = args.each.resolve(&name.map_or_else(|| dest.clone(), |name| dest.join(name)))?;
-        let moved = match files {
-            Some(files) => files.rename(old, &new, !args.no_clobber),
-            None => renameat_with(CWD, old, CWD, &new, flags).map_err(io::Error::from),
-        };
-        moved.map_err(|error| {
+        let new = name.map_or_else(|| dest.clone(), |name| dest.join(name));
+        let new = args.each.site.resolve_entry(&new)?;
+
+        files.rename(old, &new, !args.no_clobber).map_err(|error| {
             Error::Other(format!("cannot move {} to {}: {error}", old.display(), new.display()))
         })
     })

@@ -4,9 +4,8 @@ use super::each_path::EachPath;
 use crate::cli::at;
 use crate::error::Error;
 use indicatif::{ProgressBar, ProgressStyle};
-use std::fs;
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Remove files and empty directories, also without a mount.
@@ -35,21 +34,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     args.each.run(&args.paths, None, |files, path| {
         let style = ProgressStyle::with_template("{spinner} {pos} removed");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is well-formed"));
-        let removed = match files {
-            Some(files) => files.remove(path, args.recursive, &|| bar.inc(1)),
-            None => remove_in_mount(path, args.recursive),
-        };
-        match removed {
+        match files.remove(path, args.recursive, &|| bar.inc(1)) {
             Err(error) if args.force && error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(Error::file("remove", path)),
         }
     })
-}
-
-fn remove_in_mount(path: &Path, recursive: bool) -> io::Result<()> {
-    match path.symlink_metadata()?.is_dir() {
-        true if recursive => fs::remove_dir_all(path),
-        true => fs::remove_dir(path),
-        false => fs::remove_file(path),
-    }
 }

@@ -7,15 +7,11 @@ use super::runner::{
     self, InheritedSignals, JobHooks, JobOutcome, Leftovers, LockRequest, Lockable, Ownership, Task,
 };
 use super::{job_files, lock};
-use crate::admin::find_mount;
 use crate::cli::target::TargetArgs;
-use crate::cli::target::agent::Agent;
 use crate::cli::{print_error, refused_mount};
 use crate::error::Error;
-use rustix::fs::Access;
-use rustix::io::Errno;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -62,13 +58,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let signals = InheritedSignals::of_service();
-    let build_request = |agent: Option<Agent>| {
-        let job_files::JobPath { path, directory } =
-            job_files::locate(&args.site.at, agent.as_ref(), "elect", &args.name)?;
-        let (paths, ownership) = (vec![path], Ownership::Own);
-        Ok(LockRequest { paths, shared: false, ownership, directory, timeout: None, agent })
-    };
-    let mut request = match Agent::start_if_remote(&args.site).and_then(build_request) {
+    let mut request = match lock_request(args) {
         Ok(wanted) => wanted,
         Err(error) => return Ok(ExitCode::from(crate::cli::report(&error, UNAVAILABLE))),
     };
@@ -82,16 +72,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         signals,
     };
     let (mut backoff, mut leadership) = (BACKOFF_MIN, Leadership { is_stopping: false });
-    let mounted = request.paths.first().filter(|_| request.agent.is_none()).cloned();
-    if let Some(Err(error)) = mounted.as_deref().map(check_writable) {
-        return Ok(ExitCode::from(crate::cli::report(&error, UNAVAILABLE)));
-    }
-    let mount = mounted.and_then(|path| find_mount::containing(&find_mount::resolved(&path).ok()?));
+    let mount = request.access.mount_of(&request.paths[0]);
     let observer_state = mount.and_then(|mount| refused_mount::state_of(&mount));
     loop {
         observer_state.iter().try_for_each(|state| refused_mount::check(state))?;
         let began = Instant::now();
-        let reason = match campaign(&args.site, &mut request, &task, &mut leadership) {
+        let reason = match campaign(args, &mut request, &task, &mut leadership) {
             Ok(JobOutcome::Exited(code) | JobOutcome::Failed(code)) if leadership.is_stopping => {
                 return Ok(ExitCode::from(code));
             }
@@ -119,23 +105,22 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 }
 
 /// Fails if this user may not write the file. Waiting for the leadership would not change that.
-fn check_writable(path: &Path) -> Result<(), Error> {
-    match rustix::fs::access(path, Access::WRITE_OK) {
-        Err(Errno::ACCESS) => Err(Error::file("write", path)(Errno::ACCESS.into())),
-        _ => Ok(()),
-    }
+fn lock_request(args: &Args) -> Result<LockRequest, Error> {
+    let request = job_files::request(&args.site, "elect", &args.name, Ownership::Own)?;
+    request.access.check_writable(&request.paths[0])?;
+    Ok(request)
 }
 
 /// Waits for the leadership and runs the command for one term. Starts a new agent first if the
 /// previous one has exited.
 fn campaign(
-    site: &TargetArgs,
+    args: &Args,
     request: &mut LockRequest,
     task: &Task,
     leadership: &mut Leadership,
 ) -> Result<JobOutcome, Error> {
-    if request.agent.as_ref().is_some_and(Agent::is_gone) {
-        request.agent = Agent::start_if_remote(site)?;
+    if request.access.is_gone() {
+        *request = lock_request(args)?;
     }
     runner::run(request, task, leadership)
 }

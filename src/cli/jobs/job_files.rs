@@ -2,34 +2,37 @@
 //!
 //! The files are readable by all users, and writable by those who may run the job.
 
-use super::runner::Lockable;
-use crate::cli::at::AtArgs;
-use crate::cli::target::agent::Agent;
+use super::runner::{LockRequest, Lockable, Ownership};
+use crate::cli::target::TargetArgs;
 use crate::error::Error;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// The location of a named job's file.
-pub struct JobPath {
-    pub path: PathBuf,
-    /// The `once` or `elect` directory, which may not exist yet. `None` if the user gave a path.
-    pub directory: Option<PathBuf>,
-}
-
-/// Returns the location of the job `name`, where `kind` is `once` or `elect`. A name with a slash
-/// is used as a path.
-pub fn locate(
-    at: &AtArgs,
-    agent: Option<&Agent>,
+/// Returns the request for the lock of the job `name`, where `kind` is `once` or `elect`. A name
+/// with a slash is used as a path.
+pub fn request(
+    site: &TargetArgs,
     kind: &str,
     name: &Path,
-) -> Result<JobPath, Error> {
-    if name.components().count() != 1 || name.is_absolute() {
-        let path = if agent.is_some() { name.to_owned() } else { at.resolve_unless_mounted(name)? };
-        return Ok(JobPath { path, directory: None });
-    }
-    let root = if agent.is_some() { PathBuf::from("/") } else { at.mount()? };
-    let directory = root.join(kind);
-    Ok(JobPath { path: directory.join(name), directory: Some(directory) })
+    ownership: Ownership,
+) -> Result<LockRequest, Error> {
+    let is_path = name.components().count() != 1 || name.is_absolute();
+    let directory = if is_path { None } else { Some(site.root()?.join(kind)) };
+    let path = match &directory {
+        Some(directory) => directory.join(name),
+        None => site.resolve_unless_mounted(name)?,
+    };
+
+    // The job needs its directory's mode and other entries, even if that is the root.
+    let is_in_root = path.parent().and_then(Path::file_name).is_none();
+    let access = site.to_lock(&[if is_in_root { "/".into() } else { path.clone() }], None)?;
+    Ok(LockRequest {
+        paths: vec![path],
+        shared: false,
+        ownership,
+        directory,
+        timeout: None,
+        access,
+    })
 }
 
 /// Returns the cluster host name and process id of the lock's holder, or `("unknown", 0)`.

@@ -2,13 +2,11 @@
 
 use super::runner::exit_code::{BUSY, LOST, UNAVAILABLE};
 use super::runner::{
-    self, InheritedSignals, JobOutcome, Leftovers, LockLoss, LockRequest, Lockable, Ownership, Task,
+    self, InheritedSignals, JobOutcome, Leftovers, LockLoss, LockRequest, Ownership, Task,
 };
-use crate::admin::find_mount;
 use crate::cli::at;
-use crate::cli::target::TargetArgs;
-use crate::cli::target::agent::{Agent, AgentRequest};
-use crate::cli::{print_error, role};
+use crate::cli::print_error;
+use crate::cli::target::{Attribute, JobAccess, TargetArgs};
 use crate::config;
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;
@@ -132,7 +130,7 @@ fn run_locked(mut args: Args) -> Result<u8, Error> {
     Ok(match runner::run(&request, &task, &mut ())? {
         JobOutcome::Exited(code) | JobOutcome::Failed(code) => code,
         JobOutcome::Busy => {
-            print_error(busy_message(&args.given_paths(), request.agent.as_ref()));
+            print_error(busy_message(&args.given_paths(), &*request.access));
             args.conflict_exit_code
         }
         JobOutcome::Lost { path, loss, started } => {
@@ -146,11 +144,10 @@ impl Args {
     /// Builds the lock request. Time spent connecting to the cluster counts against the timeout.
     fn lock_request(&self) -> Result<LockRequest, Error> {
         let began = Instant::now();
-        let agent = Agent::start_if_remote_within(
-            &self.site,
-            self.timeout.map(|it| it.max(runner::TRY_LOCK_TIMEOUT)),
-        )?;
-        let paths = self.paths(agent.as_ref())?;
+        let connect_timeout = self.timeout.map(|it| it.max(runner::TRY_LOCK_TIMEOUT));
+        let access = self.site.to_lock(&self.given_paths(), connect_timeout)?;
+        let paths = self.paths(&*access)?;
+
         let remaining = self
             .timeout
             .map(|timeout| timeout.saturating_sub(began.elapsed()).max(timeout.min(MIN_TIMEOUT)));
@@ -161,7 +158,7 @@ impl Args {
             ownership: Ownership::Any,
             directory: None,
             timeout,
-            agent,
+            access,
         })
     }
 
@@ -172,23 +169,12 @@ impl Args {
 
     /// Returns the paths to lock. A lock directory is replaced by this process's ticket in it. With
     /// `--slots`, sets up the lock directory first.
-    fn paths(&self, agent: Option<&Agent>) -> Result<Vec<PathBuf>, Error> {
-        match (self.slots, agent) {
-            (Some(slots), None) => {
-                runner::mount_of(&find_mount::absolute(&self.path)?)?;
-                role::make_lock(&self.path, slots)?;
-            }
-            (Some(slots), Some(agent)) => agent
-                .request(&AgentRequest::MakeLock { path: self.path.clone(), slots })
-                .map_err(|error| role::role_error(&self.path, error))?,
-            (None, _) => {}
+    fn paths(&self, access: &dyn JobAccess) -> Result<Vec<PathBuf>, Error> {
+        if let Some(slots) = self.slots {
+            access.make_lock(&self.path, slots)?;
         }
-        let has_tickets = |path: &Path| match agent {
-            None => role::has_tickets(path),
-            Some(agent) => {
-                agent.request(&AgentRequest::HasTickets { path: path.into() }).unwrap_or(false)
-            }
-        };
+
+        let has_tickets = |path: &Path| access.attribute(path, Attribute::Slots).is_some();
         let ticket = format!("{}.{}", config::host_name(), std::process::id());
         let locked = |path: PathBuf| match has_tickets(&path) {
             true => path.join(&ticket),
@@ -233,14 +219,8 @@ pub fn lost_message(path: &Path, loss: LockLoss, started: bool) -> String {
 }
 
 /// Returns the message for a busy lock. It names a current holder if one can be found.
-fn busy_message(paths: &[PathBuf], agent: Option<&Agent>) -> String {
-    let holder = |path: &PathBuf| match agent {
-        None => find_mount::xattr(path, c"user.keepfs.holder").ok(),
-        Some(_) => {
-            let (host, process) = Lockable::open(path, agent).ok()?.holder()?;
-            Some(format!("{host}:{process}"))
-        }
-    };
+fn busy_message(paths: &[PathBuf], access: &dyn JobAccess) -> String {
+    let holder = |path: &PathBuf| access.attribute(path, Attribute::Holder);
     let who = paths.iter().find_map(holder).map_or(String::new(), |who| format!(" by {who}"));
     let path = paths[0].display();
     match paths.len() {

@@ -1,30 +1,34 @@
 //! Selects how a subcommand reaches the tree: through a local mount, or directly with `--cluster`.
 //!
-//! With `--cluster`, the process enrolls if necessary and runs an observer without a mount for the
-//! duration of the command.
+//! Commands on files get a [`FileAccess`], and jobs a [`JobAccess`]. Each has an implementation for
+//! both ways. With `--cluster`, the process enrolls if necessary and runs an observer without a
+//! mount (`remote`). For a job, a process of its own does that (`agent`).
 
 pub(crate) mod agent;
-pub(crate) mod queue;
+mod file_access;
+mod job_access;
+mod mounted_files;
+mod mounted_jobs;
+mod queries;
+mod remote;
+
+pub use file_access::{FileAccess, Stat};
+pub use job_access::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE};
+pub use remote::RemoteTree;
 
 use super::at::AtArgs;
-use crate::client::{Files, Owner};
-use crate::cluster::history::FullStatus;
+use crate::admin::find_mount;
 use crate::config::{self, Config, Flags};
-use crate::console::member_view::{Dial, MemberView};
 use crate::error::Error;
-use crate::node::{Program, Subtrees, TOKEN_PREFIX};
+use crate::node::{Program, TOKEN_PREFIX};
 use crate::observer::state::State;
-use crate::observer::{Observer, ObserverConfig, ObserverKind};
+use crate::observer::{ObserverConfig, ObserverKind};
 use crate::util::input;
-use rustix::process::{getegid, geteuid};
 use std::ffi::OsString;
-use std::io;
-use std::path::{Component, Path, PathBuf};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Interval between checks of whether the observer has received the tree.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Options of the subcommands that also work without a mount.
 #[derive(clap::Args, Clone, Debug, Default)]
@@ -45,35 +49,8 @@ pub struct TargetArgs {
     name: Option<String>,
 }
 
-/// A connection to a cluster's tree that needs no mount.
-#[derive(Clone)]
-pub struct RemoteTree {
-    pub files: Files,
-    observer: Observer,
-}
-
-impl RemoteTree {
-    /// Fails if the observer has stopped following the cluster.
-    pub fn check(&self) -> Result<(), Error> {
-        self.observer.check()
-    }
-
-    /// Closes the connection after a final request, and passes its `outcome` through.
-    ///
-    /// # Errors
-    /// Fails if the request failed and the cluster refuses this host permanently.
-    pub fn finish<T>(self, outcome: io::Result<T>) -> Result<io::Result<T>, Error> {
-        let checked = if outcome.is_err() { self.check() } else { Ok(()) };
-        self.leave();
-        checked.map(|()| outcome)
-    }
-
-    /// Closes the connection and its session, if any. The session's locks are released when this
-    /// returns.
-    pub fn leave(self) {
-        self.observer.stop();
-    }
-}
+/// The way to the tree through this host's mounts.
+struct Mounts;
 
 impl TargetArgs {
     /// Returns the token or addresses from `--cluster` or `KEEPFS_CLUSTER`, or `None` to use a
@@ -91,21 +68,6 @@ impl TargetArgs {
         self.cluster.is_some()
     }
 
-    /// Returns the status of the cluster, with the members as its leader sees them.
-    pub fn remote_status(&self) -> Result<FullStatus, Error> {
-        let remote = self.connect(false)?;
-        let mut full = FullStatus::of(&remote.observer);
-
-        let observer = remote.observer.clone();
-        let dial: Dial = Arc::new(move |replica, service| observer.call_replica(replica, service));
-        if let Some(view) = MemberView::of_leader(&dial, &full.status) {
-            view.apply_to(&mut full);
-        }
-
-        remote.leave();
-        Ok(full)
-    }
-
     /// Returns the path that the argument `path` stands for: see [`AtArgs::resolve`].
     pub fn resolve(&self, path: &Path) -> Result<PathBuf, Error> {
         if self.is_remote() && self.at.given().is_some() {
@@ -115,9 +77,45 @@ impl TargetArgs {
         if self.is_remote() { Ok(path.to_owned()) } else { self.at.resolve(path) }
     }
 
+    /// Like [`TargetArgs::resolve`], with [`AtArgs::resolve_unless_mounted`].
+    pub fn resolve_unless_mounted(&self, path: &Path) -> Result<PathBuf, Error> {
+        if self.is_remote() { Ok(path.to_owned()) } else { self.at.resolve_unless_mounted(path) }
+    }
+
+    /// Resolves all but the last name of a path, which must be below the root of the tree.
+    pub fn resolve_entry(&self, path: &Path) -> Result<PathBuf, Error> {
+        let path = self.resolve(path)?;
+        if self.is_remote() {
+            return Ok(path);
+        }
+        let Some((parent, name)) = path.parent().zip(path.file_name()) else {
+            return Err(Error::file("use", path)(ErrorKind::InvalidFilename.into()));
+        };
+        let parent = find_mount::resolved(&Path::new(".").join(parent))?;
+        let entry = parent.join(name);
+
+        match find_mount::containing(&parent) {
+            Some(_) => Ok(entry),
+            None if find_mount::is_mounted(&entry) => {
+                Err(Error::Other(format!("{} is the mount point itself", path.display())))
+            }
+            None => Err(find_mount::outside(&path)),
+        }
+    }
+
+    /// Returns the path of the tree's root.
+    pub fn root(&self) -> Result<PathBuf, Error> {
+        if self.is_remote() { Ok("/".into()) } else { self.at.mount() }
+    }
+
+    /// Fails if `path` is not in the tree. It need not exist.
+    pub fn check_inside(&self, path: &Path) -> Result<(), Error> {
+        if self.is_remote() { Ok(()) } else { find_mount::resolve_in_mount(path).map(drop) }
+    }
+
     /// Returns the arguments that give a child process the same target. A token from the
     /// environment is not included, so that it does not appear in `ps`.
-    pub fn arguments(&self) -> Vec<OsString> {
+    fn arguments(&self) -> Vec<OsString> {
         let mut arguments: Vec<OsString> = Vec::new();
         if let Some(cluster) = &self.cluster {
             arguments.extend(["--cluster".into(), cluster.into()]);
@@ -131,45 +129,38 @@ impl TargetArgs {
         arguments
     }
 
-    /// Connects to the cluster, or returns `None` if the target is a mount.
-    ///
-    /// With a quorum, the tree is at least as recent as this call; otherwise a warning is printed.
-    /// Set `writable` to get a session, which changes require.
-    pub fn remote(&self, writable: bool) -> Result<Option<RemoteTree>, Error> {
-        self.remote_at(writable, &[Path::new("/")])
+    /// Returns access to the files at and below `paths`.
+    pub fn to_read(&self, paths: &[impl AsRef<Path>]) -> Result<Box<dyn FileAccess>, Error> {
+        Ok(match self.remote_at(paths)? {
+            Some(remote) => Box::new(remote),
+            None => Box::new(Mounts),
+        })
     }
 
-    /// Like [`TargetArgs::remote`], for a command that looks only at and below `paths`.
-    pub fn remote_at(
-        &self,
-        writable: bool,
-        paths: &[impl AsRef<Path>],
-    ) -> Result<Option<RemoteTree>, Error> {
+    /// Returns access for a command that writes, creates or removes `paths`.
+    pub fn to_change(&self, paths: &[&Path]) -> Result<Box<dyn FileAccess>, Error> {
         if !self.is_remote() {
-            return Ok(None);
+            return Ok(Box::new(Mounts));
         }
-        let remote = self.connect_to(writable, subtrees_at(paths))?;
-        if !remote.observer.has_caught_up() {
-            super::print_error("the cluster has no quorum: the data may be stale");
-        }
-        Ok(Some(remote))
+        Ok(Box::new(RemoteTree::to_change(self, paths, &[])?.warn_if_stale()))
     }
 
-    /// Like [`TargetArgs::remote`], for a command that writes, creates or removes `paths`.
-    pub fn remote_to_change(
+    /// Returns access for a job that locks `paths`. Fails if that takes longer than `timeout`.
+    pub fn to_lock(
         &self,
-        paths: &[impl AsRef<Path>],
-    ) -> Result<Option<RemoteTree>, Error> {
-        let mut paths = paths.iter().map(AsRef::as_ref);
-        let directories = Vec::from_iter(paths.clone().map(|path| path.parent().unwrap_or(path)));
-        let Some(remote) = self.remote_at(true, &directories)? else { return Ok(None) };
-
-        // The replica looks for links only on the way to the directories.
-        if paths.any(|path| remote.files.may_lead_out(path)) {
-            remote.leave();
-            return self.remote(true);
+        paths: &[PathBuf],
+        timeout: Option<Duration>,
+    ) -> Result<Arc<dyn JobAccess>, Error> {
+        if !self.is_remote() {
+            return Ok(Arc::new(Mounts));
         }
-        Ok(Some(remote))
+        Ok(Arc::new(agent::Agent::start(self, paths, timeout)?))
+    }
+
+    /// Fetches what is at and below `paths`, or returns `None` if the target is a mount.
+    pub fn remote_at(&self, paths: &[impl AsRef<Path>]) -> Result<Option<RemoteTree>, Error> {
+        let connect = || RemoteTree::connect(self, ObserverKind::Reader, paths);
+        Ok(self.is_remote().then(connect).transpose()?.map(RemoteTree::warn_if_stale))
     }
 
     /// Builds the observer's configuration for the selected cluster, enrolling first if necessary.
@@ -183,47 +174,6 @@ impl TargetArgs {
         };
         load_observer_config(&cluster, &config, &state, kind)
     }
-
-    /// Starts an observer and blocks until it has the tree. Set `writable` to get a session.
-    pub fn connect(&self, writable: bool) -> Result<RemoteTree, Error> {
-        self.connect_to(writable, None)
-    }
-
-    fn connect_to(&self, writable: bool, wanted: Option<Subtrees>) -> Result<RemoteTree, Error> {
-        let kind = if writable { ObserverKind::Process } else { ObserverKind::Reader };
-        let config = self.observer_config(kind)?;
-        let observer = match wanted {
-            Some(wanted) => {
-                Observer::start_narrow(config, wanted.paths().map(String::from).collect())?
-            }
-            None => Observer::start(config)?,
-        };
-
-        while !observer.wait_until_ready(POLL_INTERVAL)? {}
-        let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());
-        let owner = Owner { uid, gid, umask: umask() };
-        Ok(RemoteTree { files: Files::new(Arc::new(observer.clone()), owner), observer })
-    }
-}
-
-/// Returns the subtrees at `paths`, or `None` if one is the root or may lead anywhere.
-fn subtrees_at(paths: &[impl AsRef<Path>]) -> Option<Subtrees> {
-    let plain = |path: &Path| {
-        let names = path.components().filter_map(|component| match component {
-            Component::Normal(name) => Some(name.to_str()),
-            Component::ParentDir => Some(None),
-            _ => None,
-        });
-        Some(names.collect::<Option<Vec<_>>>()?.join("/")).filter(|path| !path.is_empty())
-    };
-    paths.iter().map(|path| plain(path.as_ref())).collect::<Option<Vec<_>>>().map(Subtrees::new)
-}
-
-/// Returns this process's umask.
-fn umask() -> u32 {
-    let mask = rustix::process::umask(rustix::fs::Mode::empty());
-    rustix::process::umask(mask);
-    mask.as_raw_mode()
 }
 
 /// Builds an observer's configuration from `cluster`, which is a token or a list of addresses. The

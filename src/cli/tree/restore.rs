@@ -3,7 +3,7 @@
 use super::place;
 use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
 use crate::cli::backup::progress_bar;
-use crate::cli::target::TargetArgs;
+use crate::cli::target::{RemoteTree, TargetArgs};
 use crate::cli::{print_error, print_line};
 use crate::cluster::graft::{Extra, Step, Summary};
 use crate::cluster::saved_tree::SavedTree;
@@ -11,6 +11,7 @@ use crate::cluster::tree_restore::{TreePlace, TreeRestore};
 use crate::disk::seed::{self, StagedSeed};
 use crate::error::Error;
 use crate::node::KEY_FILE;
+use crate::observer::ObserverKind;
 use crate::util::clock::wall_clock;
 use crate::util::escape;
 use indicatif::ProgressBar;
@@ -144,11 +145,10 @@ fn into_cluster(args: &Args, directory: &Path) -> Result<(), Error> {
     let summary = match daemon {
         Some(daemon) => through_daemon(&daemon, &request, &saved, &mut report),
         None => {
-            let remote = site.connect(true)?;
+            // The plan is tried on a copy, against limits, quotas and fences anywhere in the tree.
+            let remote = RemoteTree::connect(site, ObserverKind::Process, &["/"])?;
             let cluster = &**remote.files.cluster();
-            let summary = request.run(cluster, cluster, &saved, &mut report);
-            remote.leave();
-            summary
+            request.run(cluster, cluster, &saved, &mut report)
         }
     }?;
     bar.finish_and_clear();

@@ -129,6 +129,18 @@ impl FullStatus {
         }
     }
 
+    /// Takes what depends on the whole tree from the status of a host that has it.
+    pub fn take_tree_state(&mut self, other: FullStatus) {
+        self.status.applied = other.status.applied;
+        self.status.commit = other.status.commit;
+        self.status.digest = other.status.digest;
+        self.status.alarms = other.status.alarms;
+        self.rehearsal = other.rehearsal;
+        self.following = other.following;
+        self.tree_percent = other.tree_percent;
+        self.health.full_tree = other.health.full_tree;
+    }
+
     /// Returns whether the members are listed as one of them sees them. An observer is connected
     /// to only one.
     pub fn knows_members(&self) -> bool {

@@ -73,6 +73,8 @@
 //! least the selected records. If a replica refuses that call, they use the call `history`, which
 //! takes a zxid and yields all records. Neither depends on the feature level.
 //!
+//! Commands with `--cluster` call the service `query` (`src/admin/query.rs`).
+//!
 //! # Pieces
 //!
 //! A frame of kind 6 or 7 can be split into pieces of at most 32 KiB. Whole frames may come between

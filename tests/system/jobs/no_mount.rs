@@ -44,6 +44,14 @@ impl RemoteHost {
         run_script(&self.cluster, &format!("export far='{}'\n{script}", self.target_args.join(" ")))
     }
 
+    /// Runs a script with jobs on two mounts, and again with `--cluster`. `$one` and `$two` are the
+    /// options of two jobs, and `$way` is a name that differs between the runs.
+    pub(super) fn check_both_ways(&self, script: &str, expected: &str) {
+        for way in [r#"way=mounted one="--at $a" two="--at $b""#, "way=remote one=$far two=$far"] {
+            assert_eq!(self.run_script(&format!("{way}\n{script}")), expected, "{way}\n{script}");
+        }
+    }
+
     fn start(&self, subcommand: &str, arguments: &[&str]) -> Child {
         let site = self.target_args.iter().map(String::as_str);
         let all: Vec<&str> =
@@ -259,7 +267,7 @@ fn a_candidate_whose_agent_is_killed_campaigns_again() {
     }
     let script = r#"job='test -e $t/led || { touch $t/led; exec sleep 100; }'
         cp $k $t/keepfs; $t/keepfs elect $far orphan sh -c "$job" & soon test -e $t/led
-        ln -sf $k $t/keepfs; kill -9 $(pgrep -xf ".*/keepfs agent $far")
+        ln -sf $k $t/keepfs; kill -9 $(pgrep -xf ".*/keepfs agent $far .*")
         $k unlock --break $a/elect/orphan; wait $!"#;
     RemoteHost::new("orphan").run_script(script);
 }

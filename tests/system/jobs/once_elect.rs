@@ -1,5 +1,6 @@
 //! Tests of `keepfs once` and `keepfs elect`.
 
+use super::no_mount::RemoteHost;
 use super::{SOON, children, exit_code, keepfs, run_script, three_replicas, wait_for_exit};
 use crate::support::is_root;
 use crate::support::{can_mount, eventually, has_programs, send};
@@ -45,25 +46,11 @@ fn a_user_cannot_mark_another_users_job_as_done() {
     if !can_mount() || !is_root() {
         return;
     }
-    let cluster = three_replicas();
-    assert_eq!(
-        exit_code(&cluster, &["once", "first", "--per", "day", "--at", "$a", "true"]),
-        Some(0)
-    );
-    cluster.sh("touch $b/once/mine; chown 1000 $b/once/mine");
-    assert_eq!(
-        exit_code(&cluster, &["once", "mine", "--per", "day", "--at", "$a", "true"]),
-        Some(77)
-    );
-    cluster.sh("chown 0 $b/once/mine; ln -s mine $b/once/link");
-    assert_eq!(
-        exit_code(&cluster, &["once", "mine", "--per", "day", "--at", "$a", "true"]),
-        Some(0)
-    );
-    assert_eq!(
-        exit_code(&cluster, &["once", "link", "--per", "day", "--at", "$a", "true"]),
-        Some(77)
-    );
+    let script = r#"run() { $k once $way-$1 --per day $one true && echo 0 || echo $?; }
+        (umask 077; run first); stat -c %a $b/once/$way-first
+        touch $b/once/$way-mine; chown 1000 $b/once/$way-mine; run mine
+        chown 0 $b/once/$way-mine; ln -s $way-mine $b/once/$way-link; run mine; run link"#;
+    RemoteHost::new("far").check_both_ways(script, "0\n1644\n77\n0\n77");
 }
 
 /// J8: a failed or interrupted job runs again only with `--retry`.
@@ -140,16 +127,16 @@ fn leftovers_of_a_failed_command_are_killed_before_the_next_starts() {
     if !can_mount() {
         return;
     }
-    let cluster = three_replicas();
+    let hosts = RemoteHost::new("far");
     for subcommand in ["elect", "once --per 36500d --retry"] {
         let script = format!(
             r#"job='if [ -s $t/worker ]; then test -e /proc/$(cat $t/worker) || echo alone; else
                 trap "" TERM; sleep 30 >&- 2>&- & echo $! >$t/worker; exit 1; fi'
-            $k {subcommand} workers --grace 0.3 --at $a sh -c "$job" >/dev/null &
+            $k {subcommand} $way --grace 0.3 $one sh -c "$job" >/dev/null &
             soon test -s $t/worker
-            $k {subcommand} workers --at $b sh -c "$job"; wait"#
+            $k {subcommand} $way $two sh -c "$job"; wait"#
         );
-        assert_eq!(run_script(&cluster, &script), "alone", "{subcommand}");
+        hosts.check_both_ways(&script, "alone");
     }
 }
 
@@ -159,9 +146,9 @@ fn a_terminated_leader_does_not_campaign_again() {
     if !can_mount() {
         return;
     }
-    let script = r#"$k elect told --at $a sh -c 'trap "exit 143" TERM; sleep 100 & : >$t/up; wait' &
+    let script = r#"$k elect told $one sh -c 'trap "exit 143" TERM; sleep 100 & : >$t/up; wait' &
         soon test -e $t/up; kill $!; wait $! || echo $?"#;
-    assert_eq!(run_script(&three_replicas(), script), "143");
+    RemoteHost::new("far").check_both_ways(script, "143");
 }
 
 /// J7: starts close to a period boundary share one execution. Periods count from 1970, so the
@@ -187,13 +174,13 @@ fn hours_and_weeks_follow_the_local_calendar() {
     let script = r#"now=$(date +%s); ahead=$(((45000 - now % 86400 + 86400) % 86400 / 60))
         export TZ=$(printf LOC-%d:%02d $((ahead / 60)) $((ahead % 60))); wall=$((now + ahead * 60))
         hour=$((now - wall % 3600)); week=$((now - (wall + 3 * 86400) % (7 * 86400)))
-        ran_at() { date -ud @$1 '+started=%FT%TZ host=b ended=%FT%TZ code=0' > $b/once/$per; }
+        ran_at() { date -ud @$1 '+started=%FT%TZ host=b ended=%FT%TZ code=0' > $b/once/$way$per; }
         for per in hour week; do
-            $k once $per --per $per --at $a echo $per; $k once $per --per $per --at $b echo again
-            ran_at ${!per}; $k once $per --per $per --at $a echo again
-            ran_at $((${!per} - 1)); $k once $per --per $per --at $a echo next
+            $k once $way$per --per $per $one echo $per; $k once $way$per --per $per $two echo again
+            ran_at ${!per}; $k once $way$per --per $per $one echo again
+            ran_at $((${!per} - 1)); $k once $way$per --per $per $one echo next
         done"#;
-    assert_eq!(run_script(&three_replicas(), script), "hour\nnext\nweek\nnext");
+    RemoteHost::new("far").check_both_ways(script, "hour\nnext\nweek\nnext");
 }
 
 /// J7: a start that waits past the end of its period does not run the next period's job.
@@ -217,16 +204,16 @@ fn neither_a_wrong_clock_nor_an_ephemeral_record_causes_a_second_run() {
         return;
     }
     let script = &format!(
-        "$k once skewed --per 36500d --at $a echo ran
+        "$k once $way --per 36500d $one echo ran
         DONT_FAKE_MONOTONIC=1 FAKETIME=+100y LD_PRELOAD='{}' \
-            $k once skewed --per 36500d --at $b echo again
+            $k once $way --per 36500d --at=$b echo again
         for role in lock ephemeral; do
-            mkdir $a/once-$role; $k role $a/once-$role $role
-            $k once $a/once-$role/job --per day echo forgotten || echo $?
+            mkdir $a/$way-$role; $k role $a/$way-$role $role
+            $k once $one /$way-$role/job --per day echo forgotten || echo $?
         done",
         crate::support::LIBFAKETIME
     );
-    assert_eq!(run_script(&three_replicas(), script), "ran\n77\n77");
+    RemoteHost::new("far").check_both_ways(script, "ran\n77\n77");
 }
 
 /// J9, L11: a user cannot block a job by locking another user's record.

@@ -24,7 +24,7 @@ fn the_next_job_waits_even_if_the_lock_file_is_replaced() {
     if !can_mount() {
         return;
     }
-    let cluster = three_replicas();
+    let hosts = RemoteHost::new("far");
     for (lock, change) in [
         ("v1/f", "rm v1/f"),
         ("v1/f", "touch g; mv g v1/f"),
@@ -33,9 +33,9 @@ fn the_next_job_waits_even_if_the_lock_file_is_replaced() {
         ("link/f", "ln -sfn v2 link"),
         ("slots --slots 1", "mv slots other"),
     ] {
-        let jobs = r#"d=displaced old="$k lock $a" new="$k lock $b""#;
+        let jobs = r#"d=displaced old="$k lock $one " new="$k lock $two ""#;
         let script = format!("{DISPLACE}; {jobs}; displace '{lock}' '{change}'");
-        assert_eq!(run_script(&cluster, &script), "75 0", "{change}");
+        hosts.check_both_ways(&script, "75 0");
     }
 }
 
@@ -59,12 +59,12 @@ fn a_job_whose_ticket_is_removed_has_ended_before_the_next_begins() {
     if !can_mount() {
         return;
     }
-    let script = r#"mkdir $a/lock/evicted
+    let script = r#"mkdir $a/lock/$way
         job='trap "" TERM; echo $$ >$t/pid; exec sleep 100'
-        $k lock $a/lock/evicted/one --grace 1 -c "$job" & first=$!; soon test -s $t/pid
-        $k lock $b/lock/evicted -c 'test ! -e /proc/$(cat $t/pid)' & queued /lock/evicted 2
-        rm $c/lock/evicted/one; wait $!; wait $first || echo $?"#;
-    assert_eq!(run_script(&three_replicas(), script), "76");
+        $k lock $one /lock/$way/one --grace 1 -c "$job" & first=$!; soon test -s $t/pid
+        $k lock $two /lock/$way -c 'test ! -e /proc/$(cat $t/pid)' & queued /lock/$way 2
+        rm $c/lock/$way/one; wait $!; wait $first || echo $?"#;
+    RemoteHost::new("far").check_both_ways(script, "76");
 }
 
 /// J12: two leaders never overlap. Uses its own cluster, because it removes `/elect`.
@@ -92,12 +92,12 @@ fn a_run_whose_record_is_removed_still_counts() {
     if !can_mount() {
         return;
     }
-    let script = r#"once="$k once erased --per 36500d -q"
-        $once --at $a sh -c 'touch $t/runs; until test -e $t/end; do sleep 0.05; done; exit 3' &
-        soon test -e $t/runs; rm $c/once/erased
-        $once --at $b echo again 2>$t/said & soon grep 'has to end first' $t/said
+    let script = r#"once="$k once $way --per 36500d -q"
+        $once $one sh -c 'touch $t/runs; until test -e $t/end; do sleep 0.05; done; exit 3' &
+        soon test -e $t/runs; rm $c/once/$way
+        $once $two echo again 2>$t/said & soon grep 'has to end first' $t/said
         touch $t/end; wait $! || echo $?; wait"#;
-    assert_eq!(run_script(&three_replicas(), script), "3");
+    RemoteHost::new("far").check_both_ways(script, "3");
 }
 
 /// J12: `unlock --break` on the path also breaks the lock of a job whose file was removed.

@@ -15,7 +15,7 @@ restart --cache cache
 soon grep -rq $secret cache
 narrow() {
     local before=$(sent)
-    keepfs "$1" "${whole[@]}" "${@:2}"
+    keepfs $1 "${whole[@]}" "${@:2}"
     (($(sent) - before < 500000)) || fail "$1 --cluster took $(($(sent) - before)) bytes"
 }
 narrow cat /config/shop/app.conf >got
@@ -25,6 +25,25 @@ narrow mv /config/shop/made /apps/shop
 narrow wait /apps/shop/made
 narrow rm -r /apps/shop/made
 never test -e o/apps/shop/made
+narrow mkdir -p /apps/shop/p/q /top/p
+echo top | narrow put /top-file
+holds o/top-file top
+keepfs role o/top/p ephemeral
+fails_with 'needs a mount' keepfs mkdir "${whole[@]}" -p /top/p/q/r
+narrow once daily --per day true
+narrow elect office true
+flock o/stage/large1 -c "keepfs locks ${whole[*]} /stage" | grep holder
+narrow locks
+narrow history --diff /config/shop/app.conf >got
+grep +v1 got
+narrow status --json >got
+never grep '"digest": *"0*"' got
+narrow 'tree save' narrow.tree --path /config/shop
+keepfs tree restore narrow.tree o/top/copy
+holds o/top/copy/app.conf v1
+
+# A job keeps its lock wherever the file goes. It checks that five times a second.
+narrow lock /apps/shop/p/job -c 'mv o/apps/shop/p o/stage; sleep .5; rm -r o/stage/p; sleep .5'
 
 # A symbolic link leads out of them, even one that comes later.
 followers() { grep -c 'the mount whole follows from' o.log; }
@@ -124,10 +143,10 @@ cluster=(--cluster "$token" --state client --name client)
 fails_with 'only parts' keepfs tree save all.tree --path /config "${cluster[@]}"
 keepfs tree save shop.tree --path /config/shop "${cluster[@]}"
 
-# A job waits for another host's job whose lock file was replaced.
+# A job waits for another host's job whose lock file has left its subtrees.
 keepfs lock o/apps/shop/old -- sh -c 'touch began; until test -e end; do sleep .1; done' & job=$!
 soon test -e began
-mv o/apps/shop/{old,moved}
+mv o/apps/shop/old o/stage/moved
 locker=(--cluster "$(keepfs token --at o.data --read /apps --write=/{apps,lock})" --state locker)
 keepfs lock "${locker[@]}" --name locker /apps/shop/old -- test -e end 2>warned & next=$!
 soon test -s warned

@@ -108,7 +108,7 @@ pub fn run(args: Args) -> Result<ExitCode, Error> {
 /// Opens a source of change notifications for `path`. Fails if no cluster is selected and `path` is
 /// not in a keepfs mount.
 pub fn open_source(path: &Path, site: &TargetArgs) -> Result<Box<dyn WatchSource>, Error> {
-    Ok(match site.remote_at(false, &[path])? {
+    Ok(match site.remote_at(&[path])? {
         Some(remote) => Box::new(RemoteSource::new(path, remote)),
         None => Box::new(InotifySource::new(path)?),
     })

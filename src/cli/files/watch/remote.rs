@@ -2,7 +2,7 @@
 
 use super::source::{EntryState, Rescan, Resolution, WatchSource, is_gone};
 use crate::cli::print_error;
-use crate::cli::target::RemoteTree;
+use crate::cli::target::{FileAccess, RemoteTree};
 use crate::client::{self, Changes};
 use crate::error::Error;
 use std::collections::BTreeSet;

@@ -12,11 +12,9 @@ use super::runner::{
     Task, now,
 };
 use super::{job_files, lock};
-use crate::admin::find_mount;
 use crate::cli::print_error;
-use crate::cli::target::TargetArgs;
-use crate::cli::target::agent::{Agent, AgentRequest};
-use crate::client::{ROLE_XATTR, Role};
+use crate::cli::target::{Attribute, JobAccess, TargetArgs};
+use crate::client::Role;
 use crate::cluster::job_runs::{self, Records, Run};
 use crate::error::Error;
 use jiff::Timestamp;
@@ -83,14 +81,13 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
 fn run_once(args: &Args) -> Result<u8, Error> {
     let (invoked_at, signals, zone) = (now(), InheritedSignals::of_job(), period::local_zone()?);
-    let agent = Agent::start_if_remote(&args.site)?;
-    let job_files::JobPath { path, directory } =
-        job_files::locate(&args.site.at, agent.as_ref(), "once", &args.name)?;
-    check_directory_role(&path, agent.as_ref())?;
-    let files = JobFiles::of(path, agent.as_ref());
+    let mut request = job_files::request(&args.site, "once", &args.name, Ownership::OwnOrUsers)?;
+    check_directory_role(&request.paths[0], &*request.access)?;
+
+    let files = JobFiles::of(request.paths[0].clone(), &*request.access);
     files.check_readable()?;
-    let (paths, ownership, agent) = (vec![files.own.clone()], Ownership::OwnOrUsers, agent.clone());
-    let request = LockRequest { paths, shared: false, ownership, directory, timeout: None, agent };
+    request.paths = vec![files.own.clone()];
+
     let leftovers = |code| if code == 0 { Leftovers::ReleaseLock } else { Leftovers::Terminate };
     let (command, grace) = (args.argv.clone(), args.grace);
     let task = Task { command, grace, inherits_lock: true, needs_name: false, leftovers, signals };
@@ -107,15 +104,12 @@ fn run_once(args: &Args) -> Result<u8, Error> {
 
 /// Fails if the parent directory's role would delete or rename the job's file, and so lose its
 /// records.
-fn check_directory_role(path: &Path, agent: Option<&Agent>) -> Result<(), Error> {
+fn check_directory_role(path: &Path, access: &dyn JobAccess) -> Result<(), Error> {
     let parent = path.parent().unwrap_or(path);
-    let role = match agent {
-        Some(agent) => agent.request(&AgentRequest::Role { path: parent.into() }),
-        None => find_mount::xattr(parent, ROLE_XATTR),
-    };
+    let role = access.attribute(parent, Attribute::Role);
     let unsuitable = [Role::Lock, Role::Barrier, Role::Ephemeral, Role::Sequential].map(Role::name);
     match role.as_deref() {
-        Ok(role) if unsuitable.contains(&role) => Err(Error::Other(format!(
+        Some(role) if unsuitable.contains(&role) => Err(Error::Other(format!(
             "{} has the role {role}, so the record of the job's runs would be lost; use a file \
              in another directory",
             parent.display()
@@ -160,7 +154,7 @@ impl JobHooks for Once<'_> {
                         "not run again: {}, according to {}, which user {user} can write; remove \
                          that file if this job belongs to root",
                         self.describe(&last),
-                        file.path.display(),
+                        file.path().display(),
                     )));
                 }
                 self.report(format_args!("not run again: {}", self.describe(&last)));
@@ -190,7 +184,8 @@ impl JobHooks for Once<'_> {
         run.code = Some(code);
         // If the file was deleted, record the run in its replacement, where the waiting invocations
         // will look.
-        let replacement = if file.is_at_path() { None } else { self.request.open()?.pop() };
+        let replacement =
+            if file.is_at_path() == Some(true) { None } else { self.request.open()?.pop() };
         let file = replacement.as_ref().unwrap_or(file);
         let mut records = Records::parse(&file.read()?);
         records.complete(run.clone());

@@ -5,21 +5,18 @@
 //! runs and counts them. Root does the same for users only when started interactively, so that no
 //! user can suppress a job in root's crontab.
 
-use crate::admin::find_mount;
-use crate::cli::target::agent::{Agent, AgentRequest, FileInfo};
+use crate::cli::target::{Attribute, JobAccess, Stat};
 use crate::client::unsquashed;
 use crate::cluster::job_runs::Records;
 use crate::error::Error;
 use rustix::process::{getegid, geteuid, getgroups};
 use std::ffi::OsString;
-use std::fs::{self, File, Permissions};
-use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// The files of one job name.
 pub struct JobFiles<'a> {
-    agent: Option<&'a Agent>,
+    access: &'a dyn JobAccess,
     /// The file that this process locks and writes.
     pub own: PathBuf,
     /// The files of other users whose runs count too.
@@ -33,8 +30,8 @@ pub fn is_interactive() -> bool {
 
 impl<'a> JobFiles<'a> {
     /// Chooses the files for the current user, given the job's main file at `path`.
-    pub fn of(path: PathBuf, agent: Option<&'a Agent>) -> JobFiles<'a> {
-        let mut files = JobFiles { agent, own: path.clone(), others: Vec::new() };
+    pub fn of(path: PathBuf, access: &'a dyn JobAccess) -> JobFiles<'a> {
+        let mut files = JobFiles { access, own: path.clone(), others: Vec::new() };
         let uid = geteuid().as_raw();
         if uid == 0 {
             files.others = if is_interactive() { files.user_files() } else { Vec::new() };
@@ -43,7 +40,7 @@ impl<'a> JobFiles<'a> {
         let root_file = files.file_info(&path).filter(|it| it.uid == 0);
         let user_file = user_path(&path, uid);
         let has_own = files.file_info(&user_file).is_some_and(|it| it.uid == uid);
-        if has_own || root_file.is_some_and(|it| !may_write(&it)) {
+        if has_own || root_file.as_ref().is_some_and(|it| !may_write(it)) {
             files.own = user_file;
             files.others.extend(root_file.map(|_| path));
         }
@@ -53,19 +50,18 @@ impl<'a> JobFiles<'a> {
     /// Fails for a user who cannot read root's file, and so would not count its runs.
     pub fn check_readable(&self) -> Result<(), Error> {
         for path in self.others.iter().filter(|_| !geteuid().is_root()) {
-            self.read(path).map_err(Error::file("read root's runs in", path))?;
+            self.access.read(path).map_err(Error::file("read root's runs in", path))?;
         }
         Ok(())
     }
 
     /// Lets users read root's new file, whatever root's umask is.
     pub fn share_new(&self) -> Result<(), Error> {
-        let is_mounted_root = self.agent.is_none() && geteuid().is_root();
-        match fs::metadata(&self.own).ok().filter(|_| is_mounted_root) {
-            Some(file) if file.uid() == 0 && file.len() == 0 && file.mode() & 0o004 == 0 => {
-                fs::set_permissions(&self.own, Permissions::from_mode(file.mode() | 0o044))
-                    .map_err(Error::file("change the mode of", &self.own))
-            }
+        match self.access.stat(&self.own, true).ok().filter(|_| geteuid().is_root()) {
+            Some(file) if file.uid == 0 && file.size == 0 && file.mode & 0o004 == 0 => self
+                .access
+                .set_mode(&self.own, file.mode | 0o044)
+                .map_err(Error::file("change the mode of", &self.own)),
             _ => Ok(()),
         }
     }
@@ -73,36 +69,21 @@ impl<'a> JobFiles<'a> {
     /// Returns whether another user's run holds its lock with a fencing token older than `token`.
     /// Of two runs that count each other, only the later one waits.
     pub fn is_running_elsewhere(&self, token: u64) -> bool {
-        self.others
-            .iter()
-            .any(|path| self.file_info(path).and_then(|it| it.token).is_some_and(|it| it < token))
+        let tokens =
+            self.others.iter().filter_map(|it| self.access.attribute(it, Attribute::Token));
+        tokens.flat_map(|other| other.parse::<u64>()).any(|other| other < token)
     }
 
     /// Returns the other users' records, skipping unreadable files.
     pub fn other_records(&self) -> Vec<Records> {
-        let texts = self.others.iter().filter_map(|path| self.read(path).ok());
+        let texts = self.others.iter().filter_map(|path| self.access.read(path).ok());
         texts.map(|text| Records::parse(&text)).collect()
-    }
-
-    fn read(&self, path: &Path) -> io::Result<String> {
-        match self.agent {
-            Some(agent) => agent.request(&AgentRequest::Read { path: path.into() }),
-            None => fs::read_to_string(path),
-        }
     }
 
     /// Returns the `NAME@UID` files whose owner matches the uid in their name.
     fn user_files(&self) -> Vec<PathBuf> {
         let directory = self.own.parent().unwrap_or(&self.own);
-        let names: Vec<OsString> = match self.agent {
-            Some(agent) => {
-                agent.request(&AgentRequest::List { path: directory.into() }).unwrap_or_default()
-            }
-            None => {
-                let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-                entries.map(|entry| entry.file_name()).collect()
-            }
-        };
+        let names = self.access.names(directory).unwrap_or_default();
         let of_user = |name: OsString| {
             let uid = name.to_string_lossy().rsplit_once('@')?.1.parse().ok()?;
             let path = user_path(&self.own, uid);
@@ -111,18 +92,11 @@ impl<'a> JobFiles<'a> {
         names.into_iter().filter_map(of_user).collect()
     }
 
-    /// Returns a file's owner, mode and fencing token, or `None` unless it is a regular file.
-    fn file_info(&self, path: &Path) -> Option<FileInfo> {
-        if let Some(agent) = self.agent {
-            return agent.request(&AgentRequest::Facts { path: path.into() }).ok()?;
-        }
-        let file = fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file)?;
-        let squashes =
-            find_mount::xattr(path, c"user.keepfs.root_squash").is_ok_and(|it| it == "1");
-        let token =
-            find_mount::xattr(path, c"user.keepfs.token").ok().and_then(|it| it.parse().ok());
-        let uid = unsquashed(file.uid(), squashes && geteuid().as_raw() != file.uid());
-        Some(FileInfo { uid, gid: file.gid(), mode: file.mode(), token })
+    /// Returns a regular file's attributes, with the user who created it.
+    fn file_info(&self, path: &Path) -> Option<Stat> {
+        let file = self.access.stat(path, false).ok().filter(|it| it.is_file)?;
+        let squashes = self.access.squashes_root(path) && geteuid().as_raw() != file.uid;
+        Some(Stat { uid: unsquashed(file.uid, squashes), ..file })
     }
 }
 
@@ -134,7 +108,7 @@ fn user_path(path: &Path, uid: u32) -> PathBuf {
 
 /// Returns whether this user may write another user's file. Uses only the mode, so that hosts with
 /// and without a mount choose the same file.
-fn may_write(file: &FileInfo) -> bool {
+fn may_write(file: &Stat) -> bool {
     let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
     let bit = if groups.any(|group| group.as_raw() == file.gid) { 0o020 } else { 0o002 };
     file.mode & bit != 0

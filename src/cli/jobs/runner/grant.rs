@@ -108,7 +108,7 @@ fn query_status(locked: &Lockable) -> Result<LockStatus, Error> {
         }
         _ => error,
     };
-    status.map_err(explain).map_err(Error::file("get the fencing token of", &locked.path))
+    status.map_err(explain).map_err(Error::file("get the fencing token of", locked.path()))
 }
 
 /// Compares the `current` status with the one at the time of the grant.
@@ -157,7 +157,7 @@ fn poll_session(locked: &Lockable, granted: &LockStatus, updates: &Sender<LeaseU
 fn poll_path(locked: &Lockable, updates: &Sender<LeaseUpdate>) {
     loop {
         std::thread::sleep(PATH_POLL_INTERVAL);
-        if locked.is_displaced() {
+        if locked.is_at_path() == Some(false) {
             let _ = updates.send(Err(LockLoss::Displaced));
             return;
         }

@@ -1,14 +1,14 @@
 //! Acquires a job's lock: that of one file, or of whichever of several becomes free first.
 
-use super::directory;
 use super::lock_file::{Lockable, Ownership};
-use crate::cli::target::agent::Agent;
+use crate::cli::target::JobAccess;
 use crate::daemon::signals;
 use crate::error::Error;
 use nix::unistd::{ForkResult, fork};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait, waitpid};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay before retrying after the session was lost while waiting.
@@ -24,8 +24,7 @@ pub struct LockRequest {
     pub directory: Option<PathBuf>,
     /// How long to wait for the lock. `None` waits forever, and zero does not queue.
     pub timeout: Option<Duration>,
-    /// The agent that talks to the cluster, if there is no mount.
-    pub agent: Option<Agent>,
+    pub access: Arc<dyn JobAccess>,
 }
 
 /// The reason why the lock was not acquired.
@@ -40,13 +39,10 @@ pub enum AcquireError {
 impl LockRequest {
     /// Opens the candidate files, creating them if necessary.
     pub fn open(&self) -> Result<Vec<Lockable>, Error> {
-        let agent = self.agent.as_ref();
-        self.directory.iter().try_for_each(|it| directory::create(it, agent))?;
-        let open = |path: &PathBuf| match self.ownership {
-            Ownership::Any => Lockable::open(path, agent),
-            ownership => Lockable::open_own(path, agent, ownership),
-        };
-        self.paths.iter().map(open).collect()
+        if let Some(directory) = &self.directory {
+            self.access.make_shared(directory).map_err(Error::file("create", directory))?;
+        }
+        self.paths.iter().map(|path| Lockable::open(&self.access, path, self.ownership)).collect()
     }
 
     /// Locks one of `files` and returns its index. Calls `on_queued` before blocking.
@@ -61,7 +57,7 @@ impl LockRequest {
                 match self.lock(lockable, false) {
                     Ok(()) => {
                         // Tickets join their queue when opened, so withdraw the unused ones.
-                        files[index + 1..].iter().for_each(Lockable::unlock);
+                        files[index + 1..].iter().for_each(|file| file.unlock());
                         return Ok(index);
                     }
                     Err(Errno::WOULDBLOCK) => {}

@@ -19,7 +19,6 @@
 
 mod cgroup;
 mod descendants;
-mod directory;
 pub(crate) mod exit_code;
 mod grant;
 mod ipc;
@@ -33,7 +32,7 @@ mod task;
 mod watchdog;
 
 pub use grant::{LockLoss, now};
-pub use lock_file::{Lockable, Ownership, mount_of};
+pub use lock_file::{Lockable, Ownership};
 pub use lock_request::LockRequest;
 pub use signals::InheritedSignals;
 pub use task::{JobHooks, Leftovers, Task};
@@ -51,10 +50,8 @@ pub fn run(
     hooks: &mut dyn JobHooks,
 ) -> Result<JobOutcome, Error> {
     let outcome = watchdog::run(request, task, hooks);
-    if let Some(agent) = &request.agent
-        && !matches!(outcome, Ok(JobOutcome::Exited(_) | JobOutcome::Busy))
-    {
-        agent.check_admission()?;
+    if !matches!(outcome, Ok(JobOutcome::Exited(_) | JobOutcome::Busy)) {
+        request.access.check_admission()?;
     }
     outcome
 }

@@ -40,18 +40,19 @@ pub fn wait(
                     "jobs on {} can overlap if it is removed or replaced, because this host may \
                      not use /lock: its token needs `--write /lock`, and a squashed root must be \
                      able to read it",
-                    locked.path.display()
+                    locked.path().display()
                 ));
                 may_register = false;
                 None
             }
             Err(error) => {
                 let lost = lock_monitor.loss().map(|loss| Some(Report::LostBeforeStart(loss)));
-                return lost.ok_or_else(|| Error::file("register the job of", &locked.path)(error));
+                return lost
+                    .ok_or_else(|| Error::file("register the job of", locked.path())(error));
             }
         };
         // Check after registering, so that any later job finds this one under this path.
-        if !locked.is_at_path() {
+        if locked.is_at_path() != Some(true) {
             return Ok(Some(Report::Moved));
         }
         if found.as_ref() != waiting.as_ref().map(|(it, _)| it) {
@@ -81,7 +82,7 @@ fn warn_about_predecessor(
         print_error(format_args!(
             "{} was removed, renamed or replaced while {}:{pid} held its lock; that job has to \
              end first",
-            locked.path.display(),
+            locked.path().display(),
             host.escape_debug(),
         ));
     }

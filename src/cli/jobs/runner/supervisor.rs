@@ -18,7 +18,7 @@ use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::net::{SendFlags, send};
 use rustix::process::{Pid, Signal, getpid, set_parent_process_death_signal, setpgid};
 use std::io::ErrorKind;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -59,6 +59,10 @@ impl Supervisor<'_> {
             match Grant::acquire(self.request, self.files, &|| Report::Queued.send(self.watchdog))?
             {
                 Ok(Some(grant)) => grant,
+                // A projection lacks a file that was removed just before it was locked.
+                Ok(None) if self.files.iter().any(|file| file.is_at_path() == Some(false)) => {
+                    return Ok(Report::Moved);
+                }
                 Ok(None) => return Ok(Report::LostBeforeStart(LockLoss::Session)),
                 Err(AcquireError::Busy) => return Ok(Report::Busy),
                 Err(AcquireError::Failed(errno)) => return Err(lock_error(errno, self.files)),
@@ -106,11 +110,11 @@ impl Supervisor<'_> {
     fn spawn(&self, grant: &Grant, locked: &Lockable, group: Option<Pid>) -> Result<Pid, u8> {
         let program = &self.task.command[0];
         let mut command = Command::new(program);
-        command.args(&self.task.command[1..]).env("KEEPFS_LOCK", &locked.path);
+        command.args(&self.task.command[1..]).env("KEEPFS_LOCK", locked.path());
         command.env("KEEPFS_TOKEN", grant.token.to_string());
         let (supervisor, mask, watchdog) =
             (getpid(), self.task.signals.mask, self.watchdog.as_raw_fd());
-        let inherited = self.task.inherits_lock.then(|| locked.as_fd().as_raw_fd());
+        let inherited = self.task.inherits_lock.then(|| locked.descriptor().as_raw_fd());
         let cgroup = self.cgroup.as_ref().and_then(Cgroup::create);
         let prepare_child = move || {
             signals::signal_on_parent_exit(supervisor, Signal::KILL)?;
@@ -142,7 +146,7 @@ impl Supervisor<'_> {
 }
 
 fn lock_error(errno: Errno, files: &[Lockable]) -> Error {
-    let path = files[0].path.display();
+    let path = files[0].path().display();
     Error::Other(match errno {
         Errno::ROFS => {
             format!(

@@ -108,7 +108,7 @@ fn setup_error(error: io::Error) -> Error {
 /// exits.
 fn exit_supervisor(report: Report, files: &[Lockable], watchdog: &UnixStream) -> ! {
     if !matches!(report, Report::Lost(_) | Report::LostBeforeStart(_)) {
-        files.iter().for_each(Lockable::unlock);
+        files.iter().for_each(|file| file.unlock());
     }
     report.send(watchdog);
     std::process::exit(0)
@@ -204,7 +204,7 @@ impl Watchdog {
         if is_queued && (!file.is_ticket() || has_quorum()) {
             return JobOutcome::Busy;
         }
-        let (path, hint) = (file.path.display(), file.status_hint());
+        let (path, hint) = (file.path().display(), file.status_hint());
         print_error(format!("cannot lock {path}: the cluster does not answer; {hint} says why"));
         JobOutcome::Failed(UNAVAILABLE)
     }
@@ -223,7 +223,7 @@ impl Watchdog {
         if !matches!(report, Report::Detached(_)) {
             let _ = waitpid(Some(self.supervisor), WaitOptions::empty());
         }
-        let path = || self.files[granted.unwrap_or(0)].path.clone();
+        let path = || self.files[granted.unwrap_or(0)].path().to_owned();
         Some(match report {
             Report::Moved => return None,
             Report::Busy
@@ -277,7 +277,7 @@ impl Watchdog {
                 }
             }
         }
-        self.files.iter().for_each(Lockable::unlock);
+        self.files.iter().for_each(|file| file.unlock());
         print_error("the process that held the lock was killed, and the command with it");
         JobOutcome::Failed(LOST)
     }

@@ -13,87 +13,47 @@
 //!
 //! The agent is detached, because the job's supervisor would otherwise wait for it.
 
+mod client;
 mod server;
 
 pub use server::{Args, run};
 
-use crate::cli::target::TargetArgs;
+use crate::cli::target::{Attribute, TargetArgs};
 use crate::error::Error;
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The errno of every request after the cluster has permanently refused this host.
 const REFUSED: i32 = libc::EKEYREJECTED;
 
-/// A request to the agent.
+/// A call of the method of that name in `JobAccess`, or in `OpenLock` for the channel's lock.
+/// `Begin` returns once the agent is connected to the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum AgentRequest {
-    /// Returns once the agent is connected to the cluster.
+enum AgentRequest {
     Begin,
-    /// Locks a file, creating it if necessary, or a ticket in a lock directory. The channel owns
-    /// the lock.
     Lock { path: PathBuf, shared: bool, waits: bool, pid: u32, command: String },
-    /// Releases the channel's lock, or cancels its place in the queue.
     Unlock,
-    /// Returns whether the path still resolves to the locked file.
-    IsThere { path: PathBuf },
-    /// Returns a file's contents as text.
-    Read { path: PathBuf },
-    /// Replaces a file's contents.
-    Write { path: PathBuf, text: String },
-    /// Sets a file's mtime to the cluster's time, and returns that time as seconds and nanoseconds
-    /// since the Unix epoch.
-    Touch { path: PathBuf },
-    /// Returns the host name and pid of the lock's holder, if there is one.
-    Holder { path: PathBuf },
-    /// Returns a [`FileOwner`].
-    Owner { path: PathBuf },
-    /// Returns a [`FileInfo`], or `None` if the path is not a regular file.
-    Facts { path: PathBuf },
-    /// Returns the names in a directory.
-    List { path: PathBuf },
-    /// Registers the job that holds the channel's lock. Returns an earlier job that must exit
-    /// before this one starts, if there is one.
+    IsAtPath(PathBuf),
     Register { path: PathBuf, shared: bool, pid: u32 },
-    /// Returns the status of the channel's lock and of the session.
-    Tenure,
-    /// Returns whether the entries of this directory are tickets.
-    HasTickets { path: PathBuf },
-    /// Returns the name of a directory's role.
-    Role { path: PathBuf },
-    /// Creates a lock file if it is missing.
-    MakeFile { path: PathBuf, mode: u32 },
-    /// Creates a lock directory.
+    Status,
+    Open { path: PathBuf, mode: u32 },
+    Stat { path: PathBuf, follow: bool },
+    Attribute(PathBuf, Attribute),
+    Names(PathBuf),
+    Read(PathBuf),
+    Write(PathBuf, String),
+    Touch(PathBuf),
+    SetMode(PathBuf, u32),
     MakeLock { path: PathBuf, slots: u32 },
-    /// Creates a sticky, world-writable directory.
-    MakeShared { path: PathBuf },
-}
-
-/// The owner of a job's file, and whether any user could have created it.
-#[derive(Serialize, Deserialize)]
-pub struct FileOwner {
-    /// `None` unless it is a regular file.
-    pub uid: Option<u32>,
-    pub mode: u32,
-    pub directory_mode: u32,
-}
-
-/// The permissions of a job's file, and the fencing token of its lock's holder.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct FileInfo {
-    pub uid: u32,
-    pub gid: u32,
-    pub mode: u32,
-    pub token: Option<u64>,
+    MakeShared(PathBuf),
 }
 
 /// A request with the id that its reply will carry.
@@ -131,41 +91,31 @@ struct Reply {
     answer: Result<serde_json::Value, AgentError>,
 }
 
-/// A handle to a running agent. Cheap to clone.
-#[derive(Clone)]
+/// A handle to a running agent.
 pub struct Agent {
     /// The socket over which new channels are passed to the agent.
-    control: Arc<OwnedFd>,
+    control: OwnedFd,
 }
 
 impl Agent {
-    /// Starts an agent if `site` is a remote cluster. Returns `None` if it is a mount.
-    pub fn start_if_remote(site: &TargetArgs) -> Result<Option<Agent>, Error> {
-        Agent::start_if_remote_within(site, None)
-    }
-
-    /// Like [`Agent::start_if_remote`], but fails if the cluster is not reached within `timeout`.
-    pub fn start_if_remote_within(
-        site: &TargetArgs,
-        timeout: Option<Duration>,
-    ) -> Result<Option<Agent>, Error> {
-        site.is_remote().then(|| Agent::start(site, timeout)).transpose()
-    }
-
     /// Starts an agent and waits until it is connected to the cluster.
-    fn start(site: &TargetArgs, timeout: Option<Duration>) -> Result<Agent, Error> {
+    pub fn start(
+        site: &TargetArgs,
+        paths: &[PathBuf],
+        timeout: Option<Duration>,
+    ) -> Result<Agent, Error> {
         let start_error =
             |error: io::Error| Error::Other(format!("cannot start an agent: {error}"));
         let (local, remote) = UnixStream::pair().map_err(start_error)?;
         let mut command = crate::util::executable::command();
-        command.arg("agent").args(site.arguments()).stdin(OwnedFd::from(remote));
-        command.stdout(Stdio::null()).stderr(Stdio::null());
+        command.arg("agent").args(site.arguments()).arg("--").args(paths);
+        command.stdin(OwnedFd::from(remote)).stdout(Stdio::null()).stderr(Stdio::null());
         // The spawned process forks the agent and exits at once.
         let status = command.status().map_err(start_error)?;
         if !status.success() {
             return Err(start_error(io::Error::other(status.to_string())));
         }
-        let agent = Agent { control: Arc::new(local.into()) };
+        let agent = Agent { control: local.into() };
         let channel = agent.channel().map_err(start_error)?;
         channel.stream.set_read_timeout(timeout).map_err(start_error)?;
         match channel.round_trip(&AgentRequest::Begin) {
@@ -178,33 +128,13 @@ impl Agent {
         }
     }
 
-    /// Checks that the cluster still admits this host. A timeout or I/O error counts as success.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the cluster refuses this host permanently.
-    pub fn check_admission(&self) -> Result<(), Error> {
-        let answer = self.channel().and_then(|channel| {
-            channel.stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-            channel.round_trip(&AgentRequest::Begin)
-        });
-        match answer {
-            Ok(Err(error)) if error.errno == REFUSED => Err(error.into()),
-            _ => Ok(()),
-        }
-    }
-
-    /// Returns whether the agent has exited or can no longer serve requests.
-    pub fn is_gone(&self) -> bool {
-        self.request::<()>(&AgentRequest::Begin).is_err()
-    }
-
     /// Sends a request on a new channel, because the existing ones may be blocked on a lock.
-    pub fn request<T: DeserializeOwned>(&self, request: &AgentRequest) -> io::Result<T> {
+    fn request<T: DeserializeOwned>(&self, request: &AgentRequest) -> io::Result<T> {
         self.channel()?.request(request)
     }
 
     /// Opens a new channel to the agent.
-    pub fn channel(&self) -> io::Result<Channel> {
+    fn channel(&self) -> io::Result<Channel> {
         let (local, remote) = UnixStream::pair()?;
         let fds = [remote.as_raw_fd()];
         let payload = [IoSlice::new(b"c")];
@@ -215,7 +145,7 @@ impl Agent {
 }
 
 /// A connection to an agent. Processes that share a channel must not use it concurrently.
-pub struct Channel {
+struct Channel {
     stream: UnixStream,
     /// The number of requests sent. The mutex serializes this process's requests.
     sequence: Mutex<u64>,
@@ -226,7 +156,7 @@ impl Channel {
     ///
     /// # Errors
     /// The agent's errno, or `ConnectionReset` if the agent has exited.
-    pub fn request<T: DeserializeOwned>(&self, request: &AgentRequest) -> io::Result<T> {
+    fn request<T: DeserializeOwned>(&self, request: &AgentRequest) -> io::Result<T> {
         match self.round_trip(request)? {
             Ok(value) => serde_json::from_value(value).map_err(io::Error::other),
             Err(error) => Err(io::Error::from_raw_os_error(error.errno)),
@@ -267,11 +197,5 @@ impl Channel {
                 Err(error) => return Err(error),
             }
         }
-    }
-}
-
-impl AsFd for Channel {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.stream.as_fd()
     }
 }

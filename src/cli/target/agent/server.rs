@@ -1,9 +1,11 @@
 //! The server side of the agent. Each channel is served by its own thread.
 
-use super::{AgentError, AgentRequest, FileInfo, FileOwner, Reply, RequestFrame};
-use crate::cli::target::queue::queue_of;
-use crate::cli::target::{RemoteTree, TargetArgs};
-use crate::client::{Files, LockRequest, Locks, Target};
+use super::{AgentError, AgentRequest, Reply, RequestFrame};
+use crate::cli::target::job_access::queue_of;
+use crate::cli::target::{
+    Attribute, FileAccess, RemoteTree, SHARED_DIRECTORY_MODE, Stat, TargetArgs,
+};
+use crate::client::{Entry, Files, LockRequest, Locks, Target};
 use crate::cluster::jobs::{self, HeldLock, Predecessor, REGISTRY, Record};
 use crate::error::{Error, errno_of};
 use crate::mount::LockStatus;
@@ -18,7 +20,7 @@ use std::io::{self, BufRead, BufReader, IoSliceMut, Write};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -30,6 +32,8 @@ const REGISTRATION_OWNER_OFFSET: u64 = 1 << 32;
 pub struct Args {
     #[command(flatten)]
     site: TargetArgs,
+    /// What the job locks.
+    paths: Vec<PathBuf>,
 }
 
 /// Daemonizes, then serves the channels that arrive on standard input until all are closed.
@@ -40,7 +44,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         Ok(ForkResult::Child) => drop(setsid()),
         Err(errno) => return Err(Error::Other(format!("cannot start an agent: {errno}"))),
     }
-    let remote = args.site.connect(true).map_err(AgentError::from);
+
+    // The replica follows a symbolic link that appears on a path that was named to it.
+    let locked = Vec::from_iter(args.paths.iter().map(PathBuf::as_path));
+    let named = [&locked[..], &[Path::new(jobs::REGISTRY_PATH)]].concat();
+    let remote = RemoteTree::to_change(&args.site, &locked, &named).map_err(AgentError::from);
     // A service manager signals every process, and the job needs its lock while it stops.
     crate::daemon::signals::ignore_stops_and_reloads();
     let server = remote.clone().and_then(|remote| {
@@ -60,7 +68,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     // The control socket is closed, but open channels may still hold locks.
     threads.into_iter().for_each(|thread| drop(thread.join()));
     if let Ok(remote) = remote {
-        remote.leave();
+        remote.observer.stop();
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -113,7 +121,7 @@ fn serve(server: &Result<Server, AgentError>, channel: &UnixStream) {
             }
         };
         // A running job learns of a refusal as the loss of its session.
-        if !matches!(asked, AgentRequest::Tenure | AgentRequest::Unlock)
+        if !matches!(asked, AgentRequest::Status | AgentRequest::Unlock)
             && let Err(refusal) = server.remote.check()
         {
             reply(Err(refusal.into()));
@@ -138,7 +146,7 @@ fn serve(server: &Result<Server, AgentError>, channel: &UnixStream) {
                 }
                 Err(error) => reply(Err(to_agent_error(&error))),
             },
-            AgentRequest::IsThere { path } => {
+            AgentRequest::IsAtPath(path) => {
                 let is_there = |locked_target: &Target| {
                     server
                         .files
@@ -206,54 +214,62 @@ impl Server {
         self.locks.unlock(owner);
     }
 
+    fn attribute(&self, path: &Path, name: Attribute) -> io::Result<Option<String>> {
+        let cluster = self.files.cluster();
+        let inode = self.files.look(path, true)?;
+
+        Ok(match name {
+            Attribute::Role => Some(inode.role.name().to_owned()),
+            Attribute::Slots => cluster.tree().slots(inode.ino).map(|slots| slots.to_string()),
+            Attribute::Holder => {
+                self.files.holder(path)?.map(|(host, pid)| format!("{host}:{pid}"))
+            }
+            Attribute::Token => {
+                cluster.tree().lock_holder(inode.ino).and_then(|it| Some(it.token?.to_string()))
+            }
+            Attribute::RootSquash => Some(u8::from(cluster.squashes(0)).to_string()),
+        })
+    }
+
     /// Handles a request that needs no per-channel state besides `owner`.
     fn handle(&self, owner: u64, request: AgentRequest) -> io::Result<Value> {
         let files = &self.files;
         Ok(match request {
-            AgentRequest::Read { path } => json!(String::from_utf8_lossy(&files.read(&path)?)),
-            AgentRequest::Write { path, text } => {
+            AgentRequest::Read(path) => json!(String::from_utf8_lossy(&files.read(&path)?)),
+            AgentRequest::Write(path, text) => {
                 json!(files.put(&path, text.as_bytes(), false)?)
             }
-            AgentRequest::Touch { path } => {
+            AgentRequest::Touch(path) => {
                 let time = files.touch(&path)?.mtime;
                 json!((time.seconds(), time.nanoseconds()))
             }
-            AgentRequest::Holder { path } => json!(files.holder(&path)?),
-            AgentRequest::Owner { path } => {
-                let parent = path.parent().unwrap_or(Path::new("/"));
-                let (file, parent) = (files.look(&path, false)?, files.look(parent, true)?);
-                let uid = crate::client::unsquashed(file.uid, files.cluster().squashes(0));
-                let uid = file.is_file().then_some(uid);
-                json!(FileOwner { uid, mode: file.mode, directory_mode: parent.mode })
+            AgentRequest::Stat { path, follow } => {
+                json!(Stat::from(Entry {
+                    name: Vec::new(),
+                    attributes: files.look(&path, follow)?
+                }))
             }
-            AgentRequest::Facts { path } => {
-                let file = files.look(&path, false)?;
-                let squashes = files.cluster().squashes(0) && file.uid != geteuid().as_raw();
-                let tree = files.cluster().tree();
-                let uid = crate::client::unsquashed(file.uid, squashes);
-                let token = tree.lock_holder(file.ino).and_then(|it| it.token);
-                let info = FileInfo { uid, gid: file.gid, mode: file.mode, token };
-                json!(file.is_file().then_some(info))
-            }
-            AgentRequest::List { path } => {
+            AgentRequest::Attribute(path, name) => json!(self.attribute(&path, name)?),
+            AgentRequest::SetMode(path, mode) => json!(files.set_mode(&path, mode)?),
+            AgentRequest::Names(path) => {
                 let names = files.list(&path)?.into_iter().map(|it| OsString::from_vec(it.name));
                 json!(names.collect::<Vec<_>>())
             }
-            AgentRequest::Tenure => {
+            AgentRequest::Status => {
                 let held = files.cluster().session().zip(self.locks.token(owner));
                 json!(LockStatus::new(held, files.cluster().status()))
             }
             AgentRequest::Unlock => json!(self.unlock(owner)),
-            AgentRequest::HasTickets { path } => json!(files.look(&path, true)?.role.has_tickets()),
-            AgentRequest::Role { path } => json!(files.look(&path, true)?.role.name()),
-            AgentRequest::MakeFile { path, mode } => {
+            AgentRequest::Open { path, mode } => {
                 json!(files.target_with(&path, mode).map(drop)?)
             }
             AgentRequest::MakeLock { path, slots } => json!(files.make_lock(&path, slots)?),
-            AgentRequest::MakeShared { path } => json!(files.make_directory(&path, 0o1777)?),
+            AgentRequest::MakeShared(path) => {
+                json!(files.make_directory(&path, SHARED_DIRECTORY_MODE)?)
+            }
             AgentRequest::Begin
             | AgentRequest::Lock { .. }
-            | AgentRequest::IsThere { .. }
+            | AgentRequest::IsAtPath(_)
             | AgentRequest::Register { .. } => Value::Null,
         })
     }

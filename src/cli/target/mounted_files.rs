@@ -1,0 +1,124 @@
+//! [`FileAccess`] through a mount.
+
+use super::Mounts;
+use super::file_access::{FileAccess, Stat, write_error};
+use crate::admin::find_mount::resolve_in_mount;
+use crate::error::Error;
+use crate::limits::FILE_BYTES_MAX;
+use rustix::fs::{CWD, RenameFlags, fgetxattr, renameat_with};
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, DirEntry, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+impl FileAccess for Mounts {
+    /// A file of the tree fits in one chunk. A backup stream can take several.
+    fn print(&self, path: &Path) -> Result<(), Error> {
+        let path = &resolve_in_mount(path)?;
+        let file = File::open(path).map_err(Error::file("read", path))?;
+        let size = file.metadata().map_or(0, |metadata| metadata.len()).min(FILE_BYTES_MAX);
+        let mut chunk = Vec::with_capacity(size as usize + 1);
+        loop {
+            chunk.clear();
+            let read = (&file).take(FILE_BYTES_MAX + 1).read_to_end(&mut chunk);
+            let is_last = read.map_err(Error::file("read", path))? as u64 <= FILE_BYTES_MAX;
+            if is_last {
+                return crate::cli::print(&chunk);
+            }
+            match io::stdout().write_all(&chunk) {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+                written => written.map_err(Error::file("write", "standard output"))?,
+            }
+        }
+    }
+
+    fn list(&self, path: &Path) -> Result<Vec<Stat>, Error> {
+        let stat = |entry: io::Result<DirEntry>| {
+            let entry = entry?;
+            Ok(Stat { name: entry.file_name().into_vec(), ..entry.metadata()?.into() })
+        };
+
+        let listed = fs::read_dir(resolve_in_mount(path)?).and_then(|all| all.map(stat).collect());
+        let mut entries: Vec<Stat> = listed.map_err(Error::file("list", path))?;
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(entries)
+    }
+
+    fn is_directory(&self, path: &Path) -> bool {
+        path.is_dir()
+    }
+
+    fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
+        replace(&resolve_in_mount(path)?, content, new).map_err(write_error("write", path))
+    }
+
+    fn create(&self, path: &Path, content: &[u8]) -> Result<PathBuf, Error> {
+        // Resolve only the parent: a symbolic link at `path` counts as an existing file.
+        let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
+        let directory = resolve_in_mount(directory.unwrap_or(Path::new(".")))?;
+        let resolved = directory.join(path.file_name().unwrap_or_default());
+
+        let file = File::options().write(true).create_new(true).open(resolved);
+        let mut file = file.map_err(write_error("create", path))?;
+        file.write_all(content).map_err(Error::file("write", path))?;
+
+        let mut name = [0; 256];
+        Ok(match fgetxattr(&file, c"user.keepfs.created", &mut name) {
+            Ok(length) => path.with_file_name(OsStr::from_bytes(&name[..length])),
+            // Without the attribute, the file has the requested name.
+            Err(_) => path.to_owned(),
+        })
+    }
+
+    fn create_directory(&self, path: &Path, parents: bool) -> io::Result<()> {
+        DirBuilder::new().recursive(parents).create(path)
+    }
+
+    fn rename(&self, old: &Path, new: &Path, replaces: bool) -> io::Result<()> {
+        let flags = if replaces { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
+        Ok(renameat_with(CWD, old, CWD, new, flags)?)
+    }
+
+    fn remove(&self, path: &Path, recursive: bool, _: &dyn Fn()) -> io::Result<()> {
+        match path.symlink_metadata()?.is_dir() {
+            true if recursive => fs::remove_dir_all(path),
+            true => fs::remove_dir(path),
+            false => fs::remove_file(path),
+        }
+    }
+}
+
+/// Writes a temporary file next to `path` and moves it into place. `path` must not contain symbolic
+/// links. With `new`, fails if `path` exists.
+fn replace(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
+    let previous = fs::metadata(path).ok();
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let temp_path = directory.unwrap_or(Path::new(".")).join(format!(
+        ".put-{}-{:x}",
+        std::process::id(),
+        content.len()
+    ));
+    let result = write_temp_file(&temp_path, content, previous.as_ref()).and_then(|()| match new {
+        // Unlike `rename`, `link` fails if the name exists.
+        true => fs::hard_link(&temp_path, path),
+        false => fs::rename(&temp_path, path),
+    });
+    if result.is_err() || new {
+        let _ = fs::remove_file(&temp_path);
+    }
+    result
+}
+
+/// Creates and syncs `path`, with the mode and owner of `previous` if there is one.
+fn write_temp_file(path: &Path, content: &[u8], previous: Option<&fs::Metadata>) -> io::Result<()> {
+    let mut file = File::create_new(path)?;
+    file.write_all(content)?;
+    if let Some(previous) = previous {
+        file.set_permissions(previous.permissions())?;
+        // Only root can change the owner. Other users end up owning the new file.
+        let _ = std::os::unix::fs::chown(path, Some(previous.uid()), Some(previous.gid()));
+    }
+    file.sync_all()
+}

@@ -1,0 +1,176 @@
+//! [`RemoteTree`]: the parts of a cluster's tree that a command with `--cluster` needs.
+
+use super::TargetArgs;
+use super::file_access::{FileAccess, Stat, write_error};
+use crate::client::{Files, Owner, Role};
+use crate::error::Error;
+use crate::observer::{Observer, ObserverKind};
+use rustix::process::{getegid, geteuid};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Interval between checks of whether the observer has received the tree.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A connection to a cluster's tree that needs no mount. Dropping it closes its session.
+#[derive(Clone)]
+pub struct RemoteTree {
+    pub files: Files,
+    pub(super) observer: Observer,
+}
+
+impl RemoteTree {
+    /// Starts an observer, and blocks until it has what is at and below `paths`. With a quorum,
+    /// that is at least as recent as this call.
+    pub fn connect(
+        site: &TargetArgs,
+        kind: ObserverKind,
+        paths: &[impl AsRef<Path>],
+    ) -> Result<RemoteTree, Error> {
+        let config = site.observer_config(kind)?;
+        let observer = match wanted_paths(paths) {
+            Some(wanted) => Observer::start_narrow(config, wanted)?,
+            None => Observer::start(config)?,
+        };
+        while !observer.wait_until_ready(POLL_INTERVAL)? {}
+
+        let owner = Owner { uid: geteuid().as_raw(), gid: getegid().as_raw(), umask: umask() };
+        Ok(RemoteTree { files: Files::new(Arc::new(observer.clone()), owner), observer })
+    }
+
+    /// Connects with a session, to write, create or remove `paths`. Also fetches `further`.
+    pub(super) fn to_change(
+        site: &TargetArgs,
+        paths: &[&Path],
+        further: &[&Path],
+    ) -> Result<RemoteTree, Error> {
+        let mut fetched = Vec::from_iter(paths.iter().map(|path| needed_for(path, |_| true)));
+        fetched.extend(further);
+        let remote = RemoteTree::connect(site, ObserverKind::Process, &fetched)?;
+
+        let mut missing = Vec::from_iter(paths.iter().map(|path| remote.needed_to_change(path)));
+        missing.retain(|needed| !fetched.iter().any(|top| needed.starts_with(top)));
+        if missing.is_empty() || !remote.files.cluster().tree().is_projection() {
+            return Ok(remote);
+        }
+
+        drop(remote);
+        RemoteTree::connect(site, ObserverKind::Process, &[fetched, missing].concat())
+    }
+
+    /// Like [`needed_for`], now that the way to `path` is known.
+    fn needed_to_change<'a>(&self, path: &'a Path) -> &'a Path {
+        let needed = needed_for(path, |directory| self.is_directory(directory));
+        let is_in_root = needed == path || !self.is_directory(needed);
+
+        // A squashed root is held to the mode of the tree's root, which only the whole tree shows.
+        let needs_root = is_in_root && self.files.cluster().squashes(geteuid().as_raw());
+        if needs_root || self.files.may_lead_out(path) { Path::new("/") } else { needed }
+    }
+
+    pub(super) fn warn_if_stale(self) -> RemoteTree {
+        if !self.observer.has_caught_up() {
+            crate::cli::print_error("the cluster has no quorum: the data may be stale");
+        }
+        self
+    }
+
+    /// Passes a request's outcome through, unless it has failed and the cluster refuses this host.
+    pub(super) fn unless_refused<T>(&self, outcome: io::Result<T>) -> Result<io::Result<T>, Error> {
+        if outcome.is_err() {
+            self.check()?;
+        }
+        Ok(outcome)
+    }
+}
+
+impl FileAccess for RemoteTree {
+    fn print(&self, path: &Path) -> Result<(), Error> {
+        crate::cli::print(&self.files.read(path).map_err(Error::file("read", path))?)
+    }
+
+    fn list(&self, path: &Path) -> Result<Vec<Stat>, Error> {
+        let entries = self.files.list(path).map_err(Error::file("list", path))?;
+        Ok(entries.into_iter().map(Stat::from).collect())
+    }
+
+    fn is_directory(&self, path: &Path) -> bool {
+        self.files.look(path, true).is_ok_and(|found| found.is_directory())
+    }
+
+    fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
+        check_not_ephemeral(&self.files, path)?;
+        self.unless_refused(self.files.put(path, content, new))?.map_err(write_error("write", path))
+    }
+
+    fn create(&self, path: &Path, content: &[u8]) -> Result<PathBuf, Error> {
+        self.unless_refused(self.files.create(path, content))?.map_err(write_error("create", path))
+    }
+
+    fn create_directory(&self, path: &Path, parents: bool) -> io::Result<()> {
+        self.files.create_directory(path, parents)
+    }
+
+    fn rename(&self, old: &Path, new: &Path, replaces: bool) -> io::Result<()> {
+        self.files.rename(old, new, replaces)
+    }
+
+    fn remove(&self, path: &Path, recursive: bool, progress: &dyn Fn()) -> io::Result<()> {
+        self.files.remove(path, recursive, progress)
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        self.observer.check()
+    }
+}
+
+/// Returns the nearest existing directory above `path`, whose role decides about a change. The
+/// root has no role, so its entry is enough.
+fn needed_for(path: &Path, exists: impl Fn(&Path) -> bool) -> &Path {
+    let mut needed = path;
+    for above in path.ancestors().skip(1).take_while(|above| above.file_name().is_some()) {
+        needed = above;
+        if exists(above) {
+            break;
+        }
+    }
+    needed
+}
+
+/// Returns the paths as a replica takes them, or `None` if one is the root or may lead anywhere.
+fn wanted_paths(paths: &[impl AsRef<Path>]) -> Option<Vec<String>> {
+    let plain = |path: &Path| {
+        let names = path.components().filter_map(|component| match component {
+            Component::Normal(name) => Some(name.to_str().map(|name| format!("/{name}"))),
+            Component::ParentDir => Some(None),
+            _ => None,
+        });
+        names.collect::<Option<String>>().filter(|path| !path.is_empty())
+    };
+    let unique: Option<BTreeSet<_>> = paths.iter().map(|path| plain(path.as_ref())).collect();
+    unique.map(Vec::from_iter)
+}
+
+/// Fails if `path` is in an ephemeral directory. The entry would be deleted with this command's
+/// session, or with that of its previous owner.
+fn check_not_ephemeral(files: &Files, path: &Path) -> Result<(), Error> {
+    let resolved = files.place(path).unwrap_or_else(|_| path.into());
+    let directory = resolved.parent().and_then(|parent| files.look(parent, true).ok());
+    if directory.is_some_and(|it| it.role == Role::Ephemeral) {
+        return Err(Error::Other(format!(
+            "writing {} is not permitted with --cluster: an ephemeral entry needs a mount",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Returns this process's umask.
+fn umask() -> u32 {
+    let mask = rustix::process::umask(rustix::fs::Mode::empty());
+    rustix::process::umask(mask);
+    mask.as_raw_mode()
+}
