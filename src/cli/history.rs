@@ -1,11 +1,12 @@
 //! `keepfs history` and `keepfs undo`.
 
 use crate::admin::find_mount;
+use crate::admin::query::Query;
 use crate::cli::at;
 use crate::cli::target::TargetArgs;
 use crate::cluster::graft::{Caller, Summary};
 use crate::cluster::history::{
-    Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, Request, Viewer, When,
+    Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, Request, When,
 };
 use crate::error::Error;
 use crate::mount::history::requests;
@@ -159,16 +160,14 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
     let emit = &|output| printer.print(output);
     let request =
         |path: &Path| Request { path: path.as_os_str().as_encoded_bytes().into(), action };
-    let outcome = match site.remote(!matches!(action, Action::List { .. }))? {
-        Some(remote) => {
+    let outcome = match site.is_remote() {
+        true => {
             let groups = getgroups().unwrap_or_default().iter().map(|id| id.as_raw()).collect();
             let caller = Caller { uid: geteuid().as_raw(), gid: getegid().as_raw(), groups };
-            let cluster = &**remote.files.cluster();
-            let outcome =
-                request(&path).run(cluster, &Viewer::without_mount(cluster, caller), emit);
-            remote.finish(outcome)?
+            let query = Query::History { request: request(&path), caller };
+            site.query(&query, |output| emit(serde_json::from_slice(output)?))?
         }
-        None => {
+        false => {
             let (mount, inside) = locate(&path)?;
             requests::send(&mount, &request(&inside), emit)
         }
