@@ -28,7 +28,7 @@ use raft::eraftpb::{Entry, Message, MessageType};
 const OFFER: &[u8] = &[3];
 /// Offers start when commits follow the leader's own write by this much, nanoseconds. On a faster
 /// network the additional message costs more than it saves.
-const COMMIT_LAG_MIN: u64 = 2_000_000;
+const COMMIT_LAG_MIN: u64 = 700_000;
 /// A larger batch is not offered, so that barriers do not wait for its transfer.
 const BATCH_BYTES_MAX: usize = 64 << 10;
 /// Followers repeat the read index requests that are dropped beyond this number.
