@@ -151,7 +151,7 @@ impl Replica {
         message.set_entries(batch.entries.into());
         match self.ctx.raw.step(message) {
             Ok(()) => {
-                self.proposer.on_appended(&self.ctx, count);
+                self.proposer.on_appended(&self.ctx);
                 self.coherence.record_proposal_time(&self.ctx, count);
                 if !batch.may_offer {
                     self.early_commit.exclude(self.ctx.raw.raft.raft_log.last_index());

@@ -148,8 +148,8 @@ impl Proposer {
         }
         // Delayed lock requests go first, because a later proposal may cancel them.
         let delayed = self.lock_batcher.take(!encoded.is_empty(), now, ctx.config.heartbeat);
-        let delayed = delayed.iter().map(|proposal| self.slab.encode(proposal));
-        delayed.chain(encoded).for_each(|entry| self.gatherer.push(entry));
+        delayed.iter().for_each(|proposal| self.gatherer.push_waiter(self.slab.encode(proposal)));
+        encoded.into_iter().for_each(|entry| self.gatherer.push(entry));
 
         // The cluster's own commands were checked against the log as it is now, so they never wait.
         let is_due = changes_sessions || self.gatherer.is_due(now);
@@ -166,9 +166,9 @@ impl Proposer {
         Some(EntryBatch { entries, may_offer })
     }
 
-    /// Records that Raft has accepted a batch of `count` entries.
-    pub(crate) fn on_appended(&mut self, ctx: &Context, count: usize) {
-        self.gatherer.appended(ctx.raw.raft.raft_log.last_index(), count, ctx.now.monotonic);
+    /// Records that Raft has accepted the last batch.
+    pub(crate) fn on_appended(&mut self, ctx: &Context) {
+        self.gatherer.appended(ctx.raw.raft.raft_log.last_index(), ctx.now.monotonic);
     }
 
     /// Issues the timestamp for an entry that is not part of a batch.

@@ -7,7 +7,8 @@ use crate::support::cluster::{Cluster, Replica, Settings};
 use crate::support::needs::announce;
 use crate::support::probe::{Field, Probe};
 use crate::support::zookeeper::{Client, Mode, Request, start_cluster_as};
-use crate::support::{KEEPFS, can_mount, has_programs, shell};
+use crate::support::{KEEPFS, can_mount, eventually, has_programs, shell};
+use rustix::fs::{FlockOperation, flock};
 use std::path::Path;
 use std::time::Duration;
 
@@ -79,10 +80,7 @@ impl CountedCluster {
     fn peer_segments(&self) -> u64 {
         let ends = |replica: &Replica| format!("src {0} or dst {0}", replica.address);
         let filter = Vec::from_iter(self.cluster.replicas.iter().map(ends)).join(" or ");
-        let sockets = shell::sh(&format!("ss --tcp --info --numeric '{filter}'"));
-
-        let counts = sockets.split_whitespace().filter_map(|it| it.strip_prefix("data_segs_out:"));
-        counts.map(|count| count.parse::<u64>().unwrap()).sum()
+        sent_segments(&filter)
     }
 
     /// Prints the costs per write of `round`, which returns how many writes it made. Fails if one
@@ -104,6 +102,14 @@ impl CountedCluster {
         announce(&report);
         assert!(results().all(|((_, max), count)| 0.0 < *count && count <= max), "{report}");
     }
+}
+
+/// Counts the TCP segments with data that the sockets matching `filter` have sent.
+fn sent_segments(filter: &str) -> u64 {
+    let sockets = shell::sh(&format!("ss --tcp --info --numeric '{filter}'"));
+
+    let counts = sockets.split_whitespace().filter_map(|it| it.strip_prefix("data_segs_out:"));
+    counts.map(|count| count.parse::<u64>().unwrap()).sum()
 }
 
 /// Makes `writes` writes, with `window` of them outstanding. Returns `writes`.
@@ -159,4 +165,43 @@ fn slow_disks_add_no_syncs() {
 
     counted.check("slow disks", &[(Syncs, 3.5)], || set_data(&mut client, 1, LONE_WRITES));
     counted.check("slow disks, 16 outstanding", &[(Syncs, 0.4)], || set_data(&mut client, 16, 96));
+}
+
+#[test]
+fn a_contended_lock_passes_on_with_one_append() {
+    const CONTENDERS: usize = 6;
+    let Some(counted) = CountedCluster::start() else { return };
+    let contend = |number: usize| {
+        let file = std::fs::File::open(counted.cluster.path(number % 3, "file")).unwrap();
+        for _ in 0..LONE_WRITES {
+            flock(&file, FlockOperation::LockExclusive).unwrap();
+            flock(&file, FlockOperation::Unlock).unwrap();
+        }
+    };
+    counted.cluster.sh("touch $a/file");
+
+    counted.check("flock", &[(Syncs, 4.0)], || {
+        std::thread::scope(|scope| {
+            (0..CONTENDERS).for_each(|number| _ = scope.spawn(move || contend(number)));
+        });
+        CONTENDERS * LONE_WRITES
+    });
+}
+
+#[test]
+fn an_idle_observer_gets_only_the_acks_of_its_keep_alives() {
+    const FOUR_KEEP_ALIVES: Duration = Duration::from_secs(5);
+    if !can_mount() || !has_programs(&["ss"]) {
+        return;
+    }
+    let mut cluster = Cluster::start_with(1, &[]);
+    cluster.add_observer(None, Vec::new());
+    let sent = || sent_segments(&format!("src {}", cluster.replicas[0].address));
+
+    // The answer to a probe can be one more.
+    eventually("the replica sends no status of its own", Duration::from_secs(90), || {
+        let before = sent();
+        std::thread::sleep(FOUR_KEEP_ALIVES);
+        (before + 4..=before + 6).contains(&sent())
+    });
 }
