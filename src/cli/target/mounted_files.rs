@@ -10,7 +10,7 @@ use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 impl FileAccess for Mounts {
@@ -113,8 +113,11 @@ fn replace(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
 
 /// Creates and syncs `path`, with the mode and owner of `previous` if there is one.
 fn write_temp_file(path: &Path, content: &[u8], previous: Option<&fs::Metadata>) -> io::Result<()> {
-    let mut file = File::create_new(path)?;
+    // The file that it replaces may be secret.
+    let mode = if previous.is_some() { 0o600 } else { 0o666 };
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
     file.write_all(content)?;
+
     if let Some(previous) = previous {
         file.set_permissions(previous.permissions())?;
         // Only root can change the owner. Other users end up owning the new file.

@@ -91,3 +91,19 @@ fn backup_subcommands_print_only_their_result_to_standard_output() {
     let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(printed, json!({"node": "db", "password": rotated.out.trim()}));
 }
+
+#[test]
+fn put_never_shows_a_private_file_to_other_users() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let script = "umask 022; mkdir a/d; install -m 600 /dev/null a/d/secret
+        zxid() { getfattr --only-values -n user.keepfs.zxid a; }
+        first=$(zxid); echo new | $k put a/d/secret
+        for at in $(seq $first $(zxid)); do
+            find a/.keepfs/history/$at/d -name '.put-*' -printf '%M\\n'
+        done | cut -c 5- | sort -u";
+
+    assert_eq!(sh(&cluster, script), "------\n");
+}
