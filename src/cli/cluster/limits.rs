@@ -105,7 +105,25 @@ fn quota(args: &Args, directory: &Path) -> Result<MountedQuota, Error> {
     };
     changed.map_err(|error| explain(error, directory))?;
 
+    if !args.json {
+        name_quotas_above(directory);
+    }
     MountedQuota::read(directory).map_err(Error::file("read the quota of", directory))
+}
+
+/// Points to the quotas of a directory's ancestors, which limit it too.
+fn name_quotas_above(directory: &Path) {
+    let Ok(directory) = directory.canonicalize() else { return };
+    let ancestors = directory.ancestors().skip(1).take_while(|it| MountedInode::at(it).is_some());
+
+    for ancestor in ancestors {
+        if MountedQuota::read(ancestor).is_ok_and(|it| it.bytes.or(it.inodes).is_some()) {
+            crate::cli::print_error(format_args!(
+                "the quota of {} applies too",
+                ancestor.display()
+            ));
+        }
+    }
 }
 
 fn explain(error: io::Error, directory: &Path) -> Error {

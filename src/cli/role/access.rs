@@ -4,6 +4,7 @@ use crate::admin::find_mount;
 use crate::cli::at;
 use crate::client::{FENCE_XATTR, SQUASH_XATTR, TRUST_XATTR};
 use crate::error::Error;
+use crate::util::escape;
 use rustix::fs::{XattrFlags, removexattr, setxattr};
 use rustix::io::Errno;
 use std::path::{Path, PathBuf};
@@ -35,10 +36,9 @@ pub struct AccessArgs {
 }
 
 impl AccessArgs {
-    /// Applies the options to the resolved `directory` in `mount`.
-    pub fn apply(&self, mount: &Path, directory: &Path) -> Result<(), Error> {
-        let squashes = self.root_squash || self.no_root_squash;
-        if squashes && directory != mount {
+    /// Fails if the options do not fit the resolved `directory` in `mount`.
+    pub fn check(&self, mount: &Path, directory: &Path) -> Result<(), Error> {
+        if self.sets_squashing() && directory != mount {
             let mount = mount.display();
             return Err(Error::Other(format!(
                 "root squashing covers the whole tree: name {mount}"
@@ -52,6 +52,15 @@ impl AccessArgs {
             return Err(Error::Other(format!("--trust needs a backup node, or one of /{others}")));
         }
 
+        self.fence.iter().try_for_each(|lock| lock_in(mount, lock).map(drop))
+    }
+
+    fn sets_squashing(&self) -> bool {
+        self.root_squash || self.no_root_squash
+    }
+
+    /// Applies options that have passed [`AccessArgs::check`].
+    pub fn apply(&self, mount: &Path, directory: &Path) -> Result<(), Error> {
         let lock = self.fence.as_deref().map(|lock| lock_in(mount, lock)).transpose()?;
         if self.no_fence {
             change(directory, FENCE_XATTR, b"")?;
@@ -59,7 +68,7 @@ impl AccessArgs {
         if self.no_trust || !self.trust.is_empty() {
             change(directory, TRUST_XATTR.as_bytes(), self.trust.join(" ").as_bytes())?;
         }
-        if squashes {
+        if self.sets_squashing() {
             change(directory, SQUASH_XATTR, if self.root_squash { b"1" } else { b"0" })?;
         }
 
@@ -68,7 +77,20 @@ impl AccessArgs {
     }
 }
 
+/// Returns the options that are set on a directory, in command-line syntax.
+pub fn options_of(directory: &Path) -> Vec<String> {
+    let read = |xattr: &[u8]| find_mount::xattr(directory, xattr).ok().filter(|it| !it.is_empty());
+
+    let options = [
+        read(FENCE_XATTR).map(|lock| format!("--fence {lock}")),
+        read(TRUST_XATTR.as_bytes()).map(|it| format!("--trust {}", it.trim().replace(' ', ","))),
+        read(SQUASH_XATTR).filter(|it| it == "1").map(|_| "--root-squash".to_owned()),
+    ];
+    options.into_iter().flatten().map(|option| escape::line(option).to_string()).collect()
+}
+
 fn host(name: &str) -> Result<String, String> {
+    let name = name.trim();
     if name != "*" {
         crate::node::check_name(name).map_err(|error| error.to_string())?;
     }
@@ -80,7 +102,12 @@ fn lock_in(mount: &Path, lock: &Path) -> Result<PathBuf, Error> {
     let resolved = find_mount::resolved(lock)?;
     let inside = resolved.strip_prefix(mount).or(lock.strip_prefix("/")).unwrap_or(lock);
 
-    if at::is_missing(&mount.join(inside)) {
+    let path = mount.join(inside);
+    if path.is_dir() && !super::has_tickets(&path) {
+        let path = path.display();
+        return Err(Error::Other(format!("{path} is no lock: name a file or a lock directory")));
+    }
+    if at::is_missing(&path) {
         let [lock, mount] = [lock, mount].map(Path::display);
         return Err(Error::Other(format!("the lock {lock} does not exist in {mount}")));
     }

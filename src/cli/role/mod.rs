@@ -126,6 +126,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let failed = |error| role_error(&args.directory, error);
     let mount = find_mount::containing(&directory);
     let mount = mount.ok_or_else(|| failed(rustix::io::Errno::OPNOTSUPP.into()))?;
+    args.access.check(&mount, &directory)?;
 
     let changes_role = !xattrs.is_empty() || args.reregister || args.no_reregister;
     if changes_role {
@@ -141,6 +142,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         super::print_line(to_json(&directory).map_err(failed)?);
     } else if !changes_role && args.access == AccessArgs::default() {
         super::print_line(show(&directory).map_err(failed)?);
+
+        // Scripts compare standard output with a role.
+        for option in access::options_of(&directory) {
+            super::print_error(format_args!("it also has {option}"));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
