@@ -9,7 +9,7 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::command::hook;
 use crate::cluster::UNHEALTHY;
 use crate::error::Error;
-use crate::tree::Ino;
+use crate::tree::{Ino, TREE_NODE};
 use crate::util::escape;
 use crate::util::threads;
 use jiff::{SignedDuration, Timestamp};
@@ -81,7 +81,9 @@ impl Publisher {
                 alarms += &(line + "\n");
             }
 
-            if !verdict.is_healthy() && verdict.alarms.is_empty() {
+            // The tree's node is made by its first backup, which is then under way.
+            let is_beginning = node.name == TREE_NODE && verdict.health.is_waiting();
+            if !verdict.is_healthy() && verdict.alarms.is_empty() && !is_beginning {
                 let what = if verdict.health.is_waiting() { "no backup yet" } else { "failed" };
                 let name = escape::line(&node.name);
                 unhealthy += &format!("{name}: {what}; see `keepfs backup status`\n");
