@@ -60,6 +60,14 @@ fn a_host_works_in_its_subtrees_and_gets_no_others() {
     run_on(&["observer"], "subtrees", &String::new);
 }
 
+/// P8.
+#[test]
+fn zookeeper_clients_get_only_the_subtrees_of_their_host() {
+    if crate::support::zookeeper::has_kazoo() {
+        run_on(&["observer"], "znode_subtrees", &String::new);
+    }
+}
+
 /// F9.
 #[test]
 fn observers_release_a_removed_file_together() {
