@@ -3,21 +3,20 @@
 //! `cargo bench --bench network -- [ROUND_TRIP_MS [KILOBITS]]`. The low-bandwidth part needs root.
 //! `KEEPFS_TEST_PROGRAM=PATH` measures another binary.
 
-mod delay;
 mod hosts;
 #[path = "../../tests/support/mod.rs"]
 mod support;
 
 use hosts::{Endpoint, Hosts};
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::{Duration, Instant};
 use support::network::Network;
-use support::{can_make_namespaces, free_address};
+use support::{can_make_namespaces, delay, free_address};
 
 const SMALL_WRITES: u64 = 50;
 const LARGE_BYTES: usize = 1_000_000;
@@ -41,6 +40,20 @@ fn median(mut times: Vec<Duration>) -> Duration {
     times[times.len() / 2]
 }
 
+/// Returns the median time of one byte's echo through a delaying proxy.
+fn echo_time(one_way: Duration) -> Duration {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = delay::proxy(&listener.local_addr().unwrap().to_string(), one_way);
+    let mut client = TcpStream::connect(address).unwrap();
+    let (server, _) = listener.accept().unwrap();
+    thread::spawn(move || io::copy(&mut &server, &mut &server));
+    let mut echo = || {
+        client.write_all(&[0]).unwrap();
+        client.read_exact(&mut [0]).unwrap();
+    };
+    median((0..30).map(|_| timed(&mut echo)).collect())
+}
+
 /// Measures small writes with three replicas and four observers. Every mount reads after each
 /// write, except in the last row.
 fn long_links(round_trip: Duration) {
@@ -58,7 +71,7 @@ fn long_links(round_trip: Duration) {
         let fits = |host: &&usize| (hosts.followed_by(**host) == leader) == of_leader;
         writers.extend(observers.iter().find(fits).map(|host| (name, *host)));
     }
-    let echo = delay::echo_time(round_trip / 2);
+    let echo = echo_time(round_trip / 2);
     println!("a TCP round trip: {echo:.1?}");
     for (name, writer) in writers {
         let file = File::create(hosts.mount(writer).join(name)).unwrap();

@@ -6,6 +6,7 @@
 //!
 //! Every system is warmed up until its throughput stops rising. The systems then take turns in
 //! short rounds, so that noise disturbs all alike. A peer that is not installed is left out.
+//! `KEEPFS_TEST_ZOOKEEPER` is the class path of another ZooKeeper than the installed one.
 //!
 //! `cargo bench --bench peers -- --help` lists the options. The result is Markdown on standard
 //! output; progress goes to standard error.
@@ -69,6 +70,9 @@ struct Options {
     /// Use keepfs both through its mounts and through ZooKeeper's protocol
     #[arg(long, group = "listeners")]
     all: bool,
+    /// Add this round trip between the servers, in microseconds; leaves etcd out
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    round_trip_us: Option<u64>,
     /// Only compare builds: no peers, warm-up, kills or memory
     #[arg(long)]
     quick: bool,
@@ -98,6 +102,10 @@ enum Peer {
 fn main() -> io::Result<()> {
     let options = Options::parse().with_implied();
     assert!(support::can_mount(), "the benchmark needs a mount");
+    if let Some(micros) = options.round_trip_us {
+        support::delay::SERVERS_ROUND_TRIP.get_or_init(|| Duration::from_micros(micros));
+    }
+
     let workloads = &options.workloads();
     let data = tempfile::Builder::new().prefix("keepfs-peers-").tempdir()?;
     let mut products = Vec::from_iter(builds(&options.keepfs)?.into_iter().map(Product::Keepfs));
@@ -134,6 +142,9 @@ impl Options {
         if self.quick {
             self.without = Peer::value_variants().to_vec();
             self.warm_up_limit = 0;
+        }
+        if self.round_trip_us.is_some() {
+            self.without.push(Peer::Etcd);
         }
         if self.quick || self.rounds == 0 {
             self.kills = 0;

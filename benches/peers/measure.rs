@@ -25,6 +25,8 @@ pub struct Samples {
     elapsed: Duration,
     /// The CPU time of all servers.
     cpu_nanos: u64,
+    /// The CPU time of this process, which generates the load.
+    own_cpu_nanos: u64,
 }
 
 impl Samples {
@@ -39,6 +41,11 @@ impl Samples {
     pub fn percentile_millis(&self, percent: usize) -> f64 {
         let rank = self.nanos.len() * percent / 100;
         self.nanos.get(rank).map_or(f64::NAN, |nanos| *nanos as f64 / 1e6)
+    }
+
+    /// Returns the percentage of one core that generating the load took.
+    pub fn generator_percent(&self) -> f64 {
+        100.0 * self.own_cpu_nanos as f64 / self.elapsed.as_nanos() as f64
     }
 
     /// Returns the servers' CPU time per operation.
@@ -177,12 +184,15 @@ pub fn run_concurrently<T: Send>(
         let work = &work;
         let threads: Vec<_> = all.into_iter().map(|one| scope.spawn(move || work(one))).collect();
         begin.wait();
+        let own_before = cpu::used(std::process::id());
         let (before, start) = (used(), Instant::now());
         let done = threads.into_iter().map(|thread| thread.join().expect("no panic"));
         let mut nanos = done.collect::<io::Result<Vec<_>>>()?.concat();
         let (elapsed, cpu_nanos) = (start.elapsed(), used()? - before?);
+        let own_cpu_nanos = cpu::used(std::process::id())? - own_before?;
+
         nanos.sort_unstable();
-        Ok(Samples { operations: nanos.len() as u64, nanos, elapsed, cpu_nanos })
+        Ok(Samples { operations: nanos.len() as u64, nanos, elapsed, cpu_nanos, own_cpu_nanos })
     })
 }
 

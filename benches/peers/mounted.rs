@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const CLEANUP_WITHIN: Duration = Duration::from_secs(60);
+/// More inodes than the automatic backup of the tree takes.
+const OTHER_INODES: u64 = 50;
 
 pub struct Mounted {
     name: String,
@@ -98,7 +100,7 @@ impl System for Mounted {
     /// A removed file is freed once every mount has released it.
     fn wait_for_cleanup(&self) {
         eventually("removed files are freed", CLEANUP_WITHIN, || {
-            self.count_free_inodes().is_ok_and(|free| free >= self.free_inodes)
+            self.count_free_inodes().is_ok_and(|free| free + OTHER_INODES >= self.free_inodes)
         });
     }
 

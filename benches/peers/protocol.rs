@@ -9,6 +9,10 @@ use std::io;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
+/// The most requests in flight on one connection. Applications have many sessions, not a few deep
+/// pipelines.
+const WINDOW_MAX: usize = 16;
+
 #[derive(Clone, Copy)]
 pub enum Mix {
     Writes,
@@ -26,8 +30,8 @@ impl Mix {
     }
 }
 
-/// Keeps `outstanding` requests in flight, divided among one connection to each server. A single
-/// one goes to a follower.
+/// Keeps `outstanding` requests in flight, divided among connections to all servers. A single one
+/// goes to a follower.
 pub fn pipeline(
     system: &dyn System,
     mix: Mix,
@@ -36,11 +40,12 @@ pub fn pipeline(
 ) -> io::Result<Samples> {
     let follower = system.follower();
     let requests = Vec::from_iter((0..10 * WRITERS_MAX).map(|serial| mix.request(serial)));
+    let connections = outstanding.div_ceil(WINDOW_MAX).next_multiple_of(SERVERS).min(outstanding);
     let connect = |index: usize| {
         let client = system.zookeeper_client((follower + index) % SERVERS)?;
-        Ok(Pipeline { client, window: (outstanding - index).div_ceil(SERVERS) })
+        Ok(Pipeline { client, window: (outstanding - index).div_ceil(connections) })
     };
-    let all = (0..SERVERS.min(outstanding)).map(connect).collect::<io::Result<Vec<_>>>()?;
+    let all = (0..connections).map(connect).collect::<io::Result<Vec<_>>>()?;
     let begin = Barrier::new(all.len() + 1);
     let work = |pipeline: Pipeline| {
         begin.wait();

@@ -2,7 +2,7 @@
 
 use super::support::cluster::{Cluster, Replica, Settings};
 use super::support::server::Server;
-use super::support::zookeeper::{Ensemble, start_cluster_as};
+use super::support::zookeeper::{Ensemble, UPSTREAM_HEAP, start_cluster_as};
 use super::system::SERVERS;
 use std::io;
 use std::path::PathBuf;
@@ -44,7 +44,7 @@ impl Product {
                 Servers::Keepfs(start_cluster_as(&build.binary, SERVERS, settings))
             }
             Product::ZooKeeper => {
-                Servers::ZooKeeper(Ensemble::start_in(environment, SERVERS, "", &[]))
+                Servers::ZooKeeper(Ensemble::start_in(environment, SERVERS, "", &UPSTREAM_HEAP))
             }
         }
     }

@@ -68,10 +68,14 @@ impl Table<'_> {
         let ratios: Vec<Row> = rows.iter().map(|row| row.divided_by(self.baseline)).collect();
         let cpu = |workload: &Workload| self.row(*workload, "us", 1, Samples::cpu_micros);
         let cpu: Vec<Row> = self.workloads.iter().map(cpu).chain(self.bash_row()).collect();
+        let generator = |it: &Workload| self.row(*it, "% of a core", 0, Samples::generator_percent);
+        let generator = Vec::from_iter(self.workloads.iter().map(generator));
+
         let baseline = &self.columns[self.baseline].name;
         self.section("Median of the rounds (lowest to highest):", &rows)
             + &self.section(&format!("Divided by {baseline} in the same round:"), &ratios)
             + &self.section("CPU time of all servers per operation:", &cpu)
+            + &self.section("CPU time of the load generator:", &generator)
     }
 
     /// Returns the CPU time for bash divided by that for the plain calls, if both were measured.
@@ -88,7 +92,7 @@ impl Table<'_> {
 
     fn main_row(&self, workload: Workload) -> Row {
         match workload.is_latency() {
-            true => self.row(workload, "p50, ms", 2, Samples::median_millis),
+            true => self.row(workload, "p50, ms", 3, Samples::median_millis),
             false => self.row(workload, "per second", 0, Samples::per_second),
         }
     }

@@ -50,7 +50,7 @@ pub enum Workload {
     /// ZooKeeper's protocol: 16 writes are outstanding, on one connection to each server
     #[value(name = "write-16")]
     Write16,
-    /// The same with 64 writes
+    /// The same with 64 writes, at most 16 on a connection
     #[value(name = "write-64")]
     Write64,
     /// The same with 256 writes

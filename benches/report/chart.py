@@ -13,12 +13,15 @@ ROW = 20
 
 FASTER = "#1f5fa8"
 SLOWER = "#c8601a"
+LEVEL = "#b4b4b4"
 
 
 class Bar(NamedTuple):
     label: str
     # Above 1, keepfs is faster.
     speedup: float
+    # Whether each system was the faster one in some round.
+    is_level: bool = False
 
 
 def text(x: float, y: float, words: str, attributes: str = "") -> str:
@@ -51,13 +54,14 @@ def svg(groups: dict[str, list[Bar]]) -> str:
     for heading, bars in groups.items():
         y += 2 * ROW
         parts.append(text(12, y, heading, "font-weight='bold'"))
-        for label, speedup in bars:
+        for label, speedup, is_level in bars:
             y += ROW
             left, right = sorted([position(1), position(speedup)])
-            color = FASTER if speedup >= 1 else SLOWER
+            color = LEVEL if is_level else FASTER if speedup >= 1 else SLOWER
             shape = f"M{left:.0f} {y - 4}H{right:.0f}"
             parts.append(text(24, y, label))
             parts.append(f"<path d='{shape}' stroke='{color}' stroke-width='13'/>")
-            parts.append(text(right + 5, y, f"{speedup:.{2 if speedup < 10 else 0}f}"))
+            figure = f"{speedup:.{2 if speedup < 10 else 0}f}"
+            parts.append(text(right + 5, y, "level" if is_level else figure))
 
     return "\n".join([*parts, "</svg>\n"])

@@ -6,6 +6,7 @@ A block lies between the lines `<!-- NAME -->` and `<!-- end -->`.
 import re
 import textwrap
 from pathlib import Path
+from typing import NamedTuple
 
 import chart
 
@@ -59,11 +60,27 @@ def paragraph(text: str) -> str:
     return textwrap.fill(text, 100)
 
 
-class Peers:
-    """The output of the benchmark `peers`."""
+class Ratio(NamedTuple):
+    """A build's median divided by ZooKeeper's, and the range of that ratio within single rounds."""
 
-    def __init__(self, text: str):
-        self.figures, self.ratios, self.cpu = parse_tables(text)
+    value: float
+    lowest: float
+    highest: float
+
+    def is_level(self) -> bool:
+        return self.lowest <= 1 <= self.highest
+
+    def __str__(self) -> str:
+        value = "level" if self.is_level() else f"{self.value:.2f}"
+        return f"{value} ({self.lowest:.2f} to {self.highest:.2f})"
+
+
+class Peers:
+    """The output of the benchmark `peers`, on loopback and over the delayed link."""
+
+    def __init__(self, text: str, link: str):
+        self.figures, self.ratios, self.cpu, self.generator = parse_tables(text)
+        text += link
         cold = {name if name in PEERS else "keepfs" for name in re.findall(r"WARM: (\S+)", text)}
         self.warnings = "".join(f" The warm-up of {name} was cut short." for name in sorted(cold))
 
@@ -73,6 +90,18 @@ class Peers:
         self.mount = labels[:split]
         self.protocol = labels[split:]
 
+        figures, ratios, *_ = parse_tables(link)
+        for label in figures:
+            name = label.replace(":", ", 1 ms round trip:")
+            self.figures[name] = dict.fromkeys(PEERS, "") | figures[label]
+            self.ratios[name] = ratios[label]
+            self.mount.append(name)
+
+    def ratio(self, label: str, build: str = "keepfs") -> Ratio:
+        figures = self.figures[label]
+        _, *ends = map(float, re.findall(r"[\d.]+", self.ratios[label][build]))
+        return Ratio(median(figures[build]) / median(figures["ZooKeeper"]), *ends)
+
     def table(self, labels: list[str]) -> str:
         first = self.figures[labels[0]]
         systems = [name for name in ["keepfs", *PEERS] if first[name]]
@@ -80,19 +109,24 @@ class Peers:
 
         def row(label: str) -> list[str]:
             figures = [figure(self.figures[label][name]) for name in systems]
-            others = [figure(self.ratios[label][name]) for name in builds]
-            return [title(label), *figures, self.ratios[label]["keepfs"], *others]
+            ratios = [str(self.ratio(label, name)) for name in ["keepfs", *builds]]
+            return [title(label), *figures, *ratios]
 
         header = ["Workload", *systems, "Ratio", *(f"`{name}`" for name in builds)]
         return markdown(header, [row(label) for label in labels])
 
     def bars(self, labels: list[str]) -> list[chart.Bar]:
         def bar(label: str) -> chart.Bar:
-            ratio = median(self.ratios[label]["keepfs"])
+            ratio = self.ratio(label)
             name = title(label).removesuffix(": per second").removesuffix(", ms")
-            return chart.Bar(name, 1 / ratio if label.endswith("ms") else ratio)
+            speedup = 1 / ratio.value if label.endswith("ms") else ratio.value
+            return chart.Bar(name, speedup, ratio.is_level())
 
         return [bar(label) for label in labels]
+
+    def load(self) -> str:
+        shares = [median(row["ZooKeeper"]) for row in self.generator.values() if row["ZooKeeper"]]
+        return f"Against ZooKeeper, generating the load took at most {max(shares):.0f}% of a core."
 
     def shell(self) -> str:
         cost = figure(self.cpu["echo in bash without readers: us"]["keepfs"])
@@ -136,14 +170,14 @@ def backup_bar(label: str, cells: dict[str, str]) -> chart.Bar:
 
 def update(page: Path, machine: str, outputs: dict[str, str]) -> None:
     """Rewrites the page's blocks, and the chart beside it, from each stage's output."""
-    peers = Peers(outputs["peers"])
+    peers = Peers(outputs["peers"], outputs["link"])
     backup = parse_tables(outputs["backup"])[0]
     copies = re.search(r"on three replicas: (\S+) s", outputs["backup"])[1]
     blocks = {
         "chart": f"![How many times as fast keepfs is, for each workload below]({CHART})",
         "machine": paragraph(machine + peers.warnings),
         "mount": f"{peers.table(peers.mount)}\n\n{peers.shell()}",
-        "protocol": peers.table(peers.protocol),
+        "protocol": f"{peers.table(peers.protocol)}\n\n{peers.load()}",
         "failover": failover_table(peers, outputs["frozen"]),
         "history": history_table(outputs["history"]),
         "memory": plain_table("Contents", parse_tables(outputs["memory"])[0]),

@@ -2,7 +2,10 @@
 """Measures one keepfs binary, and writes the tables and the chart of docs/performance.md.
 
 Run it as root on an idle machine. It needs Debian's libzookeeper-java, default-jdk-headless,
-etcd-server, restic and borgbackup. The output of each stage is kept as a text file.
+etcd-server, restic and borgbackup. For other versions, put the programs first in PATH, and set
+KEEPFS_TEST_ZOOKEEPER to a class path that ends with zookeeper.jar.
+
+The output of each stage is kept as a text file.
 """
 
 import argparse
@@ -20,8 +23,9 @@ sys.dont_write_bytecode = True
 import page
 
 ROOT = Path(__file__).resolve().parents[2]
-STAGES = ["peers", "frozen", "history", "memory", "backup"]
-PACKAGES = ["libzookeeper-java", "etcd-server", "restic", "borgbackup"]
+STAGES = ["peers", "link", "frozen", "history", "memory", "backup"]
+CLASS_PATH = os.environ.get("KEEPFS_TEST_ZOOKEEPER", "/usr/share/java/zookeeper.jar")
+LINK = "--round-trip-us 1000 --only replace-1,replace-16,lock"
 WORKLOADS = """replace-1 replace-16 create-16 overwrite-64 lock replace-slow-sync replace-slow-disk
     plain bash write-1 write-16 write-64 write-256 read mix watch write-slow-sync write-slow-disk"""
 
@@ -50,7 +54,8 @@ def stage_commands(options: argparse.Namespace) -> dict[str, list]:
     release = ["--keepfs", options.release] if options.release else []
     only = ["--only", ",".join(WORKLOADS.split())]
     return {
-        "peers": bench("peers", "5 3 --turn-ms 500 --warm-up-limit 150") + only + keepfs + release,
+        "peers": bench("peers", "9 3 --turn-ms 500 --warm-up-limit 150") + only + keepfs + release,
+        "link": bench("peers", f"9 0 --turn-ms 500 --warm-up-limit 150 {LINK}") + keepfs + release,
         "frozen": bench("failover", "0 11 0"),
         "history": [ROOT / "benches/history.py", options.keepfs],
         "memory": bench("peers", "0 --protocol") + keepfs,
@@ -62,8 +67,8 @@ def describe_machine(keepfs: Path) -> str:
     def output(*command) -> str:
         return subprocess.check_output(command, text=True).strip()
 
-    def version(package: str) -> str:
-        return re.match(r"[\d.]+", output("dpkg-query", "-Wf", "${Version}", package))[0]
+    def version(*command) -> str:
+        return re.search(r"\d+\.\d+\.\d+", output(*command))[0]
 
     cpu = Path("/proc/cpuinfo").read_text()
     model = re.search(r"model name\s*: (.*)", cpu)
@@ -72,7 +77,10 @@ def describe_machine(keepfs: Path) -> str:
     filesystem = output("df", "--output=fstype", tempfile.gettempdir()).split()[-1]
     linux = re.match(r"\d+\.\d+", platform.release())[0]
     java = " ".join(output("java", "--version").split()[:2])
-    zookeeper, etcd, restic, borg = map(version, PACKAGES)
+    zookeeper = version("java", "-cp", CLASS_PATH, "org.apache.zookeeper.version.VersionInfoMain")
+    etcd = version("etcd", "--version")
+    restic = version("restic", "version")
+    borg = version("borg", "--version")
 
     return (
         f"Hardware: {len(os.sched_getaffinity(0))} {kind} "

@@ -1,7 +1,7 @@
 //! A cluster of `keepfs serve` processes, each with its own mount.
 
 use super::plan::uses_shipped_settings;
-use super::{KEEPFS, detach, eventually, free_address, guest, key, node, send, shell};
+use super::{KEEPFS, delay, detach, eventually, free_address, guest, key, node, send, shell};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -60,6 +60,8 @@ enum StartMode {
 pub struct Replica {
     pub name: &'static str,
     pub address: String,
+    /// The proxy through which its peers reach it, if any.
+    proxy: Option<String>,
     pub data: PathBuf,
     pub mount: PathBuf,
     /// The binary for the next start.
@@ -122,6 +124,7 @@ impl Cluster {
         let replicas = replicas.map(|(name, (address, namespace))| {
             let mut replica = Replica::new(dir.path(), name, program, settings);
             (replica.address, replica.namespace) = (address, namespace);
+            replica.proxy = delay::between_servers(&replica.address);
             key::write_key(&replica.data);
             fs::create_dir(&replica.mount).unwrap();
             replica
@@ -204,7 +207,9 @@ impl Cluster {
 
     /// Starts the given replicas without waiting for their mounts.
     pub fn run(&mut self, indexes: &[usize]) {
-        let member = |replica: &Replica| format!("{}={}", replica.name, replica.address);
+        let member = |replica: &Replica| {
+            format!("{}={}", replica.name, replica.proxy.as_ref().unwrap_or(&replica.address))
+        };
         let initial_members = self.replicas.iter().map(member).collect::<Vec<_>>().join(",");
         for index in indexes {
             self.replicas[*index].run(&initial_members);
@@ -277,6 +282,7 @@ impl Replica {
         Replica {
             name,
             address: String::new(),
+            proxy: None,
             data: dir.join("data").join(name),
             mount: dir.join(name),
             program: program.to_owned(),
@@ -299,6 +305,7 @@ impl Replica {
             (String::new(), StartMode::Observe { token, options }, None);
         Replica {
             address,
+            proxy: None,
             data,
             mount,
             program,
@@ -341,6 +348,7 @@ impl Replica {
 
     fn serve<'a>(&self, command: &'a mut Command, initial_members: &str) -> &'a mut Command {
         command.args(["serve", "--listen", &self.address]);
+        command.args(self.proxy.iter().flat_map(|address| ["--advertise", address]));
         // Replicas of other clusters have the same names, and would share the default directory.
         command.env("KEEPFS_RUN", self.mount.with_file_name(".run"));
         // Otherwise the tree's node would appear at any point of a test, depending on the load.

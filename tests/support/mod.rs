@@ -10,6 +10,7 @@
 pub mod aging;
 pub mod cluster;
 pub mod console;
+pub mod delay;
 pub mod dice;
 pub mod disk;
 pub mod events;

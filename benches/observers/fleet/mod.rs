@@ -115,6 +115,8 @@ fn measure(
     workers.iter_mut().for_each(|worker| _ = worker.await_version(0));
 
     eprintln!("{name}: all have started in {:.1?}; load {}", began.elapsed(), cpu::load());
+    // Observers first spread evenly over the replicas.
+    sleep(SESSION_TIMEOUT);
     let loaded = measure_costs(&system, span, pause);
     eprintln!("{name}: writing the watched file");
     let last_watcher = time_watched_writes(&system, &mut workers, span);

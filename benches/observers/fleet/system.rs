@@ -3,7 +3,7 @@
 use super::worker::{Setup, content};
 use super::{UNREAD, WATCHED};
 use crate::support::cluster::{Cluster, quoted};
-use crate::support::zookeeper::{Client, Ensemble, Mode};
+use crate::support::zookeeper::{Client, Ensemble, Mode, UPSTREAM_HEAP};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ pub struct ZooKeeper(Ensemble);
 
 impl ZooKeeper {
     pub fn start() -> ZooKeeper {
-        let ensemble = Ensemble::start(3, "", &[]);
+        let ensemble = Ensemble::start(3, "", &UPSTREAM_HEAP);
         let mut client = Client::connect(&ensemble.addresses[0]);
 
         for path in [WATCHED, UNREAD] {

@@ -17,6 +17,9 @@ pub const ZOOKEEPER_JAR: &str = "/usr/share/java/zookeeper.jar";
 pub const QUICK_START: [&str; 4] =
     ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"];
 
+/// The JVM option of ZooKeeper's own start script.
+pub const UPSTREAM_HEAP: [&str; 1] = ["-Xmx1000m"];
+
 /// Debian's settings, with long sessions, any number of clients and TTL znodes.
 const SETTINGS: &str = "\
 tickTime=2000
@@ -42,6 +45,29 @@ pub struct Ensemble {
     /// The servers' client addresses.
     pub addresses: Vec<String>,
     dir: tempfile::TempDir,
+}
+
+/// The addresses of a server of an ensemble.
+struct Member {
+    id: usize,
+    quorum: String,
+    /// The proxy through which the others reach `quorum`, if any.
+    proxy: Option<String>,
+    election_port: u16,
+}
+
+impl Member {
+    fn new(id: usize) -> Member {
+        let quorum = format!("127.0.0.1:{}", free_port());
+        let proxy = super::super::delay::between_servers(&quorum);
+        Member { id, quorum, proxy, election_port: free_port() }
+    }
+
+    /// Returns its line in the `zoo.cfg` of the server `reader`.
+    fn line_for(&self, reader: usize) -> String {
+        let quorum = self.proxy.as_ref().filter(|_| reader != self.id).unwrap_or(&self.quorum);
+        format!("server.{}={quorum}:{}\n", self.id, self.election_port)
+    }
 }
 
 impl Ensemble {
@@ -75,9 +101,11 @@ impl Ensemble {
     ) -> Ensemble {
         let dir = tempfile::Builder::new().prefix("keepfs-zookeeper-").tempdir().unwrap();
         let mut ensemble = Ensemble { servers: Vec::new(), addresses: Vec::new(), dir };
-        let member = |id| format!("server.{id}=127.0.0.1:{}:{}\n", free_port(), free_port());
-        let members: String = (1..=count).filter(|_| count > 1).map(member).collect();
+        let members = Vec::from_iter((1..=count).filter(|_| count > 1).map(Member::new));
+        let class_path = std::env::var("KEEPFS_TEST_ZOOKEEPER").unwrap_or(ZOOKEEPER_JAR.into());
+
         for index in 0..count {
+            let members: String = members.iter().map(|member| member.line_for(index + 1)).collect();
             let (data, config, port) = (ensemble.data(index), ensemble.config(index), free_port());
             fs::create_dir(&data).unwrap();
             fs::write(data.join("myid"), format!("{}\n", index + 1)).unwrap();
@@ -86,7 +114,7 @@ impl Ensemble {
             fs::write(&config, [SETTINGS, &own, &members, settings].concat()).unwrap();
             let mut command = Command::new("java");
             command.envs(environment.iter().copied());
-            command.args(jvm_options).args(["-cp", ZOOKEEPER_JAR]);
+            command.args(jvm_options).args(["-cp", &class_path]);
             command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(&config);
             ensemble.servers.push(Server::start(command, &data.join("log")).unwrap());
             ensemble.addresses.push(format!("127.0.0.1:{port}"));

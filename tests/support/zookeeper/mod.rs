@@ -14,7 +14,7 @@ mod response;
 mod takeover;
 
 pub use client::{Client, Handshake, Session, four_letter_word, leader_among, server_mode};
-pub use ensemble::{Ensemble, QUICK_START, ZOOKEEPER_JAR, has_zookeeper};
+pub use ensemble::{Ensemble, QUICK_START, UPSTREAM_HEAP, ZOOKEEPER_JAR, has_zookeeper};
 pub use jute::Encoder;
 pub use listeners::{LISTENER_SETTINGS, start_cluster, start_cluster_as};
 pub use program::{PYTHON, Program, has_curator, has_kazoo, kazoo};

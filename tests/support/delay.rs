@@ -1,10 +1,18 @@
 //! A TCP proxy on loopback that delays both directions. It needs no root and no `netem`.
 
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::mpsc;
+use std::sync::{OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
+
+/// The round trip between the servers of each cluster or ensemble that this process starts.
+pub static SERVERS_ROUND_TRIP: OnceLock<Duration> = OnceLock::new();
+
+/// Returns the address through which other servers reach `listen`, if there is to be a delay.
+pub fn between_servers(listen: &str) -> Option<String> {
+    SERVERS_ROUND_TRIP.get().map(|round_trip| proxy(listen, *round_trip / 2))
+}
 
 /// Returns the address of a new proxy for `target`. It runs until the process ends.
 pub fn proxy(target: &str, one_way: Duration) -> String {
@@ -36,18 +44,4 @@ fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
         });
         let _ = to.shutdown(Shutdown::Both);
     });
-}
-
-/// Returns the median time of one byte's echo through such a proxy.
-pub fn echo_time(one_way: Duration) -> Duration {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = proxy(&listener.local_addr().unwrap().to_string(), one_way);
-    let mut client = TcpStream::connect(address).unwrap();
-    let (server, _) = listener.accept().unwrap();
-    thread::spawn(move || io::copy(&mut &server, &mut &server));
-    let mut echo = || {
-        client.write_all(&[0]).unwrap();
-        client.read_exact(&mut [0]).unwrap();
-    };
-    super::median((0..30).map(|_| super::timed(&mut echo)).collect())
 }
