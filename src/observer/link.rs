@@ -202,6 +202,7 @@ impl Link {
             if is_first && updates.is_empty() && result.is_err() {
                 self.stop_narrowing();
             }
+
             if let Some(timeout) = silence.after(&updates, Instant::now()) {
                 result = result.and_then(|()| writer.set_timeouts(Some(timeout), IO_TIMEOUT));
             }

@@ -21,8 +21,8 @@
 //!
 //! Keep-alives and routine probes wait for others: 1 ms per observer, and at most 1/64 of the
 //! session's timeout. A batch shares one message to the leader (`replica/clients/keep_alives.rs`)
-//! and its ReadIndex rounds. The status goes with each acknowledgment, which is thus the only packet
-//! that an idle observer gets.
+//! and its ReadIndex rounds. The status goes with each acknowledgment, which is thus the only
+//! packet that an idle observer gets.
 //!
 //! Entries that no writer or observer waits for wake no thread. They leave together after 20 to 200
 //! ms: later with more observers, and later for strict observers than for relaxed ones.
