@@ -21,6 +21,8 @@ struct Commit {
 fn main() {
     // Without any watch, a change of any file would run the script again.
     watch("src/build.rs");
+    // Cargo does not see the flag that `.cargo/rustc-wrapper` adds.
+    println!("cargo::rerun-if-env-changed=PGO_FLAG");
 
     let commit = match fs::read_to_string(PACKAGE_RECORD) {
         Ok(record) => packaged_commit(&record),
