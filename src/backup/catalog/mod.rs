@@ -96,7 +96,7 @@ pub trait Catalog: Access + Send + Sync {
         host: &str,
         is_known: &dyn Fn(&str, u64) -> bool,
     ) -> Result<CatalogRecords, Error>;
-    /// Returns the prune records of the node's repository.
+    /// Returns the prune records of the node's repository, in no particular order.
     fn pruned(&self, host: &str) -> Result<Vec<PruneRecord>, Error>;
     /// Commits a prune record.
     fn record_pruned(&self, host: &str, pruned: &PruneRecord) -> Result<(), Error>;

@@ -61,10 +61,15 @@ fn a_snapshot_held_after_a_prune_survives_successive_disk_losses() {
     assert_eq!(world.replicas[0].backup.prune("web1", KEEP_LAST_ONE).unwrap().going, 1);
     let hold = |manifest: &mut Manifest| manifest.held = manifest.going.take();
     world.catalog.amend("web1", &world.manifests()[0].name(), &hold).unwrap();
-    eventually("the held snapshot is re-indexed", || {
-        world.catalog.pruned("web1").unwrap().len() > 1
-    });
-    let new_index = world.catalog.pruned("web1").unwrap()[1].indexes[0].id;
+
+    // The records have no order. Only that of the prune itself replaces indexes.
+    let find_new_index = || {
+        let records = world.catalog.pruned("web1").unwrap().into_iter();
+        records.filter(|it| it.replaced.is_empty()).find_map(|it| Some(it.indexes.first()?.id))
+    };
+    eventually("the held snapshot is re-indexed", || find_new_index().is_some());
+    let new_index = find_new_index().unwrap();
+
     for replica in 0..3 {
         let root = world.repository(replica);
         eventually("the replica has the new index", || {
@@ -85,7 +90,8 @@ fn a_snapshot_pending_deletion_is_repaired() {
         world.tree.set_host_key(host_key);
         let (mut files, _) = (write(&world, 1), write(&world, 2));
         assert_eq!(world.replicas[0].backup.prune("web1", KEEP_LAST_ONE).unwrap().going, 1);
-        let replaced = world.catalog.pruned("web1").unwrap()[0].replaced[0];
+        let records = world.catalog.pruned("web1").unwrap();
+        let replaced = records.iter().find_map(|record| record.replaced.first()).unwrap();
         files.push(format!("index/{replaced}").into());
         for replica in 0..2 {
             files
