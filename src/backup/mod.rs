@@ -351,8 +351,7 @@ impl Backup {
 
     /// Returns the copy matrix: the state of each node's backups on each replica.
     pub fn matrix(&self) -> Vec<run::status::matrix::Row> {
-        let all = self.overview.all();
-        self.runs.as_ref().map(|runs| runs.matrix(&all)).unwrap_or_default()
+        self.survey().map(|survey| survey.matrix()).unwrap_or_default()
     }
 
     /// Returns the current status of one node or of all, sorted by name.

@@ -51,7 +51,7 @@ use super::ingest::commit::Committer;
 use super::ingest::stream::StreamIngest;
 use super::passwords::Passwords;
 use super::read::verify::Verifier;
-use super::repair::overview::{NodeOverview, Overview};
+use super::repair::overview::Overview;
 use super::repository::write_lock::WriteLocks;
 use super::restore::{Target, TargetOpener};
 use super::strategy::task::Task;
@@ -85,7 +85,6 @@ pub use status::summary::{NodeStatus, faults, last, node_statuses};
 
 use crossbeam_channel::{Sender, unbounded};
 use scheduler::{Message, Scheduler};
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -299,10 +298,6 @@ impl Runs {
         if let Err(error) = self.threads.spawn_blocking("backup restore", restore) {
             log::error!("backup of {node}: {error}");
         }
-    }
-
-    pub(super) fn matrix(&self, all: &BTreeMap<String, NodeOverview>) -> Vec<status::matrix::Row> {
-        status::matrix::rows(&self.backup_dir, all)
     }
 
     /// Validates `text` as the new content of the strategy file `path`. See

@@ -38,6 +38,21 @@ fn a_restore_by_name_says_that_acls_keep_their_ids() {
 }
 
 #[test]
+fn the_matrix_shows_each_backup_as_soon_as_it_is_stored() {
+    if !can_mount() {
+        return;
+    }
+    let runs = BackupFixture::on(Cluster::start(1));
+
+    for _ in 0..3 {
+        let shown = runs.sh("echo dump | $k backup store --at $a web --json | jq .snapshot
+            $k backup matrix --at $a --json | jq '.[] | select(.node == \"web\") | .snapshot'");
+        let (stored, newest) = shown.split_once('\n').expect("the matrix has the node");
+        assert!(stored == newest && stored != "null", "{shown}");
+    }
+}
+
+#[test]
 fn a_copy_stops_counting_as_soon_as_its_replica_is_unreachable() {
     if !can_mount() {
         return;

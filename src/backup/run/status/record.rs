@@ -7,7 +7,7 @@ use super::copies::Copies;
 use super::expected_tasks::{Emptied, successor};
 use super::files::{BackupDir, Node};
 use super::history::{History, OwnerReport, TaskRecord};
-use super::matrix::CopyReports;
+use super::matrix::{CopyReports, Row};
 use super::pause;
 use super::task_status::{TaskStatuses, with_streams};
 use crate::backup::catalog::Catalog;
@@ -121,6 +121,19 @@ impl Survey {
     pub fn seen_from_here(mut self) -> Survey {
         self.copy_reports.mark_unreachable(&self.backup_dir);
         self
+    }
+
+    /// Returns the row of each node that has a repository, sorted by name.
+    pub fn matrix(&self) -> Vec<Row> {
+        let names = BTreeSet::from_iter(self.backup_dir.nodes().into_iter().map(|node| node.name));
+        let row_of = |name: &String| {
+            let Copies { row, reported, .. } =
+                Copies::of(name, self.overviews.get(name), &*self.catalog, &self.copy_reports)?;
+
+            // This replica examines a new snapshot only after some seconds.
+            Some(reported.filter(|it| it.snapshot == row.snapshot).unwrap_or(row))
+        };
+        names.iter().filter_map(row_of).collect()
     }
 
     pub fn record(&self, node: &Node) -> NodeRecord {
