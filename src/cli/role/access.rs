@@ -77,16 +77,34 @@ impl AccessArgs {
     }
 }
 
-/// Returns the options that are set on a directory, in command-line syntax.
-pub fn options_of(directory: &Path) -> Vec<String> {
-    let read = |xattr: &[u8]| find_mount::xattr(directory, xattr).ok().filter(|it| !it.is_empty());
+/// The options that are set on a directory.
+pub struct Access {
+    pub fence: Option<String>,
+    pub trust: Vec<String>,
+    pub root_squash: bool,
+}
 
-    let options = [
-        read(FENCE_XATTR).map(|lock| format!("--fence {lock}")),
-        read(TRUST_XATTR.as_bytes()).map(|it| format!("--trust {}", it.trim().replace(' ', ","))),
-        read(SQUASH_XATTR).filter(|it| it == "1").map(|_| "--root-squash".to_owned()),
-    ];
-    options.into_iter().flatten().map(|option| escape::line(option).to_string()).collect()
+impl Access {
+    pub fn of(directory: &Path) -> Access {
+        let trust = find_mount::xattr(directory, TRUST_XATTR).unwrap_or_default();
+        let hosts = trust.split([' ', ',', '\n']).filter(|host| !host.is_empty());
+
+        Access {
+            fence: find_mount::xattr(directory, FENCE_XATTR).ok(),
+            trust: hosts.map(str::to_owned).collect(),
+            root_squash: find_mount::xattr(directory, SQUASH_XATTR).is_ok_and(|it| it == "1"),
+        }
+    }
+
+    /// Returns them in command-line syntax.
+    pub fn into_options(self) -> Vec<String> {
+        let options = [
+            self.fence.filter(|lock| !lock.is_empty()).map(|lock| format!("--fence {lock}")),
+            (!self.trust.is_empty()).then(|| format!("--trust {}", self.trust.join(","))),
+            self.root_squash.then(|| "--root-squash".to_owned()),
+        ];
+        options.into_iter().flatten().map(|option| escape::line(option).to_string()).collect()
+    }
 }
 
 fn host(name: &str) -> Result<String, String> {

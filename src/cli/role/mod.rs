@@ -4,15 +4,12 @@ mod access;
 
 use crate::admin::find_mount;
 use crate::cli::at::{self, AtArgs};
-use crate::client::{
-    BIND_XATTR, FENCE_XATTR, LEASE_XATTR, REREGISTER_XATTR, ROLE_XATTR, Role, SLOTS_XATTR,
-    SQUASH_XATTR, TRUST_XATTR,
-};
+use crate::client::{BIND_XATTR, LEASE_XATTR, REREGISTER_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;
 use crate::node::CLAIMED;
 use crate::util::units;
-use access::AccessArgs;
+use access::{Access, AccessArgs};
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use rustix::fs::XattrFlags;
@@ -144,7 +141,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         super::print_line(show(&directory).map_err(failed)?);
 
         // Scripts compare standard output with a role.
-        for option in access::options_of(&directory) {
+        for option in Access::of(&directory).into_options() {
             super::print_error(format_args!("it also has {option}"));
         }
     }
@@ -222,7 +219,7 @@ fn show(directory: &Path) -> io::Result<String> {
 /// An option that the role does not have is `null`.
 fn to_json(directory: &Path) -> io::Result<serde_json::Value> {
     let number = |xattr: &[u8]| find_mount::xattr(directory, xattr).ok()?.parse::<u32>().ok();
-    let trust = find_mount::xattr(directory, TRUST_XATTR).unwrap_or_default();
+    let Access { fence, trust, root_squash } = Access::of(directory);
 
     Ok(serde_json::json!({
         "role": find_mount::xattr(directory, ROLE_XATTR)?,
@@ -230,9 +227,9 @@ fn to_json(directory: &Path) -> io::Result<serde_json::Value> {
         "bind": find_mount::xattr(directory, BIND_XATTR).ok(),
         "lease_seconds": number(LEASE_XATTR),
         "reregister": binds_processes(directory) && has_reregister(directory),
-        "fence": find_mount::xattr(directory, FENCE_XATTR).ok(),
-        "trust": Vec::from_iter(trust.split([' ', ',', '\n']).filter(|host| !host.is_empty())),
-        "root_squash": find_mount::xattr(directory, SQUASH_XATTR).is_ok_and(|it| it == "1"),
+        "fence": fence,
+        "trust": trust,
+        "root_squash": root_squash,
     }))
 }
 
