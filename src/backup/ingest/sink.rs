@@ -230,7 +230,7 @@ impl StreamInput {
             let mut witness = self.digest.lock();
             witness.bytes += length;
             witness.digest.update(&data);
-            witness.has_cluster_key |= self.key_search.as_mut().is_some_and(|it| it.finds(&data));
+            witness.has_cluster_key |= self.key_search.take_if(|it| it.finds(&data)).is_some();
         }
         self.checker.write(&data);
         self.metrics.add_written(length);
