@@ -3,7 +3,7 @@
 //! Left alone, writers that each wait for their reply split into groups that take turns at the
 //! disk. The leader therefore holds proposals while a batch is being written. It then waits for
 //! that batch's writers to return: for up to twice the write's time, and longer the more they are.
-//! A lone writer never waits.
+//! A writer that was alone in the last batch does not wait for others.
 //!
 //! A write ends when the batch is committed or on the leader's disk, whichever comes first. Neither
 //! a long link nor a slow local disk thus delays the next batch.
