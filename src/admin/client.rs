@@ -182,6 +182,14 @@ impl Daemon {
         self.call(verb, arguments, Some(REPLY_TIMEOUT)).map(|(answer, _)| answer)
     }
 
+    /// Returns the listing that `verb` asks for, ready to print.
+    pub(crate) fn listing(&self, verb: Verb, json: bool) -> Result<Vec<u8>, Error> {
+        Ok(match self.request(verb, serde_json::json!({ "json": json }))? {
+            Value::String(text) => text.into(),
+            rows => format!("{rows:#}\n").into(),
+        })
+    }
+
     /// Sends a request and waits without a timeout. Returns the reply and the stream that follows
     /// it.
     pub fn request_stream<T: DeserializeOwned>(
@@ -267,8 +275,8 @@ impl Daemon {
                 (stream.write_all(&line), Box::new(stream))
             }
             Daemon::Remote(replicas, certificate) => {
-                let mut call =
-                    bulk::call(replicas, certificate, SERVICE).map_err(io::Error::other)?;
+                let dial = |service: &str| bulk::call(replicas, certificate, service);
+                let mut call = SERVICE.open(dial, &()).map_err(io::Error::other)?;
                 call.set_timeout(timeout)?;
                 (call.write_all(&line), Box::new(call))
             }

@@ -41,8 +41,10 @@ pub use handlers::verify::VerifyEvent;
 pub use server::AdminSocket;
 pub use verb::Verb;
 
+use crate::peers::rpc::call::Endpoint;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::time::Duration;
 
 /// The protocol version, sent in every request and reply.
 const VERSION: u32 = 1;
@@ -50,8 +52,9 @@ const VERSION: u32 = 1;
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of a reply line, in bytes. Large enough for a listing of 100,000 locks.
 const REPLY_BYTES_MAX: u64 = 256 << 20;
-/// Name of the network service through which remote hosts send admin requests.
-const SERVICE: &str = "control";
+/// The service through which remote hosts send admin requests. Its call carries the same bytes as
+/// the socket. The timeout is the replica's, for reading the request.
+const SERVICE: Endpoint<(), ()> = Endpoint::new("control", Duration::from_secs(5));
 /// The argument of a backup request that names the caller's time zone.
 const ZONE: &str = "zone";
 /// The argument that has the times as the caller has read them, from release 0.1.5 on.

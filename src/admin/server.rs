@@ -96,7 +96,7 @@ fn register_remote_service(node: &Node, backup: &Arc<Backup>, mounts: &Arc<Serve
         let (Some(backup), Some(mounts)) = (&backup.upgrade(), &mounts.upgrade()) else {
             return Ok(());
         };
-        call.set_timeout(Some(IO_TIMEOUT))?;
+        call.set_timeout(Some(SERVICE.timeout))?;
         let line = read_request(&mut call)?;
         call.set_timeout(None)?;
         let caller = Caller::Remote(access::Caller::of(&call)?);
@@ -112,7 +112,7 @@ fn register_remote_service(node: &Node, backup: &Arc<Backup>, mounts: &Arc<Serve
         write_reply(&mut call, outcome)?;
         body.map_or(Ok(()), |rest| write_body(rest, call))
     };
-    node.bulk().offer_to_all(SERVICE, Arc::new(serve));
+    node.bulk().offer_to_all(SERVICE.name, Arc::new(serve));
     super::query::offer(node);
 }
 

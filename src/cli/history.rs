@@ -1,24 +1,18 @@
 //! `keepfs history` and `keepfs undo`.
 
-use crate::admin::find_mount;
-use crate::admin::query::Query;
 use crate::cli::at;
-use crate::cli::target::TargetArgs;
-use crate::cluster::graft::{Caller, Summary};
+use crate::cli::target::{PastPath, TargetArgs};
+use crate::cluster::graft::Summary;
 use crate::cluster::history::{
-    Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, Request, When,
+    Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, When,
 };
 use crate::error::Error;
-use crate::mount::history::requests;
 use crate::util::{escape, moment};
 use indicatif::ProgressBar;
-use rustix::process::{getegid, geteuid, getgroups};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fs::Metadata;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -105,8 +99,8 @@ pub fn history(args: &HistoryArgs) -> Result<ExitCode, Error> {
 pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
     let UndoArgs { to, dry_run, .. } = *args;
     show_time("--to", to);
-    if !args.force && !args.site.is_remote() {
-        check_link(&args.site.resolve(&args.path)?)?;
+    if !args.force {
+        check_link(&args.site, &args.site.resolve(&args.path)?)?;
     }
 
     let action =
@@ -116,14 +110,8 @@ pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
 
 /// Refuses a symbolic link if what it points to has changed since the link did. The user may mean
 /// either.
-fn check_link(path: &Path) -> Result<(), Error> {
-    let changed = |found: &Metadata| (found.ctime(), found.ctime_nsec());
-    let (Ok(link), Ok(target)) = (path.symlink_metadata(), path.metadata()) else { return Ok(()) };
-    if !link.is_symlink() || link.dev() != target.dev() || changed(&target) <= changed(&link) {
-        return Ok(());
-    }
-
-    let resolved = path.canonicalize().map_err(Error::file("find", path))?;
+fn check_link(site: &TargetArgs, path: &Path) -> Result<(), Error> {
+    let Some(resolved) = site.tree().newer_target(path)? else { return Ok(()) };
     Err(Error::Other(format!(
         "{} is a symbolic link, and {} has changed after it: undo that path, or add --force for \
          the link itself",
@@ -140,39 +128,16 @@ fn show_time(flag: &str, when: Option<When>) {
 }
 
 fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<ExitCode, Error> {
-    // As for other programs, a final slash stands for the directory that a link points to.
-    let is_followed = !site.is_remote() && path.as_os_str().as_encoded_bytes().ends_with(b"/");
-    let followed = is_followed.then(|| path.canonicalize().ok()).flatten();
-    let mut path = site.resolve(followed.as_deref().unwrap_or(path))?;
-    if !site.is_remote() {
-        // Even the first name may have been removed from the tree.
-        path = site.at.as_tree_path(&path, |_| true).unwrap_or(path);
-    }
+    let tree = site.tree();
+    let PastPath { path, is_root } = tree.find_past(path)?;
 
-    let (progress, dry_run) = (ProgressBar::new_spinner(), action.is_read_only());
-    let is_root = if site.is_remote() {
-        path == Path::new("/")
-    } else {
-        locate(&path)?.1.as_os_str().is_empty()
-    };
+    let progress = ProgressBar::new_spinner();
+    let dry_run = action.is_read_only();
     let printer =
         Printer { json, dry_run, is_root, progress, rows: Cell::new(0), users: RefCell::default() };
-    let emit = &|output| printer.print(output);
-    let request =
-        |path: &Path| Request { path: path.as_os_str().as_encoded_bytes().into(), action };
-    let outcome = match site.is_remote() {
-        true => {
-            let groups = getgroups().unwrap_or_default().iter().map(|id| id.as_raw()).collect();
-            let caller = Caller { uid: geteuid().as_raw(), gid: getegid().as_raw(), groups };
-            let query = Query::History { request: request(&path), caller };
-            site.query(&query, |output| emit(serde_json::from_slice(output)?))?
-        }
-        false => {
-            let (mount, inside) = locate(&path)?;
-            requests::send(&mount, &request(&inside), emit)
-        }
-    };
+    let outcome = tree.history(&path, action, &|output| printer.print(output))?;
     printer.progress.finish_and_clear();
+
     let attempt = match action {
         Action::List { .. } => "list the history of",
         Action::Undo { .. } | Action::ForcedUndo { .. } => "undo",
@@ -183,7 +148,7 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
         Err(error) => return Err(Error::file(attempt, path)(error)),
         Ok(()) if matches!(action, Action::List { .. }) && printer.rows.get() == 0 => {
             let message = format!("no changes of {} were found", path.display());
-            if !json && !site.is_remote() && at::is_missing(&path) {
+            if !json && tree.is_missing(&path) {
                 return Err(Error::Other(format!("{message}, and it does not exist")));
             }
             super::print_error(message);
@@ -194,22 +159,6 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
         Ok(()) => {}
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Splits a path into its mount point and the rest. A final link in the mount is not followed.
-fn locate(path: &Path) -> Result<(PathBuf, PathBuf), Error> {
-    let path = std::path::absolute(path).map_err(Error::file("find", path))?;
-    let parent = path.parent().and_then(|parent| find_mount::resolve_in_mount(parent).ok());
-    let path = match parent.zip(path.file_name()) {
-        Some((parent, name)) => parent.join(name),
-        None => find_mount::resolve_in_mount(&path)?,
-    };
-    let mount = find_mount::containing(&path).filter(|mount| mount.join(".keepfs").exists());
-    let found = mount.and_then(|mount| Some((path.strip_prefix(&mount).ok()?.to_owned(), mount)));
-    let problem = "its mount has no .keepfs: use a running mount that is not a bind mount";
-    let (inside, mount) =
-        found.ok_or_else(|| Error::Other(format!("{}: {problem}", path.display())))?;
-    Ok((mount, inside))
 }
 
 /// Escapes control characters other than tabs, and drops the last newline.

@@ -1,10 +1,10 @@
 //! The parts of a daemon that the console uses.
 
-use super::member_view::Dial;
 use crate::cluster::Cluster;
 use crate::cluster::backups::Backups;
 use crate::cluster::streams::StreamStore;
 use crate::peers::identity::Keyring;
+use crate::peers::rpc::call::DialReplica;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(crate) struct Host {
     pub backups: Arc<dyn Backups>,
     /// Validates backup strategies.
     pub streams: Arc<dyn StreamStore>,
-    pub dial: Dial,
+    pub dial: Arc<DialReplica>,
     /// Returns the secrets that sign login tokens. They change when the cluster key is rotated.
     pub keyring: Box<dyn Fn() -> Keyring + Send + Sync>,
     /// Returns the time since the thread that updates the tree last ran.

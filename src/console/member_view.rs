@@ -10,7 +10,7 @@ use crate::cluster::health::Health;
 use crate::cluster::history::FullStatus;
 use crate::cluster::{Cluster, MemberStatus, Status};
 use crate::peers::rpc::bulk::Bulk;
-use crate::peers::rpc::call::{Call, Endpoint, Json};
+use crate::peers::rpc::call::{Call, DialReplica, Endpoint, Json};
 use crate::tree::ReplicaId;
 use crate::util::threads;
 use parking_lot::{Condvar, Mutex};
@@ -27,9 +27,6 @@ const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_WAIT: Duration = Duration::from_millis(300);
 /// The age at which the leader's view is replaced by the local one.
 const AGE_MAX: Duration = Duration::from_secs(5);
-
-/// Calls a service on a replica.
-pub(crate) type Dial = Arc<dyn Fn(ReplicaId, &str) -> io::Result<Call> + Send + Sync>;
 
 /// One host's view of the members.
 #[derive(Clone, Serialize, Deserialize)]
@@ -60,7 +57,7 @@ impl MemberView {
     }
 
     /// Asks the leader in `status`. Returns `None` if it does not answer.
-    pub fn of_leader(dial: &Dial, status: &Status) -> Option<MemberView> {
+    pub fn of_leader(dial: &DialReplica, status: &Status) -> Option<MemberView> {
         let leader = status.members.iter().find(|it| Some(&it.name) == status.leader.as_ref())?;
         MemberView::fetch(dial, ReplicaId(leader.id)).ok()
     }
@@ -81,7 +78,7 @@ impl MemberView {
         };
     }
 
-    fn fetch(dial: &Dial, replica: ReplicaId) -> io::Result<MemberView> {
+    fn fetch(dial: &DialReplica, replica: ReplicaId) -> io::Result<MemberView> {
         Ok(SERVICE.call(|service| dial(replica, service), &())?.0)
     }
 }
@@ -122,7 +119,7 @@ impl MemberViewCache {
     pub fn get(
         self: &Arc<Self>,
         cluster: &dyn Cluster,
-        dial: &Dial,
+        dial: &Arc<DialReplica>,
         status: &Status,
     ) -> MemberView {
         self.expire_if_reachability_changed(status);
@@ -152,12 +149,16 @@ impl MemberViewCache {
         }
     }
 
-    fn of_leader(self: &Arc<Self>, dial: &Dial, leader: &MemberStatus) -> Option<MemberView> {
+    fn of_leader(
+        self: &Arc<Self>,
+        dial: &Arc<DialReplica>,
+        leader: &MemberStatus,
+    ) -> Option<MemberView> {
         let mut latest = self.latest.lock();
         if !latest.is_fetching && latest.age() >= FETCH_INTERVAL {
             let (cache, dial, id) = (self.clone(), dial.clone(), ReplicaId(leader.id));
             let fetch = move || {
-                let view = MemberView::fetch(&dial, id).ok();
+                let view = MemberView::fetch(&*dial, id).ok();
                 *cache.latest.lock() =
                     Latest { view, at: Some(Instant::now()), is_fetching: false };
                 cache.fetched.notify_all();

@@ -19,12 +19,10 @@ mod times;
 
 pub(super) use restore::progress_bar;
 
-use super::at::AtArgs;
 use super::target::TargetArgs;
-use crate::admin::{Daemon, JobResult, Verb, find_mount};
+use crate::admin::{Daemon, JobResult, Verb};
 use crate::backup::model::stored_text::report_fields;
 use crate::error::Error;
-use crate::observer::ObserverKind;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -205,26 +203,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
     times::show(&args.verb);
 
-    let daemon = if args.site.is_remote() && args.site.at.given().is_none() {
-        let config = args.site.observer_config(ObserverKind::Reader)?;
-        Daemon::Remote(config.replicas, config.certificate)
-    } else {
-        args.site
-            .at
-            .daemon()
-            .or_else(|error| through_observer(&args.site.at).unwrap_or(Err(error)))?
-    };
+    let daemon = args.site.tree_unless_at().daemon()?;
     run_subcommand(args, daemon.clone()).map_err(|error| daemon.refusal_or(error))
-}
-
-/// Returns the replicas behind the selected mount, or `None` if that is not an observer's.
-fn through_observer(at: &AtArgs) -> Option<Result<Daemon, Error>> {
-    let status = at.mount().and_then(|mount| find_mount::status(&mount));
-    match status {
-        Ok(status) => status.is_of_observer().then(|| Daemon::of_observer(status)),
-        // Several observers run here, and the error asks for one.
-        Err(error) => find_mount::observer_only().map(|_| Err(error)),
-    }
 }
 
 fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {

@@ -49,8 +49,6 @@ pub struct Args {
 enum ScheduleError {
     #[error("this host has no mount of the whole tree")]
     NoMount,
-    #[error("this needs a mount, and does not work with --cluster or KEEPFS_CLUSTER")]
-    Remote,
     #[error("this observer has not offered backups yet; it does so when mounted with --backups")]
     NoAgent,
     #[error("a strategy cannot hold {0:?}, which has control characters or is not UTF-8")]
@@ -122,11 +120,8 @@ impl Host {
             let mount = mounts.iter().find(|point| find_mount::is_mounted(point));
             return Ok(Host { name, backup: mount.ok_or(ScheduleError::NoMount)?.join("backup") });
         }
-        if site.is_remote() && site.at.given().is_none() {
-            return Err(ScheduleError::Remote.into());
-        }
 
-        let mount = site.at.mount()?;
+        let mount = site.tree_unless_at().mount()?;
         let host = Host { name: find_mount::status(&mount)?.name, backup: mount.join("backup") };
         let strategies = host.backup.join("strategy");
         if at::is_missing(&strategies) {

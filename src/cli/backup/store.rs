@@ -40,8 +40,6 @@ pub struct Args {
 
 #[derive(Debug, thiserror::Error)]
 enum StoreError {
-    #[error("this needs a mount, and does not work with --cluster or KEEPFS_CLUSTER")]
-    Remote,
     #[error("{0:?} is not the name of a node")]
     NodeName(String),
     #[error("there is no such node; `mkdir {0}` creates it")]
@@ -94,14 +92,11 @@ pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<(), Error> {
 }
 
 fn find_node(site: &TargetArgs, name: &str) -> Result<PathBuf, Error> {
-    if site.is_remote() && site.at.given().is_none() {
-        return Err(StoreError::Remote.into());
-    }
     if !at::is_name(Path::new(name)) {
         return Err(StoreError::NodeName(name.into()).into());
     }
 
-    let node = site.at.mount()?.join("backup/node").join(name);
+    let node = site.tree_unless_at().mount()?.join("backup/node").join(name);
     if at::is_missing(&node) { Err(StoreError::NoNode(node).into()) } else { Ok(node) }
 }
 

@@ -125,14 +125,13 @@ impl Answer {
     }
 }
 
-/// Returns at least one answer. `KEEPFS_CLUSTER` does not count: scripts that set it for other
-/// commands rely on hearing of this host.
+/// Returns at least one answer.
 fn query(args: &Args) -> Result<Vec<Answer>, Error> {
     if let Some(at) = args.site.at.given().or(args.daemon.as_deref()) {
         return Ok(vec![Answer::new(at.to_owned(), query_one(at))]);
     }
-    if args.site.has_cluster_flag() {
-        let mut answer = Answer::new("/".into(), Ok(args.site.remote_status()?));
+    if let Some(status) = args.site.cluster_status()? {
+        let mut answer = Answer::new("/".into(), Ok(status));
         // This process only reads, and so has no session.
         answer.problems.retain(|problem| problem.kind != Kind::NotServing);
         return Ok(vec![answer]);

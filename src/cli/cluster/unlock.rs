@@ -1,14 +1,12 @@
 //! `keepfs unlock`: breaks a lock on an operator's request.
 
-use crate::admin::{Daemon, Verb, find_mount};
+use crate::admin::{Daemon, Verb};
 use crate::cli::at;
-use crate::cli::target::TargetArgs;
+use crate::cli::target::{ServedInode, TargetArgs};
 use crate::error::Error;
-use crate::observer::ObserverKind;
 use crate::util::escape;
 use serde_json::json;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Break a lock, so that the next waiter gets it.
@@ -41,18 +39,8 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let path = &args.site.resolve(&args.path)?;
     debug_assert!(args.breaks);
-    let (daemon, ino) = match args.site.remote_at(&[path])? {
-        Some(remote) => {
-            let config = args.site.observer_config(ObserverKind::Reader)?;
-            let lookup = remote.files.look(path, true);
-            (Daemon::Remote(config.replicas, config.certificate), lookup.map(|it| it.ino.0))
-        }
-        None => {
-            let canonical = path.canonicalize().map_err(Error::file("find", path))?;
-            (daemon_for(&canonical)?, canonical.metadata().map(|it| it.ino()))
-        }
-    };
-    let ino = ino.map_err(Error::file("find", path))?;
+    let ServedInode { daemon, ino } = args.site.tree().find_inode(path)?;
+
     let host = match &daemon {
         Daemon::Local(_) => None,
         Daemon::Remote(_, certificate) => Some(certificate.subject().name.clone()),
@@ -70,20 +58,4 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         crate::cli::print_line(format_args!("{holder} no longer holds the lock"))
     });
     Ok(ExitCode::SUCCESS)
-}
-
-/// Returns the daemon to ask about `path`: the local replica that serves its mount or, on an
-/// observer, any replica. The latter uses the mount's certificate, which only the mount's user can
-/// read.
-fn daemon_for(path: &Path) -> Result<Daemon, Error> {
-    let refused = |location| Error::Other(format!("{} is {location}", path.display()));
-    let containing =
-        find_mount::containing(path).ok_or_else(|| refused("not in a keepfs mount"))?;
-    let mount = find_mount::root_mount(&containing)
-        .ok_or_else(|| refused("in a volume: run this where the whole tree is mounted"))?;
-    let status = find_mount::status(&mount)?;
-    if !status.is_of_observer() {
-        return Daemon::find(Some(&mount));
-    }
-    Daemon::of_observer(status)
 }

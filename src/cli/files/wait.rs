@@ -1,10 +1,10 @@
 //! `keepfs wait`: blocks until a path meets a condition.
 
-use super::watch::{self, EntryState, Resolution, WatchSource, is_unreachable};
 use crate::cli::at;
 use crate::cli::jobs::lock;
 use crate::cli::jobs::runner::exit_code::{BUSY, UNAVAILABLE};
 use crate::cli::target::TargetArgs;
+use crate::cli::target::watch::{EntryState, Resolution, WatchSource, is_unreachable};
 use crate::error::Error;
 use crate::node::CLAIMED;
 use std::ffi::{OsStr, OsString};
@@ -70,7 +70,7 @@ pub fn run(args: Args) -> Result<ExitCode, Error> {
 fn wait(mut args: Args) -> Result<u8, Error> {
     args.path = args.site.resolve(&args.path)?;
     let deadline = args.timeout.map(|timeout| Instant::now() + timeout);
-    let mut source = watch::open_source(&args.path, &args.site)?;
+    let mut source = args.site.tree().watch(&args.path)?;
     let mut initial = None;
     loop {
         let lookup = match source.resolve()? {

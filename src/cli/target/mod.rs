@@ -1,29 +1,36 @@
 //! Selects how a subcommand reaches the tree: through a local mount, or directly with `--cluster`.
 //!
-//! Commands on files get a [`FileAccess`], and jobs a [`JobAccess`]. Each has an implementation for
-//! both ways. With `--cluster`, the process enrolls if necessary and runs an observer without a
-//! mount (`remote`). For a job, a process of its own does that (`agent`).
+//! Commands on files get a [`FileAccess`], jobs a [`JobAccess`], and the others a [`TreeAccess`].
+//! Each has an implementation for both ways. With `--cluster`, the process enrolls if necessary and
+//! runs an observer without a mount (`remote`). For a job, another process does that (`agent`).
 
 pub(crate) mod agent;
 mod file_access;
 mod job_access;
 mod mounted_files;
 mod mounted_jobs;
-mod queries;
+mod mounted_tree;
 mod remote;
+mod replicas;
+mod tree_access;
+pub mod watch;
 
 pub use file_access::{FileAccess, Stat};
 pub use job_access::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE};
-pub use remote::RemoteTree;
+pub use tree_access::{Destination, LockListing, PastPath, ServedInode, TreeAccess};
 
 use super::at::AtArgs;
 use crate::admin::find_mount;
+use crate::cluster::history::FullStatus;
 use crate::config::{self, Config, Flags};
 use crate::error::Error;
 use crate::node::{Program, TOKEN_PREFIX};
 use crate::observer::state::State;
 use crate::observer::{ObserverConfig, ObserverKind};
 use crate::util::input;
+use mounted_tree::MountedTree;
+use remote::RemoteTree;
+use replicas::Replicas;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -60,12 +67,8 @@ impl TargetArgs {
         self.cluster.clone().or(from_env).map(|cluster| input::pasted(&cluster).to_owned())
     }
 
-    pub fn is_remote(&self) -> bool {
+    fn is_remote(&self) -> bool {
         self.cluster().is_some()
-    }
-
-    pub fn has_cluster_flag(&self) -> bool {
-        self.cluster.is_some()
     }
 
     /// Returns the path that the argument `path` stands for: see [`AtArgs::resolve`].
@@ -131,10 +134,10 @@ impl TargetArgs {
 
     /// Returns access to the files at and below `paths`.
     pub fn to_read(&self, paths: &[impl AsRef<Path>]) -> Result<Box<dyn FileAccess>, Error> {
-        Ok(match self.remote_at(paths)? {
-            Some(remote) => Box::new(remote),
-            None => Box::new(Mounts),
-        })
+        if !self.is_remote() {
+            return Ok(Box::new(Mounts));
+        }
+        Ok(Box::new(RemoteTree::connect(self, ObserverKind::Reader, paths)?.warn_if_stale()))
     }
 
     /// Returns access for a command that writes, creates or removes `paths`.
@@ -157,14 +160,27 @@ impl TargetArgs {
         Ok(Arc::new(agent::Agent::start(self, paths, timeout)?))
     }
 
-    /// Fetches what is at and below `paths`, or returns `None` if the target is a mount.
-    pub fn remote_at(&self, paths: &[impl AsRef<Path>]) -> Result<Option<RemoteTree>, Error> {
-        let connect = || RemoteTree::connect(self, ObserverKind::Reader, paths);
-        Ok(self.is_remote().then(connect).transpose()?.map(RemoteTree::warn_if_stale))
+    pub fn tree(&self) -> Box<dyn TreeAccess + '_> {
+        if self.is_remote() {
+            Box::new(Replicas { site: self })
+        } else {
+            Box::new(MountedTree { at: &self.at })
+        }
+    }
+
+    /// Like [`TargetArgs::tree`], but `--at` overrides a cluster, as `backup` was released.
+    pub fn tree_unless_at(&self) -> Box<dyn TreeAccess + '_> {
+        if self.at.given().is_some() { Box::new(MountedTree { at: &self.at }) } else { self.tree() }
+    }
+
+    /// Returns the status of the cluster that `--cluster` names. `KEEPFS_CLUSTER` does not count:
+    /// scripts that set it for other commands rely on hearing of this host.
+    pub fn cluster_status(&self) -> Result<Option<FullStatus>, Error> {
+        self.cluster.is_some().then(|| Replicas { site: self }.status()).transpose()
     }
 
     /// Builds the observer's configuration for the selected cluster, enrolling first if necessary.
-    pub fn observer_config(&self, kind: ObserverKind) -> Result<ObserverConfig, Error> {
+    fn observer_config(&self, kind: ObserverKind) -> Result<ObserverConfig, Error> {
         let flags = Flags::default().set("name", self.name.as_ref());
         let config = Config::of_process(None, flags)?;
         let cluster = self.cluster().unwrap_or_default();

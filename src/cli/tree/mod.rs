@@ -1,6 +1,5 @@
 //! `keepfs tree`: saves the tree to a file, and restores it from one.
 
-mod place;
 mod restore;
 mod save;
 

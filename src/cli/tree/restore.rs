@@ -1,23 +1,21 @@
 //! `keepfs tree restore`: puts a saved tree into a running cluster, or into a new data directory.
 
-use super::place;
-use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
+use crate::admin::find_mount;
 use crate::cli::backup::progress_bar;
-use crate::cli::target::{RemoteTree, TargetArgs};
+use crate::cli::target::{Destination, TargetArgs};
 use crate::cli::{print_error, print_line};
 use crate::cluster::graft::{Extra, Step, Summary};
 use crate::cluster::saved_tree::SavedTree;
-use crate::cluster::tree_restore::{TreePlace, TreeRestore};
+use crate::cluster::tree_restore::TreeRestore;
 use crate::disk::seed::{self, StagedSeed};
 use crate::error::Error;
 use crate::node::KEY_FILE;
-use crate::observer::ObserverKind;
 use crate::util::clock::wall_clock;
 use crate::util::escape;
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -121,37 +119,23 @@ fn into_data_directory(args: &Args, data: &Path) -> Result<(), Error> {
 }
 
 fn into_cluster(args: &Args, directory: &Path) -> Result<(), Error> {
-    let site = &args.site;
-    let (daemon, to) = if site.is_remote() {
-        (None, TreePlace::from_root(&site.resolve(directory)?))
-    } else if let Some((daemon, place)) = place::in_mount(site, directory)? {
-        (Some(daemon), place)
-    } else if site.at.given().is_some() {
-        (Some(site.at.daemon()?), TreePlace::from_root(directory))
-    } else {
-        let advice = "is not in a keepfs mount; to create a data directory, pass --data";
-        return Err(Error::Other(format!("{} {advice}", directory.display())));
-    };
+    let tree = args.site.tree();
+    let Destination { place: to, restore } = tree.find_destination(directory)?;
     let saved = load(args)?;
     let extra = if args.delete { Extra::Remove } else { Extra::Keep };
     let request =
         TreeRestore { from: source_path(args, &saved)?, to, extra, dry_run: args.dry_run };
-    let (bar, mut steps) = (ProgressBar::new_spinner(), Vec::new());
+
+    let bar = ProgressBar::new_spinner();
+    let mut steps = Vec::new();
     let mut report = |step: &Step| {
         bar.set_message(format!("{} {step}", bar.position() + 1));
         bar.inc(1);
         steps.extend(args.dry_run.then(|| step.clone()));
     };
-    let summary = match daemon {
-        Some(daemon) => through_daemon(&daemon, &request, &saved, &mut report),
-        None => {
-            // The plan is tried on a copy, against limits, quotas and fences anywhere in the tree.
-            let remote = RemoteTree::connect(site, ObserverKind::Process, &["/"])?;
-            let cluster = &**remote.files.cluster();
-            request.run(cluster, cluster, &saved, &mut report)
-        }
-    }?;
+    let summary = restore(&request, &saved, &mut report)?;
     bar.finish_and_clear();
+
     let zxid = saved.tree.zxid();
     if args.json {
         let Summary { created, updated, removed } = summary;
@@ -180,21 +164,4 @@ fn source_path(args: &Args, SavedTree { path: top, tree }: &SavedTree) -> Result
             Err(Error::Other(format!("{path} is not in this copy of {top}; {hint}")))
         }
     }
-}
-
-fn through_daemon(
-    daemon: &Daemon,
-    request: &TreeRestore,
-    saved: &SavedTree,
-    report: &mut dyn FnMut(&Step),
-) -> Result<Summary, Error> {
-    for line in daemon.upload(Verb::TreeRestore, json!(request), |to| saved.write(to))?.lines() {
-        let event = line.and_then(|line| Ok(serde_json::from_str(&line)?));
-        match event.map_err(Error::network("read from", daemon.to_string()))? {
-            RestoreEvent::Step(step) => report(&step),
-            RestoreEvent::Done(summary) => return Ok(summary),
-            RestoreEvent::Failed(why) => return Err(Error::Other(why)),
-        }
-    }
-    Err(Error::Other("the daemon stopped during the restore: run the command again".into()))
 }

@@ -1,21 +1,14 @@
 //! `keepfs tree save`: writes a copy of the tree at one zxid.
 
-use super::place;
-use crate::admin::Verb;
-use crate::admin::query::Query;
 use crate::cli::backup::progress_bar;
-use crate::cli::target::{RemoteTree, TargetArgs};
+use crate::cli::target::TargetArgs;
 use crate::cli::{print_error, print_line};
-use crate::cluster::saved_tree::SavedTree;
-use crate::cluster::tree_restore::TreePlace;
 use crate::error::Error;
-use crate::observer::ObserverKind;
 use crate::util::atomic_file::{self, PRIVATE};
 use crate::util::{escape, random};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// Write a consistent, checksummed copy of the tree to a file.
@@ -48,7 +41,10 @@ pub fn run(args: &Args) -> Result<(), Error> {
             "standard output is a terminal: redirect it, or name a file".into(),
         ));
     }
-    let saved = fetch(args)?;
+
+    let top = args.path.as_deref().unwrap_or(Path::new("/"));
+    let saved = args.site.tree().save(top, &progress_bar(None))?;
+
     let bar = progress_bar(None);
     let write = |to: &mut dyn Write| saved.write(&mut BufWriter::new(bar.wrap_write(to)));
     let written = if to_stdout { write(&mut io::stdout()) } else { replace(&args.file, write) };
@@ -67,35 +63,6 @@ pub fn run(args: &Args) -> Result<(), Error> {
         (false, false) => print_line(text),
     }
     Ok(())
-}
-
-/// Gets the copy from the cluster. Reading the daemon's copy also verifies it.
-fn fetch(Args { path, site, .. }: &Args) -> Result<SavedTree, Error> {
-    let path = path.as_deref().unwrap_or(Path::new("/"));
-    if site.is_remote() {
-        return fetch_remote(site, &site.resolve(path)?);
-    }
-    let (daemon, place) = match place::in_mount(site, path)? {
-        Some(found) => found,
-        None => (site.at.daemon()?, TreePlace::from_root(path)),
-    };
-    let ((), body) = daemon.request_stream(Verb::TreeSave, json!(place))?;
-    SavedTree::read(&mut progress_bar(None).wrap_read(body))
-        .map_err(Error::network("receive the tree from", daemon.to_string()))
-}
-
-fn fetch_remote(site: &TargetArgs, path: &Path) -> Result<SavedTree, Error> {
-    let path = PathBuf::from_iter(Path::new("/").join(path).components());
-    if path == Path::new("/") {
-        let remote = RemoteTree::connect(site, ObserverKind::Reader, &[path])?;
-        return SavedTree::take(&**remote.files.cluster(), b"/");
-    }
-
-    let mut saved = None;
-    let query = Query::Save { path: path.as_os_str().as_bytes().into() };
-    site.query(&query, |mut file| SavedTree::read(&mut file).map(|it| saved = Some(it)))?
-        .map_err(|error| Error::Other(error.to_string()))?;
-    saved.ok_or_else(|| Error::Other("the replica has sent no copy".into()))
 }
 
 /// Replaces a regular file atomically and durably. A pipe or device is written in place.

@@ -5,6 +5,7 @@
 
 use crate::peers::identity::Subject;
 use crate::peers::wire::framed::{CHUNK_BYTES, Expected, Frames, decode, kind};
+use crate::tree::ReplicaId;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -22,6 +23,9 @@ pub type Service = Arc<dyn Fn(Call) -> io::Result<()> + Send + Sync>;
 
 /// Connects to the named service on any replica.
 pub(crate) type Dial = Arc<dyn Fn(&str) -> io::Result<Call> + Send + Sync>;
+
+/// Connects to the named service on one particular replica.
+pub(crate) type DialReplica = dyn Fn(ReplicaId, &str) -> io::Result<Call> + Send + Sync;
 
 /// The declaration of a service, for both ends. A request of the type `()` is not sent.
 pub(crate) struct Endpoint<Request, Reply> {

@@ -15,6 +15,7 @@ mod wait_watch;
 
 use crate::support::cluster::{Cluster, shipped_or};
 use crate::support::{KEEPFS, can_mount, eventually, send};
+use no_mount::RemoteHost;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -120,18 +121,22 @@ fn the_lock_is_held_until_all_descendants_have_exited() {
     if !can_mount() {
         return;
     }
-    let cluster = three_replicas();
-    let flag = cluster.dir.path().join("stays");
-    // The background loop also exits if the test's directory is removed.
-    let script =
-        format!("touch {0}; (while test -e {0}; do sleep 0.1; done) & exit 5", flag.display());
-    assert_eq!(exit_code(&cluster, &["lock", "$a/j1", "bash", "-c", &script]), Some(5));
-    assert!(!is_free(&cluster, "j1"), "the background process did not keep the lock");
-    std::fs::remove_file(&flag).unwrap();
-    eventually("the lock is released", SOON, || is_free(&cluster, "j1"));
-    assert_eq!(exit_code(&cluster, &["lock", "-o", "$a/j1", "bash", "-c", &script]), Some(5));
-    assert!(is_free(&cluster, "j1"), "the background process kept the lock despite -o");
-    std::fs::remove_file(&flag).unwrap();
+    RemoteHost::lock_both_ways(|cluster, lock| {
+        let flag = cluster.dir.path().join("stays");
+        // The background loop also exits if the test's directory is removed.
+        let script =
+            format!("touch {0}; (while test -e {0}; do sleep 0.1; done) & exit 5", flag.display());
+        assert_eq!(wait_for_exit(&mut lock("$a/j1", &["bash", "-c", &script])).code(), Some(5));
+        assert!(!is_free(cluster, "j1"), "the background process did not keep the lock");
+        std::fs::remove_file(&flag).unwrap();
+        eventually("the lock is released", SOON, || is_free(cluster, "j1"));
+        assert_eq!(
+            wait_for_exit(&mut lock("$a/j1", &["-o", "bash", "-c", &script])).code(),
+            Some(5)
+        );
+        assert!(is_free(cluster, "j1"), "the background process kept the lock despite -o");
+        std::fs::remove_file(&flag).unwrap();
+    });
 }
 
 /// J2: if the watchdog or the supervisor is killed, the job is killed before its lock passes on.
@@ -242,25 +247,27 @@ fn slots_limit_the_number_of_concurrent_jobs() {
     if !can_mount() {
         return;
     }
-    let cluster = three_replicas();
-    let out = cluster.dir.path().join("slots");
-    // The first job waits for the second. Each then stays long enough for a third to intrude.
-    let line = format!(
-        r#"echo + >>{0}; while [ "$(grep -c + {0})" = 1 ]; do sleep 0.02; done
+    RemoteHost::lock_both_ways(|cluster, lock| {
+        let out = cluster.dir.path().join("slots");
+        // The first job waits for the second. Each then stays long enough for a third to intrude.
+        let line = format!(
+            r#"echo + >>{0}; while [ "$(grep -c + {0})" = 1 ]; do sleep 0.02; done
         sleep 0.3; echo - >>{0}"#,
-        out.display()
-    );
-    let mount = |index: usize| if index.is_multiple_of(2) { "$a/slots" } else { "$b/slots" };
-    let start = |index| keepfs(&cluster, &["lock", mount(index), "--slots", "2", "-c", &line]);
-    let mut all: Vec<Child> = (0..6).map(start).collect();
-    assert!(all.iter_mut().all(|child| wait_for_exit(child).code() == Some(0)));
-    let mut inside = 0;
-    let events = std::fs::read_to_string(&out).unwrap();
-    let concurrency = events.lines().map(|line| {
-        inside += if line == "+" { 1 } else { -1 };
-        inside
+            out.display()
+        );
+        let mount = |index: usize| if index.is_multiple_of(2) { "$a/slots" } else { "$b/slots" };
+        let start = |index| lock(mount(index), &["--slots", "2", "-c", &line]);
+        let mut all: Vec<Child> = (0..6).map(start).collect();
+        assert!(all.iter_mut().all(|child| wait_for_exit(child).code() == Some(0)));
+        let mut inside = 0;
+        let events = std::fs::read_to_string(&out).unwrap();
+        let concurrency = events.lines().map(|line| {
+            inside += if line == "+" { 1 } else { -1 };
+            inside
+        });
+        assert_eq!((concurrency.max(), events.lines().count()), (Some(2), 12), "{events}");
+        std::fs::remove_file(out).unwrap();
     });
-    assert_eq!((concurrency.max(), events.lines().count()), (Some(2), 12), "{events}");
 }
 
 /// J5: a signal terminates a waiting `keepfs lock`, and is forwarded once the command runs.
@@ -269,20 +276,22 @@ fn signals_are_forwarded_once_the_command_runs() {
     if !can_mount() {
         return;
     }
-    let cluster = three_replicas();
-    let begun = cluster.dir.path().join("begun");
-    let line =
-        format!("trap 'exit 9' TERM; touch {}; while :; do sleep 0.1; done", begun.display());
-    let mut watchdog = keepfs(&cluster, &["lock", "$a/j5", "bash", "-c", &line]);
-    eventually("the command starts", SOON, || begun.exists());
-    let mut waiting = keepfs(&cluster, &["lock", "$b/j5", "true"]);
-    let is_queued = || cluster.sh("grep '^/j5 ' $a/.keepfs/locks").contains(" true");
-    eventually("the second job waits", SOON, is_queued);
-    send(waiting.id(), libc::SIGINT);
-    assert_eq!(wait_for_exit(&mut waiting).signal(), Some(libc::SIGINT));
-    eventually("the second job leaves the queue", SOON, || !is_queued());
-    send(watchdog.id(), libc::SIGTERM);
-    assert_eq!(wait_for_exit(&mut watchdog).code(), Some(9));
+    RemoteHost::lock_both_ways(|cluster, lock| {
+        let begun = cluster.dir.path().join("begun");
+        let line =
+            format!("trap 'exit 9' TERM; touch {}; while :; do sleep 0.1; done", begun.display());
+        let mut watchdog = lock("$a/j5", &["bash", "-c", &line]);
+        eventually("the command starts", SOON, || begun.exists());
+        let mut waiting = lock("$b/j5", &["true"]);
+        let is_queued = || cluster.sh("grep '^/j5 ' $a/.keepfs/locks").contains(" true");
+        eventually("the second job waits", SOON, is_queued);
+        send(waiting.id(), libc::SIGINT);
+        assert_eq!(wait_for_exit(&mut waiting).signal(), Some(libc::SIGINT));
+        eventually("the second job leaves the queue", SOON, || !is_queued());
+        send(watchdog.id(), libc::SIGTERM);
+        assert_eq!(wait_for_exit(&mut watchdog).code(), Some(9));
+        std::fs::remove_file(begun).unwrap();
+    });
 }
 
 fn can_kill_control_groups() -> bool {

@@ -52,6 +52,16 @@ impl RemoteHost {
         }
     }
 
+    /// Runs a test with jobs on mounts, and again with `--cluster`. Its function starts `keepfs
+    /// lock` on a path that begins with `$a` or `$b`, with further arguments.
+    pub(super) fn lock_both_ways(test: impl Fn(&Cluster, &dyn Fn(&str, &[&str]) -> Child)) {
+        let host = RemoteHost::new("far");
+        let cluster = &host.cluster;
+
+        test(cluster, &|path, rest| keepfs(cluster, &[&["lock", path], rest].concat()));
+        test(cluster, &|path, rest| host.start("lock", &[&[&path["$a".len()..]], rest].concat()));
+    }
+
     fn start(&self, subcommand: &str, arguments: &[&str]) -> Child {
         let site = self.target_args.iter().map(String::as_str);
         let all: Vec<&str> =
@@ -347,4 +357,23 @@ fn locks_are_listed_and_broken_without_a_mount() {
         $k locks $far /stuck | grep -c holder
         $k unlock $far --break /stuck | cut -d: -f1; flock -n $a/stuck true";
     assert_eq!(RemoteHost::new("operator").run_script(script), "1\nb");
+}
+
+#[test]
+fn typos_and_links_get_the_same_answer_with_a_mount_and_without() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"for command in locks history; do
+            $k $command $one /typo 2>$t/error || grep -c 'typo.* does not exist' $t/error
+        done
+        $k locks $one --json /typo
+
+        mkdir $a/$way-d; ln -s $way-d/f $a/$way; echo 1 >$a/$way-d/f
+        $k undo $one /$way 2>$t/error || grep -c "$way-d/f has changed after it" $t/error
+        $k undo $one --force /$way >&2; test ! -L $a/$way; cat $a/$way-d/f
+
+        ln -s $way-d $a/$way; cd $a
+        $k history $one $way/ | grep -q $way-d/f"#;
+    RemoteHost::new("far").check_both_ways(script, "1\n1\n[]\n1\n1");
 }

@@ -4,26 +4,19 @@
 //! snapshot and queues the differences. Events for the same path are merged while they wait, so
 //! intermediate states may be skipped but the final state is always reported.
 
-mod inotify;
 mod pacing;
-mod remote;
 mod snapshot;
-mod source;
-
-pub use source::{EntryState, Resolution, WatchSource, is_unreachable};
 
 use crate::cli::at;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, UNAVAILABLE};
 use crate::cli::print_error;
 use crate::cli::target::TargetArgs;
+use crate::cli::target::watch::{Rescan, Resolution, WatchSource};
 use crate::daemon::signals;
 use crate::error::Error;
 use crate::util::{escape, units};
-use inotify::InotifySource;
 use pacing::{QuietPeriod, Retries, Retry};
-use remote::RemoteSource;
 use snapshot::{ChangeKind, WatchSnapshot};
-use source::Rescan;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -105,20 +98,11 @@ pub fn run(args: Args) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(code))
 }
 
-/// Opens a source of change notifications for `path`. Fails if no cluster is selected and `path` is
-/// not in a keepfs mount.
-pub fn open_source(path: &Path, site: &TargetArgs) -> Result<Box<dyn WatchSource>, Error> {
-    Ok(match site.remote_at(&[path])? {
-        Some(remote) => Box::new(RemoteSource::new(path, remote)),
-        None => Box::new(InotifySource::new(path)?),
-    })
-}
-
 fn watch(mut args: Args) -> Result<u8, Error> {
     args.path = args.site.resolve(&args.path)?;
     args.together |= args.quiet_period.is_some();
     let args = &args;
-    let mut source = open_source(&args.path, &args.site)?;
+    let mut source = args.site.tree().watch(&args.path)?;
     let mut watch = Watch::start(args.recursive, &mut *source)?;
     match args.initial {
         true => watch.pending.iter_mut().for_each(|(_, what)| *what = ChangeKind::Present),
@@ -315,6 +299,7 @@ fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<bool
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::target::watch::EntryState;
     use std::collections::BTreeSet;
 
     /// One file, on a host whose mounts change during the first scan.

@@ -1,6 +1,6 @@
 //! Watches a path without a mount, through the change feed of a remote cluster.
 
-use super::source::{EntryState, Rescan, Resolution, WatchSource, is_gone};
+use super::{EntryState, Rescan, Resolution, WatchSource, is_gone};
 use crate::cli::print_error;
 use crate::cli::target::{FileAccess, RemoteTree};
 use crate::client::{self, Changes};

@@ -4,7 +4,7 @@
 //! appear and an existing one may be replaced by another directory or a symbolic link. An event
 //! only triggers a rescan, so lost or coalesced events do not affect the result.
 
-use super::source::{EntryState, Rescan, Resolution, WatchSource, is_gone, is_skippable};
+use super::{EntryState, Rescan, Resolution, WatchSource, is_gone, is_skippable};
 use crate::admin::find_mount::is_dead_mount;
 use crate::cli::refused_mount;
 use crate::error::Error;

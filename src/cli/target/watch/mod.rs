@@ -1,5 +1,11 @@
 //! [`WatchSource`]: the interface through which `keepfs watch` reads a path and waits for changes.
 
+mod inotify;
+mod remote;
+
+pub(super) use inotify::InotifySource;
+pub(super) use remote::RemoteSource;
+
 use crate::admin::find_mount::is_dead_mount;
 use crate::error::Error;
 use std::collections::BTreeSet;

@@ -1,0 +1,243 @@
+//! [`TreeAccess`] through this host's mounts and their daemons.
+
+use super::tree_access::{Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess};
+use super::watch::{InotifySource, WatchSource};
+use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
+use crate::cli::at::{self, AtArgs};
+use crate::cluster::Status;
+use crate::cluster::graft::{Step, Summary};
+use crate::cluster::history::{Action, Request};
+use crate::cluster::mounted_inode::MountedInode;
+use crate::cluster::saved_tree::SavedTree;
+use crate::cluster::tree_restore::{TreePlace, TreeRestore};
+use crate::error::Error;
+use crate::mount::control::ControlFile;
+use crate::mount::history::requests;
+use crate::procfs;
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use std::fs::Metadata;
+use std::io::{self, BufRead};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The kernel's size limit for an xattr value, in bytes.
+const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
+
+pub(super) struct MountedTree<'a> {
+    pub at: &'a AtArgs,
+}
+
+impl TreeAccess for MountedTree<'_> {
+    fn daemon(&self) -> Result<Daemon, Error> {
+        self.at.daemon().or_else(|error| through_observer(self.at).unwrap_or(Err(error)))
+    }
+
+    fn mount(&self) -> Result<PathBuf, Error> {
+        self.at.mount()
+    }
+
+    fn is_missing(&self, path: &Path) -> bool {
+        at::is_missing(path)
+    }
+
+    fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error> {
+        Ok(Box::new(InotifySource::new(path)?))
+    }
+
+    fn find_past(&self, path: &Path) -> Result<PastPath, Error> {
+        // As for other programs, a final slash stands for the directory that a link points to.
+        let is_followed = path.as_os_str().as_bytes().ends_with(b"/");
+        let followed = is_followed.then(|| path.canonicalize().ok()).flatten();
+        let path = self.at.resolve(followed.as_deref().unwrap_or(path))?;
+
+        // Even the first name may have been removed from the tree.
+        let path = self.at.as_tree_path(&path, |_| true).unwrap_or(path);
+        let (_, inside) = locate(&path)?;
+        Ok(PastPath { path, is_root: inside.as_os_str().is_empty() })
+    }
+
+    fn newer_target(&self, link: &Path) -> Result<Option<PathBuf>, Error> {
+        let changed = |found: &Metadata| (found.ctime(), found.ctime_nsec());
+        let (Ok(own), Ok(target)) = (link.symlink_metadata(), link.metadata()) else {
+            return Ok(None);
+        };
+
+        let is_inner_link = own.is_symlink() && own.dev() == target.dev();
+        let is_newer = is_inner_link && changed(&target) > changed(&own);
+        is_newer.then(|| link.canonicalize()).transpose().map_err(Error::file("find", link))
+    }
+
+    fn history(
+        &self,
+        path: &Path,
+        action: Action,
+        emit: Emit<'_>,
+    ) -> Result<io::Result<()>, Error> {
+        let (mount, inside) = locate(path)?;
+        let request = Request { path: inside.as_os_str().as_bytes().into(), action };
+        Ok(requests::send(&mount, &request, emit))
+    }
+
+    fn locks(&self, path: Option<&Path>, json: bool) -> Result<LockListing, Error> {
+        if let Some(path) = path.map(Path::to_owned).or_else(|| observer_mount(self.at)) {
+            let file = if json { ControlFile::LocksJson } else { ControlFile::Locks };
+            return read_locks(&path, file);
+        }
+
+        let daemon = self.at.daemon()?;
+        let text = daemon.listing(Verb::Locks, json)?;
+        warn_if_cut_off(daemon.request(Verb::Status, Value::Null));
+        Ok(LockListing { text, tree_path: None })
+    }
+
+    fn find_inode(&self, path: &Path) -> Result<ServedInode, Error> {
+        let canonical = path.canonicalize().map_err(Error::file("find", path))?;
+        let daemon = daemon_for(&canonical)?;
+        let ino = canonical.metadata().map_err(Error::file("find", path))?.ino();
+        Ok(ServedInode { daemon, ino })
+    }
+
+    /// Reading the daemon's copy also verifies it.
+    fn save(&self, path: &Path, progress: &ProgressBar) -> Result<SavedTree, Error> {
+        let (daemon, place) = self.find_place(path)?;
+        let ((), body) = daemon.request_stream(Verb::TreeSave, json!(place))?;
+        SavedTree::read(&mut progress.wrap_read(body))
+            .map_err(Error::network("receive the tree from", daemon.to_string()))
+    }
+
+    fn find_destination(&self, directory: &Path) -> Result<Destination<'_>, Error> {
+        let mount = find_mount::containing(&find_mount::resolve_with_timeout(directory)?);
+        if mount.is_none() && self.at.given().is_none() {
+            let advice = "is not in a keepfs mount; to create a data directory, pass --data";
+            return Err(Error::Other(format!("{} {advice}", directory.display())));
+        }
+
+        let (daemon, place) = self.find_place(directory)?;
+        Ok(Destination {
+            place,
+            restore: Box::new(move |request, saved, report| {
+                restore(&daemon, request, saved, report)
+            }),
+        })
+    }
+}
+
+impl MountedTree<'_> {
+    /// Returns the daemon and the place of `path`. One in no mount starts at the root of the tree.
+    fn find_place(&self, path: &Path) -> Result<(Daemon, TreePlace), Error> {
+        let resolved = find_mount::resolve_with_timeout(path)?;
+        let Some(mount) = find_mount::containing(&resolved) else {
+            return Ok((self.at.daemon()?, TreePlace::from_root(path)));
+        };
+
+        let path = self.at.resolve(&resolved)?;
+        let daemon = Daemon::find(Some(&mount))?;
+        let top = MountedInode::at(&mount).zip(path.strip_prefix(&mount).ok());
+        let (top, rest) = top.ok_or_else(|| {
+            Error::Other(format!("the daemon of {} is too old for this command", mount.display()))
+        })?;
+        Ok((daemon, TreePlace::new(top.ino, rest)))
+    }
+}
+
+/// Returns the replicas behind the selected mount, or `None` if that is not an observer's.
+fn through_observer(at: &AtArgs) -> Option<Result<Daemon, Error>> {
+    let status = at.mount().and_then(|mount| find_mount::status(&mount));
+    match status {
+        Ok(status) => status.is_of_observer().then(|| Daemon::of_observer(status)),
+        // Several observers run here, and the error asks for one.
+        Err(error) => find_mount::observer_only().map(|_| Err(error)),
+    }
+}
+
+/// Splits a path into its mount point and the rest. A final link in the mount is not followed.
+fn locate(path: &Path) -> Result<(PathBuf, PathBuf), Error> {
+    let path = std::path::absolute(path).map_err(Error::file("find", path))?;
+    let parent = path.parent().and_then(|parent| find_mount::resolve_in_mount(parent).ok());
+    let path = match parent.zip(path.file_name()) {
+        Some((parent, name)) => parent.join(name),
+        None => find_mount::resolve_in_mount(&path)?,
+    };
+    let mount = find_mount::containing(&path).filter(|mount| mount.join(".keepfs").exists());
+    let found = mount.and_then(|mount| Some((path.strip_prefix(&mount).ok()?.to_owned(), mount)));
+    let problem = "its mount has no .keepfs: use a running mount that is not a bind mount";
+    let (inside, mount) =
+        found.ok_or_else(|| Error::Other(format!("{}: {problem}", path.display())))?;
+    Ok((mount, inside))
+}
+
+fn warn_if_cut_off(status: Result<Status, Error>) {
+    if status.is_ok_and(|status| !status.quorum) {
+        crate::cli::print_error("this host reaches no quorum: the locks may have passed on");
+    }
+}
+
+/// Returns the selected mount if an observer serves it. An observer has no admin socket to ask.
+fn observer_mount(at: &AtArgs) -> Option<PathBuf> {
+    let mount = match at.given() {
+        Some(given) => at::existing_in_mount(given)?,
+        None => at.mount().ok().filter(|_| at.daemon().is_err())?,
+    };
+    find_mount::status(&mount).ok()?.is_of_observer().then_some(mount)
+}
+
+/// Reads the listing from the mount that contains `path`.
+fn read_locks(path: &Path, file: ControlFile) -> Result<LockListing, Error> {
+    let path = find_mount::absolute(path)?;
+    let mount = find_mount::containing(&path)
+        .and_then(|point| procfs::mountinfo::at(&point))
+        .ok_or_else(|| find_mount::outside(&path))?;
+    let tree_path = Some(mount.root.join(path.strip_prefix(&mount.point).unwrap_or(&path)));
+
+    if mount.root == Path::new("/") {
+        let text = find_mount::read_control(&mount.point, file.name())?;
+        warn_if_cut_off(find_mount::status(&mount.point));
+        return Ok(LockListing { text, tree_path });
+    }
+
+    // A mount of a subdirectory has no `.keepfs`, so read the listing from an xattr.
+    let point = mount.point.clone();
+    let name = format!("user.keepfs.{}", file.name());
+    let text = find_mount::with_timeout(&mount.point, move || {
+        let mut text = vec![0; ATTRIBUTE_BYTES_MAX];
+        let length = rustix::fs::getxattr(point, name, &mut text[..])?;
+        Ok(text[..length].to_vec())
+    })?;
+    let text = text.map_err(Error::file("list the locks of", &mount.point))?;
+    Ok(LockListing { text, tree_path })
+}
+
+/// Returns the daemon to ask about `path`: the local replica that serves its mount or, on an
+/// observer, any replica. The latter uses the mount's certificate, which only the mount's user can
+/// read.
+fn daemon_for(path: &Path) -> Result<Daemon, Error> {
+    let refused = |location| Error::Other(format!("{} is {location}", path.display()));
+    let containing =
+        find_mount::containing(path).ok_or_else(|| refused("not in a keepfs mount"))?;
+    let mount = find_mount::root_mount(&containing)
+        .ok_or_else(|| refused("in a volume: run this where the whole tree is mounted"))?;
+    let status = find_mount::status(&mount)?;
+    if !status.is_of_observer() {
+        return Daemon::find(Some(&mount));
+    }
+    Daemon::of_observer(status)
+}
+
+fn restore(
+    daemon: &Daemon,
+    request: &TreeRestore,
+    saved: &SavedTree,
+    report: &mut dyn FnMut(&Step),
+) -> Result<Summary, Error> {
+    for line in daemon.upload(Verb::TreeRestore, json!(request), |to| saved.write(to))?.lines() {
+        let event = line.and_then(|line| Ok(serde_json::from_str(&line)?));
+        match event.map_err(Error::network("read from", daemon.to_string()))? {
+            RestoreEvent::Step(step) => report(&step),
+            RestoreEvent::Done(summary) => return Ok(summary),
+            RestoreEvent::Failed(why) => return Err(Error::Other(why)),
+        }
+    }
+    Err(Error::Other("the daemon stopped during the restore: run the command again".into()))
+}
