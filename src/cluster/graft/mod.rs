@@ -10,6 +10,7 @@ use super::{Cluster, Failure};
 use crate::tree::graft::{EditBatch, PlanError, Planner};
 use crate::tree::history::Extent;
 use crate::tree::{Refusal, SessionId, Tree};
+use crate::util::terminal::without_errno;
 use crate::util::{escape, oneshot};
 use serde::{Deserialize, Serialize};
 use std::{fmt, io};
@@ -71,8 +72,11 @@ impl Graft<'_> {
     ) -> Result<Summary, GraftError> {
         let Graft { source, from, to, ref caller, extra, dry_run, floor } = *self;
         let unchanged = |failure| GraftError::Unchanged { path: shown(to), failure };
-        let mut target = current_tree(cluster).map_err(unchanged)?;
-        let session = session(cluster, &target).map_err(unchanged)?;
+        let session =
+            current_tree(cluster).and_then(|tree| session(cluster, &tree)).map_err(unchanged)?;
+
+        // The session may have just opened. The plan is held to its scope only if the copy has it.
+        let mut target = cluster.frozen();
         let origin =
             Issuer::new("keepfs tree restore", Extent::Whole).origin(caller.uid, target.zxid());
         let planner = Planner { source, from, to, caller, extra, floor, session };
@@ -123,7 +127,8 @@ pub(crate) fn shown(path: &[u8]) -> String {
 
 /// Describes a failure, with the remedy if there is one.
 pub(crate) fn explain(failure: Failure) -> String {
-    let error = io::Error::from_raw_os_error(failure.errno_with_quotas());
+    let error =
+        without_errno(&io::Error::from_raw_os_error(failure.errno_with_quotas()).to_string());
     match failure {
         Failure::NoQuorum => "the cluster has no quorum".into(),
         Failure::Refused(Refusal::Fenced) => "a fence protects it: hold its lock".into(),
@@ -137,7 +142,7 @@ pub(crate) fn explain(failure: Failure) -> String {
         _ if matches!(failure.errno(), libc::ENOSPC | libc::EFBIG) => {
             format!("{error}: raise the limit with `keepfs limits`")
         }
-        _ => error.to_string(),
+        _ => error,
     }
 }
 
