@@ -1,7 +1,7 @@
 //! `keepfs history` and `keepfs undo`.
 
 use crate::cli::at;
-use crate::cli::target::{PastPath, TargetArgs};
+use crate::cli::target::{PastPath, TargetArgs, TreeAccess};
 use crate::cluster::graft::Summary;
 use crate::cluster::history::{
     Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, When,
@@ -99,9 +99,6 @@ pub fn history(args: &HistoryArgs) -> Result<ExitCode, Error> {
 pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
     let UndoArgs { to, dry_run, .. } = *args;
     show_time("--to", to);
-    if !args.force {
-        check_link(&args.site, &args.site.resolve(&args.path)?)?;
-    }
 
     let action =
         if args.force { Action::ForcedUndo { to, dry_run } } else { Action::Undo { to, dry_run } };
@@ -110,8 +107,8 @@ pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
 
 /// Refuses a symbolic link if what it points to has changed since the link did. The user may mean
 /// either.
-fn check_link(site: &TargetArgs, path: &Path) -> Result<(), Error> {
-    let Some(resolved) = site.tree().newer_target(path)? else { return Ok(()) };
+fn check_link(tree: &dyn TreeAccess, path: &Path) -> Result<(), Error> {
+    let Some(resolved) = tree.newer_target(path)? else { return Ok(()) };
     Err(Error::Other(format!(
         "{} is a symbolic link, and {} has changed after it: undo that path, or add --force for \
          the link itself",
@@ -130,6 +127,9 @@ fn show_time(flag: &str, when: Option<When>) {
 fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<ExitCode, Error> {
     let tree = site.tree();
     let PastPath { path, is_root } = tree.find_past(path)?;
+    if matches!(action, Action::Undo { .. }) {
+        check_link(&*tree, &path)?;
+    }
 
     let progress = ProgressBar::new_spinner();
     let dry_run = action.is_read_only();

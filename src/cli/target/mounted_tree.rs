@@ -1,6 +1,8 @@
 //! [`TreeAccess`] through this host's mounts and their daemons.
 
-use super::tree_access::{Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess};
+use super::tree_access::{
+    Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess, ends_with_slash,
+};
 use super::watch::{InotifySource, WatchSource};
 use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
 use crate::cli::at::{self, AtArgs};
@@ -47,10 +49,9 @@ impl TreeAccess for MountedTree<'_> {
     }
 
     fn find_past(&self, path: &Path) -> Result<PastPath, Error> {
-        // As for other programs, a final slash stands for the directory that a link points to.
-        let is_followed = path.as_os_str().as_bytes().ends_with(b"/");
-        let followed = is_followed.then(|| path.canonicalize().ok()).flatten();
-        let path = self.at.resolve(followed.as_deref().unwrap_or(path))?;
+        let given = self.at.resolve(path)?;
+        let followed = ends_with_slash(path).then(|| given.canonicalize().ok()).flatten();
+        let path = followed.unwrap_or(given);
 
         // Even the first name may have been removed from the tree.
         let path = self.at.as_tree_path(&path, |_| true).unwrap_or(path);
@@ -129,7 +130,9 @@ impl MountedTree<'_> {
     fn find_place(&self, path: &Path) -> Result<(Daemon, TreePlace), Error> {
         let resolved = find_mount::resolve_with_timeout(path)?;
         let Some(mount) = find_mount::containing(&resolved) else {
-            return Ok((self.at.daemon()?, TreePlace::from_root(path)));
+            let daemon = self.at.daemon()?;
+            let resolved = resolve_in_tree(&daemon, path);
+            return Ok((daemon, TreePlace::from_root(resolved.as_deref().unwrap_or(path))));
         };
 
         let path = self.at.resolve(&resolved)?;
@@ -140,6 +143,16 @@ impl MountedTree<'_> {
         })?;
         Ok((daemon, TreePlace::new(top.ino, rest)))
     }
+}
+
+/// Resolves the links in a path from the root of the tree, if the daemon has a mount for that.
+fn resolve_in_tree(daemon: &Daemon, path: &Path) -> Option<PathBuf> {
+    let points: Vec<PathBuf> = daemon.request(Verb::MountList, Value::Null).ok()?;
+    let mount = points.iter().find(|point| find_mount::is_mounted(point))?;
+
+    let inside = mount.join(path.strip_prefix("/").unwrap_or(path));
+    let resolved = find_mount::resolve_with_timeout(&inside).ok()?;
+    Some(resolved.strip_prefix(mount).ok()?.to_owned())
 }
 
 /// Returns the replicas behind the selected mount, or `None` if that is not an observer's.
@@ -185,7 +198,12 @@ fn observer_mount(at: &AtArgs) -> Option<PathBuf> {
 
 /// Reads the listing from the mount that contains `path`.
 fn read_locks(path: &Path, file: ControlFile) -> Result<LockListing, Error> {
-    let path = find_mount::absolute(path)?;
+    let mut path = find_mount::absolute(path)?;
+    if !find_mount::is_mounted(&path) {
+        // The listing is also needed while lookups wait for a quorum.
+        path = find_mount::resolve_with_timeout(&path).unwrap_or(path);
+    }
+
     let mount = find_mount::containing(&path)
         .and_then(|point| procfs::mountinfo::at(&point))
         .ok_or_else(|| find_mount::outside(&path))?;

@@ -2,12 +2,14 @@
 
 use super::TargetArgs;
 use super::file_access::{FileAccess, Stat, write_error};
+use super::watch::is_gone;
 use crate::client::{Files, Owner, Role};
 use crate::error::Error;
 use crate::observer::{Observer, ObserverKind};
+use crate::tree::Reach;
 use rustix::process::{getegid, geteuid};
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +71,30 @@ impl RemoteTree {
         // A squashed root is held to the mode of the tree's root, which only the whole tree shows.
         let needs_root = is_in_root && self.files.cluster().squashes(geteuid().as_raw());
         if needs_root || self.files.may_lead_out(path) { Path::new("/") } else { needed }
+    }
+
+    /// Resolves the links in the longest existing prefix of `path`, as a mount would. Fails if this
+    /// host cannot know what is there.
+    pub(super) fn resolve(&self, path: &Path) -> Result<PathBuf, Error> {
+        let refused = |why: &str| Error::Other(format!("cannot find {}: {why}", path.display()));
+        let mut resolved = PathBuf::from("/");
+
+        for name in path.components() {
+            resolved.push(name);
+            match self.files.place(&resolved) {
+                Ok(canonical) => resolved = canonical,
+                Err(error) if is_gone(&error) => {}
+                Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+                    return Err(refused("only a mount can follow a link to an absolute path"));
+                }
+                Err(error) => return Err(Error::file("find", path)(error)),
+            }
+        }
+
+        match self.files.cluster().tree().own_reach(resolved.as_os_str().as_encoded_bytes()) {
+            Reach::Outside => Err(refused("the token of this host lets it read only other paths")),
+            Reach::Above | Reach::Inside => Ok(resolved),
+        }
     }
 
     pub(super) fn warn_if_stale(self) -> RemoteTree {

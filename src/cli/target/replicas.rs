@@ -1,7 +1,9 @@
 //! [`TreeAccess`] with `--cluster`. A replica answers, or else this process fetches the tree.
 
-use super::tree_access::{Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess};
-use super::watch::{RemoteSource, WatchSource};
+use super::tree_access::{
+    Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess, ends_with_slash,
+};
+use super::watch::{RemoteSource, WatchSource, is_gone};
 use super::{RemoteTree, TargetArgs};
 use crate::admin::Daemon;
 use crate::admin::query::Query;
@@ -12,9 +14,10 @@ use crate::cluster::tree_restore::{TreePlace, TreeRestore};
 use crate::console::member_view::MemberView;
 use crate::error::Error;
 use crate::observer::ObserverKind;
+use crate::tree::CONTROL_NAME;
 use indicatif::ProgressBar;
 use rustix::process::{getegid, geteuid, getgroups};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -35,25 +38,31 @@ impl TreeAccess for Replicas<'_> {
     }
 
     fn is_missing(&self, path: &Path) -> bool {
-        let Ok(remote) = self.fetch(path) else { return false };
-        remote.files.look(path, false).is_err_and(|error| error.kind() == ErrorKind::NotFound)
+        let lacks = |fetched: Result<RemoteTree, Error>| {
+            fetched.is_ok_and(|it| it.files.look(path, false).is_err_and(|error| is_gone(&error)))
+        };
+
+        // The first fetch finds a directory without its contents. Only the second finds a file.
+        lacks(self.fetch_way_to(path)) && lacks(self.fetch(path))
     }
 
     fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error> {
-        Ok(Box::new(RemoteSource::new(path, self.fetch(path)?.warn_if_stale())))
+        let remote = self.fetch(path)?.warn_if_stale();
+        remote.resolve(path)?;
+        Ok(Box::new(RemoteSource::new(path, remote)))
     }
 
     fn find_past(&self, path: &Path) -> Result<PastPath, Error> {
-        let mut path = self.site.resolve(path)?;
-        let is_root = path == Path::new("/");
-        if !is_root && path.as_os_str().as_bytes().ends_with(b"/") {
-            path = self.fetch(&path)?.files.place(&path).unwrap_or(path);
-        }
-        Ok(PastPath { path, is_root })
+        let given = self.site.resolve(path)?;
+        let path = match given.parent().zip(given.file_name()) {
+            Some((parent, name)) if !ends_with_slash(&given) => self.resolve(parent)?.join(name),
+            _ => self.resolve(&given)?,
+        };
+        Ok(PastPath { is_root: path == Path::new("/"), path })
     }
 
     fn newer_target(&self, link: &Path) -> Result<Option<PathBuf>, Error> {
-        let remote = self.fetch(link)?;
+        let remote = self.fetch_way_to(link)?;
         let (Ok(own), Ok(target)) = (remote.files.look(link, false), remote.files.look(link, true))
         else {
             return Ok(None);
@@ -78,7 +87,7 @@ impl TreeAccess for Replicas<'_> {
 
     fn locks(&self, path: Option<&Path>, json: bool) -> Result<LockListing, Error> {
         let given = path.unwrap_or(Path::new("/"));
-        let path = given.as_os_str().as_bytes().into();
+        let path = self.resolve(given)?.into_os_string().into_vec();
         let query = Query::Locks { path, json, uid: geteuid().as_raw() };
 
         let mut blocks = Vec::new();
@@ -94,13 +103,14 @@ impl TreeAccess for Replicas<'_> {
     }
 
     fn find_inode(&self, path: &Path) -> Result<ServedInode, Error> {
-        let found = self.fetch(path)?.warn_if_stale().files.look(path, true);
+        let remote = self.fetch(path)?.warn_if_stale();
+        let found = remote.files.look(&remote.resolve(path)?, true);
         let ino = found.map_err(Error::file("find", path))?.ino.0;
         Ok(ServedInode { daemon: self.daemon()?, ino })
     }
 
     fn save(&self, path: &Path, _: &ProgressBar) -> Result<SavedTree, Error> {
-        let path = PathBuf::from_iter(Path::new("/").join(self.site.resolve(path)?).components());
+        let path = self.resolve(&self.site.resolve(path)?)?;
         if path == Path::new("/") {
             return SavedTree::take(&**self.fetch(&path)?.files.cluster(), b"/");
         }
@@ -113,7 +123,7 @@ impl TreeAccess for Replicas<'_> {
     }
 
     fn find_destination(&self, directory: &Path) -> Result<Destination<'_>, Error> {
-        let place = TreePlace::from_root(&self.site.resolve(directory)?);
+        let place = TreePlace::from_root(&self.resolve(&self.site.resolve(directory)?)?);
         let restore = |request: &TreeRestore, saved: &SavedTree, report: &mut dyn FnMut(&Step)| {
             // The plan is tried on a copy, against limits, quotas and fences anywhere in the tree.
             let remote = RemoteTree::connect(self.site, ObserverKind::Process, &["/"])?;
@@ -128,6 +138,20 @@ impl Replicas<'_> {
     /// Fetches what is at and below `path`.
     fn fetch(&self, path: &Path) -> Result<RemoteTree, Error> {
         RemoteTree::connect(self.site, ObserverKind::Reader, &[path])
+    }
+
+    /// Fetches the directories and links on the way to `path`, by asking for one entry below it.
+    fn fetch_way_to(&self, path: &Path) -> Result<RemoteTree, Error> {
+        self.fetch(&path.join(OsStr::from_bytes(CONTROL_NAME)))
+    }
+
+    /// See [`RemoteTree::resolve`].
+    fn resolve(&self, path: &Path) -> Result<PathBuf, Error> {
+        if path.parent().is_none() {
+            Ok("/".into())
+        } else {
+            self.fetch_way_to(path)?.resolve(path)
+        }
     }
 
     /// Passes each block of the answer to `each`. The outer error is that of the connection.

@@ -20,7 +20,7 @@ pub trait TreeAccess {
     fn is_missing(&self, path: &Path) -> bool;
     fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error>;
 
-    /// Resolves an argument that need not exist any more.
+    /// Resolves an argument that need not exist any more. A final link stands for itself.
     fn find_past(&self, path: &Path) -> Result<PastPath, Error>;
     /// If `link` is a symbolic link, and its target in the tree has changed after it, returns that.
     fn newer_target(&self, link: &Path) -> Result<Option<PathBuf>, Error>;
@@ -66,3 +66,8 @@ pub struct Destination<'a> {
 /// Runs a restore, and reports each step.
 type Restore<'a> =
     Box<dyn FnOnce(&TreeRestore, &SavedTree, &mut dyn FnMut(&Step)) -> Result<Summary, Error> + 'a>;
+
+/// As for other programs, a final slash stands for the directory that a link points to.
+pub(super) fn ends_with_slash(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().ends_with(b"/")
+}

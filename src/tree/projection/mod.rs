@@ -49,8 +49,13 @@ impl Tree {
 
     /// Returns whether the tree has all that is at and below a path from the root.
     pub(crate) fn has_all_of(&self, path: &[u8]) -> bool {
+        self.own_reach(path) == Reach::Inside
+    }
+
+    /// Returns how much this host may read of a path from the root.
+    pub(crate) fn own_reach(&self, path: &[u8]) -> Reach {
         let subtrees = self.projected_for.and_then(|token| self.token_subtrees(token));
-        subtrees.is_none_or(|it| it.reach(path.strip_suffix(b"/").unwrap_or(path)) == Reach::Inside)
+        subtrees.map_or(Reach::Inside, |it| it.reach(path.strip_suffix(b"/").unwrap_or(path)))
     }
 
     /// Returns what a host gets, or `None` if that is the log. It may want less than it may read.

@@ -373,7 +373,33 @@ fn typos_and_links_get_the_same_answer_with_a_mount_and_without() {
         $k undo $one /$way 2>$t/error || grep -c "$way-d/f has changed after it" $t/error
         $k undo $one --force /$way >&2; test ! -L $a/$way; cat $a/$way-d/f
 
-        ln -s $way-d $a/$way; cd $a
-        $k history $one $way/ | grep -q $way-d/f"#;
-    RemoteHost::new("far").check_both_ways(script, "1\n1\n[]\n1\n1");
+        ln -s $way-d $a/$way; ln -s f $a/$way/link; touch $a/$way/gone; rm $a/$way/gone
+        for path in $way/ $way/f $way/gone $way/../$way/f; do
+            $k history $one /$path >$t/rows; grep -q /$way-d/ $t/rows
+        done
+        $k undo $one /$way/ >&2; test -e $a/$way-d/gone
+        for path in $way $way/link; do flock $a/$way/f $k locks $one /$path | grep -c holder; done
+
+        $k tree save $one $t/copy --path /$way >&2
+        $k tree restore $one $t/copy /$way/again >&2; cat $a/$way-d/again/f
+        $k tree restore $one $t/copy /no/such 2>$t/error || grep -vc 'os error' $t/error"#;
+    RemoteHost::new("far").check_both_ways(script, "1\n1\n[]\n1\n1\n1\n1\n1\n1");
+}
+
+#[test]
+fn a_path_that_needs_a_mount_or_another_token_is_refused() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"mkdir $a/open $a/closed; touch $a/{open,closed}/f; ln -s $a/open $a/absolute
+        narrow="--cluster $($k token --at $a --read /open) --state $t/state --name narrow"
+        refuses() { if $k "${@:2}" 2>$t/error; then exit 1; fi; grep -q "$1" $t/error; }
+
+        for command in locks history 'wait --gone' "tree save $t/copy --path"; do
+            refuses 'only a mount can follow' $command /absolute/f $far
+            refuses 'read only other paths' $command /closed/f $narrow
+        done
+        $k tree save $t/copy --path /open $narrow
+        refuses 'outside the scope' tree restore --dry-run $t/copy /open/again $narrow"#;
+    RemoteHost::new("far").run_script(script);
 }
