@@ -87,7 +87,7 @@ pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<(), Error> {
         return Err(manifest.and_then(suspect).unwrap_or(StoreError::Stream(errno.into())).into());
     }
 
-    report(&args.node, bytes, manifest.as_ref(), json);
+    report(args.node.trim_end_matches('/'), bytes, manifest.as_ref(), json);
     Ok(())
 }
 

@@ -40,7 +40,7 @@ pub struct Args {
     #[arg(short, long)]
     verbose: bool,
     /// Act as a monitoring plugin: print only the verdict and the problems, and exit with 0 (OK),
-    /// 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN: nothing answers, or a wrong argument).
+    /// 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN: a daemon does not answer, or a wrong argument).
     #[arg(long)]
     check: bool,
     /// Print one JSON object per line for each mount or daemon. If a query fails, its object has

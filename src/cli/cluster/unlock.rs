@@ -18,7 +18,8 @@ use std::process::ExitCode;
 /// Once a holder's host learns of it, writes through the locked descriptor fail with EIO and
 /// `keepfs lock` terminates its command. The next holder may start before that happens.
 ///
-/// Requires root or the daemon's user. The daemon logs who broke the lock.
+/// Requires root, the daemon's user, or with --cluster a token that may write there. The daemon
+/// logs who broke the lock.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

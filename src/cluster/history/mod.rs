@@ -129,12 +129,13 @@ impl FullStatus {
         }
     }
 
-    /// Takes what depends on the whole tree from the status of a host that has it.
+    /// Takes from a replica's status what a new process without the whole tree cannot know.
     pub fn take_tree_state(&mut self, other: FullStatus) {
         self.status.applied = other.status.applied;
         self.status.commit = other.status.commit;
         self.status.digest = other.status.digest;
         self.status.alarms = other.status.alarms;
+        self.status.leader_since_secs = other.status.leader_since_secs;
         self.rehearsal = other.rehearsal;
         self.following = other.following;
         self.tree_percent = other.tree_percent;
