@@ -325,9 +325,8 @@ fn verify_reports_its_result_and_marks_lost_snapshots_as_bad() {
         let matrix = runs.try_sh(&format!("{keepfs}; keepfs matrix"));
         matrix.code == Some(0) && matrix.out.matches(" ok").count() == 3
     });
-    eventually("the matrix file lists the snapshot", SOON, || {
-        runs.sh("cat $c/backup/matrix").contains("web 20")
-    });
+    // The command counts receipts. The file waits for each replica's own report.
+    runs.until("grep '^web 20.* ok.* ok.* ok' $c/backup/matrix");
 
     // Delete the data packs on all replicas, so that none can repair the others.
     let packs = runs.cluster.replicas.iter().map(|it| it.data.join("backup/repository"));

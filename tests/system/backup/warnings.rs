@@ -61,7 +61,7 @@ fn a_copy_stops_counting_as_soon_as_its_replica_is_unreachable() {
     let mut runs = BackupFixture::on(Cluster::start_with(3, settings));
     runs.cluster.transfer_leadership(0);
     runs.sh("echo dump > $a$n/backup");
-    runs.until("$k backup matrix --at $a | grep web");
+    runs.until("grep '^web 20.* ok.* ok.* ok' $a/backup/matrix");
 
     runs.cluster.replicas[2].kill();
     runs.until("$k status $a | grep 'replica c is unreachable'");

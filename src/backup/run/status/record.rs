@@ -126,14 +126,10 @@ impl Survey {
     /// Returns the row of each node that has a repository, sorted by name.
     pub fn matrix(&self) -> Vec<Row> {
         let names = BTreeSet::from_iter(self.backup_dir.nodes().into_iter().map(|node| node.name));
-        let row_of = |name: &String| {
-            let Copies { row, reported, .. } =
-                Copies::of(name, self.overviews.get(name), &*self.catalog, &self.copy_reports)?;
-
-            // This replica examines a new snapshot only after some seconds.
-            Some(reported.filter(|it| it.snapshot == row.snapshot).unwrap_or(row))
+        let copies_of = |name: &String| {
+            Copies::of(name, self.overviews.get(name), &*self.catalog, &self.copy_reports)
         };
-        names.iter().filter_map(row_of).collect()
+        names.iter().filter_map(copies_of).map(|copies| copies.row).collect()
     }
 
     pub fn record(&self, node: &Node) -> NodeRecord {
