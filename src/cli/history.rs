@@ -1,7 +1,7 @@
 //! `keepfs history` and `keepfs undo`.
 
 use crate::cli::at;
-use crate::cli::target::{PastPath, TargetArgs, TreeAccess};
+use crate::cli::target::{PastPath, TargetArgs};
 use crate::cluster::graft::Summary;
 use crate::cluster::history::{
     Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, When,
@@ -105,18 +105,6 @@ pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
     run(&args.site, &args.path, action, args.json)
 }
 
-/// Refuses a symbolic link if what it points to has changed since the link did. The user may mean
-/// either.
-fn check_link(tree: &dyn TreeAccess, path: &Path) -> Result<(), Error> {
-    let Some(resolved) = tree.newer_target(path)? else { return Ok(()) };
-    Err(Error::Other(format!(
-        "{} is a symbolic link, and {} has changed after it: undo that path, or add --force for \
-         the link itself",
-        escape::line(path.display()),
-        escape::line(resolved.display())
-    )))
-}
-
 /// Tells the user which instant a flag's time means.
 fn show_time(flag: &str, when: Option<When>) {
     if let Some(time) = when.and_then(When::local_time) {
@@ -128,7 +116,7 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
     let tree = site.tree();
     let PastPath { path, is_root } = tree.find_past(path)?;
     if matches!(action, Action::Undo { .. }) {
-        check_link(&*tree, &path)?;
+        tree.check_link(&path)?;
     }
 
     let progress = ProgressBar::new_spinner();

@@ -73,6 +73,11 @@ impl From<Entry> for Stat {
     }
 }
 
+/// Returns whether the error means that the path does not exist.
+pub(super) fn is_gone(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
 pub(super) fn write_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |error| match error.kind() {
         ErrorKind::AlreadyExists => Error::Other(format!("{} already exists", path.display())),

@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::mount::control::ControlFile;
 use crate::mount::history::requests;
 use crate::procfs;
+use crate::util::escape;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::fs::Metadata;
@@ -59,15 +60,22 @@ impl TreeAccess for MountedTree<'_> {
         Ok(PastPath { path, is_root: inside.as_os_str().is_empty() })
     }
 
-    fn newer_target(&self, link: &Path) -> Result<Option<PathBuf>, Error> {
+    fn check_link(&self, path: &Path) -> Result<(), Error> {
         let changed = |found: &Metadata| (found.ctime(), found.ctime_nsec());
-        let (Ok(own), Ok(target)) = (link.symlink_metadata(), link.metadata()) else {
-            return Ok(None);
+        let (Ok(link), Ok(target)) = (path.symlink_metadata(), path.metadata()) else {
+            return Ok(());
         };
+        if !link.is_symlink() || link.dev() != target.dev() || changed(&target) <= changed(&link) {
+            return Ok(());
+        }
 
-        let is_inner_link = own.is_symlink() && own.dev() == target.dev();
-        let is_newer = is_inner_link && changed(&target) > changed(&own);
-        is_newer.then(|| link.canonicalize()).transpose().map_err(Error::file("find", link))
+        let resolved = path.canonicalize().map_err(Error::file("find", path))?;
+        Err(Error::Other(format!(
+            "{} is a symbolic link, and {} has changed after it: undo that path, or add --force \
+             for the link itself",
+            escape::line(path.display()),
+            escape::line(resolved.display())
+        )))
     }
 
     fn history(

@@ -1,12 +1,10 @@
 //! [`RemoteTree`]: the parts of a cluster's tree that a command with `--cluster` needs.
 
 use super::TargetArgs;
-use super::file_access::{FileAccess, Stat, write_error};
-use super::watch::is_gone;
+use super::file_access::{FileAccess, Stat, is_gone, write_error};
 use crate::client::{Files, Owner, Role};
 use crate::error::Error;
 use crate::observer::{Observer, ObserverKind};
-use crate::tree::Reach;
 use rustix::process::{getegid, geteuid};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -91,10 +89,10 @@ impl RemoteTree {
             }
         }
 
-        match self.files.cluster().tree().own_reach(resolved.as_os_str().as_encoded_bytes()) {
-            Reach::Outside => Err(refused("the token of this host lets it read only other paths")),
-            Reach::Above | Reach::Inside => Ok(resolved),
+        if self.files.cluster().tree().has_none_of(resolved.as_os_str().as_encoded_bytes()) {
+            return Err(refused("the token of this host lets it read only other paths"));
         }
+        Ok(resolved)
     }
 
     pub(super) fn warn_if_stale(self) -> RemoteTree {

@@ -1,9 +1,10 @@
 //! [`TreeAccess`] with `--cluster`. A replica answers, or else this process fetches the tree.
 
+use super::file_access::is_gone;
 use super::tree_access::{
     Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess, ends_with_slash,
 };
-use super::watch::{RemoteSource, WatchSource, is_gone};
+use super::watch::{RemoteSource, WatchSource};
 use super::{RemoteTree, TargetArgs};
 use crate::admin::Daemon;
 use crate::admin::query::Query;
@@ -14,10 +15,9 @@ use crate::cluster::tree_restore::{TreePlace, TreeRestore};
 use crate::console::member_view::MemberView;
 use crate::error::Error;
 use crate::observer::ObserverKind;
-use crate::tree::CONTROL_NAME;
 use indicatif::ProgressBar;
 use rustix::process::{getegid, geteuid, getgroups};
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -61,15 +61,9 @@ impl TreeAccess for Replicas<'_> {
         Ok(PastPath { is_root: path == Path::new("/"), path })
     }
 
-    fn newer_target(&self, link: &Path) -> Result<Option<PathBuf>, Error> {
-        let remote = self.fetch_way_to(link)?;
-        let (Ok(own), Ok(target)) = (remote.files.look(link, false), remote.files.look(link, true))
-        else {
-            return Ok(None);
-        };
-
-        let is_newer = own.ino != target.ino && target.ctime > own.ctime;
-        is_newer.then(|| remote.files.place(link)).transpose().map_err(Error::file("find", link))
+    /// Released versions undo the link itself without `--force`, and scripts may rely on that.
+    fn check_link(&self, _: &Path) -> Result<(), Error> {
+        Ok(())
     }
 
     fn history(
@@ -140,9 +134,9 @@ impl Replicas<'_> {
         RemoteTree::connect(self.site, ObserverKind::Reader, &[path])
     }
 
-    /// Fetches the directories and links on the way to `path`, by asking for one entry below it.
+    /// Fetches the directories and links on the way to `path`, by asking for any one name below it.
     fn fetch_way_to(&self, path: &Path) -> Result<RemoteTree, Error> {
-        self.fetch(&path.join(OsStr::from_bytes(CONTROL_NAME)))
+        self.fetch(&path.join(".keepfs"))
     }
 
     /// See [`RemoteTree::resolve`].

@@ -22,8 +22,8 @@ pub trait TreeAccess {
 
     /// Resolves an argument that need not exist any more. A final link stands for itself.
     fn find_past(&self, path: &Path) -> Result<PastPath, Error>;
-    /// If `link` is a symbolic link, and its target in the tree has changed after it, returns that.
-    fn newer_target(&self, link: &Path) -> Result<Option<PathBuf>, Error>;
+    /// Refuses to undo a symbolic link whose target has changed after it. The user may mean either.
+    fn check_link(&self, path: &Path) -> Result<(), Error>;
     /// Lists, reverts or erases changes. The outer error is that of the connection.
     fn history(&self, path: &Path, action: Action, emit: Emit<'_>)
     -> Result<io::Result<()>, Error>;

@@ -52,8 +52,13 @@ impl Tree {
         self.own_reach(path) == Reach::Inside
     }
 
+    /// Returns whether this host may know nothing at or below a path from the root.
+    pub(crate) fn has_none_of(&self, path: &[u8]) -> bool {
+        self.own_reach(path) == Reach::Outside
+    }
+
     /// Returns how much this host may read of a path from the root.
-    pub(crate) fn own_reach(&self, path: &[u8]) -> Reach {
+    fn own_reach(&self, path: &[u8]) -> Reach {
         let subtrees = self.projected_for.and_then(|token| self.token_subtrees(token));
         subtrees.map_or(Reach::Inside, |it| it.reach(path.strip_suffix(b"/").unwrap_or(path)))
     }

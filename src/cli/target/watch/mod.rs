@@ -6,6 +6,7 @@ mod remote;
 pub(super) use inotify::InotifySource;
 pub(super) use remote::RemoteSource;
 
+use super::file_access::is_gone;
 use crate::admin::find_mount::is_dead_mount;
 use crate::error::Error;
 use std::collections::BTreeSet;
@@ -85,11 +86,6 @@ pub trait WatchSource {
     fn read(&self, file: &Path) -> io::Result<Vec<u8>>;
 
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;
-}
-
-/// Returns whether the error means that the path does not exist.
-pub fn is_gone(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
 /// Returns whether the path does not exist or its mount is dead.
