@@ -142,10 +142,15 @@ fn named_mount(at: &Path) -> Result<PathBuf, Error> {
             Error::Other(format!("{at} is not in a keepfs mount, and names no running daemon"))
         });
     };
-    let points: Vec<PathBuf> = daemon.request(Verb::MountList, Value::Null)?;
-    points.into_iter().find(|point| find_mount::is_mounted(point)).ok_or_else(|| {
+    mount_of(&daemon)?.ok_or_else(|| {
         Error::Other(format!("the daemon {} has no mount of the whole tree", at.display()))
     })
+}
+
+/// Returns where a local daemon has mounted the whole tree.
+pub fn mount_of(daemon: &Daemon) -> Result<Option<PathBuf>, Error> {
+    let points: Vec<PathBuf> = daemon.request(Verb::MountList, Value::Null)?;
+    Ok(points.into_iter().find(|point| find_mount::is_mounted(point)))
 }
 
 /// Returns the mount that `KEEPFS_MOUNT` names, or else that of the working directory.

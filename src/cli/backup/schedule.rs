@@ -116,8 +116,7 @@ impl Host {
     fn find(daemon: &Daemon, site: &TargetArgs) -> Result<Host, Error> {
         if let Daemon::Local(_) = daemon {
             let name = daemon.request::<Status>(Verb::Status, Value::Null)?.name;
-            let mounts: Vec<PathBuf> = daemon.request(Verb::MountList, Value::Null)?;
-            let mount = mounts.iter().find(|point| find_mount::is_mounted(point));
+            let mount = at::mount_of(daemon)?;
             return Ok(Host { name, backup: mount.ok_or(ScheduleError::NoMount)?.join("backup") });
         }
 

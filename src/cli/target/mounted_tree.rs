@@ -155,8 +155,7 @@ impl MountedTree<'_> {
 
 /// Resolves the links in a path from the root of the tree, if the daemon has a mount for that.
 fn resolve_in_tree(daemon: &Daemon, path: &Path) -> Option<PathBuf> {
-    let points: Vec<PathBuf> = daemon.request(Verb::MountList, Value::Null).ok()?;
-    let mount = points.iter().find(|point| find_mount::is_mounted(point))?;
+    let mount = at::mount_of(daemon).ok()??;
 
     let inside = mount.join(path.strip_prefix("/").unwrap_or(path));
     let resolved = find_mount::resolve_with_timeout(&inside).ok()?;
