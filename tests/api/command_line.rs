@@ -1,6 +1,6 @@
 //! Released subcommands, flags and mount options are still accepted.
 
-use crate::lists;
+use crate::api::lists;
 use crate::support::{KEEPFS, free_address};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};

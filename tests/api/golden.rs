@@ -1,6 +1,6 @@
 //! The golden files of released feature levels are unchanged.
 
-use crate::lists;
+use crate::api::lists;
 use keepfs::tree::Level;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

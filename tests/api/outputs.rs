@@ -1,8 +1,8 @@
 //! A running cluster still has the released JSON fields, HTTP routes, metrics, control files,
 //! extended attributes and environment variables of hooks.
 
-use crate::lists;
-use crate::shapes::{self, Shape, Shapes};
+use crate::api::lists;
+use crate::api::shapes::{self, Shape, Shapes};
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
 use crate::support::guest::ObserverProcess;
 use crate::support::zookeeper::{Client, Handshake, Mode};

@@ -12,7 +12,7 @@ macro_rules! pin {
 /// `is!(&value => Type)` checks that the value has exactly this type: no coercion applies.
 macro_rules! is {
     ($($value:expr => $type:ty),*) => {{
-        $(let _: std::marker::PhantomData<*mut $type> = crate::pins::type_of($value);)*
+        $(let _: std::marker::PhantomData<*mut $type> = crate::api::pins::type_of($value);)*
     }};
 }
 

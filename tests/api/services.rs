@@ -1,6 +1,6 @@
 //! A replica still offers the services that hosts of a release call.
 
-use crate::lists;
+use crate::api::lists;
 use crate::support::cluster::Cluster;
 use crate::support::{can_mount, guest};
 use keepfs::peers::identity::Token;

@@ -1,6 +1,6 @@
 //! Released settings are still read from the settings file and from `KEEPFS_*` variables.
 
-use crate::lists;
+use crate::api::lists;
 use keepfs::config::{Config, Flags, unknown_variables};
 use std::fs;
 use std::path::Path;

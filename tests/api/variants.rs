@@ -3,7 +3,7 @@
 //! The golden files notice a new field, but not a variant that none of their samples uses. Most of
 //! these enums are private, so the test reads the sources.
 
-use crate::{golden, lists};
+use crate::api::{golden, lists};
 use keepfs::tree::LEVEL;
 use std::fs;
 use std::path::Path;

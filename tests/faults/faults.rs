@@ -1,6 +1,6 @@
 //! The kinds of fault, and the sequence of them that a seed gives.
 
-use crate::history::Host;
+use crate::faults::history::Host;
 use crate::support::dice::Rng;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! The coordinator: starts the clients, injects the faults, and has the final state recorded.
 
-use crate::checkers::progress;
-use crate::faults::{Fault, Kind, Plan, Target};
-use crate::history::{History, Host, Incident, InjectedFault, Recorder, Span, Stall, Time};
-use crate::options::{Length, Options};
+use crate::faults::checkers::progress;
+use crate::faults::faults::{Fault, Kind, Plan, Target};
+use crate::faults::history::{History, Host, Incident, InjectedFault, Recorder, Span, Stall, Time};
+use crate::faults::options::{Length, Options};
+use crate::faults::testbed::{Testbed, WAIT_TIMEOUT};
+use crate::faults::workloads::{self, Assignment, ClientProcess, Role, Stage};
 use crate::support::needs::announce;
-use crate::testbed::{Testbed, WAIT_TIMEOUT};
-use crate::workloads::{self, Assignment, ClientProcess, Role, Stage};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,8 @@
 //! The figures of a run: faults, operations, recovery times and memory.
 
-use crate::checkers::disks;
-use crate::checkers::progress::Workload;
-use crate::history::{History, Host, MemorySample};
+use crate::faults::checkers::disks;
+use crate::faults::checkers::progress::Workload;
+use crate::faults::history::{History, Host, MemorySample};
 use crate::support::node;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! A cluster of `keepfs serve` processes, each with its own mount.
 
-use super::plan::uses_shipped_settings;
+use super::plan::has_short_timeouts;
 use super::{KEEPFS, delay, detach, eventually, free_address, guest, key, node, send, shell};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -10,9 +10,8 @@ use std::time::Duration;
 /// Environment variables for a daemon, as (name, value).
 pub type Settings = &'static [(&'static str, &'static str)];
 
-/// Timeouts for tests that share the machine: short enough to wait for, and long enough for two
-/// busy cores.
-pub const SETTINGS: Settings = &[
+/// Timeouts that are short enough to wait for, and long enough for two busy cores.
+const SHORT_TIMEOUTS: Settings = &[
     ("KEEPFS_OP_TIMEOUT", "3s"),
     ("KEEPFS_SESSION_TIMEOUT", "4s"),
     ("KEEPFS_ELECTION_TIMEOUT", "1s"),
@@ -28,14 +27,15 @@ pub const LONG_TIMEOUTS: Settings = &[
     ("KEEPFS_HEARTBEAT", "100ms"),
 ];
 
-/// Returns no settings if the plan lists the test as `shipped`, and `otherwise` if it does not.
-pub fn shipped_or(otherwise: Settings) -> Settings {
-    if uses_shipped_settings() { &[] } else { otherwise }
+/// Returns the settings of a test that names none: the shipped ones, unless the plan says that it
+/// waits for a timeout.
+pub fn default_settings() -> Settings {
+    if has_short_timeouts() { SHORT_TIMEOUTS } else { &[] }
 }
 
-/// Returns the `op_timeout` of a cluster for which the test has named no settings.
+/// Returns the `op_timeout` of [`default_settings`].
 pub fn op_timeout() -> Duration {
-    if uses_shipped_settings() { node::defaults().op_timeout.0 } else { Duration::from_secs(3) }
+    if has_short_timeouts() { Duration::from_secs(3) } else { node::defaults().op_timeout.0 }
 }
 
 const ELECTION_WAIT: Duration = Duration::from_secs(60);
@@ -83,7 +83,7 @@ pub struct Replica {
 impl Cluster {
     /// Starts `count` replicas on loopback, and waits until their mounts are writable.
     pub fn start(count: usize) -> Cluster {
-        Cluster::start_with(count, shipped_or(SETTINGS))
+        Cluster::start_with(count, default_settings())
     }
 
     pub fn start_with(count: usize, settings: Settings) -> Cluster {
@@ -110,7 +110,7 @@ impl Cluster {
 
     /// Starts one replica for each (address, network namespace).
     pub fn at(addresses: Vec<(String, Option<String>)>) -> Cluster {
-        Cluster::of(Path::new(KEEPFS), addresses, shipped_or(SETTINGS))
+        Cluster::of(Path::new(KEEPFS), addresses, default_settings())
     }
 
     /// Creates the replicas' directories and keys without starting any process.
@@ -132,7 +132,12 @@ impl Cluster {
         Cluster { replicas: replicas.collect(), voters: Vec::new(), dir }
     }
 
-    fn of(program: &Path, addresses: Vec<(String, Option<String>)>, settings: Settings) -> Cluster {
+    /// Like [`Cluster::at`], with the given binary and settings.
+    pub fn of(
+        program: &Path,
+        addresses: Vec<(String, Option<String>)>,
+        settings: Settings,
+    ) -> Cluster {
         let mut cluster = Cluster::prepare(program, addresses, settings);
         let all: Vec<usize> = (0..cluster.replicas.len()).collect();
         cluster.run(&all);
@@ -186,7 +191,7 @@ impl Cluster {
     pub fn join(&mut self) {
         let name = NAMES[self.replicas.len()];
         let mut replica =
-            Replica::new(self.dir.path(), name, Path::new(KEEPFS), shipped_or(SETTINGS));
+            Replica::new(self.dir.path(), name, Path::new(KEEPFS), default_settings());
         replica.entry = StartMode::Join { address: self.replicas[0].address.clone() };
         replica.address = free_address();
         key::write_key(&replica.data);
@@ -276,9 +281,6 @@ impl Cluster {
 impl Replica {
     /// Describes a founding replica without an address, with directories in `dir`.
     fn new(dir: &Path, name: &'static str, program: &Path, settings: Settings) -> Replica {
-        let has_timeout = settings.iter().any(|(variable, _)| variable.ends_with("_TIMEOUT"));
-        assert!(!(has_timeout && uses_shipped_settings()), "a shipped test sets {settings:?}");
-
         Replica {
             name,
             address: String::new(),
@@ -368,7 +370,13 @@ impl Replica {
         self.log_file.clone().unwrap_or_else(|| self.data.join("keepfs.log"))
     }
 
-    /// Waits until the log contains `text`. A reply can overtake the thread that writes the log.
+    /// Returns the log of a running replica, with every line about what has happened so far.
+    pub fn current_log(&self) -> String {
+        self.catch_up();
+        fs::read_to_string(self.log()).unwrap()
+    }
+
+    /// Waits until the log contains `text`.
     pub fn wait_for_log(&self, text: &str) {
         let has_text = || fs::read_to_string(self.log()).unwrap().contains(text);
         eventually(&format!("the log has {text:?}"), ELECTION_WAIT, has_text);

@@ -1,6 +1,7 @@
 //! Observers that run as `keepfs mount` processes.
 
-use super::cluster::{Cluster, quoted, shipped_or};
+use super::cluster::{Cluster, quoted};
+use super::plan::has_short_timeouts;
 use super::{KEEPFS, detach, eventually, send, shell};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ pub struct ObserverProcess {
 
 /// Returns a join token for one mount, issued by replica `issuer`.
 pub fn token(cluster: &Cluster, issuer: usize) -> String {
-    let data = quoted(&cluster.replicas[issuer].data);
+    let data = quoted(&cluster.voter(issuer).data);
     shell::sh(&format!("{KEEPFS} token --role mount --at {data}")).trim().to_owned()
 }
 
@@ -61,7 +62,7 @@ impl ObserverProcess {
         let mut command = Command::new(KEEPFS);
         command.arg("mount").args(["--name", self.name]).args(&self.arguments).arg(&self.mount);
         command.arg("--state").arg(&self.state).stdin(Stdio::null());
-        command.envs(shipped_or(&[("KEEPFS_OP_TIMEOUT", "5s")]).iter().copied());
+        command.envs(has_short_timeouts().then_some(("KEEPFS_OP_TIMEOUT", "5s")));
         command.stdout(log.try_clone().unwrap()).stderr(log);
         let mut process = command.spawn().unwrap();
         let log = self.log();

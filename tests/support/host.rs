@@ -1,7 +1,7 @@
 //! The kind of host that a test's mounts run on, as a parameter of the test.
 
 use super::KEEPFS;
-use super::cluster::{Cluster, SETTINGS, Settings, shipped_or};
+use super::cluster::{Cluster, Settings, default_settings};
 use super::mounted::Mounted;
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ pub enum HostKind {
 impl HostKind {
     /// Starts `count` mounts, each in a process of its own.
     pub fn cluster(self, count: usize) -> Cluster {
-        self.cluster_with(count, shipped_or(SETTINGS))
+        self.cluster_with(count, default_settings())
     }
 
     pub fn cluster_with(self, count: usize, settings: Settings) -> Cluster {
@@ -35,11 +35,6 @@ impl HostKind {
     /// Starts `count` mounts (at most three) in this process.
     pub fn mounted(self, count: usize) -> Mounted {
         Mounted::start_on(self, count)
-    }
-
-    /// Starts three mounts in this process, for a test that stops none of them.
-    pub fn three_mounts(self) -> Mounted {
-        Mounted::with_long_timeouts(self)
     }
 
     /// Fails unless the daemon behind `mount` reports that it is of this kind.

@@ -4,7 +4,7 @@
 //! Each fixture stops the processes and mounts that it started when it is dropped, even if the test
 //! fails.
 
-// Each test program uses a part of this.
+// The tests and each benchmark use a part of this.
 #![allow(dead_code, unused_imports)]
 
 pub mod aging;
@@ -27,6 +27,7 @@ pub mod probe;
 pub mod seeds;
 pub mod server;
 pub mod shell;
+pub mod stepping;
 pub mod system;
 pub mod transcript;
 pub mod watcher;

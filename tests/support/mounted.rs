@@ -26,10 +26,10 @@ struct Timeouts {
 }
 
 impl Timeouts {
-    /// Returns the defaults instead if the plan lists the test as `shipped`.
-    fn unless_shipped(self) -> Timeouts {
-        if !super::plan::uses_shipped_settings() {
-            return self;
+    /// Returns the shipped ones, unless the plan says that the test waits for a timeout.
+    fn planned() -> Timeouts {
+        if super::plan::has_short_timeouts() {
+            return SHORT;
         }
 
         let defaults = super::node::defaults();
@@ -40,9 +40,6 @@ impl Timeouts {
 /// For tests that wait for a timeout to pass.
 const SHORT: Timeouts =
     Timeouts { operation: Duration::from_secs(3), session: Duration::from_secs(6) };
-/// For clusters whose nodes no test stops. A stalled machine must not fail a test.
-const LONG: Timeouts =
-    Timeouts { operation: Duration::from_secs(20), session: Duration::from_secs(40) };
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// In-process replicas with one mount each, served by the replica or by an observer. Dropping it
@@ -61,14 +58,7 @@ impl Mounted {
     }
 
     pub(super) fn start_on(host: HostKind, count: usize) -> Mounted {
-        Mounted::start_with(host, count, SHORT.unless_shipped())
-    }
-
-    pub(super) fn with_long_timeouts(host: HostKind) -> Mounted {
-        Mounted::start_with(host, 3, LONG.unless_shipped())
-    }
-
-    fn start_with(host: HostKind, count: usize, timeouts: Timeouts) -> Mounted {
+        let timeouts = Timeouts::planned();
         // `RUST_LOG=info cargo test -- --nocapture` shows the nodes' logs.
         let _ = env_logger::try_init();
         let directory = tempfile::Builder::new().prefix("keepfs-test-").tempdir().unwrap();
@@ -181,7 +171,7 @@ pub fn observe(node: &Node, name: &str, configure: impl FnOnce(&mut ObserverConf
     });
     let token = issued.unwrap();
 
-    let timeouts = SHORT.unless_shipped();
+    let timeouts = Timeouts::planned();
     let mut config = ObserverConfig {
         certificate: Arc::new(redeem_mount(&token, name).unwrap()),
         replicas: token.addresses,

@@ -12,15 +12,13 @@ pub const TEST_VARIABLE: &str = "ISOLATED_TEST";
 const TIME_LIMIT_SECONDS: u64 = 300;
 const LONG_TIME_LIMIT_SECONDS: u64 = 900;
 
-/// The plan of this test program.
 pub static PLAN: LazyLock<Plan> = LazyLock::new(|| {
     let text = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plan.toml")).unwrap();
-    let mut plans: BTreeMap<String, Plan> = toml::from_str(&text).unwrap();
-    plans.remove(env!("CARGO_CRATE_NAME")).unwrap_or_default()
+    toml::from_str(&text).unwrap()
 });
 
 /// The path of a test within its program.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct TestName(String);
 
 impl TestName {
@@ -47,12 +45,13 @@ fn any_matches(filters: &[Filter], test: &TestName) -> bool {
     filters.iter().any(|filter| filter.matches(test))
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Plan {
     quick: Vec<Filter>,
     any_user: Vec<Filter>,
-    shipped: Vec<Filter>,
+    short_timeouts: Vec<Filter>,
+    on_disk: Vec<Filter>,
     long: Vec<Filter>,
     process_events: Vec<Filter>,
     slots: BTreeMap<Filter, usize>,
@@ -61,7 +60,14 @@ pub struct Plan {
 impl Plan {
     /// Fails if a filter matches nothing, as it does after its test has been renamed.
     pub fn assert_matches(&self, tests: &[TestName]) {
-        let lists = [&self.quick, &self.any_user, &self.shipped, &self.long, &self.process_events];
+        let lists = [
+            &self.quick,
+            &self.any_user,
+            &self.short_timeouts,
+            &self.on_disk,
+            &self.long,
+            &self.process_events,
+        ];
         for filter in lists.into_iter().flatten().chain(self.slots.keys()) {
             let is_used = tests.iter().any(|test| filter.matches(test));
             assert!(is_used, "tests/plan.toml: no test matches {:?}", filter.0);
@@ -85,8 +91,8 @@ impl Plan {
         }
     }
 
-    pub fn has_shipped_settings(&self, test: &TestName) -> bool {
-        any_matches(&self.shipped, test)
+    pub fn needs_disk(&self, test: &TestName) -> bool {
+        any_matches(&self.on_disk, test)
     }
 
     pub fn is_long(&self, test: &TestName) -> bool {
@@ -104,12 +110,11 @@ impl Plan {
 
     pub fn slots(&self, test: &TestName) -> usize {
         let listed = self.slots.iter().filter(|(filter, _)| filter.matches(test));
-        let default = if self.has_shipped_settings(test) { 2 } else { 1 };
-        listed.map(|(_, slots)| *slots).max().unwrap_or(default)
+        listed.map(|(_, slots)| *slots).max().unwrap_or(1)
     }
 }
 
-/// Returns whether the running test must use the default timeouts.
-pub fn uses_shipped_settings() -> bool {
-    env::var(TEST_VARIABLE).is_ok_and(|name| PLAN.has_shipped_settings(&TestName(name)))
+/// Returns whether the running test waits for a timeout, which its cluster then shortens.
+pub fn has_short_timeouts() -> bool {
+    env::var(TEST_VARIABLE).is_ok_and(|name| any_matches(&PLAN.short_timeouts, &TestName(name)))
 }

@@ -1,7 +1,7 @@
 //! Appends: each acknowledged one is there once and in order, each failed one at most once.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{Append, Call, History, Time};
+use crate::faults::history::{Append, Call, History, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub fn check(history: &History, found: &mut Violations) {
@@ -39,7 +39,7 @@ pub fn check(history: &History, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, failed, final_state, ok};
     use super::*;
-    use crate::history::{AppendedFile, Content, FinalState};
+    use crate::faults::history::{AppendedFile, Content, FinalState};
     use Anomaly::*;
 
     /// The append of 1 fails; then 2 and 3 succeed, one after the other.

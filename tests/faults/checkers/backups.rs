@@ -1,7 +1,7 @@
 //! Backups: an acknowledged stream reads back on another host, and a complete snapshot is whole.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::History;
+use crate::faults::history::History;
 use std::collections::BTreeSet;
 
 pub fn check(history: &History, found: &mut Violations) {
@@ -29,7 +29,7 @@ pub fn check(history: &History, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, failed, final_state, ok};
     use super::*;
-    use crate::history::{Backup, FinalState, Snapshot};
+    use crate::faults::history::{Backup, FinalState, Snapshot};
     use Anomaly::*;
 
     fn complete(stream: Option<u64>) -> Snapshot {

@@ -4,8 +4,8 @@
 //! A fault counts only if no other overlaps it. Time in which the machine stalled is deducted.
 
 use super::violation::{Anomaly, Violations};
-use crate::faults::Kind;
-use crate::history::{Call, HeldWrite, History, InjectedFault, Span, Time};
+use crate::faults::faults::Kind;
+use crate::faults::history::{Call, HeldWrite, History, InjectedFault, Span, Time};
 use std::time::Duration;
 
 /// The limit for a write on a healthy replica. It is half of `op_timeout`, which is the limit on an
@@ -67,7 +67,7 @@ pub fn check(history: &History, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, failed, fault, ok, span};
     use super::*;
-    use crate::history::{Record, Stall};
+    use crate::faults::history::{Record, Stall};
     use Anomaly::*;
 
     fn write(host: usize, end: u64) -> Call<HeldWrite> {

@@ -1,7 +1,7 @@
 //! Jobs: `once` runs at most once in a period, and `elect` and `flock` run one command at a time.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{Call, Heartbeat, History};
+use crate::faults::history::{Call, Heartbeat, History};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ fn check_leaders(history: &History, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, ok, span};
     use super::*;
-    use crate::history::{FlockBeat, OnceRun, Record, Stall};
+    use crate::faults::history::{FlockBeat, OnceRun, Record, Stall};
     use Anomaly::*;
 
     #[test]

@@ -4,7 +4,7 @@
 //! succeeded are compared: those held the lock from the grant until that write (L8, L10).
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{Call, Content, History, Increment, Lock, Span};
+use crate::faults::history::{Call, Content, History, Increment, Lock, Span};
 use std::collections::BTreeSet;
 
 /// An increment that succeeded.
@@ -74,7 +74,7 @@ fn check_lock(history: &History, lock: Lock, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, failed, final_state, ok, span};
     use super::*;
-    use crate::history::{FinalState, Record, Trespass};
+    use crate::faults::history::{FinalState, Record, Trespass};
     use Anomaly::*;
 
     fn increment(start: u64, token: u64, read: u64) -> Call<Increment> {

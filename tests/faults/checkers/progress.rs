@@ -1,7 +1,7 @@
 //! Liveness: every workload gets work done, and no daemon or client fails.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{Call, History, Lock, Span, Time};
+use crate::faults::history::{Call, History, Lock, Span, Time};
 
 /// In a run with fewer faults, a slow workload may have no turn between them.
 const FAULTS_FOR_PROGRESS: usize = 20;
@@ -103,7 +103,7 @@ pub fn check(history: &History, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, failed, fault, final_state, ok};
     use super::*;
-    use crate::history::*;
+    use crate::faults::history::*;
 
     /// Returns one success of each workload. The backup is last.
     fn successes(at: u64) -> Vec<Record> {

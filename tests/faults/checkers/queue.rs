@@ -3,7 +3,7 @@
 //! A job may be begun twice, because a claim returns when its worker's session ends.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{Call, Claim, Finish, History};
+use crate::faults::history::{Call, Claim, Finish, History};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ fn was_claimed_again(job: &Job, finish: &Call<Finish>) -> bool {
 mod tests {
     use super::super::fixtures::{anomalies, failed, final_state, ok};
     use super::*;
-    use crate::history::{Enqueue, FinalState, Record};
+    use crate::faults::history::{Enqueue, FinalState, Record};
     use Anomaly::*;
 
     fn claim(at: u64) -> Record {

@@ -7,7 +7,7 @@
 //! linearizable unless another value must also have been current within that time.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{Call, Content, History, Read, Register, Time, Write};
+use crate::faults::history::{Call, Content, History, Read, Register, Time, Write};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]
@@ -116,7 +116,7 @@ fn check_zones(register: Register, zones: Vec<Zone>, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, failed, ok};
     use super::*;
-    use crate::history::Record;
+    use crate::faults::history::Record;
     use Anomaly::*;
 
     const REGISTER: Register = Register::Truncate;

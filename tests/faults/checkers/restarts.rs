@@ -3,8 +3,8 @@
 
 use super::disks::{STALL_LIMIT, stalled_time};
 use super::violation::{Anomaly, Violations};
-use crate::faults::Kind;
-use crate::history::{Call, History, Span, Time};
+use crate::faults::faults::Kind;
+use crate::faults::history::{Call, History, Span, Time};
 use std::fmt::Debug;
 
 pub fn check(history: &History, found: &mut Violations) {
@@ -53,7 +53,7 @@ impl Trial {
 mod tests {
     use super::super::fixtures::{anomalies, failed, fault, ok};
     use super::*;
-    use crate::history::{Bulk, InjectedFault};
+    use crate::faults::history::{Bulk, InjectedFault};
 
     #[test]
     fn a_failed_call_is_found_unless_another_fault_explains_it() {

@@ -6,7 +6,7 @@
 //! that the mount has caught up. Repeated misses are not.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{Call, History, Host, Probe, Time};
+use crate::faults::history::{Call, History, Host, Probe, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ pub fn check(history: &History, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, fault, ok, span};
     use super::*;
-    use crate::history::{Record, Stall};
+    use crate::faults::history::{Record, Stall};
 
     fn probe(start: u64, end: u64, saw_write: bool) -> Record {
         ok(3, start, end, Probe { writer: Host(0), saw_write }).into()

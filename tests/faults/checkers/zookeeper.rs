@@ -3,7 +3,7 @@
 //! Every reply has the znode's version, which gives the order of all operations without a search.
 
 use super::violation::{Anomaly, Violations};
-use crate::history::{AccessKind, Call, History, ZnodeAccess};
+use crate::faults::history::{AccessKind, Call, History, ZnodeAccess};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ fn check_sessions(accesses: &[Access], found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, ok};
     use super::*;
-    use crate::history::{Record, SessionExpiry, ZnodeIncrement};
+    use crate::faults::history::{Record, SessionExpiry, ZnodeIncrement};
     use AccessKind::*;
     use Anomaly::*;
 

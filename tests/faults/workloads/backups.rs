@@ -1,7 +1,7 @@
 //! Backup streams whose bytes follow from their id, so that a reader can verify any snapshot.
 
 use super::client::Client;
-use crate::history::{Backup, Content, Host};
+use crate::faults::history::{Backup, Content, Host};
 use crate::support::dice::Rng;
 use std::fs::File;
 use std::io::Write;

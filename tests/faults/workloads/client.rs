@@ -2,9 +2,9 @@
 //! history.
 
 use super::process::Assignment;
-use crate::history::{Call, Content, Host, Record, Recorder, Span, Time};
+use crate::faults::history::{Call, Content, Host, Record, Recorder, Span, Time};
+use crate::faults::testbed::WAIT_TIMEOUT;
 use crate::support::dice::Rng;
-use crate::testbed::WAIT_TIMEOUT;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::cell::RefCell;
 use std::fs::File;

@@ -1,7 +1,7 @@
 //! Workloads on plain files: registers, appends, visibility probes and large writes.
 
 use super::client::{Client, read_number, write_number};
-use crate::history::{Append, Bulk, Content, Host, Probe, Read, Register, Write};
+use crate::faults::history::{Append, Bulk, Content, Host, Probe, Read, Register, Write};
 use rustix::fs::{Mode, OFlags, openat};
 use std::fs::{self, File};
 use std::io::{self, Write as _};

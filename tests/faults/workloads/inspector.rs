@@ -2,7 +2,7 @@
 
 use super::client::{Client, read_number};
 use super::{backups, files, locks, queue};
-use crate::history::{AppendedFile, Content, FinalState, Host, Lock, Register, Snapshot};
+use crate::faults::history::{AppendedFile, Content, FinalState, Host, Lock, Register, Snapshot};
 use std::fs::{self, File};
 use std::io;
 use std::thread::sleep;

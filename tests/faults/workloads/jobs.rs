@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::process::Role;
-use crate::history::{FlockBeat, Heartbeat, OnceRun, Time};
+use crate::faults::history::{FlockBeat, Heartbeat, OnceRun, Time};
 use crate::support::send;
 use jiff::Timestamp;
 use std::io::{self, ErrorKind};

@@ -2,7 +2,7 @@
 //! a lock on each host that is never released.
 
 use super::client::{Client, read_number, write_number};
-use crate::history::{Content, HeldWrite, Increment, Lock, Span, Time, Trespass};
+use crate::faults::history::{Content, HeldWrite, Increment, Lock, Span, Time, Trespass};
 use crate::support::system::fgetxattr;
 use nix::fcntl::{FcntlArg, fcntl};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};

@@ -13,7 +13,7 @@ mod zookeeper;
 
 pub use process::{Assignment, ClientProcess, Role, Stage};
 
-use crate::history::{Content, Host, Lock, Register};
+use crate::faults::history::{Content, Host, Lock, Register};
 use crate::support::cluster::quoted;
 use client::Client;
 use std::path::Path;

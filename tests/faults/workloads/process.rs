@@ -1,6 +1,6 @@
 //! Starts client processes: this test program again, with an [`Assignment`] in its environment.
 
-use crate::history::{Host, Time};
+use crate::faults::history::{Host, Time};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::os::unix::process::CommandExt;

@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::process::Role;
-use crate::history::{Claim, Enqueue, Finish};
+use crate::faults::history::{Claim, Enqueue, Finish};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;

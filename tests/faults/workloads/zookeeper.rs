@@ -1,7 +1,7 @@
 //! Starts the kazoo client, `zookeeper.py`, in its host's network namespace.
 
 use super::client::Client;
-use crate::history::FILE_NAME;
+use crate::faults::history::FILE_NAME;
 use crate::support::zookeeper::PYTHON;
 use std::os::unix::process::CommandExt;
 use std::process::Command;

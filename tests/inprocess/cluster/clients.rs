@@ -1,7 +1,7 @@
 //! Clients of a replica. Each has its own session, which it keeps when it migrates to another
 //! replica.
 
-use crate::eventually;
+use crate::inprocess::eventually;
 use crate::support::can_mount;
 use crate::support::free_address;
 use crate::support::node;

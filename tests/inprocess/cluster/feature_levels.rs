@@ -1,7 +1,7 @@
 //! Feature levels in a cluster of mixed versions. The cluster runs at the highest level that all
 //! members support, and refuses a binary below that level.
 
-use crate::eventually;
+use crate::inprocess::eventually;
 use crate::support::free_address;
 use crate::support::node;
 use keepfs::cluster::Cluster as _;

@@ -1,6 +1,6 @@
 //! In-process replicas with real disks: replication, restarts, catch-up and membership changes.
 
-use crate::eventually;
+use crate::inprocess::eventually;
 use crate::support::free_address;
 use crate::support::node::config;
 use keepfs::disk::{FaultInjector, FileOperation};

@@ -1,6 +1,6 @@
 //! Validation of Raft snapshots that a replica receives from its peers.
 
-use crate::eventually;
+use crate::inprocess::eventually;
 use crate::support::free_address;
 use crate::support::node;
 use keepfs::cluster::Cluster as _;

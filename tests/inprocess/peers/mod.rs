@@ -7,7 +7,7 @@ mod reconnect;
 mod tokens;
 mod unauthorized;
 
-use crate::eventually;
+use crate::inprocess::eventually;
 use crate::support::{free_address, key};
 use keepfs::peers::identity::{Keyring, Role, Secret, Subject, Token};
 use keepfs::peers::wire::framed::Frames;

@@ -116,7 +116,7 @@ fn a_review_during_its_handshake_does_not_keep_the_reason_from_a_revoked_mount()
         let mut revoked = two.events.revoked.lock();
         revoked.insert(token.sealed.claims.id);
         let fetching = scope.spawn(|| fetch(&two, &mount).unwrap_err().to_string());
-        crate::eventually("the handshake has begun", || {
+        crate::inprocess::eventually("the handshake has begun", || {
             two.events.token_checks.load(Ordering::Relaxed) > 0
         });
 

@@ -7,20 +7,25 @@
 mod namespaces;
 mod slots;
 mod supervisor;
+mod times;
 
 use crate::support::needs::{NOTES_VARIABLE, SKIPPED, skip_test};
 use crate::support::plan::{PLAN, TEST_VARIABLE, TestName};
 use libtest_mimic::{Arguments, Completion, Conclusion, Failed, Trial};
-use namespaces::Namespaces;
+use namespaces::{Namespaces, Storage};
 use slots::Slots;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Instant;
 use std::{env, process};
 use tempfile::TempDir;
+use times::Times;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Names a file with the tests to run, one on each line. A test runs as often as it is listed.
+const LIST_VARIABLE: &str = "TEST_LIST";
 
 /// Runs before `main`, because only the standard harness, which owns `main`, collects `#[test]`s.
 #[used]
@@ -40,14 +45,13 @@ extern "C" fn take_role() {
     }
 }
 
-/// What the tests of one program share.
+/// What the tests share.
 struct Run {
     directory: TempDir,
     namespaces: Namespaces,
     slots: Slots,
     captures_output: bool,
-    /// Whether the duration of each test is printed.
-    reports_times: bool,
+    times: Times,
 }
 
 fn run_all() -> Conclusion {
@@ -59,14 +63,24 @@ fn run_all() -> Conclusion {
     let ignored = list(&["--ignored"]);
     PLAN.assert_matches(&tests);
     tests.retain(|test| PLAN.is_in_selected_tier(test));
-    tests.sort_by_key(|test| (PLAN.has_shipped_settings(test), !PLAN.is_long(test)));
+    if let Some(file) = env::var_os(LIST_VARIABLE) {
+        let listed = Vec::from_iter(fs::read_to_string(file).unwrap().lines().map(TestName::new));
+        assert!(listed.iter().all(|it| tests.contains(it)), "{LIST_VARIABLE} has an unknown test");
+        tests = listed;
+    }
+
+    // A test that needs the whole machine would drain it, so those go first. The hash mixes the
+    // modules that compute with those that wait.
+    tests.sort_by_key(|test| {
+        (PLAN.slots(test) < slots::COUNT, !PLAN.is_long(test), xxh3_64(test.as_str().as_bytes()))
+    });
 
     let run = Arc::new(Run {
         directory: public_directory(&env::temp_dir()),
         namespaces: Namespaces::available(),
         slots: Slots::new(),
         captures_output: !arguments.nocapture,
-        reports_times: env::var_os("TEST_TIMES").is_some(),
+        times: Times::default(),
     });
 
     let trial = |test: TestName| {
@@ -75,7 +89,10 @@ fn run_all() -> Conclusion {
         Trial::ignorable_test(test.as_str().to_owned(), move || run.test(&test))
             .with_ignored_flag(is_ignored)
     };
-    libtest_mimic::run(&arguments, tests.into_iter().map(trial).collect())
+    let conclusion = libtest_mimic::run(&arguments, tests.into_iter().map(trial).collect());
+
+    run.times.print_slowest();
+    conclusion
 }
 
 /// Asks the standard harness for this program's tests.
@@ -105,22 +122,22 @@ impl Run {
 
         let _slots = self.slots.take(PLAN.slots(test));
         let directory = public_directory(self.directory.path());
-        let output = directory.path().join("output");
-        let notes = directory.path().join("notes");
+        let output = directory.path().with_extension("output");
+        let notes = directory.path().with_extension("notes");
 
-        let mut command = self.namespaces.for_test(test).command(&env::current_exe()?);
+        let storage = if PLAN.needs_disk(test) { Storage::Disk } else { Storage::Memory };
+        let mut command = self.namespaces.for_test(test).command(&env::current_exe()?, storage);
         command.args([supervisor::FLAG, test.as_str()]).stdin(Stdio::null());
-        command.env("TMPDIR", directory.path()).env(NOTES_VARIABLE, &notes);
+        command
+            .env("TMPDIR", directory.path())
+            .env(NOTES_VARIABLE, &notes)
+            .env_remove(LIST_VARIABLE);
         if self.captures_output {
             let file = File::options().create(true).append(true).open(&output)?;
             command.stdout(file.try_clone()?).stderr(file);
         }
 
-        let start = Instant::now();
-        let status = command.status()?;
-        if self.reports_times {
-            eprintln!("{:.1} s: {}", start.elapsed().as_secs_f64(), test.as_str());
-        }
+        let status = self.times.run(test, &mut command)?;
 
         let notes = fs::read_to_string(notes).unwrap_or_default();
         eprint!("{notes}");

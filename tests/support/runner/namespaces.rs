@@ -9,6 +9,15 @@ use std::process::Command;
 const PRIVATE_DIRECTORIES: &str = "mount -t tmpfs -o mode=755 tmpfs /run
     mount -t tmpfs tmpfs /dev/shm";
 
+/// Where a test has its temporary directory.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Storage {
+    Disk,
+    /// Its syncs then wait for no other test. Earlier kernels get the disk instead, because their
+    /// tmpfs lacks extended attributes and direct I/O.
+    Memory,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Namespaces {
     /// For users other than root. `fusermount3` does not work in a user namespace.
@@ -32,7 +41,9 @@ impl Namespaces {
     }
 
     fn work(self) -> bool {
-        self.command(Path::new("true")).output().is_ok_and(|output| output.status.success())
+        self.command(Path::new("true"), Storage::Disk)
+            .output()
+            .is_ok_and(|output| output.status.success())
     }
 
     pub fn for_test(self, test: &TestName) -> Namespaces {
@@ -40,7 +51,7 @@ impl Namespaces {
     }
 
     /// Returns a command that runs `program` in new namespaces.
-    pub fn command(self, program: &Path) -> Command {
+    pub fn command(self, program: &Path, storage: Storage) -> Command {
         if self == Namespaces::None {
             return Command::new(program);
         }
@@ -50,6 +61,9 @@ impl Namespaces {
         if self == Namespaces::MountPidAndNetwork {
             command.args(["--pid", "--fork", "--mount-proc", "--net"]);
             script.push("ip link set lo up");
+        }
+        if storage == Storage::Memory && linux_is_at_least([6, 6]) {
+            script.push(r#"mount -t tmpfs -o mode=755,size=64G tmpfs "$TMPDIR""#);
         }
 
         script.push(r#"exec "$0" "$@""#);

@@ -72,7 +72,7 @@ fn clean_up() {
         let table = String::from_utf8_lossy(&table);
         for line in table.lines().rev() {
             let mount = Path::new(line.split(' ').nth(1).unwrap_or_default());
-            if !mount.starts_with(env::temp_dir()) {
+            if !mount.parent().is_some_and(|parent| parent.starts_with(env::temp_dir())) {
                 continue;
             }
 

@@ -1,22 +1,17 @@
 //! keepfs clusters whose replicas serve ZooKeeper clients.
 
-use super::super::cluster::{Cluster, Settings, shipped_or};
+use super::super::cluster::{Cluster, Settings};
 use super::super::{KEEPFS, eventually, free_address};
 use super::{WAIT_TIMEOUT, server_mode};
 use std::path::Path;
 
-/// Timeouts under which a stalled machine closes no connection and ends no session, and TTL znodes.
-pub const LISTENER_SETTINGS: Settings = &[
-    ("KEEPFS_OP_TIMEOUT", "20s"),
-    ("KEEPFS_SESSION_TIMEOUT", "40s"),
-    ("KEEPFS_ELECTION_TIMEOUT", "3s"),
-    ("KEEPFS_ZOOKEEPER_MAX_SESSION_TIMEOUT", "1h"),
-    ("KEEPFS_ZOOKEEPER_TTL_NODES", "true"),
-];
+/// Long sessions, for clients that send no pings, and TTL znodes.
+pub const LISTENER_SETTINGS: Settings =
+    &[("KEEPFS_ZOOKEEPER_MAX_SESSION_TIMEOUT", "1h"), ("KEEPFS_ZOOKEEPER_TTL_NODES", "true")];
 
 /// Starts `count` replicas with [`LISTENER_SETTINGS`], and waits until all serve clients.
 pub fn start_cluster(count: usize) -> Cluster {
-    start_cluster_as(Path::new(KEEPFS), count, shipped_or(LISTENER_SETTINGS))
+    start_cluster_as(Path::new(KEEPFS), count, LISTENER_SETTINGS)
 }
 
 /// Starts `count` replicas that run the binary `program`, and waits until all serve clients.

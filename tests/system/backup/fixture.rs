@@ -1,6 +1,6 @@
 //! The fixture for backup tests: a cluster with a backup node and files to back up.
 
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::shell::ScriptResult;
 use crate::support::{KEEPFS, eventually};
 use std::time::Duration;
@@ -30,13 +30,12 @@ pub struct BackupFixture {
 impl BackupFixture {
     /// Starts three replicas.
     pub fn start() -> BackupFixture {
-        BackupFixture::on(Cluster::start_with(3, LONG_TIMEOUTS))
+        BackupFixture::on(Cluster::start(3))
     }
 
     /// Starts one replica, or returns `None` if this machine cannot mount.
     pub fn single_replica() -> Option<BackupFixture> {
-        crate::support::can_mount()
-            .then(|| BackupFixture::on(Cluster::start_with(1, LONG_TIMEOUTS)))
+        crate::support::can_mount().then(|| BackupFixture::on(Cluster::start(1)))
     }
 
     /// Starts replicas whose wall clocks are shifted by the offset in the returned file, such as
@@ -60,10 +59,7 @@ impl BackupFixture {
             ("NO_FAKE_STAT", "1"),
         ];
         (
-            BackupFixture::on(Cluster::start_with(
-                replicas,
-                [LONG_TIMEOUTS, &clock, more].concat().leak(),
-            )),
+            BackupFixture::on(Cluster::start_with(replicas, [&clock[..], more].concat().leak())),
             offset,
         )
     }

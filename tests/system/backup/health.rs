@@ -3,7 +3,6 @@
 use super::fixture::{BackupFixture, SOON};
 use super::s3::{self, server::Server};
 use crate::support::can_mount;
-use crate::support::cluster::LONG_TIMEOUTS;
 use crate::support::console::{Api, Role, prepare_cluster, run_cluster, start_cluster_with};
 use crate::support::guest::ObserverProcess;
 use serde_json::{Value, json};
@@ -17,7 +16,7 @@ struct Operator {
 
 impl Operator {
     fn new(replicas: usize, settings: &[(&'static str, &'static str)]) -> Operator {
-        let cluster = start_cluster_with(replicas, [LONG_TIMEOUTS, settings].concat().leak());
+        let cluster = start_cluster_with(replicas, settings.to_vec().leak());
         Operator { console: cluster.console(0, Role::Admin), runs: BackupFixture::on(cluster) }
     }
 
@@ -166,8 +165,8 @@ fn another_replica_notices_that_the_tree_is_not_saved() {
     if !can_mount() {
         return;
     }
-    let mut cluster = prepare_cluster(2, LONG_TIMEOUTS);
-    cluster.replicas[1].settings = [LONG_TIMEOUTS, &[("KEEPFS_TREE_BACKUP", "1s")]].concat().leak();
+    let mut cluster = prepare_cluster(2, &[]);
+    cluster.replicas[1].settings = &[("KEEPFS_TREE_BACKUP", "1s")];
     run_cluster(&mut cluster);
     let console = cluster.console(0, Role::Admin);
     let operator = Operator { console, runs: BackupFixture::on(cluster) };

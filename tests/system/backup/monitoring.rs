@@ -2,7 +2,7 @@
 //! bandwidth.
 
 use super::fixture::BackupFixture;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_mount, has_programs};
 use std::fs;
 use std::time::Duration;
@@ -12,7 +12,7 @@ fn progress_is_shown_only_on_a_terminal() {
     if !can_mount() || !has_programs(&["script"]) {
         return;
     }
-    let runs = BackupFixture::on(Cluster::start_with(1, LONG_TIMEOUTS));
+    let runs = BackupFixture::on(Cluster::start(1));
     // The job's command waits until its progress has appeared on the terminal.
     runs.sh(r#"echo "until grep -q 'running: ' $s.screen; do sleep 0.1; done
                      head -c 3000000 /dev/urandom" > $s.sh

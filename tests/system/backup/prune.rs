@@ -1,7 +1,7 @@
 //! Tests of pruning when the peers' disks are full.
 
 use super::fixture::BackupFixture;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_make_namespaces, can_mount, detach};
 use std::path::PathBuf;
 
@@ -23,7 +23,7 @@ fn a_prune_frees_full_disks_in_steps_and_reports_when_it_cannot() {
     if !can_mount() || !can_make_namespaces() {
         return;
     }
-    let settings = [LONG_TIMEOUTS, &[("KEEPFS_GRACE", "1s")]].concat().leak();
+    let settings = &[("KEEPFS_GRACE", "1s")];
     let runs = BackupFixture::on(Cluster::start_with(3, settings));
     let disks = Disks([1, 2].map(|at| runs.cluster.replicas[at].data.join("backup/repository")));
     let [one, other] = disks.0.each_ref().map(|disk| disk.display());

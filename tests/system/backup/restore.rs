@@ -1,7 +1,7 @@
 //! Tests of how a restore selects snapshots and treats its destination.
 
 use super::fixture::BackupFixture;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_mount, has_programs, is_root};
 
 /// Defines `kb`, which is `keepfs backup`, and `lines LINE...`, which sets and runs a strategy.
@@ -12,7 +12,7 @@ struct Host(BackupFixture);
 
 impl Host {
     fn start() -> Option<Host> {
-        can_mount().then(|| Host(BackupFixture::on(Cluster::start_with(1, LONG_TIMEOUTS))))
+        can_mount().then(|| Host(BackupFixture::on(Cluster::start(1))))
     }
 
     fn sh(&self, script: &str) -> String {

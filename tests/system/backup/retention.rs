@@ -1,7 +1,7 @@
 //! Tests of `keepfs backup forget` and `pause`, and of retention in the host's time zone.
 
 use super::fixture::BackupFixture;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_mount, has_programs};
 
 const RUN: &str = "$k backup run web --json --at $a | jq -r .tasks[0].snapshot";
@@ -38,7 +38,7 @@ fn a_forgotten_snapshot_is_deleted_without_a_keep_rule() {
     if !can_mount() {
         return;
     }
-    let settings = [LONG_TIMEOUTS, &[("KEEPFS_GRACE", "1s")]].concat().leak();
+    let settings = &[("KEEPFS_GRACE", "1s")];
     let runs = BackupFixture::on(Cluster::start_with(1, settings));
     runs.sh("echo full path=$s > $a$n/strategy");
     let [first, second] = [RUN; 2].map(|run| runs.sh(run));

@@ -2,7 +2,7 @@
 //! behind.
 
 use crate::support;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::{KEEPFS, can_mount, eventually};
 use std::fs;
 use std::path::Path;
@@ -70,7 +70,7 @@ fn no_secret_is_in_logs_attributes_arguments_or_data_that_others_can_read() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(3, LONG_TIMEOUTS);
+    let cluster = Cluster::start(3);
     let dir = cluster.dir.path();
     fs::create_dir(dir.join("files")).unwrap();
     fs::write(dir.join("files/one"), "one").unwrap();

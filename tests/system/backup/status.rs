@@ -1,11 +1,11 @@
 //! Tests that the backup status reports every failure, including on nodes with several tasks.
 
 use super::fixture::BackupFixture;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_mount, guest, has_programs};
 
 fn single_replica() -> Option<BackupFixture> {
-    can_mount().then(|| BackupFixture::on(Cluster::start_with(1, LONG_TIMEOUTS)))
+    can_mount().then(|| BackupFixture::on(Cluster::start(1)))
 }
 
 /// Waits until `keepfs backup status` fails with output that matches `pattern`.

@@ -1,7 +1,7 @@
 //! Tests that all subcommands select their daemon in the same way, and what scripts capture from
 //! `keepfs backup`.
 
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::shell::ScriptResult;
 use crate::support::{KEEPFS, can_mount};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ fn every_subcommand_accepts_every_form_of_at() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let cluster = Cluster::start(1);
     // In this directory, `a` is only the daemon's name.
     let prelude = "mkdir -p elsewhere $a/sub; cd elsewhere";
     for (number, at) in ["a", "../data/a", "../.run/a.sock", "$a", "$a/sub"].iter().enumerate() {
@@ -52,7 +52,7 @@ fn at_overrides_the_environment_which_overrides_the_working_directory() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(3, LONG_TIMEOUTS);
+    let cluster = Cluster::start(3);
     let selected = |command: &str| {
         let members = sh(&cluster, &format!("cd $c; {command} member list --json"));
         let members: Vec<Value> = serde_json::from_str(&members).unwrap();
@@ -79,7 +79,7 @@ fn backup_subcommands_print_only_their_result_to_standard_output() {
     if !can_mount() {
         return;
     }
-    let mut cluster = Cluster::start_with(3, LONG_TIMEOUTS);
+    let mut cluster = Cluster::start(3);
     sh(&cluster, "mkdir $a/backup/node/db; echo dump > $a/backup/node/db/backup");
     assert!(sh(&cluster, "$k backup hold db@latest --at $a").ends_with(" is held\n"));
 
@@ -97,7 +97,7 @@ fn put_never_shows_a_private_file_to_other_users() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let cluster = Cluster::start(1);
     let script = "umask 022; mkdir a/d; install -m 600 /dev/null a/d/secret
         zxid() { getfattr --only-values -n user.keepfs.zxid a; }
         first=$(zxid); echo new | $k put a/d/secret

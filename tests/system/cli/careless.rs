@@ -1,6 +1,6 @@
 //! Types the careless commands of `careless.txt` on a host with one replica.
 
-use crate::hosts::{run_in_namespace, users::SETUP};
+use crate::system::hosts::{run_in_namespace, users::SETUP};
 
 const PREPARE: &str = r#"up env; a=$PWD/k
     mkdir k/notes k/gone site; echo 1 > k/notes/f; echo 2 > k/notes/f; rmdir k/gone; echo x > site/f

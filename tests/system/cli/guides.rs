@@ -1,7 +1,7 @@
 //! Runs the first `sh` block of each page in `docs/guides`, all on one playground.
 
-use crate::hosts::run_in_namespace;
 use crate::support::zookeeper::{QUICK_START, ZOOKEEPER_JAR, has_zookeeper};
+use crate::system::hosts::run_in_namespace;
 use std::collections::BTreeSet;
 use std::fs;
 

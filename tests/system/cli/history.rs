@@ -1,6 +1,6 @@
 //! Tests of `keepfs history`, `keepfs undo` and `.keepfs/history`.
 
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::guest::{ObserverProcess, token};
 use crate::support::needs::{is_root, needs};
 use crate::support::zookeeper::{Client, Mode, start_cluster_as};
@@ -55,7 +55,7 @@ fn changes_are_listed_and_the_past_can_be_copied() {
         is "$(find $a/.keepfs $past -mindepth 1 -path '*history*')" ''
         is $($k status $a | grep -c '^history: *back to') 1
         mv $a/d $a/e; is "$(rows $k history $a/e/sub/big)" 'a root move-in /e/sub/big'"#;
-    sh(&Cluster::start_with(1, LONG_TIMEOUTS), script);
+    sh(&Cluster::start(1), script);
 }
 
 /// H3
@@ -84,7 +84,7 @@ fn undo_reverts_the_last_change() {
         touch todo/job gate/me; mv todo/job doing; z=$(get zxid .)
         rm doing/job gate/me; $k undo --to $z .; is "$(echo */*)" todo/job
         fails 'no last change' $k undo $a/never"#;
-    sh(&Cluster::start_with(1, LONG_TIMEOUTS), script);
+    sh(&Cluster::start(1), script);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn the_exit_code_tells_whether_an_undo_or_erasure_happened() {
         fails 'no such path' $k history --erase $a/typo
         $k history --erase $a/d/1; rm -r $a/d; $k history --erase $a/d/2
         is "$($k history --erase --json $a/d/2)" "{\"erased\":\"$a/d/2\"}""#;
-    sh(&Cluster::start_with(1, LONG_TIMEOUTS), script);
+    sh(&Cluster::start(1), script);
 }
 
 /// H4
@@ -124,7 +124,7 @@ fn a_user_needs_the_permission_then_and_now() {
         is "$($k history own | awk '{ print $4 }' | uniq)" 4321
         echo changed > open; fails 'nothing was changed' other $k undo open
         fails 'only root' other $k history --erase own"#;
-    sh(&Cluster::start_with(1, LONG_TIMEOUTS), script);
+    sh(&Cluster::start(1), script);
 }
 
 /// H5, H6
@@ -165,7 +165,7 @@ fn the_history_outlasts_the_raft_log() {
     if !can_run() {
         return;
     }
-    let mut cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let mut cluster = Cluster::start(1);
     let fill =
         "for _ in {1..70}; do dd if=/dev/zero of=$a/big bs=1M count=1; done; $k history $a/f";
     sh(&cluster, &format!("echo old > $a/f; echo new > $a/f; {fill}"));
@@ -183,7 +183,7 @@ fn a_zookeeper_clients_changes_are_listed_and_undone() {
     if !can_run() {
         return;
     }
-    let cluster = start_cluster_as(KEEPFS.as_ref(), 1, LONG_TIMEOUTS);
+    let cluster = start_cluster_as(KEEPFS.as_ref(), 1, &[]);
     let mut client = Client::connect(cluster.zookeeper(0));
     client.create("/app", b"one", Mode::Persistent);
     client.create("/app/child", b"", Mode::Persistent);

@@ -1,6 +1,6 @@
 //! Tests that every command reads a time as its user means it.
 
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::{KEEPFS, can_mount};
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ fn a_time_means_the_same_to_undo_and_to_a_restore() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let cluster = Cluster::start(1);
 
     let script = format!("cd {}; k={KEEPFS}\n{SCRIPT}", quoted(cluster.dir.path()));
     let ran = cluster.try_sh(&script, Duration::from_secs(180));

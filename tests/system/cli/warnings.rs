@@ -1,6 +1,6 @@
 //! Tests of what keepfs does about arguments and settings that would silently do harm.
 
-use crate::hosts::run_in_namespace;
+use crate::system::hosts::run_in_namespace;
 
 #[test]
 fn a_token_leaves_the_command_line() {

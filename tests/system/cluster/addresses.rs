@@ -1,8 +1,8 @@
 //! Tests of replica address changes, and of host names that resolve to several addresses.
 
-use crate::hosts::run_in_namespace;
 use crate::support::cluster::{Cluster, quoted};
 use crate::support::{KEEPFS, can_mount, eventually, free_address, guest, shell};
+use crate::system::hosts::run_in_namespace;
 use std::fs;
 use std::time::Duration;
 

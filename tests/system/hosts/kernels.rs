@@ -1,6 +1,6 @@
 //! Tests of a daemon on older kernels, simulated by a preloaded library that removes features.
 
-use crate::support::cluster::{Cluster, SETTINGS, quoted};
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::watcher::Watcher;
 use crate::support::{self, KEEPFS, can_mount, eventually, has_programs, is_root, shell};
 use std::fs;
@@ -38,7 +38,7 @@ impl OldHost {
             quoted(dir.path())
         ));
         let addresses = vec![(support::free_address(), None)];
-        let mut cluster = Cluster::prepare(&dir.path().join("keepfs"), addresses, SETTINGS);
+        let mut cluster = Cluster::prepare(&dir.path().join("keepfs"), addresses, &[]);
         cluster.run(&[0]);
         Some(OldHost { second_mount: cluster.dir.path().join("m"), cluster, dir })
     }

@@ -1,7 +1,7 @@
 //! Tests of jobs whose daemon is stopped, restarted or paused, or loses its mount.
 
-use super::{LONG_TIMEOUTS, StubbornJob, keepfs, run_script, wait_for_exit};
-use crate::support::cluster::Cluster;
+use super::{StubbornJob, keepfs, run_script, wait_for_exit};
+use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
 use crate::support::guest::ObserverProcess;
 use crate::support::is_root;
 use crate::support::{can_mount, eventually, send};

@@ -13,7 +13,7 @@ mod single_file_volume;
 mod subtrees;
 mod wait_watch;
 
-use crate::support::cluster::{Cluster, shipped_or};
+use crate::support::cluster::Cluster;
 use crate::support::{KEEPFS, can_mount, eventually, send};
 use no_mount::RemoteHost;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -22,15 +22,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
-/// Timeouts long enough that no session expires on a busy machine.
-const LONG_TIMEOUTS: &[(&str, &str)] = &[
-    ("KEEPFS_OP_TIMEOUT", "30s"),
-    ("KEEPFS_SESSION_TIMEOUT", "60s"),
-    ("KEEPFS_ELECTION_TIMEOUT", "2s"),
-];
 
 fn three_replicas() -> Cluster {
-    Cluster::start_with(3, shipped_or(LONG_TIMEOUTS))
+    Cluster::start(3)
 }
 
 /// A job that is hard to kill. Its descendants ignore SIGTERM, and some start their own session or

@@ -268,7 +268,7 @@ fn a_user_and_root_can_run_the_same_job_in_either_order() {
     if !can_mount() || !is_root() {
         return;
     }
-    let cluster = crate::support::cluster::Cluster::start_with(1, super::LONG_TIMEOUTS);
+    let cluster = crate::support::cluster::Cluster::start(1);
     let script = r#"chmod 711 $a/..; umask 022; unset SUDO_UID
         user='setpriv --reuid=4711 --regid=4711 --clear-groups'
         hand='env SUDO_UID=1000' cron='setsid -w'

@@ -73,7 +73,7 @@ fn a_leader_whose_file_is_removed_ends_before_the_next_one_leads() {
     if !can_mount() || !has_programs(&["jq"]) {
         return;
     }
-    let cluster = crate::support::cluster::Cluster::start_with(1, super::LONG_TIMEOUTS);
+    let cluster = crate::support::cluster::Cluster::start(1);
     let script = r#"job='trap "" TERM; test -s $t/pid || { echo $$ >$t/pid; exec sleep 100; }
             test -e /proc/$(cat $t/pid) || echo alone'
         $k elect office --grace 1 --at $a sh -c "$job" >/dev/null & soon test -s $t/pid

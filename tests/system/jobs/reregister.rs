@@ -1,6 +1,6 @@
 //! Tests of `--reregister`: entries that come back after a lost session.
 
-use super::{LONG_TIMEOUTS, SOON, run_script};
+use super::{SOON, run_script};
 use crate::support::cluster::Cluster;
 use crate::support::shell::Background;
 use crate::support::{can_make_namespaces, can_mount, eventually};
@@ -82,7 +82,7 @@ fn entries_return_after_a_crash_of_the_daemon() {
     if !can_mount() {
         return;
     }
-    let mut cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let mut cluster = Cluster::start(1);
     cluster.add_observer(None, Vec::new());
     run_script(&cluster, MAKE_REGISTRY);
 
@@ -146,7 +146,7 @@ fn the_option_is_shown_set_and_removed() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let cluster = Cluster::start(1);
     let script = r#"mkdir $a/web; role() { $k role $a/web "$@" || echo $?; $k role $a/web; }
         stored() { test "$(cat $a/../data/a/registered/* | grep -ac early)" = $1; }
         role ephemeral --reregister; role ephemeral --bind process; touch $a/web/early

@@ -1,6 +1,6 @@
 //! Tests of files that are replaced or removed while a bind mount refers to them.
 
-use super::{LONG_TIMEOUTS, run_script};
+use super::run_script;
 use crate::support::cluster::Cluster;
 use crate::support::{can_make_namespaces, can_mount};
 
@@ -11,7 +11,7 @@ fn a_bind_mounted_file_stays_readable_and_is_freed_with_its_mount() {
     if !can_mount() || !can_make_namespaces() {
         return;
     }
-    let mut cluster = Cluster::start_with(2, LONG_TIMEOUTS);
+    let mut cluster = Cluster::start(2);
     cluster.add_observer(None, Vec::new());
 
     let script = r#"cd $t; mkdir $a/d; touch 1 2 3 4; for i in 1 2 3 4; do echo old$i >$a/d/$i; done

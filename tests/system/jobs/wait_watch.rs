@@ -1,6 +1,6 @@
 //! Tests of `keepfs wait` and `keepfs watch`.
 
-use super::{LONG_TIMEOUTS, SOON, keepfs, run_script, three_replicas, wait_for_exit};
+use super::{SOON, keepfs, run_script, three_replicas, wait_for_exit};
 use crate::support::cluster::Cluster;
 use crate::support::{KEEPFS, can_mount, eventually};
 use std::path::Path;
@@ -63,7 +63,7 @@ fn a_claim_causes_a_local_event_and_leaks_no_descriptor() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::start_with(3, LONG_TIMEOUTS);
+    let cluster = Cluster::start(3);
     cluster.sh(&format!("mkdir -p $a/q/.claimed $a/done; {KEEPFS} role $a/q queue; touch $a/q/0"));
     let refused = wait_for_exit(&mut keepfs(&cluster, &["lock", "$a/q/0", "true"]));
     assert_eq!(
@@ -122,7 +122,7 @@ fn a_watch_survives_a_daemon_restart_and_reports_missed_changes() {
     if !can_mount() {
         return;
     }
-    let mut cluster = Cluster::start_with(3, LONG_TIMEOUTS);
+    let mut cluster = Cluster::start(3);
     let out = cluster.dir.path().join("said");
     let line = format!("cat $KEEPFS_PATH >>{}", out.display());
     cluster.sh("mkdir $a/d; echo 0 >$a/d/f");
@@ -171,7 +171,7 @@ fn a_watch_sleeps_until_an_event_and_prints_it_as_json() {
         return;
     }
     // Use a separate cluster and mount namespace, because any mount table change wakes a watch.
-    let cluster = Cluster::start_with(2, LONG_TIMEOUTS);
+    let cluster = Cluster::start(2);
     let script = r#"mkdir $a/d; touch $a/d/old
         unshare --mount $k watch -i --json $a/d >$t/said & soon test -s $t/said
         woken() { cat /proc/$!/task/*/status | grep ^voluntary; }
@@ -192,7 +192,7 @@ fn a_quiet_period_merges_a_burst_and_ends_under_a_stream() {
         soon test -s $t/runs; cp $t/new/* $b/d; soon grep 33 $t/runs; cat $t/runs
         $k watch -i --quiet-period 1h --max-wait 0.5 $a/d/1 >$t/said & soon test -s $t/said
         until grep -q changed $t/said; do echo more >$b/d/1; done"#;
-    assert_eq!(run_script(&Cluster::start_with(2, LONG_TIMEOUTS), script), "0\n33");
+    assert_eq!(run_script(&Cluster::start(2), script), "0\n33");
 }
 
 /// W10: a failed command is repeated until it succeeds, and holds up no other path.
@@ -211,5 +211,5 @@ fn a_failed_command_is_retried_on_request() {
         soon thrice; soon grep bad $t/once; mark other
         touch $t/fixed; soon grep 'did bad' $t/runs; mark last
         grep -c 'did bad' $t/runs; grep bad $t/once"#;
-    assert_eq!(run_script(&Cluster::start_with(1, LONG_TIMEOUTS), script), "1\npresent bad");
+    assert_eq!(run_script(&Cluster::start(1), script), "1\npresent bad");
 }

@@ -1,10 +1,10 @@
 //! The files in `examples/monitoring/`, with `promtool` and a real Prometheus.
 
 use super::{SOON, start_cluster, until};
-use crate::releases::Release;
 use crate::support::cluster::{Cluster, Settings};
 use crate::support::server::Server;
 use crate::support::{can_mount, eventually, free_address, has_programs, shell};
+use crate::system::releases::Release;
 use serde_json::Value;
 use std::fs;
 use std::process::Command;

@@ -15,11 +15,11 @@ mod getting_started;
 mod init;
 mod schedule;
 
-use crate::hosts::run_in_namespace;
 use crate::support::cluster::quoted;
 use crate::support::shell::try_sh;
 use crate::support::{free_address, has_programs};
-use crate::systemd;
+use crate::system::hosts::run_in_namespace;
+use crate::system::systemd;
 use fixture::{HERE, PACKAGES, Site, TIMEOUT, clean_root};
 
 #[test]

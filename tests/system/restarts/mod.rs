@@ -1,11 +1,11 @@
 //! Tests of restarts and outages. Each scenario is a script beside this file, which `host.sh` runs.
 
-use crate::releases::Release;
 use crate::support::cluster::quoted;
 use crate::support::{
     KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,
 };
-use crate::systemd::{boot, can_boot};
+use crate::system::releases::Release;
+use crate::system::systemd::{boot, can_boot};
 use std::path::Path;
 use std::time::Duration;
 

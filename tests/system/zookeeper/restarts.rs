@@ -1,10 +1,10 @@
 //! Restarts from a Raft snapshot, and the rolling upgrade that opens the listener.
 
-use crate::releases::Release;
 use crate::support::aging::AGING;
 use crate::support::cluster::{Cluster, Replica};
 use crate::support::zookeeper::*;
 use crate::support::{KEEPFS, can_mount, eventually, free_address};
+use crate::system::releases::Release;
 use std::time::Duration;
 
 fn has_snapshot_after(replica: &Replica, zxid: i64) -> bool {

@@ -64,7 +64,7 @@ fn compare(name: &str) {
         return;
     }
     let local = tempfile::tempdir().unwrap();
-    let cluster = HOST.three_mounts();
+    let cluster = HOST.mounted(3);
     let hosts = cluster.fresh(name);
     let [on_mount, on_disk] =
         [&hosts[..], &[local.path().to_owned()]].map(|hosts| run(name, hosts));

@@ -32,7 +32,7 @@ fn hosts(name: &str) -> Option<Hosts> {
     if !support::can_mount() {
         return None;
     }
-    let cluster = HOST.three_mounts();
+    let cluster = HOST.mounted(3);
     let [a, b, c] = cluster.fresh(name).try_into().ok()?;
     Some(Hosts { a, b, c, cluster })
 }

@@ -6,7 +6,7 @@
 use super::prune::{
     KEEP_LAST_ONE, NO_GRACE, assert_restic_check_passes, content, pack_bytes, prune,
 };
-use crate::backup::harness::cluster::{BackupCluster, bytes, eventually};
+use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually};
 use keepfs::backup::catalog::{Access, Catalog};
 use keepfs::backup::file_id::{FileId, FileKind};
 use keepfs::backup::model::credentials::Credentials;

@@ -1,7 +1,7 @@
 //! Pruning and garbage collection. They free space, and never delete data that a retained snapshot
 //! needs, despite concurrent writes and faults.
 
-use crate::backup::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
+use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
 use crate::support::cluster::quoted;
 use crate::support::needs::needs;
 use crate::support::{has_programs, shell};

@@ -1,7 +1,7 @@
 //! Recovery of snapshots that were pending deletion, deleted, or marked bad.
 
 use super::prune::{KEEP_LAST_ONE, NO_GRACE, lose_large_packs, prune};
-use crate::backup::harness::cluster::{BackupCluster, bytes, eventually};
+use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually};
 use keepfs::backup::catalog::{Catalog, NewSnapshot};
 use keepfs::backup::model::manifest::{Manifest, Note};
 use keepfs::backup::model::progress::ProgressTracker;

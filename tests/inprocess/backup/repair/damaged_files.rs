@@ -1,6 +1,6 @@
 //! Repair of repository files that are missing, truncated or corrupt, on one replica or on all.
 
-use crate::backup::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
+use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
 use keepfs::backup::file_id::FileId;
 use keepfs::cluster::streams::StreamStore;
 use std::fs;

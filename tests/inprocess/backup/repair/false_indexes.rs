@@ -1,8 +1,8 @@
 //! False indexes, placed in a repository by an attacker with the key and a replica's disk.
 
-use crate::backup::gc::prune::{NO_GRACE, prune};
-use crate::backup::harness::cluster::{BackupCluster, bytes, eventually};
-use crate::backup::restic::rest_server::{
+use crate::inprocess::backup::gc::prune::{NO_GRACE, prune};
+use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually};
+use crate::inprocess::backup::restic::rest_server::{
     master_key, run, seal, start_rest_server, unseal, verify,
 };
 use keepfs::backup::catalog::Catalog;

@@ -1,7 +1,9 @@
 //! Rebuilding the catalog in a new cluster that has only the backup disks of the old one.
 
-use crate::backup::harness::cluster::{bytes, eventually};
-use crate::backup::real_replicas::{Replica, free_addresses, read, register, start, write};
+use crate::inprocess::backup::harness::cluster::{bytes, eventually};
+use crate::inprocess::backup::real_replicas::{
+    Replica, free_addresses, read, register, start, write,
+};
 use keepfs::backup::catalog::{Catalog, NewSnapshot};
 use keepfs::backup::model::manifest::{Manifest, Note, State};
 use keepfs::backup::repair::rebuild::{Action, Step};

@@ -1,7 +1,7 @@
 //! The REST server with a recent restic, which `tests/run` installs in addition to Debian's.
 
 use super::rest_server::{start_rest_server, verify};
-use crate::backup::harness::cluster::bytes;
+use crate::inprocess::backup::harness::cluster::bytes;
 use crate::support::has_programs;
 use std::fs;
 use std::process::{Command, Output};

@@ -1,6 +1,6 @@
 //! The append-only REST server, to which stock restic backs up.
 
-use crate::backup::harness::cluster::{BackupCluster, bytes, eventually};
+use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually};
 use aes256ctr_poly1305aes::aead::AeadInPlace;
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Key, Nonce, Tag};
 use keepfs::backup::catalog::Catalog;

@@ -2,7 +2,7 @@
 //! `rustic_backend` 0.7 does: uploads are chunked, with no `Content-Length`.
 
 use super::rest_server::{connect, start_rest_server, verify};
-use crate::backup::harness::cluster::bytes;
+use crate::inprocess::backup::harness::cluster::bytes;
 use bytes::Bytes;
 use keepfs::backup::Login;
 use rustic_core::{

@@ -5,7 +5,7 @@ mod moto;
 pub(super) mod server;
 
 use super::fixture::{BackupFixture, SOON};
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{KEEPFS, can_mount, eventually, has_programs, shell};
 use base64::Engine;
 use keepfs::backup::file_id::FileId;
@@ -191,7 +191,7 @@ fn copies_reach_the_configured_url_past_objects_that_cannot_be_read() {
     let names = ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_PROXY_URL", "http_proxy"];
     let elsewhere = names.map(|name| (name, &*other.url.clone().leak()));
     let more = [("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true"), ("NO_PROXY", ""), ("no_proxy", "")];
-    let all = [LONG_TIMEOUTS, &settings(&server), &elsewhere, &more].concat();
+    let all = [&settings(&server)[..], &elsewhere, &more].concat();
     let runs = BackupFixture::on(Cluster::start_with(1, all.leak()));
     let snapshots =
         || server.state().objects.keys().filter(|it| it.contains("/snapshots/")).count();
@@ -215,7 +215,7 @@ fn a_sync_that_finds_objects_missing_is_repeated() {
         return;
     }
     let server = Server::start(None);
-    let all = [LONG_TIMEOUTS, &settings(&server)].concat();
+    let all = settings(&server).to_vec();
     let runs = BackupFixture::on(Cluster::start_with(1, all.leak()));
     let has = |part: &str| server.state().objects.keys().any(|key| key.contains(part));
 
@@ -260,7 +260,7 @@ fn locks_keep_their_mode_and_a_deleted_node_leaves_the_bucket() {
     }
     let server = Server::start(None);
     server.state().lock_rule = "<Contents/>".repeat(10_000);
-    let all = [LONG_TIMEOUTS, &settings(&server), &[("KEEPFS_GRACE", "2s")]].concat();
+    let all = [&settings(&server)[..], &[("KEEPFS_GRACE", "2s")]].concat();
     let runs = BackupFixture::on(Cluster::start_with(1, all.leak()));
 
     // The server answers `?object-lock` with a long listing.
@@ -288,7 +288,7 @@ fn credentials_that_cannot_see_object_locks_get_a_warning() {
     }
     let server = Server::start(None);
     server.state().hides_lock_rule = true;
-    let all = [LONG_TIMEOUTS, &settings(&server)].concat();
+    let all = settings(&server).to_vec();
     let runs = BackupFixture::on(Cluster::start_with(1, all.leak()));
 
     runs.sh("cp $s/one $a$n/backup");

@@ -1,9 +1,9 @@
 //! Tests of the off-site copy, against the S3 server `moto` on loopback.
 
-use crate::backup::fixture::{BackupFixture, SOON};
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::shell::{Background, background, try_sh};
 use crate::support::{can_mount, eventually, free_port, has_programs};
+use crate::system::backup::fixture::{BackupFixture, SOON};
 
 const LOGIN: &str = "export AWS_ACCESS_KEY_ID=me AWS_SECRET_ACCESS_KEY=secret
     s3() { curl -sSf --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 -u me:secret \
@@ -38,10 +38,7 @@ fn a_bucket_stores_a_copy_serves_repairs_and_is_repaired() {
         ("AWS_ACCESS_KEY_ID", "me"),
         ("AWS_SECRET_ACCESS_KEY", "secret"),
     ];
-    let runs = BackupFixture::on(Cluster::start_with(
-        3,
-        [LONG_TIMEOUTS, &bucket_settings].concat().leak(),
-    ));
+    let runs = BackupFixture::on(Cluster::start_with(3, bucket_settings.to_vec().leak()));
     let with_bucket = |script: &str| {
         format!(
             "{LOGIN}; u={url}; r=$u/keep/repository/$(s3 $u/keep/node/web); d=$s/../data
@@ -98,7 +95,7 @@ fn a_bucket_is_looked_after_without_new_snapshots() {
         ("AWS_ACCESS_KEY_ID", "me"),
         ("AWS_SECRET_ACCESS_KEY", "secret"),
     ];
-    let settings = [LONG_TIMEOUTS, &bucket_settings].concat().leak();
+    let settings = bucket_settings.to_vec().leak();
     let runs = BackupFixture::on(Cluster::start_with(1, settings));
     let with_bucket = |script: &str| {
         format!(

@@ -1,7 +1,7 @@
 //! Tests that what was confirmed comes back. Each scenario is a script beside this file.
 
-use crate::restarts::run_on;
 use crate::support::seeds;
+use crate::system::restarts::run_on;
 
 fn run(kind: &str, scenario: &str) {
     let seeds = || format!("SEEDS='0 {}'", seeds::of_commit());

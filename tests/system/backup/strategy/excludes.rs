@@ -1,6 +1,6 @@
 //! Tests of excludes, their preview in `keepfs backup check`, and skipping the cluster's key file.
 
-use crate::backup::fixture::BackupFixture;
+use crate::system::backup::fixture::BackupFixture;
 
 const RUN: &str = "$k backup run web --at $a";
 

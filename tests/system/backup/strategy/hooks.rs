@@ -1,7 +1,7 @@
 //! Tests of strategy settings: hook commands, compression and the number of copies.
 
-use crate::backup::fixture::BackupFixture;
 use crate::support::can_mount;
+use crate::system::backup::fixture::BackupFixture;
 
 /// B26: a failed `before` or `after` hook fails the job, and `after` also runs on failure or
 /// cancellation.

@@ -1,12 +1,12 @@
 //! Tests of realistic and malformed user input: strategies, host names, node names and tokens.
 
-use crate::backup::fixture::BackupFixture;
 use crate::support::can_mount;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
+use crate::system::backup::fixture::BackupFixture;
 
 /// Starts one replica. `$s.good` is a valid strategy, and `$s.bad` has an error in line 2.
 fn start() -> BackupFixture {
-    let runs = BackupFixture::on(Cluster::start_with(1, LONG_TIMEOUTS));
+    let runs = BackupFixture::on(Cluster::start(1));
     runs.sh(r#"printf 'path = %s\nkeep = daily 7\n' $s > $s.good
         printf 'path = %s\nperiod = 1d at 25:00\nkeep = last 1\n' $s > $s.bad"#);
     runs

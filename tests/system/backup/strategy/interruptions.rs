@@ -1,9 +1,9 @@
 //! Tests of runs whose daemon stops or crashes.
 
-use crate::backup::fixture::BackupFixture;
 use crate::support::can_mount;
 use crate::support::cluster::Cluster;
 use crate::support::guest::ObserverProcess;
+use crate::system::backup::fixture::BackupFixture;
 
 /// Starts an endless run on `host`. Its `after` hook appends `name` to a file in that host's mount.
 fn begin_run(runs: &BackupFixture, host: &str, name: &str) {

@@ -1,8 +1,8 @@
 //! Tests of backup sources that lose their data or are block devices.
 
-use crate::backup::fixture::BackupFixture;
 use crate::support::needs::needs;
 use crate::support::{detach, is_root};
+use crate::system::backup::fixture::BackupFixture;
 use std::path::PathBuf;
 
 const RUN: &str = "$k backup run web --at $a";

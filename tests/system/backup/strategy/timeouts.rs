@@ -1,8 +1,8 @@
 //! Tests of hanging commands, overdue backups and the environment of commands.
 
-use crate::backup::fixture::BackupFixture;
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_mount, has_programs};
+use crate::system::backup::fixture::BackupFixture;
 
 const RUN: &str = "$k backup run web --at $a";
 
@@ -58,8 +58,7 @@ fn commands_do_not_inherit_the_secrets_of_the_daemon() {
     }
     let variables =
         [("AWS_SECRET_ACCESS_KEY", "hidden"), ("KEEPFS_TOKEN", "hidden"), ("PGHOST", "db")];
-    let runs =
-        BackupFixture::on(Cluster::start_with(1, [LONG_TIMEOUTS, &variables].concat().leak()));
+    let runs = BackupFixture::on(Cluster::start_with(1, variables.to_vec().leak()));
     runs.sh(&format!("echo \"full command=env before='env > $s.env'\" > $a$n/strategy; {RUN}"));
     let inherited = runs.sh("cat $s.env $a$n/backup | grep -E '=hidden$|^PGHOST='");
     assert_eq!(inherited, "PGHOST=db\nPGHOST=db");

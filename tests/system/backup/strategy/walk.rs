@@ -1,8 +1,8 @@
 //! Tests of wildcards in `path`, exclude files, tagged directories and `one_file_system`.
 
 use super::sources::Mounted;
-use crate::backup::fixture::BackupFixture;
 use crate::support::is_root;
+use crate::system::backup::fixture::BackupFixture;
 
 const RUN: &str = "$k backup run web --at $a";
 

@@ -1,8 +1,8 @@
 //! Tests of the automatic backup of the tree.
 
-use crate::backup::fixture::{BackupFixture, SOON};
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_mount, eventually};
+use crate::system::backup::fixture::{BackupFixture, SOON};
 use std::fs;
 
 const NODE: &str = "/backup/node/.keepfs-tree";
@@ -32,8 +32,7 @@ fn the_tree_is_backed_up_when_it_has_changed() {
     if !can_mount() {
         return;
     }
-    let mut runs =
-        BackupFixture::on(Cluster::start_with(3, [LONG_TIMEOUTS, OFTEN].concat().leak()));
+    let mut runs = BackupFixture::on(Cluster::start_with(3, OFTEN));
     runs.until(&format!("test $(cat $a{NODE}/host) = a"));
     change_and_wait(&runs, "$a", "first-text");
     assert_eq!(runs.sh("ls $a/backup/node"), "web");

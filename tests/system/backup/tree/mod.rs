@@ -4,7 +4,7 @@ mod automatic;
 mod recovery;
 
 use super::fixture::{BackupFixture, LIST};
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::shell::Background;
 use crate::support::{KEEPFS, free_address};
 use std::path::Path;
@@ -78,7 +78,7 @@ fn a_saved_tree_is_restored_into_a_running_cluster() {
 fn a_saved_tree_starts_a_new_cluster_unless_it_is_damaged() {
     let Some(runs) = BackupFixture::single_replica() else { return };
     let _user = fill(&runs);
-    let mut new = Cluster::prepare(Path::new(KEEPFS), vec![(free_address(), None)], LONG_TIMEOUTS);
+    let mut new = Cluster::prepare(Path::new(KEEPFS), vec![(free_address(), None)], &[]);
     let (data, mount) = (new.replicas[0].data.clone(), new.path(0, ""));
     let (data, mount) = (data.display(), mount.display());
     runs.sh("$k tree save $s.all --at $a; head -c -1 $s.all > $s.cut

@@ -1,9 +1,9 @@
 //! Tests of the recovery from the loss of every replica: by one command, and by the manual steps.
 
-use crate::backup::fixture::{BackupFixture, SOON};
-use crate::backup::s3::{self, server::Server};
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS, Settings, quoted};
+use crate::support::cluster::{Cluster, Settings, quoted};
 use crate::support::{KEEPFS, can_mount, eventually, free_address};
+use crate::system::backup::fixture::{BackupFixture, SOON};
+use crate::system::backup::s3::{self, server::Server};
 use std::fs;
 use std::path::Path;
 
@@ -27,7 +27,7 @@ const SHOW: &str = r#"
 
 /// Returns the settings of a cluster that saves its tree often, and has `bucket`.
 fn settings(bucket: &Server) -> Settings {
-    [LONG_TIMEOUTS, OFTEN, &s3::settings(bucket)].concat().leak()
+    [OFTEN, &s3::settings(bucket)].concat().leak()
 }
 
 fn fencing_token(cluster: &BackupFixture) -> u64 {
@@ -163,7 +163,7 @@ fn one_command_recovers_from_a_disk() {
     let disk = old.cluster.replicas[0].data.display().to_string();
 
     for source in [disk.clone(), format!("{disk}/backup/repository")] {
-        let mut new = blank(LONG_TIMEOUTS);
+        let mut new = blank(&[]);
         new.sh(&recover(&new, &format!("--from {source}")));
         start(&mut new);
         assert_eq!(new.sh(SHOW), shown);
@@ -179,7 +179,7 @@ fn one_command_recovers_from_a_disk() {
         assert!(token > before + 10_000, "the lost replicas may have gone on");
     }
 
-    let mut new = blank(LONG_TIMEOUTS);
+    let mut new = blank(&[]);
     let from = format!("--from {disk}");
     new.sh("umask 077; $k key > $s.key; mkdir $s");
     new.fails(&format!("$k recover {from} --key $s.key $s.new"), "this key opens none");
@@ -266,7 +266,7 @@ fn the_manual_steps_have_the_same_guards() {
 
     // The bucket now has the trees of two clusters, and the next recovery takes the right one.
     wait_for_manifest(&bucket, &own_tree);
-    let mut next = blank(LONG_TIMEOUTS);
+    let mut next = blank(&[]);
     let report = next.try_sh(&recover(&next, &format!("--from {}/b", bucket.url)));
     assert!(report.out.contains("root squashed"), "{report:#?}");
     start(&mut next);
@@ -285,7 +285,7 @@ fn a_manual_recovery_fails_if_data_is_missing() {
     let web = String::from_utf8(objects["node/web"].clone()).unwrap();
     let packs = format!("repository/{}/data/", web.trim());
 
-    let settings = [LONG_TIMEOUTS, &[("KEEPFS_TREE_BACKUP", "1s")]].concat().leak();
+    let settings = &[("KEEPFS_TREE_BACKUP", "1s")];
     let new = BackupFixture { cluster: Cluster::start_with(1, settings) };
     new.until(&format!(
         "ls {}/backup/repository/*/manifests/*@*",

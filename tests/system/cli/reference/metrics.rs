@@ -1,7 +1,7 @@
 //! Generates `docs/reference/metrics.md` from the metrics of a running replica and observer.
 
 use super::{assert_current, table};
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
+use crate::support::cluster::Cluster;
 use crate::support::{can_mount, eventually, free_address};
 use std::fs;
 use std::time::Duration;
@@ -92,7 +92,7 @@ fn the_page_is_current() {
     if !can_mount() {
         return;
     }
-    let mut cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let mut cluster = Cluster::start(1);
     cluster.add_observer(None, vec![format!("--zookeeper={}", free_address())]);
     let backup = "mkdir $a/backup/node/db; echo dump > $a/backup/node/db/backup";
     let ran = cluster.try_sh(backup, SOON);

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The command that rewrites the pages.
-const UPDATE: &str = "KEEPFS_UPDATE_DOCS=1 cargo test --test system cli::reference";
+const UPDATE: &str = "KEEPFS_UPDATE_DOCS=1 cargo test --test clusters cli::reference";
 const LINE_COLUMNS: usize = 100;
 
 /// Fails unless the page `name` consists of `body`. With `KEEPFS_UPDATE_DOCS`, writes it instead.

@@ -1,7 +1,7 @@
 //! Tests of what `keepfs undo` takes for one command, and of what it leaves alone.
 
 use super::history::{can_run, sh};
-use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
+use crate::support::cluster::{Cluster, quoted};
 use crate::support::guest::token;
 use crate::support::has_programs;
 
@@ -13,7 +13,7 @@ fn one_undo_reverts_each_everyday_mistake() {
         return;
     }
 
-    let cluster = Cluster::start_with(1, LONG_TIMEOUTS);
+    let cluster = Cluster::start(1);
     let state = quoted(&cluster.dir.path().join("state"));
     let remote = format!("remote=\"--cluster {} --state \"{state}", token(&cluster, 0));
     sh(&cluster, &format!("{remote}\n{}", include_str!("mistakes.sh")));
@@ -26,6 +26,6 @@ fn an_undo_spares_other_changes_locks_and_jobs_and_refuses_half_a_command() {
         return;
     }
 
-    let settings = [LONG_TIMEOUTS, &[("KEEPFS_HISTORY_SIZE", "8MiB")]].concat().leak();
+    let settings = &[("KEEPFS_HISTORY_SIZE", "8MiB")];
     sh(&Cluster::start_with(1, settings), include_str!("safety.sh"));
 }

@@ -11,10 +11,6 @@ mod monitoring;
 mod package;
 mod releases;
 mod restarts;
-#[path = "../support/runner/mod.rs"]
-mod runner;
 mod runner_checks;
-#[path = "../support/mod.rs"]
-mod support;
 mod systemd;
 mod zookeeper;

@@ -13,12 +13,8 @@ mod command_line;
 mod golden;
 mod lists;
 mod outputs;
-#[path = "../support/runner/mod.rs"]
-mod runner;
 mod services;
 mod settings;
 mod shapes;
-#[path = "../support/mod.rs"]
-mod support;
 mod variants;
 mod version;

@@ -90,22 +90,18 @@ mod faults;
 mod history;
 mod options;
 mod run;
-#[path = "../support/runner/mod.rs"]
-mod runner;
 mod summary;
-#[path = "../support/mod.rs"]
-mod support;
 mod testbed;
 mod workloads;
 
+use crate::support::disk::can_make_disks;
+use crate::support::needs::announce;
+use crate::support::zookeeper::has_kazoo;
+use crate::support::{can_make_namespaces, can_mount, has_programs};
 use history::History;
 use options::Options;
 use std::fs;
 use std::path::Path;
-use support::disk::can_make_disks;
-use support::needs::announce;
-use support::zookeeper::has_kazoo;
-use support::{can_make_namespaces, can_mount, has_programs};
 
 /// How many violations a failure prints. The file `violations` has all of them.
 const PRINTED_VIOLATIONS: usize = 20;
@@ -132,7 +128,7 @@ fn promises_hold_under_faults() {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     fs::create_dir_all(&directory).unwrap();
     announce(&format!("the history and the logs go to {}", directory.display()));
-    support::seeds::run(options.seed, |seed| {
+    crate::support::seeds::run(options.seed, |seed| {
         run::run(&options, &directory);
         check(&directory, &format!("seed {seed}: "));
     });

@@ -7,8 +7,4 @@ mod lock_threads;
 mod on_observers;
 mod on_replicas;
 mod posix;
-#[path = "../support/runner/mod.rs"]
-mod runner;
 mod space;
-#[path = "../support/mod.rs"]
-mod support;

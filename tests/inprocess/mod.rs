@@ -5,14 +5,10 @@ mod cluster;
 mod disk;
 mod mount;
 mod peers;
-#[path = "../support/runner/mod.rs"]
-mod runner;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::time::{Duration, Instant};
 
-/// Polls until `condition` is true, more often than [`support::eventually`]. Panics with
+/// Polls until `condition` is true, more often than [`crate::support::eventually`]. Panics with
 /// `description` after a minute.
 fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
