@@ -2,24 +2,24 @@
 
 /// Defines [`Verb`] from each variant and its name. The names are released, and cannot change.
 macro_rules! verbs {
-    ($($variant:ident = $name:literal,)*) => {
+    ($($(#[$condition:meta])? $variant:ident = $name:literal,)*) => {
         /// The kind of an admin request.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Verb {
-            $($variant,)*
+            $($(#[$condition])? $variant,)*
         }
 
         impl Verb {
             pub(super) fn name(self) -> &'static str {
                 match self {
-                    $(Verb::$variant => $name,)*
+                    $($(#[$condition])? Verb::$variant => $name,)*
                 }
             }
 
             /// Returns `None` for a verb of another version.
             pub(super) fn named(name: &str) -> Option<Verb> {
                 match name {
-                    $($name => Some(Verb::$variant),)*
+                    $($(#[$condition])? $name => Some(Verb::$variant),)*
                     _ => None,
                 }
             }
@@ -55,6 +55,8 @@ verbs! {
     BackupStatus = "backup.status",
     BackupUnlock = "backup.unlock",
     BackupVerify = "backup.verify",
+    #[cfg(feature = "testing")]
+    CatchUp = "testing.catch_up",
     ConsoleRevoke = "console.revoke",
     ExportActivity = "export.activity",
     ExportZookeeper = "export.zookeeper",

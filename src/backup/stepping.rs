@@ -1,5 +1,4 @@
-//! Lets tests run and pause the rounds of the reconciler and the sweeper, and keep a catalog in
-//! memory.
+//! Lets tests run and pause the background work, and keep a catalog in memory.
 
 use super::Backup;
 use super::catalog::TreeCatalog;
@@ -24,6 +23,15 @@ impl Backup {
 
         reconciler.round();
         sweeper.round();
+        Ok(())
+    }
+
+    /// Passes a read barrier. Then runs the rounds, and lets the scheduler publish their results.
+    pub(crate) fn catch_up(&self) -> Result<(), Error> {
+        self.catalog.now()?;
+        self.run_rounds(Duration::ZERO)?;
+
+        self.runs.iter().for_each(|runs| runs.tick());
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use crate::mount::read_lease::{Read, Scope};
 use crate::mount::uncached::Needs;
 use crate::mount::{Caller, Mount, ops};
 use crate::tree::Ino;
+use crate::util::test_points::Point;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo,
     IoctlFlags, KernelConfig, LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier,
@@ -211,6 +212,7 @@ impl Filesystem for Adapter {
         reply: ReplyCreate,
     ) {
         self.0.create(self.caller(req), self.admit(parent), name.as_bytes(), mode, flags, reply);
+        Point::CreateDispatched.reach();
     }
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         if self.0.inotify.is_helper(req.pid()) {
@@ -266,6 +268,7 @@ impl Filesystem for Adapter {
     ) {
         let args = ops::WriteArgs { offset, data, write_flags, flags: flags.0 };
         self.0.write(self.caller(req), self.admit(ino), fh.into(), args, reply);
+        Point::WriteDispatched.reach();
     }
     fn flush(
         &self,

@@ -21,6 +21,7 @@ pub(crate) mod size;
 pub(crate) mod splitmix;
 pub mod statvfs;
 pub(crate) mod terminal;
+pub(crate) mod test_points;
 pub(crate) mod threads;
 pub(crate) mod units;
 pub(crate) mod wake_batch;

@@ -6,7 +6,6 @@ use crate::support::shell::try_sh;
 use crate::support::{KEEPFS, can_mount};
 use keepfs::cluster::{Cluster as _, Failure};
 use keepfs::tree::{Command, Create, Name, NewNode};
-use std::fs;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -109,8 +108,7 @@ fn m7_limits_are_reported_and_can_be_raised() {
     assert_eq!([pick("file_bytes"), pick("tree_bytes"), pick("inodes")], [4 << 20, 4 << 20, 2000]);
     let printed = cluster.sh(&format!("{limits} --json"));
     assert_eq!(serde_json::from_str::<serde_json::Value>(&printed).unwrap()["inodes"], 2000);
-    cluster.replicas[0].wait_for_log("keepfs limits --file-size");
-    let log = fs::read_to_string(cluster.replicas[0].log()).unwrap();
+    let log = cluster.replicas[0].current_log();
     assert_eq!(
         log.matches("keepfs limits --file-size").count(),
         1,

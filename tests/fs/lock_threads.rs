@@ -77,10 +77,12 @@ fn threads_with_queued_lock_requests_can_be_killed() {
         "
 own = opened(here)
 signal_followers(signal.SIGSTOP)
+asked, tell = os.pipe()
 if not (child := os.fork()):
     for byte in range(8): in_thread(fcntl.lockf, own, fcntl.LOCK_EX, 1, 2 * byte)
+    os.write(tell, b'x')
     time.sleep(100)
-time.sleep(1.5)
+os.read(asked, 1)
 os.kill(child, signal.SIGKILL)
 killed = time.monotonic()
 os.wait()

@@ -120,6 +120,8 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::BackupRun => backup::run(request),
         Verb::BackupStatus => backup::status(request),
         Verb::BackupUnlock => keys::unlock(request),
+        #[cfg(feature = "testing")]
+        Verb::CatchUp => status::catch_up(request),
         Verb::ConsoleRevoke => token::revoke_login(request),
         Verb::ExportActivity => export::activity(request),
         Verb::FollowReadiness => cut_over::readiness(request),

@@ -13,3 +13,13 @@ pub fn status(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 pub fn has_quorum(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     to_json(request.node.status().quorum)
 }
+
+/// Returns when this replica has applied all that was committed, its background work has seen that,
+/// and its log is written. It does not wait for a backup run.
+#[cfg(feature = "testing")]
+pub fn catch_up(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    request.backup.catch_up()?;
+    request.node.refresh_health();
+    log::logger().flush();
+    Ok(Value::Null)
+}

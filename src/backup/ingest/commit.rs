@@ -24,6 +24,7 @@ use crate::backup::transfer::peers::{PeerRequest, Peers};
 use crate::backup::transfer::placement::{Placement, Placer};
 use crate::backup::transfer::receipt::Receipt;
 use crate::error::Error;
+use crate::util::test_points::Point;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use jiff::Timestamp;
@@ -153,6 +154,7 @@ impl SnapshotCommit {
         let SnapshotCommit { catalog, peers, node, repository, placement, replication, .. } = self;
         let (kind, id) = (FileKind::Snapshot, archived.id);
         repository.store.write(kind, id, &[&archived.snapshot])?;
+        Point::SnapshotWritten.reach();
         let mut added = std::mem::take(&mut *self.added.files.lock());
         added.insert(RepositoryFile { kind, id, size: archived.snapshot.len() as u64 });
         // Include every added file, so that a peer's indexes never list a pack that it lacks.
@@ -204,7 +206,9 @@ impl SnapshotCommit {
             manifest.state = State::Suspect;
         }
         manifest.want(placement.wanted);
+        Point::SnapshotCopied.reach();
         record(&*catalog, &repository, &manifest)?;
+        Point::SnapshotRecorded.reach();
 
         Recorded::store_on_holders(&*catalog, &peers, &repository, &manifest, self.straggler)?;
         Ok(manifest)

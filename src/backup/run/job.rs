@@ -19,6 +19,7 @@ use crate::backup::strategy::Kind;
 use crate::backup::strategy::task::Task;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
+use crate::util::test_points::Point;
 use crate::util::threads::Shutdown;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -90,11 +91,13 @@ impl Job {
         }
 
         self.record_after_hook(task)?;
+        Point::RunBegun.reach();
         let deadline = Deadline::after(task.timeouts.run);
         let stored = self.hook(task, &strategy.before, &[]).and_then(|()| {
             let (job, task) = (self.clone(), task.clone());
             deadline.run(&progress.tally, move || job.store(&task))
         });
+        Point::RunStored.reach();
         let name = stored.as_ref().map_or("", |outcome| &outcome.name);
         let after = self.run_after_hook(task, name);
         let after = after.inspect_err(|error| log::error!("backup of {}: {error}", node.name));

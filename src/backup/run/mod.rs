@@ -185,6 +185,14 @@ impl Runs {
         })
     }
 
+    /// Waits until the scheduler has handled all earlier messages, and has ticked.
+    #[cfg(feature = "testing")]
+    pub(super) fn tick(&self) {
+        let (done, ticked) = unbounded();
+        let _ = self.sender.send(Message::Tick(done));
+        let _ = ticked.recv();
+    }
+
     /// Starts the `after` hooks that an earlier process has left. Local runs wait for them.
     pub(super) fn start_abandoned_hooks(&self) -> Result<(), Error> {
         let hooks = self.after_hooks.clone();

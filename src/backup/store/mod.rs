@@ -36,6 +36,7 @@ use super::io::direct_io;
 use super::io::throttle::Throttle;
 use super::metrics::Metrics;
 use crate::error::Error;
+use crate::util::test_points::Point;
 use crate::util::{disk_reserve, fsync};
 use grace::GraceTimers;
 use ledger::{FileKey, Ledger};
@@ -215,7 +216,9 @@ impl Store {
         let mut allocation = disk_reserve::Allocation::begin();
         self.put(kind, id, SpaceNeed::of(kind, length), &mut |file| {
             allocation.finish(file, length);
-            parts.iter().try_for_each(|part| file.write_all(part))
+            parts.iter().try_for_each(|part| file.write_all(part))?;
+            Point::FileStaged.reach();
+            Ok(())
         })
     }
 

@@ -26,6 +26,10 @@ const AMPLE_BYTES: u64 = 20 << 30;
 pub(crate) trait HealthSource: Send + Sync {
     /// Returns the latest findings, without waiting for a disk, a mount or the network.
     fn health(&self) -> Health;
+
+    /// Renews the findings ahead of their interval.
+    #[cfg(feature = "testing")]
+    fn renew(&self);
 }
 
 /// What one host knows. An observer knows nothing of the replicas' disks and mounts.

@@ -78,6 +78,12 @@ impl HostMetrics {
         *self.health.lock() = Some(source);
     }
 
+    #[cfg(feature = "testing")]
+    pub(crate) fn refresh_health(&self) {
+        let source = self.health.lock().as_ref().and_then(Weak::upgrade);
+        source.iter().for_each(|source| source.renew());
+    }
+
     /// Returns the activity of a host without a log.
     pub fn activity(&self, round_trips: BTreeMap<ReplicaId, Duration>) -> Activity {
         let source = self.health.lock().as_ref().and_then(Weak::upgrade);

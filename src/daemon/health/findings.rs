@@ -119,6 +119,11 @@ impl Findings {
 }
 
 impl HealthSource for Findings {
+    #[cfg(feature = "testing")]
+    fn renew(&self) {
+        self.refresh();
+    }
+
     fn health(&self) -> Health {
         let mut health = self.scan.lock().health.clone();
         health.is_own_mount_lost = self.lost_mount().is_some();

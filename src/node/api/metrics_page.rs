@@ -16,6 +16,11 @@ impl Node {
     pub(crate) fn set_health_source(&self, source: Weak<dyn HealthSource>) {
         self.shared().published.metrics.host.set_health_source(source);
     }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn refresh_health(&self) {
+        self.shared().published.metrics.host.refresh_health();
+    }
 }
 
 pub fn activity(shared: &Shared) -> Activity {

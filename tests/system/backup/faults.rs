@@ -3,9 +3,11 @@
 
 use super::fixture::BackupFixture;
 use super::monitoring::peak_memory;
+use crate::support::cluster::Cluster;
+use crate::support::stepping::with_points;
 use crate::support::{can_mount, detach, has_programs};
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const VERIFY_ALL: &str = r#"$k backup list --json --at $b | jq -r '.[] | select(.state == "complete").snapshot' |
     while read -r name; do $k backup verify web@$name --at $b; done"#;
@@ -16,20 +18,23 @@ fn an_owner_is_killed_at_every_stage() {
     if !can_mount() {
         return;
     }
-    const STAGES: u32 = 8;
-    let mut runs = BackupFixture::start();
+    let mut runs = BackupFixture::on(Cluster::start_with(3, with_points()));
     let run = "head -c 4000000 /dev/urandom > $s/large; echo full > $a$n/run";
     runs.sh(&format!("echo full path=$s > $a$n/strategy; {run}"));
-    let began = Instant::now();
-    runs.sh(run);
-    let job_duration = began.elapsed();
-    for stage in 1..=STAGES {
+
+    for (point, added) in [
+        ("RunBegun", 0),
+        ("FileStaged", 0),
+        ("SnapshotWritten", 0),
+        ("SnapshotCopied", 0),
+        ("SnapshotRecorded", 1),
+        ("RunStored", 1),
+    ] {
         runs.until("$k member transfer b --at $b");
         let before = runs.snapshots();
-        let _request = runs.cluster.background(&runs.script(run));
-        std::thread::sleep(job_duration * stage / STAGES);
-        runs.cluster.replicas[0].kill();
-        assert!(runs.snapshots() >= before);
+        runs.cluster.crash_at(0, point, &runs.script(run));
+
+        assert_eq!(runs.snapshots(), before + added, "{point}");
         runs.sh(VERIFY_ALL);
         runs.cluster.run(&[0]);
         runs.cluster.wait_ready();

@@ -82,6 +82,12 @@ impl BackupFixture {
         ran.out.trim_end().to_owned()
     }
 
+    /// Runs a script once the background work of all replicas has seen the earlier changes.
+    pub fn when_caught_up(&self, script: &str) -> String {
+        self.cluster.catch_up();
+        self.sh(script)
+    }
+
     pub fn try_sh(&self, script: &str) -> ScriptResult {
         self.cluster.try_sh(&self.script(script), SOON)
     }

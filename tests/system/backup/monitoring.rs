@@ -26,7 +26,7 @@ fn progress_is_shown_only_on_a_terminal() {
         ("rebuild-catalog", "of [0-9] snapshots, .* left"),
     ] {
         if subcommand == "rebuild-catalog" {
-            runs.until("ls $s/../data/a/backup/node/web/manifests/*@*");
+            runs.when_caught_up("ls $s/../data/a/backup/node/web/manifests/*@*");
         }
         runs.sh(&format!(
             r#"TERM=xterm script -qefc "stty cols 200 rows 20; $k backup --at $a {subcommand}" $s.screen

@@ -61,7 +61,7 @@ fn a_paused_node_runs_only_on_request() {
     runs.sh("$k backup resume web --at $a; test ! -e $a$n/paused");
     runs.until("test $(ls $a$n/snapshots | wc -l) = 2 && grep -x 'state = ok' $a$n/status");
     runs.sh("echo disk swap > $a$n/paused");
-    runs.until("grep -x 'paused = disk swap' $a$n/status");
+    runs.when_caught_up("grep -x 'paused = disk swap' $a$n/status");
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn an_incomplete_copy_is_suspect() {
         runs.fails(elsewhere, "busy");
     }
     runs.fails("ln $a$n/backup/half $a/out", "cross-device");
-    runs.sh("python3 -c \"import os; os.mknod('$a$n/backup/unopened')\"; sleep 1");
+    runs.sh("python3 -c \"import os; os.mknod('$a$n/backup/unopened')\"");
     runs.cluster.replicas[0].kill();
     drop(writer);
     runs.cluster.run(&[0]);

@@ -14,7 +14,7 @@ fn wait_for_problem(runs: &BackupFixture, pattern: &str) {
 }
 
 fn wait_until_healthy(runs: &BackupFixture) {
-    runs.until("$k backup status --at $a && grep -x 'state = ok' $a$n/status");
+    runs.when_caught_up("$k backup status --at $a && grep -x 'state = ok' $a$n/status");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_drill_with_nothing_to_read_fails_and_is_not_remembered() {
     runs.sh("echo full path=$s > $a$n/strategy");
     runs.fails("echo yes > $a$n/drill", "Input/output error");
     runs.sh("echo full > $a$n/run");
-    runs.until("grep 'last good = 2' $a$n/status");
+    runs.when_caught_up("grep 'last good = 2' $a$n/status");
     wait_until_healthy(&runs);
 }
 
@@ -109,7 +109,7 @@ fn a_path_that_is_hidden_or_emptied_fails_its_run_and_costs_no_snapshot() {
     runs.sh(&format!("echo full path=$s path=$s/current > $a$n/strategy; {run} && {run}"));
     // A further line could still give the task a name.
     runs.sh("echo full path=$s path=$s/current exclude=x >> $a$n/strategy");
-    runs.until("grep 'the same source' $a$n/status");
+    runs.when_caught_up("grep 'the same source' $a$n/status");
     runs.fails("echo full path=$s/one >> $a$n/strategy", "Invalid argument");
     runs.sh(&format!(
         "echo full path=$s/sub path=$s/one path=$s.disk/db keep='last\\ 1' > $a$n/strategy; {run}"

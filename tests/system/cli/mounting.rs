@@ -189,7 +189,7 @@ fn p3_mounts_are_added_and_removed_while_the_daemon_runs() {
     eventually("the mount's session is closed", SOON, || !has_session());
     // Even an immediate remount gets a new session.
     hosts.sh("for n in 1 2 3 4 5; do $mount $source $m; flock $m/f true; umount $m; done");
-    let log = fs::read_to_string(hosts.cluster.replicas[0].log()).unwrap();
+    let log = hosts.cluster.replicas[0].current_log();
     assert!(!log.contains("is lost"), "{log}");
     let invalid_mounts = [
         ("$mount $source $a", "mounted here already"),

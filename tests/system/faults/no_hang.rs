@@ -259,7 +259,7 @@ fn when_the_leader_is_paused_the_others_keep_serving() {
         assert_eq!(ran.code, Some(0), "{change}: {ran:#?}");
     }
     assert!(workload.outcomes.iter().all(|outcome| !outcome.exists()), "an operation failed");
-    let log = std::fs::read_to_string(cluster.replicas[other].log()).unwrap();
+    let log = cluster.replicas[other].current_log();
     let leader_message =
         |replica: &support::cluster::Replica| format!("replica {} leads", replica.name);
     assert!(

@@ -2,7 +2,8 @@
 
 use crate::support::cluster::{Cluster, op_timeout};
 use crate::support::network::Network;
-use crate::support::{can_make_namespaces, can_mount, eventually};
+use crate::support::stepping::with_points;
+use crate::support::{KEEPFS, can_make_namespaces, can_mount, eventually};
 use serde_json::Value;
 use std::fs;
 use std::time::Duration;
@@ -110,7 +111,7 @@ fn writes_of_a_paused_and_partitioned_holder_fail_and_never_apply() {
     }
     let soon = Duration::from_secs(60);
     let network = Network::new(3);
-    let cluster = Cluster::at(network.addresses());
+    let cluster = Cluster::of(KEEPFS.as_ref(), network.addresses(), with_points());
     let cut = (cluster.leader(0) + 1) % 3;
     let (host, other) = (&cluster.replicas[cut], cluster.replicas[(cut + 1) % 3].name);
     let marker = |file: &str, stage: &str| cluster.dir.path().join(format!("{file}.{stage}"));
@@ -133,9 +134,9 @@ fn writes_of_a_paused_and_partitioned_holder_fail_and_never_apply() {
     });
 
     network.cut(cut);
-    write("sent");
-    std::thread::sleep(Duration::from_millis(200));
+    let paused = host.pause_at("WriteDispatched", || write("sent"));
     host.signal(libc::SIGSTOP);
+    drop(paused);
     succeeds(&format!("grep -q '^State:.T' /proc/{}/task/*/status", host.pid()));
     write("queued");
     for file in files {

@@ -17,7 +17,7 @@ mount -t tmpfs -o mode=755 none /run
 mount -t tmpfs -o mode=755 none "$work"
 mkdir "$work/bin" && touch "$work/bin/keepfs" && mount --bind "$1" "$work/bin/keepfs"
 cd "$work"
-export PATH=$work/bin:$PATH LC_ALL=C work
+export PATH=$work/bin:$PATH LC_ALL=C TEST_POINTS=$work work
 declare -A pid port=([h]=7001 [o]=7002 [p]=7003)
 
 trap 'echo "failed at ${BASH_SOURCE##*/}:$LINENO" >&2' ERR
@@ -67,6 +67,15 @@ is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && touch 
 start() { launch h --persistent-mount "$@"; soon is_ready h; }
 stop() { kill "${pid[h]}"; wait "${pid[h]}"; }
 crash() { kill -9 "${pid[h]}"; wait "${pid[h]}" 2>/dev/null || :; }
+# Arms point $1 of src/util/test_points.rs with action $2.
+arm() { touch "$work/${pid[h]}.$1.$2"; }
+# Runs a command, and waits until it has made the daemon crash at point $1.
+crash_at() {
+    arm "$1" crash
+    "${@:2}"
+    soon test ! -e "$work/${pid[h]}.$1.crash"
+    wait "${pid[h]}" 2>/dev/null || :
+}
 restart() { stop; start "$@"; }
 # Sends signal $1 to the daemons of all other hosts.
 signal_others() { kill "-$1" "${pid[o]}" ${pid[p]-}; }
@@ -91,5 +100,6 @@ else
 fi
 start
 soon is_ready o
+release=${RELEASE-}
 unset RELEASE
 . "$here/$scenario.sh"

@@ -92,6 +92,9 @@ pub enum Message {
         rejection: Option<Rejection>,
         done: StreamDone<()>,
     },
+    /// A test waits for a tick.
+    #[cfg(feature = "testing")]
+    Tick(Sender<()>),
     Stop,
 }
 
@@ -227,6 +230,11 @@ impl Scheduler {
     fn handle(&mut self, message: Message) {
         match message {
             Message::Changed | Message::Stop => {}
+            #[cfg(feature = "testing")]
+            Message::Tick(done) => {
+                self.tick();
+                let _ = done.send(());
+            }
             Message::CaughtUp(true) => self.has_caught_up = true,
             Message::CaughtUp(false) => self.retry_barrier_at = Some(Instant::now() + TICK_MIN),
             Message::Request { node, file, argument, done } => {

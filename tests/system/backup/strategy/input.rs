@@ -106,7 +106,7 @@ fn control_characters_in_names_are_escaped() {
         for verb in list status matrix check; do $k backup $verb --at $a || true; done
         cat $s.seen "$node"/{status,run} $a/.keepfs/status $a/backup/{alarms,matrix,strategy/.errors}"#,
     );
-    for text in [output, std::fs::read_to_string(runs.cluster.replicas[0].log()).unwrap()] {
+    for text in [output, runs.cluster.replicas[0].current_log()] {
         assert!(text.contains(r"x\033[31m\rFORGED\nFORGED"), "{text}");
         assert!(!text.contains(['\x1b', '\r']) && !text.contains("\nFORGED"), "{text}");
     }

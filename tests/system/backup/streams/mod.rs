@@ -193,12 +193,12 @@ fn a_stream_is_tracked_through_bind_mounts_and_mount_namespaces() {
 fn an_interrupted_stream_leaves_no_snapshot() {
     let Some(streams) = Streams::start() else { return };
     for signal in ["INT", "TERM", "KILL"] {
-        let kill_command =
-            format!("timeout -s {signal} 0.5 bash -c 'cat $f; exec sleep 20' > $B || true");
+        let kill_command = format!("bash -c 'cat $f; kill -{signal} $$; sleep 20' > $B || true");
         streams.expect_no_snapshot(&kill_command);
         // Repeat the signal, because a child that the shell has just forked drops a SIGINT.
         let kill_writer = format!(
-            "(while :; do cat $f; done) > $B & p=$!; sleep 0.3
+            "(while :; do cat $f; : > $f.{signal}; done) > $B & p=$!
+             until test -e $f.{signal}; do sleep 0.05; done
              while kill -{signal} $p $(cat /proc/$p/task/$p/children); do sleep 0.1; done
              wait $p || true"
         );

@@ -51,7 +51,7 @@ fn a_producer_that_fails_makes_a_snapshot_suspect() {
     for (script, expected) in [
         (format!("{fails} | cat | cat | cat | cat > $B"), "failed with exit code 3"),
         (format!("gzip < <{fails} > $B"), "failed with exit code 3"),
-        ("(cat $f; sleep 0.5; kill -9 $BASHPID) | gzip > $B".into(), "was killed by signal 9"),
+        ("(cat $f; kill -9 $BASHPID) | gzip > $B".into(), "was killed by signal 9"),
         ("{ sh -c 'echo part; exit 4'; echo rest; } > $B".into(), "sh (process "),
         ("tar c -C /etc passwd group | head -c 1000 > $B".into(), "the tar stream is truncated"),
         ("gzip < /dev/null > $B".into(), "holds no data"),
