@@ -84,8 +84,8 @@ impl Mount {
         fh: Option<u64>,
         reply: ReplyAttr,
     ) {
-        if is_virtual(ino) {
-            return reply.error(Errno::EPERM);
+        if let Err(errno) = self.check_settable(caller, ino, &args) {
+            return reply.error(errno);
         }
         let Some(current) = self.core.cluster.tree().attributes(ino) else {
             return self.setattr_unlinked(ino, &args.to_set(false), reply);
@@ -145,6 +145,16 @@ impl Mount {
             }
             proceed(Ok(()));
         });
+    }
+
+    /// Fails for a virtual inode, and for a `touch` of another process's ticket.
+    fn check_settable(&self, caller: Caller, ino: Ino, args: &SetattrArgs) -> Result<(), Errno> {
+        if is_virtual(ino) {
+            return Err(Errno::EPERM);
+        }
+
+        let is_touch = args.size.is_none() && args.atime.or(args.mtime).is_some();
+        if is_touch { self.tickets.check_set_times(caller, ino) } else { Ok(()) }
     }
 
     /// Returns whether the calling thread has the inode open for writing.

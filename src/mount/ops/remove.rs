@@ -13,6 +13,10 @@ impl Mount {
         if self.is_protected_name(parent, name) {
             return reply.error(Errno::EPERM);
         }
+        if let Err(errno) = self.tickets.check_unlink(caller, parent, name) {
+            return reply.error(errno);
+        }
+
         let command = Command::Unlink { parent, name: name.into() };
         self.submit_with_dir_locks(caller, [parent, parent], command, None, reply);
     }

@@ -8,6 +8,7 @@
 //! caller's own ticket (even if earlier tickets have the same name), and sends an OPEN, which may
 //! wait. `PendingOpens` tracks the ticket in between.
 
+mod contenders;
 mod enqueue;
 mod flocks;
 mod pending_opens;
@@ -29,6 +30,7 @@ use crate::tree::{
     Attributes, Command, Create, Ino, LockView, Name, NewNode, Refusal, Role, SessionId,
     TicketInfo, Zxid,
 };
+use crate::util::test_points::Point;
 use flocks::{Flock, Flocks, TicketRef};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyCreate, ReplyOpen};
 use parking_lot::Mutex;
@@ -287,6 +289,7 @@ impl Tickets {
             Ok((TicketRef { session, ticket }, _)) => {
                 this.expect_opener(session, ticket, opener);
                 reply.error(Errno::ESTALE);
+                Point::TicketQueued.reach();
             }
             Err(failure) => reply.error(request.errno_of(failure)),
         });
@@ -430,6 +433,7 @@ impl Tickets {
             ticket: Some(TicketRef { session: view.session, ticket }),
         };
         self.flocks.insert(handle.fh, flock);
+        Point::TicketGranted.reach();
 
         if reply.is_create() {
             self.core.cache.inodes.count_lookup(ticket);
