@@ -193,6 +193,7 @@ impl Mount {
     pub(super) fn restore_files(&self, files: SavedFiles) {
         let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
         self.core.handles.restore(files.handles, commands);
+        self.core.handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
         self.locks.restore(files.locks);
         self.tickets.restore(files.tickets);
@@ -209,6 +210,7 @@ impl Mount {
 
         let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
         handles.restore(files.handles.writers(), commands);
+        handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
 
         for handle in handles.all().into_iter().filter(|handle| !open.contains(&handle.fh)) {

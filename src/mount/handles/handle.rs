@@ -1,5 +1,6 @@
 //! The state of one open file, which FUSE requests refer to by its handle number.
 
+use super::Truncation;
 use super::strategy_save::StrategySave;
 use crate::cluster::streams::StreamSource;
 use crate::mount::backup::spool::files::SpoolFile;
@@ -10,8 +11,8 @@ use crate::mount::control::Text;
 use crate::tree::{Ino, Name, SessionId};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 /// The takeover of an ephemeral entry that is due at the first write through a handle.
@@ -58,6 +59,15 @@ pub struct Handle {
     pub(super) lock_session: AtomicU64,
     /// The session of its deferred truncation until that is applied; 0 if none is pending.
     pub(super) truncation_session: AtomicU64,
+    /// Set by the first attempt to apply that truncation with a write.
+    pub(super) first_write: OnceLock<FirstWrite>,
+}
+
+/// What is needed to recognize a repeated first write, and to run it.
+pub(super) struct FirstWrite {
+    pub truncation: Truncation,
+    pub length: usize,
+    pub hash: u64,
 }
 
 /// An open file of a backup snapshot. Its content is immutable.
@@ -115,6 +125,7 @@ impl Handle {
             truncates: AtomicBool::new(false),
             lock_session: AtomicU64::new(0),
             truncation_session: AtomicU64::new(0),
+            first_write: OnceLock::new(),
         }
     }
 

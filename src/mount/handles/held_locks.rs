@@ -39,7 +39,8 @@ impl Table {
     pub(super) fn record_open_file(&mut self, &Handle { fh, ino, flags, opener, .. }: &Handle) {
         if self.holdings.get(RecordId::Handle(fh, None)).is_none() {
             let opener = processes::process_of(opener).unwrap_or(0);
-            self.holdings.set(Record::File(OpenFile { fh, ino, flags, opener, is_job: false }));
+            let file = OpenFile { fh, ino, flags, opener, is_job: false, has_failed_write: false };
+            self.holdings.set(Record::File(file));
         }
     }
 }

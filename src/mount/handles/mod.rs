@@ -6,6 +6,7 @@
 //! * the locks held through its handles, so that writes are fenced once such a lock is lost;
 //! * whether the inode is an orphan: unlinked, but kept in the tree until this session releases it.
 
+mod first_write;
 mod handle;
 mod held_locks;
 pub(crate) mod orphans;
@@ -180,14 +181,8 @@ impl Handles {
         let is_match = |fresh: &FreshHandle| fresh.handle.opener == opener && fresh.is_fresh();
         let Some(index) = open.fresh.iter().position(is_match) else { return false };
         let handle = open.fresh.swap_remove(index).handle;
-        if open.truncation.replace(truncation).is_none() && open.writers > 1 {
-            // Their truncations are already applied. Closing them must not apply this one.
-            let earlier = table.handles.values().filter(|other| other.ino == ino);
-            earlier.for_each(|other| other.truncates.store(false, Ordering::Release));
-        }
-        handle.truncates.store(true, Ordering::Release);
-        let session = truncation.session.map_or(0, |session| session.0);
-        handle.truncation_session.store(session, Ordering::Release);
+
+        table.defer_truncation(&handle, truncation);
         true
     }
 
@@ -330,6 +325,19 @@ impl Table {
             self.record_open_file(&handle);
         }
         handle
+    }
+
+    fn defer_truncation(&mut self, handle: &Handle, truncation: Truncation) {
+        let Some(open) = self.open.get_mut(&handle.ino) else { return };
+        if open.truncation.replace(truncation).is_none() && open.writers > 1 {
+            // Their truncations are already applied. Closing them must not apply this one.
+            let earlier = self.handles.values().filter(|other| other.ino == handle.ino);
+            earlier.for_each(|other| other.truncates.store(false, Ordering::Release));
+        }
+
+        let session = truncation.session.map_or(0, |session| session.0);
+        handle.truncates.store(true, Ordering::Release);
+        handle.truncation_session.store(session, Ordering::Release);
     }
 
     fn note_barrier(&mut self, pid: u32) {

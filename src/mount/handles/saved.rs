@@ -236,6 +236,7 @@ impl Table {
             truncates: saved.truncates.into(),
             lock_session: saved.lock_session.into(),
             truncation_session: saved.truncation_session.into(),
+            first_write: Default::default(),
         });
 
         let open = self.open.entry(saved.ino).or_default();

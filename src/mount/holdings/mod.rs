@@ -35,6 +35,8 @@ pub(crate) struct OpenFile {
     pub opener: u32,
     /// Whether `keepfs lock` watches its lock, and ends its own job.
     pub is_job: bool,
+    /// Whether the keeper has failed a write. Release 0.1.5 has the slot's zero padding here.
+    pub has_failed_write: bool,
 }
 
 /// A lock that was granted through a handle.
@@ -247,6 +249,12 @@ impl Holdings {
     pub fn close(&mut self, fh: u64) {
         self.unlock(fh);
         self.remove(RecordId::Handle(fh, None));
+    }
+
+    pub fn record_failed_write(&mut self, fh: u64) {
+        if let Some(Record::File(file)) = self.get(RecordId::Handle(fh, None)) {
+            self.set(Record::File(OpenFile { has_failed_write: true, ..file }));
+        }
     }
 
     pub fn record_ticket_close(&mut self, ticket: Ino, closed_by_exit: bool) {

@@ -348,6 +348,9 @@ impl StandIn {
 
     fn reply(&mut self, request: &Request, errno: i32) {
         self.update_ticket(request);
+        if request.opcode == WRITE {
+            self.holdings.record_failed_write(request.handle);
+        }
 
         let id = request.id.to_ne_bytes();
         let reply = [&OUT_HEADER_BYTES.to_ne_bytes(), &(-errno).to_ne_bytes(), &id[..]];

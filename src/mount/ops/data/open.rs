@@ -240,7 +240,9 @@ impl Mount {
                 mount.tickets.on_flush(caller, &handle);
                 mount.locks.unlock_at_flush(caller, ino, owner, || reply.ok());
             }),
-            HandleKind::File if handle.lost_truncation(session) => {
+            HandleKind::File
+                if handle.lost_truncation(session) && !handle.has_failed_first_write() =>
+            {
                 self.locks.unlock_at_flush(caller, ino, owner, || reply.error(Errno::EIO));
             }
             HandleKind::File if self.may_close_truncated(caller, &handle) => {

@@ -16,7 +16,7 @@
 //!
 //! The truncation belongs to the inode, not the handle. The next write, truncation or allocation
 //! through this mount applies it. If none comes, the last `close` does, in FLUSH, because no
-//! process waits for RELEASE.
+//! process waits for RELEASE. If the opener's own write fails, nothing applies it.
 //!
 //! A redirecting shell closes a copy of the descriptor before it writes (`dup2(3, 1); close(3)`). A
 //! FLUSH therefore applies the truncation only if the process has no other copy among its lowest

@@ -35,6 +35,10 @@ impl Mount {
         let takeover = *handle.takeover.lock();
         // A write-back has no calling process, so it cannot take over an entry.
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        if !is_written_back {
+            self.core.handles.begin_write(&handle, args.data);
+        }
+
         if let Some(takeover) = takeover.filter(|_| !is_written_back) {
             return self.write_after_takeover(caller, handle, takeover, &args, reply);
         }
@@ -60,15 +64,10 @@ impl Mount {
             }
             HandleKind::File if handle.strategy.is_some() => {
                 let mount = Arc::clone(self);
-                self.backup_controls.write_strategy(
-                    caller,
-                    handle,
-                    &args,
-                    reply,
-                    move |handle, args, reply| {
-                        mount.write_file(caller, handle.ino, handle, args, reply);
-                    },
-                );
+                let commit = move |handle, args: WriteArgs<'_>, reply| {
+                    mount.write_file(caller, ino, handle, args, reply);
+                };
+                self.backup_controls.write_strategy(caller, handle, &args, reply, commit);
             }
             // An older kernel would write back dirty pages later and overwrite this data.
             HandleKind::File
@@ -83,7 +82,7 @@ impl Mount {
                         let args = WriteArgs { offset, data: &data, write_flags, flags };
                         mount.write_file(caller, ino, handle, args, reply);
                     }
-                    Err(failure) => reply.error(errno::of_failure(failure)),
+                    Err(failure) => mount.fail_write(&handle, errno::of_failure(failure), reply),
                 });
             }
             HandleKind::File | HandleKind::Ticket => {
@@ -104,7 +103,7 @@ impl Mount {
         let WriteArgs { offset, write_flags, flags, .. } = *args;
         let ino = handle.ino;
         if self.locks.is_unprotected(caller, ino, Some(&handle), self.core.cluster.session()) {
-            return reply.error(Errno::EIO);
+            return self.fail_write(&handle, Errno::EIO, reply);
         }
         let data = args.data.to_vec();
         let mount = Arc::clone(self);
@@ -114,7 +113,7 @@ impl Mount {
                 let args = WriteArgs { offset, data: &data, write_flags, flags };
                 mount.write(caller, ino, handle.fh, args, reply);
             }
-            Err(failure) => reply.error(errno::of_failure(failure)),
+            Err(failure) => mount.fail_write(&handle, errno::of_failure(failure), reply),
         };
         self.ephemerals.take_over(caller, ino, takeover, Box::new(write));
     }
@@ -131,8 +130,7 @@ impl Mount {
         let session = self.core.cluster.session();
         let is_ticket = matches!(handle.kind, HandleKind::Ticket);
         if self.locks.is_unprotected(caller, ino, Some(&handle), session) {
-            self.tickets.on_write_failed(&handle);
-            return reply.error(Errno::EIO);
+            return self.fail_write(&handle, Errno::EIO, reply);
         }
 
         if !handle.direct {
@@ -170,14 +168,20 @@ impl Mount {
                 if let Some(truncation) = truncation {
                     mount.core.handles.restore_truncation(ino, truncation);
                 }
-                mount.tickets.on_write_failed(&handle);
-                reply.error(errno::of_failure(failure));
+                mount.fail_write(&handle, errno::of_failure(failure), reply);
             }
         };
         self.drop_set_id(caller, session, (ino, lost), move |mount, dropped| match dropped {
             Ok(()) => mount.core.submit_for(mount, caller, issuer, session, command, on_result),
             Err(failure) => on_result(mount, Err(failure)),
         });
+    }
+
+    /// Fails a write to a regular file or ticket, and ends what depended on it.
+    fn fail_write(&self, handle: &Handle, errno: Errno, reply: ReplyWrite) {
+        self.core.handles.on_write_failed(handle);
+        self.tickets.on_write_failed(handle);
+        reply.error(errno);
     }
 
     #[doc(hidden)]
