@@ -54,8 +54,8 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The largest write in one log entry, in bytes. Mounts use the same limit.
-const WRITE_BYTES_MAX: usize = (1 << 20) - 4096;
+/// The largest write that a mount commits as one log entry, in bytes.
+pub(crate) const WRITE_BYTES_MAX: usize = (1 << 20) - 4096;
 /// The most symbolic links followed in one path, as in Linux.
 const LINKS_MAX: usize = 40;
 /// The length to which the kernel cuts the name of a program.
@@ -201,11 +201,10 @@ impl Files {
         Ok(entries)
     }
 
-    /// Atomically creates a file or replaces its content. Readers on any host see either all of the
-    /// old content or all of the new.
+    /// Creates a file or replaces its content, in one change.
     ///
-    /// An existing file keeps its owner and mode, and also its inode if `data` fits one log entry
-    /// (just under 1 MiB). If `new` is set, an existing file fails with `EEXIST`.
+    /// An existing file keeps its inode, with its owner, mode, attributes, links and locks. If
+    /// `new` is set, an existing file fails with `EEXIST`.
     pub fn put(&self, path: &Path, data: &[u8], new: bool) -> io::Result<()> {
         let (resolved, existing, role) = self.resolve_for_write(path)?;
         match existing {
@@ -214,21 +213,23 @@ impl Files {
                 return Err(refused(Refusal::IsADirectory));
             }
             Some(existing) if existing.kind != Kind::File => return Err(refused(Refusal::Invalid)),
-            Some(existing) if data.len() <= WRITE_BYTES_MAX => {
+            Some(existing) => {
                 return self.write(existing.ino, WritePosition::Replace(0), data);
             }
-            _ => {}
+            None => {}
         }
+
         // In a directory with a role, the temporary file would have a special meaning or be
         // ephemeral.
         if role != Role::Plain {
             return Err(refused(Refusal::NotPermitted));
         }
-        let suffix = u64::from_le_bytes(random::bytes().map_err(io::Error::other)?);
-        let temp_name: Name = format!(".put-{suffix:016x}").into_bytes().into();
-        let mode = existing.map_or(0o666 & !self.owner.umask, |was| was.mode);
+
+        let suffix = random::suffix().map_err(io::Error::other)?;
+        let temp_name: Name = format!(".put-{suffix}").into_bytes().into();
+        let mode = 0o666 & !self.owner.umask;
         let (ino, _) = self.create_node(resolved.parent, temp_name.clone(), NewNode::File, mode)?;
-        let result = self.fill(ino, data, existing).and_then(|()| {
+        let result = self.fill(ino, data).and_then(|()| {
             let how = if new { RenameMode::NoReplace } else { RenameMode::Replace };
             let (from, to, new_name) = (resolved.parent, resolved.parent, resolved.name);
             self.execute(Command::Rename { from, name: temp_name.clone(), to, new_name, how })
@@ -239,19 +240,12 @@ impl Files {
         result.map(drop)
     }
 
-    /// Writes `data` to a new file and gives it the owner of the file that it will replace.
-    fn fill(&self, ino: Ino, data: &[u8], existing: Option<Attributes>) -> io::Result<()> {
+    /// Writes `data` to a new file.
+    fn fill(&self, ino: Ino, data: &[u8]) -> io::Result<()> {
         for (index, piece) in data.chunks(WRITE_BYTES_MAX).enumerate() {
             self.write(ino, WritePosition::At((index * WRITE_BYTES_MAX) as u64), piece)?;
         }
-        let Some(was) =
-            existing.filter(|was| (was.uid, was.gid) != (self.owner.uid, self.owner.gid))
-        else {
-            return Ok(());
-        };
-        let set =
-            SetAttributes { uid: Some(was.uid), gid: Some(was.gid), ..SetAttributes::default() };
-        self.execute(Command::SetAttributes { ino, set }).map(drop)
+        Ok(())
     }
 
     /// Creates a new file and returns its path. A `sequential` directory appends a number to the
@@ -366,7 +360,8 @@ impl Files {
     }
 
     fn write(&self, ino: Ino, place: WritePosition, data: &[u8]) -> io::Result<()> {
-        let write = Write { ino, place, data: data.into(), clear_set_id: true };
+        let clear_set_id = self.owner.uid != 0 || self.cluster.squashes(0);
+        let write = Write { ino, place, data: data.into(), clear_set_id };
         self.execute(Command::Write(write)).map(drop)
     }
 

@@ -42,7 +42,8 @@ fn is_reparented(process: u32, parent: u32) -> bool {
 fn is_file_utility(process: u32) -> bool {
     let is_file_command = || {
         let arguments = super::command_line_may_wait(process);
-        matches!(arguments.split(|byte| *byte == 0).nth(1), Some(b"put" | b"create"))
+        let verb = arguments.split(|byte| *byte == 0).skip(1).find(|word| word != b"file");
+        matches!(verb, Some(b"put" | b"create"))
     };
     name(process).is_some_and(|name| {
         FILE_UTILITIES.contains(&&*name) || name == "keepfs" && is_file_command()

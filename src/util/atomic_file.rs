@@ -2,6 +2,7 @@
 //! directory synced. After a power cut, the name has the old or the new content.
 
 use super::fsync::sync_directory;
+use super::random;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -26,7 +27,8 @@ pub(crate) fn create(path: &Path, mode: u32, bytes: &[u8]) -> io::Result<()> {
         return Err(Errno::EXIST.into());
     }
 
-    let temporary = path.with_extension(format!("{}.{EXTENSION}", std::process::id()));
+    let suffix = random::suffix().map_err(io::Error::other)?;
+    let temporary = path.with_extension(format!("{suffix}.{EXTENSION}"));
     stage(temporary, mode, |file| file.write_all(bytes))?.commit_with(path, |temporary| {
         match renameat_with(CWD, temporary, CWD, path, RenameFlags::NOREPLACE) {
             // NFS lacks the flag, and FAT lacks hard links.

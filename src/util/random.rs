@@ -14,3 +14,9 @@ pub fn bytes<const N: usize>() -> Result<[u8; N], Error> {
     fill(&mut bytes)?;
     Ok(bytes)
 }
+
+/// Returns 16 hex digits for a temporary name. A pid would not do: hosts and containers that share
+/// a directory have the same ones.
+pub(crate) fn suffix() -> Result<String, Error> {
+    bytes::<8>().map(hex::encode)
+}

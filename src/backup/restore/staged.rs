@@ -134,6 +134,6 @@ fn file_type(kind: &EntryKind) -> FileType {
 }
 
 fn temporary_name() -> io::Result<PathBuf> {
-    let nonce = random::bytes::<8>().map_err(io::Error::other)?;
-    Ok(format!(".keepfs-restore-{}", hex::encode(nonce)).into())
+    let suffix = random::suffix().map_err(io::Error::other)?;
+    Ok(format!(".keepfs-restore-{suffix}").into())
 }

@@ -7,6 +7,7 @@ use crate::admin::find_mount;
 use crate::config::Span;
 use crate::daemon::signals;
 use crate::error::Error;
+use crate::util::random;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, unbounded};
 use rustix::fs::{FlockOperation, flock};
@@ -325,7 +326,7 @@ struct ScratchDir(PathBuf);
 
 impl ScratchDir {
     fn new(dir: &Path) -> Result<ScratchDir, Error> {
-        let path = dir.join(format!("keepfs-bench-{}", std::process::id()));
+        let path = dir.join(format!("keepfs-bench-{}", random::suffix()?));
         fs::create_dir(&path).map_err(Error::file("create", &path))?;
         Ok(ScratchDir(path))
     }

@@ -5,6 +5,7 @@
 
 use super::filesystems::{Filesystem, Scope};
 use super::{Finding, Severity};
+use crate::util::random;
 use crate::util::threads::{self, Task};
 use nix::fcntl::{FcntlArg, fcntl};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
@@ -107,7 +108,13 @@ pub fn examine(dir: &Path, other: Option<&Path>, filesystem: &Filesystem) -> Vec
                 .with_remedy("choose a plain directory"),
         ];
     }
-    let name = format!(".keepfs-doctor-{}", std::process::id());
+
+    let name = match random::suffix() {
+        Ok(suffix) => format!(".keepfs-doctor-{suffix}"),
+        Err(error) => {
+            return vec![Finding::new("directory", dir, Severity::Wrong, error.to_string())];
+        }
+    };
     let scratch = [dir, other.unwrap_or(dir)].map(|dir| dir.join(&name));
     remove_when_stopped(scratch[0].clone());
     if let Err(error) = fs::create_dir(&scratch[0]) {

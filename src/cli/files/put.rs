@@ -11,10 +11,9 @@ use std::process::ExitCode;
 
 /// Replace a file atomically with standard input.
 ///
-/// Readers on any host see either the old or the new contents in full. A missing file is created;
-/// an existing one keeps its permissions. It keeps its owner and group if you may set them, as root
-/// may; otherwise it can become yours. The input is limited to 16 MiB. Without --cluster, the path
-/// must be in a keepfs mount.
+/// The contents change in one step on every host. A missing file is created. An existing one keeps
+/// its owner, group, mode, extended attributes, fence, hard links and locks. The input is limited
+/// to 16 MiB. Without --cluster, the path must be in a keepfs mount.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

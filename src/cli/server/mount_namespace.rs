@@ -66,8 +66,8 @@ impl Namespace {
         point: &Path,
         mount: impl FnOnce(&Path) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let suffix = u64::from_le_bytes(random::bytes()?);
-        let staging = PathBuf::from(format!("/run/keepfs-mount-{suffix:016x}"));
+        let suffix = random::suffix()?;
+        let staging = PathBuf::from(format!("/run/keepfs-mount-{suffix}"));
         DirBuilder::new().mode(0o700).create(&staging).map_err(Error::file("create", &staging))?;
         let detached = mount(&staging).and_then(|()| {
             let clone = clone_mount(&staging).map_err(Error::file("copy the mount at", &staging));

@@ -9,6 +9,7 @@ mod file_access;
 mod job_access;
 mod mounted_files;
 mod mounted_jobs;
+mod mounted_put;
 mod mounted_tree;
 mod remote;
 mod replicas;

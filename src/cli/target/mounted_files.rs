@@ -1,16 +1,17 @@
 //! [`FileAccess`] through a mount.
 
-use super::Mounts;
 use super::file_access::{FileAccess, Stat, write_error};
+use super::{Mounts, mounted_put};
 use crate::admin::find_mount::resolve_in_mount;
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
+use crate::util::atomic_file::PRIVATE;
 use rustix::fs::{CWD, RenameFlags, fgetxattr, renameat_with};
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 impl FileAccess for Mounts {
@@ -51,7 +52,7 @@ impl FileAccess for Mounts {
     }
 
     fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
-        replace(&resolve_in_mount(path)?, content, new).map_err(write_error("write", path))
+        mounted_put::put(&resolve_in_mount(path)?, content, new).map_err(write_error("write", path))
     }
 
     fn create(&self, path: &Path, content: &[u8]) -> Result<PathBuf, Error> {
@@ -60,7 +61,11 @@ impl FileAccess for Mounts {
         let directory = resolve_in_mount(directory.unwrap_or(Path::new(".")))?;
         let resolved = directory.join(path.file_name().unwrap_or_default());
 
-        let file = File::options().write(true).create_new(true).open(resolved);
+        let is_stream = resolved.ends_with("backup")
+            && directory.parent().is_some_and(|nodes| nodes.ends_with("backup/node"));
+        let mode = if is_stream { PRIVATE } else { 0o666 };
+
+        let file = File::options().write(true).create_new(true).mode(mode).open(resolved);
         let mut file = file.map_err(write_error("create", path))?;
         file.write_all(content).map_err(Error::file("write", path))?;
 
@@ -88,40 +93,4 @@ impl FileAccess for Mounts {
             false => fs::remove_file(path),
         }
     }
-}
-
-/// Writes a temporary file next to `path` and moves it into place. `path` must not contain symbolic
-/// links. With `new`, fails if `path` exists.
-fn replace(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
-    let previous = fs::metadata(path).ok();
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let temp_path = directory.unwrap_or(Path::new(".")).join(format!(
-        ".put-{}-{:x}",
-        std::process::id(),
-        content.len()
-    ));
-    let result = write_temp_file(&temp_path, content, previous.as_ref()).and_then(|()| match new {
-        // Unlike `rename`, `link` fails if the name exists.
-        true => fs::hard_link(&temp_path, path),
-        false => fs::rename(&temp_path, path),
-    });
-    if result.is_err() || new {
-        let _ = fs::remove_file(&temp_path);
-    }
-    result
-}
-
-/// Creates and syncs `path`, with the mode and owner of `previous` if there is one.
-fn write_temp_file(path: &Path, content: &[u8], previous: Option<&fs::Metadata>) -> io::Result<()> {
-    // The file that it replaces may be secret.
-    let mode = if previous.is_some() { 0o600 } else { 0o666 };
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
-    file.write_all(content)?;
-
-    if let Some(previous) = previous {
-        file.set_permissions(previous.permissions())?;
-        // Only root can change the owner. Other users end up owning the new file.
-        let _ = std::os::unix::fs::chown(path, Some(previous.uid()), Some(previous.gid()));
-    }
-    file.sync_all()
 }

@@ -126,7 +126,7 @@ impl FileAccess for RemoteTree {
     }
 
     fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
-        check_not_ephemeral(&self.files, path)?;
+        check_needs_no_mount(&self.files, path)?;
         self.unless_refused(self.files.put(path, content, new))?.map_err(write_error("write", path))
     }
 
@@ -178,18 +178,21 @@ fn wanted_paths(paths: &[impl AsRef<Path>]) -> Option<Vec<String>> {
     unique.map(Vec::from_iter)
 }
 
-/// Fails if `path` is in an ephemeral directory. The entry would be deleted with this command's
-/// session, or with that of its previous owner.
-fn check_not_ephemeral(files: &Files, path: &Path) -> Result<(), Error> {
+/// Fails if `path` is an ephemeral entry or a ticket. It would end with this command's session, or
+/// stay with its previous owner.
+fn check_needs_no_mount(files: &Files, path: &Path) -> Result<(), Error> {
     let resolved = files.place(path).unwrap_or_else(|_| path.into());
     let directory = resolved.parent().and_then(|parent| files.look(parent, true).ok());
-    if directory.is_some_and(|it| it.role == Role::Ephemeral) {
-        return Err(Error::Other(format!(
-            "writing {} is not permitted with --cluster: an ephemeral entry needs a mount",
-            path.display()
-        )));
-    }
-    Ok(())
+
+    let entry = match directory.map(|it| it.role) {
+        Some(Role::Ephemeral) => "an ephemeral entry",
+        Some(role) if role.has_tickets() => "a ticket",
+        _ => return Ok(()),
+    };
+    Err(Error::Other(format!(
+        "writing {} is not permitted with --cluster: {entry} needs a mount",
+        path.display()
+    )))
 }
 
 /// Returns this process's umask.

@@ -71,7 +71,7 @@ fn replace(path: &Path, write: impl Fn(&mut dyn Write) -> io::Result<()>) -> io:
         return write(&mut File::options().write(true).open(path)?);
     }
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
-    let suffix = hex::encode(random::bytes::<8>().map_err(io::Error::other)?);
+    let suffix = random::suffix().map_err(io::Error::other)?;
     let temporary = path.with_file_name(format!(".keepfs-save-{suffix}"));
     atomic_file::stage(temporary, PRIVATE, |file| write(file))?.commit(&path)
 }

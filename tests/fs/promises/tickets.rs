@@ -65,7 +65,7 @@ fn creating_a_ticket_blocks_only_its_creator() {
     wait_for_queue(&cluster, "one:holder two:1 three:2");
     for host in ["$a", "$b"] {
         let inspect = format!(
-            "cd {host}/lock/x; ls -U; stat -c %n two; cat two; touch two; ls -l >/dev/null"
+            "cd {host}/lock/x; ls -U; stat -c %n two; cat two; touch two || :; ls -l >/dev/null"
         );
         let result = cluster.try_sh(&inspect, Duration::from_secs(5));
         assert_eq!(result.out, "one\ntwo\nthree\ntwo\n", "{result:?}");
@@ -76,6 +76,86 @@ fn creating_a_ticket_blocks_only_its_creator() {
     assert!(!is_granted(&cluster, "a", "three"));
     cluster.sh("rm $a/lock/x/two");
     eventually("ticket three is granted", SOON, || is_granted(&cluster, "a", "three"));
+}
+
+/// T7: no way to create a ticket succeeds, on any host, while another process holds that name.
+#[test]
+fn no_program_creates_a_ticket_that_is_held() {
+    const FAILING: [&str; 18] = [
+        "touch $f",
+        "touch -a $f",
+        "touch -c $f",
+        "touch -d 2001-01-01 $f",
+        "runuser -u root touch $f",
+        "unshare --pid --fork touch $f",
+        "truncate -s 0 $f",
+        "(set -C; : > $f)",
+        "flock -n $f true",
+        "mkdir -p $f",
+        "ln -sf job $f",
+        "install /dev/null $f",
+        "cp --remove-destination job $f",
+        "cp job moved; mv moved $f",
+        "tar -c job | tar -x -C ${f%/*}",
+        "$k file put $f < job",
+        "$k file put --cluster $(cat token) --state state /lock/x/job < job",
+        "$k file create $f text",
+    ];
+    const WAITING: [&str; 6] = [
+        ": > $f",
+        "echo >> $f",
+        "exec 9<> $f",
+        "cp -f job $f",
+        "tee $f < job",
+        "python3 -c \"import pathlib; pathlib.Path('$f').touch()\"",
+    ];
+
+    let Some(cluster) = cluster() else { return };
+    let prelude = format!("cd $a/..; k={}; echo text > job", support::KEEPFS);
+    std::fs::write(cluster.dir.path().join("token"), support::guest::token(&cluster, 0)).unwrap();
+    let holder = || cluster.sh("stat -c '%i %s %y' $a/lock/x/job");
+    cluster.sh("touch $a/lock/x/job");
+    let held = holder();
+
+    for host in ["$a", "$b"] {
+        let script = |way| format!("{prelude}; f={host}/lock/x/job; {way}");
+        for way in FAILING {
+            let ran = cluster.try_sh(&script(way), SOON);
+            assert!(matches!(ran.code, Some(1 | 2)), "{way} on {host}: {ran:?}");
+            assert_eq!(holder(), held, "{way} on {host}");
+        }
+        for way in WAITING {
+            let mut waiter = cluster.background(&script(way));
+            wait_for_queue(&cluster, "job:holder job:1");
+            assert!(waiter.is_running(), "{way} on {host}");
+            drop(waiter);
+            wait_for_queue(&cluster, "job:holder");
+        }
+    }
+}
+
+/// T7: a `touch` also fails if the holder's ticket is removed while it runs.
+#[test]
+fn scripts_that_lock_with_touch_never_overlap() {
+    let Some(cluster) = cluster() else { return };
+    cluster.sh("cd $a/..; workers=
+        for host in $a $b $a $b; do
+            for _ in {1..15}; do
+                until touch $host/lock/x/job 2>/dev/null; do :; done
+                mkdir inside; rmdir inside; rm $host/lock/x/job
+            done & workers+=\" $!\"
+        done
+        for worker in $workers; do wait $worker; done");
+}
+
+/// T7: a script can touch the ticket that it holds.
+#[test]
+fn a_holder_can_touch_its_ticket() {
+    let Some(cluster) = cluster() else { return };
+    for take in ["echo $$ > $f;", "echo $$ | tee $f >&2;", ": > $f;", "exec 9> $f;", "flock $f"] {
+        let touch = "sh -ec 'touch -d @7 $f; stat -c %Y $f; rm $f'";
+        assert_eq!(cluster.sh(&format!("export f=$a/lock/x/job; {take} {touch}; :")), "7");
+    }
 }
 
 /// T3: `rm` of a waiting ticket cancels the wait.

@@ -14,7 +14,7 @@ fn try_sh(cluster: &Cluster, script: &str) -> ScriptResult {
     cluster.try_sh(&script, Duration::from_secs(120))
 }
 
-fn sh(cluster: &Cluster, script: &str) -> String {
+pub(super) fn sh(cluster: &Cluster, script: &str) -> String {
     let ran = try_sh(cluster, script);
     assert_eq!(ran.code, Some(0), "{script}\n{ran:#?}");
     ran.out

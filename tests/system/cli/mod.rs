@@ -9,6 +9,7 @@ mod history;
 mod history_catch_up;
 mod mounting;
 mod playground;
+mod put;
 mod reference;
 mod service;
 mod startup_errors;

@@ -23,11 +23,12 @@ fn an_entry_stays_with_the_process_that_wrote_it_last() {
         }
         restart $at 'echo new >$f'
         restart $at '/bin/echo new >>$f'
-        restart $at 'echo new | $k put $f'"#;
+        restart $at 'echo new | $k put $f'
+        restart $at 'echo new | $k file put $f'"#;
     let cluster = three_replicas();
     for at in ["$a", "$b"] {
         let output = run_script(&cluster, &format!("at={at}; {script}"));
-        assert_eq!(output, "web new\nweb old new\nweb new", "{at}");
+        assert_eq!(output, "web new\nweb old new\nweb new\nweb new", "{at}");
     }
 }
 

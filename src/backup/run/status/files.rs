@@ -8,6 +8,7 @@ use crate::backup::transfer::peers::is_backup_running;
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
 use crate::tree::{Command, Create, Ino, Kind, NewNode, RenameMode, Reply, Write, WritePosition};
+use crate::util::random;
 use crossbeam_channel::{Receiver, bounded, never, select};
 use jiff::Timestamp;
 use std::io;
@@ -191,7 +192,7 @@ impl BackupDir {
     pub fn replace_inode(&self, directory: Ino, name: &str, text: &[u8]) -> Result<(), Error> {
         let old = self.0.tree().lookup(directory, name.as_bytes()).ok();
         let old = old.and_then(|ino| self.0.tree().attributes(ino));
-        let temp_name = format!(".{name}.{}", nonce()?);
+        let temp_name = format!(".{name}.{}", random::suffix()?);
         let ino = self.create(directory, &temp_name, old.map_or(0o644, |old| old.mode))?;
         self.overwrite(ino, text)?;
         if let Some(old) = old {
@@ -214,7 +215,7 @@ impl BackupDir {
 
     /// Creates a request file with a random name. It is deleted when this daemon's session ends.
     pub fn create_request(&self, text: &[u8]) -> Result<Ino, Error> {
-        let ino = self.create(Ino::BACKUP_ORDERS, &nonce()?, 0o600)?;
+        let ino = self.create(Ino::BACKUP_ORDERS, &random::suffix()?, 0o600)?;
         self.overwrite(ino, text)?;
         Ok(ino)
     }
@@ -274,10 +275,6 @@ impl BackupDir {
 pub fn new_file(parent: Ino, name: &str, mode: u32) -> Create {
     let name = name.as_bytes().into();
     Create { parent, name, node: NewNode::File, mode, uid: 0, gid: 0, ticket: None, wait: false }
-}
-
-fn nonce() -> Result<String, Error> {
-    Ok(format!("{:016x}", u64::from_le_bytes(crate::util::random::bytes::<8>()?)))
 }
 
 fn write_error(failure: Failure) -> Error {

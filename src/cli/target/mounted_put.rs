@@ -1,0 +1,156 @@
+//! `keepfs put` through a mount.
+//!
+//! Only a rename lets a reader that has begun finish with the old contents. So a file is replaced
+//! by a copy with its owner, mode and attributes. If it has something that a copy cannot have, one
+//! write replaces its contents in place.
+
+use crate::admin::find_mount::{options, xattr};
+use crate::client::{FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
+use crate::procfs::mountinfo;
+use crate::util::{atomic_file, random};
+use rustix::fs::{CWD, RenameFlags, XattrFlags, fsetxattr, getxattr, listxattr, renameat_with};
+use rustix::io::Errno;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+
+/// The kernel's limit for an attribute's value and for the list of names, in bytes.
+const XATTR_BYTES_MAX: usize = 64 << 10;
+/// The `user.keepfs.owner` of a file that outlasts every session.
+const NO_SESSION: &str = "0x0";
+
+/// Why a copy cannot take the place of a file.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("it has several names")]
+    Links,
+    #[error("it is locked")]
+    Lock,
+    #[error("it has a fence")]
+    Fence,
+    #[error("it belongs to a session")]
+    Session,
+    #[error("its directory numbers new files")]
+    Sequence,
+    #[error("it is a mount point")]
+    Mounted,
+    #[error("this mount does not show its stored owner and mode")]
+    Mapped,
+    #[error("you may not create a file with its owner and attributes there")]
+    Permission,
+}
+
+/// Creates or replaces `path`, which must be resolved. With `new`, fails if it exists.
+pub(super) fn put(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
+    let role = path.parent().and_then(|directory| xattr(directory, ROLE_XATTR).ok());
+    let role = role.and_then(|name| Role::named(name.as_bytes())).unwrap_or(Role::Plain);
+    if role.has_tickets() {
+        return Err(io::Error::other("it would be a ticket; use `keepfs lock` or a redirection"));
+    }
+
+    match fs::symlink_metadata(path) {
+        Ok(_) if new => Err(Errno::EXIST.into()),
+        Ok(old) if old.is_dir() => Err(Errno::ISDIR.into()),
+        Ok(old) if old.is_symlink() => Err(io::Error::other("it is a link to a missing file")),
+        Ok(old) if !old.is_file() => Err(io::Error::other("it is not a regular file")),
+        Ok(old) => replace(path, &old, role, content),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        Err(_) if role == Role::Sequential => {
+            Err(io::Error::other(format!("{}; use `keepfs file create`", Obstacle::Sequence)))
+        }
+        Err(_) => create(path, content, new),
+    }
+}
+
+fn create(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
+    let staged = atomic_file::stage(temporary_path(path)?, 0o666, |file| file.write_all(content))?;
+
+    let flags = if new { RenameFlags::NOREPLACE } else { RenameFlags::empty() };
+    Ok(renameat_with(CWD, staged.path(), CWD, path, flags)?)
+}
+
+fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Result<()> {
+    let obstacle = match find_obstacle(path, old, role) {
+        Some(obstacle) => obstacle,
+        None => match stage_copy(path, old, content) {
+            Ok(staged) => return fs::rename(staged.path(), path),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Obstacle::Permission,
+            Err(error) => return Err(error),
+        },
+    };
+
+    if content.len() > WRITE_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "{obstacle}, so a mount can replace it with at most {} KiB at once; use --cluster",
+            WRITE_BYTES_MAX >> 10
+        )));
+    }
+    let mut file = File::options().write(true).truncate(true).open(path)?;
+    file.write_all(content)?;
+    file.sync_all()
+}
+
+fn find_obstacle(path: &Path, old: &Metadata, role: Role) -> Option<Obstacle> {
+    // In an ephemeral directory, every writer takes the entry over.
+    let is_claimed = || {
+        role != Role::Ephemeral && xattr(path, "user.keepfs.owner").is_ok_and(|it| it != NO_SESSION)
+    };
+    // A fence whose lock is outside a mounted subtree reads as this error.
+    let has_fence =
+        || xattr(path, FENCE_XATTR).err().is_none_or(|it| it.kind() == ErrorKind::CrossesDevices);
+
+    let is_mapping =
+        |option: &str| matches!(option.split_once('='), Some(("uid" | "gid" | "umask", _)));
+
+    if old.nlink() > 1 {
+        Some(Obstacle::Links)
+    } else if role == Role::Sequential {
+        Some(Obstacle::Sequence)
+    } else if mountinfo::at(path).is_some() {
+        Some(Obstacle::Mounted)
+    } else if options(path).is_ok_and(|all| all.split(',').any(is_mapping)) {
+        Some(Obstacle::Mapped)
+    } else if has_fence() {
+        Some(Obstacle::Fence)
+    } else if is_claimed() {
+        Some(Obstacle::Session)
+    } else {
+        xattr(path, "user.keepfs.holder").is_ok().then_some(Obstacle::Lock)
+    }
+}
+
+/// Writes a temporary file that differs from `path` only in its contents. It is private until then.
+fn stage_copy(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<atomic_file::Staged> {
+    // Without the permission to read, a fence or a lock would have gone unnoticed.
+    xattr(path, "user.keepfs.zxid")?;
+
+    atomic_file::stage(temporary_path(path)?, atomic_file::PRIVATE, |file| {
+        let created = file.metadata()?;
+        file.write_all(content)?;
+        copy_xattrs(path, file)?;
+
+        // A change of owner clears the set-ID bits, so the mode comes last.
+        if created.uid() != old.uid() || created.gid() != old.gid() {
+            fchown(&*file, Some(old.uid()), Some(old.gid()))?;
+        }
+        file.set_permissions(old.permissions())
+    })
+}
+
+fn copy_xattrs(from: &Path, to: &File) -> io::Result<()> {
+    let mut names = vec![0; XATTR_BYTES_MAX];
+    let length = listxattr(from, &mut names[..])?;
+
+    let mut value = vec![0; XATTR_BYTES_MAX];
+    for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+        let length = getxattr(from, name, &mut value[..])?;
+        fsetxattr(to, name, &value[..length], XattrFlags::empty())?;
+    }
+    Ok(())
+}
+
+fn temporary_path(path: &Path) -> io::Result<PathBuf> {
+    let suffix = random::suffix().map_err(io::Error::other)?;
+    Ok(path.with_file_name(format!(".put-{suffix}")))
+}
