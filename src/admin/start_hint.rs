@@ -1,26 +1,94 @@
-//! Advice for a command that finds no running daemon.
+//! What this host is set up to run, and advice for a command that finds no running daemon.
 
-use crate::config::DEFAULT_FILE;
-use std::path::Path;
+use super::find_mount;
+use crate::config::{DEFAULT_FILE, DaemonConfig, Flags};
+use std::fs;
+use std::path::{Path, PathBuf};
 
 /// The file from which `keepfs-mount.service` reads its token.
 const TOKEN_FILE: &str = "/etc/keepfs.token";
+/// The environment of that unit, and its mount point unless `DIR` is set there.
+const OBSERVER_VARIABLES: &str = "/etc/default/keepfs-mount";
+const OBSERVER_MOUNT: &str = "/keep";
+const FSTAB: &str = "/etc/fstab";
+
+/// A daemon or mount that this host is set up to start.
+pub(crate) struct HostService {
+    /// The file that sets it up.
+    pub file: &'static str,
+    /// How to start it.
+    pub hint: &'static str,
+    /// `None` if it has none, or this user cannot read the settings.
+    mount: Option<PathBuf>,
+}
+
+impl HostService {
+    /// Returns the service whose mount point is `point`.
+    pub fn mounting(point: &Path) -> Option<HostService> {
+        let point = find_mount::resolved_mount_point(point).ok()?;
+        let is_there =
+            |mount: &PathBuf| find_mount::resolved_mount_point(mount).is_ok_and(|it| it == point);
+        HostService::all().find(|service| service.mount.as_ref().is_some_and(is_there))
+    }
+
+    fn all() -> impl Iterator<Item = HostService> {
+        HostService::replica()
+            .into_iter()
+            .chain(HostService::observer())
+            .chain(HostService::in_fstab())
+    }
+
+    fn replica() -> Option<HostService> {
+        let file = Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())?;
+        let settings = DaemonConfig::examine(Some(file), std::iter::empty(), Flags::default());
+
+        Some(HostService {
+            file: DEFAULT_FILE,
+            hint: "as root, start this host's replica with `systemctl start keepfs` or \
+                   `keepfs serve`",
+            mount: settings.ok().and_then(|it| it.config.core.mount),
+        })
+    }
+
+    fn observer() -> Option<HostService> {
+        let variables = fs::read_to_string(OBSERVER_VARIABLES).unwrap_or_default();
+        let named = variables.lines().rev().find_map(|line| line.trim().strip_prefix("DIR="));
+        let mount = named.map_or(OBSERVER_MOUNT, |value| value.trim_matches(['"', '\'']));
+
+        Path::new(TOKEN_FILE).exists().then(|| HostService {
+            file: TOKEN_FILE,
+            hint: "as root, start this host's observer with `systemctl start keepfs-mount`",
+            mount: Some(mount.into()),
+        })
+    }
+
+    fn in_fstab() -> Vec<HostService> {
+        let hint = "as root, mount the tree with `mount -a -t keepfs,fuse.keepfs`";
+        let parse = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+            [source, point, "keepfs" | "fuse.keepfs", ..] if !source.starts_with('#') => {
+                Some(HostService {
+                    file: FSTAB,
+                    hint,
+                    mount: Some(point.replace(r"\040", " ").into()),
+                })
+            }
+            _ => None,
+        };
+
+        fs::read_to_string(FSTAB).unwrap_or_default().lines().filter_map(parse).collect()
+    }
+}
 
 /// Returns how to start this host's service, or `None` if none is set up.
 pub(crate) fn for_service() -> Option<&'static str> {
-    if Path::new(DEFAULT_FILE).exists() {
-        Some("as root, start this host's replica with `systemctl start keepfs` or `keepfs serve`")
-    } else {
-        let hint = "as root, start this host's observer with `systemctl start keepfs-mount`";
-        Path::new(TOKEN_FILE).exists().then_some(hint)
-    }
+    HostService::all().next().map(|service| service.hint)
 }
 
 /// Returns how to start this host's service, or else a new daemon.
 pub(crate) fn for_any_daemon() -> &'static str {
     for_service().unwrap_or(
-        "start one with `keepfs up DIR` or `keepfs playground DIR`, or set up a cluster with \
-         `keepfs init`",
+        "start a stopped one with its former command, or make a new cluster with `keepfs init`, \
+         `keepfs up DIR` or `keepfs playground DIR`",
     )
 }
 

@@ -8,6 +8,7 @@ use crate::cli::target::TargetArgs;
 use crate::cli::{at, print_error, print_line};
 use crate::cluster::streams::describe_failure;
 use crate::error::Error;
+use crate::util::atomic_file::PRIVATE;
 use crate::util::{escape, size};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};
 use std::mem::ManuallyDrop;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -23,8 +25,9 @@ const BUFFER_BYTES: usize = 512 << 10;
 /// Back up standard input, or the output of a command, and report the result.
 ///
 /// Exits with 0 once the snapshot is stored and replicated. It needs a mount, and the permission to
-/// write /backup/node/NODE/backup there. Prefer COMMAND to a pipe: keepfs cannot see the failure of
-/// a program that has ended before this command starts.
+/// write /backup/node/NODE/backup there. If it creates that file, only you can read the node's
+/// streams. Prefer COMMAND to a pipe: keepfs cannot see the failure of a program that has ended
+/// before this command starts.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -68,8 +71,10 @@ pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<(), Error> {
         return Err(StoreError::Terminal.into());
     }
 
+    let path = node.join("backup");
+    let stream = File::options().write(true).create(true).truncate(true).mode(PRIVATE).open(path);
     // Closing it after an error would commit a part of the data.
-    let stream = ManuallyDrop::new(File::create(node.join("backup")).map_err(StoreError::Stream)?);
+    let stream = ManuallyDrop::new(stream.map_err(StoreError::Stream)?);
     let earlier = snapshots(&node);
     let bytes = match args.command.split_first() {
         Some((program, arguments)) => copy_output(program, arguments, &stream)?,

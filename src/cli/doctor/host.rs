@@ -1,7 +1,7 @@
 //! Checks this host's keepfs daemons: their view of the cluster, their disks and their settings.
 
 use super::{Finding, Severity};
-use crate::admin::{Daemon, Verb, find_mount};
+use crate::admin::{Daemon, Verb, find_mount, start_hint};
 use crate::cluster::MemberStatus;
 use crate::cluster::history::FullStatus;
 use crate::cluster::problems::{self, Kind, Problem};
@@ -10,7 +10,7 @@ use crate::procfs::mountinfo::TYPE;
 use crate::util::{disk_reserve, secret_file};
 use rustix::fs::{CWD, Mode, OFlags, fdatasync, openat, statvfs};
 use serde_json::Value;
-use std::fs::{self, File};
+use std::fs::{self, DirEntry, File};
 use std::io::Write;
 use std::net::{IpAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::fs::PermissionsExt;
@@ -40,7 +40,7 @@ pub fn examine() -> Vec<Finding> {
     if findings.is_empty() {
         let message = "no keepfs daemon of this user runs on this host".into();
         let none = Finding::new("keepfs", "/", Severity::Wrong, message);
-        findings.push(none.with_remedy("`keepfs up DIR` starts one; see `keepfs serve --help`"));
+        findings.push(none.with_remedy(start_hint::for_any_daemon()));
     }
     findings.extend(check_updatedb());
     findings
@@ -69,12 +69,19 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
     let full = match find_mount::full_status(mount) {
         Ok(full) => full,
         Err(error) => {
-            return vec![Finding::new("mount", mount, Severity::Wrong, error.to_string())];
+            let finding = Finding::new("mount", mount, Severity::Wrong, error.to_string());
+            let remedy = start_hint::for_service().map(|hint| format!("if it is stopped: {hint}"));
+            return vec![Finding { remedy, ..finding }];
         }
     };
     let mut findings = examine_replica(mount, &full);
     if full.local_stall().is_none() {
         findings.extend(super::restarts::examine(mount, &full.status));
+    }
+    if full.status.quorum {
+        let root = mount.to_owned();
+        let exposed = find_mount::with_timeout(mount, move || check_streams(&root));
+        findings.extend(exposed.unwrap_or_default());
     }
     if let Err(error) = find_mount::check_not_nested(mount, &full.status.data) {
         findings.push(Finding::new("data directory", mount, Severity::Wrong, error.to_string()));
@@ -195,6 +202,31 @@ fn check_private(about: &'static str, path: &Path, secret: &str) -> Option<Findi
     let message = format!("its mode is {mode:o}: other users may be able to read {secret}");
     let remedy = format!("chmod {:o} {}", mode & 0o700, path.display());
     Some(Finding::new(about, path, Severity::Wrong, message).with_remedy(remedy))
+}
+
+/// Reports the backup nodes whose streams every user can read.
+fn check_streams(mount: &Path) -> Vec<Finding> {
+    let nodes = fs::read_dir(mount.join("backup/node")).into_iter().flatten().flatten();
+    let mut nodes = Vec::from_iter(nodes);
+    nodes.sort_by_key(DirEntry::file_name);
+
+    let allows =
+        |path: &Path, bit| path.metadata().is_ok_and(|it| it.permissions().mode() & bit != 0);
+    let check = |node: &DirEntry| {
+        let stream = node.path().join("backup");
+        let mut directories = stream.ancestors().skip(1).take_while(|it| it.starts_with(mount));
+        let is_exposed = stream.is_file()
+            && allows(&stream, libc::S_IROTH)
+            && directories.all(|it| allows(it, libc::S_IXOTH));
+
+        is_exposed.then(|| {
+            let name = node.file_name();
+            let message = format!("every user can read the streams of node {}", name.display());
+            let remedy = format!("chmod o-r {}", shell_words::quote(&stream.to_string_lossy()));
+            Finding::new("backup access", mount, Severity::Warning, message).with_remedy(remedy)
+        })
+    };
+    nodes.iter().filter_map(check).collect()
 }
 
 /// Checks the free space and sync latency of the data directory, as far as permissions allow.

@@ -13,6 +13,7 @@ use super::at::{self, AtArgs};
 use super::cluster::status;
 use super::print;
 use crate::admin::find_mount;
+use crate::admin::start_hint::HostService;
 use crate::error::Error;
 use crate::procfs::mountinfo as table;
 use crate::util::escape;
@@ -91,6 +92,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             let other = args.other.as_deref().map(find_mount::resolve_with_timeout).transpose()?;
             let filesystem = filesystems::containing(&dir)?;
             let mount = (filesystem.name == table::TYPE).then(|| filesystem.mount.clone());
+            if let Some(service) = HostService::mounting(&dir).filter(|_| mount.is_none()) {
+                let message = "keepfs is not mounted here".into();
+                let finding = Finding::new("mount", &dir, Severity::Wrong, message);
+                findings.push(finding.with_remedy(service.hint));
+            }
+
             findings.extend(probes::examine(&dir, other.as_deref(), &filesystem));
             findings.extend(mount.iter().flat_map(|mount| host::examine_mount(mount)));
             findings.extend(mount.iter().flat_map(|_| kernel::examine()));

@@ -19,7 +19,10 @@ const GUESSES: [Guess; 13] = [
     },
     Guess { words: "snapshot snapshots", advice: "`keepfs backup list` lists the snapshots" },
     Guess { words: "health check info leader", advice: "`keepfs status` shows the cluster" },
-    Guess { words: "start run", advice: "`keepfs up DIR` or `keepfs serve` runs a replica" },
+    Guess {
+        words: "start run",
+        advice: "`keepfs serve` runs this host's replica, and `keepfs up DIR` a cluster of its own",
+    },
     Guess { words: "restart reload", advice: "use `systemctl restart keepfs`, or `reload`" },
     Guess { words: "umount unmount down", advice: "`keepfs stop DIR` ends a mount" },
     Guess { words: "join", advice: "`keepfs init --join TOKEN` joins a cluster" },

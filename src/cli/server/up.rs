@@ -2,11 +2,13 @@
 
 use super::key;
 use crate::admin::find_mount;
-use crate::config::{self, Flags};
+use crate::admin::start_hint::HostService;
+use crate::config::{self, Config, Flags};
 use crate::daemon::reload::Settings;
 use crate::daemon::{self, check_settings, default_address};
-use crate::disk::{DataDirectory, permissions};
+use crate::disk::{DataDirectory, permissions, seed};
 use crate::error::Error;
+use crate::mount::seal;
 use crate::node::KEY_FILE;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,6 +17,8 @@ use std::process::ExitCode;
 ///
 /// Writes are stored durably in the data directory and survive restarts. More replicas can join
 /// later with `keepfs serve --join`. Ctrl-C unmounts the tree and stops the replica.
+///
+/// It makes no new cluster at the mount point of this host's replica or observer.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -79,10 +83,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
     let mount = find_mount::create_mount_point(&args.dir)?;
     config.mount = Some(mount.clone());
-    let data = match config.data.take() {
+    let data = match config.data.clone() {
         Some(data) => data,
         None => config::default_data(&mount)?,
     };
+    check_no_other_cluster(config, &mount, &data)?;
     find_mount::check_not_nested(&mount, &data)?;
     permissions::create_directory(&data)?;
 
@@ -109,6 +114,39 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let settings = Settings::fixed(loaded);
     daemon::run(settings, || announce(&mount, &data, &advertised, &key))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if a separate cluster would appear where this host's scripts expect another one. It would
+/// grant the locks that are held there.
+fn check_no_other_cluster(config: &Config, mount: &Path, data: &Path) -> Result<(), Error> {
+    let has_tree = data.join("identity").exists() || seed::exists(data);
+    let has_peers = !config.join.is_empty() || !config.bootstrap.is_empty();
+    if has_peers || has_tree && config.data.is_some() {
+        return Ok(());
+    }
+
+    let problem = match HostService::mounting(mount) {
+        Some(HostService { file, hint, .. }) if has_tree => format!(
+            "{file} sets up another one there; {hint}, or confirm with --data {}",
+            data.display()
+        ),
+        Some(HostService { file, hint, .. }) => format!("{file} sets up another one there; {hint}"),
+        None if !has_tree && config.data.is_none() && shows_former_daemon(mount) => {
+            "it is the mount point of another keepfs; if that is stopped, start it with its former \
+             command, or name a new data directory with --data"
+                .to_owned()
+        }
+        None => return Ok(()),
+    };
+    let mount = mount.display();
+    Err(Error::Configuration(format!("cannot mount a separate cluster at {mount}: {problem}")))
+}
+
+/// Returns whether a daemon has left its mount, its seal or its certificate for this mount point.
+fn shows_former_daemon(mount: &Path) -> bool {
+    find_mount::is_mounted(mount)
+        || seal::is_sealed(mount)
+        || config::default_state(mount).is_ok_and(|state| state.exists())
 }
 
 /// Prints how to join the cluster, and then the line `ready` that scripts wait for.

@@ -55,6 +55,12 @@ pub(crate) fn create_sealed(mountpoint: &Path) -> Result<(), SealDefect> {
     BareDirectory::open(mountpoint)?.seal()
 }
 
+/// Returns whether a persistent mount has sealed this directory, which is not mounted.
+pub(crate) fn is_sealed(mountpoint: &Path) -> bool {
+    mountinfo::at(mountpoint).is_none()
+        && fs::metadata(mountpoint).is_ok_and(|it| it.mode() & READ_AND_WRITE == 0)
+}
+
 /// Returns the defect of the directory under a mount, or `None` if it is sealed. Needs root.
 pub(crate) fn inspect(mountpoint: &Path) -> io::Result<Option<SealDefect>> {
     let (Some(parent), Some(name)) = (mountpoint.parent(), mountpoint.file_name()) else {

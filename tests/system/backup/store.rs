@@ -39,3 +39,28 @@ fn an_outsider_is_told_so_until_it_is_trusted() {
 
     runs.fails(&format!("{backup} schedule $s"), "with --backups");
 }
+
+/// B22.
+#[test]
+fn dumps_are_private_and_the_doctor_names_those_that_are_not() {
+    let Some(runs) = BackupFixture::single_replica() else { return };
+    let modes = runs.sh(&format!(
+        "umask 0; mkdir $a$n.run $a$n.file; $k file create $a$n.file/backup secret >&2
+         {STORE} -- echo secret >&2
+         echo \"full command='echo secret'\" > $a$n.run/strategy; echo full > $a$n.run/run
+         $k backup restore --at $a web $s/restored >&2
+         stat -c %a $a$n{{,.run}}/{{backup,snapshots/latest/stream}} $s/restored \
+              $a$n.file/backup | xargs"
+    ));
+    assert_eq!(modes, "600 400 600 400 600 600");
+
+    let remedies = r#"($k doctor --at $a --json || :) |
+        jq -r '.findings[] | select(.about == "backup access").do'"#;
+    runs.sh(r#"umask 022; mkdir "$a$n's copy"; mkdir -m 700 $a$n.closed
+        echo text > "$a$n's copy/backup"; echo text > $a$n.closed/backup"#);
+    let remedy = runs.sh(remedies);
+    assert!(remedy.contains("s copy/backup") && remedy.lines().count() == 1, "{remedy}");
+
+    runs.sh(&remedy);
+    assert_eq!(runs.sh(remedies), "");
+}

@@ -61,6 +61,39 @@ fn it_overwrites_nothing_and_never_creates_a_second_cluster() {
 }
 
 #[test]
+fn a_stopped_host_gets_no_second_cluster_at_its_mount_point() {
+    let Some(Site { hosts: [host], .. }) = &Site::new() else { return };
+    host.sh("keepfs init --replicas 1; echo 1 > /keep/conf; ln -s /keep /link");
+    host.stop_daemon();
+
+    for (set_up, advice) in [
+        ("", "`systemctl start keepfs`"),
+        ("mv /etc/keepfs.toml .; touch /etc/keepfs.token", "`systemctl start keepfs-mount`"),
+        ("rm /etc/keepfs.token; echo 'web2 /keep keepfs nofail' >> /etc/fstab", "`mount -a"),
+    ] {
+        host.sh(set_up);
+        for command in [
+            "doctor",
+            "doctor /keep",
+            "status",
+            "up /keep/",
+            "up /link",
+            "up /keep --data /srv/new",
+        ] {
+            host.fails(&format!("timeout 60 keepfs {command} >&2"), advice);
+        }
+    }
+    host.fails("rm /etc/fstab; timeout 60 keepfs up /keep", "mount point of another keepfs");
+    host.fails("mkdir /var/lib/keepfs/was.mount; timeout 60 keepfs up /was", "of another keepfs");
+
+    host.sh("test ! -e /srv/new -a ! -e /var/lib/keepfs/keep; mv keepfs.toml /etc
+        keepfs up /other & until test -e /other/.keepfs; do kill -0 $!; sleep 0.1; done
+        kill -9 $!; wait; mv /var/lib/keepfs/other /srv");
+    host.fails("timeout 60 keepfs up /other", "of another keepfs");
+    host.sh("setsid -f keepfs serve &> /dev/null; until grep 1 /keep/conf; do sleep 0.1; done");
+}
+
+#[test]
 fn a_failed_join_names_its_cause_and_can_be_repeated() {
     let Some(Site { hosts: [web1, web2], .. }) = &Site::new() else { return };
     let join = join_line(&web1.sh("keepfs init --replicas 2")).unwrap();
