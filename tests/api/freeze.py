@@ -222,11 +222,12 @@ class File:
             tied, self.elided = ["'s"], ""
         result = result and f" -> {result}"
         own = function["generics"]
-        if "impl " in result or "dyn _" in result or function["header"]["is_const"]:
+        # A trait or a borrowing type without a public path can be inferred, but not written.
+        is_inferred = "dyn _" in result or not tied and "'_" in json.dumps(output) and "'_" not in result
+        if "impl " in result or is_inferred or function["header"]["is_const"]:
             named = joined(f"a{n}: {argument}" for n, argument in enumerate(arguments))
             call = f"{path}({joined(f'a{n}' for n in range(len(arguments)))})"
-            if "dyn _" in result:
-                # A trait without a public path can be inferred, but not written in a signature.
+            if is_inferred:
                 call = f"let _: {result.removeprefix(' -> ').replace('dyn _', '_')} = {call};"
                 result = ""
             qualifier = "const " * function["header"]["is_const"]

@@ -35,6 +35,9 @@ download=$(get ticket "url=/api/v1/tree/download%3Fpath=/app/conf%26zxid=$zxid" 
 test "$(curl --silent --noproxy '*' "$url$download")" = two
 undo=$(post tree/undo/preview '{"path": "/app/conf"}' | jq '{path: "/app/conf", to, seen}')
 post tree/undo "$undo"
+post tree/create '{"path": "/app/created", "text": "one"}'
+post tree/rename '{"path": "/app/created", "to": "/app/renamed"}'
+post tree/remove '{"path": "/app/renamed"}'
 
 exec 9>"$a/broken"
 flock 9
@@ -55,4 +58,8 @@ get backups/snapshots "node=web&from=$newest"
 get backups/files "node=web&snapshot=$newest&path=$scratch/files&from=file"
 get backups/compare "node=web&old=$snapshot&new=$newest&path=/&metadata=true"
 get backups/download "node=web&snapshot=$newest&path=$scratch/files/file&check=true"
+post backups/restore "$(jq -n --arg snapshot "$newest" --arg path "$scratch/files" \
+    '{host: "a", node: "web", $snapshot, $path, to: ($path + ".restored")}')"
+post backups/schedule "$(jq -n --arg path "$scratch/files" \
+    '{host: "a", $path, period: "1mo", keep: "last 1"}')"
 post backups/run '{"node": "web", "strategy": "auto"}'

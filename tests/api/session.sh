@@ -118,6 +118,10 @@ daemon 'backup pause' backup pause web
 daemon 'backup resume' backup resume web
 daemon 'backup login' backup login web
 daemon 'backup schedule' backup schedule --node scheduled "$scratch/files"
+mkdir "$a/backup/node/stored"
+echo dump >dump
+daemon 'backup store' backup store stored <dump
+daemon 'backup delete' backup delete stored
 
 # Files, their history, and saved trees.
 json mkdir mkdir "$a/app"
@@ -159,6 +163,9 @@ json 'bench locks' bench locks --each 10ms "$a"
 daemon sessions sessions
 daemon locks locks
 daemon limits limits
+json 'limits DIR' limits "$a/services"
+json role role "$a/semaphore"
+daemon token token --role mount --read /app
 daemon 'token list' token list
 daemon 'member list' member list
 daemon 'member add' member add c "$spare"

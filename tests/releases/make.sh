@@ -65,6 +65,14 @@ level3() (
     echo kept >undone; rm undone; "$keepfs" undo undone
     "$here/look3.sh" "$keepfs" "$1" "$zookeeper" >"$work/data/look3"
 )
+# Stores a quota, and a token with a scope to read.
+level5() (
+    cd "$1"
+    mkdir team; seq 1000 >team/f
+    "$keepfs" limits team --size 1MiB --inodes 50
+    "$keepfs" token --at "$1" --read /team >/dev/null
+    stat -f -c '%b %f %c %d' team >"$work/data/look5"
+)
 
 # Three replicas, two of which joined, killed at different times: c lacks the last backup, and a
 # has entries that were never committed.
@@ -79,7 +87,8 @@ files "$work/b/app/first"
 mkdir "$work/a/backup/node/db"
 seq 1000 >"$work/c/backup/node/db/backup"
 [[ $kind != level* ]] || level3 "$work/a"
-[ "$kind" != level4 ] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
+[[ $kind != level[45] ]] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
+[ "$kind" != level5 ] || level5 "$work/a"
 hold "$work/a" web
 crash c
 files "$work/a/app/second"

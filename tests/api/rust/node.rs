@@ -45,6 +45,7 @@ pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl, &Waker) = <AnyImpl as Cluste
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl, Zxid) = <AnyImpl as Cluster>::made_visible; });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl, Ino) -> bool = <AnyImpl as Cluster>::is_followed; });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl, Vec<Ino>, Box<dyn FnOnce() + Send>) = <AnyImpl as Cluster>::follow; });
+pin!(fn f<AnyImpl: Cluster>(a0: &AnyImpl) { let _: Option<_> = <AnyImpl as Cluster>::mount_host(a0); });
 pin!(fn f<'s, AnyImpl: Cluster>(a0: &'s AnyImpl) { let _: Option<&'s _> = <AnyImpl as Cluster>::history(a0); });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl) -> Activity = <AnyImpl as Cluster>::activity; });
 pin!(fn f<AnyImpl: Cluster>() { let _: fn(&AnyImpl) -> Status = <AnyImpl as Cluster>::status; });

@@ -56,6 +56,7 @@ pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, &str, &str, Incarnation,
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, u64, &str, u64) -> Result<(), Denial> = <AnyImpl as PeerHandler>::redeem; });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, u64) -> bool = <AnyImpl as PeerHandler>::admits_mounts; });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, u64) -> Reason = <AnyImpl as PeerHandler>::classify_denied_token; });
+pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, u64) -> bool = <AnyImpl as PeerHandler>::reads_whole_tree; });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(Arc<AnyImpl>, &Subject, u64, Frames) -> std::io::Result<()> = <AnyImpl as PeerHandler>::observe; });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, ReplicaId, Incarnation, u64) -> Result<(), String> = <AnyImpl as PeerHandler>::meet; });
 pin!(fn f<AnyImpl: PeerHandler>() { let _: fn(&AnyImpl, ReplicaId) -> u64 = <AnyImpl as PeerHandler>::remembered; });

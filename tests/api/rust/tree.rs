@@ -63,6 +63,8 @@ pin!(fn f(it: Change) { match &it {
 pin!(fn f(a0: &Change) -> impl Iterator<Item = Ino> { Change::touched(a0) });
 pin!(Change::shows: fn(&Change) -> bool);
 pin!(fn f(it: Change) -> impl Clone + Debug + Encode + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe { it });
+pin!(fn f<__Context>(it: Change) -> impl Decode<__Context> { it });
+pin!(fn f<'__de, __Context>(it: Change) -> impl BorrowDecode<'__de, __Context> { it });
 pin!(fn f(it: Command) { match &it {
     Command::OpenSession { host, client, replica, nonce, timeout_ms, seen } => is!(host => Name, client => Name, replica => ReplicaId, nonce => u64, timeout_ms => u32, seen => Zxid),
     Command::MoveSession { session, nonce, moves, replica } => is!(session => SessionId, nonce => u64, moves => u64, replica => ReplicaId),

@@ -335,9 +335,20 @@ fn level_4_opens_intact() {
     assert_opens_with_znodes_and_history("level4-cluster");
 }
 
-fn assert_opens_with_znodes_and_history(archive: &str) {
+#[test]
+fn level_5_opens_intact() {
+    let Some(release) = assert_opens_with_znodes_and_history("level5-cluster") else { return };
+
+    let quota = fs::read_to_string(release.data().join("look5")).unwrap();
+    assert_eq!(release.cluster.sh("stat -f -c '%b %f %c %d' $c/team"), quota.trim_end());
+    let tokens = release.cluster.sh(&format!("{KEEPFS} token list --at $c"));
+    assert!(tokens.contains("/team"), "{tokens}");
+}
+
+/// Returns the running cluster, or `None` if the test is skipped.
+fn assert_opens_with_znodes_and_history(archive: &str) -> Option<Archive> {
     if !can_run() || !has_kazoo() || !has_programs(&["faketime", "jq"]) {
-        return;
+        return None;
     }
     let mut release = Archive::unpack(archive);
     release.use_archived_key();
@@ -358,4 +369,5 @@ fn assert_opens_with_znodes_and_history(archive: &str) {
     }
     release.assert_backups_work();
     assert_digests_agree(&release.cluster);
+    Some(release)
 }

@@ -19,6 +19,7 @@ impl Release {
     pub const V0_1_2: Release = Release { commit: "2c98fab", reported_version: "0.1.0", level: 2 };
     pub const V0_1_3: Release = Release { commit: "22364b9", reported_version: "0.1.0", level: 3 };
     pub const V0_1_4: Release = Release { commit: "1101a77", reported_version: "0.1.4", level: 4 };
+    pub const V0_1_5: Release = Release { commit: "e9dd430", reported_version: "0.1.5", level: 5 };
 
     pub fn program(self) -> PathBuf {
         Path::new(KEEPFS).with_file_name(format!("keepfs-{}", self.commit))
@@ -62,8 +63,8 @@ impl Release {
     }
 }
 
-/// The releases have no read leases. Their mounts miss a write if a busy machine stalls them for
-/// longer than this timeout.
+/// Releases before 0.1.5 have no read leases. Their mounts miss a write if a busy machine stalls
+/// them for longer than this timeout.
 fn without_leases(settings: Settings) -> Settings {
     [settings, &[("KEEPFS_VISIBILITY_TIMEOUT", "1500ms")]].concat().leak()
 }

@@ -145,6 +145,11 @@ fn a_rolling_upgrade_from_0_1_4_works_on_an_aged_cluster() {
     upgrade_aged_cluster(Release::V0_1_4);
 }
 
+#[test]
+fn a_rolling_upgrade_from_0_1_5_works_on_an_aged_cluster() {
+    upgrade_aged_cluster(Release::V0_1_5);
+}
+
 fn upgrade_new_cluster(release: Release) {
     if can_mount() && has_programs(&["flock", "jq"]) && release.is_built() {
         let mut cluster = release.start(LONG_TIMEOUTS);

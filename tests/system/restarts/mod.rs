@@ -89,6 +89,30 @@ fn a_mount_of_0_1_4_is_upgraded_with_its_files_and_locks() {
     }
 }
 
+/// K1, K2, U4.
+#[test]
+fn a_mount_of_0_1_5_is_upgraded_with_its_files_and_locks() {
+    if Release::V0_1_5.is_built() {
+        run_from(Some(Release::V0_1_5), "files");
+        run_from(Some(Release::V0_1_5), "locks");
+    }
+}
+
+/// K2, P7, P8, U4.
+#[test]
+fn a_scoped_observer_of_0_1_5_is_upgraded_under_a_lock() {
+    if Release::V0_1_5.is_built() {
+        let release = || format!("RELEASE={}", quoted(&Release::V0_1_5.program()));
+        run_on(&["observer"], "scoped_upgrade", &release);
+    }
+}
+
+/// F2.
+#[test]
+fn a_failed_first_write_never_empties_its_file() {
+    run("failed_writes");
+}
+
 /// K1, K2, K3.
 #[test]
 fn a_hundred_restarts_go_unnoticed() {
