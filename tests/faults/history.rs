@@ -1,6 +1,6 @@
 //! The history of a run: one JSON record a line, appended to one local file by all processes.
 
-use crate::faults::faults::Kind;
+use crate::faults::injection::Kind;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -86,8 +86,8 @@
 //! check asserts `op_timeout`.
 
 mod checkers;
-mod faults;
 mod history;
+mod injection;
 mod options;
 mod run;
 mod summary;

@@ -1,6 +1,6 @@
 //! The environment variables that control a run.
 
-use crate::faults::faults::Kind;
+use crate::faults::injection::Kind;
 use crate::support::{KEEPFS, seeds};
 use std::env;
 use std::path::PathBuf;

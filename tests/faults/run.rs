@@ -1,8 +1,8 @@
 //! The coordinator: starts the clients, injects the faults, and has the final state recorded.
 
 use crate::faults::checkers::progress;
-use crate::faults::faults::{Fault, Kind, Plan, Target};
 use crate::faults::history::{History, Host, Incident, InjectedFault, Recorder, Span, Stall, Time};
+use crate::faults::injection::{Fault, Kind, Plan, Target};
 use crate::faults::options::{Length, Options};
 use crate::faults::testbed::{Testbed, WAIT_TIMEOUT};
 use crate::faults::workloads::{self, Assignment, ClientProcess, Role, Stage};

@@ -3,8 +3,8 @@
 //! This process never opens a file in a mount: each `exec` would close a copy of the descriptor,
 //! and wait for a daemon that may be paused.
 
-use crate::faults::faults::Kind;
 use crate::faults::history::{Host, Incident, MemorySample, Time};
+use crate::faults::injection::Kind;
 use crate::support::cluster::{Cluster, Replica, quoted};
 use crate::support::disk::{Disk, Filesystem, Frozen, Slowed};
 use crate::support::network::Network;

@@ -4,8 +4,8 @@
 //! A fault counts only if no other overlaps it. Time in which the machine stalled is deducted.
 
 use super::violation::{Anomaly, Violations};
-use crate::faults::faults::Kind;
 use crate::faults::history::{Call, HeldWrite, History, InjectedFault, Span, Time};
+use crate::faults::injection::Kind;
 use std::time::Duration;
 
 /// The limit for a write on a healthy replica. It is half of `op_timeout`, which is the limit on an

@@ -1,10 +1,10 @@
 //! Builds small histories for the checkers' tests. Times are in milliseconds.
 
 use super::violation::{Anomaly, Violations};
-use crate::faults::faults::Kind;
 use crate::faults::history::{
     Call, Content, FinalState, History, Host, InjectedFault, Record, Span, Time,
 };
+use crate::faults::injection::Kind;
 
 pub fn span(start: u64, end: u64) -> Span {
     Span { start: Time(start * 1_000_000), end: Time(end * 1_000_000) }

@@ -59,9 +59,10 @@ fn every_checker_takes_part() {
     history.add(ok(1, 1, 2, OnceRun { period: 1 }));
     history.add(ok(0, 1, 2, Backup { stream: 1 }));
     history.add(ok(0, 1, 2, SessionExpiry { timeout_ms: 4000 }));
-    history.add(InjectedFault { kind: crate::faults::faults::Kind::HangDisk, ..fault(100, 200) });
+    history
+        .add(InjectedFault { kind: crate::faults::injection::Kind::HangDisk, ..fault(100, 200) });
     history.add(failed(ok(1, 100, 200, HeldWrite { confirmed: Time(0) })));
-    history.add(InjectedFault { kind: crate::faults::faults::Kind::Restart, ..fault(300, 400) });
+    history.add(InjectedFault { kind: crate::faults::injection::Kind::Restart, ..fault(300, 400) });
     history.add(failed(ok(0, 300, 400, Bulk)));
     history.add(final_state());
     let found = Vec::from_iter(check(&history).iter().map(|violation| violation.anomaly));

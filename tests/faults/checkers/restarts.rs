@@ -3,8 +3,8 @@
 
 use super::disks::{STALL_LIMIT, stalled_time};
 use super::violation::{Anomaly, Violations};
-use crate::faults::faults::Kind;
 use crate::faults::history::{Call, History, Span, Time};
+use crate::faults::injection::Kind;
 use std::fmt::Debug;
 
 pub fn check(history: &History, found: &mut Violations) {
