@@ -221,7 +221,8 @@ pub mod mount {
         };
 
         pub mod author {
-            pub use crate::procfs::acting_process::{acting_process as author, is_shell};
+            pub use crate::procfs::acting_process::acting_process as author;
+            pub use crate::procfs::shells::is_shell;
         }
 
         pub mod covers {

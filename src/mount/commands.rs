@@ -5,8 +5,9 @@
 //! command that opened the file, so only a handle's first write looks at `/proc`.
 
 use crate::cluster::issuer::{Issuer, SavedIssuer};
-use crate::procfs::acting_process::runs_shell_in_open;
-use crate::procfs::command_root::{Member, command_root};
+use crate::procfs::ancestry::Member;
+use crate::procfs::command_root::command_root;
+use crate::procfs::shells::runs_shell_in_open;
 use crate::procfs::{self, Process};
 use crate::tree::history::Extent;
 use bincode::{Decode, Encode};

@@ -4,83 +4,77 @@
 //! the script started acts for itself. Both are children of a shell, so only their program names
 //! and arguments distinguish them.
 
-use super::processes::{group, is_being_killed, name, process_of, session, with_ancestors};
-
-/// Commands that create or rename files on behalf of their caller, or that run such commands.
-const FILE_UTILITIES: [&str; 21] = [
-    "awk", "gawk", "mawk", "sed", "sponge", "cp", "dd", "find", "install", "ln", "mkdir", "mkfifo",
-    "mknod", "mktemp", "mv", "rsync", "tee", "timeout", "touch", "truncate", "xargs",
-];
-const SHELLS: [&str; 10] =
-    ["ash", "bash", "busybox", "dash", "fish", "ksh", "mksh", "sh", "tcsh", "zsh"];
+use super::ancestry::Member;
+use super::command_line_may_wait;
+use super::processes::{is_being_killed, process_of};
+use super::programs::Trait;
+use super::shells::{is_shell, runs_one_command};
 
 /// Returns the process on whose behalf `thread` creates a file: its own, or the script that runs it
-/// as a subshell or as one of `FILE_UTILITIES`.
+/// as a subshell or as a file utility, also through `sudo` and its like.
 ///
 /// Returns `None` if the thread has exited or is being killed, and so cannot report its result. May
 /// block on process memory.
 pub fn acting_process(thread: u32) -> Option<u32> {
-    let mut actor = process_of(thread)?;
-    while let Some(parent) = with_ancestors(actor).nth(1)
-        && (is_file_utility(actor) || is_subshell(actor, parent))
-        && !is_reparented(actor, parent)
-    {
+    climb(thread, is_subshell)
+}
+
+/// Like [`acting_process`], but a subshell acts for itself.
+pub(crate) fn calling_process(thread: u32) -> Option<u32> {
+    climb(thread, |_, _| false)
+}
+
+/// Returns the nearest process that does not work for its parent. `is_part_of` names more that do.
+fn climb(thread: u32, is_part_of: fn(&Member, &Member) -> bool) -> Option<u32> {
+    let mut lineage = Member::lineage(thread);
+    let Some(mut actor) = lineage.next() else { return process_of(thread) };
+
+    for (depth, parent) in lineage.enumerate() {
+        // `flock FILE service` creates FILE for itself.
+        let works_for_parent = is_file_utility(&actor)
+            || depth > 0 && actor.is(Trait::Wrapper)
+            || parent.is(Trait::Wrapper) && runs_one_command(actor.id)
+            || is_part_of(&actor, &parent);
+        if !works_for_parent || is_reparented(&actor, &parent) {
+            break;
+        }
         actor = parent;
     }
-    (!is_being_killed(thread)).then_some(actor)
+    (!is_being_killed(thread)).then_some(actor.id)
 }
 
 /// Returns whether `process` is an orphan that was reparented to `parent`.
 ///
 /// Comparing sessions is not enough, because a container's init shares its session with all other
 /// processes. But only a shell puts a child into a third process's group.
-fn is_reparented(process: u32, parent: u32) -> bool {
-    let is_in_other_group = ![Some(process), group(parent)].contains(&group(process));
-    session(process) != session(parent) || (is_in_other_group && !is_shell(parent))
+fn is_reparented(process: &Member, parent: &Member) -> bool {
+    if parent.is(Trait::Wrapper) && parent.id != 1 {
+        return false;
+    }
+
+    let is_in_other_group = ![process.id, parent.group].contains(&process.group);
+    process.session != parent.session || is_in_other_group && !is_shell(parent.id)
 }
 
-fn is_file_utility(process: u32) -> bool {
+fn is_file_utility(process: &Member) -> bool {
     let is_file_command = || {
-        let arguments = super::command_line_may_wait(process);
+        let arguments = command_line_may_wait(process.id);
         let verb = arguments.split(|byte| *byte == 0).skip(1).find(|word| word != b"file");
         matches!(verb, Some(b"put" | b"create"))
     };
-    name(process).is_some_and(|name| {
-        FILE_UTILITIES.contains(&&*name) || name == "keepfs" && is_file_command()
-    })
-}
-
-/// Returns whether a process is a shell or a shell script. May block on its memory.
-pub fn is_shell(process: u32) -> bool {
-    let arguments = super::command_line_may_wait(process);
-    let program = arguments.split(|byte| *byte == 0).next().unwrap_or_default();
-    let program = program.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let program = program.strip_prefix(b"-").unwrap_or(program);
-    SHELLS.iter().any(|shell| shell.as_bytes() == program)
-}
-
-/// Like [`is_shell`], but never blocks. The thread must be as [`super::program_of_opener`] demands.
-/// Its `name` counts too, but is that of the script if the shell runs one.
-pub(crate) fn runs_shell_in_open(thread: u32, name: &str) -> bool {
-    let is_shell_program = || {
-        let program = super::program_of_opener(thread)?;
-        let file = program.file_name()?.to_str()?;
-        Some(SHELLS.contains(&file.trim_end_matches(" (deleted)")))
-    };
-    SHELLS.contains(&name) || is_shell_program() == Some(true)
+    process.is(Trait::FileUtility) || process.name == "keepfs" && is_file_command()
 }
 
 /// Returns whether `process` is a forked copy of the shell `parent`, rather than another script.
-fn is_subshell(process: u32, parent: u32) -> bool {
-    is_shell(process)
-        && super::command_line_may_wait(process) == super::command_line_may_wait(parent)
+fn is_subshell(process: &Member, parent: &Member) -> bool {
+    is_shell(process.id) && command_line_may_wait(process.id) == command_line_may_wait(parent.id)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::procfs::children;
-    use crate::procfs::processes::{ThreadState, thread_state};
+    use crate::procfs::processes::{ThreadState, name, thread_state};
     use std::process::{Command, Stdio};
     use std::time::{Duration, Instant};
 

@@ -17,6 +17,7 @@
 //! in a CREATE or in an OPEN for writing, neither of which `execve` sends.
 
 pub(crate) mod acting_process;
+pub(crate) mod ancestry;
 pub(crate) mod capabilities;
 pub(crate) mod command_root;
 mod exit_events;
@@ -31,6 +32,7 @@ pub(crate) mod own_arguments;
 mod pidfd;
 pub(crate) mod pipes;
 pub mod processes;
+pub(crate) mod programs;
 pub(crate) mod shells;
 pub(crate) mod sighting;
 pub(crate) mod submounts;

@@ -1,22 +1,52 @@
-//! Recognizes a shell at which a user types.
+//! Recognizes a shell, and what it runs: a script, one command, or what a user types.
 
 use super::processes;
+use super::programs::Trait;
 use std::fs::{self, File};
 use std::io::IsTerminal;
 use std::os::unix::fs::OpenOptionsExt;
 
-const SHELLS: [&str; 11] =
-    ["ash", "bash", "csh", "dash", "fish", "ksh", "ksh93", "mksh", "sh", "tcsh", "zsh"];
+/// Returns whether a process is a shell or a shell script. May block on its memory.
+pub fn is_shell(process: u32) -> bool {
+    let arguments = super::command_line_may_wait(process);
+    let program = arguments.split(|byte| *byte == 0).next().unwrap_or_default();
+    let program = program.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    let program = program.strip_prefix(b"-").unwrap_or(program);
+    Trait::Shell.applies_to(&String::from_utf8_lossy(program))
+}
 
-/// Opens the terminal of an interactive shell. Returns `None` for any other process.
-///
-/// Such a shell protects itself from the signals of job control, and has no script. This waits for
-/// its `execve`.
+/// Like [`is_shell`], but never blocks. The thread must be as [`super::program_of_opener`] demands.
+/// Its `name` counts too, but is that of the script if the shell runs one.
+pub(crate) fn runs_shell_in_open(thread: u32, name: &str) -> bool {
+    let is_shell_program = || {
+        let program = super::program_of_opener(thread)?;
+        let file = program.file_name()?.to_str()?;
+        Some(Trait::Shell.applies_to(file.trim_end_matches(" (deleted)")))
+    };
+    Trait::Shell.applies_to(name) || is_shell_program() == Some(true)
+}
+
+/// Returns whether a process is `sh -c` with a single command or pipeline, as `su -c` starts it.
+/// May block on its memory.
+pub(super) fn runs_one_command(process: u32) -> bool {
+    let line = super::command_line_may_wait(process);
+    let script = line.split(|byte| *byte == 0).skip_while(|word| word != b"-c").nth(1);
+
+    let is_list = |script: &[u8]| script.iter().any(|byte| b";&\n".contains(byte));
+    let reads_file = |script: &[u8]| script.starts_with(b". ") || script.starts_with(b"source ");
+    script.is_some_and(|it| !is_list(it) && !reads_file(it)) && is_shell(process)
+}
+
+/// Returns whether a process is a shell that protects itself from the signals of job control.
+pub(crate) fn may_be_interactive(process: u32) -> bool {
+    super::name(process).is_some_and(|name| Trait::Shell.applies_to(&name))
+        && [libc::SIGTSTP, libc::SIGTTOU].into_iter().all(|it| processes::handles(process, it))
+}
+
+/// Opens the terminal of a shell that [`may_be_interactive`], unless it has a script. This waits
+/// for its `execve`.
 pub(crate) fn terminal_may_wait(process: u32) -> Option<File> {
-    let is_shell = SHELLS.contains(&&*super::name(process)?);
-    let has_job_control =
-        || [libc::SIGTSTP, libc::SIGTTOU].map(|it| processes::handles(process, it));
-    if !is_shell || has_job_control().contains(&false) || runs_script_may_wait(process) {
+    if !may_be_interactive(process) || runs_script_may_wait(process) {
         return None;
     }
 

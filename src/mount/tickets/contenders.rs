@@ -8,11 +8,10 @@ use super::Tickets;
 use crate::mount::Caller;
 use crate::mount::holdings::{Record, RecordId};
 use crate::procfs::processes;
+use crate::procfs::programs::Trait;
 use crate::tree::{Ino, LockView};
 use fuser::Errno;
 
-/// The programs that remove a file in order to create it. FUSE shows the same request as for `rm`.
-const REPLACING_PROGRAMS: [&str; 6] = ["bsdtar", "cp", "install", "ln", "mv", "tar"];
 /// Every process descends from it, so a ticket that contains `1` does not belong to them all.
 const INIT: u32 = 1;
 
@@ -43,7 +42,7 @@ impl Tickets {
         let ticket = ino.and_then(|ino| tree.ticket(ino));
         drop(tree);
 
-        if !processes::name(caller.pid).is_some_and(|it| REPLACING_PROGRAMS.contains(&&*it)) {
+        if !processes::name(caller.pid).is_some_and(|it| Trait::Replacer.applies_to(&it)) {
             return Ok(());
         }
         match ino.zip(ticket) {

@@ -6,9 +6,11 @@
 //! status cannot be learned makes the snapshot suspect, unless the mount has the option
 //! `trust_producers`.
 
-use crate::procfs::acting_process::is_shell;
+use crate::procfs::ancestry::Member;
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::pipes::{self, Pipe};
+use crate::procfs::programs::Trait;
+use crate::procfs::shells::is_shell;
 use crate::procfs::{self, fd_scan, hidden, processes};
 use crate::tree::Ino;
 use std::collections::BTreeSet;
@@ -24,7 +26,6 @@ const FAILURES_MAX: usize = 5;
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// How long after the close a producer's failure is still attributed to the stream.
 const POST_CLOSE_WAIT: Duration = Duration::from_secs(5);
-const TAR_PROGRAMS: [&str; 3] = ["tar", "gtar", "bsdtar"];
 /// The exit code with which a shell reports a child killed by SIGPIPE.
 const SIGPIPE_CODE: i32 = 128 + libc::SIGPIPE;
 
@@ -79,10 +80,8 @@ impl Producers {
             self.track(process, None, uses_stdout);
         }
         // With `tar czf`, the writer is a compressor that tar started, possibly through a shell.
-        for ancestor in processes::with_ancestors(process).skip(1).take(3) {
-            if processes::name(ancestor).is_some_and(|name| TAR_PROGRAMS.contains(&&*name)) {
-                self.track(ancestor, None, false);
-            }
+        for tar in Member::lineage(process).skip(1).take(3).filter(|it| it.is(Trait::Archiver)) {
+            self.track(tar.id, None, false);
         }
     }
 
@@ -118,6 +117,8 @@ impl Producers {
             return;
         }
         if self.running.len() >= RUNNING_MAX {
+            let reason = format!("more than {RUNNING_MAX} processes produced it at once");
+            self.unverified.get_or_insert(reason);
             return;
         }
         match TrackedProcess::with_status(process) {
@@ -280,6 +281,21 @@ mod tests {
             "bash -c 'echo $$ > writer; {reads}; touch closes
              until [ -e closed ]; do sleep 0.01; done; {ends}'"
         )
+    }
+
+    #[test]
+    fn a_producer_beyond_the_limit_leaves_the_stream_unverified() {
+        let start = |_| Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let mut writers = Vec::from_iter((0..=RUNNING_MAX).map(start));
+
+        let mut producers = Producers::default();
+        for writer in &writers {
+            assert_eq!(producers.failure_reason(), None);
+            producers.track(writer.id(), None, false);
+        }
+
+        assert!(producers.failure_reason().unwrap().contains("more than 64 processes"));
+        writers.iter_mut().for_each(|writer| drop(writer.wait()));
     }
 
     #[test]
