@@ -7,6 +7,7 @@
 [ $# -ge 2 ] || { echo "usage: $0 FILE COMMAND..." >&2; exit 2; }
 file=$1
 shift
+# Without -o, a daemon that the command starts would keep the lock.
 # shellcheck disable=SC2016
-exec keepfs lock "$file" -- sh -c 'test ! -s "$KEEPFS_LOCK" || exit 1
+exec keepfs lock "$file" -o -- sh -c 'test ! -s "$KEEPFS_LOCK" || exit 1
     hostname >"$KEEPFS_LOCK" && "$@" && truncate -s 0 "$KEEPFS_LOCK" || exit 1' restart "$@"

@@ -323,6 +323,13 @@ impl Files {
         self.execute(Command::SetAttributes { ino, set }).map(drop)
     }
 
+    pub(crate) fn set_xattr(&self, path: &Path, name: &[u8], value: &[u8]) -> io::Result<()> {
+        let ino = self.look(path, true)?.ino;
+        let how = XattrMode::Set;
+        self.execute(Command::SetXattr { ino, name: name.into(), value: value.into(), how })
+            .map(drop)
+    }
+
     /// Returns the host name and process id of a holder of the file's lock, or `None` if it is
     /// free.
     pub fn holder(&self, path: &Path) -> io::Result<Option<(String, u32)>> {

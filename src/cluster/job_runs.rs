@@ -13,6 +13,8 @@ use jiff::Timestamp;
 use serde::Serialize;
 use std::time::Duration;
 
+/// The xattr of a job's file that has the length of its longest period, in seconds.
+pub(crate) const PERIOD_XATTR: &[u8] = b"user.once.period";
 /// The number of lines kept, enough for a year of daily runs.
 const RUNS_MAX: usize = 400;
 /// The room for one line, when only the end of a file is read.

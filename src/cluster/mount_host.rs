@@ -57,6 +57,9 @@ pub(crate) trait HostedMount: Send + Sync {
 
     fn report(&self, health: &mut Health);
 
+    /// Renews what it reports of unsafe locks. May block.
+    fn examine_locks(&self) {}
+
     /// Replaces the process of each of its locks that another process has inherited. May block.
     fn name_holders(&self, locks: &mut [LockView]);
 }

@@ -73,6 +73,7 @@ impl MemberView {
             full_tree: own.full_tree,
             offline_mounts: own.offline_mounts,
             signaled_processes: own.signaled_processes,
+            unsafe_locks: own.unsafe_locks,
             closed_listener: own.closed_listener,
             ..shared
         };

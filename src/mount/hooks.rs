@@ -94,7 +94,13 @@ impl Mount {
             {
                 self.core.cache.save_unlinked_attrs(*ino, &self.core.cluster.tree());
             }
-            Change::Removed { parent, ino, .. } => self.core.name_removed(*parent, *ino),
+            Change::Removed { parent, name, ino } => {
+                self.core.name_removed(*parent, *ino);
+                self.core.note_displaced(*parent, name, *ino);
+            }
+            Change::Replaced { parent, name, old, .. } => {
+                self.core.note_displaced(*parent, name, *old);
+            }
             Change::Freed { ino } => self.core.handles.freed(*ino),
             Change::Granted { session, ino, waiter, token } if Some(*session) == own => {
                 // The grant is for either a byte range or a ticket. Ending the other wait has no
@@ -138,7 +144,7 @@ impl Mount {
             match wait {
                 Wait::Range(ino, waiter) => self.locks.check_grant(ino, waiter),
                 Wait::Ticket(ticket) => self.tickets.check_grant(ticket),
-                Wait::Reopen(_) | Wait::Close(_) | Wait::BackupRequest(_) => (),
+                Wait::Reopen(_) | Wait::Close(_) | Wait::BackupRequest(_) | Wait::Session => (),
             }
         }
     }

@@ -1,11 +1,12 @@
 //! A mount's side of [`crate::cluster::mount_host`], and the thread that tends its leases.
 
 use crate::cluster::clock;
-use crate::cluster::health::{Health, SignalEffect, SignaledProcess};
+use crate::cluster::health::paths::{full_path, public_path};
+use crate::cluster::health::{Health, SignalEffect};
 use crate::cluster::kept_session::KeptSession;
 use crate::cluster::mount_host::HostedMount;
 use crate::mount::holdings::holders::Census;
-use crate::mount::holdings::{FileLock, HoldingsFile, LockKind};
+use crate::mount::holdings::{FileLock, GuardAction, HoldingsFile, LockKind};
 use crate::mount::{MountCore, read_lease};
 use crate::procfs::open_files::FileSet;
 use crate::procfs::processes;
@@ -34,6 +35,7 @@ impl MountCore {
             while let Some(core) = core.upgrade() {
                 core.tick_read_lease();
                 core.publish_lease();
+                core.repeat_blocking_calls();
                 core.log_signals();
                 let idle_time = core.idle_time();
                 drop(core);
@@ -103,14 +105,17 @@ impl MountCore {
     /// Logs what the guard has done since the last call.
     pub(super) fn log_signals(&self) {
         let Some(file) = self.holdings_file() else { return };
-        let mut signals = file.signals();
-        let Some(newest) = signals.iter().map(|signal| signal.at).max() else { return };
+        let mut actions = file.actions();
+        let Some(newest) = actions.iter().map(|action| action.signal.at).max() else { return };
 
         file.update_header(|header| {
-            signals.retain(|signal| signal.at > header.logged_until);
+            actions.retain(|action| action.signal.at > header.logged_until);
             header.logged_until = header.logged_until.max(newest);
         });
-        signals.iter().for_each(|signal| log::warn!("{}", escape::line(signal)));
+        for action in actions {
+            let process = action.describe(|lock| Some(full_path(&self.cluster.tree(), lock)));
+            log::warn!("{}", escape::line(process));
+        }
     }
 
     /// Returns the record of a whole-file lock that this mount holds through a descriptor.
@@ -143,13 +148,20 @@ impl HostedMount for MountCore {
     fn report(&self, health: &mut Health) {
         health.offline_mounts.extend(self.read_lease.offline());
 
-        let is_shown = |signal: &SignaledProcess| match signal.effect {
+        let is_shown = |action: &GuardAction| match action.signal.effect {
             SignalEffect::Stopped => true,
             SignalEffect::Continued => false,
-            _ => clock::now() < signal.at + SIGNAL_SHOWN_FOR,
+            _ => clock::now() < action.signal.at + SIGNAL_SHOWN_FOR,
         };
-        let signals = self.holdings_file().into_iter().flat_map(|file| file.signals());
-        health.signaled_processes.extend(signals.filter(is_shown));
+        let path_of = |lock| Some(public_path(&self.cluster.tree(), lock));
+        let actions = self.holdings_file().into_iter().flat_map(|file| file.actions());
+        health.signaled_processes.extend(actions.filter(is_shown).map(|it| it.describe(path_of)));
+
+        self.lock_hazards.report(health);
+    }
+
+    fn examine_locks(&self) {
+        self.find_lock_hazards();
     }
 
     fn name_holders(&self, locks: &mut [LockView]) {

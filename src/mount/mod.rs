@@ -48,9 +48,9 @@
 //!
 //! `flock` and `fcntl` locks, tickets in lock directories and ephemeral entries belong to the
 //! mount's session and end with it. A request that waits for a lock keeps its reply in a table and
-//! occupies no thread. The wait ends with a grant, a signal, a deadline or the loss of the session.
-//! If a lock is lost, writes through the handle that held it fail with `EIO`. A `guard` process
-//! can also stop its holders.
+//! occupies no thread. The wait ends with a grant, a signal or a deadline, and outlasts the session
+//! (`blocking_calls`). If a lock is lost, writes through the handle that held it fail with `EIO`. A
+//! `guard` process can also pause its holders.
 //!
 //! # Restarts
 //!
@@ -60,6 +60,7 @@
 
 mod adapter;
 mod backup;
+mod blocking_calls;
 mod caching;
 mod commands;
 #[doc(hidden)]
@@ -78,6 +79,7 @@ mod invalidate;
 mod journal;
 pub(crate) mod keeper;
 pub(crate) mod kernel;
+mod lock_hazards;
 mod locks;
 mod open_files;
 mod ops;
@@ -206,6 +208,7 @@ pub(crate) struct MountCore {
     invalidation: invalidate::Invalidation,
     read_lease: read_lease::ReadLease,
     pending: pending::PendingRequests,
+    lock_hazards: lock_hazards::LockHazards,
     /// A resumed session whose locks no handle knows of. It grants nothing, and is closed once it
     /// is confirmed.
     abandoned: Mutex<Option<SessionId>>,
@@ -312,6 +315,7 @@ impl MountCore {
             invalidation: invalidate::Invalidation::new(in_flight.clone()),
             read_lease: read_lease::ReadLease::new(&*cluster, config),
             pending: pending::PendingRequests::start(threads, Arc::clone(&cluster), in_flight)?,
+            lock_hazards: Default::default(),
             threads: threads.clone(),
             hooks: OnceLock::new(),
             abandoned: Mutex::default(),

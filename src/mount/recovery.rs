@@ -123,8 +123,10 @@ impl Mount {
                 Place::Open => tree.ticket(call.ino),
                 Place::Granted { .. } => None,
             };
-            if let Some(view) = view {
-                self.recover_wait(call, view);
+            match view {
+                Some(view) => self.recover_wait(call, view),
+                None if call.place == Place::Open => self.tickets.expect_late_opener(call),
+                None => {}
             }
         }
     }

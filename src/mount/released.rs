@@ -1,6 +1,7 @@
 //! Released methods of [`Mount`] that its parts now implement. Nothing in the crate calls them.
 
 use crate::mount::backup::stream::OpenStream;
+use crate::mount::blocking_calls::LockReply;
 use crate::mount::handles::Handle;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::inotify::{ReplayInput, SnapshotDiff};
@@ -185,7 +186,9 @@ impl Mount {
     #[doc(hidden)]
     pub fn flock_ticket(self: &Arc<Self>, caller: Caller, fh: u64, waits: bool, reply: ReplyEmpty) {
         match self.core.handles.get(fh) {
-            Some(handle) => self.tickets.flock(caller, handle.ino, fh, waits, reply),
+            Some(handle) => {
+                self.tickets.flock(caller, handle.ino, fh, waits, LockReply::once(reply))
+            }
             None => reply.error(fuser::Errno::EBADF),
         }
     }

@@ -24,11 +24,14 @@ mod exit_events;
 pub(crate) mod exit_status;
 pub mod exit_watch;
 pub(crate) mod fd_scan;
+pub(crate) mod freezer;
 pub(crate) mod hidden;
+pub(crate) mod local_locks;
 pub(crate) mod lock_fds;
 pub mod mountinfo;
 pub(crate) mod open_files;
 pub(crate) mod own_arguments;
+pub(crate) mod pause;
 mod pidfd;
 pub(crate) mod pipes;
 pub mod processes;
@@ -94,6 +97,10 @@ pub(crate) fn pid_scope() -> Option<String> {
     let boot = read_text("/proc/sys/kernel/random/boot_id").ok()?;
     let namespace = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
     Some(format!("{} {}", boot.trim(), namespace.display()))
+}
+
+fn lock_table() -> String {
+    read_text("/proc/locks").unwrap_or_default()
 }
 
 /// Returns this process's cgroup v2 path.
@@ -236,7 +243,7 @@ pub fn descriptor(id: u32, number: RawFd) -> io::Result<String> {
 }
 
 /// Returns the link to a descriptor's file. Following it waits for the process's `execve`.
-fn descriptor_path(id: u32, number: RawFd) -> PathBuf {
+pub(crate) fn descriptor_path(id: u32, number: RawFd) -> PathBuf {
     format!("/proc/{id}/fd/{number}").into()
 }
 

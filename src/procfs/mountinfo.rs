@@ -128,9 +128,24 @@ fn unescape(field: &[u8]) -> OsString {
 
 /// Returns the directory of this process's cgroup, or `None` if cgroup v2 is not mounted.
 pub(crate) fn own_cgroup_directory() -> Option<PathBuf> {
-    let own = super::own_cgroup()?;
-    let mut hierarchies = all().into_iter().filter(|mounted| mounted.kind == "cgroup2");
-    hierarchies.find_map(|it| Some(it.point.join(own.strip_prefix(it.root).ok()?)))
+    CgroupMounts::find().directory(&super::own_cgroup()?)
+}
+
+/// The mounts of cgroup v2.
+pub(super) struct CgroupMounts(pub Vec<MountInfo>);
+
+impl CgroupMounts {
+    pub fn find() -> CgroupMounts {
+        CgroupMounts(all().into_iter().filter(|mounted| mounted.kind == "cgroup2").collect())
+    }
+
+    /// Returns the directory of a cgroup, or `None` if it is outside these mounts.
+    pub fn directory(&self, cgroup: &Path) -> Option<PathBuf> {
+        self.0.iter().find_map(|mount| {
+            let below = cgroup.strip_prefix(&mount.root).ok()?;
+            (!below.starts_with("..")).then(|| mount.point.join(below))
+        })
+    }
 }
 
 #[cfg(test)]

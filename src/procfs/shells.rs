@@ -46,7 +46,7 @@ pub(crate) fn may_be_interactive(process: u32) -> bool {
 /// Opens the terminal of a shell that [`may_be_interactive`], unless it has a script. This waits
 /// for its `execve`.
 pub(crate) fn terminal_may_wait(process: u32) -> Option<File> {
-    if !may_be_interactive(process) || runs_script_may_wait(process) {
+    if runs_script_may_wait(process) {
         return None;
     }
 

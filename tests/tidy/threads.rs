@@ -27,6 +27,7 @@ const DETACHING: &[&str] = &[
     "src/zookeeper/members.rs",
     // One thread for the life of the process.
     "src/daemon/log_queue.rs",
+    "src/mount/guard/search.rs",
     "src/procfs/exit_events.rs",
     // Commands that must be able to exit while a daemon does not answer.
     "src/cli/backup/report.rs",

@@ -135,7 +135,7 @@ fn to_finding(at: &Path, Problem { kind, message, remedy, .. }: Problem) -> Find
         Kind::Unreachable | Kind::Lagging => "member",
         Kind::Clock => "clock",
         Kind::KeyFile => "key",
-        Kind::LockHolder => "lock holder",
+        Kind::LockHolder | Kind::UnsafeLock => "lock holder",
         Kind::Job => "job",
         Kind::Backup => "backup",
     };

@@ -2,8 +2,9 @@
 
 use super::{Finding, Severity};
 use crate::cluster::Status;
+use crate::mount::guard::RunningGuard;
+use crate::mount::keeper;
 use crate::mount::seal::{self, SealDefect};
-use crate::mount::{guard, keeper};
 use crate::procfs::{self, mountinfo};
 use std::path::Path;
 use std::process::Command;
@@ -31,9 +32,13 @@ pub fn examine(mount: &Path, status: &Status) -> Vec<Finding> {
 }
 
 fn check_guard(mount: &Path, device: &str) -> Finding {
-    if guard::exists(device) {
-        let message = "their holders are stopped before they pass on".into();
-        return Finding::new("lost locks", mount, Severity::Ok, message);
+    if let Some(RunningGuard { protection, .. }) = RunningGuard::of(device) {
+        let finding =
+            |severity| Finding::new("lost locks", mount, severity, protection.to_string());
+        return match protection.remedy() {
+            Some(remedy) => finding(Severity::Warning).with_remedy(remedy),
+            None => finding(Severity::Ok),
+        };
     }
 
     let message = "a command under `flock` runs on after its lock has passed on".into();

@@ -4,7 +4,8 @@
 
 use super::runner::exit_code::{LOST, UNAVAILABLE};
 use super::runner::{
-    self, InheritedSignals, JobHooks, JobOutcome, Leftovers, LockRequest, Lockable, Ownership, Task,
+    self, InheritedSignals, JobHooks, JobOutcome, LeaseArgs, Leftovers, LockRequest, Lockable,
+    Ownership, Task,
 };
 use super::{job_files, lock};
 use crate::cli::target::TargetArgs;
@@ -51,6 +52,8 @@ pub struct Args {
     /// Seconds that the command gets to exit when it must stop, before it is killed.
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = lock::seconds)]
     grace: Duration,
+    #[command(flatten)]
+    lease: LeaseArgs,
     /// Command to run, with its arguments.
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     argv: Vec<OsString>,
@@ -68,6 +71,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         grace: args.grace,
         inherits_lock: true,
         needs_name: true,
+        pauses: args.lease.pause,
         leftovers,
         signals,
     };

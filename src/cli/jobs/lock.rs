@@ -2,7 +2,8 @@
 
 use super::runner::exit_code::{BUSY, LOST, UNAVAILABLE};
 use super::runner::{
-    self, InheritedSignals, JobOutcome, Leftovers, LockLoss, LockRequest, Ownership, Task,
+    self, InheritedSignals, JobOutcome, LeaseArgs, Leftovers, LockLoss, LockRequest, Ownership,
+    Task,
 };
 use crate::cli::at;
 use crate::cli::print_error;
@@ -80,6 +81,8 @@ pub struct Args {
     /// quarter of the session timeout if the lock is lost, and to two seconds if the daemon stops.
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = seconds)]
     grace: Duration,
+    #[command(flatten)]
+    lease: LeaseArgs,
     /// Allow up to N holders, at most 1000. PATH becomes a lock directory with N slots, and is
     /// created if it is missing.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=SLOTS_MAX.into()))]
@@ -125,6 +128,7 @@ fn run_locked(mut args: Args) -> Result<u8, Error> {
         leftovers,
         inherits_lock: !args.close,
         needs_name: false,
+        pauses: args.lease.pause,
         signals,
     };
     Ok(match runner::run(&request, &task, &mut ())? {

@@ -1,10 +1,10 @@
-//! `keepfs lock-guard`: the process that stops the holders of locks when their lease ends.
+//! `keepfs lock-guard`: the process that pauses the holders of locks when their lease ends.
 
 use crate::error::Error;
 use crate::mount::guard::{self, Assignment};
 use std::process::ExitCode;
 
-/// Stop the holders of a mount's locks when their lease ends (internal; started by the daemon).
+/// Pause the holders of a mount's locks when their lease ends (internal; started by the daemon).
 #[derive(clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -12,6 +12,9 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
+    // It exits by itself once its daemon and the holders are gone.
+    crate::daemon::signals::ignore_stops_and_reloads();
+
     guard::process::run(&args.assignment)
         .map_err(|error| Error::Other(format!("{}: {error}", guard::NAME)))?;
     Ok(ExitCode::SUCCESS)

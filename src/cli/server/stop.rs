@@ -3,10 +3,12 @@
 use crate::admin::find_mount;
 use crate::error::Error;
 use crate::mount::clear_dead;
+use crate::mount::guard::RunningGuard;
 use crate::mount::keeper::{self, Contact};
 use crate::mount::seal::{self, SealDefect};
 use crate::procfs::mountinfo::{self, MountInfo};
 use crate::procfs::{self, processes};
+use crate::util::escape;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Signal, pidfd_send_signal};
 use std::ffi::OsStr;
@@ -20,6 +22,9 @@ use std::process::ExitCode;
 /// The host's jobs are stopped and its locks are released. Programs that still use one of the
 /// daemon's mounts get errors. This also removes a persistent mount whose daemon has already
 /// exited; its locks then end with `session_timeout`. Run it as the daemon's user.
+///
+/// With `lost_lock = "stop"`, it names the processes that hold locks. They get SIGTERM, and SIGKILL
+/// two seconds later. A shell script that waits for a lock is killed too.
 ///
 /// To restart a daemon under running programs, send it SIGTERM instead (see --persistent-mount).
 #[derive(clap::Args)]
@@ -39,6 +44,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let point = &mount.point;
     let failed = |error| Error::file("stop the daemon of", point)(error);
     let is_mounted = || mountinfo::at(point).is_some_and(|now| now.device == mount.device);
+    name_holders(&mount);
 
     let kept = keepers().map(|keeper| keeper.greeting).find(|it| it.mount.device == mount.device);
     if let Some(kept) = kept {
@@ -74,6 +80,17 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         crate::cli::print_line("The bare directory stays immutable; `chattr -i` undoes that.");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the processes that hold or await locks in any guarded mount of the same daemon.
+fn name_holders(mount: &MountInfo) {
+    let Some(RunningGuard { daemon, .. }) = RunningGuard::of(&mount.device) else { return };
+    let guards = RunningGuard::all().filter(|guard| guard.daemon == daemon);
+
+    for pid in guards.flat_map(|guard| guard.dependents()) {
+        let command = escape::line(String::from_utf8_lossy(&processes::command_line(pid)));
+        crate::cli::print_line(format_args!("Ending process {pid}, which uses a lock: {command}"));
+    }
 }
 
 /// Finds the mount without a call on it, which might block.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The mode of a job directory. As in `/tmp`, every user may create files and remove their own.
 pub const SHARED_DIRECTORY_MODE: u32 = 0o1777;
 
-/// A virtual xattr.
+/// An xattr that jobs read.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Attribute {
     Role,
@@ -24,6 +24,8 @@ pub enum Attribute {
     Holder,
     Token,
     RootSquash,
+    /// That of a job of `keepfs once`. The others are virtual.
+    Period,
 }
 
 pub trait JobAccess: Send + Sync {
@@ -39,6 +41,7 @@ pub trait JobAccess: Send + Sync {
     /// Sets a file's mtime to the cluster's time, and returns its seconds and nanoseconds.
     fn touch(&self, path: &Path) -> io::Result<(i64, i32)>;
     fn set_mode(&self, path: &Path, mode: u32) -> io::Result<()>;
+    fn set_period(&self, path: &Path, seconds: u64) -> io::Result<()>;
     fn make_lock(&self, directory: &Path, slots: u32) -> Result<(), Error>;
     /// Creates `once` or `elect` in the root, if it is missing.
     fn make_shared(&self, directory: &Path) -> io::Result<()>;
@@ -85,6 +88,9 @@ pub trait OpenLock: Send + Sync {
     fn status(&self) -> io::Result<Option<LockStatus>>;
     /// Returns where the user can find out why there is no quorum.
     fn status_hint(&self) -> String;
+
+    /// Has the session resumed after an expired lease, as that of a mount always is.
+    fn outlast_lease(&self) {}
 
     /// Returns whether this is a ticket that has joined its queue by being opened.
     fn is_ticket(&self) -> bool {

@@ -6,6 +6,7 @@ use super::job_access::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE, q
 use crate::admin::find_mount;
 use crate::cli::role;
 use crate::client::{ROLE_XATTR, SLOTS_XATTR};
+use crate::cluster::job_runs::PERIOD_XATTR;
 use crate::cluster::jobs::Predecessor;
 use crate::error::Error;
 use crate::mount::{LockStatus, make_job_directory, register_job};
@@ -97,6 +98,7 @@ impl JobAccess for Mounts {
             Attribute::Holder => b"user.keepfs.holder",
             Attribute::Token => b"user.keepfs.token",
             Attribute::RootSquash => b"user.keepfs.root_squash",
+            Attribute::Period => PERIOD_XATTR,
         };
         find_mount::xattr(path, name).ok()
     }
@@ -124,6 +126,11 @@ impl JobAccess for Mounts {
 
     fn set_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
+    }
+
+    fn set_period(&self, path: &Path, seconds: u64) -> io::Result<()> {
+        let flags = rustix::fs::XattrFlags::empty();
+        Ok(rustix::fs::setxattr(path, PERIOD_XATTR, seconds.to_string().as_bytes(), flags)?)
     }
 
     fn make_lock(&self, directory: &Path, slots: u32) -> Result<(), Error> {

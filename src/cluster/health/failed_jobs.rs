@@ -33,25 +33,41 @@ pub(crate) fn fingerprint(tree: &Tree) -> Fingerprint {
     Fingerprint::of(tree, directory, JOBS_MAX, modes)
 }
 
-/// Returns the failed jobs in `/once`. Locks the tree for one job at a time.
-pub(crate) fn find(cluster: &dyn Cluster) -> Vec<FailedJob> {
+/// A file in `/once`.
+pub(super) struct JobFile {
+    pub ino: Ino,
+    pub name: String,
+    /// Whether every user may read it.
+    pub is_public: bool,
+}
+
+/// Returns the results of `examine` for the files in `/once`. Locks the tree for one at a time.
+pub(super) fn scan<T>(cluster: &dyn Cluster, examine: fn(&Tree, JobFile) -> Option<T>) -> Vec<T> {
     let Ok(directory) = cluster.tree().lookup(Ino::ROOT, b"once") else { return Vec::new() };
     let names = Vec::from_iter(cluster.tree().names(directory).take(JOBS_MAX).map(Vec::from));
 
-    names.iter().filter_map(|name| examine(&cluster.tree(), directory, name)).collect()
+    let examine_name = |name: &Vec<u8>| {
+        let tree = cluster.tree();
+        let ino = tree.lookup(directory, name).ok()?;
+        tree.attributes(ino).filter(|file| file.kind == Kind::File)?;
+
+        let allows = |ino, bits: u32| tree.attributes(ino).is_some_and(|it| it.mode & bits == bits);
+        let is_public = allows(Ino::ROOT, 0o011) && allows(directory, 0o055) && allows(ino, 0o044);
+        examine(&tree, JobFile { ino, name: String::from_utf8_lossy(name).into_owned(), is_public })
+    };
+    names.iter().filter_map(examine_name).collect()
 }
 
-fn examine(tree: &Tree, directory: Ino, name: &[u8]) -> Option<FailedJob> {
-    let ino = tree.lookup(directory, name).ok()?;
-    tree.attributes(ino).filter(|file| file.kind == Kind::File)?;
+/// Returns the failed jobs in `/once`.
+pub(crate) fn find(cluster: &dyn Cluster) -> Vec<FailedJob> {
+    scan(cluster, examine)
+}
 
+fn examine(tree: &Tree, JobFile { ino, name: job, is_public }: JobFile) -> Option<FailedJob> {
     // A job stays failed while it is being retried.
     let last = latest_runs(tree, ino, 2).into_iter().find(|it| it.state != RunState::Running);
     let run = last.filter(|it| it.state != RunState::Succeeded)?.run;
 
-    let allows = |ino, bits: u32| tree.attributes(ino).is_some_and(|it| it.mode & bits == bits);
-    let is_public = allows(Ino::ROOT, 0o011) && allows(directory, 0o055) && allows(ino, 0o044);
-    let job = String::from_utf8_lossy(name).into_owned();
     let run = FailedRun { job, host: run.host, started: run.started.to_string(), code: run.code };
     Some(FailedJob { run: is_public.then_some(run) })
 }

@@ -7,16 +7,21 @@ pub(crate) mod failed_jobs;
 pub(crate) mod fingerprint;
 pub(crate) mod full_tree;
 pub(crate) mod observers;
+pub(crate) mod overdue_jobs;
+pub(crate) mod paths;
+pub(crate) mod unsafe_locks;
 
 use crate::util::prometheus::Page;
 use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
 use full_tree::FullTree;
 use observers::MissingObserver;
+use overdue_jobs::PeriodicJob;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use unsafe_locks::UnsafeLock;
 
 /// A disk is filling up if less than this share is free, and also less than [`AMPLE_BYTES`].
 const FREE_PERCENT_MIN: u64 = 10;
@@ -42,11 +47,15 @@ pub(crate) struct Health {
     pub lost_mounts: Vec<LostMount>,
     pub offline_mounts: Vec<OfflineMount>,
     pub signaled_processes: Vec<SignaledProcess>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unsafe_locks: Vec<UnsafeLock>,
     pub wrong_key_files: Vec<WrongKeyFile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing_settings: Vec<DifferingSetting>,
     pub missing_observers: Vec<MissingObserver>,
     pub failed_jobs: Vec<FailedJob>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub overdue_jobs: Vec<PeriodicJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_listener: Option<ClosedListener>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,14 +103,16 @@ impl fmt::Display for OfflineMount {
 }
 
 /// A process of this host that ran under a lock when the session's lease ended.
-#[derive(Clone, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SignaledProcess {
     pub pid: u32,
     pub name: String,
     pub effect: SignalEffect,
-    /// Nanoseconds of `CLOCK_BOOTTIME`.
-    #[serde(skip)]
-    pub at: u64,
+    /// The path of the lock in the tree.
+    pub lock: Option<String>,
+    /// Whether the freezer has paused it, and not SIGSTOP.
+    #[serde(default)]
+    pub frozen: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -116,14 +127,23 @@ pub(crate) enum SignalEffect {
 
 impl fmt::Display for SignaledProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let effect = match self.effect {
-            SignalEffect::Stopped => "is stopped until the cluster confirms its lock",
-            SignalEffect::Continued => "continues: its lock is confirmed",
-            SignalEffect::Killed => "was killed because it has lost its lock",
-            SignalEffect::Warned => "is an interactive shell, and was warned about its lock",
-            SignalEffect::Refused => "may have lost its lock, and this daemon may not signal it",
-        };
-        write!(f, "process {} ({}) {effect}", self.pid, self.name)
+        let lock = self.lock.as_ref().map_or("its lock".into(), |it| format!("its lock on {it}"));
+        let method = if self.frozen { "the freezer" } else { "SIGSTOP" };
+
+        write!(f, "process {} ({}) ", self.pid, self.name)?;
+        match self.effect {
+            SignalEffect::Stopped => {
+                write!(f, "is stopped until the cluster confirms {lock} (paused with {method})")
+            }
+            SignalEffect::Continued => write!(f, "continues: {lock} is confirmed"),
+            SignalEffect::Killed => write!(f, "was killed because it has lost {lock}"),
+            SignalEffect::Warned => {
+                write!(f, "is an interactive shell, and was warned about {lock}")
+            }
+            SignalEffect::Refused => {
+                write!(f, "may have lost {lock}, and this daemon may not signal it")
+            }
+        }
     }
 }
 

@@ -65,6 +65,7 @@ pub(crate) enum Kind {
     TreeFilling,
     LimitReached,
     LockHolder,
+    UnsafeLock,
     Job,
     Backup,
     Upgrade,
@@ -319,6 +320,14 @@ fn add_limits(found: &mut Vec<Problem>, full: &FullStatus) {
 fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
     for process in &full.health.signaled_processes {
         found.push(Kind::LockHolder.problem(process, "check that its work gets done"));
+    }
+
+    for lock in &full.health.unsafe_locks {
+        found.push(Kind::UnsafeLock.problem(lock, lock.remedy()));
+    }
+
+    for job in &full.health.overdue_jobs {
+        found.push(Kind::Job.problem(job, job.remedy()));
     }
 
     for job in &full.health.failed_jobs {

@@ -67,6 +67,8 @@ struct QueueState {
     permit_waiters: BTreeMap<Key, VecDeque<PermitCallback>>,
     /// Whether the retry thread is running.
     retrying: bool,
+    /// Whether new releases are left to the end of their session.
+    is_ending: bool,
     last_number: u64,
 }
 
@@ -151,6 +153,11 @@ impl ReleaseQueue {
         callback: Option<ReleaseCallback>,
     ) {
         let mut state = self.0.state.lock();
+        if state.is_ending {
+            drop(state);
+            return callback.into_iter().for_each(|callback| callback(Ok(())));
+        }
+
         state.last_number += 1;
         let number = state.last_number;
         let release = state.keys.entry(key).or_default();
@@ -158,6 +165,11 @@ impl ReleaseQueue {
         release.callbacks.extend(callback);
         drop(state);
         self.propose_next(key);
+    }
+
+    /// Proposes no further release. The caller must take no further lock, and end the session.
+    pub(crate) fn leave_to_session_end(&self) {
+        self.0.state.lock().is_ending = true;
     }
 
     /// Returns whether no release is pending and no permit is taken.

@@ -79,6 +79,9 @@ impl Findings {
     /// Examines the mount, and the tree if it has changed.
     pub fn refresh(&self) {
         self.was_mount_lost.store(self.examine_mount().is_some(), Ordering::Relaxed);
+        if let Some(host) = self.cluster.mount_host() {
+            host.0.mounts().all().iter().for_each(|mount| mount.examine_locks());
+        }
 
         let mut scan = self.scan.lock().clone();
         scan.update(&*self.cluster);

@@ -1,14 +1,20 @@
-//! The guard: a process that stops the holders of a mount's locks when their lease ends.
+//! The guard: a process that pauses the holders of a mount's locks when their lease ends.
 //!
 //! It needs only the mount's holdings and `/proc`, so it works while the daemon is dead or hangs.
 //! A daemon with `lost_lock = "stop"` starts one for each mount.
 
+mod paused;
 pub(crate) mod process;
-mod stopped;
+mod protection;
+mod running;
+mod search;
+
+pub(crate) use running::RunningGuard;
 
 use crate::mount::JobRegistry;
 use crate::mount::holdings::HoldingsFile;
-use crate::procfs::{self, processes};
+use clap::ValueEnum;
+use protection::Protection;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -16,11 +22,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-/// The guard's subcommand and process name. `pkill keepfs` does not match it.
+/// The guard's subcommand and process name. Its command line lacks the word `keepfs`, so that
+/// `pidof` and `pkill -f` do not take it for the daemon. Paths therefore come in the environment.
 pub(crate) const NAME: &str = "lock-guard";
 /// The file in a daemon's directory that names the processes which were killed without a daemon.
 const UNLOGGED: &str = "killed";
-const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+const POINT_VARIABLE: &str = "MOUNT_POINT";
+const UNLOGGED_VARIABLE: &str = "UNLOGGED";
+/// It includes the time that holders get after SIGTERM.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(7);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The arguments of a guard.
@@ -30,10 +40,18 @@ pub(crate) struct Assignment {
     device: String,
     /// The pid of the daemon.
     daemon: u32,
+    /// What the guard can do here. `keepfs doctor` reads it from the command line.
+    protection: Protection,
     /// The mount point.
+    #[arg(skip = path_from(POINT_VARIABLE))]
     point: PathBuf,
     /// File for the messages that no daemon can log.
+    #[arg(skip = path_from(UNLOGGED_VARIABLE))]
     unlogged: PathBuf,
+}
+
+fn path_from(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_default().into()
 }
 
 /// A daemon's handle on its guard. The guard runs on if this is dropped.
@@ -54,11 +72,13 @@ impl Guard {
         let assignment = Assignment {
             device: device.to_owned(),
             daemon: std::process::id(),
+            protection: Protection::probe(),
             point: point.to_owned(),
             unlogged: std::path::absolute(registry.sibling(UNLOGGED))?,
         };
 
         let process = spawn(&assignment, &holdings, &registry)?;
+        log::info!("{}: {}", point.display(), assignment.protection);
         Ok(Guard { process, assignment, holdings, registry })
     }
 
@@ -72,7 +92,7 @@ impl Guard {
         }
     }
 
-    /// Has the guard kill all holders, and waits for its exit. No lock is granted afterward.
+    /// Has the guard end all holders, and waits for its exit. No lock is granted afterward.
     pub fn end_holders(mut self) {
         self.ensure_running();
         self.holdings.update_header(|header| header.is_ending = true);
@@ -92,12 +112,14 @@ impl Guard {
 }
 
 fn spawn(to: &Assignment, holdings: &HoldingsFile, registry: &JobRegistry) -> io::Result<Child> {
+    let protection = to.protection.to_possible_value().expect("no variant is skipped");
     let process = Command::new("/proc/self/exe")
-        .arg0("keepfs")
-        .args([NAME, &to.device, &to.daemon.to_string()])
-        .args([&to.point, &to.unlogged])
+        .arg0(NAME)
+        .args([NAME, &to.device, &to.daemon.to_string(), protection.get_name()])
         .current_dir("/")
         .env_clear()
+        .env(POINT_VARIABLE, &to.point)
+        .env(UNLOGGED_VARIABLE, &to.unlogged)
         .stdin(holdings.file.try_clone()?)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -118,13 +140,4 @@ pub(super) fn log_earlier_kills(state: &Path) {
         text.lines().for_each(|line| log::warn!("{line}"));
         let _ = fs::remove_file(path);
     }
-}
-
-/// Returns whether the filesystem `device` has a guard.
-pub(crate) fn exists(device: &str) -> bool {
-    let is_guard = |id: &u32| processes::name(*id).as_deref() == Some(NAME);
-
-    procfs::all_processes().map(|process| process.id).filter(is_guard).any(|id| {
-        procfs::command_line_may_wait(id).split(|byte| *byte == 0).nth(2) == Some(device.as_bytes())
-    })
 }

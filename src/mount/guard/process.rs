@@ -1,18 +1,17 @@
 //! The main loop of a guard process.
 
 use super::Assignment;
-use super::stopped::{StoppedProcesses, Verdict};
+use super::paused::{PausedHolders, Verdict};
+use super::search::{Guarded, Reach, Search};
 use crate::cluster::clock;
-use crate::cluster::health::SignaledProcess;
-use crate::mount::holdings::holders::Census;
-use crate::mount::holdings::{Header, HoldingsFile, Record, RecordId};
-use crate::procfs::open_files::FileSet;
-use crate::procfs::{fd_scan, processes};
+use crate::mount::LockStatus;
+use crate::mount::holdings::{GuardAction, Header, HoldingsFile, RecordId};
+use crate::procfs::{freezer, mountinfo, processes};
 use crate::tree::SessionId;
 use crate::util::escape;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
@@ -20,78 +19,122 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Holders stop this many nanoseconds early, so that none of their writes fails for the lease.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Holders pause this many nanoseconds early, so that none of their writes fails for the lease.
 const MARGIN: u64 = 200_000_000;
 /// The most scans for holders that were started during the previous scan.
 const SCANS_MAX: usize = 8;
 /// A scan skips a process that is slow to inspect, so one without a result is repeated.
 const RESCAN_AFTER: u64 = 500_000_000;
+const HIGHEST_PRIORITY: i32 = -20;
+/// The cgroup of the guards, beside their daemons' services.
+const CGROUP: &str = "keepfs-guards";
 
-struct GuardProcess<'a> {
-    assignment: &'a Assignment,
-    holdings: HoldingsFile,
+struct GuardProcess {
+    search: Arc<Search>,
     /// The session at the last check. The holders of earlier ones are dealt with.
     session: SessionId,
-    /// The locks whose holders are stopped. What a warned user starts afterward is left alone.
+    /// The locks whose holders are paused. What a warned user starts afterward is left alone.
     handled: BTreeSet<RecordId>,
     /// When to scan again for each lock of which no holder was found.
     missed: BTreeMap<RecordId, u64>,
-    stopped: StoppedProcesses,
-}
-
-/// A lock whose holders may run only under its session's lease.
-struct Guarded {
-    record: Record,
-    session: SessionId,
+    paused: PausedHolders,
 }
 
 /// Guards a mount until it ends or has another daemon. Standard input is its holdings.
 pub(crate) fn run(assignment: &Assignment) -> io::Result<()> {
     processes::detach_self(super::NAME)?;
-    // Each stopped process takes a descriptor.
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    leave_service();
 
-    let holdings = HoldingsFile::new(io::stdin().as_fd().try_clone_to_owned()?.into());
-    let session = session_of(&holdings.header());
-    let stopped = StoppedProcesses::new(&assignment.point);
-    let mut guard = GuardProcess {
-        assignment,
-        holdings,
-        session,
-        handled: [].into(),
-        missed: [].into(),
-        stopped,
-    };
-
+    let holdings = Arc::new(HoldingsFile::new(io::stdin().as_fd().try_clone_to_owned()?.into()));
+    let mut guard = GuardProcess::start(assignment, &holdings)?;
     loop {
-        let mut header = guard.holdings.header();
+        let mut header = holdings.header();
         // A daemon enters its keeper before it retires the old one, so the header is read again.
         let is_orphaned =
             !header.keeper.into_iter().chain([header.daemon]).any(processes::is_alive)
-                && guard.holdings.header() == header;
+                && holdings.header() == header;
         header.is_ending |= is_orphaned;
+        if header.is_ending {
+            guard.give_notice(&header);
+            // These get no SIGTERM, which would end only their `flock` if they trap it.
+            guard.paused.pause(guard.search.waiting_shells(), session_of(&header), None);
+        }
 
-        let signals = guard.enforce(&header);
-        if !signals.is_empty() {
-            guard.holdings.add_signals(&signals);
+        let actions = guard.enforce(&header);
+        if !actions.is_empty() {
+            holdings.add_actions(&actions);
             if is_orphaned {
-                return leave_for_the_log(assignment, &signals);
+                let _ = leave_for_the_log(assignment, actions);
             }
         }
 
-        if header.is_ending || header.daemon != assignment.daemon && guard.stopped.is_empty() {
+        if header.is_ending || header.daemon != assignment.daemon && guard.paused.is_empty() {
+            guard.paused.finish();
             return Ok(());
         }
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-impl GuardProcess<'_> {
-    /// Stops, continues and kills processes as `header` demands, and returns what it has done.
-    fn enforce(&mut self, header: &Header) -> Vec<SignaledProcess> {
+/// Leaves the daemon's service if it may, because `systemctl kill` and `freeze` reach all of that.
+fn leave_service() {
+    let own = mountinfo::own_cgroup_directory();
+
+    if let Some(service) = own.filter(|it| it.extension() == Some("service".as_ref())) {
+        let beside = service.with_file_name(CGROUP);
+        let _ = fs::create_dir(&beside);
+        let _ = freezer::move_to(&beside, std::process::id());
+    }
+}
+
+impl GuardProcess {
+    fn start(assignment: &Assignment, holdings: &Arc<HoldingsFile>) -> io::Result<GuardProcess> {
+        let search = Search::new(&assignment.device, Arc::clone(holdings));
+        search.watch_heirs()?;
+
+        // This applies to the calling thread and its later workers, which act on a deadline.
+        let _ = setpriority_process(None, HIGHEST_PRIORITY);
+        // Each paused process takes a descriptor.
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+
+        let session = session_of(&holdings.header());
+        let mut paused = PausedHolders::new(assignment, Arc::clone(holdings))?;
+        paused.adopt();
+        Ok(GuardProcess { search, session, handled: [].into(), missed: [].into(), paused })
+    }
+
+    /// Sends the holders SIGTERM, and gives them as long to exit as a job gets, within the lease.
+    fn give_notice(&mut self, header: &Header) {
+        let session = session_of(header);
+        let notice_ends = clock::now() + LockStatus::NOTICE.as_nanos() as u64;
+        let has_time = || clock::now() < notice_ends && is_leased(header);
+        if session != self.session || !has_time() {
+            return;
+        }
+
+        let mut locks = self.search.locks();
+        locks.retain(|lock| lock.session == session);
+        self.pause_holders(&locks, Reach::Families);
+        self.handled.clear();
+
+        let pause = self.paused.pause_of(session);
+        if has_time() {
+            pause.terminate();
+        }
+        while has_time() && !pause.living().is_empty() {
+            std::thread::sleep(EXIT_POLL_INTERVAL);
+        }
+
+        let left = pause.living();
+        self.paused.pause(left, session, None);
+    }
+
+    /// Pauses, continues and kills processes as `header` demands, and returns what it has done.
+    fn enforce(&mut self, header: &Header) -> Vec<GuardAction> {
         let current = session_of(header);
-        let is_leased = clock::now() + MARGIN < header.deadline;
+        let is_leased = is_leased(header);
         let verdict = |session: SessionId| match () {
             () if header.is_ending || session < current => Verdict::Kill,
             // The header is written before a lock of a later session, but was read earlier.
@@ -100,19 +143,14 @@ impl GuardProcess<'_> {
         };
 
         if verdict(self.session) != Verdict::Run {
-            let mut locks = guarded(&self.holdings.records());
+            let mut locks = self.search.locks();
             locks.retain(|it| it.session >= self.session && verdict(it.session) != Verdict::Run);
             locks.retain(|it| !self.handled.contains(&it.record.id()));
 
             self.missed
                 .retain(|_, due| clock::now() < *due && verdict(self.session) == Verdict::Stop);
             locks.retain(|it| !self.missed.contains_key(&it.record.id()));
-
-            for _ in 0..SCANS_MAX {
-                if locks.is_empty() || !self.stop_holders(&locks, header) {
-                    break;
-                }
-            }
+            self.pause_all_holders(&locks);
         }
 
         if is_leased || self.session != current {
@@ -120,29 +158,34 @@ impl GuardProcess<'_> {
             self.missed.clear();
         }
         self.session = current;
-        self.stopped.settle(verdict)
+        self.paused.settle(verdict)
+    }
+
+    fn pause_all_holders(&mut self, locks: &[Guarded]) {
+        if locks.is_empty() {
+            return;
+        }
+
+        self.pause_holders(locks, Reach::Openers);
+        self.pause_holders(locks, Reach::Families);
+        for _ in 0..SCANS_MAX {
+            if !self.pause_holders(locks, Reach::Host) {
+                break;
+            }
+        }
+
+        let missed = locks.iter().map(|it| it.record.id()).filter(|it| !self.handled.contains(it));
+        self.missed.extend(missed.map(|id| (id, clock::now() + RESCAN_AFTER)));
     }
 
     /// Returns whether it has found a process that is new.
-    fn stop_holders(&mut self, locks: &[Guarded], header: &Header) -> bool {
-        let inodes = locks.iter().filter_map(|it| Some(it.record.lock()?.ino.0)).collect();
-        let files = Arc::new(FileSet { device: self.assignment.device.clone(), inodes });
-        let census = Census::take(&files, header.daemon, || self.holdings.records());
-
+    fn pause_holders(&mut self, locks: &[Guarded], reach: Reach) -> bool {
         let mut has_found = false;
-        for Guarded { record, session } in locks {
-            let holders = match record {
-                Record::Lock(lock) => Vec::from_iter(census.holders(lock)),
-                Record::Ticket(held) => fd_scan::all(Box::new(held.process.into_iter()), |seen| {
-                    seen.is_running_may_wait().then_some(seen.pid)
-                }),
-                Record::File(_) | Record::Owner(_) | Record::Wait(_) => Vec::new(),
-            };
-            if holders.is_empty() {
-                self.missed.insert(record.id(), clock::now() + RESCAN_AFTER);
-            } else {
-                self.handled.insert(record.id());
-                has_found |= self.stopped.stop(holders, *session, &self.holdings);
+
+        for (lock, holders) in locks.iter().zip(self.search.holders(locks, reach)) {
+            if !holders.is_empty() {
+                self.handled.insert(lock.record.id());
+                has_found |= self.paused.pause(holders, lock.session, lock.queue);
             }
         }
         has_found
@@ -153,20 +196,13 @@ fn session_of(header: &Header) -> SessionId {
     header.session.map_or(SessionId::NONE, |kept| kept.session)
 }
 
-fn guarded(records: &[Record]) -> Vec<Guarded> {
-    let files = records.iter().filter_map(|record| record.file());
-    let jobs = BTreeSet::from_iter(files.filter(|file| file.is_job).map(|file| file.fh));
-
-    let session = |record: Record| match record {
-        Record::Lock(lock) if lock.is_whole && !jobs.contains(&lock.fh) => Some(lock.session),
-        Record::Ticket(held) if held.is_guarded => Some(held.session),
-        _ => None,
-    };
-    records.iter().filter_map(|&it| Some(Guarded { record: it, session: session(it)? })).collect()
+fn is_leased(header: &Header) -> bool {
+    clock::now() + MARGIN < header.deadline
 }
 
-fn leave_for_the_log(assignment: &Assignment, signals: &[SignaledProcess]) -> io::Result<()> {
-    let text = String::from_iter(signals.iter().map(|signal| escape::line(signal) + "\n"));
+fn leave_for_the_log(assignment: &Assignment, actions: Vec<GuardAction>) -> io::Result<()> {
+    let line = |action: GuardAction| escape::line(action.describe(|_| None)) + "\n";
+    let text = String::from_iter(actions.into_iter().map(line));
 
     let mut file =
         File::options().mode(0o600).create(true).append(true).open(&assignment.unlogged)?;

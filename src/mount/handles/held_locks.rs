@@ -1,7 +1,7 @@
 //! Tracking of the locks held through handles, so that their writes can be fenced after a session
 //! is lost.
 
-use super::{Handle, Handles, NEVER, Table};
+use super::{Handle, Handles, NEVER, Table, Truncation};
 use crate::mount::holdings::{FileLock, Holdings, OpenFile, Place, Record, RecordId, WaitingCall};
 use crate::procfs::processes;
 use crate::tree::{Ino, SessionId};
@@ -79,6 +79,30 @@ impl Handles {
         let earlier = table.holdings.get(Record::Lock(lock).id()).and_then(Record::lock);
         lock.is_whole |= earlier.is_some_and(|it| it.is_whole && it.session == lock.session);
         table.holdings.set(Record::Lock(lock));
+    }
+
+    /// Records an open handle as `file` says, and the other handles of its file.
+    pub(crate) fn replace_open_file(&self, file: OpenFile) {
+        let mut table = self.table.lock();
+        if table.record_users(file.fh) {
+            table.holdings.set(Record::File(file));
+        }
+    }
+
+    /// Moves the deferred truncation of a waiter, as in `(flock 9; ...) 9>f`, to the `session` in
+    /// which it queues again. It has had no lock that it could have lost.
+    pub(crate) fn carry_truncation(&self, fh: u64, session: Option<SessionId>) {
+        let mut table = self.table.lock();
+        let Some(handle) = table.handles.get(&fh).cloned() else { return };
+        let is_deferred =
+            ![0, NEVER.0].contains(&handle.truncation_session.load(Ordering::Acquire));
+
+        if let Some(truncation) = table.open[&handle.ino].truncation
+            && is_deferred
+            && handle.lock_session.load(Ordering::Acquire) == 0
+        {
+            table.defer_truncation(&handle, Truncation { session, ..truncation });
+        }
     }
 
     /// Records that `keepfs lock` watches the lock of handle `fh`.

@@ -10,7 +10,7 @@
 //! call within one page, so a crash leaves it whole. The format has the keeper's protocol version.
 
 use super::Record;
-use crate::cluster::health::SignaledProcess;
+use super::actions::{GuardAction, StoredActions};
 use crate::cluster::kept_session::KeptSession;
 use bincode::config::standard;
 use bincode::{Decode, Encode};
@@ -46,6 +46,8 @@ pub(crate) struct Header {
     pub needs_cleanup: bool,
     /// The time of the last signal that a daemon has logged.
     pub logged_until: u64,
+    /// Whether blocking requests for locks outlast an outage. Release 0.1.5 has padding here.
+    pub keeps_waits: bool,
 }
 
 pub(crate) struct HoldingsFile {
@@ -77,18 +79,18 @@ impl HoldingsFile {
         }
     }
 
-    /// Returns the last signal of each process, oldest first.
-    pub fn signals(&self) -> Vec<SignaledProcess> {
-        self.read(SIGNALS)
+    /// Returns the last action on each process, oldest first.
+    pub fn actions(&self) -> Vec<GuardAction> {
+        self.read::<StoredActions>(SIGNALS).into_actions()
     }
 
     /// Of too many processes the first are kept, which are the holders themselves.
-    pub fn add_signals(&self, new: &[SignaledProcess]) {
-        let mut all = self.signals();
-        all.retain(|old| new.iter().all(|process| process.pid != old.pid));
+    pub fn add_actions(&self, new: &[GuardAction]) {
+        let mut all = self.actions();
+        all.retain(|old| new.iter().all(|action| action.signal.pid != old.signal.pid));
         all.extend(new.iter().take(SIGNALS_MAX).cloned());
 
-        self.write(SIGNALS, &all[all.len().saturating_sub(SIGNALS_MAX)..]);
+        self.write(SIGNALS, StoredActions::of(&all[all.len().saturating_sub(SIGNALS_MAX)..]));
     }
 
     /// Returns the content of each slot.

@@ -33,8 +33,18 @@ impl Census {
         daemon: u32,
         records: impl FnOnce() -> Vec<Record>,
     ) -> Census {
+        Census::among(procfs::all_processes().map(|it| it.id).collect(), files, daemon, records)
+    }
+
+    /// Scans only `processes`, which must include the openers and lockers of the files.
+    pub fn among(
+        processes: BTreeSet<u32>,
+        files: &Arc<FileSet>,
+        daemon: u32,
+        records: impl FnOnce() -> Vec<Record>,
+    ) -> Census {
         // A descriptor that was open both before and after the records were read is among them.
-        let before = files.open_in(procfs::all_processes().map(|it| it.id).collect());
+        let before = files.open_in(processes);
         let records = records();
         let after = files.open_in(before.iter().map(|it| it.process).collect());
 

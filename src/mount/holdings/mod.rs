@@ -3,9 +3,11 @@
 //! The tree knows only the session. This record is kept current in shared memory, so that the guard
 //! can stop the holders without the daemon, and the next daemon can resume after a crash.
 
+mod actions;
 mod file;
 pub(super) mod holders;
 
+pub(crate) use actions::{Cause, GuardAction, Signal};
 pub(crate) use file::{Header, HoldingsFile};
 
 use crate::procfs::sighting::Sighting;
@@ -75,6 +77,18 @@ pub(crate) struct HeldTicket {
     pub is_guarded: bool,
     /// Whether its last close was by an exit, or there was none yet: `open` may still fail.
     pub closed_by_exit: bool,
+    /// Its queue. Release 0.1.5 has the slot's zero padding from here on.
+    pub directory: Option<Ino>,
+    /// The script that took it, if that may be signaled. Never set together with `process`: a slot
+    /// has room for only one.
+    pub taker: Option<Sighting>,
+}
+
+impl HeldTicket {
+    /// Returns the process that may run only while the ticket is held.
+    pub fn guarded_process(&self) -> Option<Sighting> {
+        self.process.filter(|_| self.is_guarded).or(self.taker)
+    }
 }
 
 /// A process whose exit removes an ephemeral entry.

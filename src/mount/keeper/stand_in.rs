@@ -3,12 +3,14 @@
 //! At first that is only FLUSH. Each child of a process closes the descriptors that it inherits, so
 //! a script with an open file could otherwise run no command, not even the next daemon. Later every
 //! request fails with ENOTCONN, except the reads of open files: a shell would take a failed read
-//! for the end of its script. Nor does an unlock fail, because no program repeats one.
+//! for the end of its script. Nor does an unlock fail, because no program repeats one, or a
+//! blocking request for a lock, because scripts do not check it.
 //!
 //! The other requests are read and held, and the kernel resends them only for the successor. In
 //! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
+use crate::mount::LockStatus;
 use crate::mount::holdings::{HeldTicket, Holdings, LockKind, Place, Record};
 use crate::mount::journal::Journal;
 use crate::mount::kernel::KernelNotifier;
@@ -59,6 +61,8 @@ pub(super) struct StandIn {
     holdings: Holdings,
     /// Whether reads and unlocks go on waiting when other requests fail. The kernel must resend.
     pub holds_reads: bool,
+    /// Whether blocking requests for locks do so too.
+    keeps_waits: bool,
     /// At most one for each blocked thread, and the kernel's background requests.
     held: Vec<Request>,
     next_review: Instant,
@@ -73,6 +77,7 @@ struct Request {
     opcode: u32,
     ino: Ino,
     is_read: bool,
+    asks_lock_status: bool,
     unlock: Option<Unlock>,
     thread: u32,
     /// Valid for WRITE, FLUSH, RELEASE and unlocks.
@@ -133,6 +138,7 @@ impl StandIn {
             readers: Table::open(&shared.readers)?,
             holdings: Holdings::open(&shared.holdings),
             holds_reads: false,
+            keeps_waits: shared.holdings.header().keeps_waits,
             held: Vec::new(),
             next_review: Instant::now(),
             max_wait,
@@ -173,7 +179,8 @@ impl StandIn {
                 return self.answer_or_hold(request, Some(closes));
             }
 
-            if request.outlasts_daemon() || self.is_queued(&request) {
+            if request.outlasts_daemon() || self.is_queued(&request) || self.is_kept_wait(&request)
+            {
                 // Its age is unknown, so it may have no time left.
                 request.deadline = self.max_wait.map(|_| Instant::now());
                 self.answer_or_hold(request, Some(closes));
@@ -191,14 +198,20 @@ impl StandIn {
         }
     }
 
-    /// Fails the calls that have a place in a queue, because the successor will give it up.
+    /// Fails the calls that have a place in a queue, unless the successor can repeat them.
     pub fn fail_waits(&mut self) {
         for request in std::mem::take(&mut self.held) {
-            match self.is_queued(&request) {
+            match self.is_queued(&request) && !self.keeps_waits {
                 true => self.reply(&request, libc::ECONNABORTED),
                 false => self.held.push(request),
             }
         }
+    }
+
+    /// Returns whether the call waits for a lock however long there is no daemon.
+    fn is_kept_wait(&self, request: &Request) -> bool {
+        let asks_for_lock = request.opcode == SETLKW && request.unlock.is_none();
+        self.keeps_waits && (asks_for_lock || self.is_queued(request))
     }
 
     fn is_queued(&self, request: &Request) -> bool {
@@ -265,11 +278,13 @@ impl StandIn {
             _ => self.max_wait.map(|wait| Instant::now() + wait),
         };
         let flags = body.first_chunk().copied().map_or(0, u32::from_ne_bytes);
+        let ioctl = body.as_chunks().0.get(3).copied().map(u32::from_ne_bytes);
         Some(Request {
             id,
             opcode,
             ino: Ino(word(header, 2)),
             is_read: opcode == READ || opcode == GETATTR && flags & GETATTR_FH != 0,
+            asks_lock_status: opcode == IOCTL && ioctl.is_some_and(LockStatus::is_query),
             unlock: Unlock::parse(body).filter(|_| matches!(opcode, SETLK | SETLKW)),
             thread,
             handle: word(body, 0),
@@ -295,7 +310,7 @@ impl StandIn {
             self.holdings.record_ticket_close(held.ticket, is_exit);
         } else if request.opcode == WRITE && lock.locker != 0 {
             let process = Some(Sighting::now(lock.locker));
-            self.holdings.set(Record::Ticket(HeldTicket { process, ..held }));
+            self.holdings.set(Record::Ticket(HeldTicket { process, taker: None, ..held }));
         }
     }
 
@@ -318,7 +333,9 @@ impl StandIn {
         }
 
         let Request { handle, lock_owner, thread, .. } = request;
-        let may_wait = closes.is_some() || self.holds_reads && request.outlasts_daemon();
+        let is_kept_wait = self.holds_reads && self.is_kept_wait(&request);
+        let may_wait =
+            closes.is_some() || is_kept_wait || self.holds_reads && request.outlasts_daemon();
         let errno = match (request.opcode, closes) {
             (INTERRUPT, _) => libc::ENOSYS,
             (FLUSH, Some(closes)) if !closes.has_effect(handle, lock_owner, thread) => {
@@ -327,7 +344,10 @@ impl StandIn {
                 if is_valid { 0 } else { libc::EIO }
             }
             (IOCTL, Some(closes)) if !closes.keeps_jobs => libc::ENOTCONN,
-            (SETLK | SETLKW, Some(_)) if request.is_late() => libc::ETIME,
+            (IOCTL, None) if request.asks_lock_status => LockStatus::DAEMON_AWAY,
+            (SETLK | SETLKW, _) if may_wait && request.is_late() => libc::ETIME,
+            _ if is_kept_wait && processes::has_alarm(thread) => libc::ENOTCONN,
+            _ if is_kept_wait && processes::has_signal(thread) => libc::EINTR,
             _ if may_wait && request.is_interrupted() => libc::EINTR,
             _ if may_wait => return self.held.push(request),
             (RELEASE, None) => {

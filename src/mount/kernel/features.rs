@@ -146,7 +146,7 @@ fn has_openat2() -> bool {
 
 /// Returns whether `fdinfo` shows inode numbers. `/proc/PID/fd` is no substitute: reading its links
 /// may block while the process waits for this daemon.
-fn has_fdinfo_inode() -> bool {
+pub(crate) fn has_fdinfo_inode() -> bool {
     let info = std::io::pipe().ok().and_then(|(end, _)| procfs::own_descriptor(end.as_raw_fd()));
     info.is_some_and(|info| processes::field(&info, "ino:").is_some())
 }

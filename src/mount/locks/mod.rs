@@ -7,6 +7,7 @@
 //! The mount also tracks what each owner holds, so that closing a file without locks needs no
 //! proposal.
 
+mod call;
 mod close_detection;
 pub(crate) mod dotlocks;
 mod holders;
@@ -22,6 +23,7 @@ pub use status_ioctl::LockStatus;
 use crate::cluster::Failure;
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::mount::backup::snapshots::is_snapshot_inode;
+use crate::mount::blocking_calls::LockReply;
 use crate::mount::handles::Handle;
 use crate::mount::history::is_history_inode;
 use crate::mount::kernel::errno;
@@ -31,8 +33,10 @@ use crate::procfs::{hidden, processes};
 use crate::tree::locks::{Owner, Span};
 use crate::tree::{Command, Ino, LockMode, LockOwner, LockView, SessionId};
 use bincode::{Decode, Encode};
+use call::LockCall;
 use fuser::{Errno, ReplyEmpty, ReplyLock};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The last byte a lock can cover: the kernel's `OFFSET_MAX`.
@@ -44,6 +48,8 @@ pub(crate) struct Locks {
     /// Serves whole-file locks in `lock` directories.
     tickets: Arc<Tickets>,
     holders: Mutex<holders::Holders>,
+    /// Some files that processes have asked this daemon to lock as a whole.
+    lock_files: Mutex<BTreeSet<Ino>>,
     waits: Mutex<request::Waits>,
     /// The waits of the previous daemon whose requests the kernel has not sent again yet.
     inherited_waits: Mutex<request::Waits>,
@@ -119,6 +125,7 @@ impl Locks {
             core: Arc::clone(core),
             tickets: Arc::clone(tickets),
             holders: Mutex::default(),
+            lock_files: Mutex::default(),
             waits: Mutex::default(),
             inherited_waits: Mutex::default(),
             jobs: Mutex::default(),
@@ -197,20 +204,28 @@ impl Locks {
                 _ => reply.ok(),
             };
         }
-        if mode.is_some() && self.core.handles.get(range.fh).is_none() {
-            // The handle was lost with an earlier daemon, so its close would not unlock.
-            return reply.error(Errno::EIO);
+
+        if let Some(mode) = mode {
+            let call = LockCall { caller, range, mode, sleep };
+            return self.serve_call(call, reply);
         }
-        if range.is_whole() && mode.is_none() {
+
+        if range.is_whole() {
             self.unregister(range.fh);
         }
-        if range.is_whole() && self.tickets.is_in_queue(range.fh) {
-            return match mode {
-                Some(_) => self.tickets.flock(caller, range.ino, range.fh, sleep, reply),
-                None => self.tickets.unflock(range.fh, reply),
-            };
+        match range.is_whole() && self.tickets.is_in_queue(range.fh) {
+            true => self.tickets.unflock(range.fh, reply),
+            false => self.unlock(&range, reply),
         }
-        let Some(mode) = mode else { return self.unlock(&range, reply) };
+    }
+
+    /// Makes one attempt to get a lock.
+    fn attempt(self: &Arc<Self>, call: LockCall, reply: LockReply) {
+        let LockCall { caller, range, mode, sleep } = call;
+        if range.is_whole() && self.tickets.is_in_queue(range.fh) {
+            return self.tickets.flock(caller, range.ino, range.fh, sleep, reply);
+        }
+
         let Some(reply) = self.resume_wait(caller, range, (mode, sleep), reply) else { return };
         if !self.may_lock(caller, range.ino) {
             return reply.error(Errno::EPERM);
@@ -219,7 +234,7 @@ impl Locks {
             let watch = this.close_detector.suspend(range.key());
             let request_lock = move |this: &Arc<Locks>, turn| match turn {
                 Ok(turn) => this.lock(turn, caller, range, (mode, sleep), watch, reply),
-                Err(failure) => reply.error(errno::of_failure(failure)),
+                Err(failure) => reply.fail(failure),
             };
             this.core.with_permit(this, caller, range.key(), request_lock)
         });

@@ -6,17 +6,17 @@
 
 use super::close_detection::WatchedFds;
 use super::{Locks, Range};
-use crate::cluster::Answer;
 use crate::cluster::release_queue::KeyPermit;
+use crate::cluster::{Answer, Failure};
 use crate::mount::Caller;
+use crate::mount::blocking_calls::LockReply;
 use crate::mount::holdings::{FileLock, LockKind, Place, WaitingCall};
-use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
 use crate::tree::locks::{LockGrant, Owner};
 use crate::tree::{Command, Ino, Lock, LockMode, LockView, Reply, SessionId, Zxid};
 use bincode::{Decode, Encode};
-use fuser::{Errno, ReplyEmpty};
+use fuser::Errno;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl Locks {
         range: Range,
         (mode, wait): (LockMode, bool),
         suspended: WatchedFds,
-        reply: ReplyEmpty,
+        reply: LockReply,
     ) {
         let Range { ino, owner, start, end, .. } = range;
         let session = self.core.cluster.session();
@@ -63,7 +63,7 @@ impl Locks {
             this.core.with_session(this, caller, session, move |this, session| {
                 let session = match session {
                     Ok(session) => session,
-                    Err(failure) => return reply.error(errno::of_failure(failure)),
+                    Err(failure) => return reply.fail(failure),
                 };
                 let tree = this.core.cluster.tree();
                 let is_conversion = tree.has_claim(ino, Owner { session, owner }, range.span());
@@ -112,7 +112,7 @@ impl Locks {
         self: &Arc<Self>,
         request: RangeLockRequest,
         answer: Answer,
-        reply: ReplyEmpty,
+        reply: LockReply,
     ) {
         match answer {
             Ok(Reply::Granted { token, .. }) => {
@@ -126,27 +126,27 @@ impl Locks {
                 self.classify_lock(request.caller(), (request.range, request.mode), wait);
             }
             Ok(_) => reply.error(Errno::EIO),
-            Err(failure) => reply.error(errno::of_failure(failure)),
+            Err(failure) => reply.fail(failure),
         }
     }
 
-    fn on_granted(self: &Arc<Self>, request: RangeLockRequest, reply: ReplyEmpty) {
+    fn on_granted(self: &Arc<Self>, request: RangeLockRequest, reply: LockReply) {
         let granted = move |this: &Arc<Locks>, watch| this.complete_grant(request, watch, reply);
         self.with_read_only_fds(request.caller(), (request.range, request.mode), granted);
     }
 
-    /// Records a grant and replies. Rolls it back with EIO if the session lease is no longer valid.
+    /// Records a grant and replies. Rolls it back if the session lease is no longer valid.
     fn complete_grant(
         self: &Arc<Self>,
         request: RangeLockRequest,
         watch: WatchedFds,
-        reply: ReplyEmpty,
+        reply: LockReply,
     ) {
         let RangeLockRequest { process, range, session, .. } = request;
         self.core.confirm_session(self, request.caller(), session, move |this, has_lease| {
             if !has_lease {
                 this.withdraw(request, None);
-                return reply.error(Errno::EIO);
+                return reply.fail(Failure::SessionLost);
             }
             this.close_detector.unwatch(range.key());
             this.holders.lock().add(session, range.key(), range.fh);
@@ -159,6 +159,7 @@ impl Locks {
                 locker: process,
                 is_whole: range.is_whole(),
             });
+            this.core.find_replaced_locks();
             reply.ok();
         });
     }
@@ -194,8 +195,8 @@ impl Locks {
         caller: Caller,
         range: Range,
         (mode, sleep): (LockMode, bool),
-        reply: ReplyEmpty,
-    ) -> Option<ReplyEmpty> {
+        reply: LockReply,
+    ) -> Option<LockReply> {
         let is_repeated = |old: &RangeLockRequest| {
             sleep && (old.thread, old.range, old.mode) == (caller.pid, range, mode)
         };
@@ -224,12 +225,7 @@ impl Locks {
         inherited.into_iter().for_each(|(waiter, request)| self.withdraw(request, Some(waiter)));
     }
 
-    fn wait_for_range(
-        self: &Arc<Self>,
-        request: RangeLockRequest,
-        waiter: Zxid,
-        reply: ReplyEmpty,
-    ) {
+    fn wait_for_range(self: &Arc<Self>, request: RangeLockRequest, waiter: Zxid, reply: LockReply) {
         let (this, ino) = (Arc::clone(self), request.range.ino);
         self.waits.lock().insert(waiter, request);
 
@@ -249,7 +245,7 @@ impl Locks {
                     reply.error(end.errno_of_lock_call());
                 }
                 WaitOutcome::Done | WaitOutcome::Cancelled | WaitOutcome::SessionLost => {
-                    reply.error(Errno::EIO)
+                    reply.fail(Failure::SessionLost)
                 }
             }
         };

@@ -51,6 +51,12 @@ impl LockStatus {
     pub const NOTICE: Duration = Duration::from_secs(2);
     /// The grace period plus the time to notice the shutdown and to exit.
     pub const GONE_WITHIN: Duration = Duration::from_secs(3);
+    /// The errno of a query while a persistent mount has no daemon. The session may still exist.
+    pub(crate) const DAEMON_AWAY: i32 = libc::EHOSTDOWN;
+
+    pub(crate) fn is_query(ioctl: u32) -> bool {
+        ioctl as Opcode == GET_STATUS
+    }
 
     /// Builds the status. `held` is the lock's session and fencing token, and must be read before
     /// `status`.
@@ -93,7 +99,7 @@ impl Locks {
         code: u32,
         reply: ReplyIoctl,
     ) {
-        if code as Opcode != GET_STATUS {
+        if !LockStatus::is_query(code) {
             return reply.error(Errno::ENOTTY);
         }
         self.core.handles.record_job(fh);

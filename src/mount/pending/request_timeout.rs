@@ -47,7 +47,7 @@ impl TimeLeft {
 #[derive(Default)]
 pub(crate) struct RequestDeadlines {
     timeout: OnceLock<Duration>,
-    /// The threads whose request is older than this daemon.
+    /// The threads whose request is older than this daemon, or is being repeated.
     inherited: Mutex<BTreeMap<u32, Instant>>,
 }
 
@@ -84,6 +84,11 @@ impl RequestDeadlines {
         } else if thread != 0 || inherited.get(&thread).is_some_and(|deadline| *deadline <= now) {
             inherited.remove(&thread);
         }
+    }
+
+    /// Keeps the deadline of a request that is repeated.
+    pub fn keep(&self, thread: u32, deadline: Option<Instant>) {
+        self.inherited.lock().extend(deadline.map(|deadline| (thread, deadline)));
     }
 
     /// Returns when the current request of `thread` must be answered, or `None` for no limit.

@@ -26,6 +26,8 @@ pub enum Wait {
     Close(u64),
     /// The completion of the request written to a backup control file such as `run`, by handle.
     BackupRequest(u64),
+    /// A session in which a failed request for a lock can be repeated.
+    Session,
 }
 
 /// The outcome of a wait.
@@ -164,6 +166,14 @@ impl Waiters {
         if let Some(waiter) = taken {
             (waiter.on_end)(end);
         }
+    }
+
+    pub(crate) fn has(&self, wait: Wait) -> bool {
+        self.table.lock().waiting.range((wait, 0)..=(wait, u64::MAX)).next().is_some()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.table.lock().closed
     }
 
     /// Returns the events that are waited for, without duplicates.

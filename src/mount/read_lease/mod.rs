@@ -137,6 +137,11 @@ impl ReadLease {
         self.is_relaxed || self.inner.lock().state.is_ready()
     }
 
+    /// Returns whether the mount has `offline=fail`.
+    pub fn fails_offline(&self) -> bool {
+        self.when_offline.fails_reads
+    }
+
     pub fn offline(&self) -> Option<OfflineMount> {
         self.inner.lock().state.is_offline.then(|| self.when_offline.clone())
     }

@@ -21,7 +21,10 @@ pub(super) fn start(
     }
     let Some(holdings) = mount.core.holdings_file() else { return Ok(None) };
 
-    holdings.update_header(|header| header.daemon = std::process::id());
+    holdings.update_header(|header| {
+        header.daemon = std::process::id();
+        header.keeps_waits = mount.core.keeps_waits();
+    });
     if lost_lock == LostLock::Ignore {
         return Ok(None);
     }
@@ -33,9 +36,11 @@ pub(super) fn start(
 }
 
 impl MountHandle {
-    /// Kills the holders of a guarded mount. Call it before the session is closed.
+    /// Ends the holders of a guarded mount. Call it before the session is closed.
     pub(super) fn end_holders(&mut self) {
         if let Some(guard) = self.guard.take() {
+            // The process that has the descriptor may exit before its children do.
+            self.mount.core.pending.releases.leave_to_session_end();
             guard.end_holders();
             self.mount.core.log_signals();
         }

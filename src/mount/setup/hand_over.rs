@@ -31,9 +31,9 @@
 //! A resent request keeps its age, and a connection its request timeout. The keeper therefore
 //! enforces the deadlines of the waits, and passes them on (`mount/pending/request_timeout.rs`).
 //!
-//! After `op_timeout` it fails all requests but unlocks and the reads of open files. It enters
-//! closes and unlocks in the holdings, which then tell the successor what is left of the saved
-//! writers and locks.
+//! After `op_timeout` it fails all requests but unlocks, waits for locks and the reads of open
+//! files. It enters closes and unlocks in the holdings, which then tell the successor what is left
+//! of the saved writers and locks.
 //!
 //! # Starting
 //!

@@ -439,8 +439,8 @@ impl MountHandle {
     fn shut_down(&mut self) {
         let Some(threads) = self.threads.take() else { return };
         self.mount.locks.stop_jobs(self.has_ended(Duration::ZERO));
-        self.mount.end_all_waits();
         self.end_holders();
+        self.mount.end_all_waits();
         self.mount.inotify.replay.close();
         // Wait for the helper, which keeps the filesystem busy.
         if let Some(replayer) = self.replayer.take()

@@ -244,7 +244,8 @@ fn restore(
             }
             if is_expired {
                 gap.saved.iter_mut().for_each(|cache| cache.add_mapped_files(mount));
-            } else {
+            }
+            if !is_expired || header.keeps_waits {
                 mount.recover_waits(&inherited.waits);
             }
 

@@ -9,11 +9,12 @@
 //! to the open file: `flock -u` or the last close releases it, whatever the file contains.
 
 use super::{QueueRequest, Tickets};
+use crate::cluster::Failure;
 use crate::mount::Caller;
+use crate::mount::blocking_calls::LockReply;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::holdings::{FileLock, LockKind, Place, WaitingCall};
-use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome};
 use crate::procfs::processes;
 use crate::tree::{Attributes, Command, Ino, LockView, Name, SessionId};
@@ -127,7 +128,7 @@ struct FlockRequest {
     fh: u64,
     /// Whether to wait for the lock instead of failing with EAGAIN.
     waits: bool,
-    reply: ReplyEmpty,
+    reply: LockReply,
 }
 
 impl Tickets {
@@ -208,7 +209,7 @@ impl Tickets {
         ino: Ino,
         fh: u64,
         waits: bool,
-        reply: ReplyEmpty,
+        reply: LockReply,
     ) {
         let flocks = &self.flocks;
         flocks.0.lock().inherited_waits.remove(&fh);
@@ -274,7 +275,7 @@ impl Tickets {
         let join = QueueRequest { caller: request.caller, directory, name, mode, flags };
         self.join_queue(join, move |this, joined| match joined {
             Ok((entry, _)) => this.lock_with_ticket(request, directory, entry),
-            Err(failure) => request.reply.error(errno::of_failure(failure)),
+            Err(failure) => request.reply.fail(failure),
         });
     }
 
@@ -308,7 +309,7 @@ impl Tickets {
                     if !has_lease {
                         this.flocks.unassign(fh, entry);
                         this.drop_ticket(session, directory, ticket);
-                        return reply.error(Errno::EIO);
+                        return reply.fail(Failure::SessionLost);
                     }
 
                     let locker = processes::process_of(caller.pid).unwrap_or(0);
@@ -333,7 +334,8 @@ impl Tickets {
                 }
                 reply.error(end.errno_of_lock_call());
             }
-            end => reply.error(this.errno_of_lost_ticket(session, end)),
+            end if this.was_removed(session, end) => reply.error(Errno::ECANCELED),
+            _ => reply.fail(Failure::SessionLost),
         };
 
         let call = WaitingCall { thread: caller.pid, ino, place: Place::Flock { fh, ticket } };

@@ -11,6 +11,7 @@
 mod contenders;
 mod enqueue;
 mod flocks;
+mod outage;
 mod pending_opens;
 mod process_exit;
 pub(crate) mod saved;
@@ -82,6 +83,12 @@ impl QueueRequest {
         }
         let (directory, name) = (self.directory, self.name.clone());
         Command::JoinQueue { directory, name, ticket: info, create: Box::new(create), wait }
+    }
+
+    /// Returns whether `open` waits for the ticket. After a read-only one, `flock` may not.
+    fn blocks(&self) -> bool {
+        self.flags & (libc::O_EXCL | libc::O_NONBLOCK) == 0
+            && self.flags & libc::O_ACCMODE != libc::O_RDONLY
     }
 
     fn is_exclusive(&self) -> bool {
@@ -194,6 +201,8 @@ impl Tickets {
         if flags & libc::O_ACCMODE == libc::O_RDONLY {
             self.open_deleted_ticket_to_read((directory, name), flags, reply);
         } else {
+            // The next daemon needs it if the call waits through a restart.
+            self.record_lookup(caller, directory, &name, ino);
             let request = QueueRequest { caller, directory, name, mode, flags };
             self.take_ticket(request, OpenReply::Open(reply));
         }
@@ -231,6 +240,8 @@ impl Tickets {
                 process: None,
                 is_guarded: false,
                 closed_by_exit: is_new,
+                directory: None,
+                taker: None,
             };
             holdings.set(Record::Ticket(held));
         }
@@ -282,6 +293,8 @@ impl Tickets {
         if let Some(errno) = self.take_lost_ticket_error(&opener) {
             return reply.error(Errno::from_i32(errno));
         }
+
+        let deadline = self.core.pending.deadlines.of(request.caller.pid);
         self.join_queue(request.clone(), move |this, joined| match joined {
             Ok((TicketRef { ticket, .. }, Some(token))) if reply.is_create() => {
                 this.open_when_visible(request.caller, ticket, token, request.flags, reply);
@@ -291,6 +304,7 @@ impl Tickets {
                 reply.error(Errno::ESTALE);
                 Point::TicketQueued.reach();
             }
+            Err(failure) if request.blocks() => this.repeat_open(request, deadline, failure, reply),
             Err(failure) => reply.error(request.errno_of(failure)),
         });
     }
@@ -334,17 +348,6 @@ impl Tickets {
         let waiter = Waiter { session: Some(session), thread: call.thread, deadline, on_end };
         self.core.pending.waiters.register(Wait::Ticket(ticket), waiter);
         self.check_grant(ticket);
-    }
-
-    /// Returns the errno for a wait whose ticket disappeared: ECANCELED if it was deleted, EIO if
-    /// its session ended.
-    fn errno_of_lost_ticket(&self, session: SessionId, end: WaitOutcome) -> Errno {
-        let has_session_ended = self.core.cluster.tree().client_of(session).is_none();
-        if end == WaitOutcome::Cancelled && !has_session_ended {
-            Errno::ECANCELED
-        } else {
-            Errno::EIO
-        }
     }
 
     /// Completes the wait if the ticket is already granted or deleted. Either may have happened
@@ -392,7 +395,7 @@ impl Tickets {
                 true => this.open_held(caller, attributes, view, flags, reply),
                 false => {
                     this.drop_ticket(view.session, view.ino, ticket);
-                    reply.error(Errno::EIO);
+                    reply.error(this.errno_of_lost_session());
                 }
             },
         );

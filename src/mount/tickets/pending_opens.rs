@@ -178,6 +178,12 @@ impl Tickets {
         self.await_opener(reservation, OPEN_TIMEOUT, 0);
     }
 
+    /// Expects the OPEN of a ticket that has disappeared while there was no daemon.
+    pub(in crate::mount) fn expect_late_opener(&self, call: WaitingCall) {
+        self.pending_opens.expect(call.ino, (call.thread, call.ino, Name::default()));
+        self.pending_opens.fail(call.ino, self.errno_of_lost_session().code());
+    }
+
     fn await_opener(
         self: &Arc<Self>,
         reservation: TicketReservation,
@@ -197,8 +203,10 @@ impl Tickets {
                 WaitOutcome::Done | WaitOutcome::Granted(_) => {
                     pending_opens.remove(reservation.ticket)
                 }
-                WaitOutcome::Cancelled => pending_opens.fail(reservation.ticket, libc::ECANCELED),
-                WaitOutcome::SessionLost => pending_opens.fail(reservation.ticket, libc::EIO),
+                WaitOutcome::Cancelled | WaitOutcome::SessionLost => {
+                    let errno = this.errno_of_lost_ticket(reservation.session, end);
+                    pending_opens.fail(reservation.ticket, errno.code());
+                }
                 WaitOutcome::Interrupted => {
                     pending_opens.remove(reservation.ticket);
                     this.drop_ticket(

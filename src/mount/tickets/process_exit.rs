@@ -7,6 +7,7 @@ use super::Tickets;
 use crate::mount::Caller;
 use crate::mount::handles::Handle;
 use crate::mount::holdings::{HeldTicket, Record};
+use crate::procfs::acting_process::calling_process;
 use crate::procfs::processes;
 use crate::procfs::sighting::Sighting;
 use crate::tree::{Ino, LockView};
@@ -53,11 +54,12 @@ impl Tickets {
         }
     }
 
-    /// Records the process that a ticket names. It is guarded if the ticket's user may signal it.
+    /// Records the process that a ticket names.
     fn record_process(&self, ticket: Ino, view: &LockView, process: Option<u32>) {
-        let may_signal = |pid| view.uid == 0 || processes::user(pid) == Some(view.uid);
-        let is_guarded = process.is_some_and(may_signal) && self.is_lock(view.ino);
+        let is_guarded = process.is_some_and(|pid| self.may_guard(view, pid));
 
+        let mut holdings = self.core.handles.holdings();
+        let unbound = holdings.unbound_ticket(ticket).filter(|_| process.is_none());
         let process = process.map(Sighting::now);
         let held = HeldTicket {
             ticket,
@@ -65,8 +67,30 @@ impl Tickets {
             process,
             is_guarded,
             closed_by_exit: false,
+            directory: Some(view.ino),
+            taker: unbound.and_then(|held| held.taker),
         };
-        self.core.handles.holdings().set(Record::Ticket(held));
+        holdings.set(Record::Ticket(held));
+    }
+
+    /// Records the script for which `thread` has taken a ticket without a pid. May block.
+    fn record_taker(&self, ticket: Ino, thread: u32) {
+        let view = self.core.cluster.tree().ticket(ticket);
+        let Some(view) = view.filter(|it| Some(it.pid) == processes::process_of(thread)) else {
+            return;
+        };
+        let taker = calling_process(thread).filter(|pid| self.may_guard(&view, *pid));
+
+        let mut holdings = self.core.handles.holdings();
+        if let Some(held) = holdings.unbound_ticket(ticket).filter(|it| it.taker.is_none()) {
+            let taker = taker.map(Sighting::now);
+            holdings.set(Record::Ticket(HeldTicket { directory: Some(view.ino), taker, ..held }));
+        }
+    }
+
+    /// Returns whether the ticket excludes others, and its user may signal the process.
+    fn may_guard(&self, view: &LockView, pid: u32) -> bool {
+        (view.uid == 0 || processes::user(pid) == Some(view.uid)) && self.is_lock(view.ino)
     }
 
     /// Removes the ticket when `process` exits, or at once if it has.
@@ -95,6 +119,7 @@ impl Tickets {
         let is_exit =
             !matches!(processes::close_cause(caller.pid), processes::CloseCause::NotEnding);
         self.core.handles.holdings().record_ticket_close(handle.ino, is_exit);
+        self.record_taker(handle.ino, caller.pid);
 
         let mut closed_by_exit = self.closed_by_exit.lock();
         match is_exit {

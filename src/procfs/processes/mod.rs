@@ -209,6 +209,25 @@ pub fn interruption(thread: u32) -> Interruption {
     }
 }
 
+/// Returns whether a signal waits for this thread. The kernel gives a process's signal to its main
+/// thread if it can. Thread 0 has none.
+pub(crate) fn has_signal(thread: u32) -> bool {
+    thread != 0
+        && match interruption(thread) {
+            Interruption::None => false,
+            Interruption::Perhaps => process_of(thread) == Some(thread),
+            Interruption::Certain => true,
+        }
+}
+
+/// Returns whether SIGALRM waits for a thread. Programs limit a blocking call with it.
+pub(crate) fn has_alarm(thread: u32) -> bool {
+    Status::read(thread).is_some_and(|status| {
+        let pending = status.signals("SigPnd:") | status.signals("ShdPnd:");
+        pending & !status.signals("SigBlk:") & bit(libc::SIGALRM) != 0
+    })
+}
+
 /// Returns whether a signal will kill the thread as soon as its system call returns. Handled
 /// signals and signals that dump core do not count.
 pub fn is_being_killed(thread: u32) -> bool {

@@ -194,8 +194,8 @@ fn a_lock_passes_between_mounts_and_from_a_dead_host() {
     );
 }
 
-/// L8: if a lock is granted to a paused daemon and its session then expires, the daemon resumes
-/// without the lock.
+/// L8, L14: if a lock is granted to a paused daemon and its session then expires, the daemon
+/// resumes without the lock, and its waiter queues again.
 #[test]
 fn a_lock_granted_to_a_paused_host_is_lost_with_its_session() {
     if !can_mount() {
@@ -209,7 +209,7 @@ fn a_lock_granted_to_a_paused_host_is_lost_with_its_session() {
     });
     // Lock by descriptor. Given a path, flock(1) would reopen it after EIO and queue again.
     let script = format!("exec 9>> $c/lck; flock 9; touch {}", got.display());
-    let mut sleeper = cluster.background(&script);
+    let _sleeper = cluster.background(&script);
     eventually("c waits for the lock", SOON, || {
         cluster.sh("cat $a/.keepfs/locks").contains("flock 9")
     });
@@ -222,8 +222,11 @@ fn a_lock_granted_to_a_paused_host_is_lost_with_its_session() {
     });
     cluster.replicas[2].signal(libc::SIGCONT);
     assert_eq!(ran.code, Some(0), "the lock did not pass to b: {ran:?}");
-    eventually("the flock on c fails", SOON, || !sleeper.is_running());
+    eventually("c waits again", SOON, || cluster.sh("cat $a/.keepfs/locks").contains("flock 9"));
     assert!(next.is_running() && !got.exists(), "two hosts held the lock");
+
+    drop(next);
+    eventually("c gets the lock", SOON, || got.exists());
 }
 
 #[test]

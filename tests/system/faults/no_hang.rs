@@ -19,7 +19,7 @@ const SLACK: Duration = Duration::from_secs(5);
 
 /// One command for each mutating operation. Each runs in its own directory `$d`, which holds a file
 /// `f`. `$i` is the iteration number.
-const CHANGES: [&str; 25] = [
+const CHANGES: [&str; 27] = [
     "echo $i > $d/f",
     "echo $i >> $d/f",
     ": > $d/new$i",
@@ -40,10 +40,18 @@ const CHANGES: [&str; 25] = [
     "cp /etc/passwd $d/copy",
     "sync $d/f",
     "setfattr -n user.a -v $i $d/f",
-    "python3 -Sc 'import fcntl;fcntl.lockf(0,fcntl.LOCK_EX)' <> $d/f",
+    "python3 -Sc 'import fcntl;fcntl.lockf(0,fcntl.LOCK_EX|fcntl.LOCK_NB)' <> $d/f",
     "python3 -Sc 'import mmap;m=mmap.mmap(0,1);m[0]^=1;m.flush()' <> $d/f",
-    "flock $d/f true",
     "flock -n $d/f true",
+    "set -C; echo $$ > $lock/t; rm $lock/t",
+    BLOCKING[0],
+    BLOCKING[1],
+    BLOCKING[2],
+];
+/// The requests that wait through an outage (L14).
+const BLOCKING: [&str; 3] = [
+    "python3 -Sc 'import fcntl;fcntl.lockf(0,fcntl.LOCK_EX)' <> $d/f",
+    "flock $d/f true",
     "echo $$ > $lock/t; rm $lock/t",
 ];
 
@@ -89,13 +97,14 @@ impl Workload {
     }
 
     /// Asserts that every operation fails with one of `errors`, and takes at most `within` plus
-    /// slack.
-    fn assert_fails(self, within: Duration, errors: &[&str]) {
+    /// slack. Those in `exempt` need not.
+    fn assert_fails(self, within: Duration, errors: &[&str], exempt: &[&str]) {
+        let failing = || CHANGES.iter().zip(&self.outcomes).filter(|(it, _)| !exempt.contains(it));
         eventually("every operation has failed", within + SOON * 4, || {
-            self.outcomes.iter().all(|outcome| outcome.exists())
+            failing().all(|(_, outcome)| outcome.exists())
         });
         let mut wrong = Vec::new();
-        for (change, outcome) in CHANGES.iter().zip(&self.outcomes) {
+        for (change, outcome) in failing() {
             let text = std::fs::read_to_string(outcome).unwrap();
             let (took, stderr) = text.split_once(' ').unwrap_or((text.trim(), ""));
             let in_time = took.parse().is_ok_and(|ms| Duration::from_millis(ms) < within + SLACK);
@@ -146,7 +155,7 @@ fn after_quorum_loss_reads_succeed_and_writes_fail_in_time() {
     let listing = cluster.try_sh("ls -l $a/d* || true", op_timeout() * 2 + SLACK);
     assert_eq!(listing.code, Some(0), "{listing:#?}");
     assert_bystanders_do_not_block(&cluster);
-    workload.assert_fails(op_timeout() * 2, &NO_QUORUM);
+    workload.assert_fails(op_timeout() * 2, &NO_QUORUM, &BLOCKING);
     assert_reads_succeed(&cluster, &cluster.replicas[0].mount);
     let root = File::open(&cluster.replicas[0].mount).unwrap();
     let ran = cluster.try_sh("umount -l $a", SOON);
@@ -167,7 +176,7 @@ fn on_a_stranded_observer_reads_succeed_and_writes_fail_in_time() {
     cluster.replicas[0].signal(libc::SIGSTOP);
     assert_reads_succeed(&cluster, &observer.mount);
     assert_bystanders_do_not_block(&cluster);
-    workload.assert_fails(op_timeout() * 4, &NO_QUORUM);
+    workload.assert_fails(op_timeout() * 4, &NO_QUORUM, &BLOCKING);
     assert_reads_succeed(&cluster, &observer.mount);
     cluster.replicas[0].signal(libc::SIGCONT);
 }
@@ -229,7 +238,7 @@ fn during_a_partition_every_write_fails_in_time() {
     network.cut(cut);
     assert_reads_succeed(&cluster, &cluster.replicas[cut].mount);
     assert_bystanders_do_not_block(&cluster);
-    workload.assert_fails(op_timeout() * 2, &NO_QUORUM);
+    workload.assert_fails(op_timeout() * 2, &NO_QUORUM, &BLOCKING);
     network.heal(cut);
     let name = cluster.replicas[cut].name;
     eventually("the replica accepts writes again", SOON * 4, || {
@@ -279,7 +288,7 @@ fn when_the_daemon_is_killed_every_change_fails_with_a_lost_connection() {
     let root = File::open(&cluster.replicas[0].mount).unwrap();
     cluster.replicas[0].kill();
     // A page fault in a mapping has no errno. It fails with SIGBUS, which the shell reports.
-    workload.assert_fails(Duration::ZERO, &["not connected", "connection abort", "Bus error"]);
+    workload.assert_fails(Duration::ZERO, &["not connected", "connection abort", "Bus error"], &[]);
     assert_bystanders_do_not_block(&cluster);
     assert_sync_does_not_block(root);
     let ran = cluster.try_sh("ls $a 2>&1 || true; umount -l $a", SOON);

@@ -54,7 +54,7 @@ grep upgraded app.conf
 unit_processes | fails grep -x sleep
 # The old helpers exit, and the new ones name themselves, while the daemon already serves.
 soon has_two mount-keeper
-soon has_two lock-guard
+cgroup=${cgroup%/*}/keepfs-guards soon has_two lock-guard
 
 : the units outlive a greedy child, and any number of starts
 for setting in OOMPolicy=continue ManagedOOMPreference=omit TasksMax=infinity StartLimitIntervalUSec=0; do

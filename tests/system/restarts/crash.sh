@@ -76,7 +76,7 @@ soon not test -e o/registry/me
 equal "$(cat <&3) $(cat volume/conf) $(cat volume/new) $(ls volume | xargs)" "v2 v2 v2 conf new"
 never test -e volume/gone
 fails_with 'Input/output error' eval 'echo lost >&4'
-fails_with 'Input/output error' flock 4
+fails_with 'Input/output error' flock -n 4
 soon grep conf events.log
 echo v3 >o/app/later
 soon grep later events.log

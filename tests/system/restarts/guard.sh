@@ -7,10 +7,10 @@ mkdir h/lock/q h/lock/other h/lock/tty
 hold() {
     flock "h/$1" sh -c 'sleep 300 3>&- & echo $! >"$0.pid"; wait' "$1" &
     soon test -s "$1.pid"
-    flock "o/$1" sh -c '! grep -sE "^State:\s[RSD]" /proc/$(cat "$0.pid")/status' "$1" & next=$!
+    (flock 9; is_paused "$(<"$1.pid")" || is_gone "$(<"$1.pid")") 9<"o/$1" & next=$!
     soon queued "/$1" 2
 }
-was_killed() { soon grep "process $(<"$1.pid") (sleep) was killed" h.log; soon not in_state RSDT "$(<"$1.pid")"; }
+was_killed() { soon grep "process $(<"$1.pid") (sleep) was killed" h.log; soon is_gone "$(<"$1.pid")"; }
 
 hold job
 flock h/inherited sh -c 'sleep 300 & echo $! >inherited.pid'
@@ -41,8 +41,8 @@ keepfs locks h/inherited | grep -qw "$(<inherited.pid)"
 
 kill -STOP "${pid[h]}"
 wait $next || fail "the lock passed on while the job ran"
-for name in job inherited ticket redirected trapped; do in_state T "$(<$name.pid)"; done
-for process in "${bystanders[@]}"; do never in_state T "$process"; done
+for name in job inherited ticket redirected trapped; do is_paused "$(<$name.pid)"; done
+for process in "${bystanders[@]}"; do never is_paused "$process"; done
 test -e terminated
 kill -CONT "${pid[h]}"
 
@@ -50,7 +50,7 @@ for name in job inherited ticket redirected; do was_killed $name; done
 grep -q "process $(<job.pid) (sleep) was killed" h/.keepfs/status
 soon grep 'this shell has lost its locks' terminal
 for process in "${bystanders[@]}"; do in_state RSD "$process"; done
-wait $waiter # flock(1) tries again after EIO
+wait $waiter
 never grep "process $waiter " h.log
 soon is_ready h
 

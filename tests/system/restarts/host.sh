@@ -6,12 +6,16 @@
 set -Eeuo pipefail
 if [ $$ != 1 ]; then
     work=$(mktemp -d)
-    trap 'rmdir "$work"' EXIT
+    # Whatever is frozen stays below a cgroup of this run.
+    export cgroup=$(findmnt -nft cgroup2 -o target)$(sed -n 's/^0:://p' /proc/self/cgroup)
+    [ -e "$cgroup/cgroup.procs" ] && cgroup+=/${work##*/} && mkdir "$cgroup" || cgroup=
+    trap 'rmdir "$work"; [ -z "$cgroup" ] || find "$cgroup" -depth -type d -delete || :' EXIT
     unshare --net --pid --kill-child --mount-proc --propagation private bash "$0" "$@" "$work"
     exit
 fi
 
 here=$(dirname "$(realpath "$0")") kind=$2 scenario=$3 work=$4
+[ -z "$cgroup" ] || echo 0 >"$cgroup/cgroup.procs"
 ip link set lo up
 mount -t tmpfs -o mode=755 none /run
 mount -t tmpfs -o mode=755 none "$work"
@@ -80,11 +84,20 @@ restart() { stop; start "$@"; }
 # Sends signal $1 to the daemons of all other hosts.
 signal_others() { kill "-$1" "${pid[o]}" ${pid[p]-}; }
 in_state() { grep -qE "^State:\s[$1]" "/proc/$2/status"; }
+is_paused() { grep -qsE '^State:\sT|^0::.*-paused-' "/proc/$1/"{status,cgroup}; }
+is_gone() { ! in_state RSDT "$1" 2>/dev/null; }
 # Stops the other hosts, and lets the read lease run out.
 cut_off() {
     signal_others STOP
     for other in "${pid[o]}" ${pid[p]-}; do soon in_state T "$other"; done
     sleep 0.5
+}
+# An outage of all other hosts, in which no session ends.
+end_others() { signal_others KILL; wait "${pid[o]}" ${pid[p]-} 2>/dev/null || :; }
+start_others() {
+    for host in o ${pid[p]:+p}; do launch "$host" 4>&- 5>&- 6>&- 7>&- 8>&-; done
+    soon is_ready o
+    soon is_ready h
 }
 
 (umask 077; keepfs key >key)

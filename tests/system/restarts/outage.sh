@@ -11,15 +11,8 @@ soon queued /released 1
 fence=$(getfattr --only-values -n user.keepfs.token o/job)
 exec 4>>h/idle 5>>h/busy
 
-others=(o ${pid[p]:+p})
-end_others() { signal_others KILL; for host in "${others[@]}"; do wait "${pid[$host]}" || :; done; }
-start_others() {
-    for host in "${others[@]}"; do launch "$host" 4>&- 5>&- 6>&- 7>&- 8>&-; done
-    soon is_ready o
-    soon is_ready h
-}
 is_intact() {
-    soon not in_state T "$(<job.pid)"
+    soon not is_paused "$(<job.pid)"
     equal "$(getfattr --only-values -n user.keepfs.token o/job)" "$fence"
     queued /job 2
     test -e o/registry/me
@@ -27,8 +20,8 @@ is_intact() {
 }
 
 end_others
-soon in_state T "$(<job.pid)"
-soon grep "process $(<job.pid) (sh) is stopped" h/.keepfs/status
+soon is_paused "$(<job.pid)"
+soon grep "process $(<job.pid) (sh) is stopped.* on /job " h/.keepfs/status
 soon grep 'is offline' h.log
 fails_with 'is offline' keepfs doctor --at "$work/h"
 fails_with '(sh) is stopped' keepfs doctor --at "$work/h"

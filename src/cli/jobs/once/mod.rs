@@ -8,8 +8,8 @@ mod users;
 
 use super::runner::exit_code::{LOST, UNAVAILABLE};
 use super::runner::{
-    self, InheritedSignals, JobHooks, JobOutcome, Leftovers, LockRequest, Lockable, Ownership,
-    Task, now,
+    self, InheritedSignals, JobHooks, JobOutcome, LeaseArgs, Leftovers, LockRequest, Lockable,
+    Ownership, Task, now,
 };
 use super::{job_files, lock};
 use crate::cli::print_error;
@@ -69,6 +69,8 @@ pub struct Args {
     /// Seconds that the command gets to exit when it must stop, before it is killed.
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = lock::seconds)]
     grace: Duration,
+    #[command(flatten)]
+    lease: LeaseArgs,
     /// Command to run, with its arguments.
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     argv: Vec<OsString>,
@@ -90,7 +92,15 @@ fn run_once(args: &Args) -> Result<u8, Error> {
 
     let leftovers = |code| if code == 0 { Leftovers::ReleaseLock } else { Leftovers::Terminate };
     let (command, grace) = (args.argv.clone(), args.grace);
-    let task = Task { command, grace, inherits_lock: true, needs_name: false, leftovers, signals };
+    let task = Task {
+        command,
+        grace,
+        inherits_lock: true,
+        needs_name: false,
+        pauses: args.lease.pause,
+        leftovers,
+        signals,
+    };
     let mut once = Once { args, request: &request, files, zone, invoked_at, running: None };
     Ok(match runner::run(&request, &task, &mut once)? {
         JobOutcome::Exited(code) | JobOutcome::Failed(code) => code,
@@ -144,6 +154,8 @@ impl JobHooks for Once<'_> {
     fn before(&mut self, file: &Lockable, _: u64) -> Result<Option<u8>, Error> {
         let user = file.check_owner(self.request.ownership)?;
         self.files.share_new()?;
+        self.record_period(file.path());
+
         loop {
             let (waited, time) = (now() - self.invoked_at, file.touch()?);
             let mut records = Records::parse(&file.read()?);
@@ -196,6 +208,18 @@ impl JobHooks for Once<'_> {
 }
 
 impl Once<'_> {
+    /// Lets the status tell when the job is overdue. A failure does not keep it from running.
+    fn record_period(&self, path: &Path) {
+        let access = &self.request.access;
+        let seconds = self.args.per.seconds();
+
+        if access.attribute(path, Attribute::Period) != Some(seconds.to_string())
+            && let Err(error) = access.set_period(path, seconds)
+        {
+            print_error(Error::file("record the period of", path)(error));
+        }
+    }
+
     /// Returns the recorded run that makes an invocation at `invoked_at` unnecessary, if any.
     ///
     /// That is a run of the same period or, after an overrun, of a later one. Invocations that

@@ -80,6 +80,16 @@ pub fn local_zone() -> Result<TimeZone, Error> {
 }
 
 impl Period {
+    /// Returns the seconds in one period, with 31 days in each month.
+    pub fn seconds(self) -> u64 {
+        match self {
+            Period::Hour => HOUR.as_secs(),
+            Period::Days(days) => DAY.as_secs() * days.unsigned_abs(),
+            Period::Months(months) => DAY.as_secs() * 31 * months.unsigned_abs(),
+            Period::Every(length) => length.as_secs_f64().ceil() as u64,
+        }
+    }
+
     /// Returns the start and exclusive end of the period to which a job started at `time` belongs,
     /// allowing for a slightly early start.
     pub fn for_start_time(

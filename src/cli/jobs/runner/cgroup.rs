@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The prefix of a job cgroup's name. The watchdog's pid and a random suffix follow, because
 /// watchdogs in different pid namespaces may share a parent cgroup.
-const PREFIX: &str = "keepfs-job-";
+pub const PREFIX: &str = "keepfs-job-";
 
 /// The path of a job's cgroup, which exists only while the job runs.
 #[derive(Clone)]

@@ -79,8 +79,17 @@ impl Grant {
     /// Starts monitoring the lock on a separate thread, because a mount may be slow to answer.
     ///
     /// With `needs_name`, the lock also counts as lost when its path no longer resolves to the
-    /// locked file. Fails if a thread cannot be spawned.
-    pub fn monitor(&self, locked: &Lockable, needs_name: bool) -> io::Result<LockMonitor> {
+    /// locked file. With `pauses`, the session can resume. Fails if a thread cannot be spawned.
+    pub fn monitor(
+        &self,
+        locked: &Lockable,
+        needs_name: bool,
+        pauses: bool,
+    ) -> io::Result<LockMonitor> {
+        if pauses {
+            locked.outlast_lease();
+        }
+
         let (sender, updates) = unbounded();
         if needs_name {
             let (locked, sender) = (locked.clone(), sender.clone());
@@ -89,12 +98,13 @@ impl Grant {
         }
         let _ = sender.send(lease_update(&self.status, &self.status, self.queried_at));
         let (locked, granted) = (locked.clone(), self.status.clone());
-        let run = move || poll_session(&locked, &granted, &sender);
+        let run = move || poll_session(&locked, &granted, pauses, &sender);
         threads::detach("session", run)?;
         Ok(LockMonitor {
             updates,
             valid_until: self.queried_at,
             timeout: self.status.timeout,
+            outlasts_lease: false,
             lost: None,
         })
     }
@@ -128,7 +138,12 @@ fn lease_update(granted: &LockStatus, current: &LockStatus, queried_at: Duration
 
 /// Polls the lock's status and sends updates. Continues after `LockLoss::Session`, because a later
 /// loss of another kind can bring the kill deadline forward.
-fn poll_session(locked: &Lockable, granted: &LockStatus, updates: &Sender<LeaseUpdate>) {
+fn poll_session(
+    locked: &Lockable,
+    granted: &LockStatus,
+    pauses: bool,
+    updates: &Sender<LeaseUpdate>,
+) {
     // The pidfd reports the daemon's exit at once. In another pid namespace the pid may name an
     // unrelated process, whose exit only causes an extra check.
     let mut daemon = processes::pidfd(granted.daemon).ok();
@@ -144,6 +159,9 @@ fn poll_session(locked: &Lockable, granted: &LockStatus, updates: &Sender<LeaseU
             Ok(None) => continue,
             // It has crashed during the call. The next call shows whether the mount is kept.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+            Err(error) if pauses && error.raw_os_error() == Some(LockStatus::DAEMON_AWAY) => {
+                Err(LockLoss::Session)
+            }
             Err(_) => Err(LockLoss::Daemon),
         };
         if updates.send(update).is_err() || update.is_err_and(|loss| loss != LockLoss::Session) {
@@ -181,6 +199,8 @@ pub struct LockMonitor {
     valid_until: Duration,
     /// The session timeout.
     timeout: Duration,
+    /// Whether an expired lease is no loss, because the job is paused instead.
+    outlasts_lease: bool,
     /// The cause of the loss, and when it was detected.
     lost: Option<(LockLoss, Duration)>,
 }
@@ -193,19 +213,28 @@ impl LockMonitor {
             match update {
                 Ok(until) if self.lost.is_none() => self.valid_until = until,
                 Ok(_) => {}
+                Err(LockLoss::Session) if self.outlasts_lease => {
+                    self.valid_until = self.valid_until.min(now());
+                }
                 Err(LockLoss::Displaced) if self.lost.is_some() => {}
                 Err(loss) => self.lost = Some((loss, now())),
             }
         }
-        if now() >= self.valid_until {
+        if now() >= self.valid_until && !self.outlasts_lease {
             self.lost.get_or_insert((LockLoss::Session, self.valid_until));
         }
         self.lost.map(|(loss, _)| loss)
     }
 
-    /// Returns the time at which the lock counts as lost, unless its session is confirmed again.
+    pub fn set_outlasts_lease(&mut self, outlasts_lease: bool) {
+        self.outlasts_lease = outlasts_lease;
+    }
+
+    /// Returns when the job must stop running, unless its session is confirmed again. A pause comes
+    /// early, so that no write of the job fails for the lease.
     pub fn expires(&self) -> Duration {
-        self.valid_until
+        let margin = if self.outlasts_lease { self.timeout / 50 } else { Duration::ZERO };
+        self.valid_until.saturating_sub(margin)
     }
 
     /// Returns the time by which the job must be killed.
@@ -240,6 +269,7 @@ mod tests {
             updates: updates.clone(),
             valid_until,
             timeout: Duration::from_secs(3),
+            outlasts_lease: false,
             lost: None,
         };
         let (past, future) = (now(), now() + Duration::from_secs(60));

@@ -19,6 +19,9 @@ pub enum Report {
     /// The command has exited, and its leftovers will be terminated next. The watchdog answers
     /// [`Order::Continue`] once it has reported every signal so far.
     Ending,
+    /// The job was paused because the lease has expired.
+    Paused,
+    Resumed,
     /// The lock is busy, and the caller does not want to wait.
     Busy,
     /// The path no longer resolves to the locked file.
@@ -75,6 +78,8 @@ impl Report {
             Report::Failed(code) => [10, code],
             Report::Started => [11, 0],
             Report::Ending => [12, 0],
+            Report::Paused => [13, 0],
+            Report::Resumed => [14, 0],
         }
     }
 
@@ -101,6 +106,8 @@ impl Report {
             10 => Report::Failed(value),
             11 => Report::Started,
             12 => Report::Ending,
+            13 => Report::Paused,
+            14 => Report::Resumed,
             _ => return None,
         })
     }

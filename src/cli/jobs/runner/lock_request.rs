@@ -51,8 +51,8 @@ impl LockRequest {
     pub fn acquire(&self, files: &[Lockable], on_queued: &dyn Fn()) -> Result<usize, AcquireError> {
         let waits = self.timeout != Some(Duration::ZERO);
         // Try without blocking first, so that a free lock is acquired even if the timeout is
-        // shorter than a round trip.
-        if self.timeout.is_some() && !(waits && files[0].is_ticket()) || files.len() > 1 {
+        // shorter than a round trip. It also reports an outage, which a blocking call waits out.
+        if !(waits && files[0].is_ticket()) || files.len() > 1 {
             for (index, lockable) in files.iter().enumerate() {
                 match self.lock(lockable, false) {
                     Ok(()) => {

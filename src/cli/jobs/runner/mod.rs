@@ -15,7 +15,8 @@
 //! terminal's job (Ctrl-C, Ctrl-Z, `kill -9` of the group) do not reach it.
 //!
 //! When the lock is lost, the job gets SIGTERM and then SIGKILL. If the cause is an expired session
-//! lease, SIGKILL comes before the cluster can grant the lock to another host.
+//! lease, SIGKILL comes before the cluster can grant the lock to another host. With `--pause` the
+//! job is paused then, until the session resumes or ends.
 
 mod cgroup;
 mod descendants;
@@ -25,6 +26,7 @@ mod ipc;
 mod lock_file;
 mod lock_request;
 mod monitor;
+mod pausing;
 mod signals;
 mod succession;
 mod supervisor;
@@ -35,7 +37,7 @@ pub use grant::{LockLoss, now};
 pub use lock_file::{Lockable, Ownership};
 pub use lock_request::LockRequest;
 pub use signals::InheritedSignals;
-pub use task::{JobHooks, Leftovers, Task};
+pub use task::{JobHooks, LeaseArgs, Leftovers, Task};
 pub use watchdog::{JobOutcome, TRY_LOCK_TIMEOUT};
 
 use crate::error::Error;

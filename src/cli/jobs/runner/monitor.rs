@@ -7,6 +7,7 @@ use super::descendants::{Descendants, Reaped};
 use super::grant::{LockLoss, LockMonitor, now};
 use super::ipc::{Order, Report, SignalScope};
 use super::lock_file::Lockable;
+use super::pausing::JobPause;
 use super::signals::is_reload;
 use super::task::{JobHooks, Leftovers, Task};
 use crate::cli::print_error;
@@ -33,6 +34,7 @@ pub struct StartedCommand {
     /// The caller's process group, which the command has joined.
     pub group: Option<Pid>,
     pub descendants: Descendants,
+    pub pause: Option<JobPause>,
 }
 
 /// The supervisor's state while the job runs.
@@ -41,6 +43,7 @@ pub struct JobMonitor<'a> {
     watchdog: &'a UnixStream,
     lock_monitor: LockMonitor,
     descendants: Descendants,
+    pause: Option<JobPause>,
     command: Pid,
     group: Option<Pid>,
     is_running: bool,
@@ -65,12 +68,13 @@ impl<'a> JobMonitor<'a> {
         lock_monitor: LockMonitor,
         started: StartedCommand,
     ) -> JobMonitor<'a> {
-        let StartedCommand { command, group, descendants } = started;
+        let StartedCommand { command, group, descendants, pause } = started;
         JobMonitor {
             task,
             watchdog,
             lock_monitor,
             descendants,
+            pause,
             command,
             group,
             is_running: true,
@@ -97,6 +101,8 @@ impl<'a> JobMonitor<'a> {
                 }
             })
         });
+
+        self.pause.iter_mut().for_each(JobPause::finish);
         self.lock_monitor.loss().map_or(report, Report::Lost)
     }
 
@@ -135,7 +141,7 @@ impl<'a> JobMonitor<'a> {
                 _ => {}
             }
             self.enforce_deadlines();
-            if self.kill_at.is_some() && now() >= self.term_delayed_until {
+            if self.kill_at.is_some() && now() >= self.term_delayed_until && !self.is_paused() {
                 let (lock_monitor, kill_at) = (&mut self.lock_monitor, self.kill_at);
                 self.descendants.terminate(&mut || is_overdue(lock_monitor, kill_at));
                 self.enforce_deadlines();
@@ -160,8 +166,34 @@ impl<'a> JobMonitor<'a> {
         }
     }
 
+    fn is_paused(&self) -> bool {
+        self.pause.as_ref().is_some_and(JobPause::is_paused)
+    }
+
+    /// With `--pause`, lets the job run only under a lease. A paused job that has lost its lock is
+    /// killed at once, because the next one may run already.
+    fn follow_lease(&mut self) {
+        let Some(pause) = &mut self.pause else { return };
+        let was_paused = pause.is_paused();
+
+        if self.lock_monitor.loss().is_some() {
+            self.kill_at = was_paused.then(now).or(self.kill_at);
+        } else if now() < self.lock_monitor.expires() {
+            pause.resume();
+        } else if pause.hold().is_err() {
+            pause.finish();
+            self.pause = None;
+            return self.lock_monitor.set_outlasts_lease(false);
+        }
+
+        if pause.is_paused() != was_paused {
+            if was_paused { Report::Resumed } else { Report::Paused }.send(self.watchdog);
+        }
+    }
+
     /// Begins termination if the lock is lost, and sends SIGKILL once the deadline has passed.
     fn enforce_deadlines(&mut self) {
+        self.follow_lease();
         if self.lock_monitor.loss().is_some() {
             self.begin_termination();
             self.term_delayed_until = Duration::ZERO;
@@ -209,6 +241,11 @@ impl<'a> JobMonitor<'a> {
 
     /// Forwards a signal to the processes that should get it and have not received it directly.
     fn forward_signal(&mut self, signal: Signal, scope: SignalScope) {
+        // A paused command cannot handle the signal, and the outage may last.
+        if self.is_paused() && !is_reload(signal) && self.task.signals.stops(signal) {
+            self.begin_termination();
+        }
+
         let (command, group) = (raw_pid(self.command), self.group.map(raw_pid));
         let has_left_group = |process| group.is_some() && processes::group(process) != group;
         let is_for_command = match scope {

@@ -8,6 +8,7 @@ use super::ipc::{Order, Report};
 use super::lock_file::Lockable;
 use super::lock_request::{AcquireError, LockRequest};
 use super::monitor::{JobMonitor, StartedCommand};
+use super::pausing::JobPause;
 use super::succession;
 use super::task::{JobHooks, Task};
 use crate::cli::print_error;
@@ -68,7 +69,8 @@ impl Supervisor<'_> {
                 Err(AcquireError::Failed(errno)) => return Err(lock_error(errno, self.files)),
             };
         let locked = &self.files[grant.index];
-        let mut lock_monitor = grant.monitor(locked, self.task.needs_name).map_err(setup_error)?;
+        let mut lock_monitor =
+            grant.monitor(locked, self.task.needs_name, self.task.pauses).map_err(setup_error)?;
         let must_wait = || hooks.must_wait(grant.token);
         let final_report =
             succession::wait(self.request, locked, self.watchdog, &mut lock_monitor, &must_wait)?;
@@ -101,7 +103,9 @@ impl Supervisor<'_> {
             }
         };
         let _ = setpgid(None, None);
-        let started = StartedCommand { command, group, descendants };
+        let pause = self.task.pauses.then(|| JobPause::new(grant.token));
+        lock_monitor.set_outlasts_lease(pause.is_some());
+        let started = StartedCommand { command, group, descendants, pause };
         Ok(JobMonitor::new(self.task, self.watchdog, lock_monitor, started).run(locked, hooks))
     }
 

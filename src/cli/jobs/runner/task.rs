@@ -20,7 +20,17 @@ pub struct Task {
     /// Whether the command is terminated when the lock's path no longer resolves to the locked
     /// file.
     pub needs_name: bool,
+    /// Whether an expired lease only pauses the job.
+    pub pauses: bool,
     pub signals: InheritedSignals,
+}
+
+#[derive(clap::Args)]
+pub struct LeaseArgs {
+    /// Pause the command while this host has no lease, instead of terminating it. It continues if
+    /// the session resumes, and is killed without SIGTERM if the session has ended.
+    #[arg(long)]
+    pub pause: bool,
 }
 
 /// The policy for processes that are still running when the command exits.

@@ -36,6 +36,8 @@ pub const TRY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed for a killed supervisor to leave the lock's queue. It cannot do so while the
 /// daemon is paused.
 const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+const PAUSED: &str = "the command is paused until the cluster confirms its lock";
+const RESUMED: &str = "the command continues: its lock is confirmed";
 
 /// The outcome of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,6 +172,8 @@ impl Watchdog {
                     }
                     Some(Report::Started) => is_started = true,
                     Some(Report::Ending) => Order::Continue.send(&self.socket),
+                    Some(Report::Paused) => print_error(PAUSED),
+                    Some(Report::Resumed) => print_error(RESUMED),
                     Some(Report::Queued) if is_queued => {}
                     Some(Report::Queued) => {
                         is_queued = true;
@@ -230,8 +234,16 @@ impl Watchdog {
             | Report::Queued
             | Report::Granted(_)
             | Report::Started
+            | Report::Paused
+            | Report::Resumed
             | Report::Ending => JobOutcome::Busy,
-            Report::Skipped(code) | Report::Exited(code) | Report::Detached(code) => {
+            Report::Skipped(code) | Report::Exited(code) => JobOutcome::Exited(code),
+            Report::Detached(code) => {
+                print_error(format_args!(
+                    "{} stays locked until the processes that the command left running have \
+                     exited; with -o, the lock ends with the command",
+                    path().display()
+                ));
                 JobOutcome::Exited(code)
             }
             Report::Failed(code) => JobOutcome::Failed(code),

@@ -58,6 +58,10 @@ impl JobAccess for Agent {
         self.request(&AgentRequest::SetMode(path.into(), mode))
     }
 
+    fn set_period(&self, path: &Path, seconds: u64) -> io::Result<()> {
+        self.request(&AgentRequest::SetPeriod { path: path.into(), seconds })
+    }
+
     fn make_lock(&self, directory: &Path, slots: u32) -> Result<(), Error> {
         self.request(&AgentRequest::MakeLock { path: directory.into(), slots })
             .map_err(|error| role_error(directory, error))
@@ -116,6 +120,10 @@ impl OpenLock for RemoteLock {
 
     fn status(&self) -> io::Result<Option<LockStatus>> {
         self.channel.request(&AgentRequest::Status).map(Some)
+    }
+
+    fn outlast_lease(&self) {
+        let _ = self.channel.request::<()>(&AgentRequest::OutlastLease);
     }
 
     fn status_hint(&self) -> String {

@@ -44,6 +44,7 @@ enum AgentRequest {
     IsAtPath(PathBuf),
     Register { path: PathBuf, shared: bool, pid: u32 },
     Status,
+    OutlastLease,
     Open { path: PathBuf, mode: u32 },
     Stat { path: PathBuf, follow: bool },
     Attribute(PathBuf, Attribute),
@@ -52,6 +53,7 @@ enum AgentRequest {
     Write(PathBuf, String),
     Touch(PathBuf),
     SetMode(PathBuf, u32),
+    SetPeriod { path: PathBuf, seconds: u64 },
     MakeLock { path: PathBuf, slots: u32 },
     MakeShared(PathBuf),
 }

@@ -6,6 +6,7 @@ use crate::cli::target::{
     Attribute, FileAccess, RemoteTree, SHARED_DIRECTORY_MODE, Stat, TargetArgs,
 };
 use crate::client::{Entry, Files, LockRequest, Locks, Target};
+use crate::cluster::job_runs::PERIOD_XATTR;
 use crate::cluster::jobs::{self, HeldLock, Predecessor, REGISTRY, Record};
 use crate::error::{Error, errno_of};
 use crate::mount::LockStatus;
@@ -227,6 +228,10 @@ impl Server {
             Attribute::Token => {
                 cluster.tree().lock_holder(inode.ino).and_then(|it| Some(it.token?.to_string()))
             }
+            Attribute::Period => {
+                let value = cluster.tree().xattr(inode.ino, PERIOD_XATTR).ok();
+                value.and_then(|value| String::from_utf8(value).ok())
+            }
             Attribute::RootSquash => Some(u8::from(cluster.squashes(0)).to_string()),
         })
     }
@@ -251,13 +256,25 @@ impl Server {
             }
             AgentRequest::Attribute(path, name) => json!(self.attribute(&path, name)?),
             AgentRequest::SetMode(path, mode) => json!(files.set_mode(&path, mode)?),
+            AgentRequest::SetPeriod { path, seconds } => {
+                json!(files.set_xattr(&path, PERIOD_XATTR, seconds.to_string().as_bytes())?)
+            }
+            AgentRequest::OutlastLease => {
+                files.cluster().mount_host().iter().for_each(|host| host.0.outlast_lease());
+                Value::Null
+            }
             AgentRequest::Names(path) => {
                 let names = files.list(&path)?.into_iter().map(|it| OsString::from_vec(it.name));
                 json!(names.collect::<Vec<_>>())
             }
             AgentRequest::Status => {
-                let held = files.cluster().session().zip(self.locks.token(owner));
-                json!(LockStatus::new(held, files.cluster().status()))
+                let session = files.cluster().session();
+                let held = session.zip(self.locks.token(owner));
+
+                // If the lease has resumed meanwhile, the lock would look broken.
+                let mut status = files.cluster().status();
+                status.session.take_if(|_| session.is_none());
+                json!(LockStatus::new(held, status))
             }
             AgentRequest::Unlock => json!(self.unlock(owner)),
             AgentRequest::Open { path, mode } => {

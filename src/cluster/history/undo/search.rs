@@ -63,10 +63,12 @@ impl Search<'_> {
         Ok(Some(LastCommand { group, interleaved, previous, cut_off }))
     }
 
-    /// Returns whether `keepfs once` has recorded a run, which is no mistake to undo.
+    /// Returns whether `keepfs once` has recorded a run or its period, which is no mistake to undo.
     fn is_job_run(&self, record: &Record, change: &Change) -> bool {
+        use Operation::{Create, Touch, Write, Xattr};
+
         !record.actor.is_tool()
-            && matches!(change.operation, Operation::Create | Operation::Write | Operation::Touch)
+            && matches!(change.operation, Create | Write | Touch | Xattr)
             && !latest_runs(self.now, change.ino, 1).is_empty()
     }
 

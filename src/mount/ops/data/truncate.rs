@@ -89,6 +89,7 @@ impl Mount {
         }
         self.core.read_barrier(self, caller, move |mount, barrier| match barrier {
             Ok(_) => mount.reply_attributes(ino, reply),
+            Err(_) if mount.locks.opens_in_outage(ino) => mount.reply_attributes(ino, reply),
             Err(_) => {
                 mount.core.handles.take_truncation(ino, mount.core.cluster.session());
                 reply.error(Errno::EROFS);
