@@ -288,7 +288,7 @@ fn signals_are_forwarded_once_the_command_runs() {
     });
 }
 
-fn can_kill_control_groups() -> bool {
+pub fn can_kill_control_groups() -> bool {
     let probe = r#"own=$(findmnt -nft cgroup2 -o target)$(sed -n 's/^0:://p' /proc/self/cgroup)
         mkdir $own/keepfs-probe-$$; trap 'rmdir $own/keepfs-probe-$$' EXIT
         test -e $own/keepfs-probe-$$/cgroup.kill"#;

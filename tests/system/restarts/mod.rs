@@ -1,5 +1,7 @@
 //! Tests of restarts and outages. Each scenario is a script beside this file, which `host.sh` runs.
 
+mod lock_faults;
+
 use crate::support::cluster::quoted;
 use crate::support::{
     KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,

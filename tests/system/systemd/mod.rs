@@ -38,6 +38,17 @@ fn the_unit_fstab_automounts_and_path_units_work() {
     assert!(console.contains("\nall of it worked"), "{console}");
 }
 
+/// L13.
+#[test]
+fn a_unit_is_paused_unnoticed_and_can_be_stopped_meanwhile() {
+    if !can_boot() {
+        return;
+    }
+
+    let console = boot(&format!("{HERE}/init.sh program={KEEPFS} script={HERE}/pause.sh"));
+    assert!(console.contains("\nall of it worked"), "{console}");
+}
+
 #[test]
 fn an_ordinary_user_can_take_the_readme_tour() {
     if !has_programs(&["fusermount3", "ip", "setpriv"]) || !can_boot() {
