@@ -73,7 +73,8 @@ impl MountCore {
     ) {
         let is_session_lost =
             matches!(failure, Failure::SessionLost | Failure::Refused(Refusal::SessionExpired));
-        if !(is_session_lost || failure.may_take_effect()) || !self.keeps_waits() {
+        let is_refused = matches!(failure, Failure::Refused(_)) && !is_session_lost;
+        if is_refused || !self.keeps_waits() {
             return on_end(Err(errno::of_failure(failure)));
         }
 

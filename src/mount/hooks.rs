@@ -150,9 +150,14 @@ impl Mount {
     }
 
     /// Ends every wait, so that no request hangs once the mount stops serving.
+    ///
+    /// A script would go on without its lock, so the owner of a persistent or guarded mount decides
+    /// about those waits: it leaves them to the keeper, or has the guard end their scripts first.
     pub(super) fn end_all_waits(&self) {
         self.core.read_lease.end_waits();
-        self.core.pending.waiters.close();
+        if !self.core.keeps_waits() || self.core.holdings_file().is_none() {
+            self.core.pending.waiters.close();
+        }
         self.core.pending.replies.close();
         self.listings.close();
         self.core.invalidation.watermark.close();

@@ -421,7 +421,10 @@ impl MountHandle {
 
         match &self.persistent {
             Some(persistent) => _ = persistent.settings.client.keep_session(),
-            None => self.end_holders(),
+            None => {
+                self.end_holders();
+                self.mount.core.pending.waiters.close();
+            }
         }
         std::mem::forget(self);
     }
@@ -440,6 +443,7 @@ impl MountHandle {
         let Some(threads) = self.threads.take() else { return };
         self.mount.locks.stop_jobs(self.has_ended(Duration::ZERO));
         self.end_holders();
+        self.mount.core.pending.waiters.close();
         self.mount.end_all_waits();
         self.mount.inotify.replay.close();
         // Wait for the helper, which keeps the filesystem busy.

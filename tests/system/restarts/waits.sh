@@ -1,5 +1,6 @@
 # A blocking request for a lock waits through each kind of outage. Others keep their answers.
 export KEEPFS_OP_TIMEOUT=3s
+trap "" XFSZ
 restart
 mkdir o/lock/{new,same}
 touch o/f
@@ -38,7 +39,12 @@ all_are_queued
 release
 
 : the session ends while the daemon is away
-for end in stop crash; do
+fill_disk() {
+    prlimit --pid "${pid[h]}" --fsize=500000
+    head -c 600000 /dev/urandom >o/large
+    never wait "${pid[h]}"
+}
+for end in stop crash ${pid[p]:+fill_disk}; do
     hold
     exec 4>>h/late
     ask
