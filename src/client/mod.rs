@@ -296,15 +296,11 @@ impl Files {
     pub fn make_lock(&self, path: &Path, slots: u32) -> io::Result<()> {
         self.make_directory(path, 0o777 & !self.owner.umask)?;
         let Attributes { ino, role, .. } = self.look(path, true)?;
-        let set = |name: &[u8], value: &str| {
-            let (name, value) = (name.into(), value.as_bytes().into());
-            self.execute(Command::SetXattr { ino, name, value, how: XattrMode::Set })
-        };
         if role != Role::Lock {
-            set(ROLE_XATTR, Role::Lock.name())?;
+            self.set_xattr(ino, ROLE_XATTR, Role::Lock.name())?;
         }
         if self.cluster.tree().slots(ino) != Some(slots) {
-            set(SLOTS_XATTR, &slots.to_string())?;
+            self.set_xattr(ino, SLOTS_XATTR, &slots.to_string())?;
         }
         Ok(())
     }
@@ -323,11 +319,10 @@ impl Files {
         self.execute(Command::SetAttributes { ino, set }).map(drop)
     }
 
-    pub(crate) fn set_xattr(&self, path: &Path, name: &[u8], value: &[u8]) -> io::Result<()> {
-        let ino = self.look(path, true)?.ino;
-        let how = XattrMode::Set;
-        self.execute(Command::SetXattr { ino, name: name.into(), value: value.into(), how })
-            .map(drop)
+    pub(crate) fn set_xattr(&self, ino: Ino, name: &[u8], value: &str) -> io::Result<()> {
+        let name = name.into();
+        let value = value.as_bytes().into();
+        self.execute(Command::SetXattr { ino, name, value, how: XattrMode::Set }).map(drop)
     }
 
     /// Returns the host name and process id of a holder of the file's lock, or `None` if it is

@@ -20,9 +20,9 @@ pub(crate) struct FrozenGroup(PathBuf);
 /// Returns whether this process may freeze the others in its own cgroup.
 pub(crate) fn is_available() -> bool {
     let Some(own) = mountinfo::own_cgroup_directory() else { return false };
-    let Ok(suffix) = random::bytes().map(u64::from_le_bytes) else { return false };
+    let Ok(suffix) = random::suffix() else { return false };
 
-    let probe = FrozenGroup(own.join(format!("keepfs-probe-{suffix:x}")));
+    let probe = FrozenGroup(own.join(format!("keepfs-probe-{suffix}")));
     let works = probe.freeze().is_ok();
     probe.dissolve();
 

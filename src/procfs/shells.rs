@@ -1,7 +1,7 @@
 //! Recognizes a shell, and what it runs: a script, one command, or what a user types.
 
-use super::processes;
 use super::programs::Trait;
+use super::{fd_scan, processes};
 use std::fs::{self, File};
 use std::io::IsTerminal;
 use std::os::unix::fs::OpenOptionsExt;
@@ -37,15 +37,22 @@ pub(super) fn runs_one_command(process: u32) -> bool {
     script.is_some_and(|it| !is_list(it) && !reads_file(it)) && is_shell(process)
 }
 
+/// Opens the terminal of an interactive shell. Returns `None` for any other process, and for one
+/// that is slow to inspect.
+pub(crate) fn terminal(process: u32) -> Option<File> {
+    let shell = may_be_interactive(process).then_some([process])?;
+    fd_scan::all(Box::new(shell.into_iter()), terminal_may_wait).pop()
+}
+
 /// Returns whether a process is a shell that protects itself from the signals of job control.
-pub(crate) fn may_be_interactive(process: u32) -> bool {
+fn may_be_interactive(process: u32) -> bool {
     super::name(process).is_some_and(|name| Trait::Shell.applies_to(&name))
         && [libc::SIGTSTP, libc::SIGTTOU].into_iter().all(|it| processes::handles(process, it))
 }
 
 /// Opens the terminal of a shell that [`may_be_interactive`], unless it has a script. This waits
 /// for its `execve`.
-pub(crate) fn terminal_may_wait(process: u32) -> Option<File> {
+fn terminal_may_wait(process: u32) -> Option<File> {
     if runs_script_may_wait(process) {
         return None;
     }

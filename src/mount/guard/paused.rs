@@ -170,10 +170,7 @@ impl Holder {
     fn of(pid: u32, cause: Cause) -> Option<Holder> {
         // The holdings have room for the kernel's 15 bytes.
         let name = procfs::name(pid)?.replace(char::REPLACEMENT_CHARACTER, "?");
-        let terminal = shells::may_be_interactive(pid)
-            .then(|| fd_scan::all(Box::new([pid].into_iter()), shells::terminal_may_wait).pop());
-
-        Some(Holder { name, cause, terminal: terminal.flatten(), verdict: Verdict::Run })
+        Some(Holder { name, cause, terminal: shells::terminal(pid), verdict: Verdict::Run })
     }
 
     /// Returns the effect of a new verdict, and tells an interactive shell of it.

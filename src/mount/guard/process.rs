@@ -162,10 +162,6 @@ impl GuardProcess {
     }
 
     fn pause_all_holders(&mut self, locks: &[Guarded]) {
-        if locks.is_empty() {
-            return;
-        }
-
         self.pause_holders(locks, Reach::Openers);
         self.pause_holders(locks, Reach::Families);
         for _ in 0..SCANS_MAX {

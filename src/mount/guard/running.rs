@@ -4,7 +4,7 @@ use super::NAME;
 use super::protection::Protection;
 use super::search::{Guarded, Reach, Search};
 use crate::mount::holdings::HoldingsFile;
-use crate::procfs::{self, fd_scan, processes, shells};
+use crate::procfs::{self, processes, shells};
 use clap::ValueEnum;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -60,12 +60,8 @@ impl RunningGuard {
         let search = Search::new(&self.device, holdings);
         let mut found = search.holders(&locks, Reach::Host);
         found.push(search.waiting_shells());
-        let ended =
-            BTreeSet::from_iter(fd_scan::all(Box::new(found.into_iter().flatten()), |pid| {
-                let is_prompt =
-                    shells::may_be_interactive(pid) && shells::terminal_may_wait(pid).is_some();
-                (!is_prompt).then_some(pid)
-            }));
+        let mut ended = BTreeSet::from_iter(found.into_iter().flatten());
+        ended.retain(|pid| shells::terminal(*pid).is_none());
 
         let is_top =
             |pid: &u32| !processes::with_ancestors(*pid).skip(1).any(|it| ended.contains(&it));

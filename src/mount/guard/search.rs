@@ -119,6 +119,10 @@ impl Search {
 
     /// Returns the holders of each of `locks`. May block.
     pub fn holders(&self, locks: &[Guarded], reach: Reach) -> Vec<Vec<u32>> {
+        if locks.is_empty() {
+            return Vec::new();
+        }
+
         let inodes =
             BTreeSet::from_iter(locks.iter().filter_map(|it| Some(it.record.lock()?.ino.0)));
         let candidates = if inodes.is_empty() { BTreeSet::new() } else { self.candidates(reach) };

@@ -75,6 +75,11 @@ impl Tickets {
 
     /// Records the script for which `thread` has taken a ticket without a pid. May block.
     fn record_taker(&self, ticket: Ino, thread: u32) {
+        let unbound = self.core.handles.holdings().unbound_ticket(ticket);
+        if unbound.is_none_or(|held| held.taker.is_some()) {
+            return;
+        }
+
         let view = self.core.cluster.tree().ticket(ticket);
         let Some(view) = view.filter(|it| Some(it.pid) == processes::process_of(thread)) else {
             return;

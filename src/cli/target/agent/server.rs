@@ -257,7 +257,8 @@ impl Server {
             AgentRequest::Attribute(path, name) => json!(self.attribute(&path, name)?),
             AgentRequest::SetMode(path, mode) => json!(files.set_mode(&path, mode)?),
             AgentRequest::SetPeriod { path, seconds } => {
-                json!(files.set_xattr(&path, PERIOD_XATTR, seconds.to_string().as_bytes())?)
+                let ino = files.look(&path, true)?.ino;
+                json!(files.set_xattr(ino, PERIOD_XATTR, &seconds.to_string())?)
             }
             AgentRequest::OutlastLease => {
                 files.cluster().mount_host().iter().for_each(|host| host.0.outlast_lease());
