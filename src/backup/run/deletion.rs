@@ -161,9 +161,13 @@ impl Deleter {
 
     /// Returns whether the node is still as the command has left it. The marks are signed.
     fn is_unwanted(&self, node: &Node) -> Result<bool, Error> {
+        let manifests = newest_first(&*self.catalog, &node.name)?;
         let forgotten =
-            newest_first(&*self.catalog, &node.name)?.filter(|(_, it)| it.is_forgotten());
-        Ok(forgotten.count() == self.catalog.snapshots(&node.name)?.len()
+            BTreeSet::from_iter(manifests.filter(|(_, it)| it.is_forgotten()).map(|it| it.0));
+
+        // The sweeper may remove a forgotten snapshot between the two listings.
+        let remaining = self.catalog.snapshots(&node.name)?;
+        Ok(remaining.iter().all(|name| forgotten.contains(name))
             && pause::note(&self.backup_dir, node).is_some())
     }
 
