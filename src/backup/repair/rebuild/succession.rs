@@ -88,10 +88,9 @@ pub(super) fn prepare(catalog: &TreeCatalog, plan: &Plan) -> Result<(), Error> {
     if !lost_trees.is_empty() {
         put(catalog, LOST_TREE, &(lost_trees.join(" or ") + "\n"))?;
     }
-    if plan.repositories.iter().any(|found| found.is_new && found.node == TREE_NODE) {
-        set_own_tree_aside(catalog)?;
-    }
-    Ok(())
+
+    let lost = plan.repositories.iter().find(|found| found.is_new && found.node == TREE_NODE);
+    lost.map_or(Ok(()), |lost| register_lost_tree(catalog, &lost.imported.credentials))
 }
 
 /// Describes the snapshots of a repository that lack data, other than those being deleted and those
@@ -147,21 +146,26 @@ fn newest_time(plan: &Plan) -> Option<Stamp> {
     manifests.filter_map(|it| Stamp::try_from(it.finished_at()?.as_nanosecond()).ok()).max()
 }
 
-/// Renames the node in which this cluster has saved its own tree so far.
-fn set_own_tree_aside(catalog: &TreeCatalog) -> Result<(), Error> {
-    if !catalog.is_taken(TREE_NODE) {
-        return Ok(());
+/// Gives the lost tree the usual node, and this cluster's own tree another. They swap in one step:
+/// a periodic save would start a new repository under a name that is free.
+fn register_lost_tree(catalog: &TreeCatalog, lost: &Credentials) -> Result<(), Error> {
+    let registered = catalog.register(TREE_NODE, lost);
+    if registered.is_ok() || !catalog.is_taken(TREE_NODE) {
+        return registered;
     }
 
     let own = Credentials::from_json(&catalog.credentials(TREE_NODE)?.unwrap_or_default())?;
-    let rename = Command::Rename {
+    let aside = other_name(own.repository);
+    catalog.register(&aside, lost)?;
+
+    let swap = Command::Rename {
         from: Ino::BACKUP_NODE,
         name: TREE_NODE.as_bytes().into(),
         to: Ino::BACKUP_NODE,
-        new_name: other_name(own.repository).into_bytes().into(),
-        how: RenameMode::Replace,
+        new_name: aside.into_bytes().into(),
+        how: RenameMode::Exchange,
     };
-    submit(catalog.cluster(), rename).map(drop).map_err(failed)
+    submit(catalog.cluster(), swap).map(drop).map_err(failed)
 }
 
 fn put(catalog: &TreeCatalog, name: &str, text: &str) -> Result<(), Error> {
