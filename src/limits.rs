@@ -49,6 +49,20 @@ pub const RANGES_MAX: usize = 1024;
 /// Further cleanup of an ended session or a removed directory is deferred to later entries. Each
 /// takes a few microseconds, so no entry delays the others for long.
 pub const WORK_IN_ONE_ENTRY_MAX: usize = 1000;
+
+/// The most drafts that one host has of one file.
+pub(crate) const DRAFTS_PER_FILE_MAX: usize = 1024;
+/// The memory of one mount for drafts, and again for replaced versions that are still being read.
+pub(crate) const DRAFT_BYTES_MAX: u64 = 256 << 20;
+
+/// The most files, links and directories that one publication brings, and the most it removes.
+pub(crate) const PUBLISHED_ENTRIES_MAX: usize = 20_000;
+/// Each entry may be expected, removed and created.
+pub(crate) const PUBLISHED_EDITS_MAX: usize = 4 * PUBLISHED_ENTRIES_MAX;
+/// The size of a publication's files and their paths.
+pub(crate) const PUBLISHED_BYTES_MAX: usize = 80 << 20;
+/// What the publications of one host may have staged at once.
+pub(crate) const STAGED_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of sessions, including ended ones that await cleanup. An unlinked file is
 /// tracked for each session. Exceeding it fails with ENOSPC.
 pub const SESSIONS_MAX: usize = 16_384;

@@ -194,6 +194,11 @@ pub fn xattr(path: &Path, name: impl rustix::path::Arg) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&value[..length]).into_owned())
 }
 
+/// Returns whether `path` is an atomic directory, or is in one.
+pub(crate) fn is_atomic(path: &Path) -> bool {
+    xattr(path, "user.keepfs.atomic").is_ok_and(|value| value == "1")
+}
+
 /// Returns the comma-separated fixed options of the mount that contains `path`.
 pub fn options(path: &Path) -> Result<String, Error> {
     let owned_path = path.to_owned();

@@ -28,12 +28,15 @@
 mod changes;
 mod locks;
 mod names;
+mod whole;
 
 #[doc(hidden)]
 pub use crate::compat::client::*;
 
+pub(crate) use crate::tree::{
+    ATOMIC_XATTR, REREGISTER_XATTR, SQUASH_XATTR, TRUST_XATTR, WRITERS_LEVEL,
+};
 pub use crate::tree::{BIND_XATTR, FENCE_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
-pub(crate) use crate::tree::{REREGISTER_XATTR, SQUASH_XATTR, TRUST_XATTR};
 pub use changes::{ChangedPaths, Changes};
 pub use locks::{LockRequest, Locks, Target};
 
@@ -41,8 +44,9 @@ use crate::cluster::issuer::Issuer;
 use crate::cluster::{Answer, Cluster, Failure};
 use crate::tree::history::{Author, Extent, Origin};
 use crate::tree::{
-    Attributes, CONTROL_NAME, Command, Create, Ino, Kind, Name, NewNode, Refusal, RenameMode,
-    Reply, SessionId, SetAttributes, TimeOrStamp, Tree, Write, WritePosition, XattrMode,
+    Attributes, CONTROL_NAME, Command, Create, IfTaken, Ino, Kind, Name, NewNode, Refusal,
+    RenameMode, Reply, SessionId, SetAttributes, TimeOrStamp, Tree, Write, WritePosition,
+    XattrMode,
 };
 use crate::util::oneshot;
 use crate::util::random;
@@ -225,6 +229,11 @@ impl Files {
             return Err(refused(Refusal::NotPermitted));
         }
 
+        if self.creates_whole(resolved.parent) {
+            let if_taken = if new { IfTaken::Fail } else { IfTaken::Replace };
+            return self.create_whole(resolved.parent, resolved.name, data, if_taken).map(drop);
+        }
+
         let suffix = random::suffix().map_err(io::Error::other)?;
         let temp_name: Name = format!(".put-{suffix}").into_bytes().into();
         let mode = 0o666 & !self.owner.umask;
@@ -251,7 +260,7 @@ impl Files {
     /// Creates a new file and returns its path. A `sequential` directory appends a number to the
     /// name.
     ///
-    /// The file is visible, empty, before `data` is written.
+    /// Outside of atomic directories, the file is visible, empty, before `data` is written.
     pub fn create(&self, path: &Path, data: &[u8]) -> io::Result<PathBuf> {
         let (resolved, existing, role) = self.resolve_for_write(path)?;
         if existing.is_some() && role != Role::Sequential {
@@ -260,12 +269,19 @@ impl Files {
         if !matches!(role, Role::Plain | Role::Sequential) {
             return Err(refused(Refusal::NotPermitted));
         }
-        let mode = 0o666 & !self.owner.umask;
-        let (ino, assigned_name) =
-            self.create_node(resolved.parent, resolved.name, NewNode::File, mode)?;
-        if !data.is_empty() {
-            self.write(ino, WritePosition::At(0), data)?;
-        }
+
+        let ResolvedPath { parent, name, .. } = resolved;
+        let assigned_name = if self.creates_whole(parent) {
+            self.create_whole(parent, name, data, IfTaken::Fail)?
+        } else {
+            let mode = 0o666 & !self.owner.umask;
+            let (ino, assigned_name) = self.create_node(parent, name, NewNode::File, mode)?;
+            if !data.is_empty() {
+                self.write(ino, WritePosition::At(0), data)?;
+            }
+            assigned_name
+        };
+
         let name =
             assigned_name.map(|name| path.with_file_name(std::ffi::OsStr::from_bytes(&name)));
         Ok(name.unwrap_or_else(|| path.to_owned()))

@@ -111,6 +111,18 @@ pub struct MemberStatus {
 }
 
 impl Status {
+    /// Fails below a feature level, and names the replicas that hold it back.
+    pub(crate) fn check_level(&self, needed: u8) -> Result<(), String> {
+        let older = self.members.iter().filter(|it| it.level < Some(needed));
+        let names = Vec::from_iter(older.map(|it| it.name.as_str())).join(", ");
+
+        match &*names {
+            _ if self.level >= needed => Ok(()),
+            "" => Err(format!("the cluster is about to reach feature level {needed}: try again")),
+            _ => Err(format!("this needs feature level {needed}: upgrade keepfs on {names}")),
+        }
+    }
+
     /// Returns whether this is the status of an observer, which is connected to one replica and
     /// knows nothing about the health of the others.
     pub fn is_of_observer(&self) -> bool {

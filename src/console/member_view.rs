@@ -74,6 +74,7 @@ impl MemberView {
             offline_mounts: own.offline_mounts,
             signaled_processes: own.signaled_processes,
             unsafe_locks: own.unsafe_locks,
+            unsaved_files: own.unsaved_files,
             closed_listener: own.closed_listener,
             ..shared
         };

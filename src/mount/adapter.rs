@@ -292,8 +292,8 @@ impl Filesystem for Adapter {
     ) {
         self.0.last_close(fh.into(), reply);
     }
-    fn fsync(&self, req: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.0.fsync(self.caller(req), self.admit(ino), reply);
+    fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.0.fsync_file(self.caller(req), self.admit(ino), fh.0, reply);
     }
     fn fsyncdir(&self, req: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         self.0.fsync(self.caller(req), self.admit(ino), reply);
@@ -453,7 +453,7 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let range = Range { ino: self.admit(ino), fh: fh.0, owner: owner.0, start, end };
-        self.0.locks.setlk(self.caller(req), range, typ, sleep, reply);
+        self.0.setlk_after_drafts(self.caller(req), range, typ, sleep, reply);
     }
 
     fn ioctl(

@@ -37,7 +37,10 @@ impl MountCore {
 
     /// Returns how long the kernel may cache the inode's attributes, and records it if it may.
     pub(super) fn attr_ttl(&self, ino: Ino) -> Duration {
-        let may_cache = self.handles.may_cache_attributes(ino) && !self.is_uncached();
+        let may_cache = self.handles.may_cache_attributes(ino)
+            && !self.is_uncached()
+            && !self.versions.has_readers(ino)
+            && self.drafts.of_file(ino).is_empty();
         if may_cache {
             self.cache.inodes.mark_attributes_cached(ino);
             return self.read_lease.ttl();
@@ -54,7 +57,10 @@ impl MountCore {
         }
         // Record it in a queue too: an entry that is renamed onto this name keeps its own timeout.
         self.cache.inodes.mark_entry_cached(directory, name);
-        if tree.claims_of(directory).is_some() { TTL_NONE } else { TTL }
+
+        let differs_by_process = tree.unnamed_at(directory, name).next().is_some()
+            || !self.deferred_unlinks.removers(directory, name).is_empty();
+        if differs_by_process || tree.claims_of(directory).is_some() { TTL_NONE } else { TTL }
     }
 
     /// Counts a lookup of the inode and replies with its entry.

@@ -12,6 +12,7 @@ use crate::mount::locks::Locks;
 use crate::mount::pending::waiters::{Wait, WaitOutcome};
 use crate::mount::{Caller, Mount, MountCore};
 use crate::tree::{Batch, Change, Command, Ino, Refusal, SessionId};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 /// The calls that the core makes into parts. A hook does nothing once its part has been dropped,
@@ -133,6 +134,7 @@ impl Mount {
         // The guard may not have seen those of this session yet.
         self.core.handles.holdings().forget_before(session);
         self.locks.session_lost(session);
+        self.core.lose_drafts_of(session);
         self.core.pending.releases.session_lost(session);
         self.core.pending.waiters.session_lost(session);
     }
@@ -154,6 +156,7 @@ impl Mount {
     /// A script would go on without its lock, so the owner of a persistent or guarded mount decides
     /// about those waits: it leaves them to the keeper, or has the guard end their scripts first.
     pub(super) fn end_all_waits(&self) {
+        self.core.drafts.is_stopping.store(true, Ordering::Relaxed);
         self.core.read_lease.end_waits();
         if !self.core.keeps_waits() || self.core.holdings_file().is_none() {
             self.core.pending.waiters.close();

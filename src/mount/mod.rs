@@ -28,7 +28,8 @@
 //! A write becomes a command, which is submitted to the cluster with a callback that owns the FUSE
 //! reply. The callback sends the reply once the command is committed and visible, so errors are
 //! reported by `write`, not by `close`. Request threads never wait for a commit. Work that may
-//! block, such as reading `/proc` or a disk, runs on a separate pool.
+//! block, such as reading `/proc` or a disk, runs on a separate pool. In an atomic directory, the
+//! writes that replace a file are collected, and committed at its last `close` (`ops/atomic`).
 //!
 //! # Cache coherence
 //!
@@ -62,9 +63,11 @@ mod adapter;
 mod backup;
 mod blocking_calls;
 mod caching;
+mod close_reports;
 mod commands;
 #[doc(hidden)]
 pub mod control;
+mod drafts;
 mod ephemeral;
 pub(crate) mod guard;
 mod handles;
@@ -203,6 +206,10 @@ pub(crate) struct MountCore {
     handles: Arc<handles::Handles>,
     commands: commands::Commands,
     orphans: handles::orphans::Orphans,
+    close_reports: close_reports::CloseReports,
+    drafts: drafts::Drafts,
+    versions: drafts::versions::Versions,
+    deferred_unlinks: drafts::deferred_unlinks::DeferredUnlinks,
     channel: kernel::FuseChannel,
     cache: kernel::KernelCache,
     invalidation: invalidate::Invalidation,
@@ -262,6 +269,7 @@ impl Mount {
     ) -> io::Result<Mount> {
         let core = Arc::new(MountCore::new(cluster, view, config, threads)?);
         handles::orphans::start(&core)?;
+        close_reports::start(&core)?;
         let exit_watch = Arc::new(ProcessWatch::start_in(threads)?);
         let listings = control::Listings::for_view(
             threads,
@@ -310,6 +318,10 @@ impl MountCore {
             handles: Arc::default(),
             commands: Default::default(),
             orphans: Default::default(),
+            close_reports: Default::default(),
+            drafts: drafts::Drafts::new(),
+            versions: Default::default(),
+            deferred_unlinks: Default::default(),
             channel: Default::default(),
             cache: kernel::KernelCache::new(view.root),
             invalidation: invalidate::Invalidation::new(in_flight.clone()),

@@ -2,7 +2,8 @@
 
 use crate::mount::MountCore;
 use crate::mount::handles::{Handle, orphans};
-use crate::tree::Ino;
+use crate::mount::submit::Writer;
+use crate::tree::{Ino, Purpose};
 use fuser::FopenFlags;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,7 +33,8 @@ impl MountCore {
             libc::O_RDONLY => keep | FopenFlags::FOPEN_NOFLUSH,
             libc::O_WRONLY => keep | FopenFlags::FOPEN_DIRECT_IO,
             _ if self.channel.maps_direct_files.load(Ordering::Relaxed)
-                || flags & libc::O_APPEND != 0 =>
+                || flags & libc::O_APPEND != 0
+                || self.is_atomic_file(ino) =>
             {
                 keep | FopenFlags::FOPEN_DIRECT_IO
             }
@@ -53,12 +55,28 @@ impl MountCore {
 
     /// Removes a handle from the table, and releases an orphan if this was its last handle.
     pub(super) fn remove_handle(&self, fh: u64) {
-        if let Some(handle) = self.handles.get(fh).filter(|handle| handle.may_map()) {
+        let handle = self.handles.get(fh);
+        if let Some(handle) = handle.as_ref().filter(|handle| handle.may_map()) {
             self.cache.mapped.closed(handle.ino);
         }
         if let Some(orphan) = self.handles.close(fh) {
             self.release_orphan(orphan);
         }
+
+        match handle {
+            Some(writer) if writer.is_writable() => {
+                self.drop_draft(&writer);
+                self.report_close(writer.ino, Purpose::InPlace);
+            }
+            Some(reader) => self.versions.close(reader.ino, fh),
+            None => {}
+        }
+    }
+
+    /// Returns how to submit a change to a file's attributes or size, which may be open here.
+    pub(super) fn writer_of(&self, ino: Ino) -> Writer {
+        let is_open = self.handles.has_writers(ino);
+        Writer { issuer: None, stays_open: is_open && self.cluster.tree().ticket(ino).is_none() }
     }
 
     /// Schedules the release of an unlinked inode, unless it is pinned and the kernel still holds

@@ -8,6 +8,7 @@ use crate::cluster::kept_session::KeptSession;
 use crate::mount::Mount;
 use crate::mount::backup::snapshots::SavedSnapshotInodes;
 use crate::mount::commands::SavedCommand;
+use crate::mount::drafts::{Progress, versions};
 use crate::mount::ephemeral::saved::SavedEphemerals;
 use crate::mount::handles::HandleKind;
 use crate::mount::handles::saved::SavedHandles;
@@ -50,25 +51,31 @@ pub(super) struct SavedFiles {
     locks: SavedLocks,
     tickets: SavedTickets,
     ephemerals: SavedEphemerals,
-    commands: Trailer,
+    /// From release 0.1.5 on.
+    commands: Trailer<Vec<SavedCommand>>,
+    /// From release 0.1.6 on.
+    drafts: Trailer<Vec<Progress>>,
+    versions: Trailer<versions::Table>,
 }
 
-/// The end of the encoding, which release 0.1.4 does not write.
-struct Trailer(Option<Vec<SavedCommand>>);
+/// A field at the end of the encoding, which earlier releases do not write.
+struct Trailer<T>(Option<T>);
 
-impl Encode for Trailer {
+impl<T: Encode> Encode for Trailer<T> {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        self.0.iter().try_for_each(|commands| commands.encode(encoder))
+        self.0.iter().try_for_each(|field| field.encode(encoder))
     }
 }
 
-impl<C> Decode<C> for Trailer {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Trailer, DecodeError> {
-        Ok(Trailer(Vec::decode(decoder).ok()))
+impl<C, T: Decode<C>> Decode<C> for Trailer<T> {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        Ok(Trailer(T::decode(decoder).ok()))
     }
 }
 
-bincode::impl_borrow_decode!(Trailer);
+bincode::impl_borrow_decode!(Trailer<Vec<SavedCommand>>);
+bincode::impl_borrow_decode!(Trailer<Vec<Progress>>);
+bincode::impl_borrow_decode!(Trailer<versions::Table>);
 
 /// What the keeper needs to answer requests as the successor would.
 #[derive(Default, Encode, Decode)]
@@ -80,8 +87,8 @@ pub(super) struct Closes {
     pub keeps_jobs: bool,
     /// Of the waits that the daemon has returned to the kernel.
     pub time_left: TimeLeft,
-    /// The tickets that end if their last close is by an exit.
-    tickets: BTreeSet<u64>,
+    /// The drafts, and the tickets that end if their last close is by an exit.
+    judged: BTreeSet<u64>,
     /// The processes that have deferred a truncation, by handle.
     truncators: BTreeMap<u64, Option<u32>>,
     lock_owners: BTreeSet<LockOwner>,
@@ -101,10 +108,10 @@ impl Closes {
         closes
     }
 
-    /// Returns whether a close may unlock or truncate, so that only a daemon can answer it.
+    /// Returns whether a close may unlock or change a file, so that only a daemon can answer.
     pub fn has_effect(&self, fh: u64, owner: LockOwner, thread: u32) -> bool {
         self.lock_owners.contains(&owner)
-            || self.tickets.contains(&fh)
+            || self.judged.contains(&fh)
             || self.truncators.get(&fh).is_some_and(|opener| *opener == process_of(thread))
     }
 }
@@ -146,6 +153,7 @@ impl Mount {
             commands.extend(handle.command.as_ref().map(|opener| opener.save(handle.fh)));
         }
 
+        let drafts = self.core.drafts.all().into_iter();
         SavedMount {
             session,
             cache: SavedCache::of(self, tree),
@@ -158,6 +166,8 @@ impl Mount {
                 tickets: self.tickets.save(waiters),
                 ephemerals: self.ephemerals.save(),
                 commands: Trailer(Some(commands)),
+                drafts: Trailer(Some(drafts.map(|it| it.progress.lock().clone()).collect())),
+                versions: Trailer(Some(self.core.versions.save())),
             },
         }
     }
@@ -170,8 +180,9 @@ impl Mount {
             Closes { keeps_jobs: true, lock_owners: self.locks.owners(), ..Closes::default() };
         for handle in handles.all() {
             let is_ticket = matches!(handle.kind, HandleKind::Ticket);
-            if is_ticket && self.tickets.ends_with_closer(handle.ino).is_some() {
-                closes.tickets.insert(handle.fh);
+            let is_draft = self.core.drafts.get(handle.ino, handle.fh).is_some();
+            if is_draft || is_ticket && self.tickets.ends_with_closer(handle.ino).is_some() {
+                closes.judged.insert(handle.fh);
             }
             if handles.is_truncation_deferred_for(&handle) {
                 closes.truncators.insert(handle.fh, process_of(handle.opener));
@@ -195,6 +206,8 @@ impl Mount {
         self.core.handles.restore(files.handles, commands);
         self.core.handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
+        self.core.restore_drafts(files.drafts.0.unwrap_or_default());
+        self.core.restore_versions(files.versions.0.unwrap_or_default());
         self.locks.restore(files.locks);
         self.tickets.restore(files.tickets);
         self.ephemerals.restore(files.ephemerals);
@@ -212,6 +225,12 @@ impl Mount {
         handles.restore(files.handles.writers(), commands);
         handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
+
+        // Nobody has seen whether their writers were killed meanwhile.
+        self.core.restore_drafts(files.drafts.0.unwrap_or_default());
+        for draft in self.core.drafts.all() {
+            self.core.lose(&draft, fuser::Errno::EIO, "the daemon was stopped for too long");
+        }
 
         for handle in handles.all().into_iter().filter(|handle| !open.contains(&handle.fh)) {
             self.core.remove_handle(handle.fh);

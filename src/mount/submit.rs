@@ -30,6 +30,15 @@ thread_local! {
     static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
+/// What a change says about its writer.
+#[derive(Default)]
+pub(super) struct Writer {
+    /// The command for the history, if that is not the caller's.
+    pub issuer: Option<Issuer>,
+    /// Whether the mount will report the file's close.
+    pub stays_open: bool,
+}
+
 /// The continuation of an operation. It runs once: when the result arrives or the wait is canceled.
 struct Callback<O, F, T> {
     core: Weak<MountCore>,
@@ -46,6 +55,7 @@ trait Completable<O, T>: Send + Sync {
     fn complete(&self, owner: &Arc<O>, answer: Outcome<T>) -> Result<(), Outcome<T>>;
 }
 
+type OnAnswer<O> = Box<dyn FnOnce(&Arc<O>, Answer) + Send>;
 type Outcome<T> = Result<T, Failure>;
 
 impl<O, F, T> Completable<O, T> for Callback<O, F, T>
@@ -224,29 +234,46 @@ impl MountCore {
         command: Command,
         on_result: impl FnOnce(&Arc<O>, Result<Reply, Failure>) + Send + 'static,
     ) {
-        self.submit_for(owner, caller, None, checked, command, on_result);
+        self.submit_for(owner, caller, Writer::default(), checked, command, on_result);
     }
 
-    /// Like [`Self::submit`]. The history attributes the change to `issuer`, if there is one, and
-    /// otherwise to the caller's command.
+    /// Like [`Self::submit`], for a change through an open file.
     pub(super) fn submit_for<O: Send + Sync + 'static>(
         self: &Arc<Self>,
         owner: &Arc<O>,
         caller: Caller,
-        issuer: Option<Issuer>,
+        writer: Writer,
         checked: Option<SessionId>,
-        mut command: Command,
+        command: Command,
         on_result: impl FnOnce(&Arc<O>, Result<Reply, Failure>) + Send + 'static,
     ) {
-        // Pid 0 is the kernel finishing an operation that was already admitted, such as a
-        // write-back.
-        let admitted = if caller.pid != 0 && self.cluster.squashes(caller.uid) {
-            self.cluster.tree().squash(&mut command)
-        } else {
-            Ok(())
+        if let Some(unlink) = self.deferred_unlinks.take(caller.pid) {
+            let core = Arc::clone(self);
+            let owner = Arc::clone(owner);
+            let again = move || {
+                core.submit_now(&owner, caller, writer, checked, command, Box::new(on_result))
+            };
+            return self.finish_unlink(unlink, Box::new(again));
+        }
+
+        self.submit_now(owner, caller, writer, checked, command, Box::new(on_result));
+    }
+
+    fn submit_now<O: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        owner: &Arc<O>,
+        caller: Caller,
+        writer: Writer,
+        checked: Option<SessionId>,
+        command: Command,
+        on_result: OnAnswer<O>,
+    ) {
+        let command = match self.squashed(caller, command) {
+            Ok(command) => command,
+            Err(refusal) => return on_result(owner, Err(Failure::Refused(refusal))),
         };
         let hooks = self.hooks();
-        let spooled = match admitted.and_then(|()| hooks.begin_spool_operation(caller, &command)) {
+        let spooled = match hooks.begin_spool_operation(caller, &command) {
             Ok(spooled) => spooled,
             Err(refusal) => return on_result(owner, Err(Failure::Refused(refusal))),
         };
@@ -258,8 +285,12 @@ impl MountCore {
         if (ephemeral.is_some() || takes_lock(&command)) && self.cleanup.lock().is_some() {
             return on_result(owner, Err(Failure::NoQuorum));
         }
-        let command = self.with_owner_check(caller, command);
+
+        let mut command = self.with_owner_check(caller, command);
+        let issuer = writer.issuer.or_else(|| self.issuer_of(caller.pid, &command));
+        let closes = self.add_closes(&mut command, writer.stays_open);
         let command = self.for_the_log(caller, issuer, command);
+
         let (core, created) = (Arc::clone(self), ephemeral.clone());
         let start = self.invalidation.indeterminate.begin();
         let pending = self.register_reply_with_deadline(owner, caller.pid, on_result, |core| {
@@ -270,7 +301,10 @@ impl MountCore {
                 Ok(_) => {
                     core.invalidation.indeterminate.succeeded(start, || core.cluster.tree().zxid())
                 }
-                Err(failure) => core.invalidation.indeterminate.failed(*failure),
+                Err(failure) => {
+                    core.invalidation.indeterminate.failed(*failure);
+                    closes.into_iter().for_each(|close| core.close_reports.add(close));
+                }
             }
             if let (Some(operation), Ok(reply)) = (spooled, &answer) {
                 operation.done(&core, reply);
@@ -286,6 +320,23 @@ impl MountCore {
                 ephemerals.watch_then_reply(caller, entry, checked, answer, Box::new(done));
             }),
         };
+        self.propose(checked, command, done);
+    }
+
+    /// Rewrites a command of root if this host squashes root. Pid 0 is the kernel finishing an
+    /// operation that was already admitted, such as a write-back.
+    pub(super) fn squashed(
+        &self,
+        caller: Caller,
+        mut command: Command,
+    ) -> Result<Command, Refusal> {
+        if caller.pid != 0 && self.cluster.squashes(caller.uid) {
+            self.cluster.tree().squash(&mut command)?;
+        }
+        Ok(command)
+    }
+
+    fn propose(self: &Arc<Self>, checked: Option<SessionId>, command: Command, done: Done) {
         let Some(session) = checked else {
             let core = Arc::clone(self);
             return self.cluster.await_session(Box::new(move |opened| match opened {
@@ -372,8 +423,6 @@ impl MountCore {
     /// the reserve.
     fn for_the_log(&self, caller: Caller, issuer: Option<Issuer>, command: Command) -> Command {
         let Caller { uid, pid, .. } = caller;
-        let issuer = issuer.or_else(|| self.issuer_of(pid, &command));
-
         let tree = self.cluster.tree();
         let command = tree.lowered(command);
         match (issuer, self.cluster.history()) {

@@ -182,6 +182,12 @@ impl Process {
     }
 }
 
+/// Returns the id that the newest process or thread has got, or 0 if that is unknown.
+pub(crate) fn last_pid() -> u32 {
+    let read = |path| fs::read_to_string(path).ok()?.split(' ').next_back()?.trim().parse().ok();
+    read("/proc/sys/kernel/ns_last_pid").or_else(|| read("/proc/loadavg")).unwrap_or(0)
+}
+
 /// Returns all processes, in no particular order.
 pub fn all_processes() -> impl Iterator<Item = Process> {
     use std::os::unix::fs::DirEntryExt;

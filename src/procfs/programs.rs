@@ -4,7 +4,7 @@
 //! those of a service. This table is the only place that tells programs apart. An unknown program
 //! has no trait, and each trait says what follows from that.
 
-use Trait::{Archiver, FileUtility, OneJob, Regrouper, Replacer, Shell, Spreader, Wrapper};
+use Trait::{Archiver, Copier, FileUtility, OneJob, Regrouper, Replacer, Shell, Spreader, Wrapper};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Trait {
@@ -23,8 +23,11 @@ pub(crate) enum Trait {
     Spreader,
     /// It starts a process group or session in the middle of a command.
     Regrouper,
-    /// It removes a file in order to create it, with the same request as `rm`.
+    /// It removes a file in order to create it, with the same request as `rm`. While an unknown
+    /// program does that, the file is missing even in an atomic directory.
     Replacer,
+    /// It gives a copy the mode of its source. The `chmod` of an unknown program changes an ACL.
+    Copier,
     /// It starts a compressor to write its output.
     Archiver,
 }
@@ -40,6 +43,7 @@ const TABLE: &[Row] = &[
     Row { traits: &[Wrapper], names: "doas flock runuser su time" },
     Row { traits: &[Wrapper, Regrouper], names: "sudo" },
     Row { traits: &[Wrapper, Regrouper, FileUtility], names: "timeout" },
+    Row { traits: &[Copier], names: "bsdtar cp gtar install mv rsync tar" },
     Row { traits: &[FileUtility], names: "mkfifo mknod mktemp" },
     Row {
         traits: &[FileUtility, OneJob],

@@ -1,14 +1,12 @@
 //! The entry point of the state machine: deduplicates, authorizes and dispatches commands.
 
-use super::codec::Payload;
 use super::meta::session::DedupResult;
 use super::txn::Txn;
 use super::{
-    Change, Member, NameKey, Op, Outcome, Proposal, Refusal, Reply, STANDSTILL, Stamp, Tree,
+    Change, Ino, Member, NameKey, Op, Outcome, Proposal, Refusal, Reply, STANDSTILL, Stamp, Tree,
     TreeLimits, Zxid, digest,
 };
 use crate::limits::FILE_BYTES_MAX;
-use bincode::Decode;
 
 impl Tree {
     /// Applies the log entry at `zxid` and returns its result and changes.
@@ -63,16 +61,21 @@ impl Txn<'_> {
         self.tree.note_command(op);
         self.note_actor(op);
 
+        match self.admit(op)? {
+            Some(node) => self.edit_own_strategy(node, |txn| txn.dispatch(op)),
+            None => self.dispatch(op),
+        }
+    }
+
+    /// Checks the rules for who may run a command. Returns the backup node whose strategy an
+    /// observer edits with it, if any.
+    pub fn admit(&self, op: &Op<'_>) -> Result<Option<Ino>, Refusal> {
         let own_node = self.check_observer(op)?;
         self.check_backup_nodes(op)?;
         self.check_fences(op)?;
         self.check_following(op)?;
         self.check_znode_rules(op)?;
-
-        match own_node {
-            Some(node) => self.edit_own_strategy(node, |txn| txn.dispatch(op)),
-            None => self.dispatch(op),
-        }
+        Ok(own_node)
     }
 
     fn dispatch(&mut self, op: &Op<'_>) -> Result<Reply, Refusal> {
@@ -134,21 +137,28 @@ impl Txn<'_> {
             Op::EndEphemeral { ino, unrenewed } => self.end_ephemeral(ino, unrenewed),
             Op::AsOwner { users, deed } => self.execute_as_owner(users, deed),
             Op::DropSetId { ino, bits } => self.drop_set_id(ino, bits),
-            Op::Znodes(ref payload) => self.execute_znode_command(self.decode_in_session(payload)?),
-            Op::Follow(ref payload) => self.execute_follow(self.decode_in_session(payload)?),
-            Op::Graft(ref payload) => self.execute_graft(self.decode_in_session(payload)?),
+            Op::Znodes(_) | Op::Follow(_) | Op::Graft(_) => self.dispatch_in_session(op),
+            Op::Erase(_) | Op::Writer(_) | Op::Publication(_) => self.dispatch_in_session(op),
             Op::Authored(ref payload) => self.execute_authored(payload.decode()?),
             Op::Attributed(ref payload) => self.execute_attributed(payload.decode()?),
-            Op::Erase(ref payload) => self.execute_erase(self.decode_in_session(payload)?),
             Op::Replace(ref payload) => self.execute_replace(payload.decode()?),
             Op::ConditionalBreak(ref payload) => self.execute_conditional_break(payload.decode()?),
         }
     }
 
-    /// Decodes the payload of a command that needs a session. `SessionExpired` precedes `Invalid`.
-    fn decode_in_session<T: Decode<()>>(&self, payload: &Payload<'_, T>) -> Result<T, Refusal> {
+    /// Runs a command with a payload that needs a session. `SessionExpired` precedes `Invalid`.
+    fn dispatch_in_session(&mut self, op: &Op<'_>) -> Result<Reply, Refusal> {
         self.live_session()?;
-        payload.decode()
+
+        match op {
+            Op::Znodes(payload) => self.execute_znode_command(payload.decode()?),
+            Op::Follow(payload) => self.execute_follow(payload.decode()?),
+            Op::Graft(payload) => self.execute_graft(payload.decode()?),
+            Op::Erase(payload) => self.execute_erase(payload.decode()?),
+            Op::Writer(payload) => self.execute_writer(payload.decode()?),
+            Op::Publication(payload) => self.execute_publication(payload.decode()?),
+            _ => unreachable!("`dispatch` runs the other commands"),
+        }
     }
 
     /// Sets the cluster's id, members, limits and cookie key. Only the first call has an effect.

@@ -3,15 +3,16 @@
 //! Logs, messages and the state hash hold [`Command`] and [`Reply`], which cannot gain variants. A
 //! newer command therefore travels in an *envelope*: a `SetXattr` on inode 0, which never exists.
 //! The name selects the [`Op`], and the value is its payload in bincode. A newer result travels as
-//! the name in a `Reply::Created` of inode 0. No other module depends on this.
+//! the name in a `Reply::Created` of inode 0, and a [`Notice`] as a `Change::Broken` of no session.
+//! No other module depends on this.
 
-use super::graft::{EditBatch, RefusedEdit};
+use super::graft::{EditBatch, Publication, RefusedEdit};
 use super::history::{Attributed, Author, Authored, Erase, Origin};
 use super::level::{ATTENDANCE_LEVEL, Level, QUOTA_LEVEL, ZNODE_LEVEL};
 use super::znodes::{Attachment, FollowCommand, RequestPosition, ZnodeCommand, ZnodeReply};
 use super::{
-    Command, ConditionalBreak, Ino, Op, OrphanCommand, ReadToken, Refusal, Replace,
-    ReplicaWatermark, Reply, ScopedToken, SkipZxids, XattrMode,
+    Change, Close, Command, ConditionalBreak, Ino, Notice, Op, OrphanCommand, ReadToken, Refusal,
+    Replace, ReplicaWatermark, Reply, ScopedToken, SessionId, SkipZxids, WriteCommand, XattrMode,
 };
 use crate::limits::PEER_FRAME_BYTES_MAX;
 use bincode::config::standard;
@@ -23,6 +24,8 @@ const ENVELOPE: Ino = Ino(0);
 const WRITE_VARIANT: u32 = 9;
 /// The variant index of [`Command::SetXattr`].
 const ENVELOPE_VARIANT: u32 = 13;
+/// The variant index of [`WriteCommand::InPlace`].
+const IN_PLACE_VARIANT: u32 = 0;
 /// The variant index of [`ZnodeCommand::Request`].
 const ZNODE_REQUEST_VARIANT: u32 = 5;
 /// The variant index of [`super::znodes::Request::UpdateWithinQuotas`].
@@ -66,6 +69,8 @@ envelopes! {
     b"orphans" => Orphans(OrphanCommand),
     b"watermark" => Watermark(ReplicaWatermark),
     b"reader" => IssueReadToken(ReadToken),
+    b"writer" => Writer(WriteCommand),
+    b"publish" => Publication(Publication),
 }
 
 /// Defines both directions for results that [`Reply`] has no variant for. They carry no tag: the
@@ -89,6 +94,27 @@ macro_rules! results {
 }
 
 results!(ZnodeReply, RefusedEdit);
+
+impl Notice {
+    pub(super) fn about(self, ino: Ino) -> Change {
+        Change::Broken { session: SessionId::NONE, ino, owner: self as u64 }
+    }
+
+    /// Returns the file, if the change is this notice.
+    pub(crate) fn file_of(self, change: &Change) -> Option<Ino> {
+        change.noticed_file().filter(|ino| *change == self.about(*ino))
+    }
+}
+
+impl Change {
+    /// Returns the file, if the change is any [`Notice`].
+    pub(crate) fn noticed_file(&self) -> Option<Ino> {
+        match *self {
+            Change::Broken { session: SessionId::NONE, ino, .. } => Some(ino),
+            _ => None,
+        }
+    }
+}
 
 /// The arguments of a command, still encoded. They can be large, and a replica that only admits or
 /// forwards the command does not need them.
@@ -203,20 +229,24 @@ impl Command {
 
 /// Returns the file of an encoded write, with or without an author, from its first bytes. Returns
 /// `None` for any other command.
-pub(super) fn written_file(command: &[u8]) -> Option<Ino> {
-    match take(command)? {
-        ((WRITE_VARIANT, file), _) => Some(file),
-        ((ENVELOPE_VARIANT, ino), rest) => {
-            let ((name, _length), value) = take::<(&[u8], u64)>(rest)?;
-            let inner = match open_envelope(ino, name, value)? {
-                Op::Authored(_) => take::<Author>(value)?.1,
-                Op::Attributed(_) => take::<(bool, Origin)>(value)?.1,
+pub(super) fn written_file(mut command: &[u8]) -> Option<Ino> {
+    loop {
+        let (ino, rest) = match take(command)? {
+            ((WRITE_VARIANT, file), _) => return Some(file),
+            ((ENVELOPE_VARIANT, ino), rest) => (ino, rest),
+            _ => return None,
+        };
+
+        let ((name, _length), value) = take::<(&[u8], u64)>(rest)?;
+        command = match open_envelope(ino, name, value)? {
+            Op::Authored(_) => take::<Author>(value)?.1,
+            Op::Attributed(_) => take::<(bool, Origin)>(value)?.1,
+            Op::Writer(_) => match take(value)? {
+                (IN_PLACE_VARIANT, rest) => take::<(Vec<Close>, bool)>(rest)?.1,
                 _ => return None,
-            };
-            let ((variant, file), _) = take::<(u32, Ino)>(inner)?;
-            (variant == WRITE_VARIANT).then_some(file)
-        }
-        _ => None,
+            },
+            _ => return None,
+        };
     }
 }
 

@@ -31,6 +31,8 @@
 //!   grants
 //! - `AsOwner`, `DropSetId`: The bound of the wrapped command; one inode
 //! - `EndEphemeral`, `EndEntry`: One removal or rename
+//! - A writer's command: 1,000 closes (EINVAL), and one file
+//! - A publication: 80,000 edits (EINVAL), each applied twice
 //! - `RecordSnapshot`: Three names, and a manifest within `max_file_size`
 //! - `Found`, `SetMembers`: The member list
 //! - `IssueToken`, `RedeemToken`, `RevokeToken`: 1,024 tokens (ENOSPC), 8,192 uses each. One that
@@ -92,9 +94,13 @@ impl Txn<'_> {
         self.release_passed_orphans(&mut budget);
     }
 
-    /// Removes an ended session's ephemeral entries, then releases its orphans, within `budget`.
+    /// Closes an ended session's files, and releases its entries and orphans, within `budget`.
     /// Drops the session once nothing remains.
     fn clean_up_session(&mut self, session: SessionId, budget: &mut usize) {
+        for close in Vec::from_iter(self.tree.holds_of(session).take(*budget)) {
+            self.close_hold(session, close);
+            *budget -= 1;
+        }
         while *budget > 0
             && let Some(((parent, cookie), ())) =
                 self.tree.ended_sessions.get(session).and_then(|ended| ended.ephemerals.first())

@@ -19,6 +19,7 @@ impl Tree {
         }
         self.check_sessions()?;
         self.check_znodes()?;
+        self.check_writers()?;
         self.check_ledger()?;
         self.locks.check_counts()?;
         self.check_usage()
@@ -170,6 +171,7 @@ impl Tree {
         for (ino, orphan) in self.orphans.iter() {
             let open = open_in.remove(&ino).unwrap_or(0);
             let is_awaited = self.dirs_to_empty.contains(ino)
+                || self.is_kept_by_holds(ino)
                 || self.watermarks.pending.contains((orphan.unlinked_at, ino));
             if orphan.open_count != open || (open == 0 && !is_awaited) {
                 return Err(format!(
@@ -201,7 +203,7 @@ impl Tree {
     fn check_usage(&self) -> Result<(), String> {
         let mut bytes = self.znodes.stored();
         for (ino, inode) in self.inodes.iter() {
-            bytes += inode.stored();
+            bytes += inode.stored() + self.writers.reserved_in(ino);
             if let Body::Directory(directory) = &inode.body {
                 let names = directory.entries.after(0);
                 bytes += names.map(|(_, entry)| entry.name.as_bytes().len() as u64).sum::<u64>();

@@ -3,8 +3,8 @@
 use super::txn::Txn;
 use super::znodes::{Lifetime, ZnodeCounters};
 use super::{
-    Attributes, BIND_XATTR, Ino, Kind, LEASE_XATTR, Name, ROLE_XATTR, Role, SLOTS_XATTR,
-    SQUASH_XATTR, SessionId, Tree,
+    ATOMIC_XATTR, Attributes, BIND_XATTR, Ino, Kind, LEASE_XATTR, Name, ROLE_XATTR, Role,
+    SLOTS_XATTR, SQUASH_XATTR, SessionId, Tree, WRITERS_LEVEL,
 };
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -110,6 +110,8 @@ impl Tree {
         let stored = inode.ext.iter().flat_map(|ext| &ext.xattrs);
         (stored.map(|(name, value)| (&**name, &**value)).chain(settings))
             .filter(|(name, _)| *name != SQUASH_XATTR)
+            // An imported `/zk` has this one before its cluster could set it.
+            .filter(|(name, _)| *name != ATOMIC_XATTR || self.level >= WRITERS_LEVEL)
             .map(|(name, value)| Xattr { name: name.into(), value: value.into() })
             .collect()
     }

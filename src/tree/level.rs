@@ -13,7 +13,7 @@ pub type Level = u8;
 /// The level that every version supports.
 pub const FIRST_LEVEL: Level = 1;
 /// The highest level that this version supports. Levels 1 to 5 are released, and take no additions.
-pub const LEVEL: Level = 5;
+pub const LEVEL: Level = 6;
 
 /// The level that znodes need.
 pub(crate) const ZNODE_LEVEL: Level = 3;
@@ -53,6 +53,8 @@ pub(super) const LOCK_LIMIT_LEVEL: Level = 5;
 pub(crate) const WATERMARK_LEVEL: Level = 5;
 /// The level that tokens with paths to read need.
 pub(crate) const READ_SCOPE_LEVEL: Level = 5;
+/// The level that reported closes, atomic directories and publications need.
+pub(crate) const WRITERS_LEVEL: Level = 6;
 
 /// The maximum length of a version string, in bytes.
 const VERSION_BYTES_MAX: usize = 64;

@@ -73,6 +73,7 @@ mod tracked;
 mod txn;
 mod types;
 mod view;
+mod writers;
 pub(crate) mod znodes;
 
 #[doc(hidden)]
@@ -88,10 +89,12 @@ pub use access::root_squash::{NOBODY, SQUASH_XATTR};
 #[cfg(test)]
 pub(crate) use access_tests::backup_nodes as backup_node_tests;
 pub(crate) use inode::content::Content;
+pub(crate) use inode::content::extents::Data;
 pub use inode::set_id::{SET_ID, set_id_lost};
 pub(crate) use lasting::{HELD, PAUSED, Xattr};
 pub(crate) use level::{
     DIRECTORY_QUOTA_LEVEL, MANY_HOSTS_LEVEL, READ_SCOPE_LEVEL, SCOPE_LEVEL, WATERMARK_LEVEL,
+    WRITERS_LEVEL,
 };
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
 pub(crate) use meta::scope::{Reach, Scope, Subtrees};
@@ -100,7 +103,7 @@ pub use meta::tokens::{TOKEN_LIFE_MAX, TOKEN_USES_MAX, TOKENS_MAX, TokenView};
 pub(crate) use ops::conditional_break::ConditionalBreak;
 pub use ops::ephemeral::{CLAIMED, Leased};
 pub(crate) use ops::replace::{Replace, Revision};
-pub(crate) use ops::roles::REREGISTER_XATTR;
+pub(crate) use ops::roles::{ATOMIC_XATTR, REREGISTER_XATTR};
 pub use ops::roles::{BIND_XATTR, LEASE_XATTR, ROLE_XATTR, SLOTS_XATTR};
 pub(crate) use ops::watermarks::{OrphanCommand, ReplicaWatermark};
 pub(crate) use recovery::{BackupOrigin, LOST_HISTORY, LOST_TREE, SkipZxids, TREE_NODE, zxid_at};
@@ -113,6 +116,10 @@ pub use types::member::{Member, check_address, check_location, check_name};
 pub use types::outcome::*;
 pub use types::time::Time;
 pub use view::*;
+pub(crate) use writers::{
+    Close, FuturePlace, IfTaken, NewContents, NewFile, NewName, Notice, Publish, Purpose, Reserve,
+    WriteCommand,
+};
 
 /// The name of the virtual control directory in the root of each mount. It is not part of the tree.
 pub const CONTROL_NAME: &[u8] = b".keepfs";
@@ -149,6 +156,7 @@ pub struct Tree {
     /// For each session, the orphans that it has not released yet.
     open_orphans: CowMap<(SessionId, Ino), (), 64>,
     watermarks: ops::watermarks::Watermarks,
+    writers: writers::WriterTable,
     /// The inodes that have a fence. Derived from `inodes`.
     fenced: CowMap<Ino, (), 64>,
     /// Removed directories whose entries still await deferred deletion.
@@ -260,6 +268,8 @@ pub(crate) enum Op<'a> {
     Orphans(Payload<'a, OrphanCommand>),
     Watermark(Payload<'a, ReplicaWatermark>),
     IssueReadToken(Payload<'a, ReadToken>),
+    Writer(Payload<'a, WriteCommand>),
+    Publication(Payload<'a, graft::Publication>),
 }
 
 /// The built-in directories, as (inode, parent, name, mode, role).
@@ -321,6 +331,7 @@ impl Tree {
             orphans: tracked::Tracked::default(),
             open_orphans: CowMap::new(),
             watermarks: Default::default(),
+            writers: Default::default(),
             fenced: CowMap::new(),
             dirs_to_empty: CowMap::new(),
             sessions: CowMap::new(),

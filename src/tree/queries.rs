@@ -19,7 +19,13 @@ const TICKET_COOKIE_BASE: u64 = 16;
 impl Tree {
     /// Returns an inode's attributes, or `None` if it does not exist.
     pub fn attributes(&self, ino: Ino) -> Option<Attributes> {
-        self.inodes.get(ino).map(|inode| inode.attributes(ino))
+        let mut attributes = self.inodes.get(ino)?.attributes(ino);
+
+        // Only its writer finds an unnamed file, and finds it by its name.
+        if attributes.links == 0 && self.future_place(ino).is_some() {
+            attributes.links = 1;
+        }
+        Some(attributes)
     }
 
     /// Returns the inode of `name` in `parent`. Does not resolve `.` or `..`; see [`Tree::parent`].

@@ -23,6 +23,7 @@ use super::meta::tokens::{TokenRecords, Tokens};
 use super::ops::orphan::Orphan;
 use super::ops::watermarks::{Marks, Watermarks};
 use super::types::cookie_key::Cookie;
+use super::writers::Writers;
 use super::znodes::ZnodeTable;
 use super::{
     Ino, Level, Member, NameKey, Newer, Program, ReplicaId, SessionId, Stamp, Tree, TreeLimits,
@@ -70,6 +71,7 @@ enum LateRecord {
     Orphan { ino: Ino, unlinked_at: Zxid, is_pending: bool, path: Option<Arc<[u8]>> },
     Watermarks(Marks),
     ProjectedFor { token: u64 },
+    Writers { ino: Ino, writers: Arc<Writers> },
 }
 
 /// The tree-wide state, stored in the first frame.
@@ -312,8 +314,10 @@ impl Tree {
         });
         let marks = (*marks != Marks::default()).then(|| LateRecord::Watermarks(marks.clone()));
         let projection = self.projected_for.map(|token| LateRecord::ProjectedFor { token });
+        let writers = self.writers.files.iter();
+        let writers = writers.map(|(ino, it)| LateRecord::Writers { ino, writers: it.clone() });
 
-        orphans.chain(marks).chain(projection)
+        orphans.chain(marks).chain(projection).chain(writers)
     }
 
     fn read_late_record(&mut self, record: LateRecord) -> io::Result<()> {
@@ -329,6 +333,7 @@ impl Tree {
                     self.watermarks.pending.insert((unlinked_at, ino), ());
                 }
             }
+            LateRecord::Writers { ino, writers } => self.put_writers(ino, Some(&writers)),
             LateRecord::Watermarks(marks) => self.watermarks.marks = marks,
             LateRecord::ProjectedFor { token } => self.projected_for = Some(token),
         }

@@ -259,6 +259,7 @@ impl Txn<'_> {
     /// Deletes an inode together with its locks and its fence.
     pub fn free(&mut self, ino: Ino) {
         self.tree.note_slots(ino);
+        self.tree.put_writers(ino, None);
         self.tree.discharge(ino);
         if let Some(inode) = self.tree.inodes.remove(ino) {
             self.subtract_usage(inode.stored());

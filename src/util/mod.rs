@@ -20,6 +20,7 @@ pub(crate) mod short_path;
 pub(crate) mod size;
 pub(crate) mod splitmix;
 pub mod statvfs;
+pub(crate) mod temporary_names;
 pub(crate) mod terminal;
 pub(crate) mod test_points;
 pub(crate) mod threads;

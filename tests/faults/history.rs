@@ -158,10 +158,13 @@ pub enum Register {
     InPlace,
     Truncate,
     Rename,
+    /// Two writes after `O_TRUNC`, in an atomic directory.
+    Draft,
 }
 
 impl Register {
-    pub const ALL: [Register; 3] = [Register::InPlace, Register::Truncate, Register::Rename];
+    pub const ALL: [Register; 4] =
+        [Register::InPlace, Register::Truncate, Register::Rename, Register::Draft];
 }
 
 /// Sets a register to a value that no other write has.

@@ -2,6 +2,7 @@
 
 use super::{Finding, Severity};
 use crate::admin::{Daemon, Verb, find_mount, start_hint};
+use crate::client::{ATOMIC_XATTR, WRITERS_LEVEL};
 use crate::cluster::MemberStatus;
 use crate::cluster::history::FullStatus;
 use crate::cluster::problems::{self, Kind, Problem};
@@ -80,13 +81,31 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
     }
     if full.status.quorum {
         let root = mount.to_owned();
-        let exposed = find_mount::with_timeout(mount, move || check_streams(&root));
-        findings.extend(exposed.unwrap_or_default());
+        let has_atomic = full.status.level >= WRITERS_LEVEL;
+        let of_tree = find_mount::with_timeout(mount, move || {
+            let znodes = check_znodes(&root).filter(|_| has_atomic);
+            Vec::from_iter(check_streams(&root).into_iter().chain(znodes))
+        });
+        findings.extend(of_tree.unwrap_or_default());
     }
     if let Err(error) = find_mount::check_not_nested(mount, &full.status.data) {
         findings.push(Finding::new("data directory", mount, Severity::Wrong, error.to_string()));
     }
     findings
+}
+
+/// Recommends making the `/zk` of an earlier release atomic.
+fn check_znodes(mount: &Path) -> Option<Finding> {
+    let zk = mount.join("zk");
+    let is_plain = find_mount::xattr(&zk, ATOMIC_XATTR).is_ok_and(|value| value == "0");
+    if !is_plain || !zk.join("zookeeper/config").exists() {
+        return None;
+    }
+
+    let message = "/zk is not atomic, so clients can see half of what a script writes there";
+    let remedy =
+        format!("run `keepfs role {} --atomic`", shell_words::quote(&zk.to_string_lossy()));
+    Some(Finding::new("zookeeper", mount, Severity::Warning, message.into()).with_remedy(remedy))
 }
 
 fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
@@ -136,6 +155,7 @@ fn to_finding(at: &Path, Problem { kind, message, remedy, .. }: Problem) -> Find
         Kind::Clock => "clock",
         Kind::KeyFile => "key",
         Kind::LockHolder | Kind::UnsafeLock => "lock holder",
+        Kind::UnsavedFile => "file",
         Kind::Job => "job",
         Kind::Backup => "backup",
     };

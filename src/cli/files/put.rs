@@ -1,15 +1,19 @@
 //! `keepfs put`: replaces a file's contents atomically.
 
-use crate::cli::at;
+use super::check;
 use crate::cli::target::TargetArgs;
+use crate::cli::{at, print_error};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
 use crate::util::input;
-use std::io;
-use std::path::PathBuf;
-use std::process::ExitCode;
+use rustix::fs::{MemfdFlags, memfd_create};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
 
-/// Replace a file atomically with standard input.
+/// Replace a file atomically with standard input, or with the output of a command.
 ///
 /// The contents change in one step on every host. A missing file is created. An existing one keeps
 /// its owner, group, mode, extended attributes, fence, hard links and locks. The input is limited
@@ -18,6 +22,7 @@ use std::process::ExitCode;
 #[command(after_help = "\
 Examples:
   keepfs put --cluster keepfs-token-... /config/app.conf < app.conf
+  keepfs put --if-changed --check 'jq empty' /keep/hosts.json -- ./list-hosts
   hostname | keepfs put --new /keep/leader || echo another host was first")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
@@ -26,8 +31,18 @@ pub struct Args {
     /// Fail if the file exists, so that exactly one of several competing hosts succeeds.
     #[arg(long)]
     new: bool,
+    /// Write only if this shell command succeeds. It gets the new contents as its standard input,
+    /// and as the file $1 or $KEEPFS_PATH.
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<OsString>,
+    /// Leave the file untouched if it has these contents already.
+    #[arg(long, conflicts_with = "new")]
+    if_changed: bool,
     #[command(flatten)]
     site: TargetArgs,
+    /// Command whose output is written if it succeeds, after `--` [default: read standard input].
+    #[arg(value_name = "COMMAND")]
+    argv: Vec<OsString>,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
@@ -35,9 +50,59 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     // Check the mount before consuming the input, and again afterwards, because the daemon may stop
     // in between.
     args.site.check_inside(path)?;
-    let content = input::read(io::stdin().lock(), FILE_BYTES_MAX);
-    let content = content.map_err(Error::file("read", "standard input"))?;
 
-    args.site.to_change(&[path])?.put(path, &content, args.new)?;
+    let content = match &args.argv[..] {
+        [] => input::read(io::stdin().lock(), FILE_BYTES_MAX)
+            .map_err(Error::file("read", "standard input"))?,
+        [program, arguments @ ..] => output_of(program, arguments)?,
+    };
+    if let Some(script) = &args.check {
+        let copy = in_memory(&content).map_err(Error::file("copy", "the new contents"))?;
+        check::run(script, Path::new("/dev/stdin"), copy.into())?;
+    }
+
+    let files = args.site.to_change(&[path])?;
+    let old = (args.if_changed || content.is_empty()).then(|| files.contents(path)).flatten();
+    if args.if_changed && old.as_ref() == Some(&content) {
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    files.put(path, &content, args.new)?;
+    if content.is_empty() && old.is_some_and(|old| !old.is_empty()) {
+        print_error(format_args!(
+            "warning: the input was empty, and has replaced the contents of {}",
+            args.path.display()
+        ));
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs a command, and returns its output if it succeeds.
+fn output_of(program: &OsString, arguments: &[OsString]) -> Result<Vec<u8>, Error> {
+    // clap cannot require the dashes, because `put -- FILE` is valid too.
+    if std::env::args_os().all(|argument| argument != "--") {
+        let advice = "pass the contents as standard input, or a command after `--`";
+        return Err(Error::Configuration(format!("unexpected argument {program:?}: {advice}")));
+    }
+
+    let child = Command::new(program).args(arguments).stdout(Stdio::piped()).spawn();
+    let mut child = child.map_err(Error::file("start", program))?;
+    let output = input::read(child.stdout.take().expect("it is piped"), FILE_BYTES_MAX);
+    if output.is_err() {
+        let _ = child.kill();
+    }
+
+    let status = child.wait().map_err(Error::file("wait for", program))?;
+    let output = output.map_err(Error::file("read the output of", program))?;
+    if !status.success() {
+        return Err(Error::Other(format!("the command failed ({status}); nothing was changed")));
+    }
+    Ok(output)
+}
+
+fn in_memory(content: &[u8]) -> io::Result<File> {
+    let mut file = File::from(memfd_create("keepfs-put", MemfdFlags::CLOEXEC)?);
+    file.write_all(content)?;
+    file.rewind()?;
+    Ok(file)
 }

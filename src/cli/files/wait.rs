@@ -1,5 +1,6 @@
 //! `keepfs wait`: blocks until a path meets a condition.
 
+use super::unfinished::{OPEN_FILE_DELAY, Unfinished};
 use crate::cli::at;
 use crate::cli::jobs::lock;
 use crate::cli::jobs::runner::exit_code::{BUSY, UNAVAILABLE};
@@ -16,7 +17,8 @@ use std::time::{Duration, Instant};
 /// Wait until a path exists, is removed, changes, or has given contents.
 ///
 /// Returns immediately if the condition already holds, and otherwise as soon as any host makes it
-/// true. It does not poll. PATH and its parent directories need not exist.
+/// true. It does not poll. PATH and its parent directories need not exist. If a writer still has
+/// the file open, the wait goes on until that closes it, for at most 5 seconds.
 #[derive(clap::Args)]
 #[command(after_help = "\
 A change between two invocations can be missed. To follow changes continuously, use `keepfs watch`.
@@ -72,6 +74,9 @@ fn wait(mut args: Args) -> Result<u8, Error> {
     let deadline = args.timeout.map(|timeout| Instant::now() + timeout);
     let mut source = args.site.tree().watch(&args.path)?;
     let mut initial = None;
+    let mut unfinished = Unfinished::default();
+    let is_overdue = || deadline.is_some_and(|at| at <= Instant::now());
+
     loop {
         let lookup = match source.resolve()? {
             Resolution::At(place) => Some(Some(place)),
@@ -86,12 +91,20 @@ fn wait(mut args: Args) -> Result<u8, Error> {
             // directory.
             if source.is_stable() {
                 initial = candidate;
-                if satisfied {
+                let is_open = || resolved.is_some_and(|it| source.is_being_written(&it));
+                if !satisfied {
+                    unfinished.forget(&args.path);
+                } else if is_overdue()
+                    || !is_open()
+                    || !unfinished.holds_back(&args.path, OPEN_FILE_DELAY)
+                {
                     return Ok(0);
                 }
             }
         }
-        if source.wait(deadline).is_empty() {
+
+        let next_look = unfinished.next_look().filter(|_| !is_overdue());
+        if source.wait(next_look.or(deadline)).is_empty() && next_look.is_none() {
             return Ok(BUSY);
         }
     }

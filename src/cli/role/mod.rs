@@ -1,6 +1,7 @@
 //! `keepfs role`: shows and sets the role of a directory through its xattrs.
 
 mod access;
+mod atomic;
 
 use crate::admin::find_mount;
 use crate::cli::at::{self, AtArgs};
@@ -10,6 +11,7 @@ use crate::limits::SLOTS_MAX;
 use crate::node::CLAIMED;
 use crate::util::units;
 use access::{Access, AccessArgs};
+use atomic::AtomicArgs;
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use rustix::fs::XattrFlags;
@@ -21,7 +23,7 @@ use std::process::ExitCode;
 ///
 /// The role determines how entries created in the directory behave. The role and its options are
 /// stored in the xattrs user.keepfs.role, user.keepfs.slots, user.keepfs.bind, user.keepfs.lease
-/// and user.keepfs-reregister. Subdirectories do not inherit them.
+/// and user.keepfs-reregister. Subdirectories do not inherit them, but do inherit --atomic.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -32,6 +34,7 @@ Examples:
   keepfs role /keep/lock/gpu lock --slots 4      allow four holders at once
   keepfs role /keep/start barrier --slots 3      block until three participants have arrived
   keepfs role /keep/work queue                   requeue an entry if its consumer dies
+  keepfs role /keep/config --atomic              let nobody read half a file
   keepfs role /keep/db --fence /keep/lock/db     refuse changes without that lock
   setfattr -n user.keepfs.role -v ephemeral /keep/services/web       set a role without keepfs")]
 #[command(mut_arg("at", at::default_to_path))]
@@ -59,6 +62,8 @@ pub struct Args {
     /// Do not create entries again, as is the case initially.
     #[arg(long, conflicts_with = "reregister")]
     no_reregister: bool,
+    #[command(flatten)]
+    atomic: AtomicArgs,
     #[command(flatten)]
     access: AccessArgs,
     /// Print the role and all options as JSON, including the fence, trust and root squashing.
@@ -123,6 +128,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let failed = |error| role_error(&args.directory, error);
     let mount = find_mount::containing(&directory);
     let mount = mount.ok_or_else(|| failed(rustix::io::Errno::OPNOTSUPP.into()))?;
+    args.atomic.check(&mount)?;
     args.access.check(&mount, &directory)?;
 
     let changes_role = !xattrs.is_empty() || args.reregister || args.no_reregister;
@@ -133,15 +139,20 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             .map_err(failed)?;
         set_reregister(args, &directory).map_err(failed)?;
     }
+    args.atomic.apply(&directory)?;
     args.access.apply(&mount, &directory)?;
 
     if args.json {
         super::print_line(to_json(&directory).map_err(failed)?);
-    } else if !changes_role && args.access == AccessArgs::default() {
+    } else if !changes_role
+        && args.access == AccessArgs::default()
+        && args.atomic == AtomicArgs::default()
+    {
         super::print_line(show(&directory).map_err(failed)?);
 
         // Scripts compare standard output with a role.
-        for option in Access::of(&directory).into_options() {
+        let atomic = find_mount::is_atomic(&directory).then(|| "--atomic".to_owned());
+        for option in atomic.into_iter().chain(Access::of(&directory).into_options()) {
             super::print_error(format_args!("it also has {option}"));
         }
     }
@@ -227,6 +238,7 @@ fn to_json(directory: &Path) -> io::Result<serde_json::Value> {
         "bind": find_mount::xattr(directory, BIND_XATTR).ok(),
         "lease_seconds": number(LEASE_XATTR),
         "reregister": binds_processes(directory) && has_reregister(directory),
+        "atomic": find_mount::is_atomic(directory),
         "fence": fence,
         "trust": trust,
         "root_squash": root_squash,

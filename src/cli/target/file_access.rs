@@ -13,6 +13,8 @@ pub trait FileAccess {
     fn print(&self, path: &Path) -> Result<(), Error>;
     fn list(&self, path: &Path) -> Result<Vec<Stat>, Error>;
     fn is_directory(&self, path: &Path) -> bool;
+    /// Returns `None` unless it is a file that can be read without any effect.
+    fn contents(&self, path: &Path) -> Option<Vec<u8>>;
     /// Replaces a file atomically. With `new`, fails if it exists.
     fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error>;
     /// Creates a new file, and returns the path that its directory has given it.

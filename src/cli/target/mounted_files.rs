@@ -2,10 +2,12 @@
 
 use super::file_access::{FileAccess, Stat, write_error};
 use super::{Mounts, mounted_put};
-use crate::admin::find_mount::resolve_in_mount;
+use crate::admin::find_mount::{is_atomic, resolve_in_mount};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
+use crate::node::CLAIMED;
 use crate::util::atomic_file::PRIVATE;
+use crate::util::input;
 use rustix::fs::{CWD, RenameFlags, fgetxattr, renameat_with};
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, DirEntry, File};
@@ -51,6 +53,12 @@ impl FileAccess for Mounts {
         path.is_dir()
     }
 
+    /// Reading a job in a queue would claim it.
+    fn contents(&self, path: &Path) -> Option<Vec<u8>> {
+        let path = resolve_in_mount(path).ok().filter(|it| !it.with_file_name(CLAIMED).exists())?;
+        input::read(input::open_regular(&path).ok()?, FILE_BYTES_MAX).ok()
+    }
+
     fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
         mounted_put::put(&resolve_in_mount(path)?, content, new).map_err(write_error("write", path))
     }
@@ -68,6 +76,9 @@ impl FileAccess for Mounts {
         let file = File::options().write(true).create_new(true).mode(mode).open(resolved);
         let mut file = file.map_err(write_error("create", path))?;
         file.write_all(content).map_err(Error::file("write", path))?;
+        if is_atomic(&directory) {
+            file.sync_all().map_err(Error::file("write", path))?;
+        }
 
         let mut name = [0; 256];
         Ok(match fgetxattr(&file, c"user.keepfs.created", &mut name) {

@@ -1,16 +1,16 @@
 //! `keepfs put` through a mount.
 //!
-//! Only a rename lets a reader that has begun finish with the old contents. So a file is replaced
-//! by a copy with its owner, mode and attributes. If it has something that a copy cannot have, one
-//! write replaces its contents in place.
+//! In an atomic directory, it is an ordinary write. Elsewhere, only a rename lets a reader that has
+//! begun finish with the old contents. So a file is replaced by a copy with its owner, mode and
+//! attributes. If it has something that a copy cannot have, one write replaces its contents.
 
-use crate::admin::find_mount::{options, xattr};
+use crate::admin::find_mount::{is_atomic, options, xattr};
 use crate::client::{FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
 use crate::procfs::mountinfo;
 use crate::util::{atomic_file, random};
 use rustix::fs::{CWD, RenameFlags, XattrFlags, fsetxattr, getxattr, listxattr, renameat_with};
 use rustix::io::Errno;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
@@ -64,6 +64,10 @@ pub(super) fn put(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
 }
 
 fn create(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
+    if path.parent().is_some_and(is_atomic) {
+        return write(File::options().create(true).create_new(new), path, content);
+    }
+
     let staged = atomic_file::stage(temporary_path(path)?, 0o666, |file| file.write_all(content))?;
 
     let flags = if new { RenameFlags::NOREPLACE } else { RenameFlags::empty() };
@@ -71,6 +75,13 @@ fn create(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
 }
 
 fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Result<()> {
+    // A copy can still replace a program that runs, or a file that the user may not write.
+    match is_atomic(path).then(|| write(&mut File::options(), path, content)) {
+        Some(Err(error)) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::ETXTBSY)) => {}
+        Some(written) => return written,
+        None => {}
+    }
+
     let obstacle = match find_obstacle(path, old, role) {
         Some(obstacle) => obstacle,
         None => match stage_copy(path, old, content) {
@@ -86,7 +97,11 @@ fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Resul
             WRITE_BYTES_MAX >> 10
         )));
     }
-    let mut file = File::options().write(true).truncate(true).open(path)?;
+    write(&mut File::options(), path, content)
+}
+
+fn write(options: &mut OpenOptions, path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = options.write(true).truncate(true).open(path)?;
     file.write_all(content)?;
     file.sync_all()
 }

@@ -7,8 +7,9 @@ use super::watch::{InotifySource, WatchSource};
 use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
 use crate::cli::at::{self, AtArgs};
 use crate::cluster::Status;
+use crate::cluster::graft::publish::PublishRequest;
 use crate::cluster::graft::{Step, Summary};
-use crate::cluster::history::{Action, Request};
+use crate::cluster::history::{Action, Output, Request};
 use crate::cluster::mounted_inode::MountedInode;
 use crate::cluster::saved_tree::SavedTree;
 use crate::cluster::tree_restore::{TreePlace, TreeRestore};
@@ -19,6 +20,7 @@ use crate::procfs;
 use crate::util::escape;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::fs::Metadata;
 use std::io::{self, BufRead};
 use std::os::unix::ffi::OsStrExt;
@@ -87,6 +89,24 @@ impl TreeAccess for MountedTree<'_> {
         let (mount, inside) = locate(path)?;
         let request = Request { path: inside.as_os_str().as_bytes().into(), action };
         Ok(requests::send(&mount, &request, emit))
+    }
+
+    fn publish(
+        &self,
+        directory: &Path,
+        mut request: PublishRequest,
+    ) -> Result<io::Result<Vec<Step>>, Error> {
+        let (mount, inside) = locate(&find_mount::resolve_in_mount(directory)?)?;
+        request.directory = inside.as_os_str().as_bytes().into();
+
+        let steps = RefCell::new(Vec::new());
+        let published = requests::publish(&mount, &request, &|output| {
+            if let Output::Step(step) = output {
+                steps.borrow_mut().push(step);
+            }
+            Ok(())
+        });
+        Ok(published.map(|()| steps.into_inner()))
     }
 
     fn locks(&self, path: Option<&Path>, json: bool) -> Result<LockListing, Error> {

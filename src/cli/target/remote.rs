@@ -125,6 +125,10 @@ impl FileAccess for RemoteTree {
         self.files.look(path, true).is_ok_and(|found| found.is_directory())
     }
 
+    fn contents(&self, path: &Path) -> Option<Vec<u8>> {
+        self.files.read(path).ok()
+    }
+
     fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
         check_needs_no_mount(&self.files, path)?;
         self.unless_refused(self.files.put(path, content, new))?.map_err(write_error("write", path))

@@ -8,8 +8,9 @@ use super::watch::{RemoteSource, WatchSource};
 use super::{RemoteTree, TargetArgs};
 use crate::admin::Daemon;
 use crate::admin::query::Query;
+use crate::cluster::graft::publish::PublishRequest;
 use crate::cluster::graft::{Caller, Step};
-use crate::cluster::history::{Action, FullStatus, Request};
+use crate::cluster::history::{Action, FullStatus, Request, normalize};
 use crate::cluster::saved_tree::SavedTree;
 use crate::cluster::tree_restore::{TreePlace, TreeRestore};
 use crate::console::member_view::MemberView;
@@ -77,6 +78,20 @@ impl TreeAccess for Replicas<'_> {
         let request = Request { path: path.as_os_str().as_bytes().into(), action };
 
         self.query(&Query::History { request, caller }, |it| emit(serde_json::from_slice(it)?))
+    }
+
+    fn publish(
+        &self,
+        directory: &Path,
+        mut request: PublishRequest,
+    ) -> Result<io::Result<Vec<Step>>, Error> {
+        // A dry run is tried on a copy, against limits, quotas and fences anywhere in the tree.
+        let further = Vec::from_iter(request.dry_run.then_some(Path::new("/")));
+        let remote = RemoteTree::to_change(self.site, &[directory], &further)?;
+
+        let resolved = normalize(remote.resolve(directory)?.as_os_str().as_bytes());
+        request.directory = resolved.map_err(Error::file("find", directory))?;
+        remote.unless_refused(remote.files.publish(&request))
     }
 
     fn locks(&self, path: Option<&Path>, json: bool) -> Result<LockListing, Error> {

@@ -2,6 +2,7 @@
 
 use super::watch::WatchSource;
 use crate::admin::Daemon;
+use crate::cluster::graft::publish::PublishRequest;
 use crate::cluster::graft::{Step, Summary};
 use crate::cluster::history::{Action, Output};
 use crate::cluster::saved_tree::SavedTree;
@@ -27,6 +28,13 @@ pub trait TreeAccess {
     /// Lists, reverts or erases changes. The outer error is that of the connection.
     fn history(&self, path: &Path, action: Action, emit: Emit<'_>)
     -> Result<io::Result<()>, Error>;
+
+    /// Runs `request` for a directory that need not exist. The outer error is that of the way.
+    fn publish(
+        &self,
+        directory: &Path,
+        request: PublishRequest,
+    ) -> Result<io::Result<Vec<Step>>, Error>;
 
     /// Lists at least the locks at and below `path`.
     fn locks(&self, path: Option<&Path>, json: bool) -> Result<LockListing, Error>;

@@ -1,6 +1,7 @@
 //! Puts a file or subtree of another tree into the running cluster, as new changes.
 
 mod commit;
+pub(crate) mod publish;
 
 pub(crate) use crate::tree::graft::{Action, Caller, Extra};
 pub(crate) use commit::{Commit, Stop};
@@ -165,7 +166,7 @@ impl GraftError {
 }
 
 impl Summary {
-    fn count(&mut self, action: Action) {
+    pub fn count(&mut self, action: Action) {
         match action {
             Action::Create => self.created += 1,
             Action::Update => self.updated += 1,

@@ -10,6 +10,7 @@ pub(crate) mod observers;
 pub(crate) mod overdue_jobs;
 pub(crate) mod paths;
 pub(crate) mod unsafe_locks;
+pub(crate) mod unsaved_files;
 
 use crate::util::prometheus::Page;
 use bincode::{Decode, Encode};
@@ -22,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use unsafe_locks::UnsafeLock;
+use unsaved_files::UnsavedFile;
 
 /// A disk is filling up if less than this share is free, and also less than [`AMPLE_BYTES`].
 const FREE_PERCENT_MIN: u64 = 10;
@@ -49,6 +51,8 @@ pub(crate) struct Health {
     pub signaled_processes: Vec<SignaledProcess>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsafe_locks: Vec<UnsafeLock>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unsaved_files: Vec<UnsavedFile>,
     pub wrong_key_files: Vec<WrongKeyFile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing_settings: Vec<DifferingSetting>,

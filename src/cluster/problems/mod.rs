@@ -66,6 +66,7 @@ pub(crate) enum Kind {
     LimitReached,
     LockHolder,
     UnsafeLock,
+    UnsavedFile,
     Job,
     Backup,
     Upgrade,
@@ -324,6 +325,11 @@ fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
 
     for lock in &full.health.unsafe_locks {
         found.push(Kind::UnsafeLock.problem(lock, lock.remedy()));
+    }
+
+    for file in &full.health.unsaved_files {
+        let remedy = "write it again on this host; otherwise this warning ends after an hour";
+        found.push(Kind::UnsavedFile.problem(file, remedy));
     }
 
     for job in &full.health.overdue_jobs {

@@ -165,6 +165,17 @@ impl Ephemerals {
         });
     }
 
+    /// Watches the entry of an unnamed file that has just got its name. May block.
+    pub(super) fn watch_named(self: &Arc<Self>, ino: Ino, process: Option<u32>) {
+        let to_link =
+            |(parent, name): (Ino, &[u8])| Command::Link { ino, parent, name: name.into() };
+        let link = self.core.cluster.tree().place(ino).map(to_link);
+
+        if let Some(entry) = link.and_then(|link| self.pending_entry(&link)) {
+            self.watch(&entry, Some(ino), process);
+        }
+    }
+
     /// Removes a process-bound entry whose creator was killed before it got the reply.
     pub(super) fn undo(&self, ephemeral: &PendingEphemeral, late: &Answer) {
         if late.is_ok()

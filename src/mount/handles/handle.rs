@@ -37,7 +37,7 @@ pub struct Handle {
     pub session: Option<SessionId>,
     pub kind: HandleKind,
     /// The name that a `sequential` directory assigned, for `user.keepfs.created`.
-    pub created: Option<Name>,
+    pub created: Mutex<Option<Name>>,
     /// The id of the thread that opened the file; 0 if unknown.
     pub opener: u32,
     /// The command that opened the file for writing, if it is known.
@@ -50,6 +50,14 @@ pub struct Handle {
     pub last_full_read: Mutex<Option<(Vec<u8>, Instant)>>,
     /// Set until the first write has transferred an ephemeral entry to the writer.
     pub takeover: Mutex<Option<Takeover>>,
+    /// The handle whose draft this one reads, because the same process has opened both.
+    pub(in crate::mount) reads_draft_of: Option<u64>,
+    /// Set by its first write, lock or publication. `ftruncate` then starts no draft.
+    pub(in crate::mount) writes_in_place: AtomicBool,
+    /// The end of its last write, by which `/proc` tells it from other writers.
+    pub(in crate::mount) position: AtomicU64,
+    /// Whether its last descriptor is known to be closed, although RELEASE has not come yet.
+    pub(in crate::mount) is_closed: AtomicBool,
     /// Whether any request has used the handle since it was opened.
     pub(super) used: AtomicBool,
     /// Whether the `O_TRUNC` of this handle was deferred. Cleared when another handle defers one
@@ -114,13 +122,17 @@ impl Handle {
             flags,
             session,
             kind,
-            created: None,
+            created: Mutex::default(),
             opener: 0,
             command: None,
             strategy: None,
             direct: false,
             last_full_read: Mutex::default(),
             takeover: Mutex::default(),
+            reads_draft_of: None,
+            writes_in_place: AtomicBool::new(false),
+            position: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
             used: AtomicBool::new(false),
             truncates: AtomicBool::new(false),
             lock_session: AtomicU64::new(0),
@@ -136,6 +148,10 @@ impl Handle {
 
     pub fn is_writable(&self) -> bool {
         self.flags & libc::O_ACCMODE != libc::O_RDONLY
+    }
+
+    pub(in crate::mount) fn holds_lock(&self) -> bool {
+        self.lock_session.load(Ordering::Acquire) != 0
     }
 
     /// Returns whether the file can be mapped for writing through this handle.

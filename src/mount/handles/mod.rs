@@ -47,6 +47,8 @@ struct Table {
     barriers: VecDeque<(u32, Instant)>,
     /// The readers, while a persistent mount is served.
     journal: Option<Journal>,
+    /// The versions that the readers of atomic files have begun, for the journal.
+    generations: HashMap<u64, u64>,
     holdings: Holdings,
 }
 
@@ -173,17 +175,18 @@ impl Handles {
         }
     }
 
-    /// Defers a truncation if `opener` has a fresh handle on the inode, which identifies it as the
-    /// `O_TRUNC` of that `open`. Returns `false` if there is no such handle.
-    pub fn defer_truncation(&self, ino: Ino, opener: u32, truncation: Truncation) -> bool {
+    /// Takes the fresh handle that `opener` has on the inode. It identifies a truncation as the
+    /// `O_TRUNC` of that `open`.
+    pub(crate) fn take_fresh(&self, ino: Ino, opener: u32) -> Option<Arc<Handle>> {
         let mut table = self.table.lock();
-        let Some(open) = table.open.get_mut(&ino) else { return false };
-        let is_match = |fresh: &FreshHandle| fresh.handle.opener == opener && fresh.is_fresh();
-        let Some(index) = open.fresh.iter().position(is_match) else { return false };
-        let handle = open.fresh.swap_remove(index).handle;
+        let fresh = &mut table.open.get_mut(&ino)?.fresh;
 
-        table.defer_truncation(&handle, truncation);
-        true
+        let index = fresh.iter().position(|it| it.handle.opener == opener && it.is_fresh())?;
+        Some(fresh.swap_remove(index).handle)
+    }
+
+    pub fn defer_truncation(&self, handle: &Handle, truncation: Truncation) {
+        self.table.lock().defer_truncation(handle, truncation);
     }
 
     /// Takes the deferred truncation, which the caller must apply in `session` (`None`: the next
@@ -263,14 +266,19 @@ impl Handles {
         self.table.lock().open.get(&ino).is_some_and(|open| open.handles > open.writers)
     }
 
-    /// Returns the openers of the inode's other handles that have the same access flags as
-    /// `handle`.
-    pub fn similar_openers(&self, handle: &Handle) -> Vec<u32> {
+    /// Returns the inode's other handles that have the same access mode as the writer `handle`.
+    pub(crate) fn similar(&self, handle: &Handle) -> Vec<Arc<Handle>> {
         let table = self.table.lock();
+        if table.open.get(&handle.ino).is_none_or(|open| open.writers <= 1) {
+            return Vec::new();
+        }
+
         let is_similar = |other: &&Arc<Handle>| {
-            other.ino == handle.ino && other.fh != handle.fh && other.access() == handle.access()
+            other.ino == handle.ino
+                && other.fh != handle.fh
+                && (other.flags ^ handle.flags) & libc::O_ACCMODE == 0
         };
-        table.handles.values().filter(is_similar).map(|other| other.opener).collect()
+        table.handles.values().filter(is_similar).cloned().collect()
     }
 
     /// Returns the threads that opened the inode with a deferred `O_TRUNC`.
@@ -308,7 +316,7 @@ impl Handles {
     /// Returns the name that a `sequential` directory assigned to this open file.
     pub fn created_name(&self, ino: Ino) -> Option<Name> {
         let table = self.table.lock();
-        table.handles.values().find(|h| h.ino == ino && h.created.is_some())?.created.clone()
+        table.handles.values().filter(|it| it.ino == ino).find_map(|it| it.created.lock().clone())
     }
 }
 
@@ -369,6 +377,13 @@ mod tests {
         Handle::new(Ino(ino), flags, None, HandleKind::File)
     }
 
+    fn defer(handles: &Handles, opener: u32, truncation: Truncation) -> bool {
+        handles
+            .take_fresh(Ino(20), opener)
+            .map(|it| handles.defer_truncation(&it, truncation))
+            .is_some()
+    }
+
     #[test]
     fn a_truncation_is_deferred_for_a_fresh_handle_of_the_same_thread_and_taken_once() {
         let handles = Handles::default();
@@ -377,13 +392,10 @@ mod tests {
         let mut writer = file(20, libc::O_WRONLY);
         (writer.opener, writer.direct) = (77, true);
         let writer = handles.open(writer).unwrap();
-        assert!(
-            !handles.defer_truncation(Ino(20), 77, truncation),
-            "a handle from CREATE is not fresh"
-        );
+        assert!(!defer(&handles, 77, truncation), "a handle from CREATE is not fresh");
         handles.mark_fresh(&writer);
-        assert!(!handles.defer_truncation(Ino(20), 78, truncation));
-        assert!(handles.defer_truncation(Ino(20), 77, truncation));
+        assert!(!defer(&handles, 78, truncation));
+        assert!(defer(&handles, 77, truncation));
         assert!(writer.truncates());
         assert_eq!(handles.truncators(Ino(20)), [77]);
         assert_eq!(handles.take_truncation(Ino(20), session), Some(truncation));
@@ -394,7 +406,7 @@ mod tests {
         handles.mark_fresh(&writer);
         handles.get(writer.fh);
         assert!(
-            !handles.defer_truncation(Ino(20), 77, truncation),
+            !defer(&handles, 77, truncation),
             "after the handle is used, it is a plain `truncate`"
         );
     }
@@ -411,7 +423,7 @@ mod tests {
         assert!(!handles.may_cache_attributes(Ino(20)), "the kernel must not cache attributes yet");
         handles.note_getattr(Ino(20), 77);
         assert!(handles.may_cache_attributes(Ino(20)));
-        assert!(!handles.defer_truncation(Ino(20), 77, Truncation::default()));
+        assert!(!defer(&handles, 77, Truncation::default()));
     }
 
     #[test]
@@ -422,7 +434,7 @@ mod tests {
         let writer = handles.open(writer).unwrap();
         let truncation = Truncation { session: Some(SessionId(7)), ..Truncation::default() };
         handles.mark_fresh(&writer);
-        assert!(handles.defer_truncation(Ino(20), 77, truncation));
+        assert!(defer(&handles, 77, truncation));
         assert!(!writer.is_lost(Some(SessionId(7))));
         assert_eq!(handles.take_truncation(Ino(20), Some(SessionId(9))), None);
         assert!(!handles.has_deferred_truncation(Ino(20)));

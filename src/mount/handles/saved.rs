@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 
 /// Each daemon of a mount numbers its handles from a multiple of 2 to this power.
 const GENERATION_SHIFT: u32 = 44;
+/// Marks the key under which the journal has the version that a handle reads.
+const VERSION_KEY: u64 = 1 << 63;
 
 #[derive(Encode, Decode)]
 pub(crate) struct SavedHandles(Vec<SavedHandle>);
@@ -117,13 +119,29 @@ impl Handles {
     pub(crate) fn recover(&self, journal: &Journal, tree: &Tree, session: Option<SessionId>) {
         let kept = BTreeSet::from_iter(session.into_iter().flat_map(|it| tree.kept_for(it)));
 
-        for (fh, ino) in journal.read() {
+        let journal = journal.read();
+        for (&fh, &ino) in journal.range(..VERSION_KEY) {
             let ino = Ino(ino);
             let is_linked = tree.attributes(ino).is_some_and(|file| file.links > 0);
             if (is_linked || kept.contains(&ino)) && tree.ticket(ino).is_none() {
                 self.reopen(fh, Handle::new(ino, libc::O_RDONLY, None, HandleKind::File));
+                let version = journal.get(&(fh | VERSION_KEY));
+                self.table.lock().generations.extend(version.map(|it| (fh, *it)));
             }
         }
+    }
+
+    /// Journals which version of an atomic file a reader has begun.
+    pub(crate) fn record_generation(&self, fh: u64, generation: u64) {
+        let Table { journal, handles, generations, .. } = &mut *self.table.lock();
+        if handles.contains_key(&fh) && generations.insert(fh, generation) != Some(generation) {
+            let all = || readers(handles.values(), generations);
+            journal.iter_mut().for_each(|it| it.set(fh | VERSION_KEY, generation, all));
+        }
+    }
+
+    pub(crate) fn recorded_generation(&self, fh: u64) -> Option<u64> {
+        self.table.lock().generations.get(&fh).copied()
     }
 
     /// Reopens a file through which a lock is held, unless it was saved. Its writes then fail,
@@ -146,7 +164,7 @@ impl Handles {
     /// Journals the readers from now on. New handles get numbers that no earlier `generation` used.
     pub(crate) fn start_journal(&self, mut journal: Journal, generation: u64) {
         let mut table = self.table.lock();
-        journal.replace(&readers(table.handles.values()));
+        journal.replace(&readers(table.handles.values(), &table.generations));
         table.journal = Some(journal);
         table.last_fh = generation << GENERATION_SHIFT;
     }
@@ -156,16 +174,21 @@ fn is_reader(handle: &Handle) -> bool {
     matches!(handle.kind, HandleKind::File) && !handle.is_writable()
 }
 
-fn readers<'a>(handles: impl Iterator<Item = &'a Arc<Handle>>) -> Vec<(u64, u64)> {
-    handles.filter(|handle| is_reader(handle)).map(|handle| (handle.fh, handle.ino.0)).collect()
+fn readers<'a>(
+    handles: impl Iterator<Item = &'a Arc<Handle>>,
+    generations: &foldhash::HashMap<u64, u64>,
+) -> Vec<(u64, u64)> {
+    let files = handles.filter(|handle| is_reader(handle)).map(|handle| (handle.fh, handle.ino.0));
+    files.chain(generations.iter().map(|(fh, it)| (fh | VERSION_KEY, *it))).collect()
 }
 
 impl Table {
     /// Journals that `handle` was just inserted or removed.
     pub(super) fn record(&mut self, handle: &Handle) {
+        self.generations.remove(&handle.fh);
         if let Some(journal) = self.journal.as_mut().filter(|_| is_reader(handle)) {
             let ino = self.handles.get(&handle.fh).map_or(0, |open| open.ino.0);
-            journal.set(handle.fh, ino, || readers(self.handles.values()));
+            journal.set(handle.fh, ino, || readers(self.handles.values(), &self.generations));
         }
     }
 
@@ -194,7 +217,7 @@ impl Table {
             flags: handle.flags,
             session: handle.session,
             kind,
-            created: handle.created.clone(),
+            created: handle.created.lock().clone(),
             opener: handle.opener,
             strategy: handle.strategy.as_deref().map(save_strategy),
             direct: handle.direct,
@@ -225,13 +248,17 @@ impl Table {
                 SavedKind::Ticket => HandleKind::Ticket,
                 SavedKind::Control(text) => HandleKind::Control(text),
             },
-            created: saved.created,
+            created: saved.created.into(),
             opener: saved.opener,
             command,
             strategy: saved.strategy.map(restore_strategy),
             direct: saved.direct,
             last_full_read: saved.last_full_read.map(|read| (read.data, now - read.age)).into(),
             takeover: saved.takeover.into(),
+            reads_draft_of: None,
+            writes_in_place: (!saved.is_fresh).into(),
+            position: 0.into(),
+            is_closed: false.into(),
             used: (!saved.is_fresh).into(),
             truncates: saved.truncates.into(),
             lock_session: saved.lock_session.into(),

@@ -1,20 +1,23 @@
-//! How `keepfs history` and `keepfs undo` reach a mount, which knows its callers and serves all
+//! How `keepfs history`, `undo` and `publish` reach a mount, which knows its callers and serves all
 //! users, on replicas and observers alike.
 //!
 //! The command opens `.keepfs/history/.request`, passes a [`Request`] with an ioctl, and reads one
 //! JSON [`Output`] per line. A request that changes anything needs a writable descriptor, which a
-//! read-only mount refuses. Closing the descriptor cancels the request.
+//! read-only mount refuses. Closing the descriptor cancels the request. A [`PublishRequest`] is too
+//! large for an ioctl, so it is written to the descriptor first.
 
 use crate::cluster::graft::Caller;
-use crate::cluster::history::{Output, Request, Viewer};
+use crate::cluster::graft::publish::{PublishRequest, Publisher};
+use crate::cluster::history::{Output, Request, Viewer, normalize};
+use crate::limits::PUBLISHED_BYTES_MAX;
 use crate::mount::MountCore;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use fuser::Errno;
+use fuser::{Errno, ReplyWrite};
 use parking_lot::Mutex;
-use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
+use rustix::ioctl::{NoArg, Opcode, Setter, ioctl, opcode};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, ErrorKind};
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,6 +26,9 @@ pub(in crate::mount) const FILE_NAME: &str = ".request";
 /// The size of the ioctl's argument, which has room for the longest path.
 const REQUEST_BYTES: usize = 4200;
 const START: Opcode = opcode::write::<[u8; REQUEST_BYTES]>(b'k', 0x48);
+const PUBLISH: Opcode = opcode::none(b'k', 0x50);
+/// The size of an encoded [`PublishRequest`], with room for the targets of links.
+const UPLOAD_BYTES_MAX: usize = PUBLISHED_BYTES_MAX + (16 << 20);
 /// The number of concurrent requests of one user, and of all users but root.
 const PER_USER_MAX: usize = 4;
 const REQUESTS_MAX: usize = 16;
@@ -31,27 +37,49 @@ const LINES_MAX: usize = 32;
 /// After this time a read returns an empty line, so that its caller can take a signal.
 const KEEP_ALIVE: Duration = Duration::from_millis(250);
 
+type Emit<'a> = &'a dyn Fn(Output) -> io::Result<()>;
+
 /// Runs a request on the mount at `mount`, and passes what it reports to `emit`.
-pub(crate) fn send(
-    mount: &Path,
-    request: &Request,
-    emit: &dyn Fn(Output) -> io::Result<()>,
-) -> io::Result<()> {
+pub(crate) fn send(mount: &Path, request: &Request, emit: Emit<'_>) -> io::Result<()> {
     let mut encoded = [0; REQUEST_BYTES];
     bincode::encode_into_slice(request, &mut encoded, bincode::config::standard())
         .map_err(|_| rustix::io::Errno::NAMETOOLONG)?;
-    let path = mount.join(".keepfs/history").join(FILE_NAME);
-    let file = File::options().read(true).write(!request.action.is_read_only()).open(path);
-    let file = file.map_err(|error| match error.kind() {
-        ErrorKind::NotFound => io::Error::other("this mount has no history: upgrade its daemon"),
-        _ => error,
-    })?;
+    let file = open(mount, !request.action.is_read_only())?;
+
     // SAFETY: the opcode has the size of the argument, which the kernel only reads.
     let started = unsafe { ioctl(&file, Setter::<START, _>::new(encoded)) };
     started.map_err(|errno| match errno {
         rustix::io::Errno::INVAL => io::Error::other("the daemon lacks this option: upgrade it"),
         errno => errno.into(),
     })?;
+    receive(file, emit)
+}
+
+/// Like [`send`], for a publication.
+pub(crate) fn publish(mount: &Path, request: &PublishRequest, emit: Emit<'_>) -> io::Result<()> {
+    let encoded = bincode::encode_to_vec(request, bincode::config::standard());
+    let mut file = open(mount, true)?;
+    file.write_all(&encoded.map_err(io::Error::other)?).map_err(|error| {
+        match error.raw_os_error() {
+            Some(libc::EBADF) => io::Error::other("the daemon lacks this command: upgrade it"),
+            _ => error,
+        }
+    })?;
+
+    // SAFETY: the opcode takes no argument.
+    unsafe { ioctl(&file, NoArg::<PUBLISH>::new()) }?;
+    receive(file, emit)
+}
+
+fn open(mount: &Path, writes: bool) -> io::Result<File> {
+    let path = mount.join(".keepfs/history").join(FILE_NAME);
+    File::options().read(true).write(writes).open(path).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => io::Error::other("this mount has no history: upgrade its daemon"),
+        _ => error,
+    })
+}
+
+fn receive(file: File, emit: Emit<'_>) -> io::Result<()> {
     for line in
         BufReader::new(file).lines().filter(|line| !line.as_ref().is_ok_and(String::is_empty))
     {
@@ -67,8 +95,21 @@ pub(crate) fn send(
 #[derive(Default)]
 pub(in crate::mount) struct Requests {
     by_handle: Mutex<BTreeMap<u64, Arc<Mutex<Lines>>>>,
+    uploads: Mutex<BTreeMap<u64, Upload>>,
     /// The user of each request whose thread runs or whose descriptor is open.
     users: Mutex<Vec<Weak<u32>>>,
+}
+
+/// What has been written to a descriptor.
+struct Upload {
+    bytes: Vec<u8>,
+    _user: Arc<u32>,
+}
+
+enum Job {
+    History(Request),
+    /// An encoded [`PublishRequest`].
+    Publish(Vec<u8>),
 }
 
 /// The output of one request.
@@ -87,15 +128,17 @@ impl Requests {
         fh: u64,
         (command, data): (u32, &[u8]),
     ) -> Result<(), Errno> {
-        if command as Opcode != START {
-            return Err(Errno::ENOTTY);
-        }
-        let config = bincode::config::standard().with_limit::<REQUEST_BYTES>();
-        let request: Request = bincode::decode_from_slice(data, config).or(Err(Errno::EINVAL))?.0;
-        let handle = core.handles.get(fh);
-        handle
-            .filter(|it| it.is_writable() || request.action.is_read_only())
-            .ok_or(Errno::EBADF)?;
+        let job = match command as Opcode {
+            START => {
+                let config = bincode::config::standard().with_limit::<REQUEST_BYTES>();
+                Job::History(bincode::decode_from_slice(data, config).or(Err(Errno::EINVAL))?.0)
+            }
+            PUBLISH => Job::Publish(self.uploads.lock().remove(&fh).ok_or(Errno::EINVAL)?.bytes),
+            _ => return Err(Errno::ENOTTY),
+        };
+        let only_reads = matches!(&job, Job::History(request) if request.action.is_read_only());
+        core.handles.get(fh).filter(|it| it.is_writable() || only_reads).ok_or(Errno::EBADF)?;
+
         let user = self.admit(caller.uid).ok_or(Errno::EBUSY)?;
         let (sender, receiver) = crossbeam_channel::bounded(LINES_MAX);
         let lines = Lines { receiver, unread: VecDeque::new(), _user: Arc::clone(&user) };
@@ -103,10 +146,26 @@ impl Requests {
         let threads = &core.threads;
         let core = Arc::clone(core);
         let started = threads.spawn_blocking("history-request", move || {
-            run(&core, caller, &request, &sender);
+            run(&core, caller, job, &sender);
             drop(user);
         });
         started.or(Err(Errno::EAGAIN))
+    }
+
+    /// Handles a WRITE to the request file.
+    pub fn upload(&self, uid: u32, fh: u64, data: &[u8], reply: ReplyWrite) {
+        let mut uploads = self.uploads.lock();
+        let begin = || Some(Upload { bytes: Vec::new(), _user: self.admit(uid)? });
+        let Some(mut upload) = uploads.remove(&fh).or_else(begin) else {
+            return reply.error(Errno::EBUSY);
+        };
+        if upload.bytes.len() + data.len() > UPLOAD_BYTES_MAX {
+            return reply.error(Errno::EFBIG);
+        }
+
+        upload.bytes.extend_from_slice(data);
+        uploads.insert(fh, upload);
+        reply.written(data.len() as u32);
     }
 
     fn admit(&self, uid: u32) -> Option<Arc<u32>> {
@@ -138,16 +197,39 @@ impl Requests {
 
     pub fn close(&self, fh: u64) {
         self.by_handle.lock().remove(&fh);
+        self.uploads.lock().remove(&fh);
     }
 }
 
-fn run(core: &MountCore, caller: Caller, request: &Request, lines: &Sender<Vec<u8>>) {
+fn run(core: &MountCore, caller: Caller, job: Job, lines: &Sender<Vec<u8>>) {
     let emit = |output: Output| {
         let mut line = serde_json::to_vec(&output)?;
         line.push(b'\n');
         lines.send(line).map_err(|_| ErrorKind::BrokenPipe.into())
     };
     let viewer = Viewer { caller, root: core.view.root, effective: &|it| core.view.effective(it) };
-    let error = request.run(&*core.cluster, &viewer, &emit).err();
+    let error = match job {
+        Job::History(request) => request.run(&*core.cluster, &viewer, &emit).err(),
+        Job::Publish(encoded) => run_publication(core, viewer.caller, encoded, &emit).err(),
+    };
     let _ = emit(Output::End { error: error.map(|error| error.to_string()) });
+}
+
+fn run_publication(
+    core: &MountCore,
+    caller: Caller,
+    encoded: Vec<u8>,
+    emit: Emit<'_>,
+) -> io::Result<()> {
+    let config = bincode::config::standard().with_limit::<UPLOAD_BYTES_MAX>();
+    let decoded = bincode::decode_from_slice(&encoded, config).map_err(io::Error::other);
+    let mut request: PublishRequest = decoded?.0;
+    drop(encoded);
+
+    let directory = core.view.to_tree_path(&normalize(&request.directory)?, &core.cluster.tree());
+    request.directory = directory.ok_or(ErrorKind::NotFound)?;
+
+    let publisher = Publisher { uid: caller.uid, gid: caller.gid, caller };
+    let steps = request.run(&*core.cluster, &publisher, &|| emit(Output::Progress(0)))?;
+    steps.into_iter().try_for_each(|step| emit(Output::Step(step)))
 }

@@ -253,18 +253,17 @@ impl Replayer {
         action: &Action,
         attempt: u32,
     ) -> Option<i32> {
-        let (Action::Write { at, ino } | Action::Close { at, ino }) = action else {
+        let Action::Close { ino, .. } = action else {
             return self.perform(overlay, action);
         };
         if self.helper.is_none() {
             self.start_helper();
             self.helper.as_ref()?;
         }
-        Arc::clone(&self.inotify).with_exec_blocked(Ino(*ino), |is_executing| match action {
-            _ if !is_executing => self.perform(overlay, action),
-            _ if attempt < EXEC_ATTEMPTS_MAX => Some(libc::EAGAIN),
-            Action::Write { .. } => self.perform(overlay, &Action::Modify { at: at.clone() }),
-            _ => Some(libc::ETXTBSY),
+        Arc::clone(&self.inotify).with_exec_blocked(Ino(*ino), |is_executing| match is_executing {
+            false => self.perform(overlay, action),
+            true if attempt < EXEC_ATTEMPTS_MAX => Some(libc::EAGAIN),
+            true => Some(libc::ETXTBSY),
         })
     }
 

@@ -1,7 +1,7 @@
 //! Translates applied changes into the events that a watcher would see if they were made locally.
 
 use super::overlay::{Overlay, OverlayInode};
-use crate::tree::{Applied, Change, Ino, Kind, Name, Tree, Zxid};
+use crate::tree::{Applied, Change, Ino, Kind, Name, Notice, Tree, Zxid};
 use std::collections::BTreeSet;
 
 /// Maximum number of hard links of one file that get an event when it changes.
@@ -40,7 +40,7 @@ pub enum Event {
         ino: Ino,
         kind: Kind,
     },
-    /// A new or touched file was closed without a write.
+    /// A writer has closed the file.
     Closed {
         at: EntryKey,
         ino: Ino,
@@ -59,9 +59,12 @@ pub enum Event {
 /// this host has not released them yet.
 pub fn events(applied: &Applied, tree: &Tree, mut emit: impl FnMut(Event)) {
     // Fast path: a single write is by far the most common entry.
-    if let [Change::Data { ino, .. }] = applied.changes[..] {
-        return written(ino, tree).for_each(emit);
+    if let [Change::Data { ino, .. }, notice] = &applied.changes[..]
+        && Notice::Open.file_of(notice) == Some(*ino)
+    {
+        return written(*ino, true, tree).for_each(emit);
     }
+
     let entry = EntryChanges::new(applied);
     for change in &applied.changes {
         let events = entry.namespace_event(change, tree).into_iter();
@@ -69,9 +72,15 @@ pub fn events(applied: &Applied, tree: &Tree, mut emit: impl FnMut(Event)) {
     }
 }
 
-fn written(ino: Ino, tree: &Tree) -> impl Iterator<Item = Event> {
+/// Returns the events of a write. Unless the file `stays_open`, no close will be reported for it.
+fn written(ino: Ino, stays_open: bool, tree: &Tree) -> impl Iterator<Item = Event> {
     let kind = kind(ino, tree);
-    entries_of(ino, tree).map(move |at| Event::Written { at, ino, kind })
+    let writes = entries_of(ino, tree).map(move |at| Event::Written { at, ino, kind });
+    writes.chain(closed(ino, tree).take_while(move |_| !stays_open))
+}
+
+fn closed(ino: Ino, tree: &Tree) -> impl Iterator<Item = Event> {
+    entries_of(ino, tree).map(move |at| Event::Closed { at, ino })
 }
 
 /// The changes of one log entry, indexed to recognize those that are side effects of others.
@@ -82,6 +91,9 @@ struct EntryChanges<'a> {
     moved: BTreeSet<(Ino, &'a Name)>,
     /// Inodes whose attributes changed as a side effect of a namespace or data change.
     implied: BTreeSet<Ino>,
+    /// The file that its writer keeps open.
+    open: Option<Ino>,
+    is_draft: bool,
 }
 
 impl<'a> EntryChanges<'a> {
@@ -102,7 +114,10 @@ impl<'a> EntryChanges<'a> {
                 _ => {}
             }
         }
-        EntryChanges { zxid, changes, moved, implied }
+
+        let open = changes.iter().find_map(|change| Notice::Open.file_of(change));
+        let is_draft = changes.iter().any(|change| Notice::Published.file_of(change).is_some());
+        EntryChanges { zxid, changes, moved, implied, open, is_draft }
     }
 
     /// Returns the event for a change that adds, removes or renames a directory entry.
@@ -114,6 +129,9 @@ impl<'a> EntryChanges<'a> {
             }
             Change::Removed { parent, name, ino } if !self.moved.contains(&(*parent, name)) => {
                 Some(Event::Removed { at: at(parent, name), ino: *ino, kind: kind(*ino, tree) })
+            }
+            Change::Replaced { parent, name, old, .. } if self.is_draft => {
+                Some(Event::Removed { at: at(parent, name), ino: *old, kind: kind(*old, tree) })
             }
             // A znode has become a directory. Recursive watchers must learn of it.
             Change::Replaced { parent, name, new, .. }
@@ -133,16 +151,25 @@ impl<'a> EntryChanges<'a> {
     /// Returns the events for a change of data or attributes, one per hard link: the log does not
     /// record which name was used.
     fn inode_events(&self, change: &Change, tree: &Tree) -> Vec<Event> {
+        if let Some(ino) = Notice::Closed.file_of(change) {
+            return closed(ino, tree).collect();
+        }
+
         match *change {
-            Change::Data { ino, .. } | Change::Stored { ino, .. } => written(ino, tree).collect(),
+            Change::Data { ino, .. } => written(ino, self.open == Some(ino), tree).collect(),
+            Change::Stored { ino, .. } => written(ino, tree.is_being_written(ino), tree).collect(),
+            // It follows the removal of the file that it replaces.
+            Change::Replaced { parent, ref name, new: ino, .. } if self.is_draft => {
+                vec![Event::Made { at: (parent, name.clone()), ino, kind: Kind::File }]
+            }
             Change::Attributes { ino } if !self.implied.contains(&ino) => {
                 if self.has_written(ino, tree) {
-                    return written(ino, tree).collect();
+                    return written(ino, self.open == Some(ino), tree).collect();
                 }
                 let kind = kind(ino, tree);
                 let touched = entries_of(ino, tree).map(|at| Event::Touched { at, ino, kind });
-                let closed = entries_of(ino, tree).filter(|_| looks_touched(ino, tree));
-                touched.chain(closed.map(|at| Event::Closed { at, ino })).collect()
+                let is_closed = self.open != Some(ino) && looks_touched(ino, tree);
+                touched.chain(closed(ino, tree).filter(|_| is_closed)).collect()
             }
             _ => Vec::new(),
         }
@@ -271,10 +298,11 @@ impl Event {
         }
     }
 
-    /// Returns a close event for the file, if it still exists and is still empty.
+    /// Returns a close event for the file, if it is still empty and has no known writer.
     pub fn closed(ino: Ino, tree: &Tree) -> Option<Event> {
         let is_empty = tree.attributes(ino).is_some_and(|attributes| attributes.size == 0);
-        let at = entries_of(ino, tree).next().filter(|_| is_empty)?;
+        let at =
+            entries_of(ino, tree).next().filter(|_| is_empty && !tree.is_being_written(ino))?;
         Some(Event::Closed { at, ino })
     }
 

@@ -71,6 +71,9 @@ impl Inotify {
                 }
                 if is_written && (!is_new || attributes.size > 0) {
                     later.push((mzxid, Event::Written { at: at.clone(), ino, kind }));
+                    if !tree.is_being_written(ino) {
+                        later.push((mzxid, Event::Closed { at: at.clone(), ino }));
+                    }
                 }
                 if is_touched {
                     later.push((Zxid::MAX, Event::Touched { at, ino, kind }));

@@ -13,8 +13,8 @@ use std::mem::{Discriminant, discriminant};
 
 /// Capacity of each queue for an empty tree.
 const EVENTS_MAX: usize = 65_536;
-/// Additional capacity per inode: one event each for create, write, touch and rename.
-const EVENTS_PER_INODE: usize = 4;
+/// Additional capacity per inode: one event each for create, write, close, touch and rename.
+const EVENTS_PER_INODE: usize = 5;
 
 /// An event received from the invalidator.
 #[derive(Debug)]

@@ -30,7 +30,7 @@ use crate::mount::in_flight::InFlight;
 use crate::mount::kernel::{KernelNotifier, Pages, WasCached};
 use crate::mount::{Mount, inotify};
 use crate::procfs::submounts::Submounts;
-use crate::tree::{Applied, Batch, Change, Ino, Kind, SessionId, Tree, Zxid};
+use crate::tree::{Applied, Batch, Change, Ino, Kind, Notice, SessionId, Tree, Zxid};
 use entries::EntryInvalidator;
 use indeterminate::IndeterminateOps;
 use parking_lot::{Mutex, RwLock};
@@ -87,8 +87,11 @@ fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> Inval
     for applied in applied {
         let by_kernel =
             Some(applied.origin) == session && !is_indeterminate && !may_adopt(applied, &tree);
+        let is_draft = by_kernel && has_notice(applied, Notice::Published);
         for change in &applied.changes {
-            if by_kernel {
+            if is_draft {
+                plan.add_published(change, &context);
+            } else if by_kernel {
                 plan.add_local(change, &context);
             } else {
                 plan.add_remote(change, &context);
@@ -96,6 +99,10 @@ fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> Inval
         }
     }
     plan
+}
+
+fn has_notice(applied: &Applied, notice: Notice) -> bool {
+    applied.changes.iter().any(|change| notice.file_of(change).is_some())
 }
 
 /// Returns whether an entry may be one by which a daemon without root becomes the owner of a new
@@ -223,7 +230,9 @@ fn inotify_input(
     let is_indeterminate = mount.core.invalidation.indeterminate.is_active();
     let tree = mount.core.cluster.tree();
     for applied in &batch.applied {
-        let is_own = Some(applied.origin) == session && !is_indeterminate;
+        let is_own = Some(applied.origin) == session
+            && !is_indeterminate
+            && !has_notice(applied, Notice::Unseen);
         if is_own && input.is_empty() && !mount.inotify.replay.is_busy() {
             continue;
         }

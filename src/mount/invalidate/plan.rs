@@ -93,6 +93,18 @@ impl InvalidationPlan {
         }
     }
 
+    /// Adds a change by which this mount has published a draft. The kernel has cached no entry for
+    /// it, because a name is not cached while it has an unnamed file.
+    pub fn add_published(&mut self, change: &Change, context: &PlanContext<'_>) {
+        match change {
+            Change::Added { parent, .. } | Change::Replaced { parent, .. } => {
+                self.add_data(*parent, context);
+                change.touched().for_each(|ino| self.add_attributes(ino, context));
+            }
+            _ => self.add_remote(change, context),
+        }
+    }
+
     fn add_attributes(&mut self, ino: Ino, context: &PlanContext<'_>) {
         if context.inodes.may_be_cached(ino) {
             self.inodes.entry(ino).or_insert(Pages::Keep);

@@ -67,6 +67,10 @@ impl Mount {
         let attributes = attributes.or_else(|| self.core.cache.unlinked.last_attributes(ino));
         // ESTALE rather than ENOENT, so that the kernel resolves the path again.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
+        if let Some(private) = self.private_attributes(caller, attributes, fh) {
+            return reply.attr(&TTL_NONE, &self.core.view.attr(&private));
+        }
+
         let mut attr = self.core.view.attr(&attributes);
         if self.core.handles.has_deferred_truncation(ino) && self.is_truncator(caller, ino, fh) {
             attr.size = 0;
@@ -102,6 +106,36 @@ impl Mount {
         if let Some(size) = args.size.filter(|_| self.spool.is_spooled(&current)) {
             return self.spool.resize(caller, current, size, reply);
         }
+
+        if args.mode.or(args.uid).or(args.gid).is_some() && self.keeps_access(caller, ino) {
+            args = SetattrArgs { mode: None, uid: None, gid: None, ..args };
+        }
+        let is_by_path = args.size.is_some() && fh.is_none();
+        match self.core.drafts.seen_by(caller.pid, ino, fh).filter(|_| !is_by_path) {
+            Some(draft) => {
+                self.setattr_draft(
+                    caller,
+                    draft,
+                    &args.to_set(false),
+                    reply,
+                    move |mount, reply| {
+                        mount.setattr(caller, ino, args, fh, reply);
+                    },
+                );
+            }
+            None => self.setattr_in_tree(caller, current, args, fh, reply),
+        }
+    }
+
+    fn setattr_in_tree(
+        self: &Arc<Self>,
+        caller: Caller,
+        current: Attributes,
+        args: SetattrArgs,
+        fh: Option<u64>,
+        reply: ReplyAttr,
+    ) {
+        let ino = current.ino;
         let session = self.core.cluster.session();
         let handle = fh.and_then(|fh| self.core.handles.get(fh));
         let is_inherited = fh.is_some() && handle.is_none();
@@ -124,18 +158,25 @@ impl Mount {
                 return reply.error(errno::of_failure(failure));
             }
             let truncation = Truncation::of(&current, clear_set_id, session);
-            let is_deferred = args.is_truncation_at_open(fh)
-                && caller.pid != 0
-                && mount.core.handles.defer_truncation(ino, caller.pid, truncation);
+            let deferring = match handle {
+                None if args.is_truncation_at_open(fh) => {
+                    let fresh = mount.core.handles.take_fresh(ino, caller.pid);
+                    fresh.inspect(|it| mount.truncate_later(caller, it, &current, truncation))
+                }
+                // vim opens a file without `O_TRUNC`, and then empties it.
+                handle => handle.filter(|it| {
+                    let replaces = args.size == Some(0) && it.flags & libc::O_APPEND == 0;
+                    replaces && mount.begin_draft(caller, it, &current, truncation)
+                }),
+            };
+            let is_deferred = deferring.is_some();
             let takes_over = mount.takes_over(caller, &current, &args, is_deferred);
             let (this, set) = (Arc::clone(mount), args.to_set(clear_set_id));
-            let proceed = move |taken| match taken {
-                Ok(()) if is_deferred => this.reply_deferred_truncation(caller, ino, reply),
-                Ok(()) => this.submit_setattr(caller, session, ino, set, reply),
-                Err(failure) => {
-                    if is_deferred {
-                        this.core.handles.take_truncation(ino, session);
-                    }
+            let proceed = move |taken| match (taken, deferring) {
+                (Ok(()), Some(handle)) => this.reply_deferred_truncation(caller, handle, reply),
+                (Ok(()), None) => this.submit_setattr(caller, session, ino, set, reply),
+                (Err(failure), handle) => {
+                    handle.iter().for_each(|handle| this.cancel_truncation(handle));
                     reply.error(errno::of_failure(failure));
                 }
             };
@@ -237,7 +278,10 @@ impl Mount {
             Err(failure) => reply.error(errno::of_failure(failure)),
         };
         let submit = move |mount: &Arc<Mount>, ready| match ready {
-            Ok(session) => mount.core.submit(mount, caller, session, command, on_result),
+            Ok(session) => {
+                let writer = mount.core.writer_of(ino);
+                mount.core.submit_for(mount, caller, writer, session, command, on_result)
+            }
             Err(failure) => on_result(mount, Err(failure)),
         };
         if truncates {
@@ -286,7 +330,7 @@ impl Mount {
         });
     }
 
-    pub(super) fn reply_attributes(&self, ino: Ino, reply: ReplyAttr) {
+    pub(in crate::mount) fn reply_attributes(&self, ino: Ino, reply: ReplyAttr) {
         let _reply_lock = self.core.lock_replies();
         let attributes = self.core.cluster.tree().attributes(ino);
         match attributes.or_else(|| self.core.cache.unlinked.last_attributes(ino)) {

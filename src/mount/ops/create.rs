@@ -1,9 +1,11 @@
 //! Operations that add a name: CREATE, MKDIR, MKNOD, SYMLINK and LINK.
 
+use super::atomic::Occasion;
 use crate::cluster::Failure;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
+use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
 use crate::tree::{Attributes, Command, Create, Ino, Kind, Name, NewNode, Refusal, Reply, Role};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyCreate, ReplyEntry};
@@ -74,19 +76,21 @@ impl Mount {
         let dir_lock = self.core.lock_directories([parent, parent]);
         let name = Name::from(name);
         let command = Command::Link { ino, parent, name: name.clone() };
-        self.core.submit(
-            self,
-            caller,
-            self.core.cluster.session(),
-            command,
-            move |mount, answer| {
+
+        self.after_own_drafts(caller, Some(ino), Occasion::Naming, move |mount, published| {
+            if let Err(errno) = published {
+                return reply.error(errno);
+            }
+
+            let session = mount.core.cluster.session();
+            mount.core.submit(mount, caller, session, command, move |mount, answer| {
                 match answer {
                     Ok(_) => mount.reply_new_entry(reply, (parent, &name), ino),
                     Err(failure) => reply.error(errno::of_name_failure(failure)),
                 }
                 drop(dir_lock);
-            },
-        );
+            });
+        });
     }
 
     /// Creates an inode without opening it, and replies with its entry.
@@ -146,12 +150,20 @@ impl Mount {
         if !self.locks.admit_contender(caller.pid, parent, name) {
             return reply.error(Errno::ENOLCK);
         }
-        let dir_lock = self.core.lock_directories([parent, parent]);
+
         let requested_name = Name::from(name);
         let create = caller.new_entry(parent, requested_name.clone(), NewNode::File, mode);
-        self.core.submit(
+        match self.hold_for_new(caller, &create, flags) {
+            Ok(Some(hold)) => return self.create_unnamed(caller, create, hold, flags, reply),
+            Ok(None) => {}
+            Err(errno) => return reply.error(errno),
+        }
+
+        let dir_lock = self.core.lock_directories([parent, parent]);
+        self.core.submit_for(
             self,
             caller,
+            Writer { issuer: None, stays_open: flags & libc::O_ACCMODE != libc::O_RDONLY },
             self.core.cluster.session(),
             Command::Create(create),
             move |mount, answer| {
@@ -183,7 +195,7 @@ impl Mount {
     /// ESTALE makes the kernel look up the name again and open the existing file, with its usual
     /// permission checks. The kernel retries only once. If the race is lost again, the file is
     /// opened here, provided that the caller's uid and gid alone permit it.
-    fn create_after_race(
+    pub(in crate::mount) fn create_after_race(
         self: &Arc<Self>,
         caller: Caller,
         (parent, requested_name): (Ino, Name),
@@ -191,6 +203,31 @@ impl Mount {
         flags: i32,
         reply: ReplyCreate,
     ) {
+        let tree = self.core.cluster.tree();
+        let is_missing = tree.lookup(parent, &requested_name).is_err();
+        let unnamed = tree.reserved_for(parent, &requested_name).filter(|_| is_missing);
+        drop(tree);
+
+        let create = caller.new_entry(parent, requested_name.clone(), NewNode::File, mode);
+        if let Some(ino) =
+            unnamed.filter(|_| matches!(self.hold_for_new(caller, &create, flags), Ok(None)))
+        {
+            let dir_lock = self.core.lock_directories([parent, parent]);
+            return self.reveal(caller, ino, move |mount, revealed| {
+                match revealed {
+                    Ok(()) => mount.create_after_race(
+                        caller,
+                        (parent, requested_name),
+                        mode,
+                        flags,
+                        reply,
+                    ),
+                    Err(errno) => reply.error(errno),
+                }
+                drop(dir_lock);
+            });
+        }
+
         if self.core.cache.retries.try_use_retry(caller.pid, &requested_name) {
             return reply.error(Errno::ESTALE);
         }
@@ -252,7 +289,7 @@ impl Mount {
         let fopen = self.core.fopen_flags(ino, flags);
         let mut handle = Handle::new(ino, flags, self.core.cluster.session(), HandleKind::File);
         self.backup_controls.classify_handle(&mut handle);
-        handle.created = name;
+        handle.created = name.into();
         if !is_new && self.ephemerals.may_need_takeover(&attributes) {
             *handle.takeover.get_mut() = Some(Default::default());
         }

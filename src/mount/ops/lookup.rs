@@ -182,7 +182,7 @@ impl Mount {
 
         let read = Read { ino: parent, thread: caller.pid, scope: Scope::Tree, is_open: false };
         self.under_lease(read, move |mount, admitted| match admitted {
-            Ok(()) => mount.lookup_in_turn(caller, parent, &name, reply),
+            Ok(()) => mount.lookup_for_process(caller, parent, name, reply),
             Err(errno) => reply.error(errno),
         });
     }

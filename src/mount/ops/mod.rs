@@ -46,6 +46,7 @@
 //! A pid is stored with a time at which it was running. The next daemon compares that with the
 //! start time in `stat`, on that thread and while requests are served (`procfs/sighting.rs`).
 
+mod atomic;
 mod attributes;
 mod backup;
 mod control;

@@ -1,9 +1,11 @@
 //! UNLINK, RMDIR and RENAME.
 
+use super::atomic::{Occasion, Unlock};
+use crate::cluster::health::paths::full_path;
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
-use crate::tree::{Command, Ino, Kind, RenameMode};
-use crate::util::escape;
+use crate::tree::{Command, Ino, Kind, Name, NewName, RenameMode, Role, WriteCommand};
+use crate::util::{escape, temporary_names};
 use fuser::{Errno, RenameFlags, ReplyEmpty};
 use std::sync::Arc;
 
@@ -17,8 +19,27 @@ impl Mount {
             return reply.error(errno);
         }
 
-        let command = Command::Unlink { parent, name: name.into() };
-        self.submit_with_dir_locks(caller, [parent, parent], command, None, reply);
+        let dir_lock = self.core.lock_directories([parent, parent]);
+        self.with_unnamed(caller, parent, name.into(), move |mount, name, unnamed| {
+            let tree = mount.core.cluster.tree();
+            let ticket = tree.lookup(parent, &name).ok().filter(|it| tree.ticket(*it).is_some());
+            drop(tree);
+
+            let command = match unnamed {
+                Some(ino) => WriteCommand::Unlink(ino).to_command(),
+                None if mount.defer_unlink(caller, parent, &name) => return reply.ok(),
+                None => Command::Unlink { parent, name },
+            };
+            let submit = move |mount: &Arc<Mount>| {
+                mount.submit_with_dir_lock(caller, dir_lock, command, None, reply);
+            };
+            match ticket {
+                Some(ino) => {
+                    mount.before_unlock(caller, &Unlock { ino, owner: None, opener: 0 }, submit)
+                }
+                None => submit(mount),
+            }
+        });
     }
 
     #[doc(hidden)]
@@ -28,7 +49,8 @@ impl Mount {
         }
         let removed_dir = self.directory_at(parent, name);
         let command = Command::RemoveDirectory { parent, name: name.into() };
-        self.submit_with_dir_locks(caller, [parent, parent], command, removed_dir, reply);
+        let dir_lock = self.core.lock_directories([parent, parent]);
+        self.submit_with_dir_lock(caller, dir_lock, command, removed_dir, reply);
     }
 
     #[doc(hidden)]
@@ -60,13 +82,33 @@ impl Mount {
             RenameMode::Replace => self.directory_at(to, new_name),
             RenameMode::NoReplace | RenameMode::Exchange | RenameMode::Claim(_) => None,
         };
-        let (name, new_name) = (name.into(), new_name.into());
-        let command = Command::Rename { from, name, to, new_name, how };
-        self.submit_with_dir_locks(caller, [from, to], command, removed_dir, reply);
+        let new_name = Name::from(new_name);
+        let dir_lock = self.core.lock_directories([from, to]);
+
+        self.with_unnamed(caller, from, name.into(), move |mount, name, unnamed| {
+            if let Some(ino) = unnamed.filter(|ino| mount.is_scratch(*ino)) {
+                let new_name = NewName { name: new_name, replaces: how == RenameMode::Replace };
+                return match from == to {
+                    true => mount.rename_scratch(caller, ino, new_name, reply, dir_lock),
+                    false => reply.error(Errno::EXDEV),
+                };
+            }
+
+            let moved = unnamed.or_else(|| mount.core.cluster.tree().lookup(from, &name).ok());
+            let command = Command::Rename { from, name, to, new_name, how };
+            mount.after_own_drafts(caller, moved, Occasion::Naming, move |mount, published| {
+                match published {
+                    Ok(()) => {
+                        mount.submit_with_dir_lock(caller, dir_lock, command, removed_dir, reply)
+                    }
+                    Err(errno) => reply.error(errno),
+                }
+            });
+        });
     }
 
     /// Lets only root and its owner rename a file over a protected znode: a descriptor of that
-    /// file would read what clients store there. Warns if the moved znode loses an ACL.
+    /// file would read what clients store there. Refuses a move that loses what clients rely on.
     fn check_znode_acls(
         &self,
         caller: Caller,
@@ -87,11 +129,20 @@ impl Mount {
             return Err(Errno::EPERM);
         }
 
-        if let Ok(moved) = tree.lookup(from, name)
-            && znodes.of(moved).is_some_and(|it| it.acl().names_identities())
-        {
-            let path = escape::line(String::from_utf8_lossy(&tree.path(moved).unwrap_or_default()));
-            log::warn!("moving the znode {path} drops its ACL: set it again with a client");
+        let Ok(ino) = tree.lookup(from, name) else { return Ok(()) };
+        // An editor then copies its backup, and writes the znode itself.
+        if temporary_names::is_of_editor(new_name) && tree.is_atomic(from) {
+            return Err(Errno::EPERM);
+        }
+
+        let is_queue = |it| tree.attributes(it).is_some_and(|it| it.role == Role::Queue);
+        if !is_queue(from) && znodes.of(ino).is_some_and(|it| it.loses_by_move()) {
+            log::warn!(
+                "refused to move the znode {}, which would lose counters, ACLs or lifetimes: copy \
+                 it with `keepfs tree save` and `keepfs tree restore`",
+                escape::line(full_path(&tree, ino))
+            );
+            return Err(Errno::EPERM);
         }
         Ok(())
     }
@@ -103,17 +154,16 @@ impl Mount {
         (tree.attributes(found)?.kind == Kind::Directory).then_some(found)
     }
 
-    /// Submits a command for which the kernel holds the locks of `directories`. `removed_dir` is
+    /// Submits a command for which the kernel holds the locks of directories. `removed_dir` is
     /// the directory that the command deletes, which is pinned.
-    fn submit_with_dir_locks(
+    fn submit_with_dir_lock(
         self: &Arc<Self>,
         caller: Caller,
-        directories: [Ino; 2],
+        dir_lock: impl Send + 'static,
         command: Command,
         removed_dir: Option<Ino>,
         reply: ReplyEmpty,
     ) {
-        let dir_lock = self.core.lock_directories(directories);
         removed_dir.into_iter().for_each(|directory| self.core.cache.unlinked.pin(directory));
         self.core.submit(
             self,

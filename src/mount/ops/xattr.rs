@@ -1,6 +1,7 @@
 //! Extended attributes. `user.*` is stored in the tree, `user.keepfs.*` is computed, and other
 //! namespaces are not supported.
 
+use super::atomic::Occasion;
 use crate::cluster::Failure;
 use crate::cluster::history::Viewer;
 use crate::cluster::mounted_inode::MountedInode;
@@ -14,18 +15,27 @@ use crate::mount::kernel::unlinked_attrs::UnlinkedAttrs;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::znodes::ZnodeCommand;
 use crate::tree::{
-    Attributes, BIND_XATTR, Command, DIRECTORY_QUOTA_LEVEL, FENCE_XATTR, Ino, Kind, LEASE_XATTR,
-    NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role, SLOTS_XATTR, SQUASH_XATTR, SessionId,
-    Tree, XattrMode,
+    ATOMIC_XATTR, Attributes, BIND_XATTR, Command, DIRECTORY_QUOTA_LEVEL, FENCE_XATTR, Ino, Kind,
+    LEASE_XATTR, NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role, SLOTS_XATTR, SQUASH_XATTR,
+    SessionId, Tree, WRITERS_LEVEL, XattrMode,
 };
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
 
 /// The prefix of the virtual attributes. They are read-only except for [`SETTABLE`]. Apart from the
-/// role they are not listed, so `cp -a` and `rsync -X` do not copy them.
+/// role and `atomic` they are not listed, so `cp -a` and `rsync -X` do not copy them.
 const VIRTUAL: &[u8] = b"user.keepfs.";
-const SETTABLE: [&[u8]; 7] =
-    [ROLE_XATTR, SQUASH_XATTR, FENCE_XATTR, SLOTS_XATTR, BIND_XATTR, LEASE_XATTR, QUOTA_XATTR];
+const CREATED_XATTR: &[u8] = b"user.keepfs.created";
+const SETTABLE: [&[u8]; 8] = [
+    ROLE_XATTR,
+    SQUASH_XATTR,
+    FENCE_XATTR,
+    SLOTS_XATTR,
+    BIND_XATTR,
+    LEASE_XATTR,
+    QUOTA_XATTR,
+    ATOMIC_XATTR,
+];
 
 impl Mount {
     #[doc(hidden)]
@@ -41,7 +51,10 @@ impl Mount {
         if let Err(errno) = check_writable(ino, name) {
             return reply.error(errno);
         }
-        if name == QUOTA_XATTR && self.core.cluster.tree().level() < DIRECTORY_QUOTA_LEVEL {
+        let level = self.core.cluster.tree().level();
+        if name == QUOTA_XATTR && level < DIRECTORY_QUOTA_LEVEL
+            || name == ATOMIC_XATTR && level < WRITERS_LEVEL
+        {
             return reply.error(Errno::ENOTSUP);
         }
         let how = match flags {
@@ -174,6 +187,12 @@ impl Mount {
                 reply_xattr(mount.xattr_value(ino, &name), size, reply)
             });
         }
+        // A file gets its number with its first version.
+        if name == CREATED_XATTR {
+            return self.after_own_drafts(caller, Some(ino), Occasion::Signal, move |mount, it| {
+                reply_xattr(it.and_then(|()| mount.xattr_value(ino, CREATED_XATTR)), size, reply);
+            });
+        }
         reply_xattr(self.xattr_value(ino, name), size, reply);
     }
 
@@ -217,6 +236,9 @@ impl Mount {
         if name == SQUASH_XATTR && self.core.cluster.squashes(0) {
             return Ok(b"1".to_vec());
         }
+        if name == b"user.keepfs.writing" {
+            return Ok(u8::from(self.core.is_being_written(ino)).to_string().into_bytes());
+        }
         let tree = self.core.cluster.tree();
         let Some(virtual_name) = name.strip_prefix(VIRTUAL) else {
             return self.or_unlinked(ino, tree.xattr(ino, name), |saved| saved.xattr(name));
@@ -240,7 +262,8 @@ impl Mount {
 /// Returns the reply to `listxattr`: the stored `names`, and the role unless it is plain.
 fn listed_names(tree: &Tree, ino: Ino, names: &[Name]) -> Vec<u8> {
     let has_role = tree.attributes(ino).is_some_and(|inode| inode.role != Role::Plain);
-    let names = names.iter().map(|name| &name[..]).filter(|name| !name.starts_with(VIRTUAL));
+    let is_listed = |name: &&[u8]| !name.starts_with(VIRTUAL) || *name == ATOMIC_XATTR;
+    let names = names.iter().map(|name| &name[..]).filter(is_listed);
     names
         .chain(has_role.then_some(ROLE_XATTR))
         .flat_map(|name| name.iter().chain(&[0]))
@@ -300,6 +323,7 @@ fn virtual_value(tree: &Tree, attributes: &Attributes, name: &[u8]) -> Option<St
         b"aversion" => attributes.aversion.to_string(),
         b"owner" => attributes.owner.to_string(),
         b"role" if directory => attributes.role.name().to_owned(),
+        b"atomic" => u8::from(tree.is_atomic(attributes.ino)).to_string(),
         b"slots" => tree.slots(attributes.ino)?.to_string(),
         b"bind" => if tree.terms(attributes.ino)?.bound { "process" } else { "host" }.to_owned(),
         b"quota" => tree.quota_limits(attributes.ino)?.to_string(),

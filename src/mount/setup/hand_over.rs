@@ -57,6 +57,7 @@ use crate::util::threads;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long the requests in progress may take, if the host has no quorum, before they are failed.
@@ -172,6 +173,7 @@ impl MountHandle {
             let patience = if cluster.has_quorum() { DRAIN_TIMEOUT } else { QUORUM_TIMEOUT };
             let gives_up = started.elapsed() >= patience;
             if gives_up {
+                self.mount.core.drafts.is_stopping.store(true, Ordering::Relaxed);
                 persistent.shared.holdings.update_header(|header| header.needs_cleanup = true);
                 cluster.mount_host().into_iter().for_each(|host| host.0.fail_pending());
             }

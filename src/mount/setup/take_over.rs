@@ -250,6 +250,7 @@ fn restore(
             }
 
             core.handles.recover(&readers, &core.cluster.frozen(), session);
+            core.recover_versions();
             mount.close_lost_flocks(&inherited.waits);
         }
     }

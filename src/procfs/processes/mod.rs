@@ -305,6 +305,26 @@ fn parse_close_cause(stat: &str) -> Option<CloseCause> {
     Some(CloseCause::Exits((code >> 8) as u8))
 }
 
+/// Returns the processes that have started after `last_pid`, and advances that.
+pub(crate) fn started_after(last_pid: &mut u32) -> Vec<u32> {
+    /// Trying this many ids is faster than a listing.
+    const TRIED_MAX: u32 = 512;
+
+    let before = std::mem::replace(last_pid, super::last_pid());
+    let now = *last_pid;
+    let all = || super::all_processes().map(|process| process.id);
+
+    match now.checked_sub(before) {
+        _ if before == 0 => all().collect(),
+        Some(..TRIED_MAX) => {
+            let is_process = |id: &u32| hidden::probe_thread(*id, *id) != Err(Errno::SRCH);
+            (before + 1..=now).filter(is_process).collect()
+        }
+        Some(_) => all().filter(|id| (before + 1..=now).contains(id)).collect(),
+        None => all().filter(|id| *id > before || *id <= now).collect(),
+    }
+}
+
 /// Opens a pidfd, which becomes readable when the process exits.
 pub fn pidfd(process: u32) -> std::io::Result<OwnedFd> {
     let process = Pid::from_raw(process as i32).ok_or(Errno::SRCH)?;

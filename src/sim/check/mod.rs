@@ -16,7 +16,8 @@ use super::host::SESSION_TIMEOUT;
 use super::{SECOND, layout};
 use crate::replica::Batch;
 use crate::tree::{
-    Change, Command, FIRST_LEVEL, Ino, Level, Proposal, SessionId, Tree, Zxid, entry,
+    Change, Command, FIRST_LEVEL, Ino, Level, NewContents, Op, Proposal, Publish, SessionId, Tree,
+    Write, WriteCommand, WritePosition, Zxid, entry,
 };
 use linearizability::{Operation, find_violation};
 use mutual_exclusion::{HeldLock, LockHolders};
@@ -206,8 +207,8 @@ impl Checker {
                 return self.violation(now, message);
             }
         }
-        if let Command::Write(write) = &proposal.command {
-            self.written.insert(write.data.to_vec(), zxid);
+        if let Some(write) = as_write(&proposal.command) {
+            self.written.insert(write.data.into(), zxid);
         }
     }
 
@@ -244,7 +245,7 @@ impl Checker {
             self.violation(now, format!("acknowledged before it took effect: {line}"));
         }
         if let Some(at) = at
-            && let Some(Command::Write(write)) = self.proposals.get(&at).map(|of| &of.command)
+            && let Some(write) = self.proposals.get(&at).and_then(|of| as_write(&of.command))
         {
             self.answered.push((at, write.ino));
             let last = self.last_returned.entry(write.ino).or_default();
@@ -344,5 +345,20 @@ impl Checker {
                 self.violation(now, format!("{name} outlives its session {owner}"));
             }
         }
+    }
+}
+
+/// Returns the write that a command makes, in place or by publishing a draft.
+fn as_write(command: &Command) -> Option<Write> {
+    match command.op() {
+        Op::Write(write) => Some(write.clone()),
+        Op::Writer(payload) => match payload.decode().ok()? {
+            WriteCommand::Publish(Publish { ino, contents: NewContents::Whole(new), .. }) => {
+                let data = new.to_content()?.read(0, new.size).into();
+                Some(Write { ino, place: WritePosition::Replace(0), data, clear_set_id: false })
+            }
+            _ => None,
+        },
+        _ => None,
     }
 }

@@ -3,6 +3,7 @@
 //! Each client runs one operation at a time and reports its result to the checker.
 
 pub(crate) mod context;
+mod drafts;
 mod fenced_writes;
 mod locking;
 pub(crate) mod migrants;
@@ -12,7 +13,8 @@ use super::check::linearizability::Operation;
 use super::{MICROSECOND, MILLISECOND, layout};
 use crate::replica::{Answer, Batch, Failure};
 use crate::tree::{
-    Change, Command, Ino, Level, NewNode, RenameMode, Reply, SessionId, Write, WritePosition, Zxid,
+    Change, Command, Ino, Level, NewNode, RenameMode, Reply, SessionId, WRITERS_LEVEL, Write,
+    WritePosition, Zxid,
 };
 use context::{Action, ClientContext, Request};
 use locking::LockRequest;
@@ -32,6 +34,8 @@ pub(super) struct Workload {
     pub held: u64,
     /// The number of successful writes under a lock.
     pub fenced_writes: u64,
+    /// The number of drafts that were published.
+    pub drafts: u64,
 }
 
 struct Client {
@@ -76,6 +80,7 @@ enum ClientOp {
         register: usize,
         value: Vec<u8>,
     },
+    Draft(drafts::Draft),
     ReadRegister {
         register: usize,
     },
@@ -109,6 +114,7 @@ impl Workload {
             stopped: false,
             held: 0,
             fenced_writes: 0,
+            drafts: 0,
         }
     }
 
@@ -263,6 +269,10 @@ impl Workload {
         self.serial += 1;
         let name = format!("client{client}.{}", self.serial).into_bytes();
         match context.rng.below(21) {
+            0..=2 if context.tree.level() >= WRITERS_LEVEL => {
+                let ino = layout::find(context.tree, &layout::register(register))?;
+                self.begin_draft(client, register, ino, name, context);
+            }
             0..=5 => {
                 let ino = layout::find(context.tree, &layout::register(register))?;
                 let command = write(ino, WritePosition::Replace(0), &name);
@@ -320,11 +330,15 @@ impl Workload {
         };
         let Pending { client, operation, invoked, session } = pending;
         match operation {
-            ClientOp::Lock(_) | ClientOp::Release(_) | ClientOp::FencedWrite { .. }
+            ClientOp::Lock(_)
+            | ClientOp::Release(_)
+            | ClientOp::Draft(_)
+            | ClientOp::FencedWrite { .. }
                 if session != context.session =>
             {
                 return self.go_idle(client, context);
             }
+            ClientOp::Draft(draft) => return self.on_draft_reply(client, draft, answer, context),
             ClientOp::Lock(lock) => return self.on_acquire_reply(client, lock, answer, context),
             ClientOp::Release(lock) => return self.on_release_reply(client, lock, answer, context),
             ClientOp::FencedWrite { lock, token } => {

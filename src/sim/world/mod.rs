@@ -154,17 +154,17 @@ const FINAL_PHASE: u64 = 4 * SECOND;
 
 /// Runs the simulation for `seed` to its end and returns the report.
 pub fn run(seed: u64, settings: &Settings) -> Report {
-    play(World::new(seed, settings), seed, settings).0
+    play(&mut World::new(seed, settings), seed, settings).0
 }
 
 /// Like [`run`], with a ZooKeeper server on every host and clients that check its guarantees.
 pub fn run_with_zookeeper(seed: u64, settings: &Settings) -> (Report, ZooKeeperCounts) {
     let mut world = World::new(seed, settings);
     world.start_zookeeper();
-    play(world, seed, settings)
+    play(&mut world, seed, settings)
 }
 
-fn play(mut world: World, seed: u64, settings: &Settings) -> (Report, ZooKeeperCounts) {
+fn play(world: &mut World, seed: u64, settings: &Settings) -> (Report, ZooKeeperCounts) {
     for host in 0..settings.replicas {
         world.schedule(0, Event::Start { host });
     }
@@ -201,7 +201,7 @@ fn play(mut world: World, seed: u64, settings: &Settings) -> (Report, ZooKeeperC
             guarded: world.workload.fenced_writes,
             ..world.counts
         },
-        lines: world.trace.into_lines(),
+        lines: std::mem::replace(&mut world.trace, Trace::new(false)).into_lines(),
     };
     (report, world.zookeeper.counts)
 }

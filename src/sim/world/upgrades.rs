@@ -7,7 +7,7 @@ use crate::sim::{MILLISECOND, SECOND};
 use crate::tree::{FIRST_LEVEL, Level, Tree};
 
 /// The highest feature level in the simulation.
-const LEVEL_MAX: Level = 5;
+const LEVEL_MAX: Level = 6;
 
 impl World {
     /// Picks the version that a host runs at its next start.
@@ -91,5 +91,28 @@ impl World {
             let message = format!("hosts {undeclared:?} have not declared their version");
             self.checker.violation(self.now, message);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::Settings;
+
+    /// F12: few runs reach the level of drafts by their upgrades.
+    #[test]
+    fn drafts_are_linearizable_under_faults() {
+        let settings = Settings { observers: 1, ..Settings::default() };
+        let seeds = crate::seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(6);
+
+        let published = crate::seeds::each(1..=seeds, |seed| {
+            let mut world = World::new(seed, &settings);
+            world.hosts.iter_mut().for_each(|host| host.program = program(LEVEL_MAX));
+
+            let report = super::super::play(&mut world, seed, &settings).0;
+            assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
+            world.workload.drafts
+        });
+        assert!(published.iter().sum::<u64>() > 20 * seeds, "{published:?}");
     }
 }

@@ -244,6 +244,8 @@ impl Tree {
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
+            | Op::Writer(_)
+            | Op::Publication(_)
             | Op::Graft(_)
             | Op::ConditionalBreak(_) => true,
             Op::JoinQueue { .. }

@@ -53,6 +53,8 @@ impl Txn<'_> {
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
+            | Op::Writer(_)
+            | Op::Publication(_)
             | Op::Graft(_) => return Ok(()),
             // It checks each znode after resolving its path.
             Op::Znodes(_) => return Ok(()),
@@ -157,7 +159,7 @@ impl Tree {
     }
 
     /// Returns the directories that contain a name of the inode; at level 1, at most 64.
-    pub(super) fn parents(&self, ino: Ino) -> impl Iterator<Item = Ino> {
+    pub(in crate::tree) fn parents(&self, ino: Ino) -> impl Iterator<Item = Ino> {
         let hints = self.inodes.get(ino).into_iter().flat_map(|inode| inode.parent_hints());
         let limit = if self.level == FIRST_LEVEL { 64 } else { usize::MAX };
         hints.take(limit).filter_map(|hint| hint.parent())

@@ -50,6 +50,8 @@ impl Op<'_> {
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
+            | Op::Writer(_)
+            | Op::Publication(_)
             | Op::ConditionalBreak(_) => Permission::AnySession,
             Op::RecordSnapshot { .. }
             | Op::AmendSnapshot { .. }

@@ -175,6 +175,8 @@ impl Tree {
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
+            | Op::Writer(_)
+            | Op::Publication(_)
             | Op::Graft(_) => false,
             Op::RemoveDirectory { .. }
             | Op::SetXattr { .. }
@@ -271,6 +273,8 @@ impl Tree {
             Op::ConditionalBreak(payload) => {
                 principal == Principal::AnyUser && payload.decode().is_err()
             }
+            // The tree checks what these stand for, and their hosts squash that beforehand.
+            Op::Writer(_) | Op::Publication(_) => true,
             Op::AsOwner { .. } | exempt_from_file_rules!() => true,
         };
         if is_allowed { Ok(()) } else { Err(Refusal::Squashed) }

@@ -126,6 +126,8 @@ impl Txn<'_> {
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
+            | Op::Writer(_)
+            | Op::Publication(_)
             | Op::Graft(_)
             | Op::ConditionalBreak(_) => Ok(()),
             // `tree/znodes/scope.rs` checks each znode and ZooKeeper session.

@@ -5,13 +5,13 @@
 
 use super::caller::{Caller, SEARCH, WRITE, require};
 use super::command::{Edit, EditBatch, Operation, Put, RefusedEdit};
-use super::state::{Access, Data, State};
+use super::state::{Access, State};
 use crate::limits::{WORK_IN_ONE_ENTRY_MAX, XATTR_VALUE_BYTES_MAX};
 use crate::tree::level::ORIGIN_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Attributes, CONTROL_NAME, Create, FENCE_XATTR, Ino, Name, NewNode, Op, Refusal, Reply, Role,
-    SetAttributes, Time, TimeOrStamp, Write, WritePosition, Xattr, XattrMode,
+    Attributes, CONTROL_NAME, Create, Data, FENCE_XATTR, Ino, Name, NewNode, Op, Refusal, Reply,
+    Role, SetAttributes, Time, TimeOrStamp, Write, WritePosition, Xattr, XattrMode,
 };
 
 impl Txn<'_> {
@@ -59,15 +59,7 @@ impl Txn<'_> {
                 self.as_plain(parent, &name, |txn| txn.execute(&link).map(drop))
             }
             (Operation::Remove, None) => Ok(()),
-            (Operation::Remove, Some(found)) => {
-                let (parent, name) = self.writable_parent(caller, path)?;
-                require(!is_sticky(&parent) || caller.owns(&parent) || caller.owns(&found))?;
-                let command = match found.is_directory() {
-                    true => Op::RemoveDirectory { parent: parent.ino, name: &name },
-                    false => Op::Unlink { parent: parent.ino, name: &name },
-                };
-                self.execute(&command).map(drop)
-            }
+            (Operation::Remove, Some(found)) => self.remove_path(caller, path, &found),
             (Operation::Finish { mtime, lifetime }, Some(found)) => {
                 require(caller.owns(&found))?;
                 self.set_mtime(found.ino, *mtime)?;
@@ -90,8 +82,29 @@ impl Txn<'_> {
         }
     }
 
+    /// Removes the file or empty directory that was `found` at `path`.
+    pub(super) fn remove_path(
+        &mut self,
+        caller: &Caller,
+        path: &[u8],
+        found: &Attributes,
+    ) -> Result<(), Refusal> {
+        let (parent, name) = self.writable_parent(caller, path)?;
+        require(!is_sticky(&parent) || caller.owns(&parent) || caller.owns(found))?;
+
+        let command = match found.is_directory() {
+            true => Op::RemoveDirectory { parent: parent.ino, name: &name },
+            false => Op::Unlink { parent: parent.ino, name: &name },
+        };
+        self.execute(&command).map(drop)
+    }
+
     /// Returns the directory and the last name of `path`, if the caller may change that entry.
-    fn writable_parent(&self, caller: &Caller, path: &[u8]) -> Result<(Attributes, Name), Refusal> {
+    pub(super) fn writable_parent(
+        &self,
+        caller: &Caller,
+        path: &[u8],
+    ) -> Result<(Attributes, Name), Refusal> {
         let slash = path.iter().rposition(|byte| *byte == b'/').ok_or(Refusal::Busy)?;
         let parent = caller.find(self.tree, &path[..slash])?.ok_or(Refusal::NotFound)?;
         let name = &path[slash + 1..];

@@ -11,6 +11,8 @@ mod command;
 mod extract;
 mod guard;
 mod plan;
+mod publication;
+mod publication_plan;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -18,3 +20,5 @@ mod tests;
 pub(crate) use caller::Caller;
 pub(crate) use command::{Edit, EditBatch, RefusedEdit};
 pub(crate) use plan::{Action, Extra, PlanError, PlannedEdit, Planner};
+pub(crate) use publication::{Publication, PublishedEdit, Publisher};
+pub(crate) use publication_plan::{Comparison, Source, SourceEntry};

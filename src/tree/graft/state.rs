@@ -2,15 +2,14 @@
 
 use super::caller::Caller;
 use crate::tree::inode::Body;
+use crate::tree::inode::content::extents::Data;
 use crate::tree::inode::set_id::SET_GID;
 use crate::tree::txn::Txn;
 use crate::tree::types::version::Version;
 use crate::tree::znodes::{ZnodeCounters, ZnodeState};
-use crate::tree::{Attributes, Content, Ino, NewNode, Refusal, SET_ID, Tree, Xattr};
+use crate::tree::{Attributes, Ino, NewNode, Refusal, SET_ID, Tree, Xattr};
 use bincode::{Decode, Encode};
 
-/// An aligned run of this many zeros becomes a hole.
-const BLOCK_BYTES: u64 = 64 << 10;
 /// The highest value to which a graft raises a counter that must not overflow.
 const COUNTER_MAX: u64 = 1 << 48;
 
@@ -29,19 +28,6 @@ pub(super) struct Access {
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
-}
-
-/// The content of a regular file.
-#[derive(Clone, Default, PartialEq, Encode, Decode)]
-pub(super) struct Data {
-    pub size: u64,
-    pub extents: Vec<Extent>,
-}
-
-#[derive(Clone, PartialEq, Encode, Decode)]
-pub(super) struct Extent {
-    pub offset: u64,
-    pub bytes: Vec<u8>,
 }
 
 /// The numbers of an inode that never decrease.
@@ -105,23 +91,6 @@ impl Access {
             mode &= !SET_ID;
         }
         Access { mode, uid, gid }
-    }
-}
-
-impl Data {
-    fn of(content: &Content) -> Data {
-        let mut extents: Vec<Extent> = Vec::new();
-        for offset in (0..content.size()).step_by(BLOCK_BYTES as usize) {
-            let bytes = content.read(offset, BLOCK_BYTES);
-            match extents.last_mut() {
-                _ if bytes.iter().all(|byte| *byte == 0) => {}
-                Some(last) if last.offset + last.bytes.len() as u64 == offset => {
-                    last.bytes.extend(bytes);
-                }
-                _ => extents.push(Extent { offset, bytes }),
-            }
-        }
-        Data { size: content.size(), extents }
     }
 }
 

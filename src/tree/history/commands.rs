@@ -44,7 +44,7 @@ impl Op<'_> {
     /// Returns whether the command can be wrapped with an author. Replicas and observers inspect
     /// locks, claims and write-backs before the tree does, so those travel unwrapped.
     ///
-    /// The list is part of level 3. A later command carries its author in its own payload.
+    /// The list is part of level 3, and can gain only commands of a later level.
     pub(super) fn takes_author(&self) -> bool {
         match self {
             Op::Rename { how, .. } | Op::AsOwner { deed: OwnerCommand::Rename { how, .. }, .. } => {
@@ -61,6 +61,7 @@ impl Op<'_> {
             | Op::Allocate { .. }
             | Op::RemoveXattr { .. }
             | Op::AsOwner { .. }
+            | Op::Writer(_)
             | Op::DropSetId { .. } => true,
             _ => false,
         }
@@ -70,7 +71,7 @@ impl Op<'_> {
     pub(crate) fn takes_origin(&self) -> bool {
         match self {
             Op::Create(create) => create.ticket.is_none(),
-            Op::Graft(_) | Op::Replace(_) => true,
+            Op::Graft(_) | Op::Replace(_) | Op::Publication(_) => true,
             op => op.takes_author(),
         }
     }

@@ -200,7 +200,14 @@ impl Tree {
 
         // An entry is restored after its inode, and removed before it.
         recording.steps.reverse();
+        let is_held = |ino| self.writers.files.contains(ino);
+        let is_linked = |inode: Option<&Inode>| inode.is_some_and(|it| it.links > 0);
         self.inodes.drain(|ino, old, inodes| match old {
+            // An unnamed file enters the history with its name.
+            None if is_held(ino) && !is_linked(inodes.get(ino)) => {}
+            Some(old) if old.links == 0 && is_linked(inodes.get(ino)) => {
+                recording.steps.push(Step::Created(ino));
+            }
             Some(old) => steps.extend(inode_step(ino, old, inodes.get(ino))),
             None => recording.steps.push(Step::Created(ino)),
         });

@@ -201,6 +201,7 @@ impl Past {
         (tree.sessions, tree.ended_sessions) = Default::default();
         (tree.orphans, tree.open_orphans, tree.dirs_to_empty) = Default::default();
         tree.watermarks = Default::default();
+        tree.writers = Default::default();
         let locks = std::mem::take(&mut tree.locks);
         let mut owned = BTreeSet::from_iter(tree.znodes.ephemeral_inodes());
         for (ino, inode) in tree.inodes.iter() {

@@ -76,6 +76,7 @@ pub(super) struct InodeExt {
     /// directory entries.
     pub extra_hints: Unencoded<Vec<ParentHint>>,
     /// The number of appends since the last other data change. A deferred `O_TRUNC` uses it.
+    /// In an atomic directory, every write in place counts, because readers must see it.
     pub appends: Unencoded<u64>,
 }
 
@@ -202,6 +203,16 @@ impl Inode {
         self.ctime = now;
         if self.appends() > 0 {
             self.update_ext(|rare| rare.appends.0 = 0);
+        }
+    }
+
+    /// Like [`Inode::touch_data`], for a change that may add to the append count instead.
+    pub fn touch_in_place(&mut self, zxid: Zxid, now: Time, counts_as_append: bool) {
+        let appends = self.appends();
+        self.touch_data(zxid, now);
+
+        if counts_as_append {
+            self.update_ext(|rare| rare.appends.0 = appends.saturating_add(1));
         }
     }
 

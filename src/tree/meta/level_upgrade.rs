@@ -69,10 +69,18 @@
 //!   paths.
 //! - Images and patches take the place of entries for such a token's hosts, on the wire and in
 //!   their cache (`src/tree/projection/record.rs`).
+//!
+//! # Level 6
+//!
+//! - The holds of writers, under `writer` (`src/tree/writers/command.rs`), in section 12 of a
+//!   snapshot, and in images and patches.
+//! - Atomic directories, in the xattr `user.keepfs.atomic`. A new `/zk` has it. There, each write
+//!   in place counts as an append.
+//! - Publications, under `publish` (`src/tree/graft/publication.rs`).
 
 use crate::tree::level::{
     FIRST_LEVEL, FOLLOW_LEVEL, GRAFT_LEVEL, HISTORY_LEVEL, LEVEL, Level, ORIGIN_LEVEL, Program,
-    READ_SCOPE_LEVEL, SCOPE_LEVEL, SKIP_LEVEL, WATERMARK_LEVEL,
+    READ_SCOPE_LEVEL, SCOPE_LEVEL, SKIP_LEVEL, WATERMARK_LEVEL, WRITERS_LEVEL,
 };
 use crate::tree::txn::Txn;
 use crate::tree::{
@@ -101,6 +109,7 @@ impl Op<'_> {
             Op::Orphans(_) | Op::Watermark(_) => WATERMARK_LEVEL,
             Op::Authored(_) | Op::Erase(_) => HISTORY_LEVEL,
             Op::Attributed(_) => ORIGIN_LEVEL,
+            Op::Writer(_) | Op::Publication(_) => WRITERS_LEVEL,
             Op::Replace(_) | Op::ConditionalBreak(_) => 3,
             Op::Write(Write { place: WritePosition::Truncated { .. }, .. })
             | Op::AsOwner { .. }

@@ -22,6 +22,12 @@ const DAEMON_FILES: [&[u8]; 6] = [HOST_NAME, b"run", b"status", b"prune", b"hold
 /// The number of name collisions in a `sequential` directory after which the step size doubles.
 const ATTEMPTS_PER_STEP: u32 = 100;
 
+/// A free name in a `sequential` directory, and its counter after that name.
+pub(in crate::tree) struct Numbered {
+    name: Name,
+    counter: u64,
+}
+
 impl Txn<'_> {
     pub fn create(&mut self, create: &Create) -> Result<Reply, Refusal> {
         check_new_name(create.parent, &create.name)?;
@@ -42,12 +48,18 @@ impl Txn<'_> {
 
     /// Creates an entry whose name ends in the directory's next free sequence number.
     fn create_in_sequence(&mut self, create: &Create) -> Result<Reply, Refusal> {
-        let directory = self.directory(create.parent)?;
+        let next = self.next_in_sequence(create.parent, &create.name)?;
+        let ino = self.create_named(create, &next.name)?;
+        Ok(Reply::Created { ino, name: Some(self.advance_sequence(create.parent, next)) })
+    }
+
+    pub fn next_in_sequence(&self, parent: Ino, prefix: &[u8]) -> Result<Numbered, Refusal> {
+        let directory = self.directory(parent)?;
         let mut counter = directory.state.counter;
         let mut tried: u32 = 0;
         let name = loop {
             let number = format!("{counter:010}");
-            let name: Name = [&create.name[..], number.as_bytes()].concat().into();
+            let name: Name = [prefix, number.as_bytes()].concat().into();
             // Skip names that already exist. The step grows exponentially to bound the search.
             counter = counter.saturating_add(1 << (tried / ATTEMPTS_PER_STEP).min(40));
             tried += 1;
@@ -56,18 +68,27 @@ impl Txn<'_> {
             }
         };
         check_name(&name)?;
-        let ino = self.create_named(create, &name)?;
-        if let Some(directory) = self.tree.directory_mut(create.parent) {
+        Ok(Numbered { name, counter })
+    }
+
+    /// Records that a name is used, and returns it.
+    pub fn advance_sequence(&mut self, parent: Ino, Numbered { name, counter }: Numbered) -> Name {
+        if let Some(directory) = self.tree.directory_mut(parent) {
             directory.state.counter = counter;
             directory.state.last_created = Some(name.clone());
         }
-        Ok(Reply::Created { ino, name: Some(name) })
+        name
+    }
+
+    /// Returns `AlreadyExists` if the name exists, or is reserved for a file's first version.
+    pub fn check_name_is_free(&self, parent: Ino, name: &[u8]) -> Result<(), Refusal> {
+        let is_taken = self.directory(parent)?.entries.find(name).is_some()
+            || self.tree.reserved_for(parent, name).is_some();
+        if is_taken { Err(Refusal::AlreadyExists) } else { Ok(()) }
     }
 
     fn create_named(&mut self, create: &Create, name: &[u8]) -> Result<Ino, Refusal> {
-        if self.directory(create.parent)?.entries.find(name).is_some() {
-            return Err(Refusal::AlreadyExists);
-        }
+        self.check_name_is_free(create.parent, name)?;
         let target = if let NewNode::Symlink { target } = &create.node { target.len() } else { 0 };
         self.check_space(create.parent, 1, (name.len() + target) as u64)?;
         self.check_new_znode(create.parent, name)?;
@@ -154,9 +175,7 @@ impl Txn<'_> {
         if directory.state.role == Role::Ephemeral {
             self.live_session()?;
         }
-        if directory.entries.find(name).is_some() {
-            return Err(Refusal::AlreadyExists);
-        }
+        self.check_name_is_free(parent, name)?;
         if inode.links >= LINKS_MAX {
             return Err(Refusal::TooManyLinks);
         }

@@ -30,7 +30,8 @@ impl Txn<'_> {
             write.ino,
             end.max(remainder.as_ref().map_or(size, Content::size)),
         )?;
-        let counts_as_append = write.place == WritePosition::End && self.tree.level >= 2;
+        let counts_as_append = write.place == WritePosition::End && self.tree.level >= 2
+            || !replace && self.tree.is_atomic(write.ino);
         let (zxid, now) = (self.zxid(), self.now());
         self.update_inode(write.ino, |inode| {
             if let Body::File(content) = &mut inode.body {
@@ -43,17 +44,13 @@ impl Txn<'_> {
             if write.clear_set_id {
                 inode.clear_set_id();
             }
-            let appends = inode.appends();
-            inode.touch_data(zxid, now);
-            if counts_as_append {
-                inode.update_ext(|rare| rare.appends.0 = appends.saturating_add(1));
-            }
+            inode.touch_in_place(zxid, now, counts_as_append);
         });
         // The gap between the old end and the offset has changed too: it now reads as zeros.
         let from = if replace { 0 } else { offset.min(size) };
         let to = if replace { end.max(size) } else { end };
         // A batch holds hundreds of change lists, so avoid spare capacity.
-        self.changes.reserve_exact(1);
+        self.changes.reserve_exact(2);
         self.emit(if from < to {
             Change::Data { ino: write.ino, offset: from, length: to - from }
         } else {
@@ -70,7 +67,7 @@ impl Txn<'_> {
     /// If those were all appends, only the original content is removed. Otherwise their data cannot
     /// be separated from the original content: an appending write then skips the truncation, and a
     /// positioned write replaces the file, so the last writer wins.
-    fn resolve_write(
+    pub fn resolve_write(
         &self,
         write: &Write,
         content: &Content,
@@ -110,11 +107,12 @@ impl Txn<'_> {
         let Some((from, to)) = span else { return Ok(Reply::Done) };
         self.check_space(stored.ino, 0, merged.stored().saturating_sub(content.stored()))?;
         let (zxid, now) = (self.zxid(), self.now());
+        let is_atomic = self.tree.is_atomic(stored.ino);
         self.update_inode(stored.ino, |inode| {
             if let Body::File(content) = &mut inode.body {
                 *content = merged;
             }
-            inode.touch_data(zxid, now);
+            inode.touch_in_place(zxid, now, is_atomic);
         });
         self.emit(Change::Stored { ino: stored.ino, offset: from, length: to - from });
         self.track_write(stored.ino);
@@ -147,6 +145,7 @@ impl Txn<'_> {
         self.check_space(ino, 0, Content::min_stored(new_size).saturating_sub(content.stored()))?;
         self.check_znode_length(ino, new_size)?;
         let (zxid, now) = (self.zxid(), self.now());
+        let is_atomic = self.tree.is_atomic(ino);
         self.update_inode(ino, |inode| {
             if let Body::File(content) = &mut inode.body {
                 if zeroes {
@@ -156,7 +155,7 @@ impl Txn<'_> {
                     content.resize(new_size);
                 }
             }
-            inode.touch_data(zxid, now);
+            inode.touch_in_place(zxid, now, is_atomic);
         });
         let from = if zeroes { offset.min(size) } else { size };
         let to = end.min(size).max(new_size);

@@ -143,7 +143,8 @@ impl Txn<'_> {
             orphan.open_count == 0
                 && !self.tree.watermarks.pending.contains((orphan.unlinked_at, ino))
         });
-        if is_released && !self.tree.dirs_to_empty.contains(ino) {
+        if is_released && !self.tree.is_kept_by_holds(ino) && !self.tree.dirs_to_empty.contains(ino)
+        {
             self.tree.orphans.remove(ino);
             self.free(ino);
         }

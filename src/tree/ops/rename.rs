@@ -49,10 +49,10 @@ impl Txn<'_> {
             self.exchange(&from, moved, &to, other);
             return Ok(Reply::Done);
         }
+        if mode.takes_nothing() {
+            self.check_name_is_free(to.parent, &to.name)?;
+        }
         if let Some(target) = target {
-            if mode.takes_nothing() {
-                return Err(Refusal::AlreadyExists);
-            }
             if target.ino == moved.ino {
                 return Ok(Reply::Done);
             }

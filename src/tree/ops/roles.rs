@@ -6,7 +6,7 @@ use crate::tree::access::root_squash::SQUASH_XATTR;
 use crate::tree::level::DIRECTORY_QUOTA_LEVEL;
 use crate::tree::space::QUOTA_XATTR;
 use crate::tree::txn::Txn;
-use crate::tree::{EphemeralOptions, Ino, Refusal, Reply, Role, Tree};
+use crate::tree::{EphemeralOptions, Ino, Refusal, Reply, Role, Tree, WRITERS_LEVEL};
 use std::ops::RangeInclusive;
 
 /// The xattr that holds the name of a directory's [`Role`].
@@ -21,6 +21,8 @@ pub const LEASE_XATTR: &[u8] = b"user.keepfs.lease";
 /// The xattr that is `1` if hosts create their process-bound entries again after a lost session.
 /// Only mounts act on it. It is an ordinary xattr, so that every feature level can store it.
 pub(crate) const REREGISTER_XATTR: &[u8] = b"user.keepfs-reregister";
+/// `1` makes a directory atomic with all below it, and `0` ends that. The nearest value counts.
+pub(crate) const ATOMIC_XATTR: &[u8] = b"user.keepfs.atomic";
 
 /// The longest lease, in seconds: one year.
 const LEASE_MAX: u32 = 365 * 24 * 3600;
@@ -39,6 +41,7 @@ impl Txn<'_> {
             FENCE_XATTR => self.set_fence(ino, value.unwrap_or(b"")),
             SQUASH_XATTR => self.set_squash(ino, value.unwrap_or(b"0")),
             QUOTA_XATTR if self.tree.level >= DIRECTORY_QUOTA_LEVEL => self.set_quota(ino, value),
+            ATOMIC_XATTR if self.tree.level >= WRITERS_LEVEL => self.set_atomic(ino, value),
             SLOTS_XATTR => self.set_slots(ino, value.unwrap_or(b"1")),
             BIND_XATTR => self.set_ephemeral_options(ino, |terms| {
                 terms.bound = match value.unwrap_or(b"host") {

@@ -135,6 +135,7 @@ impl Txn<'_> {
 
         for ino in inodes {
             if self.tree.session_may_read(session, ino)
+                && !self.tree.is_kept_by_holds(ino)
                 && let Some(orphan) = self.tree.orphans.get_mut(ino)
                 && self.tree.open_orphans.insert((session, ino), ()).is_none()
             {

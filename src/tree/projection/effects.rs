@@ -6,17 +6,20 @@ use crate::tree::inode::Inode;
 use crate::tree::locks::EarlierQueues;
 use crate::tree::ops::orphan::Orphan;
 use crate::tree::tracked::Earlier;
+use crate::tree::writers::Writers;
 use crate::tree::znodes::Znode;
 use crate::tree::znodes::projection::{Addressed, Recipients, SentAbsences};
 use crate::tree::{Change, Ino, Tree};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 pub(super) struct Effects {
     pub inodes: Earlier<Inode>,
     pub orphans: Earlier<Orphan>,
     pub znodes: Earlier<Znode>,
     pub queues: EarlierQueues,
-    /// The keys of the four maps above.
+    pub writers: Earlier<Arc<Writers>>,
+    /// The keys of the five maps above.
     pub touched: BTreeMap<Ino, Touched>,
     /// The path of each directory in which a name has changed.
     directories: BTreeMap<Ino, Option<Path>>,
@@ -26,7 +29,7 @@ pub(super) struct Effects {
 pub(super) struct Touched {
     /// Its paths now. A freed inode has none.
     pub paths: Vec<Path>,
-    /// Its path before, if it was an orphan and is now freed.
+    /// Its path before, if it was an orphan and is now freed or named.
     pub last_path: Option<Path>,
     pub is_directory: bool,
     /// Whether the hosts for which it is an ancestor see a difference.
@@ -69,12 +72,14 @@ impl Effects {
             orphans: tree.orphans.take_watched(),
             znodes: tree.znodes.nodes.take_watched(),
             queues: tree.locks.take_watched(),
+            writers: tree.writers.files.take_watched(),
             touched: BTreeMap::new(),
             directories: BTreeMap::new(),
             znode_updates: tree.take_znode_updates(sent)?,
         };
 
         let keys = effects.inodes.keys().chain(effects.orphans.keys()).chain(effects.znodes.keys());
+        let keys = keys.chain(effects.writers.keys());
         for ino in BTreeSet::from_iter(keys.copied().chain(effects.queues.inodes())) {
             effects.touched.insert(ino, effects.describe(tree, ino));
         }
@@ -91,8 +96,11 @@ impl Effects {
         let before = self.inodes.get(&ino).map_or(now, Option::as_ref);
         let is_directory = now.or(before).is_some_and(Inode::is_directory);
 
-        let freed = self.orphans.get(&ino).and_then(Option::as_ref).filter(|_| now.is_none());
-        let last_path = freed.and_then(|orphan| orphan.path.as_deref()).map(Path::from);
+        let former = self.orphans.get(&ino).and_then(Option::as_ref);
+        let last_path = former
+            .filter(|_| !tree.orphans.contains(ino))
+            .and_then(|orphan| orphan.path.as_deref())
+            .map(Path::from);
 
         let was_znode = self.znodes.get(&ino).map(Option::is_some);
         let is_same = before.zip(now).is_some_and(|(old, new)| are_equal_ancestors(old, new))

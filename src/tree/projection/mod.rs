@@ -106,6 +106,7 @@ impl Tree {
 
         self.inodes.set_watched(is_watched);
         self.orphans.set_watched(is_watched);
+        self.writers.files.set_watched(is_watched);
         self.locks.set_watched(is_watched);
         self.znodes.set_watched(is_watched);
     }

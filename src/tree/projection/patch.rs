@@ -200,8 +200,13 @@ impl PatchWriter<'_> {
         if effects.znodes.contains_key(&ino) {
             self.writer.put_znode(tree, ino, sight);
         }
-        if effects.orphans.get(&ino).is_some_and(Option::is_none) {
+        // An unnamed file that is unlinked becomes another kind of orphan.
+        let has_new_writers = effects.writers.contains_key(&ino);
+        if effects.orphans.get(&ino).is_some_and(|earlier| earlier.is_none() || has_new_writers) {
             self.writer.put_orphan(tree, ino);
+        }
+        if has_new_writers {
+            self.writer.put_writers(tree, ino);
         }
     }
 
@@ -315,6 +320,10 @@ impl PatchWriter<'_> {
 
     /// Returns a change as the hosts see it. `listings` are the directories of the seen names.
     fn seen_change(&self, change: &Change, listings: &BTreeSet<Ino>) -> Option<Change> {
+        if let Some(ino) = change.noticed_file() {
+            return self.written.contains(&ino).then(|| change.clone());
+        }
+
         let is_seen = match change {
             Change::Added { .. } | Change::Removed { .. } | Change::Replaced { .. } => {
                 let NameChange { parent, name, old, new } = self.seen_name(change)?;

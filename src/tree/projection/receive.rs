@@ -152,6 +152,7 @@ impl Tree {
                     self.watermarks.pending.insert((unlinked_at, ino), ());
                 }
             }
+            Record::Writers { ino, writers } => self.put_writers(ino, writers.as_deref()),
             Record::Kept { session, inodes } => self.set_kept(session, &inodes),
             Record::Gone { ino } => self.drop_inode(ino)?,
             Record::Znodes(update) => self.apply_znode_update(update),
@@ -189,7 +190,11 @@ impl Tree {
             (None, Form::Whole) => {}
             (None, _) => return Err(damaged("a change refers to a missing inode")),
         }
+        if inode.links > 0 {
+            self.orphans.remove(ino);
+        }
         if matches!(form, Form::Whole) {
+            self.put_writers(ino, None);
             self.locks.forget(ino);
             self.apply_znode_update(ZnodeUpdate::Node(ino, None));
         }
@@ -226,6 +231,7 @@ impl Tree {
         }
 
         self.bytes -= inode.stored();
+        self.put_writers(ino, None);
         self.inodes.remove(ino);
         self.locks.forget(ino);
         self.fenced.remove(ino);

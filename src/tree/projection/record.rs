@@ -14,6 +14,7 @@ use crate::tree::locks::LockDelta;
 use crate::tree::meta::session::SessionState;
 use crate::tree::meta::tokens::{ScopeRecord, TokenRecords};
 use crate::tree::snapshot::{ClusterState, EntryRecord};
+use crate::tree::writers::Writers;
 use crate::tree::znodes::projection::{ZnodeHead, ZnodeUpdate};
 use crate::tree::{
     Change, Ino, Level, Name, Proposal, Refusal, Reply, SessionId, Stamp, Tree, Zxid,
@@ -128,12 +129,17 @@ pub(super) enum Record {
     },
     Znodes(ZnodeUpdate),
     Change(Change),
+    /// From level 6 on.
+    Writers {
+        ino: Ino,
+        writers: Option<Arc<Writers>>,
+    },
 }
 
 /// How the inode of a record relates to the one that the host may have.
 #[derive(Encode, Decode)]
 pub(super) enum Form {
-    /// It has no locks and no znode, but those that follow.
+    /// It has no locks, writers or znode, but those that follow.
     Whole,
     Changed,
     /// Like `Changed`, but its content is the former with these edits.

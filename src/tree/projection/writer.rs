@@ -10,7 +10,8 @@ use crate::tree::tracked::BeforeImage;
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::znodes::projection::ZnodeUpdate;
 use crate::tree::{
-    Content, Ino, Name, NameKey, Reach, Role, SQUASH_XATTR, SessionId, Subtrees, Time, Tree,
+    ATOMIC_XATTR, Content, Ino, Name, NameKey, Reach, Role, SQUASH_XATTR, SessionId, Subtrees,
+    Time, Tree,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,6 +63,9 @@ impl Sight {
     }
 }
 
+/// The settings that hold in all directories below.
+const INHERITED_XATTRS: [&[u8]; 2] = [SQUASH_XATTR, ATOMIC_XATTR];
+
 /// Returns a directory without anything that its other entries would change.
 fn as_ancestor(inode: &Inode) -> Inode {
     let DirectoryState { parent, .. } = inode.directory().expect("an ancestor").state;
@@ -72,10 +76,10 @@ fn as_ancestor(inode: &Inode) -> Inode {
     let mut shown = Inode::new(body, mode, inode.uid, inode.gid, 0, Time::of(0));
     shown.links = inode.links.min(1);
 
-    // It restricts the host's root in all directories below.
-    let squash = inode.ext.as_ref().and_then(|ext| ext.xattrs.get_key_value(SQUASH_XATTR));
-    if let Some((name, value)) = squash {
-        shown.update_ext(|ext| ext.xattrs.insert(name.clone(), value.clone()));
+    for name in INHERITED_XATTRS {
+        if let Some(value) = inode.ext.as_ref().and_then(|ext| ext.xattrs.get(name)) {
+            shown.update_ext(|ext| ext.xattrs.insert(name.into(), value.clone()));
+        }
     }
     shown
 }
@@ -86,9 +90,10 @@ pub(super) fn are_equal_ancestors(earlier: &Inode, later: &Inode) -> bool {
         let parent = inode.directory().map(|directory| directory.state.parent);
         (parent, inode.mode() & READ_AND_SEARCH, inode.uid, inode.gid, inode.links.min(1))
     };
-    let squash = |inode: &Inode| inode.ext.as_ref()?.xattrs.get(SQUASH_XATTR).cloned();
+    let settings =
+        |inode: &Inode| INHERITED_XATTRS.map(|name| inode.ext.as_ref()?.xattrs.get(name).cloned());
 
-    summary(earlier) == summary(later) && squash(earlier) == squash(later)
+    summary(earlier) == summary(later) && settings(earlier) == settings(later)
 }
 
 impl RecordWriter {
@@ -121,6 +126,13 @@ impl RecordWriter {
             self.put_znode(tree, ino, sight);
         }
         self.put_orphan(tree, ino);
+        if tree.writers.files.contains(ino) {
+            self.put_writers(tree, ino);
+        }
+    }
+
+    pub fn put_writers(&mut self, tree: &Tree, ino: Ino) {
+        self.put(Record::Writers { ino, writers: tree.writers.files.get(ino).cloned() });
     }
 
     pub fn put_inode(&mut self, ino: Ino, inode: &Inode, sight: Sight, form: Form) {

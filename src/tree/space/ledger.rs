@@ -97,7 +97,8 @@ impl Tree {
         let entries = inode.directory().into_iter().flat_map(|it| it.entries.after(0));
         let names: u64 = entries.map(|(_, entry)| entry.name.as_bytes().len() as u64).sum();
 
-        SubtreeUsage::new(1, inode.stored() + names + self.znodes.stored_by(ino))
+        let beside = self.znodes.stored_by(ino) + self.writers.reserved_in(ino);
+        SubtreeUsage::new(1, inode.stored() + names + beside)
     }
 
     fn sum_of_charges(&self, inodes: &BTreeSet<Ino>) -> SubtreeUsage {
@@ -210,6 +211,11 @@ impl Txn<'_> {
     pub fn release_name(&mut self, ino: Ino) {
         self.drop_link(ino);
         self.settle_quotas(ino);
+    }
+
+    /// Removes the list of quotas from an orphan that is about to get a name.
+    pub fn forget_charges(&mut self, ino: Ino) {
+        self.update_inode(ino, |inode| inode.update_ext(|rare| rare.xattrs.remove(CHARGED_XATTR)));
     }
 
     /// Updates the quotas of an inode that has lost a name.

@@ -215,6 +215,7 @@ pub enum Change {
         level: Level,
     },
     /// An operator forcibly released the locks that `owner` in `session` held on a file.
+    /// With [`SessionId::NONE`], it concerns no lock, and subscribers can ignore it.
     Broken {
         session: SessionId,
         ino: Ino,
@@ -324,6 +325,7 @@ impl Op<'_> {
             | Op::Graft(_)
             | Op::Erase(_)
             | Op::Replace(_)
+            | Op::Publication(_)
             | Op::ConditionalBreak(_) => true,
             Op::Attributed(payload) => payload.bypasses_own_kernel(),
             Op::OpenSession { .. }
@@ -372,6 +374,7 @@ impl Op<'_> {
             | Op::DropSetId { .. }
             | Op::LeaveQueue { .. }
             | Op::EndEntry { .. }
+            | Op::Writer(_)
             | Op::Authored(_) => false,
         }
     }

@@ -223,6 +223,11 @@ impl AclList {
         !self.0.iter().all(AclEntry::is_world)
     }
 
+    /// Returns whether it permits nothing to anyone, like that of a mount's file with mode 0600.
+    pub fn is_private(&self) -> bool {
+        self.0.iter().all(|entry| entry.permissions == Permissions::NONE)
+    }
+
     fn world_permissions(&self) -> Permissions {
         let entries = self.0.iter().filter(|entry| entry.is_world());
         entries.fold(Permissions::NONE, |all, entry| all | entry.permissions)

@@ -7,7 +7,7 @@ use super::update::NewZnode;
 use crate::limits::NAME_BYTES_MAX;
 use crate::tree::inode::Body;
 use crate::tree::inode::directory::Directory;
-use crate::tree::level::WITHDRAWAL_LEVEL;
+use crate::tree::level::{WITHDRAWAL_LEVEL, WRITERS_LEVEL};
 use crate::tree::txn::Txn;
 use crate::tree::{Ino, Name, OBSERVER_PREFIX, ReplicaId, Role, SessionId, check_address};
 use std::sync::Arc;
@@ -33,6 +33,9 @@ impl Txn<'_> {
         let root = self.find_or_create_root()?;
         let built_in = |acl| Znode { origin: Origin::BuiltIn, acl, ..Znode::default() };
         self.tree.znodes.root = Some(root);
+        if self.tree.level >= WRITERS_LEVEL {
+            self.store_atomic(root, Some(b"1"));
+        }
         self.tree.put_znode(root, built_in(AclList::world(Permissions::ALL)));
         let system = self.create_empty_znode(root, "zookeeper", Permissions::ALL);
         let system = self.promote_znode(system);

@@ -40,6 +40,9 @@ impl ZnodeImport {
         }
         let mut import = ZnodeImport(tree);
         import.txn(SessionId::NONE).enable_znodes().expect("a new tree has no /zk");
+
+        let root = import.0.znodes.root.expect("it was just enabled");
+        import.txn(SessionId::NONE).store_atomic(root, Some(b"1"));
         import
     }
 

@@ -83,7 +83,17 @@ impl Txn<'_> {
 
     /// Checks that `parent` may get an empty entry.
     pub fn check_new_znode(&mut self, parent: Ino, name: &[u8]) -> Result<(), Refusal> {
-        let added = self.tree.znodes().share_of(parent, name, 0);
+        self.check_new_znode_of(parent, name, 0)
+    }
+
+    /// Checks that `parent` may get a file of this length.
+    pub fn check_new_znode_of(
+        &mut self,
+        parent: Ino,
+        name: &[u8],
+        length: u64,
+    ) -> Result<(), Refusal> {
+        let added = self.tree.znodes().share_of(parent, name, length);
         added.map_or(Ok(()), |added| self.check_hard_quotas(added, None))
     }
 

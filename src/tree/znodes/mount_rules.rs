@@ -45,6 +45,8 @@ impl Txn<'_> {
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
+            | Op::Writer(_)
+            | Op::Publication(_)
             | Op::Graft(_) => Ok(()),
             Op::Write(_)
             | Op::Store(_)
@@ -133,6 +135,15 @@ impl Txn<'_> {
                 moved.znode.origin == Origin::Mount
                     && [0, target.inode.uid].contains(&moved.inode.uid)
             })
+    }
+
+    /// Like [`Txn::may_take_over`], for an unnamed file that is to replace `old`.
+    pub fn check_successor(&self, old: Ino, new: Ino) -> Result<(), Refusal> {
+        let owner = self.inode(new)?.uid;
+        let protected = self.main_znode(old).filter(|it| it.is_protected());
+
+        let is_trusted = protected.is_none_or(|it| [0, it.inode.uid].contains(&owner));
+        if is_trusted { Ok(()) } else { Err(Refusal::NotPermitted) }
     }
 
     /// Checks that a rename deletes one znode and creates or sets one. On EXDEV, `mv` copies.

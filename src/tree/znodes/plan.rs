@@ -181,7 +181,9 @@ impl<'a> Plan<'a> {
         let mut parent = self.find_allowed(parent_path, Permissions::CREATE)?;
         let path = mode.final_path(path, parent.children_created);
         require(path::is_valid_path(&path), ZnodeError::BadArguments)?;
-        require(self.find(&path).is_none(), ZnodeError::NodeExists)?;
+        let name = path::split(&path).map_or("", |(_, name)| name).as_bytes();
+        let reserved = parent.ino.and_then(|ino| self.txn.tree.reserved_for(ino, name));
+        require(self.find(&path).is_none() && reserved.is_none(), ZnodeError::NodeExists)?;
         require(parent.owner.is_none(), ZnodeError::NoChildrenForEphemerals)?;
         self.check_quotas(&path, SubtreeUsage::of_znode(data_bytes))?;
 

@@ -10,11 +10,12 @@ use super::path::{self, DATA_NAME};
 use super::request::Namespace;
 use super::table::{Origin, Znode};
 use super::view::{Location, ZnodeView, Znodes};
+use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::tree::inode::Inode;
 use crate::tree::space::SubtreeUsage;
 use crate::tree::txn::Txn;
 use crate::tree::types::cookie_key::Cookie;
-use crate::tree::{Change, Ino};
+use crate::tree::{Change, Ino, WRITERS_LEVEL};
 
 /// The valid path by which a client has named a znode. It saves the event a walk up to the root.
 #[derive(Clone, Copy)]
@@ -110,8 +111,30 @@ impl Txn<'_> {
     pub fn track_chmod(&mut self, ino: Ino, old_mode: u32) {
         let Some(view) = self.tree.znodes().of(ino) else { return };
         let keeps_acl = view.parent().is_none() || view.znode.alias().is_some();
-        if !keeps_acl && (old_mode ^ view.inode.mode()) & 0o006 != 0 {
-            self.replace_acl(ino, view.acl().after_chmod(old_mode, view.inode.mode()));
+        if keeps_acl || (old_mode ^ view.inode.mode()) & 0o006 == 0 {
+            return;
+        }
+
+        let was_private = view.znode.aversion == 0 && view.is_private();
+        self.replace_acl(ino, view.acl().after_chmod(old_mode, view.inode.mode()));
+        if was_private && self.tree.level >= WRITERS_LEVEL {
+            self.announce_readable(ino);
+        }
+    }
+
+    /// Repeats the creation events of a subtree that no client could read so far. Tools that copy
+    /// create a private file or directory, and set its mode last.
+    fn announce_readable(&mut self, top: Ino) {
+        let mut found = vec![top];
+        let mut next = 0;
+
+        while let Some(view) = found.get(next).and_then(|ino| self.tree.znodes().of(*ino)) {
+            next += 1;
+            if !view.is_private() {
+                let room = WORK_IN_ONE_ENTRY_MAX - found.len();
+                found.extend(view.child_entries().take(room).map(|(_, child)| child.ino));
+                self.notify(ZnodeChange::Created, view.ino, None, None);
+            }
         }
     }
 

@@ -8,6 +8,9 @@ use super::table::{Absence, ClientSession, Origin, Znode};
 use crate::tree::inode::{Body, Inode};
 use crate::tree::{Content, Ino, ReplicaId, Role, SessionId, SessionView, Stamp, Tree, Zxid};
 
+/// The most znodes that are examined before a move.
+const MOVED_ZNODES_MAX: usize = 10_000;
+
 /// The tree as ZooKeeper clients see it.
 #[derive(Clone, Copy)]
 pub(crate) struct Znodes<'t>(pub(super) &'t Tree);
@@ -206,6 +209,38 @@ impl<'t> ZnodeView<'t> {
     /// Returns whether a client has created it, and its ACL keeps others from reading or writing.
     pub fn is_protected(self) -> bool {
         self.znode.origin == Origin::Client && self.acl().mode(false) & 0o006 != 0o006
+    }
+
+    /// Returns whether a mount has created it, and no client has any access.
+    pub(super) fn is_private(self) -> bool {
+        self.znode.origin == Origin::Mount && self.effective_acl().is_private()
+    }
+
+    /// Returns whether a client has decided its ACL.
+    pub fn has_acl_of_client(self) -> bool {
+        self.znode.origin != Origin::Mount || self.acl().names_identities()
+    }
+
+    /// Returns whether a move would change a counter, an ACL or a lifetime in its subtree. A move
+    /// creates the znodes anew, with what their modes say. A very large subtree is assumed to.
+    pub fn loses_by_move(self) -> bool {
+        // A built-in znode cannot be moved at all.
+        let mut pending = Vec::from_iter((self.znode.origin != Origin::BuiltIn).then_some(self));
+        for _ in 0..MOVED_ZNODES_MAX {
+            let Some(view) = pending.pop() else { return false };
+            let is_in_subtree = view.ino != self.ino || view.child_count() > 0;
+
+            if view.acl().names_identities()
+                || view.znode.lifetime() != Lifetime::Persistent
+                || view.znode.children_created as usize != view.child_count()
+                || is_in_subtree && (view.has_acl_of_client() || view.owner() != SessionId::NONE)
+                || view.child_count() > MOVED_ZNODES_MAX
+            {
+                return true;
+            }
+            pending.extend(view.child_entries().map(|(_, child)| child));
+        }
+        true
     }
 
     /// Returns whether the caller has at least one of the `wanted` permissions.

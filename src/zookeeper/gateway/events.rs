@@ -176,7 +176,13 @@ impl Gateway {
         }
 
         let target = Target { namespace, path: self.shared.paths.spell(path) };
-        for id in self.shared.watches.fire(target, change) {
+        // The tree repeats the creation of a private znode when a `chmod` opens it.
+        let is_private = acl.is_private() && !self.shared.settings.open_exists;
+        let is_superuser =
+            |id| self.connections.get(id).is_some_and(|it| it.login.credentials().is_superuser);
+        let keeps_watch = |id| is_private && !is_superuser(id);
+
+        for id in self.shared.watches.fire(target, change, keeps_watch) {
             self.connections.edit(id, |connection| {
                 let may_read = self.shared.settings.open_exists
                     || acl.allows(connection.login.credentials(), Permissions::READ);

@@ -112,9 +112,15 @@ impl Watches {
     }
 
     /// Removes the one-time watches that a change fires. Returns each connection to notify once.
-    pub fn fire(&mut self, target: Target<'_>, change: ZnodeChange) -> Vec<ConnectionId> {
+    /// The connections for which `keeps` holds keep theirs.
+    pub fn fire(
+        &mut self,
+        target: Target<'_>,
+        change: ZnodeChange,
+        keeps: impl Fn(ConnectionId) -> bool,
+    ) -> Vec<ConnectionId> {
         let table = self.0.get_mut(&target.namespace);
-        table.map_or_else(Vec::new, |table| table.fire(target.path, change))
+        table.map_or_else(Vec::new, |table| table.fire(target.path, change, keeps))
     }
 }
 
@@ -194,7 +200,12 @@ impl Table {
         }
     }
 
-    fn fire(&mut self, path: &str, change: ZnodeChange) -> Vec<ConnectionId> {
+    fn fire(
+        &mut self,
+        path: &str,
+        change: ZnodeChange,
+        keeps: impl Fn(ConnectionId) -> bool,
+    ) -> Vec<ConnectionId> {
         let one_time = match change {
             ZnodeChange::Created | ZnodeChange::DataChanged => WatchKinds::DATA,
             ZnodeChange::ChildrenChanged => WatchKinds::CHILDREN,
@@ -205,7 +216,11 @@ impl Table {
             fired.extend(watchers.with(one_time.with(WatchKinds::PERSISTENT)));
         }
         // Removing from the end moves the fewest watchers.
-        fired.iter().rev().for_each(|id| self.remove(*id, path, one_time));
+        fired
+            .iter()
+            .rev()
+            .filter(|id| !keeps(**id))
+            .for_each(|id| self.remove(*id, path, one_time));
         if change != ZnodeChange::ChildrenChanged {
             let lengths = self.recursive_lengths.range(..=path.len()).map(|(length, _)| *length);
             let ends_name =
@@ -257,7 +272,7 @@ mod tests {
         watches.remove_connection(ConnectionId(0));
         assert_eq!([2, 1].map(|host| fill(&mut watches, host)), [0, 1]);
 
-        watches.fire(target, ZnodeChange::Deleted);
+        watches.fire(target, ZnodeChange::Deleted, |_| false);
         assert!(watches.0[&Namespace::Main].bytes_by_host.is_empty());
     }
 }

@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 
 pub const REGISTERS: &str = "run/registers";
+pub const ATOMIC: &str = "run/atomic";
 pub const APPENDS: &str = "run/appends";
 pub const PROBED: &str = "run/probed";
 const BULK: &str = "run/bulk";
@@ -14,8 +15,12 @@ const BULK_BYTES: usize = 512 << 10;
 /// Appends move on to a new file this often, so that none reaches `max_file_size`.
 const APPEND_FILE_SECONDS: u64 = 60;
 
+fn directory_of(register: Register) -> &'static str {
+    if register == Register::Draft { ATOMIC } else { REGISTERS }
+}
+
 pub fn register_path(register: Register) -> String {
-    format!("{REGISTERS}/{register:?}")
+    format!("{}/{register:?}", directory_of(register))
 }
 
 pub fn use_register(client: &Client) {
@@ -39,6 +44,13 @@ fn write_register(client: &Client, register: Register) -> bool {
             write_number(&File::create_new(&draft)?, value)?;
             fs::rename(&draft, &path)
         }
+        Register::Draft => {
+            let mut file = File::options().write(true).truncate(true).open(&path)?;
+            for half in Content::encode(value).chunks(Content::BYTES.div_ceil(2)) {
+                file.write_all(half)?;
+            }
+            Ok(nix::unistd::close(file)?)
+        }
     })
 }
 
@@ -46,7 +58,7 @@ fn write_register(client: &Client, register: Register) -> bool {
 /// barrier and the read even if the host is restarted in between.
 pub fn read_register(client: &Client, register: Register, after_fsync: bool) -> bool {
     client.call(Read { register, after_fsync, content: Content::Empty }, |read| {
-        let directory = File::open(client.path(REGISTERS))?;
+        let directory = File::open(client.path(directory_of(register)))?;
         if after_fsync {
             directory.sync_all()?;
         }

@@ -31,6 +31,7 @@ pub fn setup_script(program: &Path) -> String {
     let numbers = numbers.chain([files::PROBED, locks::TRESPASSED].map(str::to_owned));
     let directories = [
         files::REGISTERS,
+        files::ATOMIC,
         files::APPENDS,
         locks::TICKETS,
         locks::FENCED,
@@ -43,11 +44,13 @@ pub fn setup_script(program: &Path) -> String {
          mkdir -p {directories} {nodes}
          for file in {numbers}; do printf '{zero}' > $file; done
          setfattr -n user.keepfs.fence -v /{tickets} {fenced}
+         {program} role $a/{atomic} --atomic
          {program} role $a/{queue} queue",
         directories = directories.join(" "),
         nodes = Vec::from_iter(Host::all().map(backups::node_path)).join(" "),
         numbers = Vec::from_iter(numbers).join(" "),
         zero = String::from_utf8_lossy(&Content::encode(0)),
+        atomic = files::ATOMIC,
         tickets = locks::TICKETS,
         fenced = locks::FENCED,
         program = quoted(program),

@@ -160,9 +160,11 @@ fn the_tour_of_the_readme_works_as_written() {
 
     assert_eq!(playground.output().contains("This is a quick build."), cfg!(debug_assertions));
 
-    let output = playground.sh(&format!("cd $k\n{tour}"));
+    let bin = quoted(Path::new(KEEPFS).parent().unwrap());
+    let output = playground.sh(&format!("PATH={bin}:$PATH; cd $k\n{tour}"));
     let files = shell::sh("find /usr/share/doc | wc -l");
-    assert!(output.starts_with("v1\nbusy\n") && output.contains("/lock/deploy"), "{output}");
+    assert!(output.starts_with("v1\n") && output.contains("0 removed\nbusy\n"), "{output}");
+    assert!(output.contains("/lock/deploy"), "{output}");
     assert!(output.contains(&format!("\n{files}\nv2\n")), "{output}");
 }
 

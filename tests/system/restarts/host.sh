@@ -81,6 +81,16 @@ crash_at() {
     wait "${pid[h]}" 2>/dev/null || :
 }
 restart() { stop; start "$@"; }
+# Restarts `o` with a ZooKeeper listener on the usual port.
+serve_zookeeper() {
+    kill "${pid[o]}"
+    wait "${pid[o]}"
+    launch o --zookeeper 127.0.0.1:2181
+    soon is_ready o
+    soon test -d h/zk -a -d o/zk
+}
+# Prints the attribute user.keepfs.$1 of file $2.
+attribute() { getfattr --absolute-names --only-values -n "user.keepfs.$1" "$2"; }
 # Sends signal $1 to the daemons of all other hosts.
 signal_others() { kill "-$1" "${pid[o]}" ${pid[p]-}; }
 in_state() { grep -qE "^State:\s[$1]" "/proc/$2/status"; }

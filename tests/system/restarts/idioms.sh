@@ -1,20 +1,6 @@
 # Runs the table of idioms.py through each of $FAULTS. An observer gets the scope /own.
-mkdir o/own
-if [ "$kind" = observer ]; then
-    keepfs stop h >/dev/null
-    wait "${pid[h]}"
-    rm -r h.data
-    token=$(keepfs token --role mount --at o.data --read /own --write /own)
-else
-    stop
-fi
-is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && touch -a "$1/own"; }
-
-# The packet filter knows the daemon of `h` by its group.
-printf '#!/bin/sh\nexec setpriv --regid 7001 --keep-groups keepfs "$@" --lost-lock stop\n' >bin/marked
-chmod +x bin/marked
-start_marked() { RELEASE=marked start; }
-nft 'add table inet cut; add chain inet cut out { type filter hook output priority 0; }'
+scope=/own flags='--lost-lock stop'
+. "$here/scoped.sh"
 
 method=freezer
 if [[ $FAULTS == no_freezer* ]]; then
@@ -35,10 +21,9 @@ fault_outage() {
     signal_others CONT
 }
 fault_cut() {
-    nft add rule inet cut out meta skgid 7001 drop
-    soon sh -c "jq -e 'all(.host != \"h\")' o/.keepfs/sessions.json"
+    cut_for_long
     sleep 3
-    nft flush chain inet cut out
+    heal
     soon grep 'was killed' h.log
 }
 

@@ -1,6 +1,7 @@
 //! Tests of restarts and outages. Each scenario is a script beside this file, which `host.sh` runs.
 
 mod lock_faults;
+mod whole_files;
 
 use crate::support::cluster::quoted;
 use crate::support::{

@@ -4,9 +4,11 @@
 //! snapshot and queues the differences. Events for the same path are merged while they wait, so
 //! intermediate states may be skipped but the final state is always reported.
 
+mod contents;
 mod pacing;
 mod snapshot;
 
+use super::unfinished::{OPEN_FILE_DELAY, Unfinished};
 use crate::cli::at;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, UNAVAILABLE};
 use crate::cli::print_error;
@@ -15,10 +17,12 @@ use crate::cli::target::watch::{Rescan, Resolution, WatchSource};
 use crate::daemon::signals;
 use crate::error::Error;
 use crate::util::{escape, units};
+use contents::{Reported, SAVE_TIME};
 use pacing::{QuietPeriod, Retries, Retry};
 use snapshot::{ChangeKind, WatchSnapshot};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -36,7 +40,7 @@ The command's environment contains:
 
 The command runs for one change at a time. Changes to a path while it runs are merged into one
 event, so it may miss intermediate states but never the final one. This also holds across restarts
-of the daemon.
+of the daemon. A file is reported when its writer closes it, or after 5 seconds if it stays open.
 
 Watching a directory includes its entries; --recursive includes all levels. A rename is reported as
 a removal and a creation. Symbolic links are followed on the way to PATH but not below it. If such a
@@ -46,7 +50,7 @@ Exit codes: 3 the cluster refuses this host permanently (revoked token, recovere
 mount or no permission; 126 the command cannot be executed; 127 the command was not found.
 
 Examples:
-  keepfs watch /keep/config/app.conf -- systemctl reload app
+  keepfs watch --if-changed /keep/config/app.conf -- systemctl reload app
   keepfs watch --quiet-period 1s --retry 10s /keep/config/nginx -- nginx -s reload
   keepfs watch --together --initial /keep/services/web -- ./balance /keep/services/web
   keepfs watch --recursive --json /keep/config | jq -r .path")]
@@ -60,6 +64,10 @@ pub struct Args {
     /// First report the existing entries, as `present`.
     #[arg(short, long)]
     initial: bool,
+    /// Ignore changes that leave the contents equal, and the temporary files of editors. A removal
+    /// is then reported after a second.
+    #[arg(long)]
+    if_changed: bool,
     /// Run the command once for all changes since its last start, with KEEPFS_PATH set to PATH.
     #[arg(short, long, visible_alias = "batch", requires = "argv")]
     together: bool,
@@ -106,16 +114,17 @@ fn watch(mut args: Args) -> Result<u8, Error> {
     let mut watch = Watch::start(args.recursive, &mut *source)?;
     match args.initial {
         true => watch.pending.iter_mut().for_each(|(_, what)| *what = ChangeKind::Present),
-        false => watch.pending.clear(),
+        false => _ = watch.take(0..watch.pending.len(), args, &*source),
     }
 
     let mut quiet = QuietPeriod::new(args.quiet_period.unwrap_or_default(), args.max_wait);
     loop {
         let held_until = quiet.holds_until(Instant::now());
-        if held_until.is_none()
-            && let Err(code) = watch.dispatch(args)
-        {
-            return Ok(code);
+        if held_until.is_none() {
+            let events = watch.take_finished(args, &mut *source)?;
+            if let Err(code) = watch.dispatch(args, events) {
+                return Ok(code);
+            }
         }
 
         for notification in source.wait(held_until.or_else(|| watch.next_dispatch())) {
@@ -126,6 +135,8 @@ fn watch(mut args: Args) -> Result<u8, Error> {
     }
 }
 
+type Events = Vec<(PathBuf, ChangeKind)>;
+
 /// The last known state of the watched path, and the events not yet reported.
 struct Watch {
     /// The target of the watched path when it was last resolved, or `None` if it did not exist.
@@ -133,8 +144,12 @@ struct Watch {
     snapshot: WatchSnapshot,
     /// Unreported events, oldest first, at most one per path. Paths are relative to the watched
     /// path.
-    pending: Vec<(PathBuf, ChangeKind)>,
+    pending: Events,
     retries: Retries,
+    unfinished: Unfinished,
+    /// Whether the pending events wait for their writers.
+    is_held_back: bool,
+    reported: Reported,
 }
 
 impl Watch {
@@ -149,6 +164,9 @@ impl Watch {
                 snapshot: WatchSnapshot::new(recursive),
                 pending: Vec::new(),
                 retries: Retries::default(),
+                unfinished: Unfinished::default(),
+                is_held_back: false,
+                reported: Reported::default(),
             };
             watch.rescan(&Rescan::All, source)?;
             if source.is_stable() {
@@ -193,21 +211,94 @@ impl Watch {
 
     /// Returns when there is something to dispatch, or `None` if that takes a change.
     fn next_dispatch(&self) -> Option<Instant> {
-        if self.pending.is_empty() { self.retries.next_due() } else { Some(Instant::now()) }
+        let next_event = match self.is_held_back {
+            true => self.unfinished.next_look(),
+            false => (!self.pending.is_empty()).then(Instant::now),
+        };
+        next_event.into_iter().chain(self.retries.next_due()).min()
     }
 
-    /// Prints all pending events, or runs the command for the next one and for one retry, so that
-    /// neither starves the other. Returns `Err` with an exit code if the watch must end.
-    fn dispatch(&mut self, args: &Args) -> Result<(), u8> {
+    /// Takes the events to report next: the first whose file is finished or, with `--together`, all
+    /// once all are.
+    fn take_finished(
+        &mut self,
+        args: &Args,
+        source: &mut dyn WatchSource,
+    ) -> Result<Events, Error> {
+        // The notifications of one change arrive one by one, so the tree may be ahead of them.
+        if let Some(range) = self.find_finished(args, source).filter(|it| !it.is_empty()) {
+            let rescan = match args.together {
+                true => Rescan::All,
+                false => Rescan::At(self.path_of(&self.pending[range.start].0)),
+            };
+            self.rescan(&rescan, source)?;
+        }
+
+        let finished = self.find_finished(args, source);
+        self.is_held_back = finished.is_none();
+        Ok(self.take(finished.unwrap_or_default(), args, source))
+    }
+
+    /// Returns the indexes of those events, or `None` if they are held back.
+    fn find_finished(&mut self, args: &Args, source: &dyn WatchSource) -> Option<Range<usize>> {
+        let mut all = 0..self.pending.len();
+        let mut is_finished = |index: usize| {
+            let (part, change) = &self.pending[index];
+            let delay = if args.if_changed && contents::is_ignored(part) {
+                return true;
+            } else if source.is_being_written(&self.path_of(part)) {
+                OPEN_FILE_DELAY
+            } else if args.if_changed && contents::may_be_transient(part, *change) {
+                SAVE_TIME
+            } else {
+                return true;
+            };
+
+            // Files that follow each other must not hold back the command for good.
+            !self.unfinished.holds_back(if args.together { Path::new("") } else { part }, delay)
+        };
+
+        match args.together || all.is_empty() {
+            true => all.clone().all(is_finished).then_some(all),
+            false => all.find(|index| is_finished(*index)).map(|index| index..index + 1),
+        }
+    }
+
+    /// Removes pending events, and returns those that `--if-changed` does not drop.
+    fn take(&mut self, range: Range<usize>, args: &Args, source: &dyn WatchSource) -> Events {
+        let mut events = Vec::from_iter(self.pending.drain(range));
+        if self.pending.is_empty() {
+            self.unfinished = Unfinished::default();
+        }
+
+        events.retain(|(part, _)| {
+            let at = self.path_of(part);
+            self.unfinished.forget(part);
+            !args.if_changed || self.reported.update(part, &at, source)
+        });
+        events
+    }
+
+    /// Returns where an entry is now. That path is empty if the watched one does not exist.
+    fn path_of(&self, part: &Path) -> PathBuf {
+        self.resolved.as_ref().map(|root| joined(root, part)).unwrap_or_default()
+    }
+
+    /// Prints the events, or runs the command for them and for one retry, so that neither starves
+    /// the other. Returns `Err` with an exit code if the watch must end.
+    fn dispatch(&mut self, args: &Args, events: Events) -> Result<(), u8> {
+        let has_events = !events.is_empty();
+        let mut events = events.into_iter();
         if args.argv.is_empty() {
-            let mut pending = self.pending.drain(..);
-            return pending.try_for_each(|(part, what)| {
+            return events.try_for_each(|(part, what)| {
                 print_event(&joined(&args.path, &part), what, args.json)
             });
         }
 
         let now = Instant::now();
-        if let Some((part, event)) = self.take_next(args.together) {
+        if has_events {
+            let own = events.find(|(part, _)| !args.together || part.as_os_str().is_empty());
+            let (part, event) = own.unwrap_or((PathBuf::new(), ChangeKind::Changed));
             let event = self.retries.supersede(&part, event);
             self.run_for(args, part, event)?;
         }
@@ -215,19 +306,6 @@ impl Watch {
             Some(Retry { part, event, .. }) => self.run_for(args, part, event),
             None => Ok(()),
         }
-    }
-
-    /// Takes the first pending event or, if `together`, all of them as one of the watched path.
-    fn take_next(&mut self, together: bool) -> Option<(PathBuf, ChangeKind)> {
-        if self.pending.is_empty() {
-            return None;
-        }
-        if !together {
-            return Some(self.pending.remove(0));
-        }
-
-        let itself = self.pending.drain(..).find(|(part, _)| part.as_os_str().is_empty());
-        Some(itself.unwrap_or((PathBuf::new(), ChangeKind::Changed)))
     }
 
     /// Runs the command for one event, and schedules a retry if it fails.
@@ -246,7 +324,7 @@ impl Watch {
         };
         match self.pending[at].1.merge(event) {
             Some(what) => self.pending[at].1 = what,
-            None => drop(self.pending.remove(at)),
+            None => self.unfinished.forget(&self.pending.remove(at).0),
         }
     }
 }

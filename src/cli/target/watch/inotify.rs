@@ -5,7 +5,7 @@
 //! only triggers a rescan, so lost or coalesced events do not affect the result.
 
 use super::{EntryState, Rescan, Resolution, WatchSource, is_gone, is_skippable};
-use crate::admin::find_mount::is_dead_mount;
+use crate::admin::find_mount::{is_dead_mount, xattr};
 use crate::cli::refused_mount;
 use crate::error::Error;
 use crate::procfs;
@@ -297,6 +297,10 @@ impl WatchSource for InotifySource {
 
     fn stat(&self, at: &Path) -> io::Result<EntryState> {
         fs::symlink_metadata(at).map(|metadata| EntryState::of(&metadata))
+    }
+
+    fn is_being_written(&self, file: &Path) -> bool {
+        xattr(file, "user.keepfs.writing").is_ok_and(|value| value == "1")
     }
 
     fn read(&self, file: &Path) -> io::Result<Vec<u8>> {

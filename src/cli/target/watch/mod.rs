@@ -83,6 +83,11 @@ pub trait WatchSource {
     /// Returns an entry's attributes, without following a symbolic link.
     fn stat(&self, at: &Path) -> io::Result<EntryState>;
 
+    /// Returns whether any host has changed the file in place, and has not closed it yet.
+    fn is_being_written(&self, _file: &Path) -> bool {
+        false
+    }
+
     fn read(&self, file: &Path) -> io::Result<Vec<u8>>;
 
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;

@@ -102,6 +102,11 @@ impl WatchSource for RemoteSource {
         })
     }
 
+    fn is_being_written(&self, file: &Path) -> bool {
+        let files = &self.remote.files;
+        files.look(file, false).is_ok_and(|it| files.cluster().tree().is_being_written(it.ino))
+    }
+
     fn read(&self, file: &Path) -> io::Result<Vec<u8>> {
         self.remote.files.read(file)
     }

@@ -66,7 +66,7 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         Kind::OwnMountLost | Kind::MountLost | Kind::Offline => "mount",
         Kind::DiskFilling => "disk",
         Kind::ObserverMissing => "observer",
-        Kind::Job | Kind::LockHolder | Kind::UnsafeLock => "job",
+        Kind::Job | Kind::LockHolder | Kind::UnsafeLock | Kind::UnsavedFile => "job",
         Kind::Clock => "clock",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "limit",
         Kind::Backup => "backup",

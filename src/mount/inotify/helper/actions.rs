@@ -46,7 +46,8 @@ pub enum Action {
         to: Path,
         exchange: bool,
     },
-    /// Opens the file for writing and sets its mtime, if the name refers to inode `ino`.
+    /// Opens the file for writing and sets its mtime, if the name refers to inode `ino`. Only
+    /// daemons up to 0.1.5 ask for it, which start this helper once their binary is replaced.
     Write {
         at: Path,
         ino: u64,

@@ -182,7 +182,7 @@ impl Inotify {
             Event::Moved { from, to, exchanged, .. } => {
                 Action::Move { from: path(from)?, to: path(to)?, exchange: *exchanged }
             }
-            Event::Written { at, ino, .. } => Action::Write { at: path(at)?, ino: ino.0 },
+            Event::Written { at, .. } => Action::Modify { at: path(at)? },
             Event::Closed { at, ino } => Action::Close { at: path(at)?, ino: ino.0 },
             Event::Touched { at, .. } => Action::Touch { at: path(at)? },
         };

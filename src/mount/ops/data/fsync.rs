@@ -5,12 +5,33 @@
 //! applies a deferred truncation.
 
 use crate::mount::kernel::errno;
+use crate::mount::ops::atomic::Occasion;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use fuser::ReplyEmpty;
 use std::sync::Arc;
 
 impl Mount {
+    /// Handles the FSYNC of a file, which publishes the draft of its handle or its process.
+    pub(in crate::mount) fn fsync_file(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        fh: u64,
+        reply: ReplyEmpty,
+    ) {
+        self.core.versions.refresh(ino, fh, caller.pid);
+
+        let sync = move |mount: &Arc<Mount>, published| match published {
+            Ok(()) => mount.fsync(caller, ino, reply),
+            Err(errno) => reply.error(errno),
+        };
+        match self.core.drafts.get(ino, fh) {
+            Some(draft) => self.publish_draft(caller, &draft, Occasion::Signal, sync),
+            None => self.after_own_drafts(caller, Some(ino), Occasion::Signal, sync),
+        }
+    }
+
     #[doc(hidden)]
     pub fn fsync(self: &Arc<Self>, caller: Caller, ino: Ino, reply: ReplyEmpty) {
         if let Some(spooled) = self.core.view.spooled.get(ino) {

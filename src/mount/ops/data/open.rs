@@ -9,11 +9,13 @@ use crate::mount::history::{REQUEST_FILE, is_history_inode};
 use crate::mount::kernel::errno;
 use crate::mount::kernel::queue_lookups::OpenAction;
 use crate::mount::locks::dotlocks;
+use crate::mount::ops::atomic::Unlock;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::acting_process::acting_process;
 use crate::tree::{Attributes, Ino, Kind, LockOwner, NOBODY, SessionId, Tree};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 impl Mount {
     /// Handles an OPEN from any process but the inotify helper.
@@ -158,7 +160,14 @@ impl Mount {
         reply: ReplyOpen,
     ) {
         let (ino, mut fopen) = (file.ino, self.core.fopen_flags(file.ino, flags));
-        if flags & libc::O_ACCMODE == libc::O_RDONLY && self.is_hot_file(file) {
+        let is_reader = flags & libc::O_ACCMODE == libc::O_RDONLY;
+        let is_atomic_reader = is_reader && self.core.is_atomic_file(ino);
+        if is_atomic_reader && self.is_unreadable_yet(caller, ino) {
+            return reply.error(Errno::ENOENT);
+        }
+
+        let keeps_version = is_atomic_reader && !self.core.cache.mapped.is_mapped(ino);
+        if keeps_version || is_reader && self.is_hot_file(file) {
             fopen |= FopenFlags::FOPEN_DIRECT_IO;
         }
         let mut handle = Handle::new(ino, flags, self.core.cluster.session(), HandleKind::File);
@@ -169,6 +178,11 @@ impl Mount {
             handle.command = self.core.commands.begin_open(caller.pid);
         }
         handle.takeover = takeover.into();
+        if is_atomic_reader {
+            let own = self.core.drafts.seen_by(caller.pid, ino, None);
+            handle.reads_draft_of = own.map(|draft| draft.handle.fh);
+            self.core.deferred_unlinks.note_read(caller.pid, ino);
+        }
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
         // Not recorded in the handle, which would then get the end-of-file rule of hot files.
         if self.core.reads_uncached(ino) {
@@ -183,6 +197,10 @@ impl Mount {
             Some(attributes) => {
                 if is_file {
                     self.expect_truncation(&handle);
+                }
+                if keeps_version {
+                    self.core.versions.open(ino, handle.fh, caller.pid);
+                    self.core.invalidate_attributes(ino);
                 }
                 OpenReply::Open(reply).opened(
                     FileHandle(handle.fh),
@@ -229,7 +247,31 @@ impl Mount {
     #[doc(hidden)]
     pub fn flush(self: &Arc<Self>, caller: Caller, fh: u64, owner: LockOwner, reply: ReplyEmpty) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
-        let (ino, session) = (handle.ino, self.core.last_session());
+        let ino = handle.ino;
+        if let Some(draft) = self.core.drafts.get(ino, fh) {
+            return self.flush_draft(caller, draft, move |mount, result| {
+                mount.locks.unlock_at_flush(caller, ino, owner, move || reply_empty(reply, result));
+            });
+        }
+        if !self.locks.is_locked(ino) {
+            return self.flush_handle(caller, handle, owner, reply);
+        }
+
+        let unlock = Unlock { ino, owner: Some(owner), opener: 0 };
+        self.before_unlock(caller, &unlock, move |it| {
+            it.flush_handle(caller, handle, owner, reply)
+        });
+    }
+
+    fn flush_handle(
+        self: &Arc<Self>,
+        caller: Caller,
+        handle: Arc<Handle>,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        let ino = handle.ino;
+        let session = self.core.last_session();
         let mount = Arc::clone(self);
         match &handle.kind {
             HandleKind::Stream(stream) if handle.is_lost(session) => {
@@ -302,6 +344,20 @@ impl Mount {
             self.core.remove_handle(fh);
             return reply.ok();
         };
+        handle.is_closed.store(true, Ordering::Relaxed);
+
+        let unlock = Unlock { ino: handle.ino, owner: None, opener: handle.opener };
+        let holds_lock = handle.holds_lock();
+        let release = move |mount: &Arc<Mount>| mount.release_handle(handle, reply);
+        match self.core.drafts.get(unlock.ino, fh) {
+            Some(draft) => self.release_draft(draft, release),
+            None if holds_lock => self.before_unlock(Caller::KERNEL, &unlock, release),
+            None => release(self),
+        }
+    }
+
+    fn release_handle(self: &Arc<Self>, handle: Arc<Handle>, reply: ReplyEmpty) {
+        let fh = handle.fh;
         self.locks.unlock_at_last_close(handle.ino, fh);
         self.tickets.flock_closed(fh);
         match &handle.kind {

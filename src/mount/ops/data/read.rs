@@ -4,6 +4,7 @@ use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::{PastInode, is_history_inode};
 use crate::mount::kernel::errno;
+use crate::mount::ops::atomic::Occasion;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use crate::tree::history::Focus;
@@ -28,6 +29,27 @@ impl Mount {
         let Some(handle) = self.core.handles.get(fh) else {
             return self.read_inherited(ino, fh, args, reply);
         };
+
+        if into_cache && let Some(draft) = self.core.drafts.get(ino, fh) {
+            let caller = Caller { pid: thread, ..Caller::KERNEL };
+            return self.publish_draft(
+                caller,
+                &draft,
+                Occasion::Urgent,
+                move |mount, it| match it {
+                    Ok(()) => mount.read(ino, fh, args, reply),
+                    Err(errno) => reply.error(errno),
+                },
+            );
+        }
+        if !into_cache && let Some(own) = self.private_content(&handle, Some((offset, size.into())))
+        {
+            return match own {
+                Ok(content) => reply.data(&content.read(offset, size.into())),
+                Err(errno) => reply.error(errno),
+            };
+        }
+
         match &handle.kind {
             HandleKind::Control(_) if is_history_inode(ino) => {
                 self.history_read(thread, &handle, (offset, size as usize), reply);
@@ -116,12 +138,19 @@ impl Mount {
         }
         let found = match self.core.view.spooled.get(ino).map(|spooled| spooled.size()) {
             Some(size) => Ok((offset < size).then_some(if hole { size } else { offset })),
-            None => self.core.cluster.tree().seek(ino, offset, hole),
+            None => {
+                match self.core.handles.get(fh).and_then(|it| self.private_content(&it, None)) {
+                    Some(own) => own.map(|content| content.seek(offset, hole)),
+                    None => {
+                        self.core.cluster.tree().seek(ino, offset, hole).map_err(errno::of_refusal)
+                    }
+                }
+            }
         };
         match found {
             Ok(Some(offset)) => reply.offset(offset as i64),
             Ok(None) => reply.error(Errno::ENXIO),
-            Err(refusal) => reply.error(errno::of_refusal(refusal)),
+            Err(errno) => reply.error(errno),
         }
     }
 }

@@ -70,8 +70,28 @@ impl Mount {
     /// Defers an `O_TRUNC` for which the kernel will send no SETATTR.
     pub(crate) fn truncate_at_open(&self, caller: Caller, handle: &Arc<Handle>, file: &Attributes) {
         let truncation = Truncation::of(file, caller.uid != 0, self.core.cluster.session());
-        self.core.handles.mark_fresh(handle);
-        self.core.handles.defer_truncation(handle.ino, handle.opener, truncation);
+        self.truncate_later(caller, handle, file, truncation);
+    }
+
+    /// Defers an `O_TRUNC` to the first write or, in an atomic directory, to the last close.
+    pub(crate) fn truncate_later(
+        &self,
+        caller: Caller,
+        handle: &Arc<Handle>,
+        file: &Attributes,
+        truncation: Truncation,
+    ) {
+        if !self.begin_draft(caller, handle, file, truncation) {
+            self.core.handles.defer_truncation(handle, truncation);
+        }
+    }
+
+    /// Drops a truncation whose request fails.
+    pub(crate) fn cancel_truncation(&self, handle: &Handle) {
+        self.core.drop_draft(handle);
+        if handle.truncates() {
+            self.core.handles.take_truncation(handle.ino, self.core.cluster.session());
+        }
     }
 
     /// Replies to the SETATTR of a deferred `O_TRUNC` with the file's current attributes.
@@ -81,9 +101,10 @@ impl Mount {
     pub(crate) fn reply_deferred_truncation(
         self: &Arc<Self>,
         caller: Caller,
-        ino: Ino,
+        handle: Arc<Handle>,
         reply: ReplyAttr,
     ) {
+        let ino = handle.ino;
         if self.core.cluster.has_quorum() {
             return self.reply_attributes(ino, reply);
         }
@@ -91,7 +112,7 @@ impl Mount {
             Ok(_) => mount.reply_attributes(ino, reply),
             Err(_) if mount.locks.opens_in_outage(ino) => mount.reply_attributes(ino, reply),
             Err(_) => {
-                mount.core.handles.take_truncation(ino, mount.core.cluster.session());
+                mount.cancel_truncation(&handle);
                 reply.error(Errno::EROFS);
             }
         });
@@ -147,9 +168,17 @@ impl Mount {
         };
         self.core.with_session(self, caller, checked, move |mount, session| match session {
             Ok(session) => {
-                mount.core.submit(mount, caller, Some(session), command, move |mount, answer| {
-                    settled(mount, answer.map(|_| Some(session)));
-                })
+                let writer = mount.core.writer_of(ino);
+                mount.core.submit_for(
+                    mount,
+                    caller,
+                    writer,
+                    Some(session),
+                    command,
+                    move |mount, answer| {
+                        settled(mount, answer.map(|_| Some(session)));
+                    },
+                )
             }
             Err(failure) => settled(mount, Err(failure)),
         });
@@ -163,10 +192,10 @@ impl Mount {
     /// Returns whether the pending FLUSH by `thread` closes the last copy of the descriptor that
     /// can be found.
     pub(super) fn is_last_close(&self, thread: u32, handle: &Handle) -> bool {
-        let openers = self.core.handles.similar_openers(handle);
+        let similar = self.core.handles.similar(handle).into_iter();
+        let similar = similar.filter(|other| other.access() == handle.access());
         let process = processes::process_of(thread);
-        let own =
-            openers.iter().filter(|opener| processes::process_of(**opener) == process).count();
+        let own = similar.filter(|other| processes::process_of(other.opener) == process).count();
         if own == 0 && is_redirected_to(thread, handle) {
             return false;
         }

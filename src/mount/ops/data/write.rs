@@ -3,9 +3,12 @@
 //! A write is committed before it is answered, so the caller sees its error. An error at `close`
 //! would never reach a shell.
 
+use crate::mount::drafts::{Draft, Edit};
 use crate::mount::handles::Takeover;
 use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::history::REQUEST_FILE;
 use crate::mount::kernel::errno;
+use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::{AllocateMode, Command, Ino, Reply, SessionId, Write, WritePosition};
 use fuser::{Errno, ReplyEmpty, ReplyWrite, WriteFlags};
@@ -37,12 +40,22 @@ impl Mount {
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         if !is_written_back {
             self.core.handles.begin_write(&handle, args.data);
+            handle.position.store(args.offset + args.data.len() as u64, Ordering::Relaxed);
         }
 
         if let Some(takeover) = takeover.filter(|_| !is_written_back) {
             return self.write_after_takeover(caller, handle, takeover, &args, reply);
         }
+        // A process that writes the file through a second descriptor expects its draft there.
+        let drafts = &self.core.drafts;
+        if let Some(draft) = drafts.get(ino, fh).or_else(|| drafts.seen_by(caller.pid, ino, None)) {
+            return self.write_draft(caller, fh, draft, &args, reply);
+        }
+
         match &handle.kind {
+            HandleKind::Control(_) if ino == REQUEST_FILE => {
+                self.history_requests.upload(caller.uid, fh, args.data, reply);
+            }
             HandleKind::Stream(stream) => {
                 let session = self.core.cluster.session();
                 if self.locks.is_unprotected(caller, ino, Some(&handle), session) {
@@ -75,20 +88,64 @@ impl Mount {
                     && handle.direct
                     && self.core.cache.mapped.is_mapped(ino) =>
             {
-                let WriteArgs { offset, write_flags, flags, .. } = args;
-                let data = args.data.to_vec();
-                self.flush_pages(caller, ino, move |mount, flushed| match flushed {
-                    Ok(()) => {
-                        let args = WriteArgs { offset, data: &data, write_flags, flags };
-                        mount.write_file(caller, ino, handle, args, reply);
-                    }
-                    Err(failure) => mount.fail_write(&handle, errno::of_failure(failure), reply),
-                });
+                self.write_after_pages(caller, handle, args, reply);
             }
             HandleKind::File | HandleKind::Ticket => {
                 self.write_file(caller, ino, handle, args, reply);
             }
         }
+    }
+
+    fn write_after_pages(
+        self: &Arc<Self>,
+        caller: Caller,
+        handle: Arc<Handle>,
+        args: WriteArgs<'_>,
+        reply: ReplyWrite,
+    ) {
+        let ino = handle.ino;
+        let WriteArgs { offset, write_flags, flags, .. } = args;
+        let data = args.data.to_vec();
+
+        self.flush_pages(caller, ino, move |mount, flushed| match flushed {
+            Ok(()) => {
+                let args = WriteArgs { offset, data: &data, write_flags, flags };
+                mount.write_file(caller, ino, handle, args, reply);
+            }
+            Err(failure) => mount.fail_write(&handle, errno::of_failure(failure), reply),
+        });
+    }
+
+    /// Writes to a draft. A write-back, or a write through another handle, publishes it instead.
+    fn write_draft(
+        self: &Arc<Self>,
+        caller: Caller,
+        fh: u64,
+        draft: Arc<Draft>,
+        args: &WriteArgs<'_>,
+        reply: ReplyWrite,
+    ) {
+        let WriteArgs { offset, write_flags, flags, .. } = *args;
+        let ino = draft.handle.ino;
+        let length = args.data.len() as u32;
+        let edit = Edit::Write {
+            offset: (flags & libc::O_APPEND == 0).then_some(offset),
+            data: args.data.to_vec(),
+            clear_set_id: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID)
+                || self.core.cluster.squashes(caller.uid),
+        };
+
+        let done = move |mount: &Arc<Mount>, edited| match edited {
+            Ok(Some(Edit::Write { data, .. })) => {
+                let args = WriteArgs { offset, data: &data, write_flags, flags };
+                mount.write(caller, ino, fh, args, reply);
+            }
+            Ok(_) => reply.written(length),
+            Err(errno) => reply.error(errno),
+        };
+        let is_in_place =
+            draft.handle.fh != fh || write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        self.edit_or_publish(caller, draft, edit, is_in_place, Box::new(done));
     }
 
     /// Transfers an ephemeral entry to the writer, then performs the write.
@@ -133,6 +190,7 @@ impl Mount {
             return self.fail_write(&handle, Errno::EIO, reply);
         }
 
+        handle.writes_in_place.store(true, Ordering::Relaxed);
         if !handle.direct {
             // The written data stays in the page cache.
             self.core.cache.inodes.mark_pages_cached(ino);
@@ -151,6 +209,7 @@ impl Mount {
         let lost = if clear_set_id { self.set_id_cleared_by_write(caller, ino) } else { 0 };
         let command = Command::Write(Write { ino, place, data, clear_set_id });
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
+        let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
             Ok(Reply::Written { length, .. }) => {
                 if is_ticket {
@@ -172,7 +231,7 @@ impl Mount {
             }
         };
         self.drop_set_id(caller, session, (ino, lost), move |mount, dropped| match dropped {
-            Ok(()) => mount.core.submit_for(mount, caller, issuer, session, command, on_result),
+            Ok(()) => mount.core.submit_for(mount, caller, writer, session, command, on_result),
             Err(failure) => on_result(mount, Err(failure)),
         });
     }
@@ -210,6 +269,13 @@ impl Mount {
             libc::FALLOC_FL_ZERO_RANGE => AllocateMode::ZeroRange { keep_size },
             _ => return reply.error(Errno::ENOTSUP),
         };
+        if let Some(draft) = self.core.drafts.get(ino, fh) {
+            let range = offset..offset.saturating_add(length);
+            return self.allocate_draft(caller, draft, range, how, reply, move |mount, reply| {
+                mount.fallocate(caller, ino, fh, (offset, length), mode, reply);
+            });
+        }
+
         let allocate = Command::Allocate { ino, offset, length, how };
         let settled = move |mount: &Arc<Mount>, settled| match settled {
             Ok(session) => mount.allocate(caller, session, allocate, reply),
@@ -238,7 +304,8 @@ impl Mount {
             } => Some((ino, offset, offset.saturating_add(length))),
             _ => None,
         };
-        self.core.submit(self, caller, session, command, move |mount, answer| {
+        let writer = Writer { issuer: None, stays_open: true };
+        self.core.submit_for(self, caller, writer, session, command, move |mount, answer| {
             if let (Ok(_), Some((ino, from, to))) = (&answer, zeroed) {
                 mount.core.cache.mapped.zeroed(ino, from, to);
             }

@@ -4,6 +4,7 @@
 //! copies only the chunks that it touches and that a clone shares. Missing chunks are holes and use
 //! no memory.
 
+pub(crate) mod extents;
 mod patch;
 
 pub(crate) use patch::Patch;

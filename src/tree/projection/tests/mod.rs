@@ -163,7 +163,8 @@ fn inode_command(it: &Fixture, dice: &mut Dice, ino: Ino) -> Command {
 /// Applies at most one entry to the names below `/a` and `/b`.
 fn step(it: &mut Fixture, dice: &mut Dice) -> Result<Reply, Refusal> {
     let [path, other] = [(); 2].map(|()| random_path(dice));
-    let command = match dice.below(20) {
+    let command = match dice.below(26) {
+        20.. => return writers::tests::random_step(it, dice, &path),
         0 | 1 => return it.make(&path, NewNode::File, 0o666),
         2 | 3 => return it.make(&path, NewNode::Directory, 0o777),
         4 => return it.remove(&path),
@@ -371,9 +372,13 @@ fn a_command_gets_the_paths_that_it_names_unless_they_have_a_link() {
 /// U4: the file holds entries, then their patches, an image and the snapshot, one per line.
 #[test]
 fn entries_patches_and_images_keep_their_encoding() {
-    const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/level5/projection.txt");
+    (READ_SCOPE_LEVEL..=LEVEL).for_each(compare_with_golden);
+}
+
+fn compare_with_golden(level: Level) {
+    let golden = format!("{}/tests/golden/level{level}/projection.txt", env!("CARGO_MANIFEST_DIR"));
     let mut it = fixture();
-    it.tree.level = 5;
+    it.tree.level = level;
     let mut tree = it.tree.clone();
     it.log.clear();
 
@@ -396,6 +401,9 @@ fn entries_patches_and_images_keep_their_encoding() {
     let up_to = it.tree.zxid();
     let mark = ReplicaWatermark { replica: ReplicaId(1), up_to, as_of: up_to };
     it.apply(SessionId::NONE, mark.to_command()).unwrap();
+    if level >= WRITERS_LEVEL {
+        writers::tests::apply_each_command(&mut it);
+    }
 
     let mut viewers = Viewers::default();
     viewers.add(0, viewer(0), &tree);
@@ -412,8 +420,8 @@ fn entries_patches_and_images_keep_their_encoding() {
     });
     let lines = it.log.iter().cloned().chain(patches).chain(image(&tree, 0)).chain([it.snapshot()]);
     let text = String::from_iter(lines.map(|bytes| hex::encode(bytes) + "\n"));
-    if std::env::var_os("KEEPFS_MAKE_GOLDEN").is_some() && !std::fs::exists(GOLDEN).unwrap() {
-        std::fs::write(GOLDEN, &text).unwrap();
+    if std::env::var_os("KEEPFS_MAKE_GOLDEN").is_some() && !std::fs::exists(&golden).unwrap() {
+        std::fs::write(&golden, &text).unwrap();
     }
-    assert!(text == std::fs::read_to_string(GOLDEN).unwrap(), "{GOLDEN} differs");
+    assert!(text == std::fs::read_to_string(&golden).unwrap(), "{golden} differs");
 }

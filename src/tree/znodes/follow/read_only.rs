@@ -50,6 +50,8 @@ impl Txn<'_> {
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
+            | Op::Writer(_)
+            | Op::Publication(_)
             | Op::Graft(_) => Ok(()),
             Op::Lock(_)
             | Op::DropTicket { .. }

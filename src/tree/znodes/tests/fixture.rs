@@ -117,7 +117,7 @@ impl Fixture {
         Ok((self.ino(parent)?, name.as_bytes().into()))
     }
 
-    fn creation(&self, path: &str, node: NewNode, mode: u32) -> Result<Create, Refusal> {
+    pub fn creation(&self, path: &str, node: NewNode, mode: u32) -> Result<Create, Refusal> {
         let (parent, name) = self.place(path)?;
         Ok(Create { parent, name, node, mode, uid: 0, gid: 0, ticket: None, wait: true })
     }

@@ -1,0 +1,66 @@
+//! Creates a file, or fills a directory, in one change.
+
+use super::{Files, Owner, refused};
+use crate::cluster::graft::publish::{PublishRequest, Publisher};
+use crate::cluster::graft::{Caller, Step};
+use crate::limits::FILE_BYTES_MAX;
+use crate::tree::{
+    Close, Command, Data, IfTaken, Ino, NOBODY, Name, NewContents, NewFile, NewNode, Publish,
+    Purpose, Refusal, Reply, WriteCommand,
+};
+use std::io;
+
+/// Each new file is another inode, so one number serves all.
+const HOLD: Purpose = Purpose::Draft(u64::MAX);
+
+impl Files {
+    pub(super) fn creates_whole(&self, parent: Ino) -> bool {
+        self.cluster.tree().is_atomic(parent)
+    }
+
+    /// Creates a file that appears with its data. Returns its name if the directory numbers it.
+    pub(super) fn create_whole(
+        &self,
+        parent: Ino,
+        name: Name,
+        data: &[u8],
+        if_taken: IfTaken,
+    ) -> io::Result<Option<Name>> {
+        if data.len() as u64 > FILE_BYTES_MAX {
+            return Err(refused(Refusal::FileTooBig));
+        }
+
+        let create = self.create_command(parent, name, NewNode::File, 0o666 & !self.owner.umask);
+        let Command::Create(create) = self.apply_root_squash(Command::Create(create))? else {
+            unreachable!("squashing changes only the owner")
+        };
+        let create = WriteCommand::Create(NewFile { create, purpose: HOLD, if_taken });
+        let Reply::Created { ino, .. } = self.execute(create.to_command())? else {
+            return Err(refused(Refusal::Invalid));
+        };
+
+        let contents = NewContents::Whole(Data::from(data));
+        let publish = Publish { hold: Some(HOLD), contents, ..Publish::name_of(ino) };
+        match self.execute(WriteCommand::Publish(publish).to_command()) {
+            Ok(Reply::Created { name, .. }) => Ok(name),
+            other => {
+                let _ =
+                    self.execute(WriteCommand::Close(vec![Close::last(ino, HOLD)]).to_command());
+                other.map(|_| None)
+            }
+        }
+    }
+
+    /// Runs a publication. As elsewhere in a client, modes restrict only a squashed root.
+    pub(crate) fn publish(&self, request: &PublishRequest) -> io::Result<Vec<Step>> {
+        let Owner { uid, gid, .. } = self.owner;
+        let publisher = match self.cluster.squashes(uid) {
+            true => {
+                let caller = Caller { uid: NOBODY, gid: NOBODY, groups: Vec::new() };
+                Publisher { caller, uid: NOBODY, gid: NOBODY }
+            }
+            false => Publisher { caller: Caller::ROOT, uid, gid },
+        };
+        request.run(&*self.cluster, &publisher, &|| Ok(()))
+    }
+}

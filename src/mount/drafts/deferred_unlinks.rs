@@ -1,0 +1,90 @@
+//! The removals by which `install`, `tar` and a `mv` from another filesystem begin a replacement.
+//!
+//! In an atomic directory, the file is gone only for that process. Its new file takes the name when
+//! it is whole. If the process does anything else instead, the removal takes place first.
+
+use crate::mount::{Caller, MountCore};
+use crate::tree::{Command, Ino, Name};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A removal that nothing has followed for this long takes place.
+const DEFERRED_FOR: Duration = Duration::from_secs(2);
+const READS_KEPT: usize = 4096;
+
+#[derive(Default)]
+pub(in crate::mount) struct DeferredUnlinks {
+    by_thread: Mutex<BTreeMap<u32, DeferredUnlink>>,
+    /// The latest readers and their files. `mv` also removes its source, which it has read.
+    reads: Mutex<VecDeque<(u32, Ino)>>,
+}
+
+pub(in crate::mount) struct DeferredUnlink {
+    pub caller: Caller,
+    pub parent: Ino,
+    pub name: Name,
+    pub ino: Ino,
+    pub at: Instant,
+}
+
+impl DeferredUnlinks {
+    pub fn note_read(&self, thread: u32, ino: Ino) {
+        let mut reads = self.reads.lock();
+        reads.truncate(READS_KEPT - 1);
+        reads.push_front((thread, ino));
+    }
+
+    pub fn has_read(&self, thread: u32, ino: Ino) -> bool {
+        self.reads.lock().contains(&(thread, ino))
+    }
+
+    /// Returns `false` if the thread has another deferred removal, and so is not replacing files.
+    pub fn defer(&self, unlink: DeferredUnlink) -> bool {
+        let mut all = self.by_thread.lock();
+        !all.contains_key(&unlink.caller.pid) && all.insert(unlink.caller.pid, unlink).is_none()
+    }
+
+    /// Returns the threads for which the name is gone.
+    pub fn removers(&self, parent: Ino, name: &[u8]) -> Vec<u32> {
+        let all = self.by_thread.lock();
+        let of_name = all.values().filter(|it| it.parent == parent && *it.name == *name);
+        of_name.map(|it| it.caller.pid).collect()
+    }
+
+    pub fn take(&self, thread: u32) -> Option<DeferredUnlink> {
+        self.by_thread.lock().remove(&thread)
+    }
+
+    pub fn take_overdue(&self) -> Vec<DeferredUnlink> {
+        let mut all = self.by_thread.lock();
+        let overdue = all.values().filter(|it| it.at.elapsed() >= DEFERRED_FOR);
+
+        let threads = Vec::from_iter(overdue.map(|it| it.caller.pid));
+        threads.iter().filter_map(|thread| all.remove(thread)).collect()
+    }
+}
+
+impl MountCore {
+    /// Carries out a deferred removal, unless the name has another file by now.
+    pub(in crate::mount) fn finish_unlink(
+        self: &Arc<Self>,
+        DeferredUnlink { caller, parent, name, ino, .. }: DeferredUnlink,
+        then: Box<dyn FnOnce() + Send>,
+    ) {
+        if self.cluster.tree().lookup(parent, &name) != Ok(ino) {
+            return then();
+        }
+
+        // The kernel may have listed the directory again since its request.
+        let dir_lock = self.lock_directories([parent, parent]);
+        self.invalidation.indeterminate.begin_unrequested();
+        let command = Command::Unlink { parent, name };
+        self.submit(self, caller, self.cluster.session(), command, move |core, _| {
+            core.invalidation.indeterminate.end_unrequested();
+            then();
+            drop(dir_lock);
+        });
+    }
+}

@@ -1,0 +1,304 @@
+//! One draft, and the edits that its writer makes.
+
+use super::pipeline::Pipeline;
+use crate::cluster::health::paths::Paths;
+use crate::cluster::issuer::Issuer;
+use crate::mount::handles::{Handle, Truncation};
+use crate::procfs::{self, processes};
+use crate::tree::{
+    Attributes, Content, Data, FuturePlace, Ino, NewContents, Publish, Purpose, Reserve, SET_ID,
+    SessionId, SetAttributes, Tree, Zxid,
+};
+use crate::util::clock::wall_clock;
+use bincode::{Decode, Encode};
+use fuser::Errno;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
+
+/// For this long, writes rely on the cluster's last answer. A later one asks again, and so meets a
+/// new fence or the loss of the quorum.
+const TRUSTED_FOR: Duration = Duration::from_millis(100);
+/// Beyond this many, a draft forgets the processes that have exited.
+const PROCESSES_KEPT: usize = 256;
+
+pub(in crate::mount) type OnPublished = Box<dyn FnOnce(Result<(), Errno>) + Send>;
+
+pub(in crate::mount) struct Draft {
+    pub handle: Arc<Handle>,
+    pub progress: Mutex<Progress>,
+    /// Set from the start of the publication to its end. Lock it before `progress`.
+    pub waiters: Mutex<Option<Vec<OnPublished>>>,
+    /// The command that the history names.
+    pub issuer: Mutex<Option<Issuer>>,
+    /// The number of FLUSH requests so far.
+    pub closes: AtomicU64,
+    pub(super) pipeline: Mutex<Pipeline>,
+    allowance: Mutex<Option<Allowance>>,
+}
+
+/// What a draft may grow to without asking the cluster.
+#[derive(Clone, Copy)]
+struct Allowance {
+    size: u64,
+    stored: u64,
+    since: Instant,
+}
+
+/// The part of a draft that passes to the next daemon.
+#[derive(Clone, Encode, Decode)]
+pub(in crate::mount) struct Progress {
+    pub fh: u64,
+    pub hold: Purpose,
+    /// Whether the tree is known to have the hold.
+    pub is_held: bool,
+    pub session: Option<SessionId>,
+    /// The user who opened the file.
+    pub uid: u32,
+    /// Set if the file is new.
+    pub place: Option<FuturePlace>,
+    /// The process that a new ephemeral entry is to end with.
+    pub bound_to: Option<u32>,
+
+    pub content: Content,
+    pub is_written: bool,
+    /// What is published if nothing is written.
+    pub truncation: Truncation,
+    /// The attributes that the writer has set, and the file's owner before.
+    set: SetAttributes,
+    owner: u32,
+    /// The tree's zxid at the last change, which tells the locks that it was made under.
+    pub changed_at: Zxid,
+
+    pub opener: u32,
+    /// The opener, the writers, and the processes between them.
+    pub(super) involved: BTreeSet<u32>,
+    /// The newest process at the start. No older one has inherited the descriptor.
+    pub(super) last_pid: u32,
+    /// Whether a process was killed that had the descriptor, but is not involved.
+    pub(super) has_killed_heir: bool,
+    /// Whether any descriptor was closed. If none was, the `open` itself has failed.
+    pub was_closed: bool,
+    pub is_released: bool,
+    pub outcome: Option<Result<(), i32>>,
+}
+
+pub(in crate::mount) enum Edit {
+    /// Without an offset, it appends.
+    Write {
+        offset: Option<u64>,
+        data: Vec<u8>,
+        clear_set_id: bool,
+    },
+    Resize(u64),
+    Allocate {
+        zeroed: Range<u64>,
+        least_size: u64,
+    },
+}
+
+impl Progress {
+    pub fn new(handle: &Handle, file: &Attributes, hold: Purpose, uid: u32, at: Zxid) -> Progress {
+        let opener = processes::process_of(handle.opener).unwrap_or(handle.opener);
+        Progress {
+            fh: handle.fh,
+            hold,
+            is_held: false,
+            session: handle.session,
+            uid,
+            place: None,
+            bound_to: None,
+            content: Content::empty(),
+            is_written: false,
+            truncation: Truncation::of(file, false, handle.session),
+            set: SetAttributes::default(),
+            owner: file.uid,
+            changed_at: at,
+            opener,
+            involved: BTreeSet::from([opener]),
+            last_pid: procfs::last_pid(),
+            has_killed_heir: false,
+            was_closed: false,
+            is_released: false,
+            outcome: None,
+        }
+    }
+
+    /// Returns the request for the room that the draft needs after an edit.
+    pub fn need(&self, ino: Ino, edit: &Edit) -> Reserve {
+        let before = self.content.size();
+        let (size, growth) = match *edit {
+            Edit::Write { offset, ref data, .. } => {
+                let offset = offset.unwrap_or(before);
+                let length = data.len() as u64;
+                (before.max(offset + length), self.content.growth(offset, length))
+            }
+            Edit::Resize(size) => (size, 0),
+            Edit::Allocate { least_size, .. } => (before.max(least_size), 0),
+        };
+
+        let stored = Content::min_stored(size).max(self.content.stored() + growth);
+        Reserve { ino, purpose: self.hold, size, stored }
+    }
+
+    pub fn apply(&mut self, edit: &Edit) {
+        match edit {
+            Edit::Write { offset, data, clear_set_id } => {
+                self.content.write(offset.unwrap_or(self.content.size()), data);
+                if *clear_set_id {
+                    self.truncation.clear_set_id = true;
+                    self.set.mode = self.set.mode.map(|mode| mode & !SET_ID);
+                }
+            }
+            Edit::Resize(size) => self.content.resize(*size),
+            Edit::Allocate { zeroed, least_size } => {
+                if !zeroed.is_empty() {
+                    self.content.punch(zeroed.clone());
+                }
+                self.content.resize(self.content.size().max(*least_size));
+            }
+        }
+
+        self.is_written = true;
+        self.set.mtime = None;
+    }
+
+    /// Notes attributes that the file is to get with its contents.
+    pub fn set_attributes(&mut self, later: &SetAttributes) {
+        let earlier = &self.set;
+        let lost = if later.uid.or(later.gid).is_some() { SET_ID } else { 0 };
+
+        self.set = SetAttributes {
+            mode: later.mode.or(earlier.mode.map(|mode| mode & !lost)),
+            uid: later.uid.or(earlier.uid),
+            gid: later.gid.or(earlier.gid),
+            size: None,
+            atime: later.atime.or(earlier.atime),
+            mtime: later.mtime.or(earlier.mtime),
+            clear_set_id: true,
+        };
+    }
+
+    /// Returns whether it is nothing but the `O_TRUNC` of a file that exists.
+    pub fn only_truncates(&self) -> bool {
+        !self.is_held && self.outcome.is_none() && self.set == SetAttributes::default()
+    }
+
+    /// Returns the file as its writer sees it.
+    pub fn overlay(&self, file: Attributes) -> Attributes {
+        Attributes {
+            size: self.content.size(),
+            stored: self.content.stored(),
+            mode: self.set.mode.unwrap_or(file.mode),
+            uid: self.set.uid.unwrap_or(file.uid),
+            gid: self.set.gid.unwrap_or(file.gid),
+            atime: self.set.atime.map_or(file.atime, |time| time.resolve(wall_clock())),
+            mtime: self.set.mtime.map_or(file.mtime, |time| time.resolve(wall_clock())),
+            ..file
+        }
+    }
+
+    pub fn to_publish(&self, ino: Ino) -> Publish {
+        let Truncation { version, size, clear_set_id, .. } = self.truncation;
+        let contents = match self.place {
+            _ if self.is_written => NewContents::Whole(Data::of(&self.content)),
+            Some(_) => NewContents::Unchanged,
+            None => NewContents::Truncated { version, size },
+        };
+
+        Publish {
+            hold: self.is_held.then_some(self.hold),
+            contents,
+            clear_set_id,
+            set: self.set.clone(),
+            owner: self.owner,
+            ..Publish::name_of(ino)
+        }
+    }
+}
+
+impl Draft {
+    pub fn new(handle: Arc<Handle>, progress: Progress) -> Draft {
+        Draft {
+            issuer: Mutex::new(handle.command.as_ref().map(|it| it.issuer.clone())),
+            handle,
+            progress: Mutex::new(progress),
+            waiters: Mutex::default(),
+            closes: AtomicU64::new(0),
+            pipeline: Mutex::default(),
+            allowance: Mutex::default(),
+        }
+    }
+
+    pub fn involves(&self, process: u32) -> bool {
+        self.progress.lock().involved.contains(&process)
+    }
+
+    /// Notes a process that writes, and those that have started it for the opener. May block.
+    pub fn note_writer(&self, process: u32) {
+        let opener = self.progress.lock().opener;
+        let mut between = Vec::new();
+        let descends = process == opener
+            || processes::with_ancestors(process).any(|it| {
+                between.push(it);
+                it == opener
+            });
+        self.pipeline.lock().trace(process);
+
+        let involved = &mut self.progress.lock().involved;
+        if involved.len() >= PROCESSES_KEPT {
+            involved.retain(|it| processes::is_alive(*it));
+        }
+        involved.extend(between.into_iter().filter(|_| descends).chain([process]));
+    }
+
+    pub fn is_being_published(&self) -> bool {
+        self.waiters.lock().is_some()
+    }
+
+    pub fn failure(&self) -> Option<Errno> {
+        self.progress.lock().outcome?.err().map(Errno::from_i32)
+    }
+
+    /// Drops the contents. Returns `false` if the draft has ended before.
+    pub(super) fn fail(&self, errno: Errno) -> bool {
+        let mut progress = self.progress.lock();
+        if progress.outcome.is_some() {
+            return false;
+        }
+
+        progress.outcome = Some(Err(errno.code()));
+        progress.content = Content::empty();
+        *self.allowance.lock() = None;
+        true
+    }
+
+    /// Notes that the cluster has just granted `need` and `headroom` bytes more.
+    pub fn allow(&self, need: &Reserve, headroom: u64) {
+        let size = need.size + headroom;
+        let stored = need.stored + headroom;
+        *self.allowance.lock() = Some(Allowance { size, stored, since: Instant::now() });
+    }
+
+    pub fn allows(&self, need: &Reserve) -> bool {
+        self.allowance.lock().is_some_and(|it| {
+            need.size <= it.size && need.stored <= it.stored && it.since.elapsed() < TRUSTED_FOR
+        })
+    }
+
+    /// Returns the memory that it may take.
+    pub fn allowed_bytes(&self) -> u64 {
+        self.allowance.lock().map_or(0, |it| it.stored)
+    }
+
+    pub fn content(&self) -> Content {
+        self.progress.lock().content.clone()
+    }
+
+    pub(super) fn paths(&self, tree: &Tree) -> Paths {
+        Paths::of(tree, self.handle.ino, self.progress.lock().place.as_ref())
+    }
+}

@@ -1,0 +1,255 @@
+//! The requests that start, change and read a draft.
+
+use super::publish::Occasion;
+use crate::cluster::graft::explain;
+use crate::limits::DRAFT_BYTES_MAX;
+use crate::mount::drafts::{Draft, Edit, Progress};
+use crate::mount::handles::{Handle, Truncation};
+use crate::mount::kernel::errno;
+use crate::mount::submit::Writer;
+use crate::mount::{Caller, Mount};
+use crate::procfs::processes::process_of;
+use crate::tree::{
+    AllocateMode, Attributes, Command, Content, Ino, Reply, Reserve, SetAttributes, WriteCommand,
+};
+use fuser::{Errno, ReplyAttr, ReplyEmpty};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Gets the edit back if the draft has been published, so that it must be made in place.
+type OnEdited = Box<dyn FnOnce(&Arc<Mount>, Result<Option<Edit>, Errno>) + Send>;
+
+impl Mount {
+    /// Starts a draft for the `O_TRUNC` or `ftruncate` of a handle, if its file is atomic.
+    pub(in crate::mount) fn begin_draft(
+        &self,
+        caller: Caller,
+        handle: &Arc<Handle>,
+        file: &Attributes,
+        truncation: Truncation,
+    ) -> bool {
+        let is_unused = handle.direct && !handle.writes_in_place.load(Ordering::Relaxed);
+        if !is_unused || caller.pid == 0 || !self.core.is_atomic_file(file.ino) {
+            return false;
+        }
+
+        let hold = self.core.drafts.next_hold();
+        let zxid = self.core.cluster.tree().zxid();
+        let mut progress = Progress::new(handle, file, hold, caller.uid, zxid);
+        progress.truncation = truncation;
+        progress.session = truncation.session;
+
+        self.core.drafts.insert(Draft::new(Arc::clone(handle), progress));
+        true
+    }
+
+    fn edit_draft(self: &Arc<Self>, caller: Caller, draft: Arc<Draft>, edit: Edit, done: OnEdited) {
+        if let Some(opener) = &draft.handle.command {
+            let issuer = self.core.commands.of_write(opener, caller.pid);
+            *draft.issuer.lock() = Some(issuer);
+        }
+
+        let is_first = !draft.progress.lock().is_written;
+        let Some(new) = process_of(caller.pid).filter(|it| is_first || !draft.involves(*it)) else {
+            return self.try_edit(caller, draft, edit, false, done);
+        };
+
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            draft.note_writer(new);
+            mount.try_edit(caller, draft, edit, false, done);
+        });
+    }
+
+    /// `is_granted` says that the cluster has just accepted this edit. The kernel sends the edits
+    /// of a file one at a time.
+    fn try_edit(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: Arc<Draft>,
+        edit: Edit,
+        is_granted: bool,
+        done: OnEdited,
+    ) {
+        let ino = draft.handle.ino;
+        let session = self.core.cluster.session();
+        let zxid = self.core.cluster.tree().zxid();
+        if self.locks.is_unprotected(caller, ino, Some(&draft.handle), session) {
+            self.core.discard(&draft, Errno::EIO, "its writer has lost a lock");
+        }
+
+        let waiters = draft.waiters.lock();
+        let mut progress = draft.progress.lock();
+        if waiters.is_some() || progress.outcome.is_some() {
+            drop((progress, waiters));
+            return self.publish_draft(caller, &draft, Occasion::Signal, |mount, published| {
+                done(mount, published.map(|()| Some(edit)))
+            });
+        }
+
+        let need = progress.need(ino, &edit);
+        let may_edit = is_granted || progress.session == session && draft.allows(&need);
+        if may_edit {
+            progress.apply(&edit);
+            progress.changed_at = zxid;
+        }
+        drop((progress, waiters));
+
+        if may_edit { done(self, Ok(None)) } else { self.reserve(caller, draft, need, edit, done) }
+    }
+
+    /// Asks the cluster for room, and then makes the edit. A failure ends the draft.
+    fn reserve(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: Arc<Draft>,
+        need: Reserve,
+        edit: Edit,
+        done: OnEdited,
+    ) {
+        let in_memory: u64 = self.core.drafts.all().iter().map(|it| it.allowed_bytes()).sum();
+        if in_memory.saturating_sub(draft.allowed_bytes()) + need.stored > DRAFT_BYTES_MAX {
+            self.core.discard(&draft, Errno::ENOSPC, "this host has too many unfinished files");
+            return done(self, Err(Errno::ENOSPC));
+        }
+
+        let session = draft.progress.lock().session;
+        let writer = Writer { issuer: draft.issuer.lock().clone(), stays_open: false };
+        let command = WriteCommand::Reserve(need).to_command();
+
+        self.core.submit_for(self, caller, writer, session, command, move |mount, answer| {
+            match answer {
+                Ok(Reply::Written { offset: headroom, .. }) => draft.allow(&need, headroom),
+                Ok(_) => {}
+                Err(failure) => {
+                    mount.core.discard(&draft, errno::of_failure(failure), &explain(failure));
+                    return done(mount, Err(errno::of_failure(failure)));
+                }
+            }
+
+            let session = session.or_else(|| mount.core.last_session());
+            draft.progress.lock().session = session;
+            draft.progress.lock().is_held = true;
+            mount.try_edit(caller, draft, edit, true, done);
+        });
+    }
+
+    /// Handles a SETATTR by a draft's writer. `in_place` repeats it if the draft is published.
+    pub(in crate::mount) fn setattr_draft(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: Arc<Draft>,
+        set: &SetAttributes,
+        reply: ReplyAttr,
+        in_place: impl FnOnce(&Arc<Mount>, ReplyAttr) + Send + 'static,
+    ) {
+        let ino = draft.handle.ino;
+        if self.core.squashed(caller, Command::SetAttributes { ino, set: set.clone() }).is_err() {
+            return reply.error(Errno::EACCES);
+        }
+
+        let done: OnEdited = Box::new(move |mount, edited| match edited {
+            // The kernel keeps the size of this reply for all processes.
+            Ok(None) => mount.reply_attributes(ino, reply),
+            Ok(Some(_)) => in_place(mount, reply),
+            Err(errno) => reply.error(errno),
+        });
+
+        if set.size.is_none() && !draft.is_being_published() {
+            draft.progress.lock().set_attributes(set);
+            return done(self, Ok(None));
+        }
+
+        // A program extends a file before it maps it, and all processes share a mapping's pages.
+        let old = draft.content().size();
+        let new = set.size.unwrap_or(old);
+        let may_be_mapped = new > old && draft.handle.may_map();
+        self.edit_or_publish(caller, draft, Edit::Resize(new), may_be_mapped, done);
+    }
+
+    pub(in crate::mount) fn allocate_draft(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: Arc<Draft>,
+        range: std::ops::Range<u64>,
+        how: AllocateMode,
+        reply: ReplyEmpty,
+        in_place: impl FnOnce(&Arc<Mount>, ReplyEmpty) + Send + 'static,
+    ) {
+        let grows =
+            matches!(how, AllocateMode::Grow | AllocateMode::ZeroRange { keep_size: false });
+        let zeroes = matches!(how, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. });
+        let least_size = if grows { range.end } else { 0 };
+        let edit = Edit::Allocate { least_size, zeroed: if zeroes { range } else { 0..0 } };
+
+        let done: OnEdited = Box::new(move |mount, edited| match edited {
+            Ok(None) => reply.ok(),
+            Ok(Some(_)) => in_place(mount, reply),
+            Err(errno) => reply.error(errno),
+        });
+        let may_be_mapped = grows && draft.handle.may_map();
+        self.edit_or_publish(caller, draft, edit, may_be_mapped, done);
+    }
+
+    /// Edits a draft, or publishes it for an edit that must be made in place.
+    pub(in crate::mount) fn edit_or_publish(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: Arc<Draft>,
+        edit: Edit,
+        is_in_place: bool,
+        done: OnEdited,
+    ) {
+        if !is_in_place {
+            return self.edit_draft(caller, draft, edit, done);
+        }
+        self.publish_draft(caller, &draft, Occasion::Urgent, |mount, published| {
+            done(mount, published.map(|()| Some(edit)))
+        });
+    }
+
+    /// Returns what a handle reads directly, if that is a draft or the version that it has begun.
+    /// `read` is the offset and length of a READ.
+    pub(in crate::mount) fn private_content(
+        &self,
+        handle: &Handle,
+        read: Option<(u64, u64)>,
+    ) -> Option<Result<Content, Errno>> {
+        let Handle { ino, fh, .. } = *handle;
+        if let Some(draft) = self.core.drafts.get(ino, handle.reads_draft_of.unwrap_or(fh)) {
+            return Some(draft.failure().map_or_else(|| Ok(draft.content()), Err));
+        }
+
+        self.core.versions.has_reader(ino, fh).then(|| match read {
+            Some((offset, length)) => self.core.version_to_read(ino, fh, offset, length),
+            None => self.core.version_of(ino, fh),
+        })
+    }
+
+    /// Returns the attributes for a GETATTR by a writer or a reader, if they differ from `file`.
+    pub(in crate::mount) fn private_attributes(
+        &self,
+        caller: Caller,
+        file: Attributes,
+        fh: Option<u64>,
+    ) -> Option<Attributes> {
+        let seen = match self.core.drafts.seen_by(caller.pid, file.ino, fh) {
+            Some(draft) => draft.progress.lock().overlay(file),
+            None => self.core.as_seen_by_reader(caller.pid, file, fh)?,
+        };
+
+        // The kernel then passes the reply on without caching it. `lseek` needs it cached.
+        if seen != file && fh.is_none() {
+            self.core.invalidate_attributes(file.ino);
+        }
+        Some(seen)
+    }
+
+    /// Returns whether only another process may open the file, because it has no version yet.
+    pub(in crate::mount) fn is_unreadable_yet(&self, caller: Caller, ino: Ino) -> bool {
+        let is_unnamed = self.core.cluster.tree().future_place(ino).is_some();
+        is_unnamed
+            && self.core.is_atomic_file(ino)
+            && self.core.drafts.seen_by(caller.pid, ino, None).is_none()
+    }
+}

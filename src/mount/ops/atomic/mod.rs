@@ -1,0 +1,18 @@
+//! Requests in atomic directories, where a file that is created or truncated changes once.
+//!
+//! Its handle gets a draft (`mount/drafts`). The first write asks the cluster for room, so it meets
+//! the errors that a shell would ignore at `close`. Later writes ask only when they outgrow that
+//! room, or after a pause. The last `close` publishes the draft in one log entry.
+//!
+//! A process can also tell others that it has written, by `fsync`, a lock, a rename or a link. That
+//! publishes first, and the descriptor then writes in place.
+
+mod create;
+mod edit;
+mod locks;
+mod names;
+mod publish;
+mod znodes;
+
+pub(in crate::mount) use locks::Unlock;
+pub(in crate::mount) use publish::Occasion;

@@ -1,0 +1,237 @@
+//! Publishes a draft, at its last close or when its writer tells others of it.
+
+use crate::cluster::graft::explain;
+use crate::cluster::{Answer, Failure};
+use crate::mount::backup::stream::close::CloseOutcome;
+use crate::mount::drafts::{Draft, OnPublished};
+use crate::mount::kernel::errno;
+use crate::mount::pending::replies::is_killed;
+use crate::mount::submit::Writer;
+use crate::mount::{Caller, Mount};
+use crate::tree::{Close, Publish, Refusal, Reply, WriteCommand};
+use fuser::Errno;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The pause before a publication whose outcome is unknown is proposed again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, PartialEq)]
+pub(in crate::mount) enum Occasion {
+    Close,
+    /// The kernel has already raised the event for the close.
+    Release,
+    /// The writer syncs or locks, or opens the file again.
+    Signal,
+    /// Like `Signal`, in a request that cannot wait for the invalidator, because the kernel may
+    /// have locked pages or a directory.
+    Urgent,
+    /// A rename or a link. It is urgent too, and the kernel raises an event for it.
+    Naming,
+}
+
+impl Mount {
+    /// Publishes a draft, or waits for the publication that has begun. A killed caller stops
+    /// waiting, and the publication goes on.
+    pub(in crate::mount) fn publish_draft(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: &Arc<Draft>,
+        occasion: Occasion,
+        then: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
+    ) {
+        let on_result = |mount: &Arc<Mount>, result: Result<_, _>| {
+            then(mount, result.unwrap_or(Err(Errno::EINTR)));
+        };
+        let pending = self.core.register_reply_until(self, caller.pid, is_killed, on_result);
+
+        let core = Arc::clone(&self.core);
+        let waiter: OnPublished = Box::new(move |result| {
+            let complete = move || _ = pending.complete(Ok(result));
+            if result.is_err() || matches!(occasion, Occasion::Naming | Occasion::Urgent) {
+                return complete();
+            }
+            let zxid = core.cluster.tree().zxid();
+            core.invalidation.watermark.after(zxid, Box::new(complete));
+        });
+
+        let mut waiters = draft.waiters.lock();
+        let outcome = draft.progress.lock().outcome;
+        if let Some(waiting) = &mut *waiters {
+            return waiting.push(waiter);
+        }
+        if let Some(outcome) = outcome {
+            drop(waiters);
+            return waiter(outcome.map_err(Errno::from_i32));
+        }
+        *waiters = Some(vec![waiter]);
+        drop(waiters);
+
+        let session = self.core.last_session();
+        if self.locks.is_unprotected(caller, draft.handle.ino, Some(&draft.handle), session) {
+            self.core.lose(draft, Errno::EIO, "its writer has lost a lock");
+        }
+        self.propose_draft(Arc::clone(draft), occasion, false);
+    }
+
+    /// Like [`Mount::publish_draft`], one after the other. Passes on the last failure.
+    pub(in crate::mount) fn publish_drafts(
+        self: &Arc<Self>,
+        caller: Caller,
+        mut drafts: Vec<Arc<Draft>>,
+        occasion: Occasion,
+        then: OnPublished,
+    ) {
+        let Some(draft) = drafts.pop() else { return then(Ok(())) };
+        self.publish_draft(caller, &draft, occasion, move |mount, first| {
+            mount.publish_drafts(caller, drafts, occasion, Box::new(move |it| then(it.and(first))));
+        });
+    }
+
+    fn propose_draft(self: &Arc<Self>, draft: Arc<Draft>, occasion: Occasion, is_repeated: bool) {
+        let progress = draft.progress.lock().clone();
+        if progress.outcome.is_some() {
+            return self.end_publication(&draft);
+        }
+
+        let publish = Publish {
+            stays_open: !matches!(occasion, Occasion::Close | Occasion::Release),
+            is_unseen: !matches!(occasion, Occasion::Close | Occasion::Naming),
+            ..progress.to_publish(draft.handle.ino)
+        };
+        let command = WriteCommand::Publish(publish).to_command();
+        let writer = Writer { issuer: draft.issuer.lock().clone(), stays_open: false };
+
+        let on_answer = move |mount: &Arc<Mount>, answer: Answer| match answer {
+            Ok(reply) => {
+                if let Reply::Created { name, .. } = reply {
+                    *draft.handle.created.lock() = name;
+                }
+                mount.on_published(draft);
+            }
+            // The earlier proposal has ended the hold.
+            Err(Failure::Refused(Refusal::Stale)) if is_repeated => mount.on_published(draft),
+            Err(failure) if failure.may_take_effect() && mount.may_repeat(&draft) => {
+                let this = Arc::clone(mount);
+                mount.core.pending.pool.run(move || {
+                    std::thread::sleep(RETRY_DELAY);
+                    this.propose_draft(draft, occasion, true);
+                });
+            }
+            Err(failure) => {
+                let why = match failure {
+                    Failure::Refused(_) => explain(failure),
+                    _ => "this host has lost the cluster before that confirmed it".into(),
+                };
+                mount.core.lose(&draft, errno::of_failure(failure), &why);
+                mount.end_publication(&draft);
+            }
+        };
+        let caller = Caller { uid: progress.uid, ..Caller::KERNEL };
+        self.core.submit_for(self, caller, writer, progress.session, command, on_answer);
+    }
+
+    /// A draft is proposed again for as long as its session may live.
+    fn may_repeat(&self, draft: &Draft) -> bool {
+        let session = draft.progress.lock().session;
+        session.is_some()
+            && session == self.core.cluster.session()
+            && !self.core.drafts.is_stopping.load(Ordering::Relaxed)
+    }
+
+    fn on_published(self: &Arc<Self>, draft: Arc<Draft>) {
+        let ino = draft.handle.ino;
+        draft.handle.writes_in_place.store(true, Ordering::Relaxed);
+        self.core.drafts.remove(ino, draft.handle.fh);
+        self.core.note_saved(ino);
+
+        let mut progress = draft.progress.lock();
+        progress.outcome = Some(Ok(()));
+        let bound_to = progress.bound_to;
+        let is_new = progress.place.is_some();
+        drop(progress);
+
+        let is_owned = self.core.cluster.tree().ends_with_session(ino);
+        if !is_new || !is_owned {
+            return self.end_publication(&draft);
+        }
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            mount.ephemerals.watch_named(ino, bound_to);
+            mount.end_publication(&draft);
+        });
+    }
+
+    fn end_publication(&self, draft: &Draft) {
+        let waiters = draft.waiters.lock().take().expect("it is being published");
+        let result = draft.failure().map_or(Ok(()), Err);
+        waiters.into_iter().for_each(|waiter| waiter(result));
+    }
+
+    /// Handles a FLUSH, and passes on what `close` is to return.
+    pub(in crate::mount) fn flush_draft(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: Arc<Draft>,
+        then: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
+    ) {
+        draft.closes.fetch_add(1, Ordering::SeqCst);
+        draft.progress.lock().was_closed = true;
+
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            match mount.core.classify_draft_close(&draft, caller.pid) {
+                CloseOutcome::Abort(why) if !draft.is_being_published() => {
+                    mount.core.discard(&draft, Errno::EIO, &why);
+                }
+                CloseOutcome::Finish if draft.failure().is_none() => {
+                    draft.handle.is_closed.store(true, Ordering::Relaxed);
+                    return mount.publish_draft(caller, &draft, Occasion::Close, then);
+                }
+                _ => {}
+            }
+
+            match draft.failure() {
+                Some(errno) => mount.free_name(&draft, move |mount| then(mount, Err(errno))),
+                None => then(&mount, Ok(())),
+            }
+        });
+    }
+
+    /// Ends the hold of a failed draft, so that the next command finds its name and space free.
+    fn free_name(self: &Arc<Self>, draft: &Draft, then: impl FnOnce(&Arc<Mount>) + Send + 'static) {
+        let close = Close::last(draft.handle.ino, draft.progress.lock().hold);
+        let session = self.core.cluster.session().filter(|_| self.core.cluster.has_quorum());
+        if session.is_none() || !self.core.has_hold(close.ino, close.purpose) {
+            return then(self);
+        }
+
+        let command = WriteCommand::Close(vec![close]).to_command();
+        self.core.submit(self, Caller::KERNEL, session, command, |mount, _| then(mount));
+    }
+
+    /// Handles the RELEASE of a draft that no FLUSH has published.
+    pub(in crate::mount) fn release_draft(
+        self: &Arc<Self>,
+        draft: Arc<Draft>,
+        then: impl FnOnce(&Arc<Mount>) + Send + 'static,
+    ) {
+        draft.progress.lock().is_released = true;
+
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            let was_closed = draft.progress.lock().was_closed;
+            let doubt = if was_closed { draft.doubt() } else { Some("it could not be opened") };
+            if let Some(why) = doubt.filter(|_| !draft.is_being_published()) {
+                mount.core.discard(&draft, Errno::EIO, why);
+            }
+
+            let this = Arc::clone(&draft);
+            mount.publish_draft(Caller::KERNEL, &draft, Occasion::Release, move |mount, _| {
+                mount.core.drop_draft(&this.handle);
+                then(mount);
+            });
+        });
+    }
+}

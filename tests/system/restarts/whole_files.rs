@@ -1,0 +1,62 @@
+//! Tests that nobody reads half a file.
+
+use super::{Release, quoted, run, run_on};
+use crate::support::has_programs;
+
+fn can_run() -> bool {
+    has_programs(&["dash", "getfattr", "git", "nft", "perl", "rsync", "sqlite3", "vim"])
+}
+
+fn run_one(kind: &str, scenario: &str) {
+    if can_run() {
+        run_on(&[kind], scenario, &String::new);
+    }
+}
+
+/// F12, F13, F16.
+#[test]
+fn every_writer_shows_only_whole_versions_on_a_replica() {
+    run_one("replica", "writers");
+}
+
+#[test]
+fn every_writer_shows_only_whole_versions_on_a_scoped_observer() {
+    run_one("observer", "writers");
+}
+
+/// F12, F13, F14, F15.
+#[test]
+fn an_atomic_directory_keeps_its_rules() {
+    if can_run() {
+        run("drafts");
+    }
+}
+
+/// W11, W12.
+#[test]
+fn a_close_event_means_a_close() {
+    run("closes");
+}
+
+/// F17.
+#[test]
+fn a_directory_is_published_in_one_change() {
+    if can_run() {
+        run("publish");
+    }
+}
+
+/// F16.
+#[test]
+fn saving_a_znode_changes_only_its_data() {
+    run_one("observer", "znodes");
+}
+
+/// F12, U4.
+#[test]
+fn a_directory_becomes_atomic_only_after_the_last_upgrade() {
+    if Release::V0_1_5.is_built() {
+        let release = || format!("RELEASE={}", quoted(&Release::V0_1_5.program()));
+        run_on(&["replica"], "atomic_upgrade", &release);
+    }
+}
