@@ -33,6 +33,7 @@ pub(crate) mod open_files;
 pub(crate) mod own_arguments;
 pub(crate) mod pause;
 mod pidfd;
+pub(crate) mod pipeline;
 pub(crate) mod pipes;
 pub mod processes;
 pub(crate) mod programs;

@@ -44,6 +44,7 @@ const TABLE: &[Row] = &[
     Row { traits: &[Wrapper, Regrouper], names: "sudo" },
     Row { traits: &[Wrapper, Regrouper, FileUtility], names: "timeout" },
     Row { traits: &[Copier], names: "bsdtar cp gtar install mv rsync tar" },
+    Row { traits: &[Copier, Replacer], names: "unzip" },
     Row { traits: &[FileUtility], names: "mkfifo mknod mktemp" },
     Row {
         traits: &[FileUtility, OneJob],

@@ -230,6 +230,7 @@ impl Command {
 /// Returns the file of an encoded write, with or without an author, from its first bytes. Returns
 /// `None` for any other command.
 pub(super) fn written_file(mut command: &[u8]) -> Option<Ino> {
+    let mut is_outermost = true;
     loop {
         let (ino, rest) = match take(command)? {
             ((WRITE_VARIANT, file), _) => return Some(file),
@@ -239,14 +240,15 @@ pub(super) fn written_file(mut command: &[u8]) -> Option<Ino> {
 
         let ((name, _length), value) = take::<(&[u8], u64)>(rest)?;
         command = match open_envelope(ino, name, value)? {
-            Op::Authored(_) => take::<Author>(value)?.1,
-            Op::Attributed(_) => take::<(bool, Origin)>(value)?.1,
+            Op::Authored(_) if is_outermost => take::<Author>(value)?.1,
+            Op::Attributed(_) if is_outermost => take::<(bool, Origin)>(value)?.1,
             Op::Writer(_) => match take(value)? {
                 (IN_PLACE_VARIANT, rest) => take::<(Vec<Close>, bool)>(rest)?.1,
                 _ => return None,
             },
             _ => return None,
         };
+        is_outermost = false;
     }
 }
 

@@ -117,8 +117,8 @@ pub use types::outcome::*;
 pub use types::time::Time;
 pub use view::*;
 pub(crate) use writers::{
-    Close, FuturePlace, IfTaken, NewContents, NewFile, NewName, Notice, Publish, Purpose, Reserve,
-    WriteCommand,
+    Close, ELF_MAGIC, FuturePlace, IfTaken, NewContents, NewFile, NewName, Notice, Publish,
+    Purpose, Reserve, WriteCommand,
 };
 
 /// The name of the virtual control directory in the root of each mount. It is not part of the tree.

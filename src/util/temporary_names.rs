@@ -17,6 +17,11 @@ pub(crate) fn is_probe_of_vim(name: &[u8]) -> bool {
     name == b"4913"
 }
 
+/// Returns whether `patch` names its output so, until it renames it.
+pub(crate) fn is_of_patch(name: &[u8]) -> bool {
+    matches!(name, [_, .., b'.', b'o', _, _, _, _, _, _])
+}
+
 /// Returns whether a tool's template for `mkstemp` can yield the name. A user's file may have such
 /// a name too, so it takes further evidence.
 pub(crate) fn may_be_random(name: &[u8]) -> bool {
@@ -25,6 +30,7 @@ pub(crate) fn may_be_random(name: &[u8]) -> bool {
     };
 
     has_random_end(b"sed", 6)
+        || is_of_patch(name)
         || has_random_end(b"XX", 6)
         || name.starts_with(b"tmp")
         || name.starts_with(b".") && name.len() > 8

@@ -95,7 +95,9 @@ fn checked_source(args: &Args) -> Result<Source, Error> {
     let refused = |why| Error::Other(format!("{} {why}", escape::line(args.source.display())));
 
     if args.delete && !args.force && source.values().all(|it| it.node == NewNode::Directory) {
-        return Err(refused("is empty, so --delete would remove everything; add --force for that"));
+        return Err(refused(
+            "has no files to publish, so --delete would empty DIR; add --force for that",
+        ));
     }
 
     if let Some(script) = &args.check {

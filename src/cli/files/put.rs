@@ -5,12 +5,11 @@ use crate::cli::target::TargetArgs;
 use crate::cli::{at, print_error};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
+use crate::procfs::pipeline::Pipeline;
 use crate::util::input;
-use rustix::fs::{MemfdFlags, memfd_create};
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Seek, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 
 /// Replace a file atomically with standard input, or with the output of a command.
@@ -52,13 +51,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     args.site.check_inside(path)?;
 
     let content = match &args.argv[..] {
-        [] => input::read(io::stdin().lock(), FILE_BYTES_MAX)
-            .map_err(Error::file("read", "standard input"))?,
+        [] => standard_input()?,
         [program, arguments @ ..] => output_of(program, arguments)?,
     };
     if let Some(script) = &args.check {
-        let copy = in_memory(&content).map_err(Error::file("copy", "the new contents"))?;
-        check::run(script, Path::new("/dev/stdin"), copy.into())?;
+        check::run_on_copy(script, path.file_name().unwrap_or("file".as_ref()), &content)?;
     }
 
     let files = args.site.to_change(&[path])?;
@@ -75,6 +72,20 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         ));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reads standard input, unless a command that writes it is seen to be killed.
+fn standard_input() -> Result<Vec<u8>, Error> {
+    let mut pipeline = Pipeline::default();
+    pipeline.trace(std::process::id());
+
+    let content = input::read(io::stdin().lock(), FILE_BYTES_MAX);
+    if pipeline.has_killed() {
+        return Err(Error::Other(
+            "a command of the pipeline was killed; nothing was changed".into(),
+        ));
+    }
+    content.map_err(Error::file("read", "standard input"))
 }
 
 /// Runs a command, and returns its output if it succeeds.
@@ -98,11 +109,4 @@ fn output_of(program: &OsString, arguments: &[OsString]) -> Result<Vec<u8>, Erro
         return Err(Error::Other(format!("the command failed ({status}); nothing was changed")));
     }
     Ok(output)
-}
-
-fn in_memory(content: &[u8]) -> io::Result<File> {
-    let mut file = File::from(memfd_create("keepfs-put", MemfdFlags::CLOEXEC)?);
-    file.write_all(content)?;
-    file.rewind()?;
-    Ok(file)
 }

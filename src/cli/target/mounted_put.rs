@@ -5,13 +5,13 @@
 //! attributes. If it has something that a copy cannot have, one write replaces its contents.
 
 use crate::admin::find_mount::{is_atomic, options, xattr};
-use crate::client::{FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
+use crate::client::{ELF_MAGIC, FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
 use crate::procfs::mountinfo;
 use crate::util::{atomic_file, random};
 use rustix::fs::{CWD, RenameFlags, XattrFlags, fsetxattr, getxattr, listxattr, renameat_with};
 use rustix::io::Errno;
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -75,8 +75,9 @@ fn create(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
 }
 
 fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Result<()> {
-    // A copy can still replace a program that runs, or a file that the user may not write.
-    match is_atomic(path).then(|| write(&mut File::options(), path, content)) {
+    // A copy can still replace a file that the user may not write, and spares running programs.
+    match (is_atomic(path) && !is_binary(path)).then(|| write(&mut File::options(), path, content))
+    {
         Some(Err(error)) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::ETXTBSY)) => {}
         Some(written) => return written,
         None => {}
@@ -98,6 +99,11 @@ fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Resul
         )));
     }
     write(&mut File::options(), path, content)
+}
+
+fn is_binary(path: &Path) -> bool {
+    let mut start = [0; ELF_MAGIC.len()];
+    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == ELF_MAGIC
 }
 
 fn write(options: &mut OpenOptions, path: &Path, content: &[u8]) -> io::Result<()> {

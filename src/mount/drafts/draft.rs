@@ -1,9 +1,9 @@
 //! One draft, and the edits that its writer makes.
 
-use super::pipeline::Pipeline;
 use crate::cluster::health::paths::Paths;
 use crate::cluster::issuer::Issuer;
 use crate::mount::handles::{Handle, Truncation};
+use crate::procfs::pipeline::Pipeline;
 use crate::procfs::{self, processes};
 use crate::tree::{
     Attributes, Content, Data, FuturePlace, Ino, NewContents, Publish, Purpose, Reserve, SET_ID,

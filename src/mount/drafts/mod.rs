@@ -6,7 +6,6 @@
 pub(super) mod deferred_unlinks;
 mod draft;
 mod last_close;
-mod pipeline;
 pub(super) mod versions;
 
 pub(super) use draft::{Draft, Edit, OnPublished, Progress};
@@ -16,7 +15,7 @@ use crate::cluster::health::paths::{Paths, full_path};
 use crate::cluster::health::unsaved_files::UnsavedFile;
 use crate::mount::MountCore;
 use crate::mount::handles::Handle;
-use crate::procfs::processes::process_of;
+use crate::procfs::processes::{process_of, with_ancestors};
 use crate::tree::{Ino, Purpose, SessionId, Tree};
 use crate::util::clock::wall_clock;
 use crate::util::escape;
@@ -101,6 +100,14 @@ impl Drafts {
         })
     }
 
+    /// Returns the newest draft of the thread's process, or of one that has started it.
+    pub fn of_lineage(&self, thread: u32, ino: Ino) -> Option<Arc<Draft>> {
+        self.of_file(ino).into_iter().rfind(|draft| {
+            let mut lineage = process_of(thread).into_iter().flat_map(with_ancestors);
+            draft.failure().is_none() && lineage.any(|it| draft.involves(it))
+        })
+    }
+
     pub fn report(&self, health: &mut Health) {
         let mut unsaved = self.unsaved.lock();
         unsaved.retain(|it| it.at.elapsed() < UNSAVED_SHOWN_FOR);
@@ -157,6 +164,12 @@ impl MountCore {
 
     /// Like [`MountCore::discard`], if only `close` can report it, which a shell ignores.
     pub(super) fn lose(&self, draft: &Draft, errno: Errno, why: &str) {
+        // A finished file would have been removed with its directory too.
+        let directory = draft.progress.lock().place.as_ref().map(|place| place.parent);
+        if directory.is_some_and(|it| self.cluster.tree().path(it).is_none()) {
+            return self.discard(draft, errno, why);
+        }
+
         if draft.fail(errno) {
             let paths = draft.paths(&self.cluster.tree());
             self.report_unsaved(paths, why);

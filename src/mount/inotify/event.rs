@@ -59,10 +59,10 @@ pub enum Event {
 /// this host has not released them yet.
 pub fn events(applied: &Applied, tree: &Tree, mut emit: impl FnMut(Event)) {
     // Fast path: a single write is by far the most common entry.
-    if let [Change::Data { ino, .. }, notice] = &applied.changes[..]
-        && Notice::Open.file_of(notice) == Some(*ino)
+    if let [Change::Data { ino, .. }, notices @ ..] = &applied.changes[..]
+        && notices.iter().all(|it| Notice::Open.file_of(it) == Some(*ino))
     {
-        return written(*ino, true, tree).for_each(emit);
+        return written(*ino, !notices.is_empty(), tree).for_each(emit);
     }
 
     let entry = EntryChanges::new(applied);
@@ -76,7 +76,7 @@ pub fn events(applied: &Applied, tree: &Tree, mut emit: impl FnMut(Event)) {
 fn written(ino: Ino, stays_open: bool, tree: &Tree) -> impl Iterator<Item = Event> {
     let kind = kind(ino, tree);
     let writes = entries_of(ino, tree).map(move |at| Event::Written { at, ino, kind });
-    writes.chain(closed(ino, tree).take_while(move |_| !stays_open))
+    writes.chain((!stays_open).then(|| closed(ino, tree)).into_iter().flatten())
 }
 
 fn closed(ino: Ino, tree: &Tree) -> impl Iterator<Item = Event> {

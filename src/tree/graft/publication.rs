@@ -195,6 +195,12 @@ impl Txn<'_> {
                     _ => Ok(()),
                 }
             }
+            (EditKind::Update { mode, data: Some(data) }, Some(found))
+                if !self.tree.readers_keep_version(found.ino)
+                    && self.can_copy(caller, path, &found) =>
+            {
+                self.replace_by_copy(by, path, &found, mode.unwrap_or(found.mode), data)
+            }
             (EditKind::Update { mode, data }, Some(found)) => {
                 require(caller.may(WRITE, &found) && (mode.is_none() || caller.owns(&found)))?;
                 data.iter().try_for_each(|data| self.write_whole(found.ino, data))?;
@@ -207,6 +213,42 @@ impl Txn<'_> {
             (EditKind::Remove, Some(found)) => self.remove_path(caller, path, &found),
             _ => Err(Refusal::Stale),
         }
+    }
+
+    /// Returns whether a new inode of the caller can have all that a file has.
+    fn can_copy(&self, caller: &Caller, path: &[u8], file: &Attributes) -> bool {
+        let ino = file.ino;
+        let keeps_owner = caller.is_root() || caller.owns(file) && caller.is_in(file.gid);
+
+        keeps_owner
+            && file.is_file()
+            && self.writable_parent(caller, path).is_ok_and(|it| it.0.role == Role::Plain)
+            && self.tree.znodes().holding(ino).is_none()
+            && self.tree.lock_holder(ino).is_none()
+            && self.tree.fence(ino).is_none()
+            && self.tree.xattrs(ino).is_ok_and(|names| names.is_empty())
+    }
+
+    /// Gives the name to a new inode, so that the readers of the old one can finish.
+    fn replace_by_copy(
+        &mut self,
+        by: &Publisher,
+        path: &[u8],
+        old: &Attributes,
+        mode: u32,
+        data: &[u8],
+    ) -> Result<(), Refusal> {
+        self.remove_path(&by.caller, path, old)?;
+        let kind = EditKind::Create { node: NewNode::File, mode, data: data.into() };
+        self.apply_published_edit(by, &PublishedEdit { path: path.into(), kind })?;
+
+        let new = by.caller.find(self.tree, path)?.ok_or(Refusal::Stale)?;
+        if new.uid != old.uid || new.gid != old.gid {
+            let set =
+                SetAttributes { uid: Some(old.uid), gid: Some(old.gid), ..Default::default() };
+            self.execute(&Op::SetAttributes { ino: new.ino, set: &set })?;
+        }
+        Ok(())
     }
 
     fn write_whole(&mut self, ino: Ino, data: &[u8]) -> Result<(), Refusal> {

@@ -5,7 +5,15 @@ use crate::tree::level::WRITERS_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::{ATOMIC_XATTR, Content, Ino, Refusal, Reply, Tree};
 
+/// The start of a program or library. Those are mapped, and a mapping does not keep its version.
+pub(crate) const ELF_MAGIC: [u8; 4] = *b"\x7fELF";
+
 impl Tree {
+    /// Returns whether those who have begun to read a file are spared its next version.
+    pub(in crate::tree) fn readers_keep_version(&self, ino: Ino) -> bool {
+        self.is_atomic(ino) && self.read(ino, 0, ELF_MAGIC.len()).is_ok_and(|it| it != ELF_MAGIC)
+    }
+
     /// Returns whether a directory is atomic, or a file has a name in one that is.
     pub(crate) fn is_atomic(&self, ino: Ino) -> bool {
         match self.parent(ino) {

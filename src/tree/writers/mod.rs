@@ -15,6 +15,7 @@ mod table;
 #[cfg(test)]
 pub(super) mod tests;
 
+pub(crate) use atomic::ELF_MAGIC;
 pub(crate) use command::{
     Close, IfTaken, NewContents, NewFile, NewName, Notice, Publish, Purpose, Reserve, WriteCommand,
 };

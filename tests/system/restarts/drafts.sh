@@ -47,6 +47,10 @@ for round in new existing; do
 done
 exec 3>>h/d/log; echo 1 >&3; echo 2 >>o/d/log; both log $'1\n2'
 exec 3>&-
+for file in log shared_log; do
+    { echo 1; seq 2 2 >>h/d/$file; echo 3 >>h/d/$file; } >h/d/$file; both $file "$(seq 3)"
+done
+mkdir h/d/doomed; sh -c 'echo 1; rm -r h/d/doomed' >h/d/doomed/f; never grep 'not saved' h.log
 
 # What was written under a lock is published before the next holder reads.
 mkdir h/lock/t
@@ -71,7 +75,9 @@ echo old >h/d/f
 never dash -c 'sh -c "kill -9 \$\$" >h/d/f; exit $?'; both f old
 never timeout 1 sh -c 'sh -c "echo half"; exec sleep 60' >h/d/f; both f old
 mkfifo passed
-sh -c 'echo half; read x <passed; kill -9 $$' | { read -r x; echo "$x"; echo >passed; cat; } >h/d/f || :
+pass_on() { read -r x; echo "$x"; echo >passed; cat; }
+sh -c 'echo half; read x <passed; kill -9 $$' | pass_on >h/d/f || :
+timeout 99 sh -c 'echo half; read x <passed; kill -ALRM $PPID; exec sleep 99' | pass_on >h/d/f || :
 both f old
 never grep -c none /dev/null >h/d/f; both f 0
 { yes | head -n 1 || :; } >h/d/f 2>&1; both f y

@@ -54,7 +54,29 @@ done
 keepfs put h/f -- echo good
 fails_with 'command failed' keepfs put h/f -- sh -c 'echo half; exit 1'
 fails_with 'after `--`' keepfs put h/f true
+fails_with 'check failed' keepfs put h/f --check 'bash -n "$1" </dev/null' -- echo 'if ('
+fails_with killed sh -c "sh -c 'seq 99999; kill -9 \$\$' | keepfs put h/f"
 holds o/f good
+
+# Readers and running programs finish with their version. Owners, attributes and locks stay.
+mkfifo resume
+for setting in no-atomic atomic; do
+    mkdir $setting o/$setting; keepfs role o/$setting --$setting
+    seq 3 | tee $setting/{list,noted,locked}; cp /bin/dash $setting/published; cp /bin/dash $setting/put
+    keepfs publish $setting h/$setting
+    chown 7:8 o/$setting/list; setfattr -n user.note o/$setting/noted
+    exec 3<o/$setting/list 4<o/$setting/locked; read -r _ <&3; flock 4
+    o/$setting/published -c "o/$setting/put -c 'read x <resume' && exit 0" & program=$!
+    exec 5>resume
+
+    seq 10 20 | tee $setting/*
+    keepfs put h/$setting/put <$setting/put; keepfs publish $setting h/$setting
+    echo >&5; wait $program
+    equal "$(xargs <&3) $(stat -c %u:%g h/$setting/list)" '2 3 7:8'
+    getfattr -n user.note h/$setting/noted; never flock -n h/$setting/locked true
+    diff -r $setting o/$setting
+    exec 3<&- 4<&- 5>&-
+done >/dev/null
 
 # A user has the permissions that the mount gives, and a squashed root those of nobody.
 as_user() { setpriv --reuid 1000 --regid 1000 --clear-groups "$@"; }
@@ -67,12 +89,16 @@ by_cluster publish shared/root one
 equal "$(stat -c %u o/shared/{user,root}/a | xargs)" '1000 65534'
 keepfs role o --no-root-squash
 
-# Two publications never mix.
+# Two publications never mix, and a file that both have is never missing.
+keepfs publish one h/race
+inotifywait -qm {h,o}/race >/dev/null &
+until [ -e raced ]; do cat {h,o}/race/a || :; done >seen 2>&1 & reader=$!
 for _ in {1..10}; do
     keepfs publish --delete one h/race & keepfs publish --delete two o/race
     wait $!
     diff -r one o/race || diff -r two o/race
 done >/dev/null
+touch raced; wait $reader; never grep -vx '[12]' seen
 
 [ "$kind" = observer ] || exit 0
 mkdir large; head -c 64M /dev/urandom | split -b 6711 -a 4 - large/

@@ -4,7 +4,9 @@ use super::{Release, quoted, run, run_on};
 use crate::support::has_programs;
 
 fn can_run() -> bool {
-    has_programs(&["dash", "getfattr", "git", "nft", "perl", "rsync", "sqlite3", "vim"])
+    has_programs(&[
+        "dash", "getfattr", "git", "nft", "patch", "perl", "rsync", "sqlite3", "unzip", "vim",
+    ])
 }
 
 fn run_one(kind: &str, scenario: &str) {

@@ -18,6 +18,7 @@ secret = [make_digest_acl("app", "password", all=True)]
 
 ways = ["mv f $F", "cp -p f $F", "install f $F", "rsync -a f $F; rsync -a f $F", "keepfs put $F <f",
         "sed -i s/old/newer/ $F", "perl -pi -e s/old/newer/ $F", "tar -c f | tar -xC ${F%/f}",
+        "diff $F f | patch $F", "/usr/bin/python3 -m zipfile -c z.zip f; unzip -o z.zip -d ${F%/f}",
         "mkdir -p d; cp f d; keepfs publish d ${F%/f}",
         "vim -N -u NONE -i NONE -es -c 'set backupskip= updatecount=9' -c \"e $F\" -c s/old/newer/ -c wq"]
 for number, way in enumerate(ways):

@@ -24,7 +24,8 @@ zk.create('/app/secret', acl=[make_digest_acl('app', 'word', all=True)])";
         echo full > run; cat run";
     assert!(cluster.sh(run).contains("warning = the ACLs of znodes are not stored"));
 
-    cluster.sh("sed -i.bak s/a/b/ $a/zk/app/secret");
-    cluster.replicas[0].wait_for_log("moving the znode /zk/app/secret drops its ACL");
+    cluster.sh("! sed -i.bak s/a/b/ $a/zk/app/secret");
+    cluster.replicas[0].wait_for_log("refused to move the znode /zk/app/secret");
+    cluster.sh("rm $a/zk/app/secret");
     assert!(!cluster.sh(run).contains("ACLs"));
 }

@@ -85,6 +85,7 @@ fn start(layout: &Layout, children: &mut Vec<Child>, stop: &Receiver<i32>) -> Re
             return Err(Error::Other(dead));
         }
         match replica.check_writable().and_then(|()| zookeeper::check_serving(replica)) {
+            Ok(()) if awaits_level(layout, replica) && Instant::now() <= deadline => {}
             Ok(()) => drop(waiting.pop()),
             Err(problem) if Instant::now() > deadline => {
                 return Err(Error::Other(format!(
@@ -98,6 +99,14 @@ fn start(layout: &Layout, children: &mut Vec<Child>, stop: &Receiver<i32>) -> Re
     }
     print_welcome(layout)?;
     Ok(true)
+}
+
+/// Returns whether the feature level is about to rise. A member that has joined may hold it back.
+fn awaits_level(layout: &Layout, replica: &Replica) -> bool {
+    find_mount::status(&replica.mount).is_ok_and(|status| {
+        let is_reached = status.members.iter().all(|it| it.level == Some(status.level));
+        !is_reached && status.members.len() == layout.replicas.len()
+    })
 }
 
 fn print_welcome(layout: &Layout) -> Result<(), Error> {

@@ -46,9 +46,9 @@ impl Mount {
         if let Some(takeover) = takeover.filter(|_| !is_written_back) {
             return self.write_after_takeover(caller, handle, takeover, &args, reply);
         }
-        // A process that writes the file through a second descriptor expects its draft there.
+        // A script that writes the file through a second descriptor expects its draft there.
         let drafts = &self.core.drafts;
-        if let Some(draft) = drafts.get(ino, fh).or_else(|| drafts.seen_by(caller.pid, ino, None)) {
+        if let Some(draft) = drafts.get(ino, fh).or_else(|| drafts.of_lineage(caller.pid, ino)) {
             return self.write_draft(caller, fh, draft, &args, reply);
         }
 

@@ -44,7 +44,7 @@ fn w1_remote_changes_are_reported_in_order() {
     let mut file = Watcher::new(&[&local.join("old")]);
 
     fs::write(remote.join("f"), "data").unwrap();
-    directory.expect_events(&["CREATE f", "OPEN f", "MODIFY f", "CLOSE_WRITE f"]);
+    directory.expect_events(&["CREATE f", "MODIFY f", "OPEN f", "CLOSE_WRITE f"]);
     assert_eq!(fs::read(local.join("f")).unwrap(), b"data");
     fs::set_permissions(remote.join("f"), Permissions::from_mode(0o600)).unwrap();
     directory.expect_events(&["ATTRIB f"]);

@@ -1,4 +1,4 @@
-//! The processes that feed a draft's writer through pipes.
+//! The processes that feed a writer through pipes.
 //!
 //! In `generate | sort > f`, `sort` ends well even if `generate` is killed. Exit codes are not
 //! judged, because `grep` and `diff` exit with 1 after good output.
@@ -6,6 +6,7 @@
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::pipes;
 use crate::procfs::processes::{self, CloseCause};
+use crate::procfs::programs::Trait;
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const TRACKED_MAX: usize = 16;
 const EXIT_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Pipeline {
+pub(crate) struct Pipeline {
     running: Vec<TrackedProcess>,
     has_killed: bool,
 }
@@ -26,7 +27,8 @@ impl Pipeline {
         self.collect(Duration::ZERO);
 
         let earlier = std::iter::successors(Some(reader), |it| pipes::previous_command(*it));
-        for process in earlier.skip(1).take(TRACKED_MAX - self.running.len()) {
+        for process in earlier.skip(1).flat_map(with_wrapped).take(TRACKED_MAX - self.running.len())
+        {
             if self.running.iter().all(|it| it.id != process) {
                 self.running.extend(TrackedProcess::with_status(process).ok());
             }
@@ -50,4 +52,11 @@ impl Pipeline {
             false
         });
     }
+}
+
+/// Adds the command of a wrapper such as `timeout`, which outlives the signal that it sends.
+fn with_wrapped(process: u32) -> impl Iterator<Item = u32> {
+    let is_wrapper = super::name(process).is_some_and(|it| Trait::Wrapper.applies_to(&it));
+    let wrapped = is_wrapper.then(|| super::children(process));
+    [process].into_iter().chain(wrapped.into_iter().flatten())
 }
