@@ -217,8 +217,5 @@ fn refused_at(error: PlanError, tree: &Tree) -> io::Error {
         Refusal::AlreadyExists => "another process is creating it",
         _ => return io::Error::other(GraftError::of_plan(error, tree)),
     };
-    io::Error::other(format!(
-        "{}: {why}; nothing was changed",
-        escape::message(&shown(&error.path))
-    ))
+    io::Error::other(format!("{}: {why}; nothing was changed", escape::message(shown(&error.path))))
 }

@@ -78,6 +78,8 @@ pub(in crate::mount) struct Progress {
     pub(super) involved: BTreeSet<u32>,
     /// The newest process at the start. No older one has inherited the descriptor.
     pub(super) last_pid: u32,
+    /// The wall clock at the start.
+    pub(super) began: u64,
     /// Whether a process was killed that had the descriptor, but is not involved.
     pub(super) has_killed_heir: bool,
     /// Whether any descriptor was closed. If none was, the `open` itself has failed.
@@ -120,6 +122,7 @@ impl Progress {
             opener,
             involved: BTreeSet::from([opener]),
             last_pid: procfs::last_pid(),
+            began: wall_clock(),
             has_killed_heir: false,
             was_closed: false,
             is_released: false,

@@ -10,14 +10,18 @@ use crate::mount::handles::Handle;
 use crate::mount::pending::replies::is_killed;
 use crate::procfs::processes::{self, CloseCause, field, with_ancestors};
 use crate::procfs::{self, fd_scan, hidden, mountinfo, pipes};
+use crate::util::clock::wall_clock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The number of a process's descriptors that are inspected.
 const DESCRIPTORS_SCANNED: usize = 1024;
 /// How often a search goes on because processes have started, or descriptors have moved, meanwhile.
 const ROUNDS_MAX: usize = 3;
+/// After this long, process ids may have gone round, so that a new process has an old one's id.
+const PID_CYCLE_MIN: Duration = Duration::from_millis(500);
 
 /// Recognizes the copies of one handle's descriptor.
 struct Search {
@@ -124,8 +128,9 @@ fn candidates(draft: &Draft, closer: u32) -> impl Iterator<Item = u32> + Send + 
 
     let mut last_pid = progress.last_pid;
     let newer = (0..ROUNDS_MAX).flat_map(move |_| processes::started_after(&mut last_pid));
-    // Process ids may have wrapped around since the start.
-    let children = [progress.opener].into_iter().flat_map(procfs::children);
+    let age = Duration::from_nanos(wall_clock().abs_diff(progress.began));
+    let children =
+        (age > PID_CYCLE_MIN).then_some(progress.opener).into_iter().flat_map(procfs::children);
 
     let mut visited = BTreeSet::new();
     known.chain(newer).chain(children).filter(move |process| visited.insert(*process))

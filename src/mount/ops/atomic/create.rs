@@ -178,6 +178,7 @@ impl Mount {
         let fopen = FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_DIRECT_IO;
         let attr = self.core.view.attr(&file);
         OpenReply::Create(reply).opened(FileHandle(handle.fh), fopen, &attr, TTL_NONE);
+        drop(dir_lock);
     }
 
     /// Gives an unnamed file its name without contents, for a process that creates the same name
