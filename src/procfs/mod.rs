@@ -220,6 +220,11 @@ pub fn children(id: u32) -> Vec<u32> {
         .collect()
 }
 
+/// Sets the nice value of this process's session, where the kernel schedules sessions as groups.
+pub(crate) fn set_session_priority(nice: i32) {
+    let _ = fs::write("/proc/self/autogroup", nice.to_string());
+}
+
 /// Returns whether the kernel lists children directly (`CONFIG_PROC_CHILDREN`), so that
 /// [`children`] need not scan all processes.
 pub(crate) fn lists_children() -> bool {

@@ -3,8 +3,9 @@
 use super::fd_scan::{self, open_flags};
 use super::mountinfo;
 use super::processes::field;
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
@@ -26,29 +27,49 @@ pub(crate) struct OpenDescriptor {
     pub access_mode: i32,
 }
 
+/// One search for the descriptors of a [`FileSet`].
+struct Scan {
+    files: Arc<FileSet>,
+    /// The device of each mount so far, by its id. A mount table takes long to read.
+    devices: Mutex<BTreeMap<u32, String>>,
+}
+
 impl FileSet {
     /// Finds nothing before Linux 5.14, or in a process that this one may not inspect. May block.
     pub fn open_in(self: &Arc<Self>, processes: BTreeSet<u32>) -> BTreeSet<OpenDescriptor> {
-        let files = Arc::clone(self);
+        let scan = Arc::new(Scan { files: Arc::clone(self), devices: Mutex::default() });
         let descriptors = processes.into_iter().flat_map(super::descriptors).flatten();
-        let items = Box::new(descriptors.map(move |descriptor| (Arc::clone(&files), descriptor)));
+        let items = Box::new(descriptors.map(move |descriptor| (Arc::clone(&scan), descriptor)));
 
-        fd_scan::all(items, |(files, it)| files.inspect(it.process, it.number))
-            .into_iter()
-            .collect()
+        fd_scan::all(items, |(scan, it)| scan.inspect(it.process, it.number)).into_iter().collect()
     }
+}
 
+impl Scan {
     fn inspect(&self, process: u32, number: RawFd) -> Option<OpenDescriptor> {
         let info = fd_scan::try_fdinfo(process, number).ok()?;
-        let ino = field(&info, "ino:")?.parse().ok().filter(|ino| self.inodes.contains(ino))?;
+        let ino =
+            field(&info, "ino:")?.parse().ok().filter(|ino| self.files.inodes.contains(ino))?;
         let flags = open_flags(&info).filter(|flags| flags & libc::O_PATH == 0)?;
 
         let id: u32 = field(&info, "mnt_id:")?.parse().ok()?;
-        let listed = mountinfo::seen_by(process).into_iter().find(|mount| mount.id == id);
-        let device = listed.map(|it| it.device).or_else(|| detached_device(process, number))?;
+        let device = self.device_of(id, process).or_else(|| detached_device(process, number))?;
 
         let access_mode = flags & libc::O_ACCMODE;
-        (device == self.device).then_some(OpenDescriptor { process, number, ino, access_mode })
+        (device == self.files.device).then_some(OpenDescriptor {
+            process,
+            number,
+            ino,
+            access_mode,
+        })
+    }
+
+    fn device_of(&self, mount: u32, process: u32) -> Option<String> {
+        if !self.devices.lock().contains_key(&mount) {
+            let table = mountinfo::seen_by(process);
+            self.devices.lock().extend(table.into_iter().map(|it| (it.id, it.device)));
+        }
+        self.devices.lock().get(&mount).cloned()
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn terminal(process: u32) -> Option<File> {
 }
 
 /// Returns whether a process is a shell that protects itself from the signals of job control.
-fn may_be_interactive(process: u32) -> bool {
+pub(crate) fn may_be_interactive(process: u32) -> bool {
     super::name(process).is_some_and(|name| Trait::Shell.applies_to(&name))
         && [libc::SIGTSTP, libc::SIGTTOU].into_iter().all(|it| processes::handles(process, it))
 }

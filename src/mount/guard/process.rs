@@ -6,7 +6,7 @@ use super::search::{Guarded, Reach, Search};
 use crate::cluster::clock;
 use crate::mount::LockStatus;
 use crate::mount::holdings::{GuardAction, Header, HoldingsFile, RecordId};
-use crate::procfs::{freezer, mountinfo, processes};
+use crate::procfs::{self, freezer, mountinfo, processes};
 use crate::tree::SessionId;
 use crate::util::escape;
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
@@ -27,6 +27,8 @@ const SCANS_MAX: usize = 8;
 /// A scan skips a process that is slow to inspect, so one without a result is repeated.
 const RESCAN_AFTER: u64 = 500_000_000;
 const HIGHEST_PRIORITY: i32 = -20;
+/// The same for a cgroup. A thread's priority counts only within its cgroup or session.
+const HIGHEST_WEIGHT: &str = "10000";
 /// The cgroup of the guards, beside their daemons' services.
 const CGROUP: &str = "keepfs-guards";
 
@@ -84,6 +86,7 @@ fn leave_service() {
     if let Some(service) = own.filter(|it| it.extension() == Some("service".as_ref())) {
         let beside = service.with_file_name(CGROUP);
         let _ = fs::create_dir(&beside);
+        let _ = fs::write(beside.join("cpu.weight"), HIGHEST_WEIGHT);
         let _ = freezer::move_to(&beside, std::process::id());
     }
 }
@@ -95,6 +98,7 @@ impl GuardProcess {
 
         // This applies to the calling thread and its later workers, which act on a deadline.
         let _ = setpriority_process(None, HIGHEST_PRIORITY);
+        procfs::set_session_priority(HIGHEST_PRIORITY);
         // Each paused process takes a descriptor.
         let maximum = getrlimit(Resource::Nofile).maximum;
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });

@@ -8,7 +8,7 @@ use super::paused::running;
 use crate::mount::holdings::holders::Census;
 use crate::mount::holdings::{HoldingsFile, LockKind, Place, Record, WaitingCall};
 use crate::procfs::open_files::FileSet;
-use crate::procfs::shells::is_shell;
+use crate::procfs::shells::{is_shell, may_be_interactive};
 use crate::procfs::{self, fd_scan, processes};
 use crate::tree::{Ino, SessionId};
 use crate::util::threads;
@@ -33,7 +33,8 @@ pub(super) struct Guarded {
 /// The processes whose descriptors are read.
 #[derive(Clone, Copy)]
 pub(super) enum Reach {
-    /// Those that have opened or locked a file, and their known heirs.
+    /// Those that have opened or locked a file, and their known heirs. An interactive shell is not
+    /// paused, so its jobs take its place.
     Openers,
     /// Also their descendants.
     Families,
@@ -149,9 +150,10 @@ impl Search {
         unvisited.extend(records.iter().filter_map(|record| Some(record.file()?.opener)));
         unvisited.extend(records.iter().filter_map(|record| Some(record.lock()?.locker)));
 
+        let descends = |pid| matches!(reach, Reach::Families) || may_be_interactive(pid);
         let mut found = BTreeSet::new();
         while let Some(pid) = unvisited.pop() {
-            if pid != 0 && found.insert(pid) && matches!(reach, Reach::Families) {
+            if pid != 0 && found.insert(pid) && descends(pid) {
                 unvisited.extend(procfs::children(pid));
             }
         }
