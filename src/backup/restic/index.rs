@@ -1,16 +1,14 @@
-//! Reads and caches index files, which map blobs to packs. Also finds other copies of the blobs in
-//! a lost pack.
+//! Reads and caches index files, which map blobs to packs.
 
 use super::{crypto, file_id};
-use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
+use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::repository::Repository;
 use crate::backup::store::Residency;
 use crate::error::Error;
 use parking_lot::Mutex;
-use rustic_core::BlobId;
 use rustic_core::repofile::{BlobType, IndexBlob, IndexFile};
 use serde::de::DeserializeOwned;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -71,16 +69,6 @@ fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// Lists the local index files and the missing ones, which may be being repaired from a peer.
-/// Missing files have size 0.
-pub fn all(repository: &Repository) -> Result<Vec<RepositoryFile>, Error> {
-    let mut files = repository.store.list(FileKind::Index)?;
-    let missing = repository.store.missing(&[FileKind::Index]).into_iter();
-    files.extend(missing.map(|(kind, id)| RepositoryFile { kind, id, size: 0 }));
-    Ok(files)
-}
-
-/// Like [`all`], but returns only ids. This is cheaper: every backup calls it, and there may be
-/// thousands of indexes.
 pub fn ids(repository: &Repository) -> Result<Vec<FileId>, Error> {
     let mut ids = repository.store.indexes()?;
     let known = repository.store.ledger().known().into_iter();
@@ -90,7 +78,7 @@ pub fn ids(repository: &Repository) -> Result<Vec<FileId>, Error> {
 
 /// Reads and parses an index, fetching it from a peer if necessary.
 pub fn read(repository: &Repository, id: FileId) -> Result<IndexFile, Error> {
-    let index = read_and_decrypt(repository, id).and_then(|(_, plain)| parse(&plain))?;
+    let index = parse(&read_and_decrypt(repository, id)?)?;
     record_packs(repository, id, &index);
     Ok(index)
 }
@@ -165,117 +153,14 @@ pub fn packs(repository: &Repository, id: FileId) -> Result<Arc<[FileId]>, Error
     Ok(read(repository, id)?.packs.iter().map(|pack| file_id(&pack.id)).collect())
 }
 
-/// Returns an encrypted index file, filtered to `visible_packs` if that is set.
-///
-/// A lost or unreadable index is returned as an empty one, so only the blobs listed nowhere else
-/// become unreadable.
-pub fn read_encrypted(
-    repository: &Repository,
-    id: FileId,
-    visible_packs: Option<&BTreeSet<FileId>>,
-) -> Result<Vec<u8>, Error> {
+/// Returns the plaintext of an index file. Repairs a damaged or missing file from a peer.
+fn read_and_decrypt(repository: &Repository, id: FileId) -> Result<Vec<u8>, Error> {
     let key = repository.key()?;
-    let (ciphertext, plain) = match read_and_decrypt(repository, id) {
-        Ok(content) => content,
-        Err(error) => {
-            log::error!("backup: cannot read index {id}, skipping its blobs: {error}");
-            return crypto::encrypt(key, br#"{"packs":[]}"#);
-        }
-    };
-    if repository.store.ledger().named_by(id).is_none() {
-        record_packs(repository, id, &parse(&plain)?);
-    }
-    let Some(visible_packs) = visible_packs else { return Ok(ciphertext) };
-    let mut index: IndexFile = parse(&plain)?;
-    index.packs.retain(|pack| visible_packs.contains(&file_id(&pack.id)));
-    let json = serde_json::to_vec(&index).expect("an index always serializes");
-    crypto::encrypt(key, &json)
-}
-
-/// Returns the ciphertext and plaintext of an index file. Repairs a damaged or missing file from a
-/// peer.
-fn read_and_decrypt(repository: &Repository, id: FileId) -> Result<(Vec<u8>, Vec<u8>), Error> {
-    let key = repository.key()?;
-    let read = || {
-        let ciphertext = repository.read(FileKind::Index, id)?;
-        crypto::decrypt(key, &ciphertext).map(|plain| (ciphertext, plain))
-    };
+    let read = || crypto::decrypt(key, &repository.read(FileKind::Index, id)?);
     read().or_else(|_| {
         repository.heal([(FileKind::Index, id)]);
         read()
     })
-}
-
-/// The location of an encrypted blob in a pack.
-#[derive(Clone, Copy, Debug)]
-pub struct BlobLocation {
-    pub pack: FileId,
-    pub offset: u32,
-    pub length: u32,
-}
-
-/// Other locations of the blobs in lost packs. They exist if a later backup stored the same data
-/// again.
-#[derive(Default)]
-pub struct AlternateLocations {
-    searched: BTreeSet<FileId>,
-    /// Keyed by the lost pack and the blob's offset in it.
-    locations: BTreeMap<(FileId, u32), Vec<BlobLocation>>,
-}
-
-impl AlternateLocations {
-    /// Returns the other locations of the blob at `offset` in the lost `pack`.
-    ///
-    /// The first call for a pack reads all indexes, and resolves all other missing packs as well.
-    pub fn find(&mut self, repository: &Repository, pack: FileId, offset: u32) -> &[BlobLocation] {
-        if !self.searched.contains(&pack) {
-            self.search(repository, pack);
-        }
-        self.locations.get(&(pack, offset)).map_or(&[], |locations| locations)
-    }
-
-    fn search(&mut self, repository: &Repository, pack: FileId) {
-        let missing = repository.store.missing(&[FileKind::Pack]);
-        let lost: BTreeSet<FileId> = missing.iter().map(|(_, id)| *id).chain([pack]).collect();
-        let mut lost_blobs = BTreeMap::<BlobId, Vec<(FileId, u32)>>::new();
-        for_each_pack(repository, |id, blobs| {
-            if lost.contains(&id) {
-                for (blob, location) in blobs {
-                    lost_blobs.entry(blob).or_default().push((id, location.offset));
-                }
-            }
-        });
-        for_each_pack(repository, |id, blobs| {
-            if !lost.contains(&id) {
-                for (blob, location) in blobs {
-                    for lost in lost_blobs.get(&blob).into_iter().flatten() {
-                        self.locations.entry(*lost).or_default().push(location);
-                    }
-                }
-            }
-        });
-        self.searched.extend(lost);
-    }
-}
-
-/// Calls `visit` with each pack in the local indexes and its blobs. Skips unreadable indexes.
-fn for_each_pack(
-    repository: &Repository,
-    mut visit: impl FnMut(FileId, &mut dyn Iterator<Item = (BlobId, BlobLocation)>),
-) {
-    for file in repository.store.list(FileKind::Index).unwrap_or_default() {
-        let index = read_and_decrypt(repository, file.id).and_then(|(_, plain)| parse(&plain));
-        for pack in index.map(|index: IndexFile| index.packs).unwrap_or_default() {
-            let id = file_id(&pack.id);
-            visit(
-                id,
-                &mut pack.blobs.iter().map(|blob| {
-                    let (offset, length) = (blob.location.offset, blob.location.length);
-                    (blob.id, BlobLocation { pack: id, offset, length })
-                }),
-            );
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Creates repositories and their key files. A key file holds the master key, encrypted with a
 //! password.
 
-use super::backend::unsupported;
 use super::{ZSTD_LEVEL, crypto, engine_error, file_id, master_key, rustic, rustic_id};
 use crate::backup::file_id::FileId;
 use crate::backup::model::credentials::{Credentials, KeyFile, KeyFileKind};
@@ -12,8 +11,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustic_core::repofile::{self, MasterKey};
 use rustic_core::{
-    BytesList, ConfigOptions, Credentials as RusticCredentials, FileType, Id, KeyOptions,
-    ReadBackend, RusticResult, WriteBackend,
+    BytesList, ConfigOptions, Credentials as RusticCredentials, ErrorKind, FileType, Id,
+    KeyOptions, ReadBackend, RusticError, RusticResult, WriteBackend,
 };
 use std::sync::Arc;
 
@@ -43,6 +42,10 @@ pub fn create() -> Result<Credentials, Error> {
         key,
         others: Vec::new(),
     })
+}
+
+fn unsupported(operation: &'static str) -> Box<RusticError> {
+    RusticError::new(ErrorKind::Backend, format!("the backup engine is not allowed to {operation}"))
 }
 
 /// Returns the content of a key file for a random password.

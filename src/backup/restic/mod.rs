@@ -5,13 +5,14 @@
 //! repository lacks are compressed, encrypted and appended to packs by worker threads. Index files
 //! for the new packs are written after the packs. The caller stores the snapshot file last.
 //!
-//! `rustic_core` is used to create repositories and to browse snapshots. keepfs has its own writer
-//! and stream reader, because the crate:
+//! `rustic_core` creates repositories and key files, and has the format's types. keepfs has its own
+//! writer and reader, because the crate:
 //!
 //! 1. writes a stream's tree before it knows the size, and records 0, so restic restores an empty
 //!    file;
 //! 2. treats a read error as the end of the stream, and still saves a snapshot;
-//! 3. takes twice as long, mostly for chunking and for passing data between threads.
+//! 3. takes twice as long, mostly for chunking and for passing data between threads;
+//! 4. panics at the first damaged blob of a restore.
 //!
 //! Index files are untrusted, because any holder of the key can write one. Readers check each blob
 //! against its id, and writers verify a pack before they deduplicate against it.
@@ -44,7 +45,6 @@
 //! rebuild on that tree in memory (`backup/recovery/`). The result is the first snapshot of a new
 //! cluster.
 
-mod backend;
 mod clamp_times;
 mod crypto;
 mod index;
@@ -67,15 +67,14 @@ use super::model::progress::ProgressTracker;
 use super::repository::Repository;
 use super::store::ledger::FileKey;
 use crate::error::Error;
-use backend::RepositoryBackend;
 use read::browse;
 use read::inspect;
 use read::prune;
 use read::stream_reader;
 use rustic_core::repofile::{MasterKey, SnapshotFile};
 use rustic_core::{
-    Credentials as RusticCredentials, Id, OpenStatus, Repository as Rustic, RepositoryBackends,
-    RepositoryOptions, RusticError, SnapshotOptions, WriteBackend,
+    Id, Repository as Rustic, RepositoryBackends, RepositoryOptions, RusticError, SnapshotOptions,
+    WriteBackend,
 };
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -255,12 +254,10 @@ fn draft_snapshot(label: &Label, paths: &[PathBuf]) -> Result<SnapshotFile, Erro
     Ok(draft)
 }
 
-/// Opens the repository with its master key, which avoids the cost of scrypt.
-fn open(files: RepositoryBackend) -> Result<Rustic<OpenStatus>, Error> {
-    let key = master_key(files.repository().key()?)?;
-    rustic(Arc::new(files))?
-        .open(&RusticCredentials::Masterkey(key))
-        .map_err(|error| engine_error("open the repository", *error))
+/// Reads a snapshot file, clamping timestamps that are out of range.
+fn read_snapshot(repository: &Repository, id: FileId) -> Result<SnapshotFile, Error> {
+    let ciphertext = repository.read(FileKind::Snapshot, id)?;
+    clamp_times::parse_snapshot(&crypto::decrypt(repository.key()?, &ciphertext)?)
 }
 
 /// Creates an unopened `rustic_core` repository without a local cache.

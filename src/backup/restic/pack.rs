@@ -134,30 +134,62 @@ impl Pack {
     }
 }
 
-/// Returns the ciphertext and the decrypted, possibly compressed bytes of a blob. Repairs the pack
-/// if necessary.
-pub fn read_and_decrypt(
+/// The memory for reading blobs. Faulting in new pages for each costs as much as decompressing it.
+#[derive(Default)]
+pub struct BlobBuffers {
+    /// The blob's content.
+    pub bytes: Vec<u8>,
+    /// The blob as it is stored. It is empty after a read for which no replica has the pack.
+    pub ciphertext: Vec<u8>,
+    /// A copy of that, which is decrypted in place.
+    scratch: Vec<u8>,
+}
+
+impl BlobBuffers {
+    /// Decrypts, decompresses and verifies `ciphertext`. Its MAC only proves that the writer had
+    /// the key, so the content is checked against its id too.
+    fn decode(&mut self, repository: &Repository, entry: &IndexBlob) -> Result<(), Error> {
+        self.scratch.clone_from(&self.ciphertext);
+        let stored = crypto::decrypt_in_place(repository.key()?, &mut self.scratch)?;
+        decompress(stored, entry, &mut self.bytes)?;
+
+        let id = file_id(&entry.id);
+        match FileId::of(&self.bytes) == id {
+            true => Ok(()),
+            false => Err(Error::Backup(format!("blob {id} does not match its index entry"))),
+        }
+    }
+}
+
+/// Reads and verifies a blob. If its pack is damaged or missing, fetches that from a peer.
+pub fn read_into(
     repository: &Repository,
     pack: FileId,
     entry: &IndexBlob,
-) -> Result<(Vec<u8>, Vec<u8>), Error> {
-    let location = entry.location;
-    let (offset, length) = (location.offset.into(), location.length as usize);
-    let read = || {
-        let ciphertext = repository.read_at(FileKind::Pack, pack, offset, length)?;
-        crypto::decrypt(repository.key()?, &ciphertext).map(|plain| (ciphertext, plain))
-    };
-    read().or_else(|_| {
+    buffers: &mut BlobBuffers,
+) -> Result<(), Error> {
+    let offset = entry.location.offset.into();
+    let length = entry.location.length as usize;
+
+    // An index may lie. A longer blob is read below, without filling its memory first.
+    buffers.ciphertext.resize(length.min(BACKUP_PACK_BYTES as usize), 0);
+    let local = repository.store.read_pack(pack, offset, &mut buffers.ciphertext);
+    if local.is_ok() && buffers.decode(repository, entry).is_ok() {
+        return Ok(());
+    }
+
+    if repository.store.has(FileKind::Pack, pack) {
         repository.heal([(FileKind::Pack, pack)]);
-        read()
-    })
+    }
+    buffers.ciphertext.clear();
+    buffers.ciphertext = repository.read_at(FileKind::Pack, pack, offset, length)?;
+    buffers.decode(repository, entry)
 }
 
-/// Reads, decrypts, decompresses and verifies a blob. Repairs the pack if necessary.
+/// Like [`read_into`], with buffers of its own.
 pub fn read(repository: &Repository, pack: FileId, entry: &IndexBlob) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    decompress_and_verify(&read_and_decrypt(repository, pack, entry)?.1, entry, &mut bytes)?;
-    Ok(bytes)
+    let mut buffers = BlobBuffers::default();
+    read_into(repository, pack, entry, &mut buffers).map(|()| buffers.bytes)
 }
 
 /// Returns whether a blob is intact at its indexed location, or `None` if the pack is not stored
@@ -166,45 +198,21 @@ pub fn verify_local_blob(repository: &Repository, pack: FileId, entry: &IndexBlo
     let (store, location) = (&repository.store, entry.location);
     let ciphertext =
         store.read_at(FileKind::Pack, pack, location.offset.into(), location.length as usize);
-    let is_intact = ciphertext.and_then(|sealed| decode(repository, &sealed, entry)).is_ok();
+    let is_intact = ciphertext.and_then(|sealed| decode(repository, sealed, entry)).is_ok();
     store.has(FileKind::Pack, pack).then_some(is_intact)
 }
 
-/// Returns whether a blob can still be read from the local copy of a damaged pack.
-pub fn is_salvageable(repository: &Repository, pack: FileId, entry: &IndexBlob) -> bool {
+/// Reads a blob from the local copy of a damaged pack, if it is intact there.
+pub fn salvage(repository: &Repository, pack: FileId, entry: &IndexBlob) -> Option<Vec<u8>> {
     let location = entry.location;
     let ciphertext =
         repository.store.salvage_at(pack, location.offset.into(), location.length as usize);
-    ciphertext.and_then(|sealed| decode(repository, &sealed, entry)).is_ok()
+    ciphertext.and_then(|sealed| decode(repository, sealed, entry)).ok()
 }
 
-/// Decrypts, decompresses and verifies a blob.
-pub fn decode(
-    repository: &Repository,
-    ciphertext: &[u8],
-    entry: &IndexBlob,
-) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    decompress_and_verify(&crypto::decrypt(repository.key()?, ciphertext)?, entry, &mut bytes)?;
-    Ok(bytes)
-}
-
-/// Fails unless `bytes` hash to `id`. The MAC only proves that the writer had the key.
-pub fn verify_id(id: FileId, bytes: &[u8]) -> Result<(), Error> {
-    match FileId::of(bytes) == id {
-        true => Ok(()),
-        false => Err(Error::Backup(format!("blob {id} does not match its index entry"))),
-    }
-}
-
-/// Decompresses a decrypted blob into `bytes`, if it is compressed, and verifies its id.
-pub fn decompress_and_verify(
-    stored: &[u8],
-    entry: &IndexBlob,
-    bytes: &mut Vec<u8>,
-) -> Result<(), Error> {
-    decompress(stored, entry, bytes)?;
-    verify_id(file_id(&entry.id), bytes)
+fn decode(repository: &Repository, ciphertext: Vec<u8>, of: &IndexBlob) -> Result<Vec<u8>, Error> {
+    let mut buffers = BlobBuffers { ciphertext, ..BlobBuffers::default() };
+    buffers.decode(repository, of).map(|()| buffers.bytes)
 }
 
 fn decompress(stored: &[u8], entry: &IndexBlob, bytes: &mut Vec<u8>) -> Result<(), Error> {
@@ -213,13 +221,16 @@ fn decompress(stored: &[u8], entry: &IndexBlob, bytes: &mut Vec<u8>) -> Result<(
         bytes.extend_from_slice(stored);
         return Ok(());
     };
+
+    // The tree of a directory that keepfs has saved itself can have any length.
     let length = length.get() as usize;
-    if length > MAX_BLOB_BYTES as usize {
+    if entry.tpe == BlobType::Data && length > MAX_BLOB_BYTES as usize {
         return Err(Error::Backup(
             "the indexed length of a blob exceeds the maximum blob size".into(),
         ));
     }
-    bytes.reserve_exact(length);
+
+    bytes.try_reserve_exact(length).map_err(|error| Error::Backup(error.to_string()))?;
     Decompressor::new()
         .and_then(|mut decompressor| decompressor.decompress_to_buffer(stored, bytes))
         .map_err(|error| Error::Backup(format!("cannot decompress a blob: {error}")))?;

@@ -5,51 +5,14 @@
 
 use crate::backup::file_id::FileId;
 use crate::backup::repository::Repository;
-use crate::backup::restic::backend::RepositoryBackend;
-use crate::backup::restic::index::{self, BlobKey, blob_key};
+use crate::backup::restic::index::{BlobKey, blob_key};
 use crate::backup::restic::{file_id, pack};
 use rustic_core::repofile::{IndexBlob, IndexFile};
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU32;
-use std::sync::OnceLock;
 
 /// The locations of each blob: a pack id and the blob's index entry.
 type BlobLocations = HashMap<BlobKey, Vec<(FileId, IndexBlob)>>;
-
-/// One reader's table of duplicate blobs. It is built when a read first fails or a length is first
-/// requested.
-#[derive(Default)]
-pub struct DuplicateBlobs(OnceLock<BlobLocations>);
-
-impl DuplicateBlobs {
-    /// Returns a blob's bytes from the first location where they are intact. Returns `None` if
-    /// there is no such location or the blob has no duplicates.
-    pub fn read(&self, files: &RepositoryBackend, key: BlobKey) -> Option<Vec<u8>> {
-        let repository = files.repository();
-        let locations = self.0.get_or_init(|| find_in_repository(repository)).get(&key)?;
-        locations.iter().find_map(|(pack, entry)| {
-            let ciphertext =
-                files.read_encrypted(*pack, entry.location.offset, entry.location.length).ok()?;
-            pack::decode(repository, &ciphertext, entry).ok()
-        })
-    }
-
-    /// Returns a blob's length in bytes, given the length from one index.
-    ///
-    /// If another index disagrees, reads the blob to measure it, and returns `None` if that fails.
-    pub fn length(
-        &self,
-        files: &RepositoryBackend,
-        key: BlobKey,
-        indexed_length: u32,
-    ) -> Option<u32> {
-        let locations = self.0.get_or_init(|| find_in_repository(files.repository())).get(&key);
-        match locations.into_iter().flatten().all(|(_, entry)| length(entry) == indexed_length) {
-            true => Some(indexed_length),
-            false => self.read(files, key).map(|bytes| bytes.len() as u32),
-        }
-    }
-}
 
 /// Returns a blob's uncompressed length in bytes, according to its index entry.
 pub fn length(entry: &IndexBlob) -> u32 {
@@ -57,16 +20,6 @@ pub fn length(entry: &IndexBlob) -> u32 {
     location
         .uncompressed_length
         .map_or(location.length.saturating_sub(pack::CRYPTO_OVERHEAD), NonZeroU32::get)
-}
-
-/// Finds the duplicate blobs in all indexes, skipping unreadable ones.
-fn find_in_repository(repository: &Repository) -> BlobLocations {
-    let ids = index::ids(repository).unwrap_or_default();
-    find_duplicates(|visit| {
-        ids.iter()
-            .flat_map(|id| index::read_cached(repository, *id))
-            .for_each(|index| visit(&index));
-    })
 }
 
 /// Finds the duplicate blobs in the indexes that `for_each_index` visits.

@@ -1,18 +1,15 @@
 //! Inspects snapshots written by another program, such as restic: validates their trees, and finds
 //! their size and the files that they reference.
 
-use super::browse::read_snapshot;
+use super::blobs::BlobReader;
 use crate::backup::engine::{Archived, ArchivedFiles, ExternalSnapshot};
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::is_name;
 use crate::backup::repository::Repository;
-use crate::backup::restic::backend::RepositoryBackend;
-use crate::backup::restic::{
-    clamp_times, engine_error, file_id, open, referenced_files, rustic_id,
-};
+use crate::backup::restic::index::BlobKey;
+use crate::backup::restic::{clamp_times, file_id, read_snapshot, referenced_files};
 use crate::error::Error;
-use rustic_core::repofile::{BlobType, Node, NodeType};
-use rustic_core::{DataId, IndexedFullStatus, Repository as Rustic, TreeId};
+use rustic_core::repofile::{Node, NodeType};
 use std::collections::{BTreeSet, HashMap};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
@@ -23,11 +20,9 @@ pub fn inspect(
     snapshot: Vec<u8>,
     id: FileId,
 ) -> Result<ExternalSnapshot, Error> {
-    let rustic = open(RepositoryBackend::local_only(repository.clone())?)?
-        .to_indexed()
-        .map_err(|error| engine_error("load the index", *error))?;
-    let file = read_snapshot(&rustic, id)?;
-    let mut walk = TreeWalk { rustic: &rustic, packs: BTreeSet::new(), sizes: HashMap::new() };
+    let file = read_snapshot(repository, id)?;
+    let blobs = BlobReader::of_local(repository)?;
+    let mut walk = TreeWalk { blobs, packs: BTreeSet::new(), sizes: HashMap::new() };
     let size = walk.measure(file_id(&file.tree))?;
     let needs = referenced_files(repository, &walk.packs, &[])?;
     let archived = Archived { snapshot, id, bytes: size.bytes, unpacked: None, needs };
@@ -59,8 +54,8 @@ impl TreeSize {
 }
 
 /// A traversal that reads each distinct tree once, however often it occurs in the snapshot.
-struct TreeWalk<'a> {
-    rustic: &'a Rustic<IndexedFullStatus>,
+struct TreeWalk {
+    blobs: BlobReader,
     /// The packs of all blobs seen so far.
     packs: BTreeSet<FileId>,
     /// The totals of completed trees, by tree id.
@@ -75,7 +70,7 @@ struct Frame {
     pending: Vec<FileId>,
 }
 
-impl TreeWalk<'_> {
+impl TreeWalk {
     /// Returns the totals of `root`. Uses an explicit stack, because the snapshot's depth is
     /// untrusted.
     fn measure(&mut self, root: FileId) -> Result<TreeSize, Error> {
@@ -103,14 +98,9 @@ impl TreeWalk<'_> {
 
     /// Reads and validates a tree, and records the packs that hold it and its files.
     fn read_tree(&mut self, id: FileId) -> Result<Frame, Error> {
-        let attempt = "find all blobs of the snapshot";
-        let tree = TreeId::from(rustic_id(id));
-        let entry =
-            self.rustic.get_index_entry(&tree).map_err(|error| engine_error(attempt, *error))?;
-        self.packs.insert(file_id(&entry.pack));
-        let json = self.rustic.cat_blob(BlobType::Tree, &id.to_string());
-        let (tree, _) =
-            clamp_times::parse_tree(&json.map_err(|error| engine_error(attempt, *error))?)?;
+        self.need((true, id))?;
+        let (tree, _) = clamp_times::parse_tree(&self.blobs.read((true, id))?)?;
+
         let mut frame = Frame { tree: id, size: TreeSize::default(), pending: Vec::new() };
         let mut names = BTreeSet::new();
         for node in &tree.nodes {
@@ -121,16 +111,24 @@ impl TreeWalk<'_> {
             frame.size.add(TreeSize { bytes, entries: 1 });
             frame.pending.extend(node.subtree.iter().map(|tree| file_id(tree)));
             for blob in node.content.iter().flatten() {
-                let entry = self.rustic.get_index_entry::<DataId>(blob);
-                let entry = entry.map_err(|error| engine_error(attempt, *error))?;
+                let blob = (false, file_id(blob));
+                self.need(blob)?;
                 // Readers interpret 0 as an unknown length.
-                if entry.data_length() == 0 {
+                if self.blobs.length(blob)? == 0 {
                     return Err(invalid_node_error(node));
                 }
-                self.packs.insert(file_id(&entry.pack));
             }
         }
         Ok(frame)
+    }
+
+    /// Records a pack that has the blob.
+    fn need(&mut self, blob: BlobKey) -> Result<(), Error> {
+        let (pack, _) = self.blobs.locations(blob).next().ok_or_else(|| {
+            Error::Backup(format!("cannot find all blobs of the snapshot: it lacks {}", blob.1))
+        })?;
+        self.packs.insert(pack);
+        Ok(())
     }
 }
 

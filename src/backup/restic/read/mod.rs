@@ -1,5 +1,6 @@
 //! Reads snapshots in restic's format, and repacks the blobs that are still in use.
 
+mod blobs;
 pub(crate) mod browse;
 pub(crate) mod duplicate_blobs;
 pub(crate) mod inspect;

@@ -77,7 +77,7 @@ pub fn count_missing_blobs(
             let readable = pack
                 .blobs
                 .iter()
-                .filter(|entry| has_pack || pack::is_salvageable(repository, id, entry));
+                .filter(|entry| has_pack || pack::salvage(repository, id, entry).is_some());
             available.extend(readable.map(blob_key));
         }
     }

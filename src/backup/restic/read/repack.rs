@@ -105,6 +105,7 @@ pub fn repack<'a>(
         return Ok(Repacked { count, bytes, ..Repacked::default() });
     };
     let mut repacked = Repacked::default();
+    let mut buffers = pack::BlobBuffers::default();
     // A pack holds blobs of only one type.
     for kind in [BlobType::Tree, BlobType::Data] {
         let mut new = Pack::default();
@@ -116,7 +117,8 @@ pub fn repack<'a>(
                 .filter(|entry| entry.tpe == kind && used.contains(&blob_key(entry)));
             for blob_entry in entries {
                 if copied.insert(blob_key(blob_entry)) {
-                    new.copy(blob_entry, &pack::read_and_decrypt(repository, *id, blob_entry)?.0);
+                    pack::read_into(repository, *id, blob_entry, &mut buffers)?;
+                    new.copy(blob_entry, &buffers.ciphertext);
                 }
                 if new.is_full() {
                     repacked.store(&mut new, repository, follower)?;

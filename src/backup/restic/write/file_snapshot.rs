@@ -8,12 +8,12 @@ use super::walk::{Entry, Walk};
 use super::writer::{BlobWriter, SnapshotWriter};
 use super::{file_archiver, filter};
 use crate::backup::engine::{ArchivedFiles, Label, Selection, WriteObserver};
-use crate::backup::file_id::{FileId, FileKind};
+use crate::backup::file_id::FileId;
 use crate::backup::model::entry::ANCESTOR_MODE;
 use crate::backup::model::origin::Scope;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::repository::Repository;
-use crate::backup::restic::{crypto, draft_snapshot, index, rustic_id};
+use crate::backup::restic::{draft_snapshot, read_snapshot, rustic_id};
 use crate::error::Error;
 use jiff::Timestamp;
 use rustic_core::TreeId;
@@ -78,12 +78,7 @@ pub(super) fn finish(
 /// Returns the root tree of the parent snapshot. Returns `None` if it is unreadable, so that every
 /// file is read.
 pub(super) fn root_tree(repository: &Repository, snapshot: FileId) -> Option<TreeId> {
-    let read = || {
-        let ciphertext = repository.read(FileKind::Snapshot, snapshot)?;
-        index::parse(&crypto::decrypt(repository.key()?, &ciphertext)?)
-    };
-    let parsed: Result<SnapshotFile, Error> = read();
-    let parsed = parsed.inspect_err(|error| {
+    let parsed = read_snapshot(repository, snapshot).inspect_err(|error| {
         log::warn!("backup: cannot read the parent snapshot, reading all files: {error}");
     });
     parsed.ok().map(|snapshot| snapshot.tree)
