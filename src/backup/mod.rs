@@ -16,7 +16,7 @@
 //!
 //! 1. It stores the snapshot file in `pending/`, where restic does not see it.
 //! 2. It waits until enough replicas have every file that the snapshot needs.
-//! 3. It commits the manifest through Raft.
+//! 3. It lets the *gate* decide the snapshot's state and time, and commits the manifest.
 //! 4. It moves the snapshot file to `snapshots/`. Only then does the writer get its reply.
 //!
 //! An interrupted backup thus leaves no snapshot, only unused data that is deleted later.
@@ -35,7 +35,7 @@
 //! copies than its strategy asks for is `pending` until more holders have it.
 //!
 //! On every replica, the `Reconciler` compares the disk with the catalog and with the peers, and
-//! fetches missing files. One more copy can be kept in an S3 bucket.
+//! fetches missing files. One more copy can be kept in a *bucket*: on S3, or in a directory.
 //!
 //! # Verification
 //!
@@ -303,9 +303,23 @@ impl Backup {
         self.runs.as_ref().ok_or_else(missing)?.hold(node, request)
     }
 
-    /// Accepts snapshots of a source that has shrunk or lost a disk. Returns their names.
+    /// Accepts that sources have shrunk, have lost a disk, or are no longer saved. Returns the
+    /// names of their newest snapshots.
     pub(crate) fn accept(&self, target: &restore::Target) -> Result<Vec<String>, Error> {
-        ingest::acceptance::accept(&*self.catalog, &*self.peers, target)
+        let mut accepted = ingest::acceptance::accept(&*self.catalog, &*self.peers, target)?;
+        if let Some(runs) = &self.runs {
+            accepted.extend(runs.confirm_dropped_sources(target)?);
+        }
+
+        match accepted.is_empty() {
+            true => Err(ingest::acceptance::refusal(&*self.catalog, target)),
+            false => Ok(accepted),
+        }
+    }
+
+    /// Holds a recovered node, if there is a scheduler to report and end that.
+    fn hold_writers(&self, catalog: &catalog::TreeCatalog, node: &str) -> Result<(), Error> {
+        self.runs.as_ref().map_or(Ok(()), |_| run::status::pause::hold_writers(catalog, node))
     }
 
     /// See [`run::Runs::preview`].

@@ -120,7 +120,7 @@ impl StreamStore for Backup {
         log::error!("backup of {name}: {snapshot} is suspect: {why}");
         let degrade = |manifest: &mut Manifest| {
             // A stream whose writer failed cannot be accepted, whatever its size.
-            if acceptance::is_acceptable(manifest) {
+            if manifest.state == State::Suspect && acceptance::is_acceptable(manifest) {
                 manifest.reason = Some(Marker::SOURCE_LOSS.unset(why));
             }
             manifest.degrade(State::Suspect, why);

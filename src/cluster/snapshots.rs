@@ -37,8 +37,8 @@ pub fn manifest_name(directory: &str) -> Option<String> {
 /// Returns the manifests in a node's `snapshots/`, oldest first.
 ///
 /// They are sorted in log order, because the times in their names have only second precision and
-/// come from clocks that may be wrong. Manifests rebuilt after a loss have no meaningful log order,
-/// and are placed by the time in their names.
+/// come from clocks that may be wrong. Manifests that were rebuilt after a loss or copied by restic
+/// have no meaningful log order, and are placed by the time in their names.
 pub fn in_order(tree: &Tree, snapshots: Ino) -> Vec<(Ino, String)> {
     let mut recorded = Vec::new();
     // If `snapshots` is not a directory, the result is empty.

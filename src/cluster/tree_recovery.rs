@@ -5,9 +5,9 @@ use super::graft::{current_tree, explain};
 use super::{Cluster, Failure};
 use crate::error::Error;
 use crate::tree::{
-    Command, Create, Ino, Kind, LOST_HISTORY, LOST_TREE, NewNode, Refusal, Reply, SQUASH_XATTR,
-    SkipZxids, TOKEN_LIFE_MAX, TREE_NODE, TokenTerms, Tree, TreeLimits, Write, WritePosition,
-    XattrMode, Zxid, zxid_at,
+    Command, Create, HELD, Ino, Kind, LOST_HISTORY, LOST_TREE, NewNode, Refusal, Reply,
+    SQUASH_XATTR, SkipZxids, TOKEN_LIFE_MAX, TREE_NODE, TokenTerms, Tree, TreeLimits, Write,
+    WritePosition, XattrMode, Zxid, zxid_at,
 };
 use crate::util::clock::wall_clock;
 use crate::util::escape;
@@ -183,9 +183,17 @@ impl<'a> TreeRecovery<'a> {
 
             for (file, name) in records {
                 let name = if name == b".history" { LOST_HISTORY.into() } else { name };
-                if file.kind == Kind::File && is_missing(&name) {
+                let existing = self.cluster.tree().lookup(new, &name);
+                let is_hold = existing.is_ok_and(|it| self.cluster.tree().is_hold(it));
+
+                if file.kind == Kind::File && (is_missing(&name) || is_hold) {
                     let content = self.lost.read(file.ino, 0, file.size as usize);
-                    put_file(self.cluster, new, &name, &content.map_err(Failure::Refused)?)?;
+                    let mut content = content.map_err(Failure::Refused)?;
+                    // The rebuild of the catalog has held the node. The pause comes first.
+                    if is_hold && !self.lost.is_hold(file.ino) {
+                        content.extend(format!("\n{HELD}\n").bytes());
+                    }
+                    put_file(self.cluster, new, &name, &content)?;
                 }
             }
         }

@@ -73,7 +73,7 @@ impl Tree {
     }
 
     /// Returns whether a file holds a backup node. Only a restore or an operator ends that.
-    pub(in crate::tree) fn is_hold(&self, ino: Ino) -> bool {
+    pub(crate) fn is_hold(&self, ino: Ino) -> bool {
         let is_pause = |(node, name): (Ino, &[u8])| {
             name == PAUSED.as_bytes() && self.parent(node) == Some(Ino::BACKUP_NODE)
         };

@@ -5,7 +5,7 @@ use crate::backup::catalog::{Catalog, TreeCatalog};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::writer::Attribution;
 use crate::backup::restore::{
-    Depth, Dump, OpenedTarget, Output, Provenance, RestoreFilter, Target, Wanted,
+    Depth, Dump, Holes, OpenedTarget, Output, Provenance, RestoreFilter, Target, Wanted,
 };
 use crate::backup::run::RELEASE;
 use crate::backup::run::status::pause::{note_restore, set_paused};
@@ -46,6 +46,8 @@ pub(super) struct TargetArguments {
     /// Absent in requests from older clients, which expect a single snapshot.
     output: Option<Output>,
     pub details: Option<Wanted>,
+    #[serde(default)]
+    holes: Holes,
 }
 
 /// One row of `keepfs backup list`.
@@ -319,13 +321,14 @@ pub fn matrix(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 
 /// Opens a snapshot. Returns a [`ReadHeader`], and a body that streams the contents as frames.
 pub fn read(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminError> {
-    let TargetArguments { target, names, output, details } = request.arguments()?;
+    let TargetArguments { target, names, output, details, holes } = request.arguments()?;
     let target = request.target(&target)?;
     let opened = match output {
         Some(output) => request.backup.open_all(&target, output, details),
         None => request.backup.look_into(&target).map(|opened| (opened, Provenance::default())),
     };
-    let (opened, provenance) = opened?;
+    let (mut opened, provenance) = opened?;
+    opened.holes = holes;
     let header = ReadHeader::new(&target, &opened, provenance);
     let levels = names.map_or(Depth::All, Depth::Names);
     Ok((to_json(header)?, Box::new(move |to| opened.send(levels, to))))

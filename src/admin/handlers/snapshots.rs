@@ -4,7 +4,7 @@ use super::backup::{ReadHeader, TargetArguments, catalog};
 use super::{Action, AdminError, AdminRequest, BodyWriter, Caller, NodeAction, to_json};
 use crate::backup::ForgetMode;
 use crate::backup::catalog::Catalog;
-use crate::backup::restore::{Output, RestoreFilter, SelectedTarget, Target, Wanted};
+use crate::backup::restore::{Holes, Output, RestoreFilter, SelectedTarget, Target, Wanted};
 use serde::Deserialize;
 use serde_json::Value;
 use std::io::Write;
@@ -26,6 +26,8 @@ struct SelectArguments {
     filter: RestoreFilter,
     with_data: bool,
     details: Option<Wanted>,
+    #[serde(default)]
+    holes: Holes,
 }
 
 #[derive(Deserialize)]
@@ -66,9 +68,10 @@ pub fn find(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminErro
 /// Replies as `backup.read` does, with only the entries that a filter selects. It is a separate
 /// verb because an older daemon would ignore the filter.
 pub fn select(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminError> {
-    let SelectArguments { filter, with_data, details } = request.arguments()?;
+    let SelectArguments { filter, with_data, details, holes } = request.arguments()?;
     let target = target(request)?;
-    let (opened, provenance) = request.backup.open_all(&target, Output::Tree, details)?;
+    let (mut opened, provenance) = request.backup.open_all(&target, Output::Tree, details)?;
+    opened.holes = holes;
     let in_place = provenance.details.clone().filter(|_| details == Some(Wanted::InPlace));
     let mut header = ReadHeader::new(&target, &opened, provenance);
 

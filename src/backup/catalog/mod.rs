@@ -25,12 +25,13 @@ use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
 use crate::peers::identity::Keyring;
 use crate::peers::rpc::bulk::Bulk;
-use crate::tree::{Command, Ino, Refusal, Time, Tree, Zxid};
+use crate::tree::{Command, Ino, PAUSED, Refusal, Time, Tree, Zxid};
 use errors::{failed, failed_at, refused};
 use jiff::Timestamp;
 use sidecar::CatalogRecords;
 use std::sync::Arc;
 use vault::Vault;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The subdirectory of a node's directory that contains the manifests.
 pub const SNAPSHOTS: &str = "snapshots";
@@ -103,6 +104,19 @@ pub trait Catalog: Access + Send + Sync {
     /// Removes the prune records older than `before`, which all replicas should have applied by
     /// now.
     fn forget_pruned(&self, host: &str, before: Timestamp) -> Result<(), Error>;
+
+    /// Returns whether the node's sources may be blank after a recovery, for keepfs's own use.
+    #[doc(hidden)]
+    fn is_held(&self, _host: &str) -> bool {
+        false
+    }
+
+    /// Returns a number that changes with a node's settings, credentials and list of snapshots, for
+    /// keepfs's own use. `None` means unknown.
+    #[doc(hidden)]
+    fn version(&self, _host: &str) -> Option<u64> {
+        None
+    }
 }
 
 /// Iterates over a node's snapshot names and manifests, newest first. Reads lazily and skips
@@ -151,6 +165,10 @@ impl TreeCatalog {
     /// Creates the catalog of a tree that no replica runs.
     pub(crate) fn with_keyring(cluster: Arc<dyn Cluster>, keyring: Keyring) -> TreeCatalog {
         TreeCatalog { vault: Vault::new(cluster.clone(), move || keyring.clone()), cluster }
+    }
+
+    pub(crate) fn shared_cluster(&self) -> Arc<dyn Cluster> {
+        Arc::clone(&self.cluster)
     }
 
     pub(crate) fn cluster(&self) -> &dyn Cluster {
@@ -393,6 +411,25 @@ impl Catalog for TreeCatalog {
 
     fn forget_pruned(&self, host: &str, before: Timestamp) -> Result<(), Error> {
         self.forget_prunes(host, before)
+    }
+
+    fn is_held(&self, host: &str) -> bool {
+        let tree = self.cluster.tree();
+        let pause = |node| tree.lookup(node, PAUSED.as_bytes()).ok();
+        let file = node_directory(&tree, host).ok().and_then(pause);
+        file.is_some_and(|file| tree.is_hold(file)) && !tree.is_rehearsal()
+    }
+
+    fn version(&self, host: &str) -> Option<u64> {
+        let tree = self.cluster.tree();
+        let node = tree.lookup(Ino::BACKUP_NODE, host.as_bytes()).ok()?;
+        let changed = |name: &str| {
+            let found = tree.attributes(tree.lookup(node, name.as_bytes()).ok()?)?;
+            Some(found.mzxid.max(found.pzxid))
+        };
+
+        let last = [SNAPSHOTS, "host", "strategy"].into_iter().filter_map(changed).max();
+        Some(xxh3_64(tree.sealed(node).unwrap_or_default()) ^ last.unwrap_or_default())
     }
 }
 

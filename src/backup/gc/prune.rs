@@ -16,8 +16,10 @@ use super::retention::{RetentionPlan, candidates};
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::{Engine, PrunePlan};
 use crate::backup::file_id::{FileId, FileKind};
+use crate::backup::io::priority;
 use crate::backup::model::manifest::{Manifest, Note, PruneRecord, timestamp};
 use crate::backup::model::progress::ProgressTracker;
+use crate::backup::model::rank::Rank;
 use crate::backup::read::verify::{Verifier, VerifyOptions};
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
@@ -106,9 +108,8 @@ impl Pruner {
         }
         let mut readable = BTreeSet::new();
         for (name, manifest) in newest_first(&*self.catalog, node)? {
-            let writer = manifest.separate_writer().map(str::to_owned);
-            let group = (manifest.series(), writer);
-            if manifest.is_complete() && !readable.contains(&group) {
+            let group = manifest.group();
+            if manifest.rank() < Rank::Doubtful && !readable.contains(&group) {
                 let whole = Target::whole(node, &name);
                 let report = self.verifier.verify(
                     &whole,
@@ -129,11 +130,20 @@ impl Pruner {
 
     /// Returns what a prune would free now, without writing anything, or `None` if the node has no
     /// repository.
-    pub fn estimate(&self, node: &str) -> Result<Option<PrunePlan>, Error> {
+    pub fn estimate(
+        &self,
+        node: &str,
+        rules: &[Task],
+        trusted: &TrustedHosts,
+    ) -> Result<Option<PrunePlan>, Error> {
         let repository = self.repositories.of_host(node, &*self.catalog)?;
         let Some(repository) = repository else { return Ok(None) };
         let obsolete = repository.store.going().obsolete_indexes();
-        let retained = self.retained_snapshots(node, &repository)?;
+
+        let plan = RetentionPlan::new(rules, candidates(&*self.catalog, node, trusted)?);
+        let unwanted = BTreeSet::from_iter(plan.decisions().filter(|it| it.1).map(|it| it.0));
+        let retained =
+            self.retained_snapshots(node, &repository, |it| unwanted.contains(&*it.name()))?;
         self.engine.slim(&repository, &retained, &obsolete, None).map(Some)
     }
 
@@ -179,7 +189,8 @@ impl Pruner {
             manifest.held.is_none() && since.is_some_and(|since| now.duration_since(since) >= grace)
         };
         let manifests = self.manifests(node)?;
-        let is_retained = |manifest: &&Manifest| manifest.is_complete() && manifest.going.is_none();
+        let is_retained =
+            |it: &&Manifest| (it.is_complete() || it.is_partial()) && it.going.is_none();
         if !manifests.values().any(|manifest| is_retained(&manifest)) {
             return Ok(0);
         }
@@ -204,14 +215,16 @@ impl Pruner {
     ) -> Result<(PrunePlan, Option<DeferredRepack>), Error> {
         let Pruner { catalog, engine, peers, repositories, .. } = self;
         let obsolete = repository.store.going().obsolete_indexes();
-        let retained = self.retained_snapshots(node, repository)?;
+        let retained = self.retained_snapshots(node, repository, |it| it.going.is_some())?;
         let me = peers.me();
         let placement =
             self.placer.placement(node, repository.id(), Some(&me), self.placer.places())?;
         let budget = Budget::of(&*self.peers, &self.placer, node, repository, &placement)?;
         let replication = Replication::start(repository, &placement, &me)?;
         let observer = Arc::new(PruneObserver::new(replication.queue(), budget));
-        let plan = engine.slim(repository, &retained, &obsolete, Some(observer.clone()));
+        let plan = priority::in_background(|| {
+            engine.slim(repository, &retained, &obsolete, Some(observer.clone()))
+        });
         let plan = plan.inspect_err(|error| replication.roll_back(error))?;
         if plan.replaced.is_empty() && plan.indexes.is_empty() {
             let is_stuck = repository.store.indexes()?.is_disjoint(&obsolete);
@@ -267,6 +280,7 @@ impl Pruner {
         &self,
         node: &str,
         repository: &Repository,
+        is_marked: impl Fn(&Manifest) -> bool,
     ) -> Result<Vec<FileId>, Error> {
         let store = &repository.store;
         let names = self.catalog.snapshots(node)?;
@@ -275,7 +289,7 @@ impl Pruner {
             store.list(FileKind::Snapshot)?.iter().map(|file| file.id).collect();
         let marked: BTreeSet<FileId> = manifests
             .values()
-            .filter(|manifest| manifest.going.is_some())
+            .filter(|manifest| is_marked(manifest))
             .map(|manifest| manifest.snapshot)
             .collect();
         for (name, manifest) in &manifests {

@@ -263,7 +263,7 @@ impl Sweeper {
     }
 
     fn has_complete(&self, host: &str) -> Result<bool, Error> {
-        Ok(newest_first(&*self.catalog, host)?.any(|(_, manifest)| manifest.is_complete()))
+        Ok(newest_first(&*self.catalog, host)?.any(|(_, it)| it.is_complete() || it.is_partial()))
     }
 
     /// Deletes `indexes` and the packs that only they list, unless a snapshot still needs them.

@@ -4,12 +4,13 @@
 //! 1. Packs and indexes are pushed to the peers as they are stored.
 //! 2. The snapshot file is stored in `pending/`. This replica and the peers give receipts for all
 //!    files that the snapshot needs.
-//! 3. With enough receipts, the manifest is committed through the log.
+//! 3. With enough receipts, the manifest passes the gate and is committed through the log.
 //! 4. Each holder promotes the snapshot file to `snapshots/`, and adds the manifest to its sidecar.
 //!    Its disk and the cluster key are then enough to recover the snapshot.
 //!
 //! A failure before the commit leaves nothing in the catalog or in `snapshots/`, only unused packs.
 
+use super::gate::{self, Findings};
 use crate::backup::catalog::{Catalog, NewSnapshot, RecordError, sidecar};
 use crate::backup::engine::{Archived, Engine, WriteObserver};
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
@@ -52,7 +53,7 @@ pub struct SnapshotCommit {
     peers: Arc<dyn Peers>,
     straggler: Duration,
     node: String,
-    pub started: Timestamp,
+    started: Timestamp,
     pub repository: Arc<Repository>,
     began: Instant,
     placement: Placement,
@@ -142,14 +143,13 @@ impl SnapshotCommit {
     /// Replicates the snapshot, commits its manifest and returns it.
     ///
     /// Waits for the placement's minimum number of copies, or for `copies` if that is higher.
-    /// `describe` fills in the fields that only the writer knows; if it sets `reason`, the snapshot
-    /// is suspect.
+    /// `describe` fills in the fields that only the writer knows, and returns its findings.
     pub fn finish(
         self,
         archived: &Archived,
         sha256: FileId,
         copies: Option<usize>,
-        describe: impl FnOnce(&mut Manifest),
+        describe: impl FnOnce(&mut Manifest) -> Findings,
     ) -> Result<Manifest, Error> {
         let SnapshotCommit { catalog, peers, node, repository, placement, replication, .. } = self;
         let (kind, id) = (FileKind::Snapshot, archived.id);
@@ -201,10 +201,9 @@ impl SnapshotCommit {
             held: None,
             going: None,
         };
-        describe(&mut manifest);
-        if manifest.reason.is_some() {
-            manifest.state = State::Suspect;
-        }
+        let findings = describe(&mut manifest);
+        gate::admit(&*catalog, &mut manifest, findings)
+            .or_else(|error| repository.store.forget_pending(id).and(Err(error)))?;
         manifest.want(placement.wanted);
         Point::SnapshotCopied.reach();
         record(&*catalog, &repository, &manifest)?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod acceptance;
 pub(crate) mod commit;
+pub(crate) mod gate;
 mod key_search;
 pub(crate) mod sink;
 pub(crate) mod stream;

@@ -10,7 +10,7 @@
 use super::key_search::KeySearch;
 use crate::backup::file_id::{FileId, Hasher};
 use crate::backup::metrics::Metrics;
-use crate::backup::truncation::TruncationChecker;
+use crate::backup::truncation::{Content, TruncationChecker};
 use crate::cluster::streams::{StoredStream, StreamDone, StreamSink};
 use crate::error::Error;
 use crate::util::threads;
@@ -104,6 +104,7 @@ pub struct StreamDigest {
     digest: Hasher,
     /// The reason why the stream may be incomplete.
     pub flaw: Option<String>,
+    pub content: Content,
     pub has_cluster_key: bool,
     /// `None` while the stream is open.
     pub end: Option<StreamEnd>,
@@ -210,11 +211,9 @@ impl StreamInput {
                 self.refill()
             }
             StreamOp::Finish(done) => {
-                let truncation = self.checker.finish();
+                let content = self.checker.finish();
                 let mut witness = self.digest.lock();
-                let flaws: Vec<_> =
-                    [witness.flaw.take(), truncation].into_iter().flatten().collect();
-                witness.flaw = (!flaws.is_empty()).then(|| flaws.join("; "));
+                witness.content = content;
                 witness.end = Some(StreamEnd::Finished(done));
                 Ok(false)
             }

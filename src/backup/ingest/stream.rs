@@ -7,18 +7,19 @@
 //!
 //! If a file cannot be stored locally, the writer's next write fails with that errno.
 
-use super::acceptance;
 use super::commit::{Committer, SnapshotCommit, StoreErrorChannel};
+use super::gate::Findings;
 use super::key_search::{self, KeySearch};
 use super::sink::{Origin, Sink, StreamDigest, StreamEnd, StreamInput, StreamOp, WriterReply};
 use super::writer::Writer;
-use crate::backup::catalog::{Catalog, newest_first};
-use crate::backup::engine::{Archived, Engine, Label};
+use crate::backup::catalog::Catalog;
+use crate::backup::engine::{Archived, Engine, Label, Unpacked};
 use crate::backup::error::error_text;
+use crate::backup::io::priority;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::write_lock::WriteLocks;
-use crate::backup::strategy::{STREAM, StorageOptions};
+use crate::backup::strategy::StorageOptions;
 use crate::cluster::streams::{StoredStream, StreamSink};
 use crate::error::Error;
 use crate::peers::rpc::bulk::Bulk;
@@ -183,20 +184,17 @@ impl Stream {
         let commit = self.ingest.committer.begin_with_channel(&self.host, started, store_errors)?;
         let label = Label { host: self.host.clone(), started, form };
         let (repository, observer) = (&commit.repository, commit.observer());
-        let archived = self.ingest.engine.archive(repository, Box::new(input), &label, observer);
+        let archive = || self.ingest.engine.archive(repository, Box::new(input), &label, observer);
+        let archived = match self.origin {
+            Origin::Command(_) => priority::in_background(archive),
+            _ => archive(),
+        };
         let archived = check_archived(archived, &mut stream_digest.lock(), &commit)
             .inspect_err(|error| commit.roll_back(error))?;
         let digest = stream_digest.lock().digest();
         let is_outsider = self.writer.is_outsider(&*self.ingest.catalog, &self.host)?;
-        let shrinkage = if is_outsider { None } else { self.shrinkage(archived.bytes)? };
         let manifest = commit.finish(&archived, digest, None, |draft| {
             let unpacked = archived.unpacked.clone().unwrap_or_default();
-            let flaw = stream_digest.lock().flaw.clone().or(unpacked.flaw);
-            draft.reason = acceptance::suspect_reason(flaw, shrinkage);
-            let shrink_warning = self.shrink_warning(draft.bytes).filter(|_| !is_outsider);
-            let key_warning = stream_digest.lock().has_cluster_key.then_some(key_search::WARNING);
-            let warnings = [key_warning.map(String::from), shrink_warning.or(unpacked.warning)];
-            draft.warning = warnings.into_iter().flatten().reduce(|all, it| all + "; " + &it);
             draft.writer.clone_from(&self.writer.name);
             draft.expanded = (unpacked.entries > 0).then_some(unpacked.entries);
             draft.directory = self.origin == Origin::Directory;
@@ -205,6 +203,7 @@ impl Stream {
             } else if is_outsider {
                 draft.mark_outsider();
             }
+            self.findings(&stream_digest.lock(), unpacked)
         })?;
         match stream_digest.lock().end.take() {
             Some(StreamEnd::Finished(done)) => {
@@ -214,29 +213,16 @@ impl Stream {
         }
     }
 
-    /// Returns why a stream of `size` bytes is suspect, if its size makes it so.
-    fn shrinkage(&self, size: u64) -> Result<Option<String>, Error> {
-        if !self.guards_size {
-            return Ok(None);
+    fn findings(&self, digest: &StreamDigest, unpacked: Unpacked) -> Findings {
+        let key_warning = digest.has_cluster_key.then(|| key_search::WARNING.to_owned());
+        let damage = unpacked.flaw.filter(|_| digest.content.defect().is_none());
+        Findings {
+            flaw: digest.flaw.clone().or(damage),
+            content: digest.content.clone(),
+            warnings: key_warning.into_iter().chain(unpacked.warning).collect(),
+            may_shrink: !self.guards_size,
+            ..Findings::default()
         }
-        let series = match &self.origin {
-            Origin::Command(task) => task,
-            _ => STREAM,
-        };
-        let catalog = &*self.ingest.catalog;
-        let last =
-            acceptance::newest_whole(catalog, &self.host, |manifest| manifest.series() == series)?;
-        Ok(last.and_then(|last| acceptance::shrinkage(size, 0, &last)))
-    }
-
-    /// Returns a warning if the stream is much smaller than the last good one of its series.
-    fn shrink_warning(&self, size: u64) -> Option<String> {
-        let task = if let Origin::Command(task) = &self.origin { Some(task) } else { None };
-        let mut all = newest_first(&*self.ingest.catalog, &self.host).ok()?;
-        let (last, before) = all.find(|(_, manifest)| {
-            manifest.is_stream() && manifest.is_whole() && manifest.strategy.as_ref() == task
-        })?;
-        acceptance::shrink_warning(size, before.bytes, &last)
     }
 
     fn report(&self, stored: &Committed) {

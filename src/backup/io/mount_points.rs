@@ -1,13 +1,31 @@
 //! Recognizes mount points without reading the mount table.
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, makedev, statx};
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-/// `statfs` types of filesystems that only present files stored elsewhere: overlayfs and squashfs.
-/// Containers and snaps mount and unmount them all the time.
-const VIEWS: [libc::c_long; 2] = [libc::OVERLAYFS_SUPER_MAGIC, 0x7371_7368];
+/// `statfs` types of filesystems that only present files stored elsewhere: overlayfs, squashfs and
+/// disc images. Containers and snaps mount and unmount them all the time.
+const VIEWS: [libc::c_long; 4] =
+    [libc::OVERLAYFS_SUPER_MAGIC, 0x7371_7368, libc::ISOFS_SUPER_MAGIC, libc::UDF_SUPER_MAGIC];
+
+/// Where logins, services and containers get filesystems for as long as they last. They also count
+/// below another directory, such as a chroot.
+const TRANSIENT_PLACES: [&str; 12] = [
+    "/run/containerd/",
+    "/run/credentials/",
+    "/run/docker/",
+    "/run/media/",
+    "/run/netns/",
+    "/run/snapd/",
+    "/run/systemd/",
+    "/run/user/",
+    "/containers/storage/",
+    "/docker/containers/",
+    "/kubelet/",
+    "/tmp/.mount_",
+];
 
 /// The identity of a directory.
 pub(crate) struct Directory {
@@ -50,6 +68,21 @@ pub(crate) fn mount_point_of(path: &Path) -> Option<PathBuf> {
 /// Returns whether the mount point `path` has data that would be missed without its filesystem.
 pub(crate) fn is_volume(path: &Path) -> bool {
     path.parent().is_some() && is_mounted_with_data(path) && !is_view(path)
+}
+
+/// Returns whether the mount point `path` comes and goes on an ordinary host.
+pub(crate) fn is_transient(path: &Path) -> bool {
+    TRANSIENT_PLACES.iter().any(|place| path.to_string_lossy().contains(place))
+}
+
+/// Returns why `path` cannot be examined, if it is a mount point. The kernel keeps even root out of
+/// a user's FUSE mount, but answers a request for no attributes.
+pub(crate) fn closed_mount(path: &Path) -> Option<io::Error> {
+    let error = fs::symlink_metadata(path).err()?;
+    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC;
+    let found = statx(CWD, path, flags, StatxFlags::empty()).ok()?;
+
+    found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT).then_some(error)
 }
 
 /// Returns whether `path` is a directory that holds no more than a new filesystem does.

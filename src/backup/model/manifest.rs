@@ -73,8 +73,8 @@ pub struct Manifest {
     /// Whether the stream is a tar archive that keepfs made of the `backup` directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub directory: bool,
-    /// Whether the manifest was restored from a sidecar. Its commit time then does not reflect its
-    /// age.
+    /// Whether the manifest was restored from a sidecar, or a restic client has brought an old
+    /// snapshot. Its commit time then does not reflect its age.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rebuilt: bool,
     /// The number of holders needed to become complete; set only while there are fewer.

@@ -6,6 +6,7 @@ pub mod manifest;
 pub(crate) mod origin;
 pub(crate) mod owner_names;
 pub mod progress;
+pub(crate) mod rank;
 pub(crate) mod stored_text;
 #[cfg(test)]
 mod stored_text_tests;

@@ -2,7 +2,7 @@
 //!
 //! Releases before feature level 4 kept some state only in the wording of their reports. Those
 //! reports are still in users' trees, and older replicas write them during an upgrade. A manifest
-//! also has two markers at the end of a text field: older replicas drop fields that they do not
+//! also has markers at the end of a text field: older replicas drop fields that they do not
 //! know when they amend it, and its released type has no room for more.
 //!
 //! Every string here is part of the storage format. Do not reword it.
@@ -19,9 +19,13 @@ pub(crate) struct Marker(&'static str);
 impl Marker {
     /// On a manifest's `going.by`: an operator has asked for the deletion.
     pub const FORGOTTEN: Marker = Marker(" (forget)");
-    /// On a manifest's `reason`: an operator can accept the snapshot.
+    /// On a manifest's `reason` or `warning`: an operator can accept the snapshot.
     pub const SOURCE_LOSS: Marker =
         Marker(". If that is intended, run `keepfs backup accept` for this node");
+    /// On a manifest's `reason`: nothing is wrong but the entries that the manifest names.
+    pub const PARTIAL: Marker = Marker(". Restores use it for its other files");
+    /// In a manifest's `warning`: the stream is empty inside its wrapping.
+    pub const EMPTY: Marker = Marker(" holds no data");
     /// On a line of `.errors`: the rejected write was an append.
     pub const APPEND: Marker =
         Marker("; the line is missing from the file: edit it, or save it as a whole");
@@ -38,6 +42,11 @@ impl Marker {
     /// Returns the text before the marker, or `None` if it has no marker.
     pub fn strip(self, text: &str) -> Option<&str> {
         text.strip_suffix(self.0)
+    }
+
+    /// Returns whether one of the parts of `text`, which `; ` separates, has the marker.
+    pub fn is_in(self, text: &str) -> bool {
+        text.split("; ").any(|part| self.is_set(part))
     }
 
     pub fn is_set(self, text: &str) -> bool {

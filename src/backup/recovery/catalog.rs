@@ -61,6 +61,7 @@ impl CatalogUpdate<'_> {
                 self.check_node(&node, &repository, found)?;
             }
             self.mark_history_lost(&node)?;
+            pause::hold_writers(self.catalog, &node)?;
             self.list_node(node)?;
         }
         Ok(())

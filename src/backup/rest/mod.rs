@@ -7,6 +7,7 @@
 //! replace anything. `crate::http` serves the connections. `RestHandler` authenticates and routes
 //! each request on a blocking thread, and `Uploads` validates, stores and replicates the files.
 
+mod contents;
 mod error;
 pub(crate) mod login;
 mod request;

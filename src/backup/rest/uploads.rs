@@ -3,12 +3,14 @@
 //! Packs and indexes are replicated to peers as they arrive. The snapshot file comes last. It is
 //! checked for completeness, replicated and committed to the catalog, as in a native backup.
 
+use super::contents;
 use super::error::RequestError;
 use crate::backup::catalog::Catalog;
 use crate::backup::engine::{Engine, ExternalSnapshot};
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::gc::prune::has_manifest;
 use crate::backup::ingest::commit::{Committer, SnapshotCommit};
+use crate::backup::ingest::gate::Findings;
 use crate::backup::model::manifest::{Kind, Manifest, Run};
 use crate::backup::repository::Repository;
 use crate::backup::store::ledger::FileKey;
@@ -161,7 +163,7 @@ impl Uploads {
             store.forget_pending(id)?;
         }
         let (recording, foreign) = begun?;
-        Ok(commit_snapshot(node, recording, foreign)?)
+        Ok(commit_snapshot(&*self.engine, node, recording, foreign)?)
     }
 
     /// Checks that all of a snapshot's data is stored locally. Returns its upload state and
@@ -180,7 +182,7 @@ impl Uploads {
         let recording = match self.active.lock().remove(node) {
             Some((recording, _)) => recording,
             // The client uploaded no pack or index, because all data was already stored.
-            None => self.committer.begin(node, foreign.started)?,
+            None => self.committer.begin(node, Timestamp::now())?,
         };
         Ok((recording, foreign))
     }
@@ -188,27 +190,41 @@ impl Uploads {
 
 /// Replicates a snapshot and commits its manifest.
 fn commit_snapshot(
+    engine: &dyn Engine,
     node: &str,
-    mut recording: SnapshotCommit,
+    recording: SnapshotCommit,
     foreign: ExternalSnapshot,
 ) -> Result<(), Error> {
     let ExternalSnapshot { files, started, paths, by, parent, entries } = foreign;
+    let paths = summarize_paths(paths);
+    let reader = engine.browse(&recording.repository, files.archived.id)?;
+    let content = contents::check(&*reader, entries, files.archived.bytes)?;
+    let empty = contents::empty_directories(&*reader, &paths)?;
+    drop(reader);
+
     let run = Run {
         strategy: RESTIC.to_owned(),
-        paths: summarize_paths(paths),
+        paths,
         reason: by.chars().filter(|c| !c.is_control()).take(MAX_ORIGIN_CHARS).collect(),
         parent,
         entries,
         read: files.archived.bytes,
         missing: 0,
         missed: Vec::new(),
-        empty: Vec::new(),
+        empty,
     };
-    recording.started = started;
     let kind = if parent.is_some() { Kind::Increment } else { Kind::Full };
-    let describe = |it: &mut Manifest| (it.kind, it.run) = (kind, Some(run));
+    let describe = |it: &mut Manifest| {
+        it.kind = kind;
+        it.run = Some(run);
+        Findings { content, claimed: Some(started), ..Findings::default() }
+    };
+
     let manifest = recording.finish(&files.archived, files.tree, None, describe)?;
     log::info!("backup of {node}: received snapshot {} from a restic client", manifest.name());
+    if let Some(why) = manifest.complaint() {
+        log::error!("backup of {node}: {} is {why}", manifest.name());
+    }
     Ok(())
 }
 

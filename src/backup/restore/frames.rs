@@ -22,6 +22,12 @@ pub enum Frame {
 }
 
 impl Frame {
+    /// Returns the frame for `bytes` of zeros. The released type has no variant for that, so it is
+    /// a loss without a reason, which only a receiver that asks for it gets.
+    pub(super) fn hole(bytes: u64) -> Frame {
+        Frame::Lost { bytes, why: String::new() }
+    }
+
     /// Encodes the frame to `to`.
     pub fn send(&self, mut to: &mut dyn Write) -> io::Result<()> {
         bincode::encode_into_std_write(self, &mut to, bincode::config::standard())

@@ -86,7 +86,7 @@ impl MergedReader {
         }
         let mut by_name = BTreeMap::<Vec<u8>, Vec<Layer<'_>>>::new();
         for layer in &kept {
-            for found in self.reader.list(&layer.found)? {
+            for found in self.list_as_stored(&layer.found)? {
                 let below = by_name.entry(found.entry.name.clone()).or_default();
                 below.push(Layer { snapshot: layer.snapshot, roots: layer.roots, found });
             }
@@ -95,6 +95,12 @@ impl MergedReader {
             |(name, layers): (Vec<u8>, _)| self.merge(&path.join(OsStr::from_bytes(&name)), layers);
         let entries = by_name.into_iter().map(merge).collect::<Result<_, _>>()?;
         Ok(self.directory(entry_at_path, entries))
+    }
+
+    /// Lists a stored or synthetic directory, for entries that go into another synthetic one.
+    pub fn list_as_stored(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
+        let synthetic = directory.pieces.first().and_then(|id| self.synthetic.get(id));
+        synthetic.map_or_else(|| self.reader.list(directory), |it| Ok(it.clone()))
     }
 
     /// Returns a directory with the attributes of `like` that contains `entries`.
@@ -120,9 +126,7 @@ impl SnapshotReader for MergedReader {
     }
 
     fn list(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
-        let synthetic = directory.pieces.first().and_then(|id| self.synthetic.get(id));
-        let mut entries =
-            synthetic.map_or_else(|| self.reader.list(directory), |it| Ok(it.clone()))?;
+        let mut entries = self.list_as_stored(directory)?;
         entries.iter_mut().for_each(separate_versions);
         Ok(entries)
     }

@@ -25,6 +25,7 @@ mod fences;
 mod find;
 mod frames;
 mod fresh;
+mod gaps;
 mod in_place;
 mod leftovers;
 mod merged;
@@ -54,6 +55,7 @@ pub(crate) use overwrite::{Action, Overwrite};
 pub(crate) use owners::Owners;
 pub(crate) use restorer::Restore;
 pub(crate) use select::{RestoreFilter, SelectedTarget};
+pub(crate) use target::descend;
 pub(crate) use target_time::CallerTimes;
 
 #[doc(hidden)]
@@ -64,6 +66,7 @@ pub use fresh::restore;
 pub(crate) use plan::{Output, Provenance};
 pub use restorer::{RestoreOptions, Restored};
 pub use send::Depth;
+pub(crate) use send::Holes;
 pub use target::Target;
 
 use super::Backup;
@@ -73,7 +76,7 @@ use super::model::entry::StoredEntry;
 use super::model::manifest::Manifest;
 use super::repository::Repositories;
 use crate::error::Error;
-use search::{Search, Source, search};
+use search::{Partial, Search, Source, search};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -84,12 +87,14 @@ pub struct OpenedTarget {
     pub manifest: Manifest,
     found: StoredEntry,
     reader: Arc<dyn SnapshotReader>,
+    pub(crate) holes: Holes,
 }
 
 impl OpenedTarget {
     /// Writes the entry and its contents to `to` as encoded frames.
     pub fn send(&self, depth: Depth, to: &mut dyn Write) -> io::Result<()> {
-        send::send(&*self.reader, &self.found, depth, to)
+        self.tell(depth, &mut |frame| frame.send(to))?;
+        to.flush()
     }
 
     /// Calls `visit` with each frame, and stops at its first error.
@@ -98,7 +103,7 @@ impl OpenedTarget {
         depth: Depth,
         visit: &mut dyn FnMut(&Frame) -> io::Result<()>,
     ) -> io::Result<()> {
-        send::walk(&*self.reader, &self.found, depth, visit)
+        send::walk(&*self.reader, &self.found, depth, self.holes, visit)
     }
 
     /// Returns another handle that shares this one's reader.
@@ -108,6 +113,7 @@ impl OpenedTarget {
             manifest: self.manifest.clone(),
             found: self.found.clone(),
             reader: self.reader.clone(),
+            holes: self.holes,
         }
     }
 
@@ -149,14 +155,21 @@ impl TargetOpener {
     /// Opens the newest snapshot that has the target. Loads the repository's index.
     pub fn look_into(&self, target: &Target) -> Result<OpenedTarget, Error> {
         if target.path.is_some() {
-            let Search { mut sources, reader: browsed, .. } = search(self, target, |_| true)?;
+            let Search { mut sources, reader: browsed, .. } =
+                search(self, target, |_| true, Partial::Skipped)?;
             let Source { name, manifest, found } = sources.swap_remove(0);
-            return Ok(OpenedTarget { snapshot: name, manifest, found, reader: browsed.into() });
+            return Ok(OpenedTarget {
+                snapshot: name,
+                manifest,
+                found,
+                reader: browsed.into(),
+                holes: Holes::AsData,
+            });
         }
         let (snapshot, manifest) = target.choose(&*self.catalog)?;
         let reader = search::browse(self, &target.node, &manifest)?;
         let found = target.find(&*reader, &manifest, &snapshot)?;
-        Ok(OpenedTarget { snapshot, manifest, found, reader: reader.into() })
+        Ok(OpenedTarget { snapshot, manifest, found, reader: reader.into(), holes: Holes::AsData })
     }
 
     /// Returns the newest snapshot of each series that has the target, the newest first.
@@ -165,7 +178,7 @@ impl TargetOpener {
             let chosen = target.choose_each(&*self.catalog)?;
             return Ok(chosen.into_iter().map(|(name, _)| name).collect());
         }
-        let Search { sources, skipped, .. } = search(self, target, |_| true)?;
+        let Search { sources, skipped, .. } = search(self, target, |_| true, Partial::Skipped)?;
         let unreadable = skipped.into_iter().filter(|it| it.unreadable).map(|it| it.snapshot);
         Ok(sources.into_iter().map(|source| source.name).chain(unreadable).collect())
     }

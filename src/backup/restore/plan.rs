@@ -3,9 +3,9 @@
 use super::details::{Details, Wanted, WithOwnerNames};
 use super::dumps::Dump;
 use super::merged::{Layer, MergedReader};
-use super::search::{Search, Skipped, Source, search};
+use super::search::{Partial, Search, Skipped, Source, search};
 use super::target::Target;
-use super::{OpenedTarget, TargetOpener};
+use super::{Holes, OpenedTarget, TargetOpener, gaps};
 use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::StoredEntry;
@@ -86,10 +86,10 @@ impl TargetOpener {
         wanted: Option<Wanted>,
     ) -> Result<(OpenedTarget, Provenance), Error> {
         let dumps_only = (output == Output::File && target.path.is_none())
-            .then(|| search(self, target, Manifest::is_one_file));
+            .then(|| search(self, target, Manifest::is_one_file, Partial::Skipped));
         let Search { mut sources, mut skipped, reader: mut browsed } = match dumps_only {
             Some(found) if found.is_ok() || target.has_dumps(&*self.catalog) => found?,
-            _ => search(self, target, |_| true)?,
+            _ => search(self, target, |_| true, Partial::Used)?,
         };
         skip_retired_dumps(target, &mut sources, &mut skipped, tasks);
         if wanted.is_some() {
@@ -106,10 +106,14 @@ impl TargetOpener {
         };
         let used = sources.iter().map(used).collect();
         let mut provenance = Provenance { used, skipped, ..Provenance::default() };
-        let (found, reader): (StoredEntry, Box<dyn SnapshotReader>) = match &sources[..] {
-            [only] => (only.found.clone(), browsed),
+        let (found, reader): (StoredEntry, Box<dyn SnapshotReader>) = match &mut sources[..] {
+            [only] if !target.is_beside_gaps(&only.manifest) => (only.found.clone(), browsed),
             several => {
                 let mut merged = MergedReader::new(browsed);
+                for source in several.iter_mut().filter(|it| target.is_beside_gaps(&it.manifest)) {
+                    let gaps = gaps::fill(&*self.catalog, target, source, &mut merged)?;
+                    provenance.skipped.extend(gaps);
+                }
                 (combine(target, several, &mut merged, &mut provenance)?, Box::new(merged))
             }
         };
@@ -134,7 +138,11 @@ impl TargetOpener {
         provenance.more_skipped = provenance.skipped.len().saturating_sub(SKIPPED_MAX);
         provenance.skipped.truncate(SKIPPED_MAX);
         let Source { name, manifest, .. } = sources.swap_remove(0);
-        Ok((OpenedTarget { snapshot: name, manifest, found, reader: reader.into() }, provenance))
+        let reader = reader.into();
+        Ok((
+            OpenedTarget { snapshot: name, manifest, found, reader, holes: Holes::AsData },
+            provenance,
+        ))
     }
 }
 

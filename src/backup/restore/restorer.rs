@@ -403,6 +403,10 @@ impl<'a, P: Placement> Restorer<'a, P> {
 
     fn lose(&mut self, bytes: u64, why: String) -> io::Result<()> {
         match self.open.last_mut() {
+            Some(OpenEntry::File(file)) if why.is_empty() => {
+                (self.settings.options.progress)(bytes);
+                file.writer.skip_hole(bytes);
+            }
             Some(OpenEntry::File(file)) => file.writer.skip_lost(bytes, why),
             Some(OpenEntry::Directory(_) | OpenEntry::Planned) => {
                 return Err(io::Error::other(format!("its contents are lost: {why}")));

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Skipped {
     pub snapshot: String,
     pub why: String,
-    /// The snapshot should have been used but cannot be read, so the restore is incomplete.
+    /// It should have been used but cannot be read, so the restore is incomplete.
     pub unreadable: bool,
 }
 
@@ -31,6 +31,14 @@ pub(super) struct Source {
     pub name: String,
     pub manifest: Manifest,
     pub found: StoredEntry,
+}
+
+/// What a search does with a snapshot that lacks only a few named entries.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Partial {
+    Skipped,
+    /// The caller fills and reports its gaps.
+    Used,
 }
 
 /// The result of a search.
@@ -66,8 +74,9 @@ pub(super) fn search(
     opener: &TargetOpener,
     target: &Target,
     include: fn(&Manifest) -> bool,
+    partial: Partial,
 ) -> Result<Search, Error> {
-    let found = search_among(opener, target, &|it| include(it) && target.may_be_in(it));
+    let found = search_among(opener, target, partial, &|it| include(it) && target.may_be_in(it));
     if found.is_ok() || target.file_path().is_none() {
         return found;
     }
@@ -77,12 +86,13 @@ pub(super) fn search(
     if all.any(|(_, manifest)| manifest.run.is_some() && target.may_be_in(&manifest)) {
         return found;
     }
-    search_among(opener, target, &|it| include(it) && it.run.is_some()).or(found)
+    search_among(opener, target, partial, &|it| include(it) && it.run.is_some()).or(found)
 }
 
 fn search_among(
     opener: &TargetOpener,
     target: &Target,
+    partial: Partial,
     include: &dyn Fn(&Manifest) -> bool,
 ) -> Result<Search, Error> {
     let catalog = &*opener.catalog;
@@ -120,7 +130,9 @@ fn search_among(
             }
         } else if !selector.matches(&name, &manifest) {
             outside.entry(series).or_insert(name);
-        } else if manifest.is_whole() {
+        } else if manifest.is_whole()
+            || partial == Partial::Used && target.is_beside_gaps(&manifest)
+        {
             searcher.try_snapshot(name, manifest)?;
         } else {
             let why = format!("it is {}", manifest.complaint().unwrap_or_default());
@@ -173,6 +185,11 @@ impl Searcher<'_> {
         match self.find(&manifest) {
             Ok(Some(found)) => {
                 self.passed.retain(|passed| passed.skipped.snapshot != name);
+                if let Some(shrinkage) = manifest.unaccepted_shrinkage() {
+                    let former = shrinkage.rsplit(' ').next().unwrap_or_default();
+                    let why = format!("it is the last of the former size; {name} is much smaller");
+                    self.pass_over(series.clone(), Skipped::new(former, why), true);
+                }
                 self.sources.push(Source { name, manifest, found });
                 self.settled.insert(series);
             }

@@ -146,7 +146,7 @@ impl SelectedTarget {
         match lost {
             Some(why) => visit(&Frame::Lost { bytes: 0, why }),
             None if is_directory => Ok(()),
-            None => send::walk(reader, found, depth, visit),
+            None => send::walk(reader, found, depth, self.opened.holes, visit),
         }
     }
 }

@@ -3,9 +3,11 @@
 use super::frames::Frame;
 use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
+use crate::backup::io::holes::{HOLE_BLOB, HOLE_BYTES};
 use crate::backup::model::entry::{EntryKind, StoredEntry};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io;
 
 /// How much of a snapshot to read.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +20,16 @@ pub enum Depth {
     Names(usize),
 }
 
+/// How the holes of sparse files are sent.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Holes {
+    #[default]
+    AsData,
+    /// See [`Frame::hole`].
+    AsLength,
+}
+
 impl Depth {
     /// Returns whether to read a blob. Ids are hashes, so a sample by id is spread evenly.
     fn includes(self, FileId(blob): FileId) -> bool {
@@ -28,29 +40,20 @@ impl Depth {
     }
 }
 
-/// Writes an entry and its contents to `to` as encoded frames. Fails only if writing fails.
-pub fn send(
-    reader: &dyn SnapshotReader,
-    found: &StoredEntry,
-    depth: Depth,
-    to: &mut dyn Write,
-) -> io::Result<()> {
-    walk(reader, found, depth, &mut |frame| frame.send(to))?;
-    to.flush()
-}
-
 /// Calls `visit` with each frame of an entry and its contents, and stops at its first error.
-pub fn walk(
+pub(super) fn walk(
     reader: &dyn SnapshotReader,
     found: &StoredEntry,
     depth: Depth,
+    holes: Holes,
     visit: &mut dyn FnMut(&Frame) -> io::Result<()>,
 ) -> io::Result<()> {
-    Walker { reader, visit, sent: BTreeSet::new() }.entry(found, depth)
+    Walker { reader, holes, visit, sent: BTreeSet::new() }.entry(found, depth)
 }
 
 struct Walker<'a> {
     reader: &'a dyn SnapshotReader,
+    holes: Holes,
     visit: &'a mut dyn FnMut(&Frame) -> io::Result<()>,
     /// The hard-linked files whose data has been sent, by device and inode.
     sent: BTreeSet<(u64, u64)>,
@@ -106,9 +109,25 @@ impl Walker<'_> {
         })
     }
 
+    fn hole(&mut self, zeros: Vec<u8>, count: u64) -> io::Result<()> {
+        let data = Frame::Data(zeros);
+        match self.holes {
+            Holes::AsData => (0..count).try_for_each(|_| (self.visit)(&data)),
+            Holes::AsLength => (self.visit)(&Frame::hole(count * HOLE_BYTES)),
+        }
+    }
+
     fn file(&mut self, found: &StoredEntry, depth: Depth) -> io::Result<()> {
         let mut left = found.entry.size;
-        for blob in &found.pieces {
+        for run in found.pieces.chunk_by(|one, next| *one == HOLE_BLOB && one == next) {
+            let blob = &run[0];
+            if *blob == HOLE_BLOB
+                && let Ok(zeros) = self.reader.piece(*blob)
+            {
+                self.hole(zeros, run.len() as u64)?;
+                left = left.saturating_sub(run.len() as u64 * HOLE_BYTES);
+                continue;
+            }
             if !depth.includes(*blob) {
                 left = left.saturating_sub(self.reader.length(*blob));
                 continue;
@@ -123,7 +142,7 @@ impl Walker<'_> {
                     // file is lost.
                     let bytes = match self.reader.length(*blob) {
                         0 => left,
-                        known => known,
+                        known => known * run.len() as u64,
                     };
                     (Frame::Lost { bytes, why: error.to_string() }, bytes)
                 }
@@ -184,7 +203,7 @@ mod tests {
                 deepest = deepest.max(depth);
                 Ok(())
             };
-            walk(&deep, &deep.root(), levels, &mut visit).unwrap();
+            walk(&deep, &deep.root(), levels, Holes::AsData, &mut visit).unwrap();
             assert_eq!((depth, deepest), (0, expected));
         }
     }

@@ -3,7 +3,7 @@
 use crate::backup::file_id::{FileId, Hasher};
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
 /// The granularity of holes, in bytes.
@@ -53,6 +53,14 @@ impl SparseWriter {
         match part.is_empty() {
             true => Ok(()),
             false => self.file.write_all_at(part, self.offset + from as u64),
+        }
+    }
+
+    /// Appends `bytes` of zeros.
+    pub fn skip_hole(&mut self, bytes: u64) {
+        self.offset += bytes;
+        if let Some(hash) = &mut self.hash {
+            io::copy(&mut io::repeat(0).take(bytes), hash).expect("neither side can fail");
         }
     }
 

@@ -7,7 +7,7 @@ use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::{FILES, SnapshotReader};
 use crate::backup::model::entry::EntryKind;
 use crate::backup::model::entry::{Entry, StoredEntry};
-use crate::backup::model::manifest::{Manifest, timestamp};
+use crate::backup::model::manifest::{Manifest, Missed, timestamp};
 use crate::backup::strategy::RESTIC;
 use crate::backup::strategy::path_pattern;
 use crate::error::Error;
@@ -277,6 +277,15 @@ impl Target {
         })
     }
 
+    /// Returns whether a snapshot is partial, and the target is in none of its gaps. One that is
+    /// selected by its name or id is read as it is.
+    pub(super) fn is_beside_gaps(&self, manifest: &Manifest) -> bool {
+        let is_in = |gap: &Missed| self.file_path().is_some_and(|it| it.starts_with(&gap.path));
+        manifest.is_partial()
+            && matches!(self.selector(), Ok(Selector::Latest | Selector::Period(_)))
+            && !manifest.run.iter().flat_map(|run| &run.missed).any(is_in)
+    }
+
     /// Returns false if the manifest shows that the snapshot cannot have the path or dump.
     pub(super) fn may_be_in(&self, manifest: &Manifest) -> bool {
         if let Some(name) = self.dump() {
@@ -337,7 +346,8 @@ impl Target {
     }
 }
 
-fn descend(
+/// Returns the entry at `path` below the directory `found`.
+pub(crate) fn descend(
     reader: &dyn SnapshotReader,
     mut found: StoredEntry,
     path: &Path,

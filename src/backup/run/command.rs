@@ -10,6 +10,7 @@ use crate::backup::error::error_text;
 use crate::backup::ingest::sink::Origin;
 use crate::backup::ingest::stream::StreamIngest;
 use crate::backup::ingest::writer::Writer;
+use crate::backup::io::priority;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::shell::{
@@ -102,7 +103,7 @@ pub fn produce(
     tally: &ProgressTracker,
     sink: Output<'_>,
 ) -> Result<(), Error> {
-    let mut child = start(node, command)?;
+    let mut child = priority::in_background(|| start(node, command))?;
     let stderr_tail = capture_stderr(&mut child);
     let status = copy_output(&mut child, sink, tally)
         .and_then(|()| wait_for_exit(&mut child, tally, Duration::ZERO))

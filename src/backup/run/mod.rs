@@ -79,12 +79,14 @@ use requests::verify;
 use scheduler::watch;
 use scheduler::watch::WatchSet;
 use status::files::BackupDir;
+use status::history::History;
 pub use status::history::age;
 use status::strategy_errors::WriteMode;
 pub use status::summary::{NodeStatus, faults, last, node_statuses};
 
 use crossbeam_channel::{Sender, unbounded};
 use scheduler::{Message, Scheduler};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -237,6 +239,25 @@ impl Runs {
     /// Returns the valid tasks of a node's `strategy`.
     pub(crate) fn tasks_of(&self, node: &str) -> Vec<Task> {
         self.backup_dir.node(node).map(|node| self.backup_dir.tasks(&node).0).unwrap_or_default()
+    }
+
+    /// Confirms the end of the sources that no task saves any more, if `target` selects their last
+    /// snapshots. Returns the names of those.
+    pub(super) fn confirm_dropped_sources(
+        &self,
+        target: &Target,
+    ) -> Result<BTreeSet<String>, Error> {
+        let backup_dir = &self.backup_dir;
+        let Some(node) = backup_dir.node(&target.node) else { return Ok(BTreeSet::new()) };
+        let (tasks, faults) = backup_dir.tasks(&node);
+
+        let sources = History::load(backup_dir, &node).sources;
+        let mut dropped = sources.dropped(backup_dir, &node, &tasks);
+        dropped.retain(|source| faults.is_empty() && target.names(&source.snapshot));
+        if !dropped.is_empty() {
+            sources.confirm(backup_dir, &node, &dropped)?;
+        }
+        Ok(dropped.into_iter().map(|source| source.snapshot).collect())
     }
 
     /// Returns the storage options that the node's `strategy` sets for streams written to its

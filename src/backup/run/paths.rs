@@ -11,9 +11,10 @@ use crate::backup::catalog::Catalog;
 use crate::backup::engine::{ArchivedFiles, Engine, Label, Selection};
 use crate::backup::excludes;
 use crate::backup::file_id::{FileId, FileKind};
-use crate::backup::ingest::acceptance::{self, newest_whole, shrink_warning};
 use crate::backup::ingest::commit::{Committer, SnapshotCommit};
+use crate::backup::ingest::gate::{Findings, newest_baseline};
 use crate::backup::io::mount_points::is_empty;
+use crate::backup::io::priority;
 use crate::backup::model::manifest::{Manifest, Missed, Run};
 use crate::backup::model::origin::Scope;
 use crate::backup::model::progress::ProgressTracker;
@@ -63,7 +64,7 @@ pub struct Scan {
 }
 
 /// A function that makes an observer run [`scan`], and passes its blobs to the receiver.
-pub type RemoteScan<'a> = &'a dyn Fn(&Earlier, &mut BlobReceiver) -> Result<Scan, Error>;
+pub type RemoteScan<'a> = &'a (dyn Fn(&Earlier, &mut BlobReceiver) -> Result<Scan, Error> + Sync);
 
 /// Backs up paths.
 pub struct PathBackup {
@@ -91,8 +92,8 @@ impl PathBackup {
         // Strategies of the same paths see the same disks, but their excludes give them other
         // sizes.
         let has_paths = |it: &Manifest| it.run.as_ref().is_some_and(|run| run.paths == paths);
-        let last_of_paths = newest_whole(&*self.catalog, node, has_paths)?;
-        let last_of_task = newest_whole(&*self.catalog, node, |it| it.is_made_by(task))?;
+        let last_of_paths = newest_baseline(&*self.catalog, node, has_paths)?;
+        let last_of_task = newest_baseline(&*self.catalog, node, |it| it.is_made_by(task))?;
         let plan = base.choose(strategy.kind, started);
         let recording = self.committer.begin(node, started)?;
         progress.set_activity(format!("reading ({})", plan.reason));
@@ -112,28 +113,23 @@ impl PathBackup {
                 self.engine.archive_files(repository, &selection, &label, tally, follower)
             }),
         };
-        let (files, scan) = archive(&recording, plan.parent.filter(is_available), pass)
+        let parent = plan.parent.filter(is_available);
+        let (files, scan) = priority::in_background(|| archive(&recording, parent, pass))
             .inspect_err(|error| recording.roll_back(error))?;
-        let Scan { mut run, notes, disks, absent_disk, found, mut warnings, .. } = scan;
+        let Scan { mut run, notes, disks, absent_disk, found, warnings, .. } = scan;
         // The name and the paths select the series, so an observer's claims do not count.
         (run.strategy, run.paths) = (task.name.clone(), paths.clone());
         (run.reason, run.parent, run.read) = (plan.reason, plan.parent, tally.read());
-        let size = files.archived.bytes;
         let mut extents = base.extents.get(&task.name).cloned().unwrap_or_default();
         let loss_of_path = extents.update(&paths, found.into_iter(), last_of_task.as_ref());
-        let loss = absent_disk.or(self.emptied(node, &run)?);
-        let loss =
-            loss.or_else(|| acceptance::shrinkage(size, run.entries, last_of_task.as_ref()?));
-        let loss = loss.or(loss_of_path);
-        warnings
-            .extend(shrink_warning(size, base.size, "the one before").filter(|_| loss.is_none()));
+        let loss = absent_disk.or(loss_of_path);
+
         progress.set_activity("copying to the other replicas".into());
         let manifest = recording.finish(&files.archived, files.tree, strategy.copies, |it| {
             it.kind = plan.kind;
             it.writer = host.to_owned();
-            it.warning = (!warnings.is_empty()).then(|| warnings.join("; "));
-            it.reason = acceptance::suspect_reason(run.flaw(), loss);
             it.run = Some(run);
+            Findings { loss, warnings, ..Findings::default() }
         })?;
         let missing_copies =
             strategy.copies.unwrap_or_default().saturating_sub(manifest.holders.len());
@@ -145,20 +141,6 @@ impl PathBackup {
             post_error: None,
             findings,
         })
-    }
-
-    /// Returns a message if a path is an empty directory in `run` but was not in its newest whole
-    /// snapshot.
-    fn emptied(&self, node: &str, run: &Run) -> Result<Option<String>, Error> {
-        for path in &run.empty {
-            let has_path =
-                |it: &Manifest| it.run.as_ref().is_some_and(|run| run.paths.contains(path));
-            let before = newest_whole(&*self.catalog, node, has_path)?.and_then(|it| it.run);
-            if before.is_some_and(|before| !before.empty.contains(path)) {
-                return Ok(Some(format!("nothing is left in {path}; its disk may not be mounted")));
-            }
-        }
-        Ok(None)
     }
 }
 

@@ -172,7 +172,6 @@ impl TreeBackup {
 
     /// Returns the name of the new snapshot.
     fn store(&self, saved: SavedTree) -> io::Result<String> {
-        // A tree may shrink for good reasons, such as a drained queue.
         let guards_size = false;
         let mut sink =
             self.ingest.begin(NODE, Origin::Writer, StorageOptions::default(), guards_size)?;

@@ -1,4 +1,4 @@
-//! Detects a truncated stream by parsing its format.
+//! Detects a truncated, empty or failed stream by parsing its format.
 //!
 //! A producer that dies at the other end of a connection often leaves no other sign. The first
 //! bytes select the parser. gzip and zstd are decompressed, because they end correctly around a
@@ -7,6 +7,7 @@
 
 mod archive;
 mod compressed;
+mod empty;
 mod input;
 mod pg_custom;
 mod sql;
@@ -14,6 +15,7 @@ mod sql;
 mod tests;
 mod trailer;
 
+use crate::backup::model::stored_text::Marker;
 use crate::util::threads;
 use compressed::{Gzip, Zstd};
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -34,10 +36,41 @@ pub enum StreamDefect {
     Truncated(&'static str),
     #[error("the {0} stream holds no data")]
     Empty(&'static str),
+    #[error("the dump says that {0} has failed")]
+    Failed(&'static str),
+    /// Unlike the others, this may be what its writer meant.
+    #[error("the {0} stream holds no data")]
+    Hollow(&'static str),
     #[error("the archive is damaged: after {0} files, a header is invalid")]
     TarHeader(u64),
     #[error("the {format} stream is damaged: {cause}")]
     Damaged { format: &'static str, cause: String },
+}
+
+/// What a stream holds, as far as its format shows.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Content {
+    #[default]
+    Plausible,
+    /// Nothing inside an intact wrapping. The text has the marker of that.
+    Empty(String),
+    Defective(String),
+}
+
+impl Content {
+    pub fn defect(&self) -> Option<String> {
+        if let Content::Defective(why) = self { Some(why.clone()) } else { None }
+    }
+
+    fn of(parsed: io::Result<()>) -> Content {
+        let Err(error) = parsed else { return Content::Plausible };
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(StreamDefect::Hollow(format)) => {
+                Content::Empty(Marker::EMPTY.set(&format!("the {format} stream")))
+            }
+            _ => Content::Defective(error.to_string()),
+        }
+    }
 }
 
 /// Carries a compression layer's defect through the parser that reads from it.
@@ -51,7 +84,7 @@ impl From<StreamDefect> for io::Error {
 pub struct TruncationChecker {
     /// `None` once the parser needs no more input.
     writes: Option<Sender<Vec<u8>>>,
-    verdict: Receiver<Option<String>>,
+    verdict: Receiver<Content>,
 }
 
 impl TruncationChecker {
@@ -60,7 +93,7 @@ impl TruncationChecker {
         let (sender, verdict) = bounded(1);
         let run = move || {
             let mut stream = Writes { received, current: io::Cursor::default() };
-            let _ = sender.send(check(&mut stream, 0).err().map(|defect| defect.to_string()));
+            let _ = sender.send(Content::of(check(&mut stream, 0)));
         };
         if let Err(error) = threads::spawn_child("backup check", run) {
             log::warn!("backup: {error}");
@@ -73,10 +106,12 @@ impl TruncationChecker {
         self.writes.take_if(|writes| writes.send(data.to_vec()).is_err());
     }
 
-    /// Ends the stream. Returns the reason if it is incomplete, or `None` if it is accepted.
-    pub fn finish(&mut self) -> Option<String> {
+    /// Ends the stream.
+    pub fn finish(&mut self) -> Content {
         self.writes = None;
-        self.verdict.recv().unwrap_or_else(|_| Some("its format could not be checked".to_owned()))
+        self.verdict
+            .recv()
+            .unwrap_or_else(|_| Content::Defective("its format could not be checked".to_owned()))
     }
 }
 
@@ -125,6 +160,17 @@ fn check(stream: &mut dyn Read, layers: usize) -> io::Result<()> {
         let verdict = check_content(Zstd::NAME, &mut content, layers);
         // If frames were skipped, only the compression layer can be checked.
         if content.is_complete_with_skipped_frames() { Ok(()) } else { verdict }
+    } else if let Some(format) = empty::archive_without_members(&mut input)? {
+        Err(StreamDefect::Hollow(format).into())
+    } else if layers < LAYERS_MAX
+        && let Some(short) = empty::decompress(&start)
+    {
+        match short.content.is_empty() {
+            true => Err(StreamDefect::Hollow(short.format).into()),
+            false => check(&mut &*short.content, layers + 1),
+        }
+    } else if let Some(program) = sql::failed_program(&start) {
+        Err(StreamDefect::Failed(program).into())
     } else if start.starts_with(trailer::ZIP) {
         trailer::check_zip(&mut input)
     } else if start.starts_with(trailer::XZ) {

@@ -1,4 +1,4 @@
-//! Checks plain-text dumps of pg_dump, pg_dumpall and mysqldump.
+//! Checks plain-text dumps of pg_dump, pg_dumpall, mysqldump and sqlite3.
 //!
 //! Each dump begins and ends with a known line, and pg_dumpall nests one dump for each database. A
 //! small lexer ignores the same text inside table data, strings and routines.
@@ -16,6 +16,7 @@ const TOKEN_MAX: usize = 80;
 pub enum Dialect {
     Postgres,
     Mysql,
+    Sqlite,
 }
 
 /// The first and last line of one kind of dump.
@@ -33,7 +34,13 @@ enum Line {
     StartsWith(&'static str),
 }
 
-const MARKERS: [Markers; 5] = [
+const MARKERS: [Markers; 6] = [
+    Markers {
+        program: "sqlite3",
+        dialect: Dialect::Sqlite,
+        first: Line::Is("PRAGMA foreign_keys=OFF;"),
+        last: Line::Is("COMMIT;"),
+    },
     Markers {
         program: "pg_dump",
         dialect: Dialect::Postgres,
@@ -66,6 +73,24 @@ const MARKERS: [Markers; 5] = [
         last: Line::StartsWith("/*!40014 SET UNIQUE_CHECKS=@OLD_UNIQUE_CHECKS"),
     },
 ];
+
+/// How a line starts in which a program reports its failure. sqlite3 writes it into the dump and
+/// may still exit with 0. The others write it there after `2>&1`.
+const FAILURES: [(&str, &str); 7] = [
+    ("sqlite3", "/**** ERROR: "),
+    ("sqlite3", "/****** CORRUPTION ERROR"),
+    ("sqlite3", "ROLLBACK; -- due to errors"),
+    ("pg_dump", "pg_dump: error: "),
+    ("pg_dumpall", "pg_dumpall: error: "),
+    ("mysqldump", "mysqldump: Got error: "),
+    ("mariadb-dump", "mariadb-dump: Got error: "),
+];
+
+/// Returns the program whose failure `line` reports, if it does.
+pub fn failed_program(line: &[u8]) -> Option<&'static str> {
+    let failure = FAILURES.iter().find(|(_, start)| line.starts_with(start.as_bytes()));
+    failure.map(|(program, _)| *program)
+}
 
 impl Line {
     fn matches(&self, line: &[u8]) -> bool {
@@ -100,6 +125,10 @@ pub fn check(dialect: Dialect, input: &mut Input<'_>) -> io::Result<()> {
             break;
         }
         if lexer.state == State::Code {
+            if let Some(program) = failed_program(line) {
+                return Err(StreamDefect::Failed(program).into());
+            }
+
             open.pop_if(|innermost| innermost.last.matches(line));
             let begins = |candidate: &&Markers| {
                 candidate.dialect == dialect && candidate.first.matches(line)
@@ -114,6 +143,8 @@ pub fn check(dialect: Dialect, input: &mut Input<'_>) -> io::Result<()> {
         match dialect {
             Dialect::Postgres => lexer.postgres_line(&prefix, input)?,
             Dialect::Mysql => lexer.mysql_line(&prefix, input)?,
+            // It escapes line breaks in data.
+            Dialect::Sqlite => drop(input.skip_until(b'\n')?),
         }
     }
     open.first().map_or(Ok(()), |outermost| Err(StreamDefect::Truncated(outermost.program).into()))

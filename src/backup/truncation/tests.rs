@@ -1,6 +1,6 @@
 //! Tests that the output of real programs is accepted when complete and rejected when truncated.
 
-use super::TruncationChecker;
+use super::{Content, TruncationChecker};
 use crate::needs::has_programs;
 use std::process::Command;
 
@@ -18,6 +18,10 @@ fn output(script: &str) -> Vec<u8> {
 }
 
 fn verdict(stream: &[u8], write_size: usize) -> Option<String> {
+    content(stream, write_size).defect()
+}
+
+fn content(stream: &[u8], write_size: usize) -> Content {
     let mut checker = TruncationChecker::start();
     stream.chunks(write_size).for_each(|data| checker.write(data));
     checker.finish()

@@ -181,9 +181,9 @@ Examples:
         /// Show the runs and excludes of this node only [default: all nodes].
         node: Option<String>,
     },
-    /// Accept a snapshot that is suspect because its source shrank or was not mounted.
+    /// Accept that a source has shrunk, is not mounted, or is no longer backed up.
     ///
-    /// The snapshot becomes complete: restores use it by default, `keep` counts it, and later runs
+    /// Its snapshot becomes complete: restores use it by default, `keep` counts it, and later runs
     /// are compared with it.
     Accept {
         /// NODE@SNAPSHOT, or NODE for the newest snapshot of each line of the node's strategy.
@@ -253,13 +253,13 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
     Ok(if success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Marks the suspect snapshots that `target` selects as complete, and prints their names.
+/// Accepts the snapshots that `target` selects, and prints their names.
 fn accept(daemon: &Daemon, target: &str, json: bool) -> Result<bool, Error> {
     let (names, _): (Vec<String>, _) =
         daemon.request_stream(Verb::BackupAccept, json!({ "target": target }))?;
     let text = match json {
         true => format!("{:#}\n", json!({ "accepted": names })),
-        false => names.iter().map(|name| format!("{name} is now complete\n")).collect(),
+        false => names.iter().map(|name| format!("{name} is accepted\n")).collect(),
     };
     super::print(text.as_bytes())?;
     Ok(true)

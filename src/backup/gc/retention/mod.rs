@@ -7,3 +7,5 @@ mod plan;
 mod rule;
 
 pub use plan::{RetentionPlan, candidates, policy_for};
+#[cfg(test)]
+pub use rule::Candidate;

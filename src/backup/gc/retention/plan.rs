@@ -3,6 +3,7 @@
 use super::rule::{Candidate, Decision, decide};
 use crate::backup::catalog::Catalog;
 use crate::backup::model::manifest::Manifest;
+use crate::backup::model::rank::Group;
 use crate::backup::model::writer::is_outsider_series;
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{Keep, RESTIC, STREAM};
@@ -15,12 +16,12 @@ use std::fmt::Write;
 /// The retention decisions for all snapshots of one node.
 #[derive(Debug, Default)]
 pub struct RetentionPlan {
-    groups: Vec<Group>,
+    groups: Vec<GroupPlan>,
 }
 
 /// The policy and decisions of one series and writer: the snapshots that supersede each other.
 #[derive(Debug)]
-struct Group {
+struct GroupPlan {
     series: String,
     writer: Option<String>,
     keep: Option<Keep>,
@@ -57,13 +58,13 @@ pub fn candidates(
         };
         let recorded = catalog.recorded(node, &name)?;
         let finished = manifest.finished.parse().ok().filter(|_| manifest.rebuilt);
-        let writer = manifest.separate_writer().filter(|writer| !trusted.contains(writer));
+        let mut group = manifest.group();
+        group.writer.take_if(|writer| manifest.is_stream() && trusted.contains(writer));
         found.push(Candidate {
             at: finished.map_or(recorded, |made| recorded.min(made)),
             name,
-            series: manifest.series(),
-            writer: writer.map(str::to_owned),
-            is_complete: manifest.is_complete(),
+            group,
+            rank: manifest.rank(),
             is_forgotten: manifest.is_forgotten() && held.is_none(),
             held,
         });
@@ -75,12 +76,11 @@ impl RetentionPlan {
     pub fn new(tasks: &[Task], candidates: Vec<Candidate>) -> RetentionPlan {
         let mut groups = BTreeMap::<_, Vec<Candidate>>::new();
         for candidate in candidates {
-            let key = (candidate.series.clone(), candidate.writer.clone());
-            groups.entry(key).or_default().push(candidate);
+            groups.entry(candidate.group.clone()).or_default().push(candidate);
         }
-        let group = |((series, writer), candidates): ((String, _), _)| {
+        let group = |(Group { series, writer }, candidates)| {
             let keep = policy_for(tasks, &series).cloned();
-            Group { decisions: decide(keep.as_ref(), candidates), series, writer, keep }
+            GroupPlan { decisions: decide(keep.as_ref(), candidates), series, writer, keep }
         };
         RetentionPlan { groups: groups.into_iter().map(group).collect() }
     }
@@ -99,7 +99,7 @@ impl RetentionPlan {
     /// Renders the plan for the node's `prune` file.
     pub fn render(&self) -> String {
         let mut text = String::new();
-        for Group { series, writer, keep, decisions } in &self.groups {
+        for GroupPlan { series, writer, keep, decisions } in &self.groups {
             write!(text, "\n[{}]\n", escape::line(series))
                 .expect("writing to a String cannot fail");
             let has_others =

@@ -5,26 +5,25 @@
 //!
 //! - The rules are those of restic's `forget`, in the policy's time zone.
 //! - A forgotten snapshot is removed, and displaces no other.
-//! - An incomplete snapshot never displaces a complete one. It is kept as long as it would be if it
-//!   were complete.
+//! - A snapshot never displaces one of a better rank. It is kept as long as it would be if it were
+//!   complete.
 //! - The newest snapshot and the newest complete snapshot are always kept.
 
+use crate::backup::model::rank::{Group, Rank};
 use crate::backup::strategy::{Keep, Per};
 use jiff::{Timestamp, Zoned};
+use std::collections::BTreeSet;
 
 /// The properties of a snapshot that retention depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The name under the node's `snapshots/`.
     pub name: String,
-    /// The series to which the snapshot belongs.
-    pub series: String,
-    /// The host whose snapshots alone can supersede it, if several can write to the series.
-    pub writer: Option<String>,
+    pub group: Group,
     /// The cluster time at which it was committed. For a rebuilt manifest, the time at which the
     /// snapshot was finished.
     pub at: Timestamp,
-    pub is_complete: bool,
+    pub rank: Rank,
     /// Whether an operator has asked for its deletion.
     pub is_forgotten: bool,
     /// The reason why it is kept regardless of the policy.
@@ -44,8 +43,7 @@ pub fn decide(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Decisi
     candidates.reverse();
     let all: Vec<usize> =
         (0..candidates.len()).filter(|index| !candidates[*index].is_forgotten).collect();
-    let complete: Vec<usize> =
-        all.iter().copied().filter(|index| candidates[*index].is_complete).collect();
+    let complete = all.iter().find(|index| candidates[**index].rank <= Rank::Backdated);
     let mut reasons = vec![Vec::new(); candidates.len()];
     let mut add_reason = |index: Option<&usize>, why| {
         if let Some(index) = index {
@@ -53,7 +51,7 @@ pub fn decide(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Decisi
         }
     };
     add_reason(all.first(), "newest");
-    add_reason(complete.first().filter(|first| all.first() != Some(first)), "newest complete");
+    add_reason(complete.filter(|first| all.first() != Some(first)), "newest complete");
     for index in &all {
         if let Some(why) = candidates[*index].held {
             add_reason(Some(index), why);
@@ -62,11 +60,12 @@ pub fn decide(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Decisi
     match keep {
         None => all.iter().for_each(|index| add_reason(Some(index), "no rule")),
         Some(keep) => {
-            for (index, why) in by_rule(keep, &candidates, &complete) {
-                add_reason(Some(&index), why);
-            }
-            for (index, why) in by_rule(keep, &candidates, &all) {
-                add_reason(Some(&index).filter(|number| !candidates[**number].is_complete), why);
+            for rank in BTreeSet::from_iter(candidates.iter().map(|it| it.rank)) {
+                let mut rivals = all.clone();
+                rivals.retain(|index| candidates[*index].rank <= rank);
+                for (index, why) in by_rule(keep, &candidates, &rivals) {
+                    add_reason(Some(&index).filter(|it| candidates[**it].rank == rank), why);
+                }
             }
         }
     }
@@ -121,16 +120,20 @@ fn period_key(per: Per, position: usize, at: &Zoned) -> (i64, i64, i64, i64) {
 mod tests {
     use super::*;
 
-    /// Parses a candidate: `2024-03-01T12` is complete, a `~` prefix means incomplete and `!` means
-    /// held.
+    /// Parses a candidate: `2024-03-01T12` is complete, and the prefixes `~`, `-`, `<` and `!` mean
+    /// doubtful, partial, backdated and held.
     fn candidate(text: &str) -> Candidate {
-        let time = text.trim_start_matches(['~', '!']);
+        let time = text.trim_start_matches(['~', '-', '<', '!']);
         Candidate {
             name: text.to_owned(),
-            series: "x".to_owned(),
-            writer: None,
+            group: Group { series: "x".to_owned(), writer: None },
             at: format!("{time}:00:00Z").parse().unwrap(),
-            is_complete: !text.starts_with('~'),
+            rank: match &text[..1] {
+                "~" => Rank::Doubtful,
+                "-" => Rank::Partial,
+                "<" => Rank::Backdated,
+                _ => Rank::Complete,
+            },
             is_forgotten: false,
             held: text.starts_with('!').then_some("held"),
         }
@@ -211,6 +214,14 @@ mod tests {
         let later = ["2024-01-01T00", "~2024-01-02T00", "2024-01-03T00", "2024-01-04T00"];
         assert_eq!(kept("last 2", &later), ["2024-01-04T00", "2024-01-03T00"]);
         assert_eq!(kept("last 1", &["~2024-01-01T00", "~2024-01-02T00"]), ["~2024-01-02T00"]);
+    }
+
+    #[test]
+    fn no_snapshot_displaces_one_of_a_better_rank() {
+        let all = ["2024-01-01T00", "<2024-01-01T23", "-2024-01-03T00", "~2024-01-04T00"];
+        assert_eq!(kept("last 1", &all).len(), all.len());
+        assert_eq!(kept("last 1", &["<2024-01-01T00", "2024-01-02T00"]), ["2024-01-02T00"]);
+        assert_eq!(kept("last 1", &["-2024-01-01T00", "-2024-01-02T00"]), ["-2024-01-02T00"]);
     }
 
     #[test]

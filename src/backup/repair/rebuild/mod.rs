@@ -115,7 +115,14 @@ impl Backup {
         if apply {
             succession::prepare(catalog, plan).map_err(io::Error::other)?;
         }
-        self.rebuilder.execute(catalog, plan, apply, report)
+        let executed = self.rebuilder.execute(catalog, plan, apply, report);
+
+        let recovered =
+            plan.repositories.iter().filter(|it| apply && it.is_new && !it.is_lost_tree);
+        for found in recovered {
+            self.hold_writers(catalog, &found.node).map_err(io::Error::other)?;
+        }
+        executed
     }
 }
 

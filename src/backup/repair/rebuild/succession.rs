@@ -141,7 +141,8 @@ fn set_role(catalog: &TreeCatalog, role: Role) -> Result<(), Error> {
 fn newest_time(plan: &Plan) -> Option<Stamp> {
     let manifests = plan.repositories.iter().flat_map(|found| {
         let manifests = found.imported.manifests.values();
-        manifests.filter(|manifest| found.is_new || manifest.rebuilt)
+        manifests
+            .filter(|manifest| found.is_new || manifest.rebuilt && manifest.restic_host().is_none())
     });
     manifests.filter_map(|it| Stamp::try_from(it.finished_at()?.as_nanosecond()).ok()).max()
 }

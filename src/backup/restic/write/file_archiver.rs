@@ -4,15 +4,23 @@
 //! that a second read finds those bytes unchanged. That tells a log from a database.
 
 use super::writer::{BlobWriter, WriteError};
+use crate::backup::io::holes::{self, HOLE_BLOB, HOLE_BYTES};
 use crate::backup::model::progress::ProgressTracker;
+use crate::backup::restic::rustic_id;
 use crate::error::Error;
 use jiff::Timestamp;
+use rustic_core::DataId;
 use rustic_core::repofile::Node;
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use xxhash_rust::xxh3::Xxh3;
+
+/// Each TiB of holes adds 9 MB to the listing of the file's directory.
+const HOLES_BYTES_MAX: u64 = 4 << 40;
 
 /// The source of an entry's contents.
 pub enum ContentSource {
@@ -159,15 +167,32 @@ impl FileArchiver<'_> {
         }
         let mut compared = hashed();
         io::copy(&mut compared, &mut io::sink())?;
+        while compared.skip_hole().is_some() {
+            io::copy(&mut compared, &mut io::sink())?;
+        }
         Ok(compared.digest() == stored.digest())
     }
 
     /// Stores `prefix` as the node's content. Returns whether the file had as many bytes as
     /// expected.
     fn store(&mut self, prefix: &mut Prefix<'_>) -> Result<bool, WriteError> {
-        let (content, size) = self.writer.store(prefix)?;
-        (self.node.content, self.node.meta.size) = (Some(content), size);
-        Ok(size == prefix.length)
+        if prefix.holes.iter().map(|hole| hole.end - hole.start).sum::<u64>() > HOLES_BYTES_MAX {
+            return Err(io::Error::other("it has over 4 TiB of holes").into());
+        }
+        if !prefix.holes.is_empty() {
+            self.writer.store_chunk(&vec![0; HOLE_BYTES as usize])?;
+        }
+
+        let mut content = self.writer.store(prefix)?.0;
+        while let Some(length) = prefix.skip_hole() {
+            let zeros = DataId::from(rustic_id(HOLE_BLOB));
+            content.extend(std::iter::repeat_n(zeros, (length / HOLE_BYTES) as usize));
+            content.extend(self.writer.store(prefix)?.0);
+        }
+
+        self.node.content = Some(content);
+        self.node.meta.size = prefix.offset;
+        Ok(prefix.offset == prefix.length)
     }
 }
 
@@ -184,18 +209,29 @@ pub fn open(path: &Path) -> io::Result<File> {
     })
 }
 
-/// Reads the first `length` bytes of a file, and fails once the run is stopped.
+/// Reads the first `length` bytes of a file, and fails once the run is stopped. It stops at each
+/// large hole, until that is skipped.
 struct Prefix<'a> {
     file: &'a File,
     length: u64,
     offset: u64,
+    holes: VecDeque<Range<u64>>,
     hash: Option<Box<Xxh3>>,
     tally: &'a ProgressTracker,
 }
 
 impl<'a> Prefix<'a> {
     fn of(file: &'a File, length: u64, tally: &'a ProgressTracker) -> Prefix<'a> {
-        Prefix { file, length, offset: 0, hash: None, tally }
+        let holes = holes::find(file, length).into();
+        Prefix { file, length, offset: 0, holes, hash: None, tally }
+    }
+
+    /// Returns the length of the hole at the current offset, if one starts there.
+    fn skip_hole(&mut self) -> Option<u64> {
+        let hole = self.holes.pop_front().filter(|hole| hole.start == self.offset)?;
+        self.hash.iter_mut().for_each(|hash| hash.update(&hole.end.to_le_bytes()));
+        self.offset = hole.end;
+        Some(hole.end - hole.start)
     }
 
     fn digest(&self) -> Option<u128> {
@@ -205,7 +241,8 @@ impl<'a> Prefix<'a> {
 
 impl Read for Prefix<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let left = usize::try_from(self.length - self.offset).unwrap_or(usize::MAX);
+        let end = self.holes.front().map_or(self.length, |hole| hole.start);
+        let left = usize::try_from(end - self.offset).unwrap_or(usize::MAX);
         let want = buffer.len().min(left);
         if want == 0 {
             return Ok(0);

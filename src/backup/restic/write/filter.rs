@@ -2,7 +2,9 @@
 
 use crate::backup::engine::Selection;
 use crate::backup::excludes::{Excludes, real_path};
-use crate::backup::io::mount_points::{Directory, is_empty, is_volume, mount_point_of};
+use crate::backup::io::mount_points::{
+    Directory, closed_mount, is_empty, is_transient, is_volume, mount_point_of,
+};
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::model::walk_rules::WalkRules;
@@ -12,6 +14,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -101,7 +104,7 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
     let with_data = selection.named.iter().filter(|path| !is_empty(path));
     let above = selection.roots.iter().filter_map(|root| mount_point_of(root));
     let entered = notes.mount_points.iter().filter_map(|path| path.canonicalize().ok());
-    let mut volumes = BTreeSet::from_iter(above.chain(entered));
+    let mut volumes = BTreeSet::from_iter(above.chain(entered.filter(|path| !is_transient(path))));
     volumes.retain(|path| path.to_str().is_some() && is_volume(path));
 
     let scope = Scope {
@@ -176,7 +179,9 @@ impl Filter {
             let is_tag = !is_directory && path.file_name().is_some_and(|it| self.rules.is_tag(it));
             return !(is_tag && inherited == Some(Boundary::Tagged));
         }
-        let Some(found) = is_directory.then(|| Directory::at(path)).flatten() else { return false };
+        let Some(found) = is_directory.then(|| Directory::at(path)).flatten() else {
+            return is_directory && !leads_to_named() && self.skips_closed_mount(path);
+        };
         let is_skipped = self.backup_dir == Some((found.device, found.inode))
             || *self.devices.lock().entry(found.device).or_insert_with(|| is_virtual(path));
         if !is_skipped
@@ -194,6 +199,19 @@ impl Filter {
             self.progress.notes().left_out.push(path.to_owned());
         } else if found.is_mount_point {
             self.progress.notes().mount_points.push(path.to_owned());
+        }
+        is_skipped
+    }
+
+    /// Leaves out a user's own mount. A broken one is missed, except with `one_file_system`.
+    fn skips_closed_mount(&self, path: &Path) -> bool {
+        let is_skipped = closed_mount(path).is_some_and(|why| {
+            why.kind() == ErrorKind::PermissionDenied || self.rules.settings.one_file_system
+        });
+
+        if is_skipped {
+            self.progress.notes().other_filesystems.add(path);
+            self.progress.notes().left_out.push(path.to_owned());
         }
         is_skipped
     }

@@ -38,6 +38,8 @@ struct Blobs {
 pub trait BlobWriter {
     /// Stores everything that `reader` yields. Returns the blob ids and the total length in bytes.
     fn store(&mut self, reader: &mut dyn Read) -> Result<(Vec<DataId>, u64), WriteError>;
+    /// Stores one chunk as it is.
+    fn store_chunk(&mut self, chunk: &[u8]) -> Result<(), Error>;
     /// Stores a tree blob and returns its id.
     fn store_tree(&mut self, tree: &Tree) -> Result<TreeId, Error>;
     /// Returns whether the repository has all of `blobs`, which an earlier tree lists, and marks
@@ -70,11 +72,6 @@ impl SnapshotWriter {
         Ok(SnapshotWriter { repository: repository.clone(), blobs, splitter })
     }
 
-    /// Stores one chunk that another host has cut.
-    pub fn store_chunk(&mut self, chunk: &[u8]) -> Result<(), Error> {
-        self.blobs.add((false, FileId::of(chunk)), chunk)
-    }
-
     /// Flushes all packs and indexes. Returns the encrypted snapshot file, which the caller stores.
     /// `bytes` is the size of the snapshot's data.
     pub fn finish(self, snapshot: &SnapshotFile, bytes: u64) -> Result<Archived, Error> {
@@ -91,6 +88,10 @@ impl SnapshotWriter {
 impl BlobWriter for SnapshotWriter {
     fn store(&mut self, reader: &mut dyn Read) -> Result<(Vec<DataId>, u64), WriteError> {
         self.splitter.split(reader, |id, chunk| self.blobs.add((false, id), chunk))
+    }
+
+    fn store_chunk(&mut self, chunk: &[u8]) -> Result<(), Error> {
+        self.blobs.add((false, FileId::of(chunk)), chunk)
     }
 
     fn store_tree(&mut self, tree: &Tree) -> Result<TreeId, Error> {

@@ -2,6 +2,7 @@
 
 use super::protocol::{Answer, Hook, HookRole, Report, Step, malformed};
 use crate::backup::error::error_text;
+use crate::backup::io::priority;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::restic::write::remote::send_files;
 use crate::backup::run::after_hooks::AfterHooks;
@@ -102,7 +103,7 @@ impl StepRunner {
             _ => Err(malformed("it does not answer the request")),
         };
         let ((), scan) = paths::scan(&task, &earlier, tally, |selection| {
-            send_files(&exchange, selection, &self.state, tally)
+            priority::in_background(|| send_files(&exchange, selection, &self.state, tally))
         })?;
         serde_json::to_vec(&scan).map_err(malformed)
     }

@@ -3,7 +3,7 @@
 use crate::backup::engine::Selection;
 use crate::backup::excludes::Excludes;
 use crate::backup::io::mount_points::{
-    is_mount_point, is_mounted_with_data, is_volume, mount_point_of,
+    is_mount_point, is_mounted_with_data, is_transient, is_volume, mount_point_of,
 };
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::walk_rules::WalkRules;
@@ -37,8 +37,8 @@ impl ExpectedMounts {
             disks.mounted.extend(is_back.then(|| path.clone()));
             !is_back && finished <= since.parse().ok()
         });
-        disks.mounted.retain(|path| !is_excluded(Path::new(path), selection, rules));
-        disks.absent.retain(|path, _| !is_excluded(Path::new(path), selection, rules));
+        disks.mounted.retain(|path| !is_optional(Path::new(path), selection, rules));
+        disks.absent.retain(|path, _| !is_optional(Path::new(path), selection, rules));
         disks.refresh();
         disks
     }
@@ -88,13 +88,14 @@ impl ExpectedMounts {
     }
 }
 
-/// Returns whether the walk leaves out the mount point `path` as its strategy asks.
-fn is_excluded(path: &Path, selection: &Selection, rules: &WalkRules) -> bool {
+/// Returns whether the mount point `path` may be absent: it is transient, or the walk leaves it out
+/// as its strategy asks.
+fn is_optional(path: &Path, selection: &Selection, rules: &WalkRules) -> bool {
     let holds_named = selection.named.iter().any(|named| named.starts_with(path));
     selection.roots.iter().filter(|root| path.starts_with(root)).any(|root| {
         let mut steps = path.ancestors().take_while(|step| step != root);
         let is_tagged = || steps.clone().any(|step| rules.is_tagged(step));
-        if !holds_named && (rules.settings.one_file_system || is_tagged()) {
+        if !holds_named && (is_transient(path) || rules.settings.one_file_system || is_tagged()) {
             return true;
         }
         Excludes::new(&rules.patterns, &selection.exclude, root, &selection.named)

@@ -1,6 +1,6 @@
 //! Detects one path that has lost its data while the other paths of its strategy have not.
 
-use crate::backup::ingest::acceptance::{ENTRIES_MIN, SHRINK_FACTOR};
+use crate::backup::ingest::gate::{ENTRIES_MIN, SHRINK_FACTOR};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::walk_notes::Extent;
 use jiff::Timestamp;

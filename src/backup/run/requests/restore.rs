@@ -4,8 +4,8 @@
 use super::local::run_with_progress;
 use crate::backup::error::error_text;
 use crate::backup::restore::{
-    Depth, Output, Owners, Provenance, Restore, RestoreOptions, Restored, Target, TargetOpener,
-    Wanted,
+    Depth, Holes, Output, Owners, Provenance, Restore, RestoreOptions, Restored, Target,
+    TargetOpener, Wanted,
 };
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::status::render;
@@ -111,8 +111,9 @@ fn execute(
         return Err(Error::Backup(format!("{shown} is in keepfs itself: restore to a disk")));
     }
     let target = request.target.clone().in_zone(&moment::now(), &*opener.catalog)?;
-    let (opened, provenance) =
+    let (mut opened, provenance) =
         opener.open_all(&target, Output::Tree, tasks, Some(Wanted::OwnerNames))?;
+    opened.holes = Holes::AsLength;
     let (reader, writer) = io::pipe().map_err(Error::file("make", "a pipe"))?;
     let send = move || {
         // A send fails only if the receiver has stopped, and the receiver reports the cause.

@@ -2,6 +2,7 @@
 
 use super::Scheduler;
 use super::node_state::{Host, NodeState};
+use crate::backup::catalog::newest_first;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::agent::Hook;
 use crate::backup::run::status::files::Node;
@@ -11,7 +12,7 @@ use crate::backup::run::status::pause;
 use crate::backup::strategy::Fault;
 use crate::backup::strategy::task::Task;
 use crate::error::Error;
-use crate::tree::{Command, LOST_HISTORY};
+use crate::tree::{Command, LOST_HISTORY, is_tree_node_name};
 use crate::util::escape;
 use crate::util::threads;
 
@@ -77,7 +78,10 @@ impl Scheduler {
             && before.name == now.name
             && before.number != now.number
         {
-            self.hold(node, &tasks).ok()?;
+            match self.has_stream_from(node, &now.name) {
+                true => pause::hold(backup_dir, node).ok()?,
+                false => self.hold(node, &tasks).ok()?,
+            }
         }
 
         let owned = self.owned.get_mut(&node.name)?;
@@ -96,6 +100,13 @@ impl Scheduler {
             None => tree.binding(&name)?.key,
         };
         (number != 0).then_some(HostIdentity { name, number })
+    }
+
+    /// Returns whether `host` has written the node's newest stream.
+    fn has_stream_from(&self, node: &Node, host: &str) -> bool {
+        let mut all = newest_first(&*self.catalog, &node.name).into_iter().flatten();
+        let newest = all.find(|(_, it)| it.is_written_stream() && !it.is_outsider());
+        newest.is_some_and(|(_, it)| it.writer == host) && !is_tree_node_name(node.name.as_bytes())
     }
 
     /// Keeps the blank files of a new host from becoming the newest snapshot.

@@ -229,12 +229,12 @@ impl PruneJob {
             .filter(|_| *mode == PruneMode::Reclaim);
         let _ticket = lock.map(|lock| self.locks.acquire(lock, node, progress)).transpose()?;
         confirm_owner(backup_dir, &**peers, node)?;
+        let trusted = backup_dir.trusted_hosts(node);
         if *mode == PruneMode::DryRun {
-            let plan = pruner.estimate(&node.name)?;
+            let plan = pruner.estimate(&node.name, rules, &trusted)?;
             return Ok(plan.map(|leaner| format_sizes(&leaner)).unwrap_or_default());
         }
         let _claim = WriteGuard::acquire(write_locks, &node.name, progress)?;
-        let trusted = backup_dir.trusted_hosts(node);
         let (Outcome { going, back, gone, leaner }, deferred) =
             pruner.prune(&node.name, rules, &trusted, *mode == PruneMode::Reclaim)?;
         let mut text = String::new();

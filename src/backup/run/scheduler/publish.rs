@@ -34,7 +34,7 @@ impl Scheduler {
             return;
         }
 
-        owned.history.expected.update(&self.backup_dir, node, tasks);
+        owned.history.remember_tasks(&self.backup_dir, node, tasks);
         owned.history.report = Some(OwnerReport {
             owner: self.me.clone(),
             activity: owned.running.as_ref().map(|running| running.progress.describe()),

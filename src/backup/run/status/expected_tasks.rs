@@ -3,9 +3,8 @@
 
 use super::files::{BackupDir, Node};
 use crate::backup::catalog::{Catalog, newest_first};
-use crate::backup::model::manifest::Manifest;
+use crate::backup::strategy;
 use crate::backup::strategy::task::Task;
-use crate::backup::strategy::{self, RESTIC};
 use crate::tree::Ino;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -54,7 +53,7 @@ impl ExpectedTasks {
             // Snapshots outlast the history, and older releases remember nothing.
             let snapshots = newest_first(catalog, &node.name).into_iter().flatten();
             let mut recent = snapshots.take(RECENT_SNAPSHOTS);
-            let had_tasks = self.had_tasks || recent.any(|(_, it)| is_made_by_task(&it));
+            let had_tasks = self.had_tasks || recent.any(|(_, it)| !it.is_written());
             return Vec::from_iter(had_tasks.then_some(Emptied::Own));
         }
 
@@ -79,13 +78,6 @@ pub(super) fn successor<'a>(former: &Task, current: &'a [Task]) -> Option<&'a Ta
 
     let mut candidates = current.iter().filter(covers);
     candidates.clone().find(|task| task.id() == former.id()).or_else(|| candidates.next())
-}
-
-fn is_made_by_task(manifest: &Manifest) -> bool {
-    match &manifest.run {
-        Some(run) => run.strategy != RESTIC,
-        None => !manifest.is_written_stream(),
-    }
 }
 
 fn named_strategies(backup_dir: &BackupDir, node: &Node) -> BTreeSet<String> {

@@ -197,6 +197,11 @@ impl Review<'_> {
             };
             self.fail_with_alarm(ProblemKind::Strategy, message);
         }
+
+        let is_explained = record.paused.is_some() || !record.emptied.is_empty();
+        for dropped in record.dropped.iter().filter(|_| !is_explained) {
+            self.fail_with_alarm(ProblemKind::Strategy, dropped.problem(&record.name));
+        }
     }
 
     fn tasks(&mut self) {

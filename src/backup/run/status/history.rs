@@ -6,6 +6,7 @@
 
 use super::expected_tasks::ExpectedTasks;
 use super::files::{BackupDir, Node};
+use super::saved_sources::SavedSources;
 use crate::backup::error::error_text;
 use crate::backup::file_id::FileId;
 use crate::backup::ingest::acceptance::is_acceptable;
@@ -51,6 +52,8 @@ pub struct History {
     pub utc_offset: Option<i32>,
     #[serde(default)]
     pub expected: ExpectedTasks,
+    #[serde(default)]
+    pub sources: SavedSources,
     /// Older releases do not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<OwnerReport>,
@@ -317,6 +320,18 @@ impl History {
         }
         let read = if manifest.kind == manifest::Kind::Full { 0 } else { run.read };
         (base.parent, base.size, base.read) = (Some(manifest.snapshot), manifest.bytes, read);
+    }
+
+    /// Remembers the node's strategies, and the sources of its `tasks` that have a snapshot.
+    pub fn remember_tasks(&mut self, backup_dir: &BackupDir, node: &Node, tasks: &[Task]) {
+        self.expected.update(backup_dir, node, tasks);
+        self.sources.forget_confirmed(backup_dir, node);
+
+        for task in tasks {
+            if let Some(good) = self.tasks.get(&task.id()).and_then(|it| it.good.as_ref()) {
+                self.sources.add(task, tasks, &good.snapshot);
+            }
+        }
     }
 
     /// Drops the records of tasks that are not in `tasks`.

@@ -18,6 +18,7 @@ mod observers;
 pub(crate) mod pause;
 pub(crate) mod record;
 pub(crate) mod render;
+pub(crate) mod saved_sources;
 pub(crate) mod sheet;
 pub(crate) mod strategy_errors;
 pub(crate) mod summary;

@@ -2,10 +2,11 @@
 //! In a rehearsal, every node is paused.
 //!
 //! keepfs itself pauses a node whose host may have lost its files. Such a node is *held*: it also
-//! refuses requested runs and prunes, and is a failure, until its paths are restored.
+//! refuses requested runs and prunes, and is a failure, until its paths are restored. What writers
+//! store meanwhile is suspect.
 
 use super::files::{BackupDir, Node};
-use crate::backup::catalog::{Catalog, newest_first};
+use crate::backup::catalog::{Catalog, TreeCatalog, newest_first};
 use crate::backup::model::manifest::timestamp;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -112,6 +113,19 @@ pub(crate) fn hold(backup_dir: &BackupDir, node: &Node) -> Result<(), Error> {
         .write(backup_dir, node)
 }
 
+/// Holds a recovered node if writers bring its snapshots. They do not wait for a scheduler.
+pub(crate) fn hold_writers(catalog: &TreeCatalog, name: &str) -> Result<(), Error> {
+    let backup_dir = BackupDir::new(catalog.shared_cluster());
+    let node = backup_dir.node(name).filter(|_| !tree::is_tree_node_name(name.as_bytes()));
+
+    match node {
+        Some(node) if newest_first(catalog, name)?.any(|(_, it)| it.is_written()) => {
+            hold(&backup_dir, &node)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Notes that `paths`, one per line, are back on `host`. Resumes a held node once all are.
 pub(crate) fn note_restore(
     cluster: Arc<dyn Cluster>,
@@ -137,7 +151,9 @@ pub(crate) fn note_restore(
     let mut sources = tasks.iter().map(|task| &task.strategy);
 
     // Nothing shows whether a dump has been loaded.
+    let stream = backup_dir.0.tree().lookup(node.directory, b"backup");
     if faults.is_empty()
+        && !stream.is_ok_and(|file| backup_dir.0.tree().stream_latest(file).is_some())
         && sources.all(|it| it.command.is_none() && it.paths.iter().all(|path| is_back(path)))
     {
         let state = if pause.is_some() { AfterRestore::NotHeld } else { AfterRestore::Resumed };

@@ -9,6 +9,7 @@ use super::files::{BackupDir, Node};
 use super::history::{History, OwnerReport, TaskRecord};
 use super::matrix::{CopyReports, Row};
 use super::pause;
+use super::saved_sources::SavedSource;
 use super::task_status::{TaskStatuses, with_streams};
 use crate::backup::catalog::Catalog;
 use crate::backup::model::credentials::{Credentials, KeyFileKind};
@@ -35,6 +36,7 @@ pub(crate) struct NodeRecord {
     pub edited: Timestamp,
     pub faults: Vec<Fault>,
     pub emptied: Vec<Emptied>,
+    pub dropped: Vec<SavedSource>,
     /// The tasks from before an observer's edit that nobody has reviewed.
     pub reviewed: Vec<ReviewedTask>,
     /// A note on settings that wait for a review.
@@ -165,9 +167,11 @@ impl Survey {
 
         // While the strategy has an error, it is not known which tasks it is meant to have.
         let mut emptied = Vec::new();
+        let mut dropped = Vec::new();
         let mut reviewed = Vec::new();
         if faults.is_empty() {
             emptied = history.expected.emptied(backup_dir, catalog, node, declared);
+            dropped = history.sources.dropped(backup_dir, node, declared);
             reviewed = self.reviewed_tasks(node, declared);
             let is_declared = |id: &String| declared.iter().any(|task| task.id() == *id);
             history.drills.retain(|id, drill| drill.without_line || is_declared(id));
@@ -181,6 +185,7 @@ impl Survey {
             edited: backup_dir.strategy_mtime(node),
             faults: faults.to_vec(),
             emptied,
+            dropped,
             reviewed,
             unreviewed: backup_dir.review_warning(node, declared),
             tasks,

@@ -15,6 +15,7 @@ use crate::cluster::snapshots::in_order;
 use crate::error::Error;
 use crate::tree::Ino;
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 
 /// The file in a node's directory that records the last aborted stream: the time, a space and the
 /// reason.
@@ -100,7 +101,12 @@ impl TaskStatuses<'_> {
     fn external_status(&self, task: &Task) -> Result<TaskRecord, Error> {
         let all = newest_first(self.catalog, &self.node.name)?;
         if task.name == RESTIC {
-            return Ok(from_manifests(task, all));
+            // One good source must not hide the failure of another, so failures come first.
+            let mut groups = BTreeSet::new();
+            let (failed, others): (Vec<_>, Vec<_>) = all.partition(|(_, it)| {
+                !it.is_forgotten() && groups.insert(it.group()) && !it.is_whole()
+            });
+            return Ok(from_manifests(task, failed.into_iter().chain(others)));
         }
         let mut record = match self.catalog.latest(&self.node.name)? {
             None => TaskRecord::default(),
@@ -131,7 +137,8 @@ impl TaskStatuses<'_> {
 fn from_manifests(task: &Task, snapshots: impl Iterator<Item = (String, Manifest)>) -> TaskRecord {
     let mut record = TaskRecord::default();
     for (name, manifest) in snapshots.filter(|(_, manifest)| manifest.is_made_by(task)) {
-        match manifest.complaint() {
+        let shrunk = manifest.unaccepted_shrinkage().and(manifest.warning.as_ref());
+        match manifest.complaint().or(shrunk.map(|why| format!("much smaller: {why}"))) {
             Some(why) => {
                 record.failed.get_or_insert(format!("{name} is {why}"));
                 record.ended.get_or_insert(manifest.finished);

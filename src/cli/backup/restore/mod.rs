@@ -7,8 +7,8 @@ mod summary;
 use crate::admin::{Daemon, ReadHeader, Verb};
 use crate::backup::model::entry::EntryKind;
 use crate::backup::restore::{
-    Action, Frame, Output, Overwrite, Owners, Restore, RestoreFilter, RestoreOptions, Wanted,
-    receive,
+    Action, Frame, Holes, Output, Overwrite, Owners, Restore, RestoreFilter, RestoreOptions,
+    Wanted, receive,
 };
 use crate::backup::run::bytes;
 use crate::backup::run::status::pause::AfterRestore;
@@ -125,10 +125,12 @@ impl Args {
         let details = if self.in_place { Some(Wanted::InPlace) } else { names };
 
         let target = &self.target;
+        let holes = if output == Output::Tree { Holes::AsLength } else { Holes::AsData };
         if !(self.has_patterns() || self.in_place || self.dry_run) {
             // In this reply the details change nothing but the header.
             let details = (output == Output::Tree).then_some(Wanted::InPlace);
-            let arguments = json!({"target": target, "output": output, "details": details});
+            let arguments =
+                json!({"target": target, "output": output, "details": details, "holes": holes});
             return daemon.request_stream(Verb::BackupRead, arguments);
         }
         if output == Output::File {
@@ -137,6 +139,7 @@ impl Args {
         }
         let arguments = json!({
             "target": target, "filter": self.filter(), "with_data": !self.dry_run, "details": details,
+            "holes": holes,
         });
         daemon.request_stream(Verb::BackupSelect, arguments)
     }

@@ -83,6 +83,10 @@ impl BlobWriter for BlobSender<'_> {
         self.splitter.split(reader, |id, chunk| self.batch.add(self.exchange, id, chunk))
     }
 
+    fn store_chunk(&mut self, chunk: &[u8]) -> Result<(), Error> {
+        self.batch.add(self.exchange, FileId::of(chunk), chunk)
+    }
+
     fn store_tree(&mut self, tree: &Tree) -> Result<TreeId, Error> {
         self.batch.flush(self.exchange)?;
         let json = to_json(tree)?;
