@@ -156,7 +156,7 @@ pub struct BackupConfig {
     pub grace: Duration,
     /// This replica's failure domain, such as `paris/rack3`; see [`transfer::peers::Location`].
     pub location: String,
-    /// The S3 bucket that keeps an additional, off-site copy.
+    /// The bucket that keeps an additional, off-site copy.
     pub bucket: Option<Arc<s3::Bucket>>,
 }
 

@@ -60,6 +60,7 @@ impl Backup {
     ) -> Result<Backup, Error> {
         let metrics = Arc::new(Metrics::default());
         let repositories = Repositories::open(root, config.scrub, peers.clone(), metrics.clone())?;
+        config.bucket.iter().for_each(|bucket| bucket.attach(root));
         let repositories = Arc::new(repositories.with_bucket(config.bucket.clone()));
         let service = peer_server::Service {
             stores: repositories.stores.clone(),
@@ -392,7 +393,8 @@ impl Wiring<'_> {
             scrub_period: self.config.scrub,
             bucket,
             cluster: self.cluster.clone(),
-            last: BTreeMap::new(),
+            last: Mutex::default(),
+            queued: Mutex::default(),
         }
     }
 }

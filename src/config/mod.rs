@@ -141,8 +141,9 @@ settings! {
     /// This replica's failure domains, largest first: up to four names separated by slashes, such
     /// as a site and a rack. Backup copies are placed as far apart as these allow.
     location: Option<String> = None, example "\"paris/rack3\"";
-    /// An S3-compatible bucket that stores an additional copy of all backups, as
-    /// `https://HOST/BUCKET[/PREFIX]`. Give every replica the same value. Default: none.
+    /// Where to keep an additional copy of all backups: an S3-compatible bucket, as
+    /// `https://HOST/BUCKET[/PREFIX]`, or the absolute path of a directory on another disk. Give
+    /// every replica the same value. Default: none.
     bucket: Option<String> = None, example "\"https://s3.example.org/backups/keepfs\"";
     /// The file with the credentials for `bucket`. It must have mode 0640 or less, and the lines
     /// AWS_ACCESS_KEY_ID=..., AWS_SECRET_ACCESS_KEY=... and AWS_REGION=... Default: the environment

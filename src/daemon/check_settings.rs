@@ -170,7 +170,7 @@ fn check_mount(config: &Config, data: &Path) -> Result<(), Error> {
     if find_mount::is_mounted(&point) || point.exists() { Ok(()) } else { check_writable(&point) }
 }
 
-/// Returns the configured S3 bucket, if any.
+/// Returns the configured bucket, if any.
 pub fn bucket(config: &Config) -> Result<Option<Bucket>, Error> {
     let credentials = config.bucket_credentials.as_deref();
     config.bucket.as_deref().map(|url| Bucket::new(url, credentials)).transpose()

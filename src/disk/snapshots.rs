@@ -131,7 +131,7 @@ impl Snapshots {
         length: u64,
         data: &mut dyn Read,
     ) -> io::Result<ReceivedSnapshot> {
-        disk_reserve::check(&self.path, length)
+        disk_reserve::check_raft_snapshot(&self.path, length)
             .map_err(|error| io::Error::new(ErrorKind::StorageFull, error.to_string()))?;
         self.write_temporary(index, term, |file| {
             if io::copy(&mut data.take(length), file)? != length {

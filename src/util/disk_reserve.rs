@@ -1,4 +1,4 @@
-//! Reserves disk space for the Raft log.
+//! Reserves disk space for the Raft log and its snapshots.
 //!
 //! Backups and received Raft snapshots share the log's disk. A backup stream can have any size and
 //! is copied to every replica, and a peer can announce a snapshot of any length. Without the
@@ -27,12 +27,23 @@ pub fn check_small(directory: &Path, bytes: u64) -> Result<(), Error> {
     check_reserve(directory, bytes, 2)
 }
 
+/// Like [`check`], but may use all but an eighth of the reserve. Backups never take more than half
+/// of it, so they leave a replica room to catch up.
+pub(crate) fn check_raft_snapshot(directory: &Path, bytes: u64) -> Result<(), Error> {
+    check_reserve(directory, bytes, 8)
+}
+
 /// Returns how many bytes a prune may write to `directory` in one step. A prune must copy before it
 /// can remove, so it may use three eighths of the reserve. Another eighth is left for its indexes.
 pub fn for_repacking(directory: &Path) -> Result<u64, Error> {
     let (total, free) =
         space(directory).map_err(Error::file("check the free space of", directory))?;
     Ok(free.saturating_sub(reserve(total) / 8 * 5))
+}
+
+/// Returns how many bytes [`check`] allows in `directory`.
+pub(crate) fn room(directory: &Path) -> io::Result<u64> {
+    space(directory).map(|(total, free)| free.saturating_sub(reserve(total)))
 }
 
 /// Returns the bytes that backups leave free on a disk of `total` bytes.

@@ -327,8 +327,10 @@ pub fn read(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminErro
         Some(output) => request.backup.open_all(&target, output, details),
         None => request.backup.look_into(&target).map(|opened| (opened, Provenance::default())),
     };
-    let (mut opened, provenance) = opened?;
+    let (mut opened, mut provenance) = opened?;
     opened.holes = holes;
+    provenance.retain_gaps(|_| names.is_none());
+
     let header = ReadHeader::new(&target, &opened, provenance);
     let levels = names.map_or(Depth::All, Depth::Names);
     Ok((to_json(header)?, Box::new(move |to| opened.send(levels, to))))

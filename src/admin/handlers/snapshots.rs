@@ -70,8 +70,11 @@ pub fn find(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminErro
 pub fn select(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminError> {
     let SelectArguments { filter, with_data, details, holes } = request.arguments()?;
     let target = target(request)?;
-    let (mut opened, provenance) = request.backup.open_all(&target, Output::Tree, details)?;
+    let (mut opened, mut provenance) = request.backup.open_all(&target, Output::Tree, details)?;
     opened.holes = holes;
+    let top = target.file_path().unwrap_or("/".as_ref());
+    provenance.retain_gaps(|gap| !filter.excludes(gap, top));
+
     let in_place = provenance.details.clone().filter(|_| details == Some(Wanted::InPlace));
     let mut header = ReadHeader::new(&target, &opened, provenance);
 

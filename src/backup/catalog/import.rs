@@ -9,7 +9,6 @@ use crate::backup::file_id::FileId;
 use crate::backup::model::credentials::Credentials;
 use crate::backup::model::manifest::Manifest;
 use crate::cluster::Failure;
-use crate::cluster::snapshots::in_order;
 use crate::error::Error;
 use crate::tree::{Command, Create, Ino, NewNode, Refusal, TREE_NODE};
 use std::collections::BTreeMap;
@@ -37,17 +36,16 @@ impl TreeCatalog {
         let sealed = sealed.map(<[u8]>::to_vec).collect();
         let mut originals = CatalogRecords { sealed, ..CatalogRecords::default() };
         let Ok(snapshots) = tree.lookup(ino, SNAPSHOTS.as_bytes()) else { return Ok(originals) };
-        let names = in_order(&tree, snapshots).into_iter().map(|(_, name)| name);
-        for name in names {
+        for name in self.names.of(&tree, snapshots).iter() {
             let manifest_ino = tree.lookup(snapshots, name.as_bytes()).ok();
             let Some(attributes) = manifest_ino.and_then(|ino| tree.attributes(ino)) else {
                 continue;
             };
-            if !is_known(&name, attributes.mzxid) {
-                let (_, json) = find_manifest(&tree, host, &name)?;
+            if !is_known(name, attributes.mzxid) {
+                let (_, json) = find_manifest(&tree, host, name)?;
                 originals.manifests.push((name.clone(), json));
             }
-            originals.versions.insert(name, attributes.mzxid);
+            originals.versions.insert(name.clone(), attributes.mzxid);
         }
         Ok(originals)
     }

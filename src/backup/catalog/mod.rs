@@ -8,6 +8,7 @@ mod copy_policy;
 mod errors;
 mod import;
 mod latest_stream;
+mod ordered_names;
 mod prune_records;
 pub mod sidecar;
 pub(crate) mod text_files;
@@ -20,7 +21,6 @@ pub use import::RecoveredCatalog;
 use super::model::credentials::Credentials;
 use super::model::manifest::{Manifest, PruneRecord};
 use super::model::writer::{Attribution, shown_stream};
-use crate::cluster::snapshots::in_order;
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
 use crate::peers::identity::Keyring;
@@ -28,6 +28,7 @@ use crate::peers::rpc::bulk::Bulk;
 use crate::tree::{Command, Ino, PAUSED, Refusal, Time, Tree, Zxid};
 use errors::{failed, failed_at, refused};
 use jiff::Timestamp;
+use ordered_names::OrderedNames;
 use sidecar::CatalogRecords;
 use std::sync::Arc;
 use vault::Vault;
@@ -51,7 +52,8 @@ pub trait Catalog: Access + Send + Sync {
     fn credentials(&self, host: &str) -> Result<Option<Vec<u8>>, Error>;
     /// Stores `credentials` unless the node already has some. Returns the credentials in effect.
     fn found(&self, host: &str, credentials: &[u8]) -> Result<Vec<u8>, Error>;
-    /// Returns the names of the recorded snapshots, oldest first; see [`in_order`].
+    /// Returns the names of the recorded snapshots, oldest first; see
+    /// [`crate::cluster::snapshots::in_order`].
     fn snapshots(&self, host: &str) -> Result<Vec<String>, Error>;
     /// Returns the snapshot that the `backup` file reads as: the newest complete stream, or an
     /// incomplete one if there is no other. Returns `None` if the node has no stream.
@@ -105,6 +107,12 @@ pub trait Catalog: Access + Send + Sync {
     /// now.
     fn forget_pruned(&self, host: &str, before: Timestamp) -> Result<(), Error>;
 
+    /// Like `snapshots`, without a copy, for keepfs's own use.
+    #[doc(hidden)]
+    fn shared_snapshots(&self, host: &str) -> Result<Arc<[String]>, Error> {
+        self.snapshots(host).map(Arc::from)
+    }
+
     /// Returns whether the node's sources may be blank after a recovery, for keepfs's own use.
     #[doc(hidden)]
     fn is_held(&self, _host: &str) -> bool {
@@ -125,7 +133,9 @@ pub fn newest_first<'a>(
     catalog: &'a dyn Catalog,
     host: &'a str,
 ) -> Result<impl Iterator<Item = (String, Manifest)> + 'a, Error> {
-    Ok(catalog.snapshots(host)?.into_iter().rev().filter_map(move |name| {
+    let names = catalog.shared_snapshots(host)?;
+    Ok((0..names.len()).rev().filter_map(move |position| {
+        let name = names[position].clone();
         let manifest = Manifest::from_json(&catalog.manifest(host, &name).ok()?).ok()?;
         Some((name, manifest))
     }))
@@ -154,17 +164,26 @@ pub enum RecordError {
 pub struct TreeCatalog {
     cluster: Arc<dyn Cluster>,
     vault: Vault,
+    names: OrderedNames,
 }
 
 impl TreeCatalog {
     /// Creates the catalog. `cluster` and `bulk` must belong to the same replica.
     pub fn new(cluster: Arc<dyn Cluster>, bulk: Bulk) -> TreeCatalog {
-        TreeCatalog { vault: Vault::new(cluster.clone(), move || bulk.keyring()), cluster }
+        TreeCatalog {
+            vault: Vault::new(cluster.clone(), move || bulk.keyring()),
+            cluster,
+            names: OrderedNames::default(),
+        }
     }
 
     /// Creates the catalog of a tree that no replica runs.
     pub(crate) fn with_keyring(cluster: Arc<dyn Cluster>, keyring: Keyring) -> TreeCatalog {
-        TreeCatalog { vault: Vault::new(cluster.clone(), move || keyring.clone()), cluster }
+        TreeCatalog {
+            vault: Vault::new(cluster.clone(), move || keyring.clone()),
+            cluster,
+            names: OrderedNames::default(),
+        }
     }
 
     pub(crate) fn shared_cluster(&self) -> Arc<dyn Cluster> {
@@ -249,10 +268,14 @@ impl Catalog for TreeCatalog {
     }
 
     fn snapshots(&self, host: &str) -> Result<Vec<String>, Error> {
+        Ok(self.shared_snapshots(host)?.to_vec())
+    }
+
+    fn shared_snapshots(&self, host: &str) -> Result<Arc<[String]>, Error> {
         let tree = self.cluster.tree();
         match tree.lookup(node_directory(&tree, host)?, SNAPSHOTS.as_bytes()) {
-            Ok(found) => Ok(in_order(&tree, found).into_iter().map(|(_, name)| name).collect()),
-            Err(Refusal::NotFound) => Ok(Vec::new()),
+            Ok(found) => Ok(self.names.of(&tree, found)),
+            Err(Refusal::NotFound) => Ok(Arc::default()),
             Err(refusal) => Err(refused("list snapshots in", refusal)),
         }
     }

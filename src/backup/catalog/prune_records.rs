@@ -2,7 +2,7 @@
 //! protected from users in the same way.
 
 use super::errors::failed;
-use super::{SNAPSHOTS, TreeCatalog, find_manifest, names, node_directory};
+use super::{SNAPSHOTS, TreeCatalog, find_manifest, node_directory};
 use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::PruneRecord;
 use crate::cluster::Failure;
@@ -28,8 +28,8 @@ impl TreeCatalog {
         let Ok(snapshots) = tree.lookup(node_directory(&tree, host)?, SNAPSHOTS.as_bytes()) else {
             return Ok(Vec::new());
         };
-        let names =
-            names(&tree, snapshots)?.into_iter().filter(|name| name.starts_with(NAME_PREFIX));
+        let names = tree.names(snapshots).filter(|name| name.starts_with(NAME_PREFIX.as_bytes()));
+        let names = names.filter_map(|name| String::from_utf8(name.to_vec()).ok());
         let entries: Result<Vec<_>, Error> =
             names.map(|name| Ok((find_manifest(&tree, host, &name)?, name))).collect();
         drop(tree);

@@ -65,7 +65,8 @@ pub fn refusal(catalog: &dyn Catalog, target: &Target) -> Error {
     Error::Backup(match manifest.complaint() {
         None => format!("there is nothing to accept: {name} is complete"),
         Some(why) => format!(
-            "only a source that has shrunk or is not mounted can be accepted; {name} is {why}"
+            "only a source that has shrunk, is empty or is no longer saved can be accepted; \
+             {name} is {why}"
         ),
     })
 }

@@ -57,7 +57,11 @@ pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Resu
     let shrinkage = before.as_ref().and_then(|before| shrinkage(new, before));
 
     if let Content::Empty(what) = &content {
-        match before.as_ref().filter(|before| has_content(before, new)) {
+        // A restic client in a container may have another host name each time.
+        let of_any_host = newest_baseline(catalog, &new.host, |it| it.series() == series)?;
+        let before =
+            before.as_ref().or(of_any_host.as_ref().filter(|_| is_compared && !new.rebuilt));
+        match before.filter(|before| has_content(before, new)) {
             Some(_) => loss = loss.or(Some(what.clone())),
             None => warnings.push(what.clone()),
         }

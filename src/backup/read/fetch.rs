@@ -21,11 +21,11 @@ pub struct RepairResult {
 }
 
 /// Fetches the packs and indexes that the ledger expects but the disk lacks, from peers or the
-/// bucket. Returns early once `is_stopping` returns `true`.
+/// bucket. Fetches no more once `must_yield` returns `true`.
 pub fn fetch_missing(
     repository: &Repository,
     engine: &dyn Engine,
-    is_stopping: &dyn Fn() -> bool,
+    must_yield: &dyn Fn() -> bool,
 ) -> RepairResult {
     let missing = missing_and_needed(repository, engine);
     if missing.is_empty() {
@@ -40,14 +40,12 @@ pub fn fetch_missing(
     };
     let in_bucket = in_bucket.map_err(|error| result.problem = Some(error)).unwrap_or_default();
     for (kind, id) in missing {
-        if is_stopping() {
-            break;
-        }
         // The file may have arrived or been deleted during earlier fetches.
         if !repository.store.lacks(&(kind, id)) {
             continue;
         }
         let fetched = match is_at_peer(&(kind, id)) || in_bucket.contains(&(kind, id)) {
+            true if must_yield() => Err(interrupted()),
             true => repository.fetch(kind, id),
             // Without the key, this replica cannot tell whether the file is needed. A replica that
             // has the key will report the loss.
@@ -69,6 +67,10 @@ pub fn fetch_missing(
         }
     }
     result
+}
+
+fn interrupted() -> Error {
+    Error::Backup("the other files are fetched later".into())
 }
 
 /// Returns the missing files that are still needed.
@@ -121,7 +123,7 @@ pub fn fetch_all_from_peers(
     repository: &Repository,
     kinds: &[FileKind],
     snapshot: Option<FileId>,
-    is_stopping: &dyn Fn() -> bool,
+    must_yield: &dyn Fn() -> bool,
 ) -> (usize, Result<(), Error>) {
     let (inventories, mut problem) = peer_inventories(repository);
     let peer_has_snapshot = |id| inventories.iter().any(|peer| peer.has(&(FileKind::Snapshot, id)));
@@ -136,11 +138,11 @@ pub fn fetch_all_from_peers(
     for kind in kinds {
         let files = inventories.iter().flat_map(Inventory::files).filter(|(of, _)| of == kind);
         for (kind, id) in files {
-            if is_stopping() {
-                return (count, Err(Error::Backup("keepfs is stopping".into())));
-            }
             // Check in this order: the ledger records a deletion before the file disappears.
             if !repository.store.has(*kind, *id) && !is_deleted(&(*kind, *id)) {
+                if must_yield() {
+                    return (count, Err(interrupted()));
+                }
                 match repository.fetch(*kind, *id) {
                     Ok(()) => count += 1,
                     Err(error) => drop(problem.get_or_insert(error)),

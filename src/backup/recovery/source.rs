@@ -57,6 +57,7 @@ impl Item {
 impl Source {
     /// Opens a bucket's URL, a data directory, its `backup`, or the `repository` in that.
     pub fn open(place: &Path, credentials: Option<&Path>) -> Result<Source, Error> {
+        let place = place.to_str().and_then(s3::directory_in).map_or(place, Path::new);
         if let Some(url) = place.to_str().filter(|text| text.contains("://")) {
             return Ok(Source::Bucket(Box::new(Bucket::new(input::pasted(url), credentials)?)));
         }

@@ -5,4 +5,5 @@ pub(crate) mod mirror;
 pub(crate) mod overview;
 pub mod rebuild;
 pub(crate) mod reconciler;
+mod rotation;
 pub(crate) mod scrub;

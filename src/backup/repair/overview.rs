@@ -12,7 +12,7 @@ use crate::util::disk_reserve;
 use crate::util::prometheus::Page;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -44,6 +44,14 @@ pub struct NodeOverview {
     surveyed: Option<Instant>,
 }
 
+impl NodeOverview {
+    /// Returns whether the reports on the node are the same with `other`.
+    pub(crate) fn has_state_of(&self, other: &NodeOverview) -> bool {
+        let [own, others] = [self, other].map(|it| it.last_good.as_ref().map(|it| &it.manifest));
+        own == others && self.copies == other.copies && self.local == other.local
+    }
+}
+
 /// The reconciler's findings on one repository.
 pub struct ReconcileStatus {
     /// The number of expected files that are missing locally.
@@ -68,6 +76,15 @@ impl Overview {
         self.nodes.lock().clone()
     }
 
+    /// Returns the state of this replica's copy of each node.
+    pub(crate) fn local_copies(&self) -> Vec<(String, CopyStatus)> {
+        self.nodes.lock().iter().map(|(node, known)| (node.clone(), known.local.clone())).collect()
+    }
+
+    pub(crate) fn local_copy(&self, node: &str) -> Option<CopyStatus> {
+        self.nodes.lock().get(node).map(|known| known.local.clone())
+    }
+
     /// Registers the callback that runs when the status of a local copy changes. Only the first
     /// registration takes effect.
     pub fn on_change(&self, callback: impl Fn() + Send + Sync + 'static) {
@@ -82,16 +99,21 @@ impl Overview {
     fn update(&self, node: &str, change: impl FnOnce(&mut NodeOverview)) {
         let mut nodes = self.nodes.lock();
         let overview = nodes.entry(node.to_owned()).or_default();
-        let before = overview.local.clone();
+        let before = overview.clone();
         change(overview);
-        if let Some(callback) = self.on_change.get().filter(|_| overview.local != before) {
+        if let Some(callback) = self.on_change.get().filter(|_| !overview.has_state_of(&before)) {
             callback();
         }
     }
 
     /// Forgets nodes that are not registered any more.
     pub fn retain_nodes(&self, nodes: &[String]) {
-        self.nodes.lock().retain(|node, _| nodes.contains(node));
+        let registered = BTreeSet::from_iter(nodes);
+        let mut known = self.nodes.lock();
+        let before = known.len();
+        known.retain(|node, _| registered.contains(node));
+
+        self.on_change.get().filter(|_| known.len() < before).inspect(|callback| callback());
     }
 
     /// Recomputes a node's overview. `has_snapshot` returns whether a snapshot is complete locally.
@@ -196,9 +218,9 @@ pub(crate) fn last_good(
     catalog: &dyn Catalog,
     node: &str,
 ) -> Result<(Option<LastGood>, usize), Error> {
-    let names = catalog.snapshots(node)?;
+    let names = catalog.shared_snapshots(node)?;
     let mut failures = 0;
-    for snapshot in names.into_iter().rev() {
+    for snapshot in names.iter().rev().cloned() {
         if failures == FAILURES_MAX {
             break;
         }

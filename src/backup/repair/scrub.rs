@@ -7,6 +7,7 @@
 //! Unverified files come first: those that changed or whose ledger entry was lost. The others are
 //! read shortly before their verification expires, slowly, to leave the disk to other work.
 
+use super::rotation::Rotation;
 use crate::backup::file_id::FileKind;
 use crate::backup::store::ledger::{FileKey, now};
 use crate::backup::store::registry::StoreRegistry;
@@ -45,10 +46,11 @@ impl Scrubber {
     /// Scrubs until the subsystem stops.
     pub fn run(self) {
         let interval = self.interval;
+        let mut rotation = Rotation::default();
         let mut pause = interval;
         while self.shutdown.sleep(pause) {
             let began = Instant::now();
-            let due = self.due_files().unwrap_or_else(|error| {
+            let due = self.due_files(&mut rotation).unwrap_or_else(|error| {
                 log::warn!("backup: cannot list the files to scrub: {error}");
                 Vec::new()
             });
@@ -62,12 +64,15 @@ impl Scrubber {
     }
 
     /// Returns the files to scrub now, least recently verified first.
-    fn due_files(&self) -> Result<Vec<DueFile>, Error> {
+    fn due_files(&self, rotation: &mut Rotation) -> Result<Vec<DueFile>, Error> {
         // Start at 80 % of the period, to finish before the verifications expire.
         let age = self.scrub_period.as_secs() / 5 * 4;
         let old = now().saturating_sub(age);
         let mut found = Vec::new();
-        for store in self.stores.all()? {
+        let stores = self.stores.all()?;
+        rotation.advance(stores.len());
+
+        for (_, store) in stores.iter().enumerate().filter(|(at, _)| rotation.includes(*at)) {
             for kind in FileKind::ALL {
                 let held = store.survey(kind)?.into_iter();
                 let due = held.filter(|held| held.proven.is_none_or(|at| at < old));

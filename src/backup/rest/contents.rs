@@ -13,25 +13,24 @@ const PARSED_BYTES_MAX: u64 = 256 << 20;
 /// Checks a snapshot of `entries` and `bytes`. One of a single file, as `restic backup --stdin`
 /// makes it, is parsed like a stream.
 pub fn check(reader: &dyn SnapshotReader, entries: u64, bytes: u64) -> Result<Content, Error> {
-    if bytes == 0 {
-        return Ok(Content::Empty(Marker::EMPTY.set("the snapshot")));
-    }
+    let empty = || Content::Empty(Marker::EMPTY.set("the snapshot"));
     if entries != 1 || bytes > PARSED_BYTES_MAX {
-        return Ok(Content::Plausible);
+        return Ok(if bytes == 0 { empty() } else { Content::Plausible });
     }
 
     let mut checker = TruncationChecker::start();
     let mut read = 0;
-    for blob in reader.list(&reader.root())?.iter().flat_map(|file| &file.pieces) {
+    let top = reader.list(&reader.root())?;
+    for blob in top.iter().filter(|it| !it.entry.is_directory()).flat_map(|file| &file.pieces) {
         let data = reader.piece(*blob)?;
         read += data.len() as u64;
-        // The client may have stated a false size.
+        // rustic records a size of 0 for a stream.
         if read > PARSED_BYTES_MAX {
             return Ok(Content::Plausible);
         }
         checker.write(&data);
     }
-    Ok(checker.finish())
+    Ok(if read == 0 { empty() } else { checker.finish() })
 }
 
 /// Returns those of `paths` that hold no more than a new filesystem does.
@@ -41,9 +40,11 @@ pub fn empty_directories(
 ) -> Result<Vec<String>, Error> {
     let mut empty = Vec::new();
     for path in paths {
-        let found = descend(reader, reader.root(), Path::new(path))?;
+        // restic records a relative path as an absolute one, but stores it as it was given.
+        let ends = path.match_indices('/').map(|(at, _)| Path::new(&path[at..]));
+        let found = ends.filter_map(|it| descend(reader, reader.root(), it).transpose()).next();
 
-        if let Some(directory) = found.filter(|it| it.entry.is_directory())
+        if let Some(directory) = found.transpose()?.filter(|it| it.entry.is_directory())
             && reader.list(&directory)?.iter().all(|it| it.entry.name == b"lost+found")
         {
             empty.push(path.clone());

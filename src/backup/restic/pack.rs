@@ -168,22 +168,34 @@ pub fn read_into(
     entry: &IndexBlob,
     buffers: &mut BlobBuffers,
 ) -> Result<(), Error> {
-    let offset = entry.location.offset.into();
-    let length = entry.location.length as usize;
-
-    // An index may lie. A longer blob is read below, without filling its memory first.
-    buffers.ciphertext.resize(length.min(BACKUP_PACK_BYTES as usize), 0);
-    let local = repository.store.read_pack(pack, offset, &mut buffers.ciphertext);
-    if local.is_ok() && buffers.decode(repository, entry).is_ok() {
+    if read_local(repository, pack, entry, buffers) {
         return Ok(());
     }
 
     if repository.store.has(FileKind::Pack, pack) {
         repository.heal([(FileKind::Pack, pack)]);
     }
+
+    let offset = entry.location.offset.into();
+    let length = entry.location.length as usize;
     buffers.ciphertext.clear();
     buffers.ciphertext = repository.read_at(FileKind::Pack, pack, offset, length)?;
     buffers.decode(repository, entry)
+}
+
+/// The first step of [`read_into`]. Returns whether the local pack has supplied the blob.
+pub fn read_local(
+    repository: &Repository,
+    pack: FileId,
+    entry: &IndexBlob,
+    buffers: &mut BlobBuffers,
+) -> bool {
+    // An index may lie. A longer blob is left to the next step, which fills no memory in advance.
+    let location = entry.location;
+    buffers.ciphertext.resize(BACKUP_PACK_BYTES.min(location.length.into()) as usize, 0);
+
+    let read = repository.store.read_pack(pack, location.offset.into(), &mut buffers.ciphertext);
+    read.is_ok() && buffers.decode(repository, entry).is_ok()
 }
 
 /// Like [`read_into`], with buffers of its own.

@@ -43,7 +43,12 @@ pub(super) fn fill(
             None => "no earlier snapshot has it intact".to_owned(),
         };
         let why = format!("{path}: {why}; {outcome}");
-        reports.push(Skipped { snapshot: source.name.clone(), why, unreadable: true });
+        reports.push(Skipped {
+            snapshot: source.name.clone(),
+            why,
+            unreadable: true,
+            gap: Some(path.clone()),
+        });
     }
     Ok(reports)
 }

@@ -77,6 +77,7 @@ use super::model::manifest::Manifest;
 use super::repository::Repositories;
 use crate::error::Error;
 use search::{Partial, Search, Source, search};
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -175,7 +176,19 @@ impl TargetOpener {
     /// Returns the newest snapshot of each series that has the target, the newest first.
     pub(crate) fn snapshots_with(&self, target: &Target) -> Result<Vec<String>, Error> {
         if target.path.is_none() {
-            let chosen = target.choose_each(&*self.catalog)?;
+            // A restore reads a partial snapshot too, if no whole one follows it.
+            let mut series = BTreeSet::new();
+            let mut chosen = target.selected(&*self.catalog);
+            chosen.retain(|(_, it)| {
+                it.is_baseline() && series.insert(it.series()) && it.is_partial()
+            });
+
+            match target.choose_each(&*self.catalog) {
+                Err(error) if chosen.is_empty() => return Err(error),
+                others => {
+                    chosen.extend(others.into_iter().flatten().filter(|it| !it.1.is_partial()))
+                }
+            }
             return Ok(chosen.into_iter().map(|(name, _)| name).collect());
         }
         let Search { sources, skipped, .. } = search(self, target, |_| true, Partial::Skipped)?;

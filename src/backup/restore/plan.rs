@@ -58,9 +58,20 @@ impl Provenance {
         !self.skipped.iter().any(|skipped| skipped.unreadable)
     }
 
+    /// Drops the reports on the gaps that the result does not include. If there may be more gaps
+    /// than it names, all stay.
+    pub fn retain_gaps(&mut self, is_included: impl Fn(&Path) -> bool) {
+        if self.more_skipped == 0 || self.skipped.iter().any(|it| !it.unreadable) {
+            self.skipped.retain(|it| it.gap.as_ref().is_none_or(|gap| is_included(Path::new(gap))));
+        }
+    }
+
     /// Returns one sentence for each skipped snapshot.
     pub fn skipped_lines(&self) -> Vec<String> {
-        let named = self.skipped.iter().map(|it| format!("{}: {}", it.snapshot, it.why));
+        let named = self.skipped.iter().map(|it| {
+            let part = if it.gap.is_some() { "one entry of " } else { "" };
+            format!("{part}{}: {}", it.snapshot, it.why)
+        });
         let more = format!("{} more snapshots; see `keepfs backup list`", self.more_skipped);
         let lines = named.chain((self.more_skipped > 0).then_some(more));
         lines.map(|line| line.replace(char::is_control, "?")).collect()

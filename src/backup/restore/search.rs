@@ -18,11 +18,14 @@ pub(crate) struct Skipped {
     pub why: String,
     /// It should have been used but cannot be read, so the restore is incomplete.
     pub unreadable: bool,
+    /// The one entry that is skipped, if the rest of the snapshot is used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gap: Option<String>,
 }
 
 impl Skipped {
     pub(super) fn new(snapshot: &str, why: String) -> Skipped {
-        Skipped { snapshot: snapshot.to_owned(), why, unreadable: false }
+        Skipped { snapshot: snapshot.to_owned(), why, unreadable: false, gap: None }
     }
 }
 
@@ -201,7 +204,7 @@ impl Searcher<'_> {
             // An older snapshot is no substitute: this one may have newer data.
             Err(error) => {
                 let why = format!("it cannot be read: {error}");
-                let skipped = Skipped { snapshot: name, why, unreadable: true };
+                let skipped = Skipped { snapshot: name, why, unreadable: true, gap: None };
                 self.pass_over(series.clone(), skipped, true);
                 self.settled.insert(series);
                 self.first_error.get_or_insert(error);

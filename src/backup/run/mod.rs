@@ -77,7 +77,7 @@ pub(crate) use requests::holds::RELEASE;
 use requests::restore;
 use requests::verify;
 use scheduler::watch;
-use scheduler::watch::WatchSet;
+use scheduler::watch::{Concern, WatchSet};
 use status::files::BackupDir;
 use status::history::History;
 pub use status::history::age;
@@ -139,11 +139,11 @@ impl Runs {
         let backup_dir = BackupDir::with_shutdown(cluster, threads.shutdown().receiver().clone());
         let watched = Arc::<WatchSet>::default();
         let wake = sender.clone();
-        watch::start(&threads, &backup_dir, watched.clone(), move || {
-            drop(wake.send(Message::Changed))
+        watch::start(&threads, &backup_dir, watched.clone(), move |concern| {
+            drop(wake.send(Message::Changed(concern)))
         })?;
         let wake = sender.clone();
-        config.overview.on_change(move || drop(wake.send(Message::Changed)));
+        config.overview.on_change(move || drop(wake.send(Message::Changed(Concern::Copies))));
         let abort_sender = sender.clone();
         let _ = config.ingest.on_abort.set(Box::new(move |node, why| {
             let (node, text) = (node.to_owned(), format!("{} {why}\n", jiff::Timestamp::now()));
@@ -152,7 +152,7 @@ impl Runs {
         let (catalog, peers) = (config.catalog.clone(), config.peers.clone());
         let (opener, verifier) = (config.opener.clone(), config.verifier.clone());
         let wake = sender.clone();
-        let wake = move || drop(wake.send(Message::Changed));
+        let wake = move || drop(wake.send(Message::Changed(Concern::Everything)));
         let agents = Arc::new(Agents::new(backup_dir.clone(), wake));
         let scheduler = Scheduler::new(
             config,

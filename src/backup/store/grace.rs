@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How often the timers are saved per grace period. A restart loses at most one such interval.
-const SAVES_PER_GRACE: u32 = 50;
+const SAVES_PER_GRACE: u32 = 500;
 
 /// Persistent timers by id, and the set of obsolete indexes.
 pub struct GraceTimers {

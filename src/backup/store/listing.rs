@@ -55,7 +55,9 @@ impl Store {
 
     /// Returns the ids of the local indexes, without a `stat` of each file.
     pub fn indexes(&self) -> Result<BTreeSet<FileId>, Error> {
-        Ok(&self.ids_in("index")? | &self.ids_in(retained_indexes::DIRECTORY)?)
+        let mut ids = self.ids_in("index")?;
+        ids.extend(self.ids_in(retained_indexes::DIRECTORY)?);
+        Ok(ids)
     }
 
     /// Returns the ids of the local snapshots, including pending ones, without a `stat` of each

@@ -35,11 +35,13 @@ impl Period {
         // Search from one step before the interval ends, so that a late run does not push the next
         // one past its usual time.
         let step = if weekday.is_some() { 1.week() } else { 1.day() };
-        let from = last.checked_add(every)?.checked_sub(step)?;
+        // On the wall clock, 24 hours are one day also when summer time begins or ends.
+        let from = last.datetime().checked_add(every)?.checked_sub(step)?;
         let mut day = from.date();
         loop {
-            let due = day.to_datetime(time).to_zoned(from.time_zone().clone())?;
-            if due > from && weekday.is_none_or(|weekday| day.weekday() == weekday) {
+            let due = day.to_datetime(time).to_zoned(last.time_zone().clone())?;
+            let is_later = day.to_datetime(time) > from && due > *last;
+            if is_later && weekday.is_none_or(|weekday| day.weekday() == weekday) {
                 return Ok(due);
             }
             day = day.tomorrow()?;

@@ -111,6 +111,17 @@ impl Location {
         Location { peer, location, is_here: true, is_lost: false, has }
     }
 
+    /// Returns a copy that has the status of only one node.
+    pub(crate) fn for_node(&self, node: &str) -> Location {
+        let has = self.has.get(node).map(|copy| (node.to_owned(), copy.clone()));
+        Location {
+            peer: self.peer.clone(),
+            location: self.location.clone(),
+            has: has.into_iter().collect(),
+            ..*self
+        }
+    }
+
     /// Returns whether the replica reports that it has no space for a node's repository.
     pub fn is_full(&self, node: &str) -> bool {
         self.has.get(node).is_some_and(|copy| copy.full)

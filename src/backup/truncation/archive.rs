@@ -20,9 +20,10 @@ pub fn detect(start: &[u8]) -> bool {
 }
 
 /// Checks that the archive is complete. Concatenated archives, as for `tar --ignore-zeros`, must
-/// all be complete.
+/// all be complete. One of only directories holds no data.
 pub fn check(input: &mut Input<'_>) -> io::Result<()> {
     let (mut files, mut pax_size) = (0, None);
+    let mut has_data = false;
     loop {
         let block = next_block(input)?;
         if is_zero(&block) {
@@ -37,7 +38,8 @@ pub fn check(input: &mut Input<'_>) -> io::Result<()> {
                     return Err(StreamDefect::TarHeader(files).into());
                 }
                 rest if detect(rest) => continue,
-                _ => return Ok(()),
+                _ if has_data => return Ok(()),
+                _ => return Err(StreamDefect::Hollow("tar").into()),
             }
         }
         let header = Header::parse(&block).ok_or(StreamDefect::TarHeader(files))?;
@@ -58,6 +60,7 @@ pub fn check(input: &mut Input<'_>) -> io::Result<()> {
                 // Links, devices, directories and FIFOs have no data, whatever their size says.
                 unread = if matches!(kind, b'1'..=b'6') { 0 } else { padded(size) };
                 files += 1;
+                has_data |= kind != b'5';
             }
         }
         if !input.skip(unread)? {

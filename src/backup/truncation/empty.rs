@@ -24,7 +24,7 @@ pub struct Decompressed {
     pub content: Vec<u8>,
 }
 
-/// Returns the format of an archive that has no members. Consumes nothing.
+/// Returns the format of an archive or dump that has no members. Consumes nothing.
 pub fn archive_without_members(input: &mut Input<'_>) -> io::Result<Option<&'static str>> {
     let all = input.peek(TAR_RECORD + 1)?;
     let is_cpio_end = |(magic, name): &(&[u8], usize)| {
@@ -34,6 +34,7 @@ pub fn archive_without_members(input: &mut Input<'_>) -> io::Result<Option<&'sta
     Ok(match all.len() {
         length if length > TAR_RECORD => None,
         length if length >= 2 * BLOCK && length % BLOCK == 0 && is_zero(all) => Some("tar"),
+        _ if all == b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCOMMIT;\n" => Some("sqlite3"),
         _ if all.starts_with(b"PK\x05\x06") => Some("zip"),
         _ => CPIO_NAMES.iter().any(is_cpio_end).then_some("cpio"),
     })

@@ -224,3 +224,27 @@ fn other_data_is_accepted() {
         assert_eq!(verdict(&output(script), 1000), None, "{script}");
     }
 }
+
+#[test]
+fn nothing_in_any_wrapping_is_noticed() {
+    if !has_programs(&["bsdtar", "bzip2", "lz4", "lzip", "xz", "zstd"]) {
+        return;
+    }
+    let is_plausible = |script: &str| content(&output(script), 100) == Content::Plausible;
+
+    let formats = ["cpio", "newc", "pax", "zip"].map(|it| format!("bsdtar cf - --format {it}"));
+    for compressor in ["cat", "gzip", "zstd", "xz", "bzip2", "lz4", "lzip", "gzip | xz"] {
+        assert!(compressor == "cat" || !is_plausible(&format!(": | {compressor}")), "{compressor}");
+
+        for archiver in formats.iter().map(String::as_str).chain(["tar c"]) {
+            let empty = output(&format!("{archiver} -T /dev/null | {compressor}"));
+            assert!(matches!(content(&empty, 100), Content::Empty(_)), "{archiver}, {compressor}");
+            assert!(is_plausible(&format!("{archiver} files/zz | {compressor}")), "{archiver}");
+        }
+    }
+
+    for flag in ["z", "j", "J"] {
+        assert!(!is_plausible(&format!("bsdtar c{flag}f - -T /dev/null | cat")), "{flag}");
+    }
+    assert!(is_plausible("head -c 1M /dev/zero | xz"));
+}

@@ -108,6 +108,8 @@ fn all_reports_agree_that_a_backup_a_strategy_or_a_host_is_missing() {
     runs.sh(&format!("echo full path=$s/sub period=1d > {strategy}"));
     operator.expect("web", "failed", "unreviewed edit has stopped the task nightly");
     runs.sh("rm $a$n/.unreviewed");
+    operator.expect("web", "failed", "no task saves");
+    runs.sh("$k backup accept web --at $b");
     operator.expect("web", "ok", "[full ");
     observer.kill();
     operator.expect("web", "failed", "its host g is unavailable");

@@ -3,7 +3,7 @@
 //! A bucket locks an object for a fixed period from its upload. Keys and unchanged data are
 //! uploaded once, so without renewal even the newest snapshot would lose its protection.
 
-use crate::backup::transfer::s3::{Bucket, DefaultRetention, Retention};
+use crate::backup::transfer::s3::{DefaultRetention, Retention, S3Bucket};
 use crate::error::Error;
 use crate::util::threads::Shutdown;
 use jiff::Timestamp;
@@ -29,7 +29,7 @@ impl ObjectLocks {
     /// Extends to the bucket's full period each lock that has less than three quarters of it left.
     pub fn renew(
         &mut self,
-        bucket: &Bucket,
+        bucket: &S3Bucket,
         objects: &[String],
         shutdown: &Shutdown,
     ) -> Result<Renewal, Error> {
@@ -73,7 +73,7 @@ impl ObjectLocks {
 
 /// Returns the bucket's default retention. Fails if `sample` shows that there is one which the
 /// credentials may not read.
-fn retention(bucket: &Bucket, sample: &str) -> Result<Option<Retention>, Error> {
+fn retention(bucket: &S3Bucket, sample: &str) -> Result<Option<Retention>, Error> {
     match bucket.default_retention()? {
         DefaultRetention::Some(retention) => Ok(Some(retention)),
         DefaultRetention::Hidden if bucket.lock_of(sample)?.until.is_some() => {

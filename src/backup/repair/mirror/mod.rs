@@ -1,8 +1,9 @@
-//! Mirrors each repository to an S3 bucket, as an additional copy.
+//! Mirrors each repository to a bucket, as an additional copy.
 //!
 //! A bucket is passive, so a replica uploads, scrubs and deletes on its behalf, in a
 //! [`BucketSync`]. Among the replicas that store the repository and have this bucket configured,
-//! the first by name that is up and can reach the bucket does the work.
+//! the first by name that is up and can reach the bucket does the work. It syncs several
+//! nodes at once, and lets a long upload give way to those that wait.
 //!
 //! Backups never wait for the bucket, and it does not count toward a strategy's `copies`.
 
@@ -10,6 +11,7 @@ mod locks;
 mod sync;
 mod writer;
 
+use super::rotation::Rotation;
 use crate::backup::catalog::Catalog;
 use crate::backup::file_id::{FileId, RepositoryFile};
 use crate::backup::metrics::Metrics;
@@ -21,9 +23,11 @@ use crate::backup::transfer::s3::{Bucket, Fetched, object};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::util::random;
-use crate::util::threads::Shutdown;
+use crate::util::threads::{self, Shutdown};
+use crossbeam_channel::{Sender, unbounded};
 use locks::{ObjectLocks, Renewal};
-use std::collections::BTreeMap;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use sync::{BucketSync, Synced};
@@ -33,6 +37,8 @@ use writer::Writer;
 const SYNC_INTERVAL: Duration = Duration::from_secs(3600);
 /// Number of reconciler intervals to wait after a failed sync.
 const ROUNDS_AFTER_FAILURE: u32 = 6;
+/// The number of nodes that are synced at once. Each has one or two packs in memory.
+const WORKERS: usize = 8;
 
 /// The background task that keeps the bucket up to date.
 pub struct Mirror {
@@ -53,7 +59,9 @@ pub struct Mirror {
     /// The cluster, which must be the writer of a repository. `None` under a custom catalog.
     pub cluster: Option<Arc<dyn Cluster>>,
     /// By node.
-    pub last: BTreeMap<String, LastSync>,
+    pub last: Mutex<BTreeMap<String, LastSync>>,
+    /// The nodes that wait for a worker or have one.
+    pub queued: Mutex<BTreeSet<String>>,
 }
 
 /// The last sync of one node.
@@ -72,29 +80,60 @@ type SyncState = (Option<String>, Vec<RepositoryFile>, Vec<String>);
 
 impl Mirror {
     /// Syncs periodically until the backup service stops.
-    pub fn run(mut self) {
-        let mut last_writer = None;
-        while self.shutdown.sleep(self.interval) {
-            let writer = self.writer();
-            if std::mem::replace(&mut last_writer, writer) != writer {
-                self.last.clear();
+    pub fn run(self) {
+        let (queue, queued) = unbounded::<String>();
+        let work = || {
+            while let Some(node) =
+                self.shutdown.recv(&queued).filter(|_| !self.shutdown.is_stopping())
+            {
+                self.sync_if_due(&node).unwrap_or_else(|error| self.report(&node, &error));
+                self.queued.lock().remove(&node);
+            }
+        };
+
+        std::thread::scope(|scope| {
+            let start = |_| threads::spawn_scoped(scope, "backup upload", work);
+            if let Err(error) = (0..WORKERS).try_for_each(start) {
+                log::error!("backup: {error}");
             }
 
-            let is_passive = self.cluster.is_some() && writer.is_none();
-            self.probe();
-
-            let replicas = self.placer.places();
-            for (node, status) in self.overview.all() {
-                let local = status.local;
-                if is_passive
-                    || local.elsewhere
-                    || replicas.iter().any(|replica| self.yields_to(replica, &node))
-                {
-                    self.last.remove(&node);
-                    self.overview.set_bucket(&node, None);
-                } else if let Err(error) = self.sync_if_due(&node, &local) {
-                    self.report(&node, &error);
+            let mut last_writer = None;
+            let mut rotation = Rotation::default();
+            while self.shutdown.sleep(self.interval) {
+                let writer = self.writer();
+                if std::mem::replace(&mut last_writer, writer) != writer {
+                    self.last.lock().clear();
                 }
+
+                self.probe();
+                self.queue_nodes(&mut rotation, &queue);
+            }
+        });
+    }
+
+    /// Queues the nodes that have a new snapshot or are due, and some others to look for changes.
+    fn queue_nodes(&self, rotation: &mut Rotation, queue: &Sender<String>) {
+        let is_passive = self.cluster.is_some() && self.writer().is_none();
+        let replicas = self.placer.places();
+        let nodes = self.overview.local_copies();
+        rotation.advance(nodes.len());
+
+        for (position, (node, local)) in nodes.into_iter().enumerate() {
+            let is_current =
+                |it: &LastSync| it.state.0 == local.snapshot && Instant::now() < it.due;
+            let is_current = self.last.lock().get(&node).is_some_and(is_current);
+
+            if is_passive || local.elsewhere || replicas.iter().any(|it| self.yields_to(it, &node))
+            {
+                self.last.lock().remove(&node);
+                local.bucket.inspect(|_| self.overview.set_bucket(&node, None));
+            } else if local.bucket.is_none() {
+                // Announce one round before starting, so that other replicas can yield.
+                self.overview.set_bucket(&node, Some(self.empty_status()));
+            } else if (!is_current || rotation.includes(position))
+                && self.queued.lock().insert(node.clone())
+            {
+                let _ = queue.send(node);
             }
         }
     }
@@ -114,11 +153,12 @@ impl Mirror {
 
     /// Publishes a node's problem, which lasts until a sync succeeds.
     fn report(&self, node: &str, error: &Error) {
-        let before = self.overview.all().remove(node).and_then(|status| status.local.bucket);
+        let before = self.overview.local_copy(node).and_then(|local| local.bucket);
         let before = before.unwrap_or_else(|| self.empty_status());
 
-        // Keep the first error, because each change of status costs a Raft log entry.
-        if before.problem.is_none() && !self.shutdown.is_stopping() {
+        // Each change of status costs a Raft log entry, and each error of S3 has another text.
+        let differs = |last: &String| self.bucket.s3().is_none() && *last != error.to_string();
+        if before.problem.as_ref().is_none_or(differs) && !self.shutdown.is_stopping() {
             log::error!("backup of {node}: {error}");
             let problem = Some(error.to_string());
             self.overview.set_bucket(node, Some(BucketStatus { problem, ..before }));
@@ -127,22 +167,35 @@ impl Mirror {
 
     /// Looks for one pack and one other object, so that a failed or emptied bucket shows without a
     /// new snapshot.
-    fn probe(&mut self) {
+    fn probe(&self) {
         let error = [true, false].into_iter().find_map(|is_pack| {
-            let objects = self.last.values().flat_map(|last| &last.objects);
-            let mut objects = objects.filter(|name| name.contains("/data/") == is_pack);
-            let number = random::bytes().map_or(0, usize::from_le_bytes);
-            let count = objects.clone().count().max(1);
-            let sample = objects.nth(number % count)?;
+            let last = self.last.lock();
+            let (node, synced) = any_of(last.iter().filter(|(_, it)| !it.objects.is_empty()))?;
+            let objects = synced.objects.iter().filter(|name| name.contains("/data/") == is_pack);
+            let sample = any_of(objects)?.clone();
+            let node = node.clone();
+            drop(last);
 
+            // A sync may delete the object meanwhile.
+            let is_kept =
+                || self.last.lock().get(&node).is_some_and(|it| it.objects.contains(&sample));
             let gone = || format!("{sample} has disappeared from {}", self.bucket.url());
-            self.bucket.has(sample).map_or_else(Some, |has| (!has).then(|| Error::Backup(gone())))
+            self.bucket
+                .has(&sample)
+                .map_or_else(Some, |has| (!has && is_kept()).then(|| Error::Backup(gone())))
         });
 
-        // No node counts as mirrored until it has been synced again.
-        let Some(error) = error else { return };
-        self.last.keys().for_each(|node| self.report(node, &error));
-        self.last.values_mut().for_each(|last| last.due = Instant::now());
+        if let Some(error) = error {
+            self.doubt_all(&error);
+        }
+    }
+
+    /// Lets no node count as mirrored until it has been synced again.
+    fn doubt_all(&self, error: &Error) {
+        for (node, last) in self.last.lock().iter_mut() {
+            self.report(node, error);
+            last.due = Instant::now();
+        }
     }
 
     /// Returns whether `other` takes precedence for mirroring `node`: it is up, mirrors to the same
@@ -159,34 +212,36 @@ impl Mirror {
     }
 
     /// Syncs one node's repository if it has changed or is due, and publishes the result.
-    fn sync_if_due(&mut self, node: &str, local: &CopyStatus) -> Result<(), Error> {
-        if local.bucket.is_none() {
-            // Announce one round before starting, so that other replicas can yield.
-            self.overview.set_bucket(node, Some(self.empty_status()));
+    fn sync_if_due(&self, node: &str) -> Result<(), Error> {
+        let Some(local) = &self.overview.local_copy(node).filter(|it| it.bucket.is_some()) else {
             return Ok(());
-        }
+        };
         let repository = self.repositories.existing(node, &*self.catalog)?;
         let store = &repository.store;
         let state = (local.snapshot.clone(), store.counted()?, sync::metadata_files(store)?);
-        if self.last.get(node).is_some_and(|last| last.state == state && Instant::now() < last.due)
+        if self
+            .last
+            .lock()
+            .get(node)
+            .is_some_and(|last| last.state == state && Instant::now() < last.due)
         {
             return Ok(());
         }
 
-        let locks = self.last.remove(node).map(|last| last.locks).unwrap_or_default();
+        let locks = self.last.lock().remove(node).map(|last| last.locks).unwrap_or_default();
         let mut last = LastSync { state, due: Instant::now(), objects: Vec::new(), locks };
         let result = self.sync(node, &repository, local, &mut last);
 
         let pause = result.as_ref().map_or(self.interval * ROUNDS_AFTER_FAILURE, |pause| *pause);
         last.due = Instant::now() + pause;
-        self.last.insert(node.to_owned(), last);
+        self.last.lock().insert(node.to_owned(), last);
         result.map(drop)
     }
 
     /// Uploads what the bucket lacks, renews its locks, and publishes the success. Returns the
     /// time until the next sync.
     fn sync(
-        &mut self,
+        &self,
         node: &str,
         repository: &Repository,
         local: &CopyStatus,
@@ -197,21 +252,20 @@ impl Mirror {
         if lost > 0 {
             let url = self.bucket.url();
             let error = Error::Backup(format!("{lost} objects have disappeared from {url}"));
-            self.last
-                .keys()
-                .map(String::as_str)
-                .chain([node])
-                .for_each(|it| self.report(it, &error));
-        }
-
-        let synced = sync.run(node);
-        if lost > 0 {
+            self.report(node, &error);
             // What removed these objects has probably removed those of other nodes.
-            self.last.values_mut().for_each(|last| last.due = Instant::now());
+            self.doubt_all(&error);
         }
 
-        let Synced { verified, objects } = synced?;
-        let renewal = last.locks.renew(&self.bucket, &objects, &self.shutdown)?;
+        let Some(Synced { verified, objects }) =
+            sync.run(node, &|| self.queued.lock().len() > WORKERS)?
+        else {
+            return Ok(Duration::ZERO);
+        };
+        let renewal = match self.bucket.s3() {
+            Some(bucket) => last.locks.renew(bucket, &objects, &self.shutdown)?,
+            None => Renewal::Finished,
+        };
         last.objects = objects;
 
         let snapshot = local.snapshot.clone();
@@ -222,6 +276,11 @@ impl Mirror {
         let is_settled = lost == 0 && matches!(renewal, Renewal::Finished);
         Ok(if is_settled { SYNC_INTERVAL.min(self.grace) } else { Duration::ZERO })
     }
+}
+
+fn any_of<T>(mut all: impl Iterator<Item = T> + Clone) -> Option<T> {
+    let number = random::bytes().map_or(0, usize::from_le_bytes);
+    all.nth(number % all.clone().count().max(1))
 }
 
 /// Deletes the objects of a deleted node, if this cluster is their writer.

@@ -19,7 +19,7 @@ use crate::backup::repair::overview::format_day;
 use crate::backup::repository::Repository;
 use crate::backup::store::Store;
 use crate::backup::store::ledger::now;
-use crate::backup::transfer::s3::{Bucket, Fetched, Tag, file_named, has_size, object};
+use crate::backup::transfer::s3::{Bucket, Fetched, Tag, file_named, object, size_in};
 use crate::error::Error;
 use crate::util::threads::Shutdown;
 use std::collections::BTreeMap;
@@ -33,6 +33,8 @@ const VERIFIED_FILE: &str = "bucket";
 const ARCHIVED: &str = "archived ";
 /// Time limit for scrubbing old objects in one sync. New snapshots wait meanwhile.
 const SCRUB_TIME_LIMIT: Duration = Duration::from_secs(600);
+/// How long a sync goes on while other nodes wait for a worker.
+const TURN: Duration = Duration::from_secs(10);
 
 /// The state of one sync of one repository.
 pub struct BucketSync<'a> {
@@ -95,7 +97,12 @@ impl<'a> BucketSync<'a> {
         })
     }
 
-    pub fn run(mut self, node: &str) -> Result<Synced, Error> {
+    /// Returns `None` if it has stopped after its turn because `others_wait`.
+    pub fn run(
+        mut self,
+        node: &str,
+        others_wait: &dyn Fn() -> bool,
+    ) -> Result<Option<Synced>, Error> {
         let store = &self.repository.store;
         let names = self.upload_order()?;
         let (link, id) = (format!("node/{node}"), format!("{}\n", self.repository.id()));
@@ -103,12 +110,17 @@ impl<'a> BucketSync<'a> {
         if !matches!(linked, Ok(Fetched::Content(existing, _)) if existing == id) {
             self.bucket.put(&link, id.into_bytes())?;
         }
-        let copied = self.copy_all(&names);
+
+        self.make_room(&names)?;
+        let copied = self.copy_all(&names, others_wait);
         let json = serde_json::to_vec(&self.verified).expect("it is plain data");
         store
             .aside()
             .put(&store.root().join(VERIFIED_FILE), None, &mut |file| file.write_all(&json))?;
-        copied?;
+        if !copied? {
+            return Ok(None);
+        }
+
         let mut missing = store.missing(&[FileKind::Pack, FileKind::Index]).into_iter();
         if let Some((kind, id)) =
             missing.find(|(kind, id)| !self.listing.contains_key(&kind.path(*id)))
@@ -126,7 +138,7 @@ impl<'a> BucketSync<'a> {
 
         let stored = names.iter().filter(|name| self.verified.contains_key(*name));
         let objects = stored.map(|name| object(self.repository.id(), name)).chain([link]).collect();
-        Ok(Synced { verified: oldest.map(format_day), objects })
+        Ok(Some(Synced { verified: oldest.map(format_day), objects }))
     }
 
     /// Returns the paths of all local files, in upload order. They are listed in reverse order, so
@@ -144,30 +156,38 @@ impl<'a> BucketSync<'a> {
     }
 
     /// Uploads the missing objects, then verifies unverified ones, then scrubs those verified
-    /// longest ago.
-    fn copy_all(&mut self, names: &[String]) -> Result<(), Error> {
-        let (mut unverified, mut stale) = (Vec::new(), Vec::new());
-        for name in names {
-            match self.verified.get(name) {
-                None if self.has_expected_size(name) => unverified.push(name),
-                None => self.sync_file(name)?,
-                Some((_, at)) if at + self.scrub_period.as_secs() < now() => {
-                    stale.push((*at, name));
-                }
-                Some(_) => {}
-            }
-        }
-        unverified.into_iter().try_for_each(|name| self.sync_file(name))?;
+    /// longest ago. Returns whether all are there and verified.
+    fn copy_all(
+        &mut self,
+        names: &[String],
+        others_wait: &dyn Fn() -> bool,
+    ) -> Result<bool, Error> {
+        let mut new = Vec::from_iter(names.iter().filter(|it| !self.verified.contains_key(*it)));
+        new.sort_by_cached_key(|name| self.has_expected_size(name));
+
+        let mut stale =
+            Vec::from_iter(names.iter().filter_map(|it| Some((self.verified.get(it)?.1, it))));
+        stale.retain(|(at, _)| at + self.scrub_period.as_secs() < now());
         stale.sort_unstable();
+
         let began = Instant::now();
-        let mut due = stale.into_iter().take_while(|_| began.elapsed() < SCRUB_TIME_LIMIT);
-        due.try_for_each(|(_, name)| self.sync_file(name))
+        let must_yield = || began.elapsed() > TURN && others_wait();
+        for name in new {
+            if must_yield() {
+                return Ok(false);
+            }
+            self.sync_file(name)?;
+        }
+
+        let mut due =
+            stale.into_iter().take_while(|_| began.elapsed() < SCRUB_TIME_LIMIT && !must_yield());
+        due.try_for_each(|(_, name)| self.sync_file(name)).map(|()| true)
     }
 
     /// Returns whether the bucket listed this file with the same size as the local one.
     fn has_expected_size(&self, name: &str) -> bool {
         let local = self.repository.store.root().join(name).metadata();
-        self.listing.get(name).zip(local.ok()).is_some_and(|(tag, here)| has_size(tag, here.len()))
+        self.listing.get(name).zip(local.ok()).is_some_and(|(tag, here)| size_in(tag) == here.len())
     }
 
     /// Ensures that the bucket has an intact copy of a file, uploading it if necessary.
@@ -229,9 +249,27 @@ impl<'a> BucketSync<'a> {
         Ok(is_intact)
     }
 
-    /// Deletes the objects whose local files were deleted, and revoked keys and outdated manifests.
-    /// Snapshots are deleted first, packs last.
+    /// Deletes before the upload if that alone lets the upload fit. Otherwise the obsolete objects
+    /// stay until then, because they may be the only complete copy in the bucket.
+    fn make_room(&self, local: &[String]) -> Result<(), Error> {
+        let Some(room) = self.bucket.room() else { return Ok(()) };
+        let new = local.iter().filter(|name| !self.listing.contains_key(*name));
+        let files = new.flat_map(|name| self.repository.store.root().join(name).metadata());
+        let needed: u64 = files.map(|file| file.len()).sum();
+
+        let freed =
+            || self.obsolete(local).iter().map(|it| size_in(&self.listing[*it])).sum::<u64>();
+        if needed > room && needed <= room + freed() { self.delete_obsolete(local) } else { Ok(()) }
+    }
+
     fn delete_obsolete(&self, local: &[String]) -> Result<(), Error> {
+        let remove = |name: &String| self.bucket.remove(&object(self.repository.id(), name));
+        self.obsolete(local).into_iter().try_for_each(remove)
+    }
+
+    /// Returns the objects whose local files were deleted, and revoked keys and outdated manifests.
+    /// Snapshots come first, packs last.
+    fn obsolete(&self, local: &[String]) -> Vec<&String> {
         let Repository { store, credentials, .. } = self.repository;
         let is_deleted =
             |(kind, id)| store.ledger().is_removed(&(kind, id)) || store.is_spared(kind, id);
@@ -249,14 +287,13 @@ impl<'a> BucketSync<'a> {
         };
         let revoked = credentials.others.iter().filter(|key| key.of == KeyFileKind::Ended);
         let revoked: Vec<_> = revoked.map(|key| format!("keys/{}", key.id)).collect();
-        for name in self.listing.keys().rev().filter(|name| !store.root().join(name).exists()) {
-            if is_removed(name)
+
+        let gone = self.listing.keys().rev().filter(|name| !store.root().join(name).exists());
+        let is_obsolete = |name: &&String| {
+            is_removed(name)
                 || revoked.contains(name)
                 || sidecar::parse(name).is_some_and(is_outdated)
-            {
-                self.bucket.remove(&object(self.repository.id(), name))?;
-            }
-        }
-        Ok(())
+        };
+        gone.filter(is_obsolete).collect()
     }
 }

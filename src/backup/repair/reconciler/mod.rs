@@ -1,9 +1,10 @@
 //! The reconciler: an anti-entropy loop that brings this replica's repositories in line with the
 //! catalog. It runs on one thread.
 //!
-//! Each round recomputes the placement of every repository. A holder fetches the files that it
-//! missed or lost, moves recorded snapshots out of `pending/`, and updates the sidecar. A copy that
-//! belongs on other replicas is evicted after the grace period.
+//! Each round visits the repositories that have changed or need work, and some of the others. It
+//! recomputes their placement. A holder fetches the files that it missed or lost, moves recorded
+//! snapshots out of `pending/`, and updates the sidecar. A copy that belongs on other replicas is
+//! evicted after the grace period.
 
 pub(crate) mod evict;
 mod pending_snapshots;
@@ -11,6 +12,7 @@ mod pending_snapshots;
 use self::evict::Evictor;
 use self::pending_snapshots::PendingSnapshots;
 use super::overview::{Overview, ReconcileStatus};
+use super::rotation::Rotation;
 use crate::backup::catalog::{Catalog, sidecar};
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
@@ -30,18 +32,23 @@ use crate::backup::transfer::receipt::Receipt;
 use crate::error::Error;
 use crate::util::threads::Shutdown;
 use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The pause after a round is this multiple of the round's duration.
+/// The pause after a round is this multiple of the round's CPU time. By its duration, a busy host
+/// would be late to report and upload each snapshot.
 const PAUSE_FACTOR: u32 = 20;
 /// The longest pause, in multiples of `interval`. A round may be slow because it had much to fetch.
 const MAX_PAUSE_INTERVALS: u32 = 12;
 /// The interval between full comparisons with the peers' inventories; the first is at startup. They
 /// find files that the ledger does not list because it was lost with them.
 const COMPARE_EVERY: Duration = Duration::from_secs(3600);
+/// How long one repository may start further fetches, before the others have their turn.
+const TURN: Duration = Duration::from_secs(20);
 
 /// Brings this replica's repositories in line with the catalog.
 pub struct Reconciler {
@@ -67,6 +74,15 @@ pub struct Reconciler {
 pub struct ReconcilerState {
     /// The snapshots known to be complete on this disk: their ids, by node and snapshot name.
     present: BTreeMap<(String, String), FileId>,
+    /// The nodes of the last round.
+    hosts: Vec<String>,
+    /// The catalog's version of each node whose last visit has left nothing to do.
+    settled: BTreeMap<String, u64>,
+    rotation: Rotation,
+    /// When the current repository began to fetch.
+    fetching_since: Cell<Option<Instant>>,
+    /// Whether one has used up its turn in this round.
+    is_behind: bool,
     /// The time of each repository's next full comparison.
     next_comparison: BTreeMap<FileId, Instant>,
     /// The snapshots of each repository that have no manifest yet.
@@ -91,12 +107,21 @@ struct RoundResult {
     lost: usize,
 }
 
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
 impl ReconcilerState {
     /// Loads the saved grace timers. `root` is `DATA/backup`.
     pub fn open(root: &Path) -> ReconcilerState {
         let timers = GraceTimers::open(root.join("waits"));
         ReconcilerState {
             present: BTreeMap::new(),
+            hosts: Vec::new(),
+            settled: BTreeMap::new(),
+            rotation: Rotation::default(),
+            fetching_since: Cell::default(),
+            is_behind: false,
             next_comparison: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
             logged_errors: BTreeSet::new(),
@@ -117,11 +142,12 @@ impl Reconciler {
         let mut pause = interval;
         while shutdown.sleep(pause) {
             let mut reconciler = shared.lock();
-            let began = Instant::now();
+            let began = cpu_time();
             reconciler.round();
             reconciler.browse_cache.let_go_of_idle();
-            pause =
-                (began.elapsed() * PAUSE_FACTOR).clamp(interval, interval * MAX_PAUSE_INTERVALS);
+
+            let factor = if reconciler.state.is_behind { 0 } else { PAUSE_FACTOR };
+            pause = ((cpu_time() - began) * factor).clamp(interval, interval * MAX_PAUSE_INTERVALS);
         }
 
         let reconciler = shared.lock();
@@ -142,23 +168,11 @@ impl Reconciler {
         }
     }
 
-    /// Reconciles every node once.
     pub(in crate::backup) fn round(&mut self) {
         let mut result = RoundResult::default();
         self.advance_timers();
         match self.catalog.hosts() {
-            Ok(hosts) => {
-                self.state.present.retain(|(host, _), _| hosts.contains(host));
-                self.overview.retain_nodes(&hosts);
-                for host in hosts {
-                    if self.shutdown.is_stopping() {
-                        return;
-                    }
-                    if let Err(error) = self.reconcile(&host, &mut result) {
-                        result.errors.insert(format!("backup of {host}: {error}"));
-                    }
-                }
-            }
+            Ok(hosts) => self.reconcile_all(&hosts, &mut result),
             Err(error) => drop(result.errors.insert(error.to_string())),
         }
         for message in result.errors.difference(&self.state.logged_errors) {
@@ -168,10 +182,54 @@ impl Reconciler {
         self.metrics.set_missing(result.missing, result.lost);
     }
 
+    fn reconcile_all(&mut self, hosts: &[String], result: &mut RoundResult) {
+        let state = &mut self.state;
+        if state.hosts != hosts {
+            let registered = BTreeSet::from_iter(hosts);
+            state.present.retain(|(host, _), _| registered.contains(host));
+            state.settled.retain(|host, _| registered.contains(host));
+            state.hosts = hosts.to_vec();
+        }
+        self.overview.retain_nodes(hosts);
+        state.rotation.advance(hosts.len());
+        state.is_behind = false;
+
+        for (position, host) in hosts.iter().enumerate() {
+            let version = self.catalog.version(host);
+            let is_settled = version.is_some() && self.state.settled.get(host) == version.as_ref();
+            if self.shutdown.is_stopping() || is_settled && !self.state.rotation.includes(position)
+            {
+                continue;
+            }
+
+            let open_before = result.missing + self.state.evicting.len();
+            self.state.fetching_since.set(None);
+            self.state.settled.remove(host);
+            match self.reconcile(host, result) {
+                _ if self.is_turn_over() => self.state.is_behind = true,
+                Err(error) => drop(result.errors.insert(format!("backup of {host}: {error}"))),
+                Ok(()) if result.missing + self.state.evicting.len() > open_before => {}
+                Ok(()) => self.state.settled.extend(version.map(|it| (host.clone(), it))),
+            }
+        }
+    }
+
+    /// Returns whether the next fetch must wait for another round. The first never does.
+    fn must_yield(&self) -> bool {
+        let since = &self.state.fetching_since;
+        since.set(since.get().or(Some(Instant::now())));
+        self.is_turn_over()
+    }
+
+    fn is_turn_over(&self) -> bool {
+        let is_late = self.state.fetching_since.get().is_some_and(|at| at.elapsed() > TURN);
+        is_late || self.shutdown.is_stopping()
+    }
+
     /// Advances the timers of absent replicas and of copies to be evicted, and updates the set of
     /// lost replicas.
     fn advance_timers(&mut self) {
-        let places = self.peers.places();
+        let mut places = self.peers.places();
         let away = places.iter().filter(|place| !place.is_here).map(|place| &place.peer.name);
         let away: BTreeMap<_, _> =
             away.map(|name| (FileId::of(name.as_bytes()), name.clone())).collect();
@@ -179,8 +237,16 @@ impl Reconciler {
         let all = away.keys().copied().chain(leaving).collect();
         self.state.expired = self.state.timers.advance(&all, self.grace);
         let lost = away.into_iter().filter(|(id, _)| self.state.expired.contains(id));
-        self.placer.set_lost_replicas(lost.map(|(_, name)| name).collect());
-        self.state.replicas = self.placer.places();
+        let lost = BTreeSet::from_iter(lost.map(|(_, name)| name));
+        places.iter_mut().for_each(|place| place.is_lost = lost.contains(&place.peer.name));
+        self.placer.set_lost_replicas(lost);
+
+        // Any placement may change with the replicas.
+        let state = |it: &Location| (it.peer.id, it.location.clone(), it.is_here, it.is_lost);
+        if !places.iter().map(state).eq(self.state.replicas.iter().map(state)) {
+            self.state.settled.clear();
+        }
+        self.state.replicas = places;
     }
 
     /// Reconciles one node's repository and updates its overview.
@@ -189,7 +255,8 @@ impl Reconciler {
             return Ok(());
         };
         let id = repository.id();
-        let placement = self.placer.placement(host, id, None, self.state.replicas.clone())?;
+        let places = self.state.replicas.iter().map(|place| place.for_node(host)).collect();
+        let placement = self.placer.placement(host, id, None, places)?;
         let holding = self.evictor.residency(&repository, &placement)?;
         repository.store.residency().set(holding, repository.store.ledger());
         repository.store.pace().set_limits(&placement.bandwidths);
@@ -240,7 +307,7 @@ impl Reconciler {
         let names = self.catalog.snapshots(host)?;
         let references =
             references::fetch_missing_lists(&*self.catalog, &*self.peers, host, repository, &names);
-        let fetched = fetch_missing(repository, &*self.engine, &|| self.shutdown.is_stopping());
+        let fetched = fetch_missing(repository, &*self.engine, &|| self.must_yield());
         repository.store.ledger().lose(fetched.lost.iter().copied());
         status.missing = fetched.missing;
         result.missing += fetched.missing;
@@ -255,7 +322,7 @@ impl Reconciler {
         // Skip this before the first snapshot: its files are being pushed and would arrive twice.
         if fetched_all && stays && !names.is_empty() {
             let compared = self.fetch_all(repository, None);
-            let soon = self.interval * MAX_PAUSE_INTERVALS;
+            let soon = self.interval * if self.is_turn_over() { 0 } else { MAX_PAUSE_INTERVALS };
             let pause = if compared.is_ok() { COMPARE_EVERY } else { soon };
             self.state.next_comparison.insert(repository.id(), Instant::now() + pause);
             outcome = outcome.and(compared);
@@ -266,7 +333,7 @@ impl Reconciler {
         let kept = self.state.present.len();
         // A failure on one snapshot must not block the others.
         for name in names.into_iter().filter(|_| stays) {
-            if self.shutdown.is_stopping() {
+            if self.is_turn_over() {
                 return outcome;
             }
             let key = (host.to_owned(), name);
@@ -332,7 +399,7 @@ impl Reconciler {
     /// Fetches all packs and indexes that peers have and this replica lacks.
     fn fetch_all(&self, repository: &Repository, snapshot: Option<FileId>) -> Result<(), Error> {
         let kinds = [FileKind::Pack, FileKind::Index];
-        fetch_all_from_peers(repository, &kinds, snapshot, &|| self.shutdown.is_stopping()).1
+        fetch_all_from_peers(repository, &kinds, snapshot, &|| self.must_yield()).1
     }
 
     /// Fetches the missing files of a recorded snapshot, promotes it, and returns its id.

@@ -143,19 +143,22 @@ impl BlobReader {
 
     /// Tries the local packs, then those of the peers, and then the remains of damaged ones.
     fn read_listed(&self, blob: BlobKey, buffers: &mut BlobBuffers) -> Result<(), Error> {
-        let mut locations = Vec::from_iter(self.locations(blob));
-        locations.sort_by_cached_key(|(pack, _)| !self.is_local(*pack));
+        // A needless repair could bring back a pack that has just been pruned.
+        let is_intact = |(pack, entry)| pack::read_local(&self.repository, pack, entry, buffers);
+        if self.locations(blob).any(is_intact) {
+            return Ok(());
+        }
 
         let mut first_error = None;
-        for (pack, entry) in &locations {
-            match self.read_from(*pack, entry, buffers) {
+        for (pack, entry) in self.locations(blob) {
+            match self.read_from(pack, entry, buffers) {
                 Ok(()) => return Ok(()),
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
 
         let salvage = |(pack, entry)| pack::salvage(&self.repository, pack, entry);
-        let salvaged = locations.into_iter().find_map(salvage);
+        let salvaged = self.locations(blob).find_map(salvage);
         buffers.bytes = salvaged.ok_or_else(|| first_error.unwrap_or_else(|| not_listed(blob)))?;
         Ok(())
     }
@@ -167,7 +170,7 @@ impl BlobReader {
         to: &mut BlobBuffers,
     ) -> Result<(), Error> {
         let failed = self.unavailable.lock().get(&pack).copied();
-        if failed.is_some_and(|at| at.elapsed() < RETRY_AFTER) && !self.is_local(pack) {
+        if failed.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
             return Err(Error::Backup(format!("pack {pack} is not available on any replica")));
         }
 
@@ -176,10 +179,6 @@ impl BlobReader {
             self.unavailable.lock().insert(pack, Instant::now());
         }
         read
-    }
-
-    fn is_local(&self, pack: FileId) -> bool {
-        self.repository.store.has(FileKind::Pack, pack)
     }
 }
 

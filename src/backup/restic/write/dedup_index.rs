@@ -14,6 +14,9 @@ use rustic_core::repofile::{BlobType, IndexBlob, IndexFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Each small backup adds an index of a few blobs.
+const SMALL_INDEX_BLOBS: usize = 64;
+
 /// The indexed blobs, and the packs that the new snapshot references. Uses about 40 bytes per data
 /// blob.
 pub struct DedupIndex {
@@ -27,10 +30,13 @@ pub struct DedupIndex {
 
 /// One index's entry for a pack.
 struct IndexedPack {
-    pack: FileId,
+    pack: Id,
     index: FileId,
-    /// Hash of the index entry; see [`verify_index::entry_hash`].
-    entry_hash: FileId,
+    /// The entry's position in the index.
+    position: usize,
+    /// Hash of the entry; see [`verify_index::entry_hash`]. `None` if the index is so small that
+    /// it is cheaper to read it again in the few cases where the pack is needed.
+    entry_hash: Option<FileId>,
     /// The verification result, set when one of the pack's blobs is first needed. `Some(true)`
     /// means that the snapshot references the pack.
     is_valid: Option<bool>,
@@ -59,11 +65,15 @@ impl DedupIndex {
     }
 
     fn add(&mut self, id: FileId, index: &IndexFile) {
-        for pack in &index.packs {
+        let is_large =
+            index.packs.iter().map(|it| it.blobs.len()).sum::<usize>() > SMALL_INDEX_BLOBS;
+
+        for (position, pack) in index.packs.iter().enumerate() {
             let number = self.packs.len() as u32;
-            let entry_hash = verify_index::entry_hash(pack);
+            let entry_hash = is_large.then(|| verify_index::entry_hash(pack));
             self.packs.push(IndexedPack {
-                pack: file_id(&pack.id),
+                pack: *pack.id,
+                position,
                 index: id,
                 entry_hash,
                 is_valid: None,
@@ -106,19 +116,23 @@ impl DedupIndex {
             let pack = &self.packs[*number as usize];
             let is_usable =
                 pack.is_valid.unwrap_or_else(|| pack.has_verified_checksum(&self.repository));
-            is_usable.then_some((pack.pack, *entry))
+            is_usable.then_some((file_id(&pack.pack), *entry))
         })
     }
 
     /// Returns the packs that [`DedupIndex::reference`] has marked.
     pub fn referenced_packs(&self) -> BTreeSet<FileId> {
-        self.packs.iter().filter(|it| it.is_valid == Some(true)).map(|it| it.pack).collect()
+        self.packs
+            .iter()
+            .filter(|it| it.is_valid == Some(true))
+            .map(|it| file_id(&it.pack))
+            .collect()
     }
 }
 
 impl IndexedPack {
     fn has_verified_checksum(&self, repository: &Repository) -> bool {
-        repository.store.proven(FileKind::Pack, self.pack).is_some()
+        repository.store.proven(FileKind::Pack, file_id(&self.pack)).is_some()
     }
 
     /// Returns whether the pack is intact and matches its index entry. A pack written by another
@@ -126,12 +140,13 @@ impl IndexedPack {
     fn verify(&self, repository: &Repository) -> bool {
         let check = || {
             let Ok(index) = index::read_cached(repository, self.index) else { return false };
-            let entries = index.packs.iter().filter(|pack| file_id(&pack.id) == self.pack);
-            entries
-                .filter(|it| verify_index::entry_hash(it) == self.entry_hash)
-                .any(|it| verify_index::is_pack_valid(repository, it))
+            index
+                .packs
+                .get(self.position)
+                .is_some_and(|it| verify_index::is_pack_valid(repository, it))
         };
         self.has_verified_checksum(repository)
-            && (repository.store.verified_packs().contains(self.entry_hash) || check())
+            && (self.entry_hash.is_some_and(|it| repository.store.verified_packs().contains(it))
+                || check())
     }
 }

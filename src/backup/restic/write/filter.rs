@@ -8,6 +8,7 @@ use crate::backup::io::mount_points::{
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::model::walk_rules::WalkRules;
+use crate::backup::transfer::s3::is_directory_bucket;
 use crate::error::Error;
 use ignore::WalkBuilder;
 use parking_lot::Mutex;
@@ -183,6 +184,7 @@ impl Filter {
             return is_directory && !leads_to_named() && self.skips_closed_mount(path);
         };
         let is_skipped = self.backup_dir == Some((found.device, found.inode))
+            || is_directory_bucket(path)
             || *self.devices.lock().entry(found.device).or_insert_with(|| is_virtual(path));
         if !is_skipped
             && !self.named.contains_key(path)

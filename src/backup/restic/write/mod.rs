@@ -1,5 +1,6 @@
 //! Chunks, deduplicates and packs data into restic's format.
 
+mod chunk_ids;
 mod chunker;
 mod dedup_index;
 pub(crate) mod file_archiver;

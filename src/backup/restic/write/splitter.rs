@@ -1,5 +1,6 @@
 //! Reads an input, and splits it into hashed chunks.
 
+use super::chunk_ids::ChunkIds;
 use super::chunker::RabinChunker;
 use crate::backup::file_id::FileId;
 use crate::backup::restic::rustic_id;
@@ -29,6 +30,7 @@ impl From<Error> for WriteError {
 /// A repository's chunker with its input buffer.
 pub struct Splitter {
     chunker: RabinChunker,
+    ids: ChunkIds,
     /// Input since the last chunk boundary. Has room for the largest chunk plus one read.
     buffer: Vec<u8>,
 }
@@ -36,7 +38,11 @@ pub struct Splitter {
 impl Splitter {
     pub fn new(config: &ConfigFile) -> Result<Splitter, Error> {
         let chunker = RabinChunker::from_config(config)?;
-        Ok(Splitter { buffer: vec![0; chunker.max_size() + READ_BYTES], chunker })
+        Ok(Splitter {
+            buffer: vec![0; chunker.max_size() + READ_BYTES],
+            chunker,
+            ids: ChunkIds::default(),
+        })
     }
 
     /// Passes each chunk of `reader` to `store`. Returns their ids and the total length in bytes.
@@ -65,7 +71,7 @@ impl Splitter {
             if end == 0 {
                 return Ok((blobs, bytes));
             }
-            let id = FileId::of(&self.buffer[..end]);
+            let id = self.ids.of(&self.buffer[..end]);
             store(id, &self.buffer[..end])?;
             blobs.push(rustic_id(id).into());
             bytes += end as u64;

@@ -50,7 +50,7 @@ impl Scheduler {
                 && owned.running.take().is_some()
             {
                 owned.record_interruption();
-                self.tick_node(&node, &[]);
+                self.tick_node(&node, None);
             }
         }
     }

@@ -94,15 +94,15 @@ impl Driller {
         Ok(report)
     }
 
-    /// Returns the name of the task's newest whole snapshot. Falls back to the newest bad one,
-    /// which may have been repaired.
+    /// Returns the name of the task's newest whole or partial snapshot. Falls back to the newest
+    /// bad one, which may have been repaired.
     pub fn newest(&self, node: &str, task: &Task) -> Option<String> {
         let find = |predicate: fn(&Manifest) -> bool| {
             let mut all = newest_first(&*self.catalog, node).ok()?;
             all.find(|(_, manifest)| predicate(manifest) && manifest.is_made_by(task))
                 .map(|(name, _)| name)
         };
-        find(Manifest::is_whole).or_else(|| find(|it| it.state == State::Bad))
+        find(|it| it.is_whole() || it.is_partial()).or_else(|| find(|it| it.state == State::Bad))
     }
 }
 

@@ -4,6 +4,7 @@
 //! The history is committed to the tree before a run starts, so the node's next owner can continue
 //! from it.
 
+mod agenda;
 mod drain;
 pub(super) mod drill;
 mod drills;
@@ -12,7 +13,11 @@ mod observers;
 mod prune_state;
 mod prunes;
 mod publish;
+mod schedule;
+mod tick;
 pub(crate) mod watch;
+#[cfg(test)]
+mod year_tests;
 
 use super::RunsConfig;
 use super::after_hooks::AfterHooks;
@@ -20,12 +25,12 @@ use super::agent::Agents;
 use super::job::{Job, TaskRunner, select_tasks};
 use super::lock::RunLocks;
 use super::requests::forwarded::{
-    self, CANCEL, DRILL, PRUNE, PendingRequests, RUN, RunReply, RunRequest,
+    CANCEL, DRILL, PRUNE, PendingRequests, RUN, RunReply, RunRequest,
 };
 use super::status::files::{BackupDir, Node};
+use super::status::health::Verdict;
 use super::status::history::HISTORY;
 use super::status::record::Survey;
-use super::status::task_status::{self, ABORTED};
 use super::status::{alarms, pause, render};
 use crate::backup::catalog::Catalog;
 use crate::backup::gc::prune::Pruner;
@@ -41,25 +46,25 @@ use crate::error::Error;
 use crate::tree::Ino;
 use crate::util::escape;
 use crate::util::threads::Spawner;
+use agenda::Agenda;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use drill::{DrillResult, Driller};
-use jiff::{Timestamp, Zoned};
+use jiff::Zoned;
 use node_state::{ActiveJob, NodeState, reply_all};
+use schedule::{NextJob, PruneMode, Schedule};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use watch::WatchSet;
+use watch::{Concern, WatchSet};
 
 /// The tick interval while a run or request is in progress.
 const TICK_MIN: Duration = Duration::from_secs(1);
-/// The longest tick interval, and so the precision of the ages in `status`.
-const TICK_MAX: Duration = Duration::from_secs(60);
 
 /// An event for the scheduler thread.
 pub enum Message {
     /// A watched file, the session or the state of the local copies changed.
-    Changed,
+    Changed(Concern),
     /// The result of the startup barrier. `true` means that the local tree has everything committed
     /// before the daemon started.
     CaughtUp(bool),
@@ -77,10 +82,11 @@ pub enum Message {
     },
     PruneFinished {
         node: String,
+        mode: PruneMode,
         result: Result<String, Error>,
     },
     DrillFinished(DrillResult),
-    /// A stream written on this host left no snapshot. `text` is the new content of [`ABORTED`].
+    /// A stream written on this host left no snapshot. `text` is the new content of `.aborted`.
     Aborted {
         node: String,
         text: String,
@@ -121,11 +127,14 @@ pub struct Scheduler {
     has_caught_up: bool,
     /// When to retry a failed startup barrier.
     retry_barrier_at: Option<Instant>,
-    /// The earliest time at which a task or alarm is due.
-    next_due: Option<Zoned>,
+    /// What has changed since the last tick.
+    touched: BTreeSet<Concern>,
+    agenda: Agenda,
+    /// The coordinator's verdict on each node, as of its last visit.
+    verdicts: BTreeMap<String, (Node, Verdict)>,
     /// `Some` while this replica is the coordinator.
     alarms: Option<alarms::Publisher>,
-    /// The state of the cluster as of the last tick.
+    /// The state of the cluster as of the last change of a copy.
     survey: Survey,
     /// The texts of [`Message::Aborted`] that are not yet written to the tree, by node.
     aborted: BTreeMap<String, String>,
@@ -177,7 +186,9 @@ impl Scheduler {
             owned: BTreeMap::new(),
             has_caught_up: false,
             retry_barrier_at: None,
-            next_due: None,
+            touched: BTreeSet::new(),
+            agenda: Agenda::default(),
+            verdicts: BTreeMap::new(),
             alarms: None,
             survey,
             aborted: BTreeMap::new(),
@@ -217,21 +228,29 @@ impl Scheduler {
 
     /// Returns how long to wait for a message before the next tick.
     fn tick_delay(&self) -> Duration {
-        let runs = self.owned.values().any(|owned| owned.running.is_some());
-        if runs || !self.requests.is_empty() || self.retry_barrier_at.is_some() {
-            return TICK_MIN;
+        match self.requests.is_empty() && self.retry_barrier_at.is_none() {
+            true => self.agenda.delay().max(TICK_MIN),
+            false => TICK_MIN,
         }
-        let due =
-            self.next_due.as_ref().map(|due| due.timestamp().duration_since(Timestamp::now()));
-        let due = due.map(|due| Duration::try_from(due).unwrap_or_default());
-        due.map_or(TICK_MAX, |due| due.clamp(TICK_MIN, TICK_MAX))
     }
 
     fn handle(&mut self, message: Message) {
+        if let Message::RunFinished { node, .. }
+        | Message::PruneFinished { node, .. }
+        | Message::DrillFinished(DrillResult { node, .. }) = &message
+        {
+            // The announcement of a lost observer lasts until its jobs have ended.
+            let is_absent = self.owned.get(node).is_some_and(NodeState::is_absent);
+            self.touched.extend(is_absent.then_some(Concern::Everything));
+            self.agenda.visit_soon(node);
+        }
+
         match message {
-            Message::Changed | Message::Stop => {}
+            Message::Stop => {}
+            Message::Changed(concern) => drop(self.touched.insert(concern)),
             #[cfg(feature = "testing")]
             Message::Tick(done) => {
+                self.touched.insert(Concern::Everything);
                 self.tick();
                 let _ = done.send(());
             }
@@ -241,7 +260,7 @@ impl Scheduler {
                 self.requests.submit(&node, file, &argument, done);
             }
             Message::RunFinished { node, results: done } => self.finish_run(&node, &done),
-            Message::PruneFinished { node, result } => self.finish_prune(&node, result),
+            Message::PruneFinished { node, mode, result } => self.finish_prune(&node, mode, result),
             Message::DrillFinished(drilled) => self.finish_drill(&drilled),
             Message::Aborted { node, text } => drop(self.aborted.insert(node, text)),
             Message::Checked { path, rejection, done } => {
@@ -258,87 +277,16 @@ impl Scheduler {
         }
     }
 
-    /// Publishes this replica's state, advances the nodes it owns, and stops the runs of nodes it
-    /// no longer owns.
-    fn tick(&mut self) {
-        self.requests.poll();
-        if self.retry_barrier_at.take_if(|at| *at <= Instant::now()).is_some() {
-            self.catch_up();
-        }
-        if !self.has_caught_up || self.backup_dir.0.session().is_none() {
-            return;
-        }
-        self.next_due = None;
-        let nodes = self.backup_dir.nodes();
-        self.watch(&nodes);
-        self.announce_agents(&nodes);
-        self.survey = Survey::take(self.backup_dir.clone(), self.catalog.clone(), &self.overview);
-        self.publish(&nodes);
-        // Read the requests only after watching them: a request file is created empty and filled
-        // later.
-        let unanswered = forwarded::unanswered(&self.backup_dir);
-        let mine = nodes.iter().filter(|node| self.is_mine(node));
-        let mine: BTreeSet<_> = mine.map(|node| &*node.name).collect();
-        for node in &nodes {
-            let is_mine = mine.contains(&*node.name);
-            if is_mine {
-                let node_requests = unanswered.iter().filter(|(_, order)| order.node == node.name);
-                self.tick_node(node, &node_requests.cloned().collect::<Vec<_>>());
-            }
-            let owned = self.owned.get_mut(&node.name).filter(|_| !is_mine);
-            if let Some(running) = owned.and_then(|owned| owned.running.as_ref()) {
-                running.stop("another host runs the backups of this node now");
-            }
-        }
-        let exists = |name: &String| nodes.iter().any(|node| node.name == *name);
-        for (_, owned) in self.owned.iter().filter(|(name, _)| !exists(name)) {
-            let running = owned.running.iter();
-            running.for_each(|running| running.stop("the node was removed"));
-        }
-        self.owned.retain(|name, owned| owned.running.is_some() || mine.contains(&**name));
-    }
-
     fn is_mine(&self, node: &Node) -> bool {
         self.backup_dir.is_owner(node, &self.me)
     }
 
-    /// Registers every inode that a tick reads, so that a change to one wakes the scheduler.
-    fn watch(&self, nodes: &[Node]) {
-        let agents = self.agents.names();
-        let tree = self.backup_dir.0.tree();
-        let directories = [Ino::BACKUP, Ino::BACKUP_NODE, Ino::BACKUP_STRATEGY, Ino::BACKUP_ORDERS];
-        let mut inodes = BTreeSet::from(directories);
-        for node in nodes {
-            let files = ["host", "strategy", ABORTED, pause::PAUSED]
-                .map(|name| tree.lookup(node.directory, name.as_bytes()));
-            inodes.extend(files.into_iter().flatten());
-        }
-        let schedulers = tree.sessions().into_iter().filter(|it| {
-            *it.client == *super::CLIENT || agents.iter().any(|name| *it.host == *name.as_bytes())
-        });
-        let schedulers = schedulers.map(|it| it.session).collect();
-        drop(tree);
-
-        // Another replica may overwrite `status` after the owner has written it. To the
-        // coordinator, a change of it signals that the node's health may have changed.
-        let is_coordinator = self.backup_dir.is_coordinator(&self.me);
-        for node in nodes.iter().filter(|node| is_coordinator || self.is_mine(node)) {
-            inodes.extend(self.backup_dir.0.tree().lookup(node.directory, b"status"));
-        }
-        let mine = nodes.iter().filter(|node| self.is_mine(node));
-        inodes.extend(mine.flat_map(|node| task_status::inodes_to_watch(&self.backup_dir, node)));
-        for directory in directories {
-            inodes.extend(self.backup_dir.list(directory).into_iter().map(|(ino, _)| ino));
-        }
-        self.watched.set(inodes, schedulers);
-    }
-
-    /// Starts or supervises the work of one owned node, and updates its files. Requests come first,
-    /// then due tasks, then a due prune.
-    fn tick_node(&mut self, node: &Node, requests: &[(Ino, RunRequest)]) {
-        let (drills, requests): (Vec<_>, Vec<_>) =
-            requests.iter().cloned().partition(|(_, order)| order.file == DRILL);
-        let Some((named_tasks, faults)) = self.load_tasks(node) else { return };
+    /// Starts or supervises the work of one owned node, and updates its files. Without its
+    /// `requests`, it starts nothing.
+    fn tick_node(&mut self, node: &Node, requests: Option<&[(Ino, RunRequest)]>) {
+        let Some((named_tasks, faults)) = self.load_tasks(node) else {
+            return self.agenda.visit_soon(&node.name);
+        };
         let tasks: Vec<_> =
             named_tasks.iter().filter(|task| !task.is_of_streams()).cloned().collect();
         let backup_dir = self.backup_dir.clone();
@@ -353,34 +301,55 @@ impl Scheduler {
             return self.publish_status(node, &named_tasks, &faults, &|_, _| None);
         }
         let now = owned.now();
-        let strategy_mtime = backup_dir.strategy_mtime(node);
-        let is_paused = pause::note(&backup_dir, node).is_some();
-        let due = |owned: &NodeState, task: &Task| {
-            let record = owned.history.tasks.get(&task.id()).cloned().unwrap_or_default();
-            let jitter_key = format!("{} {}", node.name, task.id());
-            record.due(&jitter_key, &task.strategy, strategy_mtime, &now).filter(|_| !is_paused)
+        let schedule = Schedule {
+            node: &node.name,
+            tasks: &tasks,
+            edited: backup_dir.strategy_mtime(node),
+            is_paused: pause::note(&backup_dir, node).is_some(),
+            grace: self.pruner.grace,
         };
-        if self.threads.shutdown().is_stopping() {
-            return self.publish_status(node, &named_tasks, &faults, &due);
-        }
-        if owned.running.is_some() {
+
+        if let Some(requests) = requests.filter(|_| !self.threads.shutdown().is_stopping()) {
+            let (drills, requests): (Vec<_>, Vec<_>) =
+                requests.iter().cloned().partition(|(_, order)| order.file == DRILL);
             owned.check_cancellation(&backup_dir, &requests);
-        } else if let Some((ino, order)) = requests.first() {
-            self.handle_request(node, &tasks, *ino, order);
-        } else if !is_paused {
-            let is_due = |task: &&Task| due(owned, task).is_some_and(|due| due <= now);
-            let tasks: Vec<Task> = tasks.iter().filter(is_due).cloned().collect();
-            match tasks.is_empty() {
-                true => self.prune_if_due(node),
-                false => self.start_run(node, tasks, "by its period".to_owned(), Vec::new()),
+            self.start_next_job(node, &schedule, &requests, &now);
+            self.handle_drill_requests(node, &named_tasks, &drills);
+            if !schedule.is_paused {
+                self.drill_if_due(node, &named_tasks, schedule.edited, &now);
             }
         }
+
         self.publish_plan(node);
-        self.handle_drill_requests(node, &named_tasks, &drills);
-        if !is_paused {
-            self.drill_if_due(node, &named_tasks, strategy_mtime, &now);
-        }
+        let due = |owned: &NodeState, task: &Task| schedule.due(&owned.history, task, &now);
         self.publish_status(node, &named_tasks, &faults, &due);
+    }
+
+    fn start_next_job(
+        &mut self,
+        node: &Node,
+        schedule: &Schedule<'_>,
+        requests: &[(Ino, RunRequest)],
+        now: &Zoned,
+    ) {
+        let next = |scheduler: &Scheduler| {
+            let idle = scheduler.owned.get(&node.name).filter(|owned| owned.running.is_none())?;
+            schedule.next(&idle.history, requests, now)
+        };
+
+        // A prune with nothing to do leaves the node idle.
+        if let Some(NextJob::Prune(mode)) = next(self) {
+            self.start_due_prune(node, mode);
+        }
+        match next(self) {
+            Some(NextJob::Requested((ino, request))) => {
+                self.handle_request(node, schedule.tasks, *ino, request)
+            }
+            Some(NextJob::Run(tasks)) => {
+                self.start_run(node, tasks, "by its period".to_owned(), Vec::new())
+            }
+            Some(NextJob::Prune(_)) | None => {}
+        }
     }
 
     /// Starts a requested run or prune of an idle node, or refuses it.
@@ -451,7 +420,6 @@ impl Scheduler {
         for TaskResult { task, began, ended, result } in done {
             owned.history.record_end(task, *began, *ended, result);
         }
-        owned.prune.is_due = true;
         owned.pending_writes.insert(HISTORY, owned.history.to_json());
         owned.pending_writes.insert("run", render::run_report(&running.trigger, done).into_bytes());
         owned.status_written_at = None;
@@ -469,7 +437,7 @@ impl Scheduler {
         if let Some(node) = self.backup_dir.node(name) {
             owned.flush(&self.backup_dir, &node);
             if self.is_mine(&node) {
-                self.tick_node(&node, &[]);
+                self.tick_node(&node, None);
             }
         }
         running.finish(&self.backup_dir, &RunReply { errno, why });

@@ -104,18 +104,16 @@ impl NodeState {
             refusal: None,
             notified: Vec::new(),
         };
+        state.history.prunes.reclaimed.get_or_insert_with(|| Timestamp::now().to_string());
         state.record_interruption();
         state
     }
 
     /// Records the tasks that the history shows in progress as failed.
     pub fn record_interruption(&mut self) {
-        for record in self.history.tasks.values_mut().filter(|record| record.is_running()) {
-            record.record_interruption();
+        if self.history.record_interruption(Timestamp::now()) {
             let text = render::failure_report("by its period, or on request", INTERRUPTED);
             self.pending_writes.insert("run", text.into_bytes());
-        }
-        if self.pending_writes.contains_key("run") {
             self.pending_writes.insert(HISTORY, self.history.to_json());
         }
     }

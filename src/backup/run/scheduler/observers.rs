@@ -2,6 +2,7 @@
 
 use super::Scheduler;
 use super::node_state::{Host, NodeState};
+use super::watch::Concern;
 use crate::backup::catalog::newest_first;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::agent::Hook;
@@ -19,12 +20,13 @@ use crate::util::threads;
 impl Scheduler {
     /// Claims the nodes of the connected observers. Keeps those of a lost one until the end of its
     /// runs is recorded.
-    pub(super) fn announce_agents(&self, nodes: &[Node]) {
-        let is_busy = |it: &&Node| self.owned.get(&it.name).is_some_and(|it| it.running.is_some());
-        let busy = nodes.iter().filter(is_busy).filter_map(|node| self.backup_dir.host(node));
+    pub(super) fn announce_agents(&mut self) {
+        let busy = self.owned.iter().filter(|(_, owned)| owned.running.is_some());
+        let busy = busy.filter_map(|(name, _)| self.backup_dir.host(&self.backup_dir.node(name)?));
         let announced = self.backup_dir.announce(&self.me, &self.agents.names(), &busy.collect());
         if let Err(error) = announced {
             log::warn!("backup: {error}; will retry");
+            self.touched.insert(Concern::Everything);
         }
     }
 

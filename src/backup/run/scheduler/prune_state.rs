@@ -6,10 +6,6 @@ use std::time::Instant;
 
 #[derive(Default)]
 pub struct PruneState {
-    /// When space was last reclaimed, or when this daemon first scheduled the node.
-    pub last_reclaim: Option<Instant>,
-    /// Whether a run has finished since the rules were last applied.
-    pub is_due: bool,
     /// The last prune's report: the lines above the plan, and the result line below it.
     pub report: (String, String),
     /// The reason why the last prune failed.

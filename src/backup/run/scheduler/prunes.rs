@@ -1,8 +1,6 @@
-//! Schedules prunes, and publishes the retention plan in each node's `prune`.
-//!
-//! The `keep` rules are applied after each run. Space is reclaimed on request, and periodically:
-//! once a day with the default grace period.
+//! Runs prunes, and publishes the retention plan in each node's `prune`.
 
+use super::schedule::PruneMode;
 use super::{Message, Scheduler};
 use crate::backup::catalog::{SNAPSHOTS, newest_first};
 use crate::backup::engine::PrunePlan;
@@ -38,19 +36,6 @@ const PLAN_DELAY_PER_SNAPSHOT: Duration = Duration::from_millis(5);
 const YES: &str = "yes";
 /// The request for a dry run.
 const PLAN: &str = "plan";
-/// How many times per grace period space is reclaimed automatically.
-const RECLAIMS_PER_GRACE: u32 = 7;
-
-/// How much of a prune is carried out.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum PruneMode {
-    /// Only reports how much space would be freed.
-    DryRun,
-    /// Applies the `keep` rules.
-    Forget,
-    /// Applies the rules and reclaims space.
-    Reclaim,
-}
 
 /// The inputs of one prune, which executes on its own thread.
 struct PruneJob {
@@ -80,28 +65,20 @@ impl Scheduler {
         reply_all(&self.backup_dir, &[ino], &RunReply { errno: libc::EINVAL, why: refusal });
     }
 
-    /// Starts a prune if one is due and the node has a `keep` rule or a forgotten snapshot.
-    pub(super) fn prune_if_due(&mut self, node: &Node) {
-        let grace = self.pruner.grace;
-        let Some(owned) = self.owned.get_mut(&node.name) else { return };
-        let last = *owned.prune.last_reclaim.get_or_insert_with(Instant::now);
-        let mode = match last.elapsed() > grace / RECLAIMS_PER_GRACE {
-            true => PruneMode::Reclaim,
-            false if owned.prune.is_due => PruneMode::Forget,
-            false => return,
-        };
-        owned.prune.is_due = false;
-        if mode == PruneMode::Reclaim {
-            owned.prune.last_reclaim = Some(Instant::now());
-        }
+    /// Starts a due prune. Without a `keep` rule or a forgotten snapshot it ends at once.
+    pub(super) fn start_due_prune(&mut self, node: &Node, mode: PruneMode) {
         let has_forgotten = || {
             let mut all = newest_first(&*self.catalog, &node.name).into_iter().flatten();
             all.any(|(_, manifest)| manifest.is_forgotten())
         };
+
         if self.retention_rules(node).iter().any(|task| task.strategy.keep.is_some())
             || mode == PruneMode::Reclaim && has_forgotten()
         {
             self.start_prune(node, mode, "by its rules".to_owned(), Vec::new());
+        } else if let Some(owned) = self.owned.get_mut(&node.name) {
+            owned.history.prunes.record_start(mode);
+            owned.history.prunes.record_end(mode, Timestamp::now());
         }
     }
 
@@ -145,23 +122,33 @@ impl Scheduler {
             mode,
             progress: active.progress.clone(),
         };
+        owned.history.prunes.record_start(mode);
         owned.running = Some(active);
         owned.status_written_at = None;
         let (sender, name) = (self.sender.clone(), node.name.clone());
-        let run =
-            move || drop(sender.send(Message::PruneFinished { result: job.run(), node: name }));
+        let run = move || {
+            drop(sender.send(Message::PruneFinished { result: job.run(), node: name, mode }))
+        };
         if let Err(error) = threads::spawn_child("backup prune", run) {
             let _ = self.sender.send(Message::PruneFinished {
                 result: Err(error.into()),
                 node: node.name.clone(),
+                mode,
             });
         }
     }
 
     /// Publishes the report of a finished prune and replies to the requests that wait for it.
-    pub(super) fn finish_prune(&mut self, name: &str, result: Result<String, Error>) {
+    pub(super) fn finish_prune(
+        &mut self,
+        name: &str,
+        mode: PruneMode,
+        result: Result<String, Error>,
+    ) {
         let Some(owned) = self.owned.get_mut(name) else { return };
         let Some(running) = owned.running.take() else { return };
+        owned.history.prunes.record_end(mode, Timestamp::now());
+
         let at = timestamp(Timestamp::now());
         let head = format!("looked = {at}\nasked = {}\n", escape::line(&running.trigger));
         let (errno, why) = match &result {
@@ -185,17 +172,20 @@ impl Scheduler {
 
     /// Writes the retention plan to the node's `prune` if the rules or the manifests have changed.
     pub(super) fn publish_plan(&mut self, node: &Node) {
-        let inputs = (self.retention_rules(node), self.last_change(node));
+        let rules = self.retention_rules(node);
+        let Some(state) = self.owned.get(&node.name).map(|owned| &owned.prune) else { return };
+        let same_rules = state.plan_inputs.as_ref().is_some_and(|(before, _)| *before == rules);
+        let wait = state.next_plan_at.and_then(|at| at.checked_duration_since(Instant::now()));
+        if let Some(wait) = wait.filter(|_| same_rules) {
+            return self.agenda.visit_at(&node.name, Timestamp::now() + wait);
+        }
+
+        let inputs = (rules, self.last_change(node));
         let Some(owned) = self.owned.get_mut(&node.name) else { return };
         if owned.prune.plan_inputs.as_ref() == Some(&inputs) {
             return;
         }
-        let same_rules =
-            owned.prune.plan_inputs.as_ref().is_some_and(|(rules, _)| *rules == inputs.0);
-        if same_rules && owned.prune.next_plan_at.is_some_and(|until| Instant::now() < until) {
-            self.next_due = Some(Zoned::now());
-            return;
-        }
+
         let trusted = self.backup_dir.trusted_hosts(node);
         let candidates = match candidates(&*self.catalog, &node.name, &trusted) {
             Ok(candidates) if candidates.is_empty() => return,

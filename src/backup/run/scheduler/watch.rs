@@ -6,38 +6,89 @@ use crate::error::Error;
 use crate::tree::{Batch, Change, Ino, SessionId, Zxid};
 use crate::util::threads::Spawner;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// What the scheduler read in its last tick.
+/// What the scheduler must read again after a change.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Concern {
+    Everything,
+    /// The state of the copies, here or on another replica.
+    Copies,
+    /// The requests, the locks and the lists that each tick reads.
+    Tick,
+    Node(String),
+}
+
+/// What the scheduler has read.
 #[derive(Default)]
 pub struct WatchSet(Mutex<Watched>);
 
 #[derive(Default)]
 struct Watched {
-    inodes: BTreeSet<Ino>,
+    inodes: BTreeMap<Concern, Vec<Ino>>,
+    /// The same, by inode.
+    concerns: BTreeSet<(Ino, Concern)>,
     /// The sessions of the schedulers and of the agents' hosts. When one ends, its nodes fail.
     sessions: BTreeSet<SessionId>,
 }
 
 impl WatchSet {
-    pub fn set(&self, inodes: BTreeSet<Ino>, sessions: BTreeSet<SessionId>) {
-        *self.0.lock() = Watched { inodes, sessions };
+    /// Replaces the inodes of `concern`, and returns whether it had fewer. Call it before reading
+    /// them.
+    pub fn set(&self, concern: Concern, inodes: Vec<Ino>) -> bool {
+        let mut watched = self.0.lock();
+        let before = watched.inodes.remove(&concern).unwrap_or_default();
+        let has_grown = inodes.len() > before.len();
+        for ino in before {
+            watched.concerns.remove(&(ino, concern.clone()));
+        }
+
+        watched.concerns.extend(inodes.iter().map(|ino| (*ino, concern.clone())));
+        watched.inodes.extend((!inodes.is_empty()).then_some((concern, inodes)));
+        has_grown
     }
 
-    fn is_touched_by(&self, batch: &Batch) -> bool {
+    /// Replaces the sessions, and returns whether they differ.
+    pub fn set_sessions(&self, sessions: BTreeSet<SessionId>) -> bool {
+        let mut watched = self.0.lock();
+        std::mem::replace(&mut watched.sessions, sessions) != watched.sessions
+    }
+
+    fn touched_by(&self, batch: &Batch) -> BTreeSet<Concern> {
         let watched = self.0.lock();
-        let mut changes = batch.applied.iter().flat_map(|applied| &applied.changes);
-        batch.reset
-            || changes.any(|change| match change {
-                Change::Added { parent: ino, .. }
-                | Change::Removed { parent: ino, .. }
-                | Change::Replaced { parent: ino, .. }
-                | Change::Data { ino, .. } => watched.inodes.contains(ino),
-                Change::SessionEnded { session } => watched.sessions.contains(session),
-                _ => false,
-            })
+        let mut touched = BTreeSet::from_iter(batch.reset.then_some(Concern::Everything));
+
+        for change in batch.applied.iter().flat_map(|applied| &applied.changes) {
+            match change {
+                Change::Added { parent, name, .. }
+                | Change::Removed { parent, name, .. }
+                | Change::Replaced { parent, name, .. } => match *parent {
+                    Ino::BACKUP_NODE => {
+                        touched.insert(Concern::Node(String::from_utf8_lossy(name).into_owned()));
+                    }
+                    // A replica announces an observer, and so takes its nodes.
+                    Ino::BACKUP_ORDERS if name.contains(&b'@') => {
+                        touched.insert(Concern::Everything);
+                    }
+                    _ => touched.extend(watched.concerns_of(*parent)),
+                },
+                Change::Data { ino, .. } => touched.extend(watched.concerns_of(*ino)),
+                Change::SessionEnded { session } if watched.sessions.contains(session) => {
+                    touched.insert(Concern::Everything);
+                }
+                _ => {}
+            }
+        }
+        touched
+    }
+}
+
+impl Watched {
+    fn concerns_of(&self, ino: Ino) -> impl Iterator<Item = Concern> {
+        let from = self.concerns.range((ino, Concern::Everything)..);
+        from.take_while(move |(other, _)| *other == ino).map(|(_, concern)| concern.clone())
     }
 }
 
@@ -50,7 +101,7 @@ impl CacheSubscriber for PassiveSubscriber {
     }
 
     fn takes(&self, batch: &Batch) -> bool {
-        !self.0.is_touched_by(batch)
+        self.0.touched_by(batch).is_empty()
     }
 
     fn pledges(&self, _: Zxid, _: &[Ino], _: Instant) -> bool {
@@ -64,7 +115,7 @@ pub fn start(
     threads: &Spawner,
     backup_dir: &BackupDir,
     watched: Arc<WatchSet>,
-    wake: impl Fn() + Send + 'static,
+    wake: impl Fn(Concern) + Send + 'static,
 ) -> Result<(), Error> {
     let reader = backup_dir.0.subscribe(Some(Arc::new(PassiveSubscriber(Arc::clone(&watched)))));
     let closer = reader.closer();
@@ -75,13 +126,11 @@ pub fn start(
         while let Ok(event) = reader.next(None) {
             let Event::Batch(batch) = event else {
                 // Work may be waiting for a new session, or must stop because the old one ended.
-                wake();
+                wake(Concern::Everything);
                 continue;
             };
             cluster.made_visible(batch.last);
-            if watched.is_touched_by(&batch) {
-                wake();
-            }
+            watched.touched_by(&batch).into_iter().for_each(&wake);
         }
     })?;
     Ok(())

@@ -42,10 +42,10 @@ impl Publisher {
     /// that are new.
     ///
     /// Returns when the next alarm begins if nothing changes before then.
-    pub fn publish(
+    pub fn publish<'a>(
         &mut self,
         backup_dir: &BackupDir,
-        verdicts: &[(&Node, Verdict)],
+        verdicts: impl Iterator<Item = &'a (Node, Verdict)>,
         now: Timestamp,
     ) -> Result<Option<Timestamp>, Error> {
         let before = std::mem::take(&mut self.begins);

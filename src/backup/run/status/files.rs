@@ -47,15 +47,18 @@ impl BackupDir {
 
     /// Returns all registered nodes.
     pub fn nodes(&self) -> Vec<Node> {
-        self.list(Ino::BACKUP_NODE)
-            .into_iter()
-            .filter(|(directory, _)| {
-                let tree = self.0.tree();
-                tree.attributes(*directory).is_some_and(|found| found.kind == Kind::Directory)
-                    && !text_files::is_remnant(&tree, *directory)
-            })
+        let entries = self.list(Ino::BACKUP_NODE).into_iter();
+        entries
             .map(|(directory, name)| Node { directory, name })
+            .filter(|it| self.is_node(it))
             .collect()
+    }
+
+    /// Returns whether an entry of `/backup/node` is a registered node.
+    pub(crate) fn is_node(&self, entry: &Node) -> bool {
+        let tree = self.0.tree();
+        tree.attributes(entry.directory).is_some_and(|found| found.kind == Kind::Directory)
+            && !text_files::is_remnant(&tree, entry.directory)
     }
 
     pub fn node(&self, name: &str) -> Option<Node> {

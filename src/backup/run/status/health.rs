@@ -296,7 +296,11 @@ impl Review<'_> {
         }
 
         for (url, error) in &copies.bucket_errors {
-            self.fail(ProblemKind::Copies, format!("cannot copy to {url}: {error}"));
+            let attempt = format!("cannot copy to {url}: ");
+            self.fail(
+                ProblemKind::Copies,
+                format!("{attempt}{}", error.trim_start_matches(&attempt)),
+            );
         }
         if let Some(message) = row.bucket_complaint() {
             if copies.bucket_errors.is_empty() {

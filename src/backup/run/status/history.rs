@@ -32,7 +32,7 @@ const FULL_INTERVAL: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// The longest delay before a failed run is retried. The delay starts at one minute and doubles.
 const RETRY_DELAY_MAX: SignedDuration = SignedDuration::from_hours(1);
 /// The tolerated clock skew. Recorded times that are further in the future are ignored.
-const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_mins(5);
+pub const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_mins(5);
 
 /// The failure reason of a run whose daemon stopped before it finished.
 pub const INTERRUPTED: &str = "keepfs stopped while it ran";
@@ -54,12 +54,24 @@ pub struct History {
     pub expected: ExpectedTasks,
     #[serde(default)]
     pub sources: SavedSources,
+    #[serde(default)]
+    pub prunes: PruneHistory,
     /// Older releases do not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<OwnerReport>,
     /// The host that last had the node. Releases up to 0.1.4 do not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostIdentity>,
+}
+
+/// What decides when a node is pruned.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PruneHistory {
+    /// Whether a run has ended since the last prune began.
+    pub follows_run: bool,
+    /// When space was last reclaimed, or the node was first scheduled, in RFC 3339.
+    pub reclaimed: Option<String>,
 }
 
 /// One installation of a host.
@@ -231,6 +243,8 @@ impl TaskRecord {
             }
             None => return Some(now.clone()),
         };
+        assert!(Some(due.timestamp()) > began, "a run is due after the last one's start");
+
         let due = due.saturating_add(
             SignedDuration::try_from(jitter_delay(jitter_key, &due, strategy.jitter)).ok()?,
         );
@@ -244,8 +258,8 @@ impl TaskRecord {
     }
 
     /// Records that the run failed because its daemon stopped.
-    pub fn record_interruption(&mut self) {
-        self.ended = Some(timestamp(Timestamp::now()));
+    pub fn record_interruption(&mut self, now: Timestamp) {
+        self.ended = Some(timestamp(now));
         self.failed = Some(INTERRUPTED.into());
         self.is_source_loss = Some(false);
         self.failures = self.failures.saturating_add(1);
@@ -282,6 +296,11 @@ impl History {
         ended: Timestamp,
         result: &Result<TaskOutcome, Error>,
     ) {
+        self.prunes.follows_run = true;
+        if let Ok(outcome) = result {
+            self.skip_waited_periods(task, &outcome.manifest.started);
+        }
+
         let record = self.tasks.entry(task.id()).or_default();
         (record.ended, record.previous_failure) = (Some(timestamp(ended)), None);
         record.is_source_loss = Some(result.as_ref().is_ok_and(|it| is_acceptable(&it.manifest)));
@@ -320,6 +339,30 @@ impl History {
         }
         let read = if manifest.kind == manifest::Kind::Full { 0 } else { run.read };
         (base.parent, base.size, base.read) = (Some(manifest.snapshot), manifest.bytes, read);
+    }
+
+    /// Lets a run that has waited into a later period count for that one. `read` is when it began
+    /// to read its source.
+    fn skip_waited_periods(&mut self, task: &Task, read: &str) {
+        let zone = self.zone();
+        let Some(record) = self.tasks.get_mut(&task.id()) else { return };
+        let began = record.began.as_deref().and_then(parse_time).map(|at| at.to_zoned(zone));
+
+        let next = began.and_then(|at| task.strategy.period.as_ref()?.after(&at).ok());
+        if next.is_some_and(|next| Some(next.timestamp()) <= parse_time(read)) {
+            record.began = Some(read.to_owned());
+        }
+    }
+
+    /// Records the tasks in progress as failed, because their daemon has stopped. Returns whether
+    /// there are any.
+    pub fn record_interruption(&mut self, now: Timestamp) -> bool {
+        let was_running = self.tasks.values().any(TaskRecord::is_running);
+        let running = self.tasks.values_mut().filter(|record| record.is_running());
+        running.for_each(|record| record.record_interruption(now));
+
+        self.prunes.follows_run |= was_running;
+        was_running
     }
 
     /// Remembers the node's strategies, and the sources of its `tasks` that have a snapshot.

@@ -15,7 +15,7 @@ use crate::util::escape;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const MATRIX: &str = "matrix";
+pub(crate) const MATRIX: &str = "matrix";
 
 /// The state of all copies of one node's backups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -177,6 +177,11 @@ impl CopyReports {
         for report in &mut self.0 {
             report.is_away |= members.iter().any(|it| it.name == report.name && !it.reachable);
         }
+    }
+
+    /// Returns what each replica reports about `node`.
+    pub fn of(&self, node: &str) -> impl Iterator<Item = Option<&CopyStatus>> {
+        self.0.iter().map(move |report| report.nodes.get(node))
     }
 
     pub fn is_away(&self, replica: &str) -> bool {

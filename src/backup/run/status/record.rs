@@ -125,6 +125,16 @@ impl Survey {
         self
     }
 
+    /// Returns the nodes whose copies are in another state than `before`.
+    pub fn changed_since(&self, before: &Survey) -> Vec<String> {
+        let is_same = |node: &str, now: &NodeOverview| {
+            before.overviews.get(node).is_some_and(|it| it.has_state_of(now))
+                && self.copy_reports.of(node).eq(before.copy_reports.of(node))
+        };
+        let changed = self.overviews.iter().filter(|(node, now)| !is_same(node, now));
+        changed.map(|(node, _)| node.clone()).collect()
+    }
+
     /// Returns the row of each node that has a repository, sorted by name.
     pub fn matrix(&self) -> Vec<Row> {
         let names = BTreeSet::from_iter(self.backup_dir.nodes().into_iter().map(|node| node.name));

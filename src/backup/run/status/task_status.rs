@@ -11,7 +11,6 @@ use crate::backup::error::error_text;
 use crate::backup::model::manifest::{Manifest, timestamp};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{RESTIC, STREAM};
-use crate::cluster::snapshots::in_order;
 use crate::error::Error;
 use crate::tree::Ino;
 use jiff::Timestamp;
@@ -153,11 +152,13 @@ fn from_manifests(task: &Task, snapshots: impl Iterator<Item = (String, Manifest
 }
 
 /// Returns the inodes whose changes can affect [`TaskStatuses::get`].
-pub fn inodes_to_watch(backup_dir: &BackupDir, node: &Node) -> Vec<Ino> {
+pub fn inodes_to_watch(backup_dir: &BackupDir, catalog: &dyn Catalog, node: &Node) -> Vec<Ino> {
     let Ok(snapshots) = backup_dir.0.tree().lookup(node.directory, SNAPSHOTS.as_bytes()) else {
         return Vec::new();
     };
-    let manifests = in_order(&backup_dir.0.tree(), snapshots);
-    let newest = manifests.into_iter().rev().take(RECENT_SNAPSHOTS).map(|(ino, _)| ino);
-    newest.chain([snapshots]).collect()
+    let names = catalog.shared_snapshots(&node.name).unwrap_or_default();
+
+    let tree = backup_dir.0.tree();
+    let newest = names.iter().rev().take(RECENT_SNAPSHOTS);
+    newest.flat_map(|name| tree.lookup(snapshots, name.as_bytes())).chain([snapshots]).collect()
 }

@@ -51,6 +51,8 @@ impl Clients {
                 .with_http_connector(Transport(http))
                 .with_endpoint(&location.endpoint)
                 .with_bucket_name(&location.bucket)
+                // Objects are deleted one by one, and some servers lack the other call.
+                .with_disable_bulk_delete(true)
                 .with_checksum_algorithm(Checksum::SHA256)
                 .with_retry(RetryConfig { max_retries: 2, retry_timeout, ..Default::default() })
                 .build()

@@ -32,7 +32,7 @@ impl Location {
         else {
             return Err(
                 "expected https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, with a space, `@`, \
-                 `?` or `#` in PREFIX written as %20, %40, %3F or %23"
+                 `?` or `#` in PREFIX written as %20, %40, %3F or %23, or the absolute path of a directory"
                     .into(),
             );
         };

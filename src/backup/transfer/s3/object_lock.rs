@@ -1,7 +1,7 @@
 //! S3's object lock, for which the client crate has no calls. It signs the requests, though.
 
-use super::Bucket;
 use super::clients::causes;
+use super::requests::S3Bucket;
 use crate::error::Error;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -66,7 +66,7 @@ impl LockMode {
     }
 }
 
-impl Bucket {
+impl S3Bucket {
     pub(crate) fn default_retention(&self) -> Result<DefaultRetention, Error> {
         let attempt = "read the object lock of";
         let url = format!("{}?object-lock=", self.location.bucket_url());

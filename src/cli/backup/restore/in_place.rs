@@ -236,7 +236,7 @@ fn check_deletion(header: &ReadHeader, to: &Path, top: &Path) -> Result<(), Stri
     let details =
         header.provenance.details.as_ref().ok_or("the daemon is of an earlier release")?;
     if !header.provenance.is_complete() {
-        return Err("a snapshot cannot be read".into());
+        return Err("a snapshot lacks some files, or cannot be read".into());
     }
     if details.sources.is_empty() {
         return Err("the target has only dumps".into());

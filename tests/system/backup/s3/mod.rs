@@ -93,7 +93,8 @@ fn a_reply_that_announces_a_petabyte_fails_only_its_request() {
         let reply = format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n<", 1_u64 << 50);
         server.state().raw_reply = Some(reply);
         bucket.list(REPOSITORY).unwrap_err();
-        bucket.remove("name").unwrap_err();
+        // The body of a successful deletion is not read.
+        assert_eq!(bucket.remove("name").is_ok(), status == 200);
     }
 
     server.state().raw_reply = None;

@@ -126,13 +126,9 @@ impl State {
         if self.redirect.is_some() {
             return error(307, "TemporaryRedirect");
         }
-        if target.contains("?delete") {
-            let body = String::from_utf8(body).unwrap();
-            self.objects.retain(|key, _| !body.contains(&format!("<Key>{key}</Key>")));
-            return (
-                200,
-                body.replace("Delete", "DeleteResult").replace("Object", "Deleted").into(),
-            );
+        // Several services lack the call that deletes many objects.
+        if method == "POST" {
+            return error(501, "NotImplemented");
         }
         if target.contains("?object-lock") {
             return (if self.hides_lock_rule { 403 } else { 200 }, self.lock_rule.clone().into());
@@ -143,6 +139,10 @@ impl State {
         }
         let Some(key) = target.strip_prefix("/b/") else { return (200, self.list(target).into()) };
         let key = percent_decode_str(key).decode_utf8().unwrap().into_owned();
+        if method == "DELETE" {
+            self.objects.remove(&key);
+            return (204, Vec::new());
+        }
         if method == "PUT" {
             if self.objects.insert(key.clone(), body).is_some() {
                 self.overwritten.insert(key);

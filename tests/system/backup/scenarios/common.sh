@@ -9,3 +9,10 @@ count() { backup list "$1" --json | jq length; }
 # Kills the daemon of host $1, and removes its mount.
 lose() { kill -9 "${pid[$1]}"; wait "${pid[$1]}" 2>/dev/null || :; umount -cl "$work/$1"; }
 soon keepfs history o
+# Restarts `o` with further flags.
+relaunch() { kill "${pid[o]}"; wait "${pid[o]}"; launch o "$@"; soon is_ready o; }
+health() { backup status "$1" --verbose | sed -n 's/^health = //p' || :; }
+# Prunes node $1, and prints how many of its snapshots go.
+going() { backup prune "$1" >/dev/null; grep -c ^goes "$nodes/$1/prune" || :; }
+# Runs restic as a client of node $1.
+as_client() { (eval "$(backup restic "$1")"; restic --no-cache -q "${@:2}"); }

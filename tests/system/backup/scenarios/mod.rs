@@ -1,6 +1,7 @@
 //! Tests that what was confirmed comes back. Each scenario is a script beside this file.
 
-use crate::support::seeds;
+use crate::support::zookeeper::has_kazoo;
+use crate::support::{has_programs, seeds};
 use crate::system::restarts::run_on;
 
 fn run(kind: &str, scenario: &str) {
@@ -52,4 +53,58 @@ fn random_trees_are_restored() {
 #[test]
 fn random_commands_are_undone() {
     run("observer", "random_undos");
+}
+
+/// B16, B19, B34
+#[test]
+fn every_way_in_passes_the_gate() {
+    if has_programs(&["restic", "sqlite3", "xz"]) && has_kazoo() {
+        run("observer", "gate");
+    }
+}
+
+/// B19, B31
+#[test]
+fn restic_clients_keep_their_times_and_groups() {
+    if has_programs(&["restic"]) {
+        run("observer", "restic_history");
+    }
+}
+
+/// B36
+#[test]
+fn a_dropped_source_is_a_problem_until_it_is_confirmed() {
+    run("observer", "dropped_sources");
+}
+
+/// B15, B34
+#[test]
+fn odd_entries_spoil_nothing_else() {
+    run("observer", "odd_entries");
+}
+
+/// B32, B37
+#[test]
+fn a_directory_is_a_bucket() {
+    if has_programs(&["restic"]) {
+        run("observer", "directory_bucket");
+    }
+}
+
+/// B48
+#[test]
+fn a_fleet_is_pruned_and_repaired() {
+    run("observer", "upkeep");
+}
+
+/// B48
+#[test]
+fn a_replica_that_is_full_of_backups_catches_up() {
+    run("replica", "full_replica");
+}
+
+/// B32
+#[test]
+fn a_full_directory_makes_room() {
+    run("observer", "full_bucket");
 }

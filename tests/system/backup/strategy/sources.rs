@@ -49,6 +49,10 @@ fn a_source_that_has_shrunk_is_suspect_until_it_is_accepted() {
     for (line, target) in [("path=$s", "web:$s/one"), ("command=\\\"cat $s/one\\\"", "web:/backup")]
     {
         runs.sh(&format!("echo \"full {line} keep='last 1'\" > $a$n/strategy; {fill}; {RUN}"));
+        if line.starts_with("command") {
+            // This confirms the end of the other line.
+            runs.sh(ACCEPT);
+        }
         runs.fails(ACCEPT, "nothing to accept");
         runs.sh("echo new > $s/one");
         runs.fails(RUN, "has shrunk from 98 KiB");

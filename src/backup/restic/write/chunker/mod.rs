@@ -161,10 +161,14 @@ impl RabinChunker {
         let mut ends = [None; LANES];
         for at in 0..LANE_BYTES {
             let mut is_end = false;
-            for (lane, hash) in hashes.iter_mut().enumerate() {
+            // The quick build inlines no iterator, and would spend most of a backup in one.
+            let mut lane = 0;
+            while lane < LANES {
+                let hash = &mut hashes[lane];
                 let outgoing = lane * LANE_BYTES + at;
                 *hash = self.slide(*hash, bytes[outgoing + WINDOW], bytes[outgoing]);
                 is_end |= *hash & self.mask == 0;
+                lane += 1;
             }
             if is_end {
                 for (hash, end) in hashes.iter().zip(&mut ends) {
