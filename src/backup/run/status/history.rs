@@ -297,9 +297,8 @@ impl History {
         result: &Result<TaskOutcome, Error>,
     ) {
         self.prunes.follows_run = true;
-        if let Ok(outcome) = result {
-            self.skip_waited_periods(task, &outcome.manifest.started);
-        }
+        let read = result.as_ref().ok().and_then(|it| parse_time(&it.manifest.started));
+        let began = read.and_then(|read| self.skip_waited_periods(task, read)).unwrap_or(began);
 
         let record = self.tasks.entry(task.id()).or_default();
         (record.ended, record.previous_failure) = (Some(timestamp(ended)), None);
@@ -342,16 +341,18 @@ impl History {
     }
 
     /// Lets a run that has waited into a later period count for that one. `read` is when it began
-    /// to read its source.
-    fn skip_waited_periods(&mut self, task: &Task, read: &str) {
+    /// to read its source. Returns that time if it now counts as the start.
+    fn skip_waited_periods(&mut self, task: &Task, read: Timestamp) -> Option<Timestamp> {
         let zone = self.zone();
-        let Some(record) = self.tasks.get_mut(&task.id()) else { return };
-        let began = record.began.as_deref().and_then(parse_time).map(|at| at.to_zoned(zone));
-
-        let next = began.and_then(|at| task.strategy.period.as_ref()?.after(&at).ok());
-        if next.is_some_and(|next| Some(next.timestamp()) <= parse_time(read)) {
-            record.began = Some(read.to_owned());
+        let record = self.tasks.get_mut(&task.id())?;
+        let began = parse_time(record.began.as_deref()?)?.to_zoned(zone);
+        let next = task.strategy.period.as_ref()?.after(&began).ok()?;
+        if read < next.timestamp() {
+            return None;
         }
+
+        record.began = Some(timestamp(read));
+        Some(read)
     }
 
     /// Records the tasks in progress as failed, because their daemon has stopped. Returns whether
