@@ -172,6 +172,10 @@ fn a_user_restarts_a_single_replica() {
 #[test]
 fn a_restart_works_on_linux_6_1() {
     if has_programs(&["fusermount3", "ip", "setpriv"]) && can_boot() {
+        // Each system call of the guest waits for the host's scheduler several times. Beside a
+        // compiler, a restart would outlast the lease. A container may refuse the priority.
+        shell::sh(&format!("chrt --rr --all-tasks --pid 1 {} || :", std::process::id()));
+
         let console = boot(&format!("{} program={KEEPFS}", script("old_kernel.sh")));
         assert!(console.contains("\nall of it worked"), "{console}");
     }
