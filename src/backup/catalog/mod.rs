@@ -107,22 +107,20 @@ pub trait Catalog: Access + Send + Sync {
     /// now.
     fn forget_pruned(&self, host: &str, before: Timestamp) -> Result<(), Error>;
 
-    /// Like `snapshots`, without a copy, for keepfs's own use.
-    #[doc(hidden)]
+    /// Like `snapshots`, for a catalog that caches the list. One backup asks for it many times.
     fn shared_snapshots(&self, host: &str) -> Result<Arc<[String]>, Error> {
         self.snapshots(host).map(Arc::from)
     }
 
-    /// Returns whether the node's sources may be blank after a recovery, for keepfs's own use.
-    #[doc(hidden)]
+    /// Returns whether the node's sources may be blank after a recovery. New snapshots are then
+    /// suspect.
     fn is_held(&self, _host: &str) -> bool {
         false
     }
 
-    /// Returns a number that changes with a node's settings, credentials and list of snapshots, for
-    /// keepfs's own use. `None` means unknown.
-    #[doc(hidden)]
-    fn version(&self, _host: &str) -> Option<u64> {
+    /// Returns a number that changes with a node's settings, credentials and list of snapshots.
+    /// With `None`, each round of repairs visits the node.
+    fn node_version(&self, _host: &str) -> Option<u64> {
         None
     }
 }
@@ -443,7 +441,7 @@ impl Catalog for TreeCatalog {
         file.is_some_and(|file| tree.is_hold(file)) && !tree.is_rehearsal()
     }
 
-    fn version(&self, host: &str) -> Option<u64> {
+    fn node_version(&self, host: &str) -> Option<u64> {
         let tree = self.cluster.tree();
         let node = tree.lookup(Ino::BACKUP_NODE, host.as_bytes()).ok()?;
         let changed = |name: &str| {

@@ -195,7 +195,7 @@ impl Reconciler {
         state.is_behind = false;
 
         for (position, host) in hosts.iter().enumerate() {
-            let version = self.catalog.version(host);
+            let version = self.catalog.node_version(host);
             let is_settled = version.is_some() && self.state.settled.get(host) == version.as_ref();
             if self.shutdown.is_stopping() || is_settled && !self.state.rotation.includes(position)
             {

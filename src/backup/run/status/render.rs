@@ -125,6 +125,9 @@ pub fn restore_report(
     }
     match restored.problem() {
         None if provenance.is_complete() => text + "\nok\n",
+        None if provenance.skipped.iter().any(|it| it.gap.is_some()) => {
+            text + "\nfailed: a file was busy or unreadable during its backup\n"
+        }
         None => text + "\nfailed: a snapshot cannot be read\n",
         Some(problem) => text + &format!("\nfailed: {problem}\n"),
     }
