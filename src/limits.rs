@@ -100,6 +100,12 @@ pub(crate) const LOCKS_MIN: u64 = HOST_LOCK_SHARE * RANGES_MAX as u64;
 /// One host can have the tree's limit on locks, divided by this.
 pub(crate) const HOST_LOCK_SHARE: u64 = 4;
 
+/// A change that exceeds a quota waits at most this long for removed files to be freed.
+pub(crate) const FREE_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// The hosts of one scoped token can have this share of the sessions, the locks and the jobs.
+pub(crate) const TOKEN_SHARE_PERCENT: usize = 75;
+
 /// The maximum size of the command line or job record that is kept with a lock, in bytes.
 pub(crate) const LOCK_COMMAND_BYTES_MAX: usize = 1024;
 

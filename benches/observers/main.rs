@@ -8,7 +8,7 @@
 //!
 //! These words after `--` select another benchmark. Add `--help` for its options.
 //!
-//! * `fleet`: a thousand observers without mounts, beside ZooKeeper.
+//! * `fleet`: a thousand observers without mounts, beside ZooKeeper or through restarts.
 //! * `tree-size`: a scoped host and `cat --cluster`, in a small and in a large tree.
 //! * `soak`: memory and disk space under a mixed load, through many compactions of the log.
 

@@ -2,10 +2,12 @@
 //! level off.
 //!
 //! Three replicas serve an observer with the whole tree and one with a subtree, both with a cache.
-//! The tree keeps its size, but names, inodes, locks and sessions are new all the time.
+//! The tree keeps its size, but names, inodes, locks and sessions are new all the time. So are
+//! the snapshots of two backup nodes, and the sessions, znodes and watches of ZooKeeper clients.
 
 use crate::support::KEEPFS;
 use crate::support::cluster::Cluster;
+use crate::support::zookeeper::{Client, Mode, Request, start_cluster_as};
 use crate::{Observer, cpu, create_config, issue_token, memory_mib};
 use clap::Parser;
 use rustix::fs::{FlockOperation, XattrFlags, flock, setxattr};
@@ -24,6 +26,9 @@ const GROWTH_MAX: f64 = 1.1;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// One round in this many opens a session.
 const SESSION_ROUND: usize = 16;
+const BACKUP_INTERVAL: Duration = Duration::from_secs(2);
+/// One backup in this many is followed by a prune.
+const PRUNE_ROUND: usize = 8;
 
 #[derive(Parser)]
 #[command(name = "soak")]
@@ -48,7 +53,11 @@ struct Host {
 /// Runs the benchmark. Fails if anything still grows at its end.
 pub fn run(args: &[String]) -> ExitCode {
     let options = Options::parse_from(args);
-    let cluster = Cluster::start_with(3, &[("KEEPFS_HISTORY_SIZE", "32MiB")]);
+    let cluster = start_cluster_as(
+        Path::new(KEEPFS),
+        3,
+        &[("KEEPFS_HISTORY_SIZE", "32MiB"), ("KEEPFS_GRACE", "1m")],
+    );
     create_config(&cluster);
 
     let replicas = cluster.replicas.iter();
@@ -77,6 +86,8 @@ pub fn run(args: &[String]) -> ExitCode {
     thread::scope(|scope| {
         let load = &load;
         (0..load.mounts.len()).for_each(|worker| _ = scope.spawn(move || load.run(worker)));
+        scope.spawn(|| load.back_up(cluster.dir.path()));
+        scope.spawn(|| load.use_znodes(&cluster.zookeepers()));
         sample(&cluster, &mut hosts, span / PERIODS);
     });
 
@@ -167,6 +178,52 @@ impl Load<'_> {
             } else {
                 fs::remove_dir(own.join(&name)).unwrap();
             }
+        }
+    }
+
+    /// Backs up a directory and a stream that both change, and keeps the last three of each.
+    fn back_up(&self, directory: &Path) {
+        let source = directory.join("source");
+        let nodes = self.mounts[0].join("backup/node");
+        let write = |file: &str, data: &[u8]| fs::write(nodes.join(file), data).unwrap();
+
+        fs::create_dir(&source).unwrap();
+        ["files", "stream"].iter().for_each(|node| fs::create_dir(nodes.join(node)).unwrap());
+        write(
+            "files/strategy",
+            format!("auto path={} keep='last 3'\n", source.display()).as_bytes(),
+        );
+        write("stream/strategy", b"full keep='last 3'\n");
+
+        let mut data = vec![b' '; 256 << 10];
+        for round in (1..).take_while(|_| Instant::now() < self.until) {
+            // Its start must not look like a known format.
+            getrandom::fill(&mut data[16..]).unwrap();
+            fs::write(source.join("data"), &data).unwrap();
+            write("files/run", b"auto\n");
+            write("stream/backup", &data);
+
+            if round % PRUNE_ROUND == 0 {
+                write("files/prune", b"yes\n");
+                write("stream/prune", b"yes\n");
+            }
+            sleep(BACKUP_INTERVAL);
+        }
+    }
+
+    /// Opens sessions on each replica in turn, and leaves them to expire with their znodes.
+    fn use_znodes(&self, addresses: &[String]) {
+        Client::connect(&addresses[0]).create("/soak", &[], Mode::Persistent);
+
+        for round in (0..).take_while(|_| Instant::now() < self.until) {
+            let mut client = Client::connect(&addresses[round % addresses.len()]);
+            let path = client.create(&format!("/soak/{round}"), &[], Mode::Ephemeral);
+
+            for version in 0..10 {
+                client.call(Request::get(&path).watched()).unwrap();
+                client.set(&path, &[version; 1000]);
+            }
+            sleep(SAMPLE_INTERVAL);
         }
     }
 

@@ -194,6 +194,56 @@ pub fn xattr(path: &Path, name: impl rustix::path::Arg) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&value[..length]).into_owned())
 }
 
+/// The kernel's limit on symbolic links followed in one lookup.
+pub(crate) const LINKS_MAX: u32 = 40;
+/// The kernel's size limit for an xattr value.
+pub(crate) const XATTR_BYTES_MAX: usize = 64 << 10;
+
+/// The reason why a host cannot tell whether a path exists.
+pub(crate) const OUT_OF_SIGHT: &str = "the token of this host lets it read only other paths";
+
+/// Why a report about a directory above the subtrees is incomplete.
+pub(crate) const PARTLY_IN_SIGHT: &str = "the token of this host lets it read only parts of it";
+
+/// Returns where an absolute path leads, even through a link whose target is missing.
+pub(crate) fn destination(path: &Path, read_link: impl Fn(&Path) -> Option<PathBuf>) -> PathBuf {
+    let mut rest = Vec::from_iter(path.iter().rev().map(PathBuf::from));
+    let mut at = PathBuf::new();
+    let mut links = 0..LINKS_MAX;
+
+    while let Some(name) = rest.pop() {
+        if name == Path::new("..") {
+            at.pop();
+        } else if let Some(target) = read_link(&at.join(&name)).filter(|_| links.next().is_some()) {
+            rest.extend(target.iter().rev().map(PathBuf::from));
+        } else {
+            at.push(name);
+        }
+    }
+    at.components().collect()
+}
+
+/// For a directory of which this host sees only parts, returns their paths, separated by NUL.
+pub(crate) fn subtrees_below(directory: &Path) -> Option<String> {
+    let mut value = vec![0; XATTR_BYTES_MAX];
+    let length = rustix::fs::getxattr(directory, c"user.keepfs.subtrees", &mut value[..]).ok()?;
+    Some(String::from_utf8_lossy(&value[..length]).into_owned())
+}
+
+/// Fails if a path that is missing from a mount may exist outside the subtrees of this host.
+pub(crate) fn check_in_sight(missing: &Path) -> io::Result<()> {
+    let missing = &*destination(missing, |path| path.read_link().ok());
+    let existing = missing.ancestors().find(|it| it.exists()).filter(|it| *it != missing);
+    let Some(directory) = existing else { return Ok(()) };
+
+    let Some(subtrees) = subtrees_below(directory) else { return Ok(()) };
+    let mut tops = subtrees.split('\0').map(|top| directory.join(top));
+    match tops.any(|top| missing.starts_with(&top) || top.starts_with(missing)) {
+        true => Ok(()),
+        false => Err(io::Error::other(OUT_OF_SIGHT)),
+    }
+}
+
 /// Returns whether `path` is an atomic directory, or is in one.
 pub(crate) fn is_atomic(path: &Path) -> bool {
     xattr(path, "user.keepfs.atomic").is_ok_and(|value| value == "1")

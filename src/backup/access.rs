@@ -86,7 +86,7 @@ pub(crate) enum Denial {
     OutOfScope,
     #[error(
         "permission denied: the token of this host lets it read only parts of the tree; name a \
-         node there, or run the command on a replica"
+         node there if the command takes one, or run the command on a replica"
     )]
     Unreadable,
 }

@@ -41,6 +41,7 @@ pub use changes::{ChangedPaths, Changes};
 pub use locks::{LockRequest, Locks, Target};
 
 use crate::cluster::issuer::Issuer;
+use crate::cluster::pending_frees::submit_with_room;
 use crate::cluster::{Answer, Cluster, Failure};
 use crate::tree::history::{Author, Extent, Origin};
 use crate::tree::{
@@ -430,7 +431,8 @@ impl Files {
         let command = self.prepare(command)?;
         let started = Instant::now();
         let session = self.cluster.wait_for_session().map_err(failed)?;
-        self.submit(started, session, command).map_err(failed)
+        submit_with_room(&*self.cluster, || self.submit(started, session, command.clone()))
+            .map_err(failed)
     }
 
     /// Submits a command and waits for the result. The outcome is unknown if the time limit,

@@ -54,7 +54,6 @@ pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod issuer;
 pub(crate) mod job_runs;
-pub(crate) mod jobs;
 pub(crate) mod kept_session;
 mod limit_hits;
 #[doc(hidden)]
@@ -63,6 +62,7 @@ pub(crate) mod mount_host;
 pub(crate) mod mounted_inode;
 pub(crate) mod mounted_quota;
 pub(crate) mod orphan_rounds;
+pub(crate) mod pending_frees;
 pub(crate) mod pipelining;
 pub(crate) mod problems;
 pub(crate) mod release_queue;
@@ -77,8 +77,9 @@ pub(crate) mod tar_header;
 pub(crate) mod tree_recovery;
 pub(crate) mod tree_restore;
 
-#[doc(hidden)]
 pub use crate::compat::cluster::*;
+#[doc(hidden)]
+pub(crate) use crate::tree::jobs;
 
 pub use crate::session::{Answer, Failure};
 pub(crate) use crate::session::{READ_LEASE, read_lease};

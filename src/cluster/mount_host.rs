@@ -52,6 +52,9 @@ pub(crate) trait HostedMount: Send + Sync {
     /// Tells an observer's mount, which does not poll for that while it is idle.
     fn on_quorum_lost(&self) {}
 
+    /// Tells an observer's mount that its reads wait for a download that makes progress.
+    fn on_download(&self) {}
+
     /// Returns whether the mount has had a current tree since its start, or needs none.
     fn is_ready(&self) -> bool;
 

@@ -201,6 +201,7 @@ fn serve(
             // Hooks may use the mount, so the runs end while it still serves.
             backup.stop();
             node.hand_over();
+            node.drain_observers();
         }
         outcome
     });

@@ -137,6 +137,10 @@ impl HostedMount for MountCore {
         self.read_lease.revoke();
     }
 
+    fn on_download(&self) {
+        self.read_lease.note_download();
+    }
+
     fn on_quorum_lost(&self) {
         self.read_lease.wake();
     }

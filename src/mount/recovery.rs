@@ -12,6 +12,7 @@ use crate::mount::holdings::{
     EntryOwner, HeldTicket, Holdings, HoldingsFile, LockKind, Place, Record, RecordId, WaitingCall,
 };
 use crate::procfs::fd_scan;
+use crate::tree::jobs::{self, REGISTRY};
 use crate::tree::locks::Owner;
 use crate::tree::{Command, Ino, LockView, SessionId, Tree, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,7 +215,11 @@ impl Mount {
         }
 
         let locks = tree.locks().into_iter().filter(|view| view.session == session);
-        for (key, command) in locks.filter_map(|view| accounts.release(&view)) {
+        let registrations = jobs::hidden_owners(tree, session).map(|owner| (REGISTRY, owner));
+        let ended_jobs = registrations.filter(|key| !accounts.owners.contains(key));
+        let ended_jobs = ended_jobs.map(|key| (key, jobs::unregister(key.1)));
+
+        for (key, command) in ended_jobs.chain(locks.filter_map(|view| accounts.release(&view))) {
             self.core.pending.releases.release(
                 session,
                 key,

@@ -9,6 +9,7 @@
 //! the owner holds the core, and the core holds the table.
 
 use crate::cluster::issuer::Issuer;
+use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::cluster::{Answer, Done, Failure};
 use crate::mount::in_flight::Step;
@@ -31,12 +32,21 @@ thread_local! {
 }
 
 /// What a change says about its writer.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Writer {
     /// The command for the history, if that is not the caller's.
     pub issuer: Option<Issuer>,
     /// Whether the mount will report the file's close.
     pub stays_open: bool,
+}
+
+/// A command with what its submission needs.
+#[derive(Clone)]
+struct Submission {
+    caller: Caller,
+    writer: Writer,
+    checked: Option<SessionId>,
+    command: Command,
 }
 
 /// The continuation of an operation. It runs once: when the result arrives or the wait is canceled.
@@ -247,25 +257,68 @@ impl MountCore {
         command: Command,
         on_result: impl FnOnce(&Arc<O>, Result<Reply, Failure>) + Send + 'static,
     ) {
+        let submission = Submission { caller, writer, checked, command };
+        let quota_wait = QuotaWait::begin(&*self.cluster);
+
         if let Some(unlink) = self.deferred_unlinks.take(caller.pid) {
             let core = Arc::clone(self);
             let owner = Arc::clone(owner);
-            let again = move || {
-                core.submit_now(&owner, caller, writer, checked, command, Box::new(on_result))
-            };
+            let again =
+                move || core.submit_with_room(&owner, submission, quota_wait, Box::new(on_result));
             return self.finish_unlink(unlink, Box::new(again));
         }
 
-        self.submit_now(owner, caller, writer, checked, command, Box::new(on_result));
+        self.submit_with_room(owner, submission, quota_wait, Box::new(on_result));
+    }
+
+    /// Repeats a command that a quota refuses, unless its caller has been answered meanwhile.
+    fn submit_with_room<O: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        owner: &Arc<O>,
+        submission: Submission,
+        quota_wait: Option<QuotaWait>,
+        on_result: OnAnswer<O>,
+    ) {
+        let Some(quota_wait) = quota_wait else {
+            return self.submit_now(owner, submission, on_result);
+        };
+
+        let core = Arc::downgrade(self);
+        let copy = submission.clone();
+        let on_answer = move |owner: &Arc<O>, answer: Answer| match core.upgrade() {
+            Some(core) if QuotaWait::applies_to(&answer) => {
+                core.await_room(owner, copy, quota_wait, on_result)
+            }
+            _ => on_result(owner, answer),
+        };
+        self.submit_now(owner, submission, Box::new(on_answer));
+    }
+
+    fn await_room<O: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        owner: &Arc<O>,
+        submission: Submission,
+        quota_wait: QuotaWait,
+        on_result: OnAnswer<O>,
+    ) {
+        let core = Arc::downgrade(self);
+        let thread = submission.caller.pid;
+        let again = move |owner: &Arc<O>, waited| match (core.upgrade(), waited) {
+            (Some(core), Ok(quota_wait)) => {
+                core.submit_with_room(owner, submission, quota_wait, on_result)
+            }
+            _ => on_result(owner, Err(Failure::Refused(Refusal::OVER_QUOTA))),
+        };
+
+        let pending = self.register_reply_with_deadline(owner, thread, again, |_| ());
+        let cluster = Arc::clone(&self.cluster);
+        self.pending.pool.run(move || _ = pending.complete(Ok(quota_wait.wait(&*cluster))));
     }
 
     fn submit_now<O: Send + Sync + 'static>(
         self: &Arc<Self>,
         owner: &Arc<O>,
-        caller: Caller,
-        writer: Writer,
-        checked: Option<SessionId>,
-        command: Command,
+        Submission { caller, writer, checked, command }: Submission,
         on_result: OnAnswer<O>,
     ) {
         let command = match self.squashed(caller, command) {

@@ -301,6 +301,12 @@ impl Node {
         self.shared().queues.prepare_restart();
     }
 
+    /// Passes most observers to the other replicas. Call it after [`Node::hand_over`], which has
+    /// ended their read leases.
+    pub(crate) fn drain_observers(&self) {
+        observer_link::drain(self.shared());
+    }
+
     /// Ends the sessions, fails pending requests with [`Failure::Stopping`], syncs the log and
     /// joins the threads.
     ///

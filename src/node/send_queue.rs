@@ -57,6 +57,8 @@ pub struct SendQueues {
     /// Wakes [`SendQueues::run_flusher`] when entries are published.
     flush_signal: Mailbox<()>,
     needs_flush: AtomicBool,
+    /// Whether this replica passes its observers on, because it stops.
+    pub is_draining: AtomicBool,
     /// The bytes published since the last flush of all queues.
     unflushed_bytes: AtomicUsize,
     /// The last zxid that is applied, and was added to `recent` if it is encoded.
@@ -69,6 +71,10 @@ pub enum Signal {
     Ready(ClientId),
     /// The leader or the quorum has changed.
     StatusChanged,
+    /// Closes connections until this many with a session are left.
+    Shed {
+        kept: usize,
+    },
     Connected(Box<Arrival>),
     LogRead(LogReadResult),
 }
@@ -130,6 +136,7 @@ impl SendQueues {
             waker,
             log_reads: Mailbox::default(),
             flush_signal: Mailbox::default(),
+            is_draining: AtomicBool::new(false),
             needs_flush: AtomicBool::new(false),
             unflushed_bytes: AtomicUsize::new(0),
             published: AtomicU64::new(zxid),

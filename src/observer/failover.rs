@@ -3,10 +3,11 @@
 //! The current connection stays up until another replica has answered a barrier. During an
 //! election or a total outage no replica does, so the observer stays where it is.
 
-use super::search::{Search, shuffled};
-use super::shared::{Failover, Job, Shared, Upstream};
-use crate::peers::rpc::observer::{PROBE, ReplicaConnection, Request, Update};
-use crate::tree::{ReplicaId, Zxid};
+use super::search::{Search, jittered, shuffled};
+use super::shared::{Failover, LinkEvent, Shared, Upstream};
+use crate::peers::rpc::observer::{ReplicaConnection, Request, Update};
+use crate::session::signals::{BarrierId, Position};
+use crate::tree::ReplicaId;
 use crate::util::threads::{self, Shutdown};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub fn start(shared: &Arc<Shared>, upstream: &Upstream, grace: Duration) -> io::
     let (cancel, cancellation) = Shutdown::channel();
     let (shared, upstream) = (Arc::clone(shared), upstream.clone());
     threads::spawn_child("failover", move || {
-        if cancellation.sleep(grace)
+        if cancellation.sleep(jittered(grace + grace / 3))
             && let Err(error) = run(&shared, &upstream, grace, &cancellation)
         {
             log::warn!("cannot look for another replica: {error}");
@@ -46,14 +47,14 @@ fn run(
     while !cancellation.is_stopping() {
         match search.poll(POLL) {
             Some((_, replica)) if replica == upstream.replica => {
-                shared.send_job(Job::Confirmed { connection: upstream.number });
+                shared.send_job(upstream.job(LinkEvent::Confirmed));
                 return Ok(());
             }
             Some((address, _)) => drop(better.get_or_insert((address, Instant::now()))),
             None => {}
         }
         if let Some((address, _)) = better.take_if(|(_, found)| found.elapsed() >= grace) {
-            log::warn!("the followed replica reaches no quorum: moving to {address}");
+            log::warn!("the followed replica reaches no quorum, or hangs: moving to {address}");
             *shared.next_replica.lock() = Some(address);
             upstream.writer.close();
             break;
@@ -69,13 +70,14 @@ pub(super) fn probe(
 ) -> io::Result<ReplicaId> {
     let ReplicaConnection { welcome, speaking, mut hearing } = connection;
     speaking.set_timeouts(Some(PROBE_SILENCE), PROBE_SILENCE)?;
-    // From the end of any log, so that no entries are sent.
-    speaking.request(&Request::Follow { after: Zxid::MAX, session: None, relaxed: true })?;
+
+    let after = Position::Nowhere.encode();
+    speaking.request(&Request::Follow { after, session: None, relaxed: true })?;
     let mut is_barrier_pending = false;
     while !cancellation.is_stopping() {
         match hearing.next_update()? {
             Update::Standing(status) if status.quorum && !is_barrier_pending => {
-                speaking.request(&Request::Barrier { id: PROBE })?;
+                speaking.request(&Request::Barrier { id: BarrierId::PROBE.encode() })?;
                 is_barrier_pending = true;
             }
             Update::Barrier { zxid: Some(_), .. } => return Ok(welcome.id),

@@ -21,6 +21,8 @@ pub struct Health {
     interval: u64,
     /// The replica's latest report; `None` before the first.
     reports_quorum: Option<bool>,
+    /// Whether its next report is overdue.
+    is_silent: bool,
     confirmed_at: u64,
     probed_at: Option<u64>,
     /// A probe has had no answer yet.
@@ -39,6 +41,7 @@ impl Health {
         Health {
             interval: interval_for(session_timeout),
             reports_quorum: None,
+            is_silent: false,
             confirmed_at: now,
             probed_at: None,
             is_probing: false,
@@ -51,8 +54,27 @@ impl Health {
         self.interval
     }
 
+    /// Returns the time that a suspect replica gets to recover. A silent one has had most of it.
+    pub fn grace(&self) -> u64 {
+        self.interval / if self.is_silent { 16 } else { 4 }
+    }
+
+    pub fn fall_silent(&mut self) {
+        self.is_silent = true;
+    }
+
+    pub fn is_silent(&self) -> bool {
+        self.is_silent
+    }
+
+    /// Lets keep-alives confirm the replica, because the answer to a probe waits behind a download.
+    pub fn excuse_probe(&mut self) {
+        self.is_probing = false;
+    }
+
     /// Records the replica's report. When it regains its quorum, it is probed at once.
     pub fn report(&mut self, has_quorum: bool, now: u64) {
+        self.is_silent = false;
         if self.reports_quorum.replace(has_quorum) == Some(false) && has_quorum {
             (self.probed_at, self.confirmed_at) = (None, now);
         }
@@ -108,7 +130,8 @@ impl Health {
 
     /// Returns whether to look for a better replica.
     pub fn is_suspect(&self, now: u64) -> bool {
-        self.reports_quorum == Some(false)
+        self.is_silent
+            || self.reports_quorum == Some(false)
             || now >= self.confirmed_at + SUSPECT_INTERVALS * self.interval
     }
 

@@ -1,31 +1,31 @@
 //! The link thread. It connects to a replica, passes its updates to the driver, and connects to
 //! another when the connection fails.
+//!
+//! Silence is no failure: a new connection costs a busy replica more than an old one. The driver
+//! learns of it, and leaves once another replica has answered ([`failover`]).
 
+use super::download::Downloads;
 use super::fanout::Fanout;
 use super::relocation::Relocations;
-use super::search::{BACKOFF_MIN, Search, shuffled};
-use super::shared::{Connection, Failover, Job, Shared, Upstream};
+use super::search::{BACKOFF_MAX, BACKOFF_MIN, Search, jittered, shuffled};
+use super::shared::{Connection, Failover, Job, LinkEvent, Shared, Upstream};
 use super::{failover, health};
-use crate::disk::SnapshotReader;
-use crate::peers::WriteHalf;
 use crate::peers::fanout::RelayServer;
-use crate::peers::rpc::bulk::fetch_as_mount;
-use crate::peers::rpc::observer::{
-    NEWEST_SNAPSHOT, ReplicaConnection, Request, SNAPSHOTS, STATUS_INTERVAL, Update,
-};
-use crate::peers::wire::framed::{append, invalid, kind};
-use crate::session::interest::MOVE_REQUEST;
+use crate::peers::rpc::observer::{ReplicaConnection, Request, STATUS_INTERVAL, Update};
+use crate::peers::wire::framed::{Frames, append, kind};
+use crate::peers::{ReadHalf, WriteHalf};
+use crate::session::signals::InterestReply;
 use crate::tree::ReplicaId;
-use crate::tree::entry::EntryError;
-use crate::tree::projection::{ImageReader, Piece, PieceKind};
+use crate::tree::projection::{Piece, PieceKind};
 use crate::util::threads::Shutdown;
+use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Read and write timeout of the connection, while the replica reports every [`STATUS_INTERVAL`].
-const IO_TIMEOUT: Duration = Duration::from_secs(2);
+/// A replica that reports every [`STATUS_INTERVAL`] counts as silent after this time.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
 /// Inbox length at which the link stops reading from the replica, for backpressure.
 const INBOX_LENGTH_MAX: usize = 256;
 /// Maximum updates in one job for the driver.
@@ -39,10 +39,13 @@ pub fn run(shared: &Arc<Shared>, relay_server: Option<RelayServer>) {
     let relocations = Relocations::default();
     let mut link = Link { shared: Arc::clone(shared), fanout, relocations, connections: 0 };
     let mut last = None;
+    let mut backoff = BACKOFF_MIN;
+
     while !link.should_exit() {
-        let began = Instant::now();
+        let mut began = Instant::now();
         match link.connect(last.as_ref()) {
             Ok(Some((address, connection))) => {
+                began = Instant::now();
                 let cause = link.follow(&address, connection);
                 log::info!("stopped following the replica at {address}: {cause}");
                 last = Some(address);
@@ -50,7 +53,11 @@ pub fn run(shared: &Arc<Shared>, relay_server: Option<RelayServer>) {
             Ok(None) => return,
             Err(error) => shared.set_connect_error(Some(format!("cannot start a thread: {error}"))),
         }
-        Shutdown::current().sleep(BACKOFF_MIN.saturating_sub(began.elapsed()));
+
+        // Connections that keep ending early are made less and less often.
+        let lasted = began.elapsed();
+        Shutdown::current().sleep(jittered(backoff).saturating_sub(lasted));
+        backoff = if lasted > BACKOFF_MAX { BACKOFF_MIN } else { BACKOFF_MAX.min(2 * backoff) };
     }
 }
 
@@ -81,7 +88,7 @@ impl SilenceLimit {
     fn new(session_timeout: Duration) -> SilenceLimit {
         let interval = health::interval_for(session_timeout.as_nanos() as u64);
         let extension = Duration::from_nanos(interval).saturating_sub(STATUS_INTERVAL);
-        SilenceLimit { current: IO_TIMEOUT, extension, acked_at: None }
+        SilenceLimit { current: SILENT_AFTER, extension, acked_at: None }
     }
 
     /// Returns the timeout after `updates`, if it has changed.
@@ -91,13 +98,14 @@ impl SilenceLimit {
         }
 
         let is_extended = self.acked_at.is_some_and(|at| now < at + self.extension);
-        let timeout = if is_extended { IO_TIMEOUT + self.extension } else { IO_TIMEOUT };
+        let timeout = if is_extended { SILENT_AFTER + self.extension } else { SILENT_AFTER };
         (std::mem::replace(&mut self.current, timeout) != timeout).then_some(timeout)
     }
 }
 
-fn is_image(entries: &[Vec<u8>]) -> bool {
-    matches!(entries, [only] if Piece::parse(only).is_some_and(|it| it.kind != PieceKind::Patch))
+fn image_piece(entries: &[Vec<u8>]) -> Option<Piece<'_>> {
+    let [only] = entries else { return None };
+    Piece::parse(only).filter(|piece| piece.kind != PieceKind::Patch)
 }
 
 impl Connection for Upstream {
@@ -120,6 +128,13 @@ impl Connection for Upstream {
     fn start_failover(&self, shared: &Arc<Shared>, grace: Duration) -> io::Result<Failover> {
         failover::start(shared, self, grace)
     }
+}
+
+/// The receiving side of one connection.
+struct Incoming {
+    upstream: Upstream,
+    hearing: Frames<ReadHalf>,
+    downloads: Downloads,
 }
 
 struct Link {
@@ -159,76 +174,113 @@ impl Link {
         Ok(None)
     }
 
-    /// Follows the replica at `address` until the connection ends, and returns the cause. Fetches a
-    /// snapshot if the replica requires one.
+    /// Returns how long a connection may carry nothing. No lease is left to save after that.
+    fn patience(&self) -> Duration {
+        self.shared.config.session_timeout.max(SILENT_AFTER)
+    }
+
+    /// Follows the replica at `address` until the connection ends, and returns the cause.
     fn follow(&mut self, address: &str, connection: ReplicaConnection) -> io::Error {
-        let ReplicaConnection { welcome, speaking, mut hearing } = connection;
-        let prepared = speaking.set_timeouts(Some(IO_TIMEOUT), IO_TIMEOUT);
+        let ReplicaConnection { welcome, speaking, hearing } = connection;
+        let prepared = speaking.set_timeouts(Some(SILENT_AFTER), self.patience());
         if let Err(error) = prepared.and_then(|()| self.name_wanted_paths(&speaking)) {
             return error;
         }
+
         self.connections += 1;
-        let number = self.connections;
         log::info!("this host follows the replica at {address}");
         self.shared.set_connect_error(None);
         self.shared.has_followed.store(true, Ordering::Release);
         self.shared.is_refusal_pending.store(false, Ordering::Release);
-        let writer = speaking.clone();
-        let upstream = Upstream { number, replica: welcome.id, writer: speaking };
+
+        let upstream = Upstream { number: self.connections, replica: welcome.id, writer: speaking };
         *self.shared.upstream.lock() = Some(upstream.clone());
-        self.shared.send_job(Job::Connected(Box::new(upstream)));
-        let mut is_first = true;
-        let mut image = ImageReader::default();
-        let mut silence = SilenceLimit::new(self.shared.config.session_timeout);
-        let cause = loop {
-            let mut updates = Vec::new();
-            let mut projection = None;
-            let mut result = loop {
-                match self.fanout.next_update(&mut hearing, &writer) {
-                    Ok(Update::SnapshotNeeded) => break Err(ErrorKind::NotFound.into()),
-                    Ok(Update::Interest { id: MOVE_REQUEST, as_of: Some(to) }) => {
-                        self.relocations.request(&self.shared, ReplicaId(to));
-                    }
-                    Ok(Update::Entries { entries, .. }) if is_image(&entries) => {
-                        break self.read_image(&mut image, &entries[0]).map(|it| projection = it);
-                    }
-                    Ok(update) => push_merged(&mut updates, update),
-                    Err(error) => break Err(error),
-                }
-                if updates.len() >= BATCH_MAX || !hearing.has_frame().unwrap_or(false) {
-                    break Ok(());
-                }
-            };
-            if is_first && updates.is_empty() && result.is_err() {
-                self.stop_narrowing();
-            }
+        self.shared.send_job(Job::Connected(Box::new(upstream.clone())));
 
-            if let Some(timeout) = silence.after(&updates, Instant::now()) {
-                result = result.and_then(|()| writer.set_timeouts(Some(timeout), IO_TIMEOUT));
-            }
+        let downloads = Downloads::new(Arc::clone(&self.shared), upstream.clone(), address.into());
+        let mut incoming = Incoming { upstream, hearing, downloads };
+        let Err(cause) = self.pass_updates(&mut incoming);
 
-            let job = Job::Updates { connection: number, updates };
-            self.shared
-                .inbox
-                .send_all_within(INBOX_LENGTH_MAX, [job].into_iter().chain(projection));
-            // The driver's `Follow` must be the first request. Now that it is answered, the relay
-            // can be announced.
-            let result = if std::mem::take(&mut is_first) {
-                result.and_then(|()| self.fanout.advertise(&writer))
-            } else {
-                result
-            };
-            if let Err(error) = result {
-                break error;
-            }
-        };
-        writer.close();
+        incoming.upstream.close();
         *self.shared.upstream.lock() = None;
         self.fanout.reset();
-        self.shared.send_job(Job::Disconnected { connection: number });
-        match cause.kind() {
-            ErrorKind::NotFound => self.fetch_snapshot(address).err().unwrap_or(cause),
-            _ => cause,
+        self.shared.send_job(Job::Disconnected { connection: incoming.upstream.number });
+        incoming.downloads.finish().err().unwrap_or(cause)
+    }
+
+    /// Passes updates to the driver until the connection fails.
+    fn pass_updates(&mut self, incoming: &mut Incoming) -> io::Result<Infallible> {
+        let upstream = incoming.upstream.clone();
+        let mut silence = SilenceLimit::new(self.shared.config.session_timeout);
+        let mut silent_for = Duration::ZERO;
+        let mut is_first = true;
+
+        loop {
+            let mut updates = Vec::new();
+            let result = self.read_batch(incoming, &mut updates);
+            if updates.is_empty()
+                && let Err(error) = &result
+            {
+                silent_for += silence.current;
+                if error.kind() == ErrorKind::TimedOut && silent_for < self.patience() {
+                    self.shared.send_job(upstream.job(LinkEvent::Silent));
+                    continue;
+                }
+                if is_first {
+                    self.stop_narrowing();
+                }
+            }
+
+            silent_for = Duration::ZERO;
+            let timeout = silence.after(&updates, Instant::now());
+            let job = Job::Updates { connection: upstream.number, updates };
+            self.shared.inbox.send_all_within(INBOX_LENGTH_MAX, [job]);
+            result?.into_iter().for_each(|job| self.shared.send_job(job));
+
+            if timeout.is_some() {
+                upstream.writer.set_timeouts(timeout, self.patience())?;
+            }
+            // The driver's `Follow` must be the first request. Now that it is answered, the relay
+            // can be announced.
+            if std::mem::take(&mut is_first) {
+                self.fanout.advertise(&upstream.writer)?;
+            }
+        }
+    }
+
+    /// Waits for an update, and reads those that have arrived with it. Returns the job that follows
+    /// them if a download has advanced.
+    fn read_batch(
+        &mut self,
+        incoming: &mut Incoming,
+        updates: &mut Vec<Update>,
+    ) -> io::Result<Option<Job>> {
+        let Incoming { upstream, hearing, downloads } = incoming;
+        let unparsed = hearing.unparsed_bytes();
+
+        loop {
+            let update = self.fanout.next_update(hearing, &upstream.writer)?;
+            match &update {
+                Update::SnapshotNeeded => downloads.start_snapshot()?,
+                Update::Interest { id, as_of } => {
+                    if let InterestReply::MoveTo(to) = InterestReply::decode(*id, *as_of) {
+                        self.relocations.request(&self.shared, to);
+                    }
+                }
+                Update::Entries { entries, .. } => {
+                    if let Some(piece) = image_piece(entries) {
+                        return downloads.read_image(piece).map(Some);
+                    }
+                }
+                _ => {}
+            }
+
+            push_merged(updates, update);
+            if updates.len() >= BATCH_MAX || !hearing.has_frame().unwrap_or(false) {
+                // The status comes between the pieces of a large frame.
+                let has_grown = hearing.unparsed_bytes() > unparsed;
+                return Ok(has_grown.then(|| upstream.job(LinkEvent::Downloading)));
+            }
         }
     }
 
@@ -249,37 +301,6 @@ impl Link {
     fn stop_narrowing(&self) {
         self.shared.wanted.lock().take_if(|_| !self.shared.tree.read().is_projection());
     }
-
-    /// Adds a piece to an image. Returns the job that installs it, once it is complete.
-    fn read_image(&self, image: &mut ImageReader, piece: &[u8]) -> io::Result<Option<Job>> {
-        let piece = Piece::parse(piece).expect("it is a piece of an image");
-        let read = image.push(piece, self.shared.config.program.level);
-        if let Err(EntryError::Newer(newer)) = &read {
-            self.shared.fail(format!("the cluster's tree is {newer}"));
-        }
-
-        let tree = read.map_err(|error| invalid(error.to_string()))?;
-        Ok(tree.map(|tree| Job::Restore(Box::new(tree))))
-    }
-
-    /// Fetches the replica's newest snapshot and passes it to the driver. The same replica is
-    /// dialed first afterwards.
-    fn fetch_snapshot(&self, address: &str) -> io::Result<()> {
-        let certificate = &self.shared.config.certificate;
-        let (length, data) =
-            fetch_as_mount(address, certificate, SNAPSHOTS, NEWEST_SNAPSHOT, 0, u64::MAX)?;
-        let loaded = SnapshotReader::new(data, length)
-            .and_then(|reader| reader.load(self.shared.config.program.level));
-        let (_, tree) = loaded.inspect_err(|error| {
-            if error.kind() == ErrorKind::Unsupported {
-                self.shared.fail(format!("the cluster's snapshot was {error}"));
-            }
-        })?;
-        log::info!("fetched a snapshot of {length} bytes from {address}, at index {}", tree.zxid());
-        self.shared.send_job(Job::Restore(Box::new(tree)));
-        *self.shared.next_replica.lock() = Some(address.to_owned());
-        Ok(())
-    }
 }
 
 #[cfg(test)]
@@ -297,7 +318,7 @@ mod tests {
         assert_eq!(limit.after(&[], at(0)), None);
         assert_eq!(limit.after(&ack, at(0)), Some(Duration::from_millis(2550)));
         assert_eq!(limit.after(&[], at(1)), None);
-        assert_eq!(limit.after(&[], at(550)), Some(IO_TIMEOUT));
+        assert_eq!(limit.after(&[], at(550)), Some(SILENT_AFTER));
 
         assert_eq!(SilenceLimit::new(Duration::from_secs(4)).after(&ack, start), None);
     }

@@ -10,7 +10,9 @@ use std::sync::atomic::Ordering;
 pub fn activity(shared: &Shared) -> Activity {
     let upstream = shared.upstream.lock().clone();
     let measure = |upstream: Upstream| Some((upstream.replica, upstream.writer.round_trip()?));
-    let common = shared.metrics.host.activity(upstream.and_then(measure).into_iter().collect());
+    let mut common = shared.metrics.host.activity(upstream.and_then(measure).into_iter().collect());
+
+    common.health.unreachable_replicas = shared.peers_down.lock().iter().map(|id| id.0).collect();
     Activity { disks: status::disk_health(shared), ..common }
 }
 

@@ -51,6 +51,7 @@
 
 mod cache;
 mod counters;
+mod download;
 pub(crate) mod driver;
 mod failover;
 mod fanout;

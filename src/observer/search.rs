@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 const STAGGER: Duration = Duration::from_millis(150);
 /// Bounds of the exponential backoff between two attempts at one address.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+pub const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Turns a connection that a replica has admitted into a result of the search.
 pub type Check<T> = fn(ReplicaConnection, &Shutdown) -> io::Result<T>;
@@ -137,7 +137,7 @@ pub(super) fn dial(
 
 /// Returns a random time from half of `pause` to all of it, so that observers which have failed
 /// together do not retry together.
-fn jittered(pause: Duration) -> Duration {
+pub fn jittered(pause: Duration) -> Duration {
     let [share] = random::bytes().unwrap_or([0]);
     pause - pause / 2 * u32::from(share) / u32::from(u8::MAX)
 }

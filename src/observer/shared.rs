@@ -19,6 +19,7 @@ use crate::tree::{Command, Ino, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, RwLock};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -44,8 +45,13 @@ pub struct Shared {
     pub upstream: Mutex<Option<Upstream>>,
     /// The driver's latest view of the cluster, for the status.
     pub seen: Mutex<ClusterView>,
+    /// The members that the followed replica does not hear from.
+    pub peers_down: Mutex<BTreeSet<ReplicaId>>,
     /// Whether a replica has admitted this observer at least once.
     pub has_followed: AtomicBool,
+    /// Whether the last entry, image or snapshot could not be used. Fetching it again is no
+    /// progress, and the tree is no base for an image.
+    pub has_bad_data: AtomicBool,
     /// Bytes of entries received from a relay.
     pub relayed_bytes: AtomicU64,
     /// The monotonic time of the driver's last tick, in nanoseconds.
@@ -107,6 +113,12 @@ pub struct Upstream {
     pub writer: WriteHalf,
 }
 
+impl Upstream {
+    pub fn job(&self, event: LinkEvent) -> Job {
+        Job::Link { connection: self.number, event }
+    }
+}
+
 /// A search for a better replica. Dropping it cancels the search.
 pub type Failover = Box<dyn Send>;
 
@@ -124,6 +136,17 @@ pub trait Connection: Send {
     /// The replica gets `grace` to recover before the search begins, and again after a better one
     /// is found.
     fn start_failover(&self, shared: &Arc<Shared>, grace: Duration) -> io::Result<Failover>;
+}
+
+/// News of a connection, other than the replica's updates.
+#[derive(Clone, Copy)]
+pub enum LinkEvent {
+    /// Nothing has arrived for longer than a healthy replica is silent.
+    Silent,
+    /// More of an image, a snapshot or a large entry has arrived.
+    Downloading,
+    /// The replica has answered a barrier on another connection.
+    Confirmed,
 }
 
 /// A message to the driver.
@@ -172,9 +195,9 @@ pub enum Job {
     Disconnected {
         connection: u64,
     },
-    /// The replica of this connection has answered a barrier on another connection.
-    Confirmed {
+    Link {
         connection: u64,
+        event: LinkEvent,
     },
     /// A snapshot fetched from a replica.
     Restore(Box<Tree>),
@@ -202,7 +225,9 @@ impl Shared {
             metrics: Arc::default(),
             upstream: Mutex::default(),
             seen: Mutex::default(),
+            peers_down: Mutex::default(),
             has_followed: AtomicBool::new(false),
+            has_bad_data: AtomicBool::new(false),
             relayed_bytes: AtomicU64::new(0),
             ticked_at: AtomicU64::new(0),
             current_at: Mutex::default(),

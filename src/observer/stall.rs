@@ -21,6 +21,11 @@ impl StallDetector {
         self.target = target;
     }
 
+    /// Counts a download as progress, unless the mount fails to show a tree that is at `applied`.
+    pub fn excuse(&mut self, applied: Zxid) {
+        self.behind_since.take_if(|_| self.shown >= applied);
+    }
+
     /// Records the index that this host shows. It is stalled after `timeout` without progress.
     pub fn check(&mut self, shown: Zxid, now: u64, timeout: u64) {
         let stands_still = shown == self.shown && shown < self.target;
@@ -60,5 +65,18 @@ mod tests {
         });
 
         assert_eq!(Vec::from_iter(stalled_at), [6]);
+    }
+
+    #[test]
+    fn a_download_excuses_the_tree_but_not_the_mount() {
+        for applied in [4, 5] {
+            let mut detector = StallDetector::default();
+            detector.set_target(9);
+            for now in 0..9 {
+                detector.excuse(applied);
+                detector.check(4, now, 2);
+            }
+            assert_eq!(detector.is_stalled(), applied > 4);
+        }
     }
 }

@@ -13,7 +13,7 @@ use super::rpc::observer::{self, Standing, Update};
 use super::wire::frame;
 use super::wire::framed::{append, decode, kind};
 use crate::replica::PeerMessage;
-use crate::tree::projection::Wanted;
+use crate::tree::projection::{KnownBlocks, Wanted};
 use crate::tree::{Command, Ino, LEVEL, Level, Member, Proposal, ReplicaId, SessionId};
 use bincode::error::{AllowedEnumVariants, DecodeError};
 use bincode::{Decode, Encode};
@@ -51,6 +51,7 @@ fn read(kind: u8, payload: &[u8]) -> Framed {
         kind::BULK_REQUEST => reencode::<Request>(kind, payload),
         kind::BULK_DATA | kind::BULK_RECEIPT | kind::CALL => reencode::<Vec<u8>>(kind, payload),
         kind::WANTED_PATHS => reencode::<Wanted>(kind, payload),
+        kind::KNOWN_BLOCKS => reencode::<KnownBlocks>(kind, payload),
         kind::BULK_READY => reencode::<u64>(kind, payload),
         kind::BULK_ERROR => reencode::<RemoteError>(kind, payload),
         other => panic!("unknown frame kind {other}"),
@@ -213,6 +214,10 @@ fn call_and_relay_frames() -> Vec<Framed> {
         framed(kind::REQUEST, &observer::Request::Unfed { from: 251 }),
         framed(kind::UPDATE, &Update::Feeders(vec![offer])),
         framed(kind::UPDATE, &Update::Announced { first: 251, digest: [7; 32] }),
+        framed(
+            kind::KNOWN_BLOCKS,
+            &KnownBlocks { seed: 7, block_bits: 10, hashes: vec![u64::MAX] },
+        ),
     ]
 }
 

@@ -1,5 +1,6 @@
 //! Applies committed entries to the tree and updates the replica's state from their outcome.
 
+use super::coherence::Extent;
 use super::membership::feature_level;
 use super::{Applied, Batch, Failure, Fatal, Replica};
 use crate::tree::entry::{self, EntryError};
@@ -185,7 +186,7 @@ impl Replica {
     ) -> Option<Applied> {
         self.proposer.on_applied(&self.ctx, tree, &proposal.command, &outcome);
         let Outcome { reply, changes } = outcome;
-        self.relay.track_changes(&mut self.coherence, zxid, proposal.session, &changes);
+        self.relay.track_changes(&mut self.coherence, tree, proposal.session, &changes);
         self.relay.wake_opener(&proposal.command);
         let affects_mounts = changes.iter().any(Change::shows);
         let answer = || reply.clone().map_err(Failure::Refused);
@@ -202,7 +203,13 @@ impl Replica {
             && let Some(origin) = self.sessions.replica(proposal.session)
         {
             if origin == self.ctx.config.id {
-                self.relay.await_visible(&self.ctx, &mut self.coherence, proposal.session, zxid);
+                self.relay.await_visible(
+                    &self.ctx,
+                    &mut self.coherence,
+                    proposal.session,
+                    zxid,
+                    Extent::Entry,
+                );
             } else if !self.coherence.has_acked_early(&self.ctx, zxid, origin) {
                 self.coherence.await_visible(zxid, origin, self.ctx.now.monotonic);
             }
@@ -229,7 +236,13 @@ impl Replica {
                 }
                 self.watermarks.follow_session(tree, self.ctx.config.id, *session);
                 // The observer's earlier changes may not be visible on other mounts yet.
-                self.relay.await_visible(&self.ctx, &mut self.coherence, *session, tree.zxid());
+                self.relay.await_visible(
+                    &self.ctx,
+                    &mut self.coherence,
+                    *session,
+                    tree.zxid(),
+                    Extent::Log,
+                );
             }
             Change::SessionEnded { session } => {
                 self.sessions.ended(*session);

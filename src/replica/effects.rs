@@ -1,6 +1,7 @@
 //! The outputs of a replica: work for the driver, replies and fatal errors.
 
 use super::{PeerMessage, SnapshotMark};
+use crate::session::signals::InterestReply;
 use crate::session::{Answer, ClientId};
 use crate::tree::Zxid;
 use crate::tree::{Member, ReplicaId, SessionId};
@@ -119,4 +120,10 @@ pub enum Notice {
     Interest { id: u64, as_of: Option<Zxid> },
     /// Entries that the observer is waiting for are available.
     News,
+}
+
+impl Notice {
+    pub(crate) fn of_interest(reply: InterestReply) -> Notice {
+        reply.encode(|id, as_of| Notice::Interest { id, as_of })
+    }
 }

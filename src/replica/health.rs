@@ -23,6 +23,7 @@
 
 use super::context::Context;
 use super::log::persistence::STALL;
+use crate::session::signals::Position;
 use crate::tree::{ReplicaId, Zxid};
 use std::time::Duration;
 
@@ -72,9 +73,11 @@ impl HealthMonitor {
         self.health
     }
 
-    /// Records a peer's visible index. `Zxid::MAX` only announces a stop.
+    /// Records a peer's visible index.
     pub(super) fn record_peer(&mut self, ctx: &Context, from: ReplicaId, visible: Zxid) {
-        if ctx.leadership.leader == Some(from) && visible != Zxid::MAX {
+        if ctx.leadership.leader == Some(from)
+            && let Position::At(visible) = Position::decode(visible)
+        {
             self.leader_index = visible;
         }
     }

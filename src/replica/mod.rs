@@ -52,7 +52,6 @@ pub(crate) mod log;
 mod membership;
 mod message;
 mod outbox;
-mod read_context;
 mod read_leases;
 mod ready;
 mod retired;
@@ -186,7 +185,7 @@ impl Replica {
             watermarks: ObserverWatermarks::default(),
             viewers: Viewers::default(),
             sessions: SessionTable::default(),
-            coherence: Coherence::new(&config),
+            coherence: Coherence::new(config.id, config.visibility_timeout),
             members: Membership::new(config.id, config.incarnation),
             bootstrap: Bootstrap::default(),
             levels: FeatureLevels::default(),

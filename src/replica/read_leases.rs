@@ -2,8 +2,8 @@
 //! gain them as variants.
 
 use super::log::persistence::encode_message;
-use super::read_context::{LeaseMark, RoundId};
 use super::{ClientId, Moment, PeerMessage, Replica};
+use crate::session::signals::{LeaseMark, RoundId};
 use crate::tree::ReplicaId;
 use raft::eraftpb::{Entry, Message, MessageType};
 

@@ -10,6 +10,7 @@ use super::membership::Requester;
 use super::membership::plan::MemberRequest;
 use super::membership::recovery::{self, RecoveredTerm};
 use super::{Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
+use crate::session::signals::Pledged;
 use crate::session::{Client, ClientId};
 use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
 use protobuf::Message as _;
@@ -107,7 +108,7 @@ impl Replica {
             PeerMessage::Clock { wall } => self.proposer.record_clock(&self.ctx, from, wall),
             PeerMessage::Visible { zxid } => self.on_visible(from, zxid),
             PeerMessage::Pledge { term, zxid } | PeerMessage::Stand { term, zxid, .. } => {
-                self.coherence.record_early_ack(&self.ctx, from, term, zxid)
+                self.on_pledge(from, Pledged::decode(term), zxid)
             }
             PeerMessage::Recall { term, zxid } => {
                 early_ack::release_open_early_ack(&self.ctx, &mut self.outbox, from, term, zxid)
@@ -161,6 +162,15 @@ impl Replica {
             self.recovery.on_log_reply(&self.ctx, &self.inbound, from, process, term, end)
         {
             self.adopt_term(recovered);
+        }
+    }
+
+    fn on_pledge(&mut self, from: ReplicaId, pledged: Pledged, zxid: Zxid) {
+        match pledged {
+            Pledged::EarlyAck { term } => {
+                self.coherence.record_early_ack(&self.ctx, from, term, zxid)
+            }
+            Pledged::Visible => self.coherence.record_peer_entry(from, zxid),
         }
     }
 

@@ -71,7 +71,8 @@ fn margin(full: &FullStatus) -> String {
         return "this host cannot write".into();
     }
     if !full.knows_members() {
-        return "this observer reaches a quorum; ask a replica whether all are up".into();
+        return "this observer reaches a quorum; only a replica's status covers the whole cluster"
+            .into();
     }
 
     let voters = Vec::from_iter(full.status.members.iter().filter(|member| !member.learner));

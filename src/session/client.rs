@@ -252,6 +252,16 @@ impl Client {
         self.lease.renew(session, sent, now);
     }
 
+    /// Returns the session whose move the log has yet to confirm.
+    pub(crate) fn moving(&self) -> Option<SessionId> {
+        self.lease.moving()
+    }
+
+    /// Like [`Client::acknowledged`], for that session. Returns the new end of an observer's lease.
+    pub(crate) fn renew_moving(&mut self, session: SessionId, sent: u64, now: u64) -> Option<u64> {
+        self.lease.renew_moving(session, sent.min(now))
+    }
+
     /// Returns the request to send to the leader now to open or move the session, if any.
     pub fn need(&mut self, now: u64) -> Option<LeaseAction> {
         self.lease.next_action(now)

@@ -10,13 +10,6 @@ use crate::util::splitmix::STRIDE;
 /// The number of distinct marks.
 const MARKS: usize = 1 << 16;
 
-/// The id of an interest reply that answers no request, but tells an observer that it keeps
-/// delaying writers. In place of an index it has the delay in nanoseconds. Old observers ignore it.
-pub(crate) const DELAY_REPORT: u64 = u64::MAX;
-/// The id of an interest reply that answers no request, but asks an observer to move to the replica
-/// whose id it has in place of an index. Old observers ignore it.
-pub(crate) const MOVE_REQUEST: u64 = u64::MAX - 1;
-
 /// A 16-bit hash of an inode number. It is sent on the wire, so it must not change between
 /// versions.
 pub type Mark = u16;

@@ -367,6 +367,25 @@ impl Lease {
         }
     }
 
+    /// Like [`Lease::renew`], for a session whose move the client has not seen in the log yet.
+    /// Returns until when a lease from before the move may go on.
+    ///
+    /// The move's own lease then starts at `sent` too, so the move needs no new number.
+    pub(super) fn renew_moving(&mut self, id: SessionId, sent: u64) -> Option<u64> {
+        let State::Moving { session, first_sent: Some(start), .. } = &mut self.state else {
+            return None;
+        };
+        if session.id != id {
+            return None;
+        }
+
+        *start = sent.max(*start);
+        if self.locked_in == Some(id) {
+            self.opens_at = self.opens_at.max(sent + self.timeout);
+        }
+        Some(sent + self.timeout / 3 * 2)
+    }
+
     /// Stops opening new sessions.
     pub(super) fn close(&mut self) {
         self.wants_session = false;

@@ -18,6 +18,7 @@ pub mod interest;
 mod lease;
 mod proposals;
 pub(crate) mod read_lease;
+pub(crate) mod signals;
 #[cfg(test)]
 mod tests;
 mod transition;

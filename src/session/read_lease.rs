@@ -18,6 +18,9 @@ const RENEW_AFTER: u64 = READ_LEASE / 2;
 const ROOT_PATIENCE: u64 = 50 * MILLISECOND;
 /// How long a mount must have had no read before it acknowledges a write early.
 const IDLE_AFTER: u64 = 100 * MILLISECOND;
+/// A download keeps a mount online for at most this many times its usual patience. Its link may be
+/// too slow ever to catch up.
+const DOWNLOAD_PATIENCE: u64 = 30;
 
 /// What must be current before a request is answered.
 #[derive(Clone, Copy, PartialEq)]
@@ -70,6 +73,8 @@ pub(crate) struct LeaseState {
     retry_at: u64,
     /// Since when this mount has tried to complete a barrier.
     trying_since: Option<u64>,
+    /// When the host last got more of the changes that a barrier waits behind.
+    pub downloaded_at: u64,
     ticked_at: u64,
     pub is_offline: bool,
 }
@@ -183,7 +188,10 @@ impl LeaseState {
         if !has_quorum {
             self.trying_since.get_or_insert(now);
         }
-        self.is_offline |= self.has_tried_for(self.offline_after, now);
+
+        let is_downloading = now < self.downloaded_at + self.offline_after;
+        let factor = if is_downloading { DOWNLOAD_PATIENCE } else { 1 };
+        self.is_offline |= self.has_tried_for(factor * self.offline_after, now);
     }
 }
 

@@ -55,6 +55,10 @@ pub(crate) const WATERMARK_LEVEL: Level = 5;
 pub(crate) const READ_SCOPE_LEVEL: Level = 5;
 /// The level that reported closes, atomic directories and publications need.
 pub(crate) const WRITERS_LEVEL: Level = 6;
+/// The level from which any host that may write registers jobs, and scoped tokens have a share.
+pub(super) const TEAMS_LEVEL: Level = 6;
+/// The level from which a host gets only the new parts of an image.
+pub(super) const IMAGE_DELTA_LEVEL: Level = 6;
 
 /// The maximum length of a version string, in bytes.
 const VERSION_BYTES_MAX: usize = 64;

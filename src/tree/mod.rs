@@ -59,6 +59,7 @@ pub(crate) mod history;
 pub(crate) mod import;
 mod inode;
 mod invariants;
+pub(crate) mod jobs;
 mod lasting;
 mod level;
 pub mod locks;
@@ -184,6 +185,8 @@ pub struct Tree {
     journal: history::Journal,
     /// In a [`projection`], the token of the host that it is for.
     projected_for: Option<u64>,
+    /// In a projection, the jobs of its host. No snapshot has them.
+    own_jobs: Arc<[jobs::JobState]>,
 }
 
 /// A command as the core sees it. Its level, permission, fences and dispatch are exhaustive matches
@@ -350,6 +353,7 @@ impl Tree {
             work_budget: WORK_IN_ONE_ENTRY_MAX,
             journal: history::Journal::default(),
             projected_for: None,
+            own_jobs: Arc::default(),
         }
     }
 

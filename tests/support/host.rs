@@ -3,6 +3,7 @@
 use super::KEEPFS;
 use super::cluster::{Cluster, Settings, default_settings};
 use super::mounted::Mounted;
+use super::plan::SCOPED_VARIABLE;
 use std::fs;
 use std::path::Path;
 
@@ -47,5 +48,10 @@ impl HostKind {
             false => HostKind::Replica,
         };
         assert_eq!(actual, self, "{} has the role {role}", mount.display());
+
+        // Only a host that applies the log has a state hash.
+        if self == HostKind::Observer && std::env::var_os(SCOPED_VARIABLE).is_some() {
+            assert_eq!(status["digest"], "0".repeat(16), "{} has no scope", mount.display());
+        }
     }
 }

@@ -72,6 +72,12 @@ impl Mounted {
                 Node::start(config(directory.path(), &initial_members, index, timeouts)).unwrap()
             })
             .collect();
+
+        // A scoped token needs it.
+        eventually("the feature level is the latest", Duration::from_secs(30), || {
+            nodes[0].tree().level() == LEVEL
+        });
+
         let observer_count = if host == HostKind::Observer { count } else { 0 };
         let set_timeouts = |config: &mut ObserverConfig| {
             config.op_timeout = timeouts.operation;

@@ -9,6 +9,11 @@ use std::{env, fs};
 /// Holds the name of the test that a process belongs to.
 pub const TEST_VARIABLE: &str = "ISOLATED_TEST";
 
+/// Makes replicas give every observer a scope, which covers the whole tree.
+pub const SCOPED_VARIABLE: &str = "TEST_SCOPED";
+/// The start of the name under which a test runs with that variable.
+const SCOPED_PREFIX: &str = "scoped::";
+
 const TIME_LIMIT_SECONDS: u64 = 300;
 const LONG_TIME_LIMIT_SECONDS: u64 = 900;
 
@@ -28,6 +33,11 @@ impl TestName {
 
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// Returns the test that this one repeats on scoped observers, if it does.
+    pub fn unscoped(&self) -> Option<&str> {
+        self.0.strip_prefix(SCOPED_PREFIX)
     }
 }
 
@@ -54,6 +64,7 @@ pub struct Plan {
     on_disk: Vec<Filter>,
     long: Vec<Filter>,
     process_events: Vec<Filter>,
+    scoped: Vec<Filter>,
     slots: BTreeMap<Filter, usize>,
 }
 
@@ -67,11 +78,18 @@ impl Plan {
             &self.on_disk,
             &self.long,
             &self.process_events,
+            &self.scoped,
         ];
         for filter in lists.into_iter().flatten().chain(self.slots.keys()) {
             let is_used = tests.iter().any(|test| filter.matches(test));
             assert!(is_used, "tests/plan.toml: no test matches {:?}", filter.0);
         }
+    }
+
+    /// Returns the names under which some of `tests` run once more.
+    pub fn scoped_twins(&self, tests: &[TestName]) -> Vec<TestName> {
+        let selected = tests.iter().filter(|test| any_matches(&self.scoped, test));
+        selected.map(|test| TestName(format!("{SCOPED_PREFIX}{}", test.0))).collect()
     }
 
     pub fn is_quick(&self, test: &TestName) -> bool {

@@ -5,6 +5,7 @@
 //! All clients run in a few worker processes, watch one file, and have a session timeout of 10 s.
 
 mod keepfs_client;
+mod rolling;
 mod system;
 mod worker;
 mod zookeeper_client;
@@ -62,6 +63,9 @@ struct Options {
     /// Leaves ZooKeeper out.
     #[arg(long)]
     no_zookeeper: bool,
+    /// Instead, restarts all replicas in turn this many times, while every core is kept busy.
+    #[arg(long, value_name = "RUNS")]
+    rolling: Option<usize>,
 }
 
 /// What is measured both without and with clients.
@@ -83,6 +87,11 @@ struct Column {
 pub fn run(args: &[String]) -> ExitCode {
     let options = Options::parse_from(args);
     let keepfs = Keepfs::start(&options.keepfs, &options.token_args, options.at_once);
+    if let Some(runs) = options.rolling {
+        let mut workers = start_workers(&keepfs, &options);
+        return rolling::run(keepfs, &mut workers, runs);
+    }
+
     let mut columns = vec![measure("keepfs", keepfs, &options, Duration::from_secs(1))];
 
     if !options.no_zookeeper && Path::new(ZOOKEEPER_JAR).exists() {
@@ -107,16 +116,7 @@ fn measure(
     let alone = measure_costs(&system, span, pause);
 
     eprintln!("{name}: starting {} clients", options.clients);
-    let share = |index: usize| (options.clients + index) / options.processes;
-    let setups = (0..options.processes).map(|index| system.setup(index, share(index)));
-    let setups = Vec::from_iter(setups);
-    let began = Instant::now();
-    let mut workers = Vec::from_iter(setups.iter().map(Worker::start));
-    workers.iter_mut().for_each(|worker| _ = worker.await_version(0));
-
-    eprintln!("{name}: all have started in {:.1?}; load {}", began.elapsed(), cpu::load());
-    // Observers first spread evenly over the replicas.
-    sleep(SESSION_TIMEOUT);
+    let mut workers = start_workers(&system, options);
     let loaded = measure_costs(&system, span, pause);
     eprintln!("{name}: writing the watched file");
     let last_watcher = time_watched_writes(&system, &mut workers, span);
@@ -125,6 +125,21 @@ fn measure(
     system.restart_leader();
     sleep(2 * SESSION_TIMEOUT);
     Column { name, alone, loaded, last_watcher, after_restart: census(&mut workers) }
+}
+
+fn start_workers(system: &impl System, options: &Options) -> Vec<Worker> {
+    let share = |index: usize| (options.clients + index) / options.processes;
+    let setups = (0..options.processes).map(|index| system.setup(index, share(index)));
+    let setups = Vec::from_iter(setups);
+
+    let began = Instant::now();
+    let mut workers = Vec::from_iter(setups.iter().map(Worker::start));
+    workers.iter_mut().for_each(|worker| _ = worker.await_version(0));
+    eprintln!("all clients have started in {:.1?}; load {}", began.elapsed(), cpu::load());
+
+    // Observers first spread evenly over the replicas.
+    sleep(SESSION_TIMEOUT);
+    workers
 }
 
 fn measure_costs(system: &impl System, span: Duration, pause: Duration) -> Costs {

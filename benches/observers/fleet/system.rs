@@ -47,6 +47,13 @@ impl Keepfs {
         keepfs
     }
 
+    /// Stops a replica in order, starts it again, and waits until all serve.
+    pub fn restart(&mut self, index: usize) {
+        self.cluster.replicas[index].stop();
+        self.cluster.run(&[index]);
+        self.cluster.wait_ready();
+    }
+
     fn on_leader(&self, path: &str) -> PathBuf {
         self.cluster.path(self.cluster.leader(0), path.trim_start_matches('/'))
     }

@@ -1,6 +1,7 @@
 //! Handlers for the `backup.*` requests that list, run, hold and read backups.
 
 use super::{AdminError, AdminRequest, BodyWriter, Caller, to_json};
+use crate::backup::access::Action;
 use crate::backup::catalog::{Catalog, TreeCatalog};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::writer::Attribution;
@@ -12,6 +13,7 @@ use crate::backup::run::status::pause::{note_restore, set_paused};
 use crate::backup::run::status::summary::Assessment;
 use crate::cluster::streams::{StreamStore, wait};
 use crate::error::errno_of;
+use crate::util::escape;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -21,6 +23,13 @@ use std::sync::Arc;
 pub(super) struct NodeFilter {
     /// The backup node, or `None` for all nodes.
     pub host: Option<String>,
+}
+
+impl NodeFilter {
+    /// Returns the node, if any. Earlier releases send `backup.check` without arguments.
+    pub fn of(request: &AdminRequest<'_>) -> Result<Option<String>, AdminError> {
+        Ok(request.arguments::<Option<NodeFilter>>()?.and_then(|filter| filter.host))
+    }
 }
 
 #[derive(Deserialize)]
@@ -289,9 +298,19 @@ fn run_job(request: &AdminRequest<'_>, file: &str) -> Result<Value, AdminError> 
     to_json(JobResult { errno, text })
 }
 
-/// Returns the errors in all strategies, one message each.
+/// Returns the errors in all strategies, one message each. A host that may not read all nodes gets
+/// only those of the node that it names.
 pub fn check(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    to_json(crate::backup::run::faults(Arc::new(request.node.clone())))
+    let mut faults = crate::backup::run::faults(request.cluster());
+
+    if let Caller::Remote(host) = &request.caller
+        && request.backup.authorize(request.node, host, Action::Inspect).is_err()
+    {
+        let node = NodeFilter::of(request)?.expect("such a host must name a node");
+        let directory = escape::line(format_args!("/backup/node/{node}/"));
+        faults.retain(|fault| fault.starts_with(&directory));
+    }
+    to_json(faults)
 }
 
 /// Returns the next runs and the matches of excludes. Remote callers get no file names.

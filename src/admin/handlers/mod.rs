@@ -171,9 +171,9 @@ fn authorize(
 
     match verb {
         Verb::BackupQuorum => Ok(()),
-        Verb::BackupCheck | Verb::BackupMatrix => decide(Action::Inspect),
-        Verb::BackupList | Verb::BackupPreview | Verb::BackupStatus => {
-            let backup::NodeFilter { host } = request.arguments()?;
+        Verb::BackupMatrix => decide(Action::Inspect),
+        Verb::BackupCheck | Verb::BackupList | Verb::BackupPreview | Verb::BackupStatus => {
+            let host = backup::NodeFilter::of(request)?;
             decide(host.as_deref().map_or(Action::Inspect, Action::InspectNode))
         }
         Verb::BackupDiff

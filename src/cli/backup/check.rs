@@ -5,11 +5,11 @@ use crate::backup::run::{ExcludePreview, TaskPreview};
 use crate::cli::{print, print_error};
 use crate::error::Error;
 use crate::util::escape;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// Prints the report, and returns whether all strategies are free of errors.
 pub fn run(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Error> {
-    let faults: Vec<String> = daemon.request(Verb::BackupCheck, Value::Null)?;
+    let faults: Vec<String> = daemon.request(Verb::BackupCheck, json!({ "host": node }))?;
     let preview = || -> Result<Vec<TaskPreview>, Error> {
         Ok(daemon.request_stream(Verb::BackupPreview, json!({ "host": node }))?.0)
     };
@@ -25,12 +25,22 @@ pub fn run(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Erro
         (false, _) => {
             let mut lines: Vec<String> = tasks.iter().flat_map(describe).collect();
             lines.extend(faults.iter().cloned());
-            lines.extend(faults.is_empty().then(|| "all strategies are valid".to_owned()));
+            lines.extend(faults.is_empty().then(|| match (daemon, node) {
+                // The replica leaves out what this host may not read.
+                (Daemon::Remote(..), Some(node)) if sees_only_part(daemon) => {
+                    escape::line(format_args!("the strategy of {node} is valid"))
+                }
+                _ => "all strategies are valid".to_owned(),
+            }));
             lines.join("\n")
         }
     };
     print(format!("{text}\n").as_bytes())?;
     Ok(faults.is_empty())
+}
+
+fn sees_only_part(daemon: &Daemon) -> bool {
+    daemon.request::<Vec<String>>(Verb::BackupCheck, json!(null)).is_err()
 }
 
 /// Returns the output lines for one task, with control characters escaped.

@@ -1,6 +1,7 @@
 //! `keepfs limits`: shows and changes the limits of the tree, or the quota of a directory.
 
 use crate::admin::Verb;
+use crate::admin::find_mount::{PARTLY_IN_SIGHT, subtrees_below};
 use crate::cli::at::AtArgs;
 use crate::cluster::mounted_inode::MountedInode;
 use crate::cluster::mounted_quota::{MountedQuota, ZooKeeperQuota};
@@ -105,6 +106,9 @@ fn quota(args: &Args, directory: &Path) -> Result<MountedQuota, Error> {
     };
     changed.map_err(|error| explain(error, directory))?;
 
+    if subtrees_below(directory).is_some() {
+        return Err(Error::file("read the quota of", directory)(io::Error::other(PARTLY_IN_SIGHT)));
+    }
     if !args.json {
         name_quotas_above(directory);
     }

@@ -35,7 +35,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let style = ProgressStyle::with_template("{spinner} {pos} removed");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is well-formed"));
         match files.remove(path, args.recursive, &|| bar.inc(1)) {
-            Err(error) if args.force && error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) if args.force && error.kind() == ErrorKind::NotFound => {
+                files.check_in_sight(path)
+            }
             removed => removed.map_err(Error::file("remove", path)),
         }
     })

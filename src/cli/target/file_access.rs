@@ -23,6 +23,8 @@ pub trait FileAccess {
     fn rename(&self, old: &Path, new: &Path, replaces: bool) -> io::Result<()>;
     /// Removes an entry. May call `progress` for each one below it.
     fn remove(&self, path: &Path, recursive: bool, progress: &dyn Fn()) -> io::Result<()>;
+    /// Fails if a path that this host does not find may exist outside its subtrees.
+    fn check_in_sight(&self, missing: &Path) -> Result<(), Error>;
 
     /// Fails if this process has stopped following the cluster.
     fn check(&self) -> Result<(), Error> {

@@ -2,6 +2,7 @@
 
 use super::file_access::{FileAccess, Stat, write_error};
 use super::{Mounts, mounted_put};
+use crate::admin::find_mount;
 use crate::admin::find_mount::{is_atomic, resolve_in_mount};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
@@ -95,6 +96,10 @@ impl FileAccess for Mounts {
     fn rename(&self, old: &Path, new: &Path, replaces: bool) -> io::Result<()> {
         let flags = if replaces { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
         Ok(renameat_with(CWD, old, CWD, new, flags)?)
+    }
+
+    fn check_in_sight(&self, missing: &Path) -> Result<(), Error> {
+        find_mount::check_in_sight(missing).map_err(Error::file("find", missing))
     }
 
     fn remove(&self, path: &Path, recursive: bool, _: &dyn Fn()) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use super::tree_access::{
     Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess, ends_with_slash,
+    warn_of_unseen_locks,
 };
 use super::watch::{InotifySource, WatchSource};
 use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
@@ -26,9 +27,6 @@ use std::io::{self, BufRead};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-/// The kernel's size limit for an xattr value, in bytes.
-const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct MountedTree<'a> {
     pub at: &'a AtArgs,
@@ -228,7 +226,16 @@ fn read_locks(path: &Path, file: ControlFile) -> Result<LockListing, Error> {
     let mut path = find_mount::absolute(path)?;
     if !find_mount::is_mounted(&path) {
         // The listing is also needed while lookups wait for a quorum.
-        path = find_mount::resolve_with_timeout(&path).unwrap_or(path);
+        if let Ok(resolved) = find_mount::resolve_with_timeout(&path) {
+            path = resolved.clone();
+            let sight = find_mount::with_timeout(&path, move || {
+                if find_mount::subtrees_below(&resolved).is_some() {
+                    warn_of_unseen_locks(&resolved);
+                }
+                find_mount::check_in_sight(&resolved)
+            });
+            sight.unwrap_or(Ok(())).map_err(Error::file("find", &path))?;
+        }
     }
 
     let mount = find_mount::containing(&path)
@@ -246,7 +253,7 @@ fn read_locks(path: &Path, file: ControlFile) -> Result<LockListing, Error> {
     let point = mount.point.clone();
     let name = format!("user.keepfs.{}", file.name());
     let text = find_mount::with_timeout(&mount.point, move || {
-        let mut text = vec![0; ATTRIBUTE_BYTES_MAX];
+        let mut text = vec![0; find_mount::XATTR_BYTES_MAX];
         let length = rustix::fs::getxattr(point, name, &mut text[..])?;
         Ok(text[..length].to_vec())
     })?;

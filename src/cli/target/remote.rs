@@ -2,12 +2,15 @@
 
 use super::TargetArgs;
 use super::file_access::{FileAccess, Stat, is_gone, write_error};
+use crate::admin::find_mount::{OUT_OF_SIGHT, destination};
 use crate::client::{Files, Owner, Role};
 use crate::error::Error;
 use crate::observer::{Observer, ObserverKind};
 use rustix::process::{getegid, geteuid};
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,8 +92,13 @@ impl RemoteTree {
             }
         }
 
-        if self.files.cluster().tree().has_none_of(resolved.as_os_str().as_encoded_bytes()) {
-            return Err(refused("the token of this host lets it read only other paths"));
+        let tree = self.files.cluster().tree();
+        let read_link = |path: &Path| {
+            let target = tree.symlink_target(tree.at_path(path.as_os_str().as_bytes())?).ok()?;
+            Some(PathBuf::from(OsStr::from_bytes(&target)))
+        };
+        if tree.has_none_of(destination(&resolved, read_link).as_os_str().as_bytes()) {
+            return Err(refused(OUT_OF_SIGHT));
         }
         Ok(resolved)
     }
@@ -148,6 +156,10 @@ impl FileAccess for RemoteTree {
 
     fn remove(&self, path: &Path, recursive: bool, progress: &dyn Fn()) -> io::Result<()> {
         self.files.remove(path, recursive, progress)
+    }
+
+    fn check_in_sight(&self, missing: &Path) -> Result<(), Error> {
+        self.resolve(missing).map(drop)
     }
 
     fn check(&self) -> Result<(), Error> {

@@ -3,6 +3,7 @@
 use super::file_access::is_gone;
 use super::tree_access::{
     Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess, ends_with_slash,
+    warn_of_unseen_locks,
 };
 use super::watch::{RemoteSource, WatchSource};
 use super::{RemoteTree, TargetArgs};
@@ -183,6 +184,12 @@ impl Replicas<'_> {
         }
 
         let remote = RemoteTree::connect(self.site, kind, &["/"])?.warn_if_stale();
+        if let Query::Locks { path, .. } = query
+            && !remote.files.cluster().tree().has_all_of(path)
+        {
+            warn_of_unseen_locks(Path::new(&OsString::from_vec(path.clone())));
+        }
+
         let outcome = query.answer(remote.files.cluster(), sink);
         remote.unless_refused(taken.and(outcome))
     }

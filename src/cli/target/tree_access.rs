@@ -2,6 +2,7 @@
 
 use super::watch::WatchSource;
 use crate::admin::Daemon;
+use crate::admin::find_mount::PARTLY_IN_SIGHT;
 use crate::cluster::graft::publish::PublishRequest;
 use crate::cluster::graft::{Step, Summary};
 use crate::cluster::history::{Action, Output};
@@ -78,4 +79,9 @@ type Restore<'a> =
 /// As for other programs, a final slash stands for the directory that a link points to.
 pub(super) fn ends_with_slash(path: &Path) -> bool {
     path.as_os_str().as_encoded_bytes().ends_with(b"/")
+}
+
+pub(super) fn warn_of_unseen_locks(directory: &Path) {
+    let directory = directory.display();
+    crate::cli::print_error(format_args!("{directory} may have more locks: {PARTLY_IN_SIGHT}"));
 }

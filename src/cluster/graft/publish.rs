@@ -2,6 +2,7 @@
 
 use super::{Action, GraftError, Step, current_tree, explain, shown};
 use crate::cluster::issuer::Issuer;
+use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::{Cluster, Failure};
 use crate::limits::{PUBLISHED_BYTES_MAX, PUBLISHED_ENTRIES_MAX};
 use crate::tree::graft::{Comparison, PlanError, Publication, PublishedEdit, RefusedEdit};
@@ -90,8 +91,9 @@ impl PublishRequest {
     ) -> io::Result<Vec<Step>> {
         cluster.status().check_level(WRITERS_LEVEL).map_err(io::Error::other)?;
         let session = cluster.wait_for_session().map_err(unchanged)?;
+        let mut quota_wait = QuotaWait::begin(cluster);
 
-        for _ in 0..ATTEMPTS_MAX {
+        for attempt in 1..=ATTEMPTS_MAX {
             let tree = current_tree(cluster).map_err(unchanged)?;
             let edits = self.plan(&tree, publisher)?;
             let to_step =
@@ -117,6 +119,11 @@ impl PublishRequest {
             match refused {
                 None => return Ok(steps),
                 Some(RefusedEdit { refusal: Refusal::Stale, .. }) => {}
+                Some(RefusedEdit { refusal: Refusal::OVER_QUOTA, .. })
+                    if quota_wait.is_some() && attempt < ATTEMPTS_MAX =>
+                {
+                    quota_wait = quota_wait.and_then(|it| it.wait(cluster));
+                }
                 Some(RefusedEdit { index, refusal }) => {
                     let path = edits[index].path.clone();
                     return Err(refused_at(PlanError { path, refusal }, &cluster.tree()));

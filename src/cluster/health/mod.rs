@@ -46,6 +46,9 @@ pub(crate) struct Health {
     pub disks: Vec<DiskSpace>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub full_tree: Vec<FullTree>,
+    /// On an observer, the ids of the members that its replica does not hear from.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreachable_replicas: Vec<u64>,
     pub lost_mounts: Vec<LostMount>,
     pub offline_mounts: Vec<OfflineMount>,
     pub signaled_processes: Vec<SignaledProcess>,

@@ -144,7 +144,11 @@ pub(crate) fn find(full: &FullStatus) -> Vec<Problem> {
     let mut found = Vec::from_iter(of_writes(&full.status));
     if full.knows_members() {
         found.extend(full.status.members.iter().flat_map(of_member));
+    } else {
+        let is_down = |it: &&MemberStatus| full.health.unreachable_replicas.contains(&it.id);
+        found.extend(full.status.members.iter().filter(is_down).map(unreachable));
     }
+
     add_disks(&mut found, full);
     add_hosts(&mut found, full);
     add_zookeeper(&mut found, full);

@@ -1,7 +1,7 @@
 //! Translates applied changes into the events that a watcher would see if they were made locally.
 
 use super::overlay::{Overlay, OverlayInode};
-use crate::tree::{Applied, Change, Ino, Kind, Name, Notice, Tree, Zxid};
+use crate::tree::{Applied, Attributes, Change, Ino, Kind, Name, Notice, Tree, Zxid};
 use std::collections::BTreeSet;
 
 /// Maximum number of hard links of one file that get an event when it changes.
@@ -130,7 +130,9 @@ impl<'a> EntryChanges<'a> {
             Change::Removed { parent, name, ino } if !self.moved.contains(&(*parent, name)) => {
                 Some(Event::Removed { at: at(parent, name), ino: *ino, kind: kind(*ino, tree) })
             }
-            Change::Replaced { parent, name, old, .. } if self.is_draft => {
+            Change::Replaced { parent, name, old, new }
+                if self.is_recreated(*parent, name, *new, tree) =>
+            {
                 Some(Event::Removed { at: at(parent, name), ino: *old, kind: kind(*old, tree) })
             }
             // A znode has become a directory. Recursive watchers must learn of it.
@@ -159,8 +161,14 @@ impl<'a> EntryChanges<'a> {
             Change::Data { ino, .. } => written(ino, self.open == Some(ino), tree).collect(),
             Change::Stored { ino, .. } => written(ino, tree.is_being_written(ino), tree).collect(),
             // It follows the removal of the file that it replaces.
-            Change::Replaced { parent, ref name, new: ino, .. } if self.is_draft => {
-                vec![Event::Made { at: (parent, name.clone()), ino, kind: Kind::File }]
+            Change::Replaced { parent, ref name, new: ino, .. }
+                if self.is_recreated(parent, name, ino, tree) =>
+            {
+                let made = Event::Made { at: (parent, name.clone()), ino, kind: kind(ino, tree) };
+                [made].into_iter().chain(self.arrival(ino, tree)).collect()
+            }
+            Change::Added { parent, ref name, ino } if !self.moved.contains(&(parent, name)) => {
+                self.arrival(ino, tree)
             }
             Change::Attributes { ino } if !self.implied.contains(&ino) => {
                 if self.has_written(ino, tree) {
@@ -172,6 +180,28 @@ impl<'a> EntryChanges<'a> {
                 touched.chain(closed(ino, tree).filter(|_| is_closed)).collect()
             }
             _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether a name has passed to the file `new` without a rename that this host sees.
+    fn is_recreated(&self, parent: Ino, name: &Name, new: Ino, tree: &Tree) -> bool {
+        let is_unseen = tree.is_projection() && !self.moved.contains(&(parent, name));
+        self.is_draft
+            || is_unseen && kind(new, tree) != Kind::Directory && tree.ticket(new).is_none()
+    }
+
+    /// Reports a file that has come from outside this host's subtrees as written here.
+    fn arrival(&self, ino: Ino, tree: &Tree) -> Vec<Event> {
+        let is_older = |it: Attributes| it.is_file() && it.czxid < self.zxid && it.links == 1;
+        let has_arrived = tree.is_projection()
+            && !self.is_draft
+            && tree.attributes(ino).is_some_and(is_older)
+            && tree.ticket(ino).is_none();
+
+        if has_arrived {
+            written(ino, tree.is_being_written(ino), tree).collect()
+        } else {
+            Vec::new()
         }
     }
 

@@ -250,6 +250,7 @@ impl Mount {
                 let path = tree.fence(ino).ok_or(Errno::ENODATA)?;
                 return self.core.view.to_mount_path(path.to_vec(), &tree).ok_or(Errno::EXDEV);
             }
+            b"subtrees" => tree.subtrees_below(ino).map(|paths| paths.join(&0).into()),
             b"options" => return Ok(self.core.view.options.clone().into_bytes()),
             b"created" => self.core.handles.created_name(ino).or_else(|| tree.last_created(ino)),
             _ => virtual_value(&tree, &attributes, virtual_name)

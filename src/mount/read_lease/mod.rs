@@ -150,6 +150,10 @@ impl ReadLease {
         self.inner.lock().state.revoke(clock::now());
     }
 
+    pub fn note_download(&self) {
+        self.inner.lock().state.downloaded_at = clock::now();
+    }
+
     /// Makes reads wait until `zxid` is applied. Returns `false` if this mount is in use.
     pub fn acknowledge_early(&self, zxid: Zxid, until: Instant) -> bool {
         let left = until.saturating_duration_since(Instant::now()).as_nanos() as u64;

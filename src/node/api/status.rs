@@ -7,8 +7,9 @@ use crate::node::clock;
 use crate::node::shared::Shared;
 use crate::peers::rpc::observer::Standing;
 use crate::replica::ReplicaStatus;
-use crate::tree::{Member, Program};
+use crate::tree::{Member, Program, ReplicaId};
 use crate::util::escape;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 /// Returns the node's status with the session of one client. Never waits for the driver.
@@ -109,6 +110,13 @@ pub fn for_observer(shared: &Shared) -> Standing {
         },
         applied: shared.queues.send_queues.published(),
     }
+}
+
+/// Returns the other members that this replica does not hear from.
+pub(crate) fn unreachable_peers(shared: &Shared) -> BTreeSet<ReplicaId> {
+    let members = shared.tree.read().members().to_vec();
+    let peers = members.iter().filter(|member| member.id != shared.id);
+    peers.filter(|peer| !is_reachable(shared, peer)).map(|peer| peer.id).collect()
 }
 
 /// Returns the stalls of this replica and of those that report to it.

@@ -23,6 +23,12 @@ impl Node {
     /// Returns a message if there is no quorum, there are too many tokens, or `terms` exceed the
     /// limits.
     pub fn issue_token(&self, terms: TokenTerms) -> Result<Token, String> {
+        #[cfg(feature = "testing")]
+        if terms.mount && std::env::var_os("TEST_SCOPED").is_some() {
+            let scope = Scope { write: Some(vec![Scope::TEST_ROOT.into()]), root_squash: false };
+            return self.issue_scoped_token(terms, scope, Some(Vec::new()));
+        }
+
         let token = self.new_token(&terms)?;
         self.record_token(token.sealed.claims.id, terms).map(|()| token)
     }

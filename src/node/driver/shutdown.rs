@@ -5,7 +5,7 @@
 
 use super::{Driver, clock};
 use crate::replica::{Input, Moment, PeerMessage};
-use crate::tree::Zxid;
+use crate::session::signals::Position;
 use crossbeam_channel::Sender;
 use std::time::{Duration, Instant};
 
@@ -95,7 +95,7 @@ impl Driver {
 
         let members = self.shared.tree.read().members().to_vec();
         for member in members.iter().filter(|member| member.id != self.shared.id) {
-            self.shared.queue(member.id, PeerMessage::Visible { zxid: Zxid::MAX });
+            self.shared.queue(member.id, PeerMessage::Visible { zxid: Position::Nowhere.encode() });
         }
         self.shared.services.peers.flush();
     }

@@ -10,17 +10,21 @@ use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, STATUS_INTERVAL_AFTE
 use crate::peers::wire::framed::{Expected, Frames, append, decode, invalid, kind};
 use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
+use crate::session::signals::{InterestReply, Position};
 use crate::tree::projection::Wanted;
-use crate::tree::{MANY_HOSTS_LEVEL, Zxid};
+use crate::tree::{MANY_HOSTS_LEVEL, ReplicaId};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 /// An observer that sends a request while more frames than this are queued for it is disconnected.
 const QUEUED_MAX: usize = 16_384;
 /// The number of chunks that a connection sends before the others get their turn.
 const CHUNKS_PER_TURN: usize = 2;
+const RECEIVED_KINDS: [u8; 3] = [kind::REQUEST, kind::WANTED_PATHS, kind::KNOWN_BLOCKS];
 
 pub(super) struct Link {
     pub client: ClientId,
@@ -41,6 +45,8 @@ struct Follower {
     queue: Arc<SendQueue>,
     source: Source,
     status_due: Instant,
+    /// The peers that the observer was told are unreachable.
+    peers_down: BTreeSet<ReplicaId>,
 }
 
 enum Source {
@@ -68,6 +74,10 @@ impl Link {
         self.frames.socket()
     }
 
+    pub fn has_session(&self) -> bool {
+        self.requests.has_session()
+    }
+
     /// Returns the size of the requests that have arrived in part.
     pub fn unparsed_bytes(&self) -> usize {
         self.frames.unparsed_bytes()
@@ -92,8 +102,7 @@ impl Link {
     pub fn receive(&mut self, turn: &mut Turn) -> io::Result<()> {
         self.frames.wire_mut().set_readable();
         loop {
-            match self.frames.next_expected(Expected::one_of(&[kind::REQUEST, kind::WANTED_PATHS]))
-            {
+            match self.frames.next_expected(Expected::one_of(&RECEIVED_KINDS)) {
                 Ok((kind::REQUEST, payload)) => {
                     let request = decode(payload)?;
                     self.handle(turn, request)?;
@@ -101,6 +110,12 @@ impl Link {
                 Ok((kind::WANTED_PATHS, payload)) if self.follower.is_none() => {
                     self.wanted = Some(decode(payload)?);
                 }
+                Ok((kind::KNOWN_BLOCKS, payload)) => match &mut self.follower {
+                    Some(Follower { source: Source::Projection(patches), .. }) => {
+                        patches.leave_out(decode(payload)?)?;
+                    }
+                    _ => return Err(invalid("the observer names blocks, but gets no image")),
+                },
                 Ok(_) => return Err(invalid("the observer names paths after its first request")),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
@@ -132,13 +147,19 @@ impl Link {
         let Request::Follow { after, session, relaxed } = request else {
             return Err(invalid("the observer's first request is not a follow request"));
         };
+
+        // No observer should choose a replica that stops.
+        let is_probe = Position::decode(after) == Position::Nowhere;
+        if is_probe && turn.shared.queues.send_queues.is_draining.load(Ordering::Relaxed) {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
         log::info!("the mount {} follows from {after} on", self.name);
 
         let viewer = self.requests.viewer(turn.shared, self.wanted.take())?;
         let queue = turn.shared.queues.send_queues.open(self.client, relaxed);
         let source = match viewer {
             // A probe follows from the end of any log, and wants only replies.
-            Some(_) if after == Zxid::MAX => Source::Nothing,
+            Some(_) if is_probe => Source::Nothing,
             Some(viewer) => {
                 turn.jobs.push(Job::AddViewer { client: self.client, viewer }, turn.now);
                 Source::Projection(PatchCursor::new(Arc::clone(&queue), after))
@@ -146,7 +167,8 @@ impl Link {
             None => Source::Log(LogCursor::new(Arc::clone(&queue), after)),
         };
         queue.wake();
-        self.follower = Some(Follower { queue, source, status_due: turn.now });
+        self.follower =
+            Some(Follower { queue, source, status_due: turn.now, peers_down: BTreeSet::new() });
 
         let session = session.filter(|session| self.requests.owns(turn.shared, *session));
         let zxid = (!relaxed).then_some(after);
@@ -207,11 +229,28 @@ impl Follower {
         }
 
         frames.extend_from_slice(turn.status_frame()?);
+        self.report_peers(turn.unreachable_peers(), &mut frames)?;
 
         let is_patient = ack.is_some() && turn.shared.tree.read().level() >= MANY_HOSTS_LEVEL;
         let interval = if is_patient { STATUS_INTERVAL_AFTER_ACK } else { STATUS_INTERVAL };
         self.status_due = turn.now + interval;
         Ok(frames)
+    }
+
+    /// Appends a frame for each peer that has gone or returned.
+    fn report_peers(&mut self, down: &BTreeSet<ReplicaId>, frames: &mut Vec<u8>) -> io::Result<()> {
+        let gone = down.difference(&self.peers_down).copied().map(InterestReply::PeerDown);
+        let back = self.peers_down.difference(down).copied().map(InterestReply::PeerUp);
+        for signal in gone.chain(back) {
+            append(
+                frames,
+                kind::UPDATE,
+                &signal.encode(|id, as_of| Update::Interest { id, as_of }),
+            )?;
+        }
+
+        self.peers_down.clone_from(down);
+        Ok(())
     }
 
     /// Passes queued frames and entries to the connection, until it has enough for a chunk.

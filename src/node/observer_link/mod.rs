@@ -53,8 +53,9 @@
 //! While a replica has hosts with a projection, its maps keep the earlier values of what an entry
 //! changes. An index of the hosts' paths gives those that it concerns, and hosts that see the same
 //! share one patch. The others learn of the log's progress only with the next status. An image is
-//! encoded a piece at a time from a clone of the tree.
+//! encoded a piece at a time from a clone of the tree, without the blocks that its host has.
 
+mod drain;
 mod entries;
 mod jobs;
 mod link;
@@ -63,6 +64,8 @@ mod patches;
 mod poller;
 mod requests;
 mod turn;
+
+pub use drain::drain;
 
 use super::send_queue::{Arrival, Signal};
 use super::shared::Shared;

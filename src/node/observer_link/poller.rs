@@ -131,6 +131,14 @@ impl Poller {
         match signal {
             Signal::Ready(client) => _ = self.turns.insert(client, turn.now),
             Signal::StatusChanged => self.announce_status(turn.now),
+            Signal::Shed { kept } => {
+                let with_session = self.links.values().filter(|link| link.has_session());
+                // One that has returned is the newest, and so leaves last.
+                for client in Vec::from_iter(with_session.rev().skip(kept).map(|link| link.client))
+                {
+                    self.close(turn, client, &io::ErrorKind::UnexpectedEof.into());
+                }
+            }
             Signal::Connected(arrival) => {
                 self.add(turn, Link::new(turn.shared.next_client(), *arrival));
             }

@@ -5,12 +5,13 @@ use crate::node::queues::Job;
 use crate::node::send_queue::SendQueue;
 use crate::node::shared::Shared;
 use crate::peers::identity::Subject;
-use crate::peers::rpc::observer::{LEASE_FLAG, PROBE, Request, Update};
+use crate::peers::rpc::observer::{Request, Update};
 use crate::peers::wire::framed::invalid;
 use crate::replica::clients::observers::{Observer, may_propose};
 use crate::replica::clients::watermarks::reported_by;
 use crate::replica::{ClientId, Failure, Input};
 use crate::session::observer_name;
+use crate::session::signals::BarrierId;
 use crate::tree::projection::{Viewer, Wanted};
 use crate::tree::{Proposal, SessionId};
 use std::io;
@@ -82,8 +83,9 @@ impl RequestHandler {
             Request::FedBy { feeder } => fanout.lock().attach(client.0, feeder),
             Request::Unfed { .. } => fanout.lock().detach(client.0),
             Request::Barrier { id } => {
+                let id = BarrierId::decode(id);
                 let job = barrier(turn.shared, queue, id);
-                if id == PROBE && std::mem::replace(&mut self.has_probed, true) {
+                if id == BarrierId::PROBE && std::mem::replace(&mut self.has_probed, true) {
                     turn.jobs.defer(job, self.session_timeout, turn.now);
                 } else {
                     turn.jobs.push(job, turn.now);
@@ -101,6 +103,10 @@ impl RequestHandler {
             return Err(invalid("the observer's token is revoked"));
         }
         Ok(tree.viewer(self.token, self.key, wanted))
+    }
+
+    pub fn has_session(&self) -> bool {
+        !self.session_timeout.is_zero()
     }
 
     pub fn owns(&self, shared: &Shared, session: SessionId) -> bool {
@@ -145,21 +151,21 @@ impl RequestHandler {
 }
 
 /// Returns a read barrier that replies with the published zxid, or with `None` if it fails.
-fn barrier(shared: &Arc<Shared>, queue: &Arc<SendQueue>, id: u64) -> Job {
+fn barrier(shared: &Arc<Shared>, queue: &Arc<SendQueue>, id: BarrierId) -> Job {
     let client = queue.client;
     let queue = Arc::clone(queue);
     let shared = Arc::downgrade(shared);
 
     let done = move |answer: Result<bool, Failure>| {
         let Some(shared) = shared.upgrade() else { return };
-        let id = if answer == Ok(false) { id & !LEASE_FLAG } else { id };
+        let id = BarrierId { has_lease: id.has_lease && answer != Ok(false), ..id }.encode();
         let published = shared.queues.send_queues.published();
 
         queue.push_update(published, &Update::Barrier { id, zxid: answer.ok().map(|_| published) });
         queue.wake();
     };
-    match id & LEASE_FLAG {
-        0 => Job::Barrier { done: Box::new(move |answer| done(answer.map(|_| false))) },
-        _ => Job::ReadLease { client, done: Box::new(done) },
+    match id.has_lease {
+        false => Job::Barrier { done: Box::new(move |answer| done(answer.map(|_| false))) },
+        true => Job::ReadLease { client, done: Box::new(done) },
     }
 }

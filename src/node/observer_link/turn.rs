@@ -6,6 +6,8 @@ use crate::node::queues::Job;
 use crate::node::shared::Shared;
 use crate::peers::rpc::observer::{Update, update_frame};
 use crate::replica::Input;
+use crate::tree::ReplicaId;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,11 +18,18 @@ pub(super) struct Turn<'a> {
     pub now: Instant,
     /// Empty until a connection needs it.
     status_frame: Vec<u8>,
+    unreachable_peers: Option<BTreeSet<ReplicaId>>,
 }
 
 impl<'a> Turn<'a> {
     pub fn new(shared: &'a Arc<Shared>, jobs: &'a mut Jobs) -> Turn<'a> {
-        Turn { shared, jobs, now: Instant::now(), status_frame: Vec::new() }
+        Turn {
+            shared,
+            jobs,
+            now: Instant::now(),
+            status_frame: Vec::new(),
+            unreachable_peers: None,
+        }
     }
 
     /// Passes an input to the replica.
@@ -33,6 +42,10 @@ impl<'a> Turn<'a> {
         if let Some(jobs) = self.jobs.take_due(self.now) {
             self.shared.queues.send_jobs_bounded(jobs);
         }
+    }
+
+    pub fn unreachable_peers(&mut self) -> &BTreeSet<ReplicaId> {
+        self.unreachable_peers.get_or_insert_with(|| status::unreachable_peers(self.shared))
     }
 
     /// Returns the cluster's status as a frame.

@@ -40,6 +40,7 @@ impl Driver {
                 Some(patch) => self.apply_patch(&mut tree, patch, now),
                 None => self.apply_entry(&mut tree, zxid, bytes, now),
             };
+            shared.has_bad_data.store(outcome.is_err(), Ordering::Relaxed);
             match outcome {
                 Ok(batch_item) => {
                     applied.extend(batch_item);
@@ -226,6 +227,8 @@ impl Driver {
         if last <= tree.zxid() {
             return;
         }
+
+        shared.has_bad_data.store(false, Ordering::Relaxed);
         let old = std::mem::replace(&mut *tree, new);
         for transition in self.client.catch_up(&tree) {
             self.carry_out(transition);

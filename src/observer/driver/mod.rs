@@ -23,8 +23,8 @@ use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::{Reader, ReaderId};
 use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
-use crate::peers::rpc::observer::{LEASE_FLAG, Request, Standing, Update};
-use crate::session::interest::DELAY_REPORT;
+use crate::peers::rpc::observer::{Request, Standing, Update};
+use crate::session::signals::{BarrierId, InterestReply, Position};
 use crate::session::{Breaker, Client};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
@@ -47,6 +47,8 @@ pub struct Driver {
     /// The time of the current step.
     now: u64,
     client: Client,
+    /// When the next keep-alive is due while the session moves.
+    moving_keep_alive_at: u64,
     next_id: u64,
     /// The callbacks of unanswered requests, by request id.
     callbacks: BTreeMap<u64, Done>,
@@ -126,6 +128,7 @@ impl Driver {
             now,
             client,
             shared,
+            moving_keep_alive_at: 0,
             next_id: 0,
             callbacks: BTreeMap::new(),
             ready_replies: Vec::new(),
@@ -248,17 +251,13 @@ impl Driver {
             Job::CacheResumed => self.handle_cache_resumed(),
             Job::Connected(upstream) => self.handle_connected(upstream, now),
             Job::Disconnected { connection: line } => self.handle_disconnected(line, now),
-            Job::Updates { connection: line, updates } => {
-                if self.upstream.as_ref().is_some_and(|known| known.number() == line) {
-                    updates.into_iter().for_each(|update| self.handle_update(update));
-                }
+            Job::Updates { connection, updates } if self.follows(connection) => {
+                updates.into_iter().for_each(|update| self.handle_update(update));
             }
-            Job::Confirmed { connection: line } => {
-                if self.upstream.as_ref().is_some_and(|known| known.number() == line) {
-                    self.health.confirm(now);
-                    self.failover = None;
-                }
+            Job::Link { connection, event } if self.follows(connection) => {
+                self.handle_link_event(event);
             }
+            Job::Updates { .. } | Job::Link { .. } => {}
             Job::Restore(tree) => self.restore(*tree),
             Job::Wake => {}
             Job::Stop if self.shutdown.is_none() => {
@@ -270,6 +269,10 @@ impl Driver {
             }
             Job::Stop => {}
         }
+    }
+
+    fn follows(&self, connection: u64) -> bool {
+        self.upstream.as_ref().is_some_and(|upstream| upstream.number() == connection)
     }
 
     fn submit(&mut self, session: SessionId, command: Command, done: Done, now: u64) {
@@ -288,20 +291,16 @@ impl Driver {
     fn handle_update(&mut self, update: Update) {
         match update {
             Update::Entries { first, entries } => self.apply(first, &entries),
-            Update::KeptAlive { session, sent } => {
-                self.client.acknowledged(session, sent, self.now);
-                self.extend_lease();
-                self.health.keep_alive(self.now);
-                self.breaker.reset();
-            }
+            Update::KeptAlive { session, sent } => self.handle_kept_alive(session, sent),
             Update::Shown { zxid } => {
                 self.visible_everywhere = self.visible_everywhere.max(zxid);
                 self.release_visible_replies();
             }
             Update::Barrier { id, zxid: Some(zxid) } => {
-                if let Some(barrier) = self.barriers.get_mut(&(id & !LEASE_FLAG)) {
+                let id = BarrierId::decode(id);
+                if let Some(barrier) = self.barriers.get_mut(&id.request) {
                     barrier.up_to = Some(zxid);
-                    if barrier.is_lease && id & LEASE_FLAG == 0 {
+                    if barrier.is_lease && !id.has_lease {
                         self.revoke_read_lease();
                     }
                 }
@@ -313,16 +312,19 @@ impl Driver {
             }
             // The replica may fail it again immediately, so the retry waits for the next tick.
             Update::Barrier { id, zxid: None } => {
-                if let Some(barrier) = self.barriers.get_mut(&(id & !LEASE_FLAG)) {
+                if let Some(barrier) = self.barriers.get_mut(&BarrierId::decode(id).request) {
                     barrier.has_failed = true;
                 }
             }
             Update::Standing(status) => self.handle_status(status),
             Update::Awaited { zxid } => self.awaited = self.awaited.max(zxid),
-            Update::Interest { id: DELAY_REPORT, as_of: Some(delay) } => {
-                self.handle_delay_report(delay)
-            }
-            Update::Interest { id, as_of } => self.handle_interest_reply(id, as_of),
+            Update::Interest { id, as_of } => match InterestReply::decode(id, as_of) {
+                InterestReply::Answer { id, as_of } => self.handle_interest_reply(id, as_of),
+                InterestReply::Delays(delay) => self.handle_delay_report(delay),
+                InterestReply::PeerUp(peer) => _ = self.shared.peers_down.lock().remove(&peer),
+                InterestReply::PeerDown(peer) => _ = self.shared.peers_down.lock().insert(peer),
+                InterestReply::MoveTo(_) => {}
+            },
             // The link thread has handled these.
             Update::SnapshotNeeded | Update::Feeders(_) | Update::Announced { .. } => {}
         }
@@ -355,7 +357,10 @@ impl Driver {
     fn run_callbacks(&mut self) {
         wake_batch::run(|| {
             for (done, answer) in self.ready_replies.drain(..) {
-                if let Err(Failure::Refused(refusal)) = answer {
+                if let Err(Failure::Refused(refusal)) = answer
+                    && !(refusal == Refusal::OVER_QUOTA
+                        && self.shared.tree.read().has_pending_frees())
+                {
                     self.shared.limit_hits.note(refusal, || self.shared.tree.read().usage());
                 }
                 done(answer);
@@ -398,7 +403,9 @@ impl Driver {
     /// Fails the changes and barriers that have timed out, or all of them.
     fn expire_requests(&mut self, now: u64, fail_all: bool) {
         let limit = self.shared.config.op_timeout.as_nanos() as u64;
-        let leader_known = self.upstream.is_some() && self.cluster_status.leader.is_some();
+        let leader_known = self.upstream.is_some()
+            && !self.health.is_silent()
+            && self.cluster_status.leader.is_some();
         for (id, failure) in self.client.expire(now, limit, leader_known, fail_all) {
             self.breaker.trip(now);
             self.queue_reply(id, Err(failure));
@@ -449,9 +456,9 @@ impl Driver {
     fn shut_down(mut self) {
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.lease.end();
-        if self.shared.poll_visible() == Zxid::MAX {
+        if Position::decode(self.shared.poll_visible()) == Position::Nowhere {
             // The mount has dropped its cache, so writers need not wait for its read lease.
-            self.request(&Request::Visible { zxid: Zxid::MAX });
+            self.request(&Request::Visible { zxid: Position::Nowhere.encode() });
         }
         if let Some(upstream) = self.upstream.take() {
             upstream.close();

@@ -1,8 +1,10 @@
 //! Keeps the tree current or reports that it is not: probes, failover, readiness and the status.
 
 use super::Driver;
-use crate::observer::shared::{ClusterView, Readiness};
-use crate::peers::rpc::observer::{PROBE, Request, Standing};
+use crate::observer::shared::{ClusterView, LinkEvent, Readiness};
+use crate::peers::rpc::observer::{Request, Standing};
+use crate::session::signals::BarrierId;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 /// A replica whose applied index has not grown for this many nanoseconds has finished replaying its
@@ -32,10 +34,39 @@ impl Driver {
         self.publish_status();
     }
 
+    pub(super) fn handle_link_event(&mut self, event: LinkEvent) {
+        match event {
+            // Keep-alives go on, because the replica may only be slow.
+            LinkEvent::Silent => {
+                self.health.fall_silent();
+                self.cluster_status.quorum = false;
+                self.cluster_status.reason = Some("the followed replica does not answer".into());
+                self.no_quorum_since.get_or_insert(self.now);
+
+                self.check_health(self.now);
+                self.publish_status();
+            }
+            LinkEvent::Downloading if self.shared.has_bad_data.load(Ordering::Relaxed) => {}
+            LinkEvent::Downloading => {
+                self.health.excuse_probe();
+                self.stall.excuse(self.published);
+                self.shared.metrics.host.mounts.all().iter().for_each(|mount| mount.on_download());
+            }
+            // The replica works, so it is the connection that has failed.
+            LinkEvent::Confirmed if self.health.is_silent() => {
+                self.upstream.iter().for_each(|upstream| upstream.close());
+            }
+            LinkEvent::Confirmed => {
+                self.health.confirm(self.now);
+                self.failover = None;
+            }
+        }
+    }
+
     /// Sends a barrier if the replica has to prove that it reaches a quorum.
     pub(super) fn probe(&mut self) {
         if self.health.take_probe(self.now) {
-            self.request(&Request::Barrier { id: PROBE });
+            self.request(&Request::Barrier { id: BarrierId::PROBE.encode() });
             // The two then stay in step, and one packet answers both.
             self.client.hasten_keep_alive();
         }
@@ -48,7 +79,7 @@ impl Driver {
             return;
         };
         if self.failover.is_none() {
-            let grace = Duration::from_nanos(self.health.interval() / 4);
+            let grace = Duration::from_nanos(self.health.grace());
             self.failover = upstream.start_failover(&self.shared, grace).ok();
         }
     }

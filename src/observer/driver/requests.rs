@@ -1,8 +1,9 @@
 //! The requests that the driver sends to the replica.
 
 use super::Driver;
-use crate::peers::rpc::observer::{LEASE_FLAG, Request};
+use crate::peers::rpc::observer::Request;
 use crate::session::READ_LEASE;
+use crate::session::signals::BarrierId;
 use crate::tree::{Proposal, SessionId, Zxid};
 use std::sync::atomic::Ordering;
 
@@ -31,6 +32,7 @@ impl Driver {
         if self.cluster_status.leader.is_some() && !self.stall.is_stalled() {
             self.propose();
             self.keep_alive();
+            self.keep_moving_session_alive();
         }
     }
 
@@ -69,7 +71,7 @@ impl Driver {
             .map(|(id, barrier)| {
                 barrier.connection = connection;
                 let asks_for_lease = barrier.is_lease && self.now < barrier.since + READ_LEASE;
-                if asks_for_lease && stays { id | LEASE_FLAG } else { *id }
+                BarrierId { request: *id, has_lease: asks_for_lease && stays }.encode()
             })
             .collect();
         ids.into_iter().for_each(|id| self.request(&Request::Barrier { id }));
@@ -104,6 +106,16 @@ impl Driver {
 
         let command = self.client.session_command(replica, self.published, now)?;
         Some(Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command })
+    }
+
+    /// The leader ignores these keep-alives until it has applied the move, so they are frequent.
+    fn keep_moving_session_alive(&mut self) {
+        let Some(session) = self.client.moving() else { return };
+
+        if self.now >= self.moving_keep_alive_at {
+            self.moving_keep_alive_at = self.now + self.health.interval() / 2;
+            self.request(&Request::KeepAlive { session, sent: self.now });
+        }
     }
 
     fn keep_alive(&mut self) {

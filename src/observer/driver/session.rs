@@ -2,7 +2,8 @@
 //! by lease expiry.
 //!
 //! The lease stays valid until its deadline even while the session moves to another replica. The
-//! leader does not expire it earlier, and no other client proposes in it.
+//! leader does not expire it earlier, and no other client proposes in it. Keep-alives renew it
+//! meanwhile, because the entry that confirms the move may wait behind a long download.
 
 use super::{Connection, Driver, Health};
 use crate::cluster::Event;
@@ -32,7 +33,23 @@ impl Driver {
         self.notify(Event::SessionLost(session));
     }
 
-    pub(super) fn extend_lease(&mut self) {
+    /// Handles the acknowledgment of the keep-alive that was sent at `sent`.
+    pub(super) fn handle_kept_alive(&mut self, session: SessionId, sent: u64) {
+        self.client.acknowledged(session, sent, self.now);
+        self.extend_lease();
+
+        let lease = &self.shared.lease;
+        if let Some(deadline) = self.client.renew_moving(session, sent, self.now)
+            && lease.session_at(self.now) == Some(session)
+        {
+            lease.extend(deadline.max(lease.deadline()));
+        }
+
+        self.health.keep_alive(self.now);
+        self.breaker.reset();
+    }
+
+    fn extend_lease(&mut self) {
         if self.client.session().is_some() {
             self.shared.lease.extend(self.client.deadline());
         }
@@ -74,6 +91,7 @@ impl Driver {
             self.client.depart(Vec::new());
             self.reset_interest();
             self.failover = None;
+            self.shared.peers_down.lock().clear();
             self.cluster_status =
                 Standing { term: self.cluster_status.term, ..Standing::default() };
             self.no_quorum_since = self.no_quorum_since.or(Some(now));

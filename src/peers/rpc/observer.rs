@@ -11,7 +11,7 @@ use crate::peers::wire::split::{ReadHalf, WriteHalf};
 use crate::peers::wire::tls_stream::AuthenticationError;
 use crate::replica::Mark;
 use crate::replica::clients::observers::Notice;
-use crate::tree::{Proposal, ReplicaId, SessionId, Zxid};
+use crate::tree::{Command, Proposal, ReplicaId, SessionId, Zxid};
 use bincode::{Decode, Encode};
 use std::io;
 use std::net::TcpStream;
@@ -27,18 +27,12 @@ pub(crate) const PREPARE_RESTART: Endpoint<(), ()> =
 /// How long a daemon that is about to restart waits for a snapshot.
 pub(crate) const PREPARE_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time after which a replica repeats its status. An observer takes 2 s of silence for a
-/// failure.
+/// The time after which a replica repeats its status. After 2 s of silence, an observer looks
+/// for another replica.
 pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(700);
 /// The same after the status that goes with a keep-alive's ack, from feature level 5. The next ack
 /// normally comes first, so an idle observer gets no other packet.
 pub(crate) const STATUS_INTERVAL_AFTER_ACK: Duration = Duration::from_millis(1500);
-
-/// The id of the barriers with which an observer tests its replica. Callers' ids start at 1.
-pub(crate) const PROBE: u64 = 0;
-/// Set in the id of a barrier that asks for a read lease. A replica that grants none clears it in
-/// its reply.
-pub(crate) const LEASE_FLAG: u64 = 1 << 63;
 
 /// A message from an observer to its replica. The order of the variants is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -89,9 +83,7 @@ pub enum Update {
     Awaited { zxid: Zxid },
     /// The reply to [`Request::Interest`]. The interest applies to entries after `as_of`. `None`
     /// means that the observer made a change in the meantime, and must send its whole interest set
-    /// again. With the `id` `u64::MAX`, it instead reports that the observer keeps delaying writers
-    /// by `as_of` nanoseconds. With `u64::MAX - 1`, it asks the observer to move to the replica
-    /// `as_of`.
+    /// again. The highest ids answer no request, but carry signals (`session/signals.rs`).
     Interest { id: u64, as_of: Option<Zxid> },
     /// Relays that the observer could use, offered when the replica serves many observers.
     Feeders(Vec<Offer>),
@@ -216,12 +208,15 @@ impl Rejection {
 
 impl WriteHalf {
     /// Sends a request, or queues it if it is large or follows a large one. Requests keep their
-    /// order, except that `KeepAlive` and `Visible` overtake the queue.
+    /// order, except that `KeepAlive`, `Visible` and the move of a session overtake the queue.
     pub fn request(&self, request: &Request) -> io::Result<()> {
         let mut frame = Vec::new();
         append(&mut frame, kind::REQUEST, request)?;
+
+        let is_move = |it: &Proposal| matches!(it.command, Command::MoveSession { .. });
         let priority = match request {
             Request::KeepAlive { .. } | Request::Visible { .. } => Priority::Urgent,
+            Request::Propose(proposals) if proposals.iter().all(is_move) => Priority::Urgent,
             _ => Priority::Ordered,
         };
         self.send(frame, priority)

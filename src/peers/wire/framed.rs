@@ -35,6 +35,8 @@ pub mod kind {
     /// The only paths that an observer wants. It precedes the first request. Kinds 9 and
     /// 10 are those of pieces.
     pub(crate) const WANTED_PATHS: u8 = 11;
+    /// The blocks of an image that an observer has. It answers the offer of an image.
+    pub(crate) const KNOWN_BLOCKS: u8 = 12;
     pub const BULK_REQUEST: u8 = 16;
     pub const BULK_DATA: u8 = 17;
     pub const BULK_READY: u8 = 18;
@@ -48,6 +50,7 @@ pub mod kind {
             BULK_REQUEST | BULK_ERROR | WANTED_PATHS => 64 << 10,
             BULK_RECEIPT => RECEIPT_BYTES_MAX + 16,
             BULK_DATA => CHUNK_BYTES + 16,
+            KNOWN_BLOCKS => 1 << 20,
             REQUEST => REQUEST_BYTES_MAX,
             MESSAGE | UPDATE | CALL => crate::limits::PEER_FRAME_BYTES_MAX,
             _ => 0,
@@ -286,7 +289,9 @@ impl Frames<PolledStream> {
     pub(crate) fn wire_mut(&mut self) -> &mut PolledStream {
         &mut self.wire
     }
+}
 
+impl<W> Frames<W> {
     /// Returns the size of the frames that have arrived in part.
     pub(crate) fn unparsed_bytes(&self) -> usize {
         self.filled - self.used + self.joiner.as_ref().map_or(0, |joiner| joiner.bytes().len())

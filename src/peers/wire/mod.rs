@@ -14,6 +14,7 @@
 //! - 6, 7: observer messages
 //! - 8: a value of a call
 //! - 9, 10: a piece of a frame, and its last piece
+//! - 11, 12: the paths that an observer wants, and the blocks of an image that it has
 //! - 16 to 20: the bulk channel: request, data (at most 256 KiB), ready, receipt, error
 //!
 //! The dialer's first frame is a `Hello`. Each kind has a maximum length. A longer frame ends the
@@ -22,15 +23,10 @@
 //!
 //! # Replica messages
 //!
-//! The payload is a `PeerMessage` in bincode. keepfs uses the `context` of two Raft messages:
+//! The payload is a `PeerMessage` in bincode. Read leases, early acknowledgments and other signals
+//! travel in spare fields of these and of the observers' messages. `session/signals.rs` lists them.
 //!
-//! - An empty append whose `context` is the byte 3 says that the entry at its `index` is durable on
-//!   the leader. The entry is committed once it is durable on the receiver. Other contexts are
-//!   ignored; older versions put 1 or 2 there.
-//! - The `context` of an acknowledgment is the index acknowledged early (8 bytes, LE). See
-//!   `replica/coherence/early_ack.rs`.
-//!
-//! Only older versions send `Pledge`, `Stand` (treated as a `Pledge`) and `Recall` (answered with
+//! Only older versions send `Stand` (an early acknowledgment) and `Recall` (answered with
 //! `Discharge`).
 //!
 //! # Observer messages
@@ -39,8 +35,7 @@
 //! bincode. Entries have the same form as in the log, preceded by the index of the first.
 //!
 //! An observer reports the inodes that it has served as 16-bit marks. A mark is the upper 16 bits
-//! of the inode number times 0x9e3779b97f4a7c15. A reply to such a report with the id 2^64 - 2 asks
-//! the observer to move to the replica whose id it carries. Earlier releases ignore it.
+//! of the inode number times 0x9e3779b97f4a7c15.
 //!
 //! Between observers, the two kinds carry the SHA-256 of a payload of entries that a replica has
 //! announced, and that payload.
@@ -77,8 +72,8 @@
 //!
 //! # Pieces
 //!
-//! A frame of kind 6 or 7 can be split into pieces of at most 32 KiB. Whole frames may come between
-//! the pieces. Pieces are sent only if TLS has negotiated the application protocol `keepfs-pieces`.
+//! A frame of kind 6, 7 or 12 can be split into pieces of at most 32 KiB. Whole frames may come
+//! between. Pieces are sent only if TLS has negotiated the application protocol `keepfs-pieces`.
 //! A second connection, as between replicas, would halve the number of observers per replica.
 //!
 //! The pacer's period is 100 ms plus two round trips, and its window at least 16 KiB. In return for

@@ -13,6 +13,7 @@ use super::{fragments, socket};
 use crate::peers::identity::READS_PIECES;
 use crate::util::threads;
 use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::Connection;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -106,7 +107,7 @@ impl WriteHalf {
             let pacer = self.0.write_lock.try_lock();
             pacer.is_some_and(|mut pacer| pacer.has_room(&self.0.stream, frame.len()))
         };
-        if !backlog.is_sending() && frame.len() <= PIECE_BYTES && has_room() {
+        if !backlog.is_sending() && frame.len() <= PIECE_BYTES && has_room() && self.is_writable() {
             drop(backlog);
             return self.write(&frame);
         }
@@ -120,6 +121,12 @@ impl WriteHalf {
             })?;
         }
         Ok(())
+    }
+
+    /// Returns `false` if a write would wait for a peer that reads nothing.
+    fn is_writable(&self) -> bool {
+        let mut socket = [PollFd::new(&*self.0.stream, PollFlags::OUT)];
+        poll(&mut socket, Some(&Timespec::default())) == Ok(1)
     }
 
     fn send_backlog(&self) -> io::Result<()> {

@@ -12,7 +12,7 @@ mod requests;
 mod tests;
 pub(crate) mod watermarks;
 
-use super::coherence::{Coherence, PendingReply};
+use super::coherence::{Coherence, Extent, PendingReply};
 use super::context::Context;
 use super::outbox::Outbox;
 use super::{Answer, Failure, SessionEvent};
@@ -300,7 +300,7 @@ impl Clients {
         let shows = (answer.is_ok() && affects_mounts).then_some(zxid);
         let result = client.check(session, PendingResult { id, shows, answer });
         let exempt = if proposal.command.op().bypasses_own_kernel() { NO_MOUNT } else { client_id };
-        self.deliver(ctx, coherence, (exempt, session), result);
+        self.deliver(ctx, coherence, (exempt, session), Extent::Entry, result);
         true
     }
 
@@ -310,11 +310,12 @@ impl Clients {
         ctx: &Context,
         coherence: &mut Coherence,
         caller: (ClientId, SessionId),
+        extent: Extent,
         results: impl IntoIterator<Item = PendingResult>,
     ) {
         for result in results {
             match result.shows {
-                Some(index) => coherence.hold(caller, index, result, ctx.now.monotonic),
+                Some(index) => coherence.hold(caller, index, extent, result, ctx.now.monotonic),
                 None => self.replies.push((caller.1, result.id, result.answer)),
             }
         }
@@ -421,7 +422,7 @@ impl Clients {
             LeaseChange::Lost => self.on_session_lost(outbox, coherence, id, session),
         }
 
-        self.deliver(ctx, coherence, (id, session), transition.results.drain(..));
+        self.deliver(ctx, coherence, (id, session), Extent::Log, transition.results.drain(..));
         transition.into_answers().for_each(|(request, answer)| outbox.answer(request, answer));
     }
 }

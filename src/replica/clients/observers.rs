@@ -9,7 +9,7 @@
 pub use crate::replica::effects::Notice;
 
 use super::keep_alives::RelayedKeepAlives;
-use crate::replica::coherence::Coherence;
+use crate::replica::coherence::{Coherence, Extent};
 use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
 use crate::session::interest::Mark;
@@ -117,7 +117,7 @@ impl Relay {
         self.by_session.insert(session, client);
         // Its previous replica may have been waiting for its changes to become visible. Resume that
         // wait here.
-        notify_when_visible(ctx, coherence, client, session, ctx.applied);
+        notify_when_visible(ctx, coherence, client, session, ctx.applied, Extent::Log);
     }
 
     pub(crate) fn remove_observer(&mut self, coherence: &mut Coherence, client: ClientId) {
@@ -183,7 +183,7 @@ impl Relay {
     pub(crate) fn track_changes(
         &mut self,
         coherence: &mut Coherence,
-        zxid: Zxid,
+        tree: &Tree,
         by: SessionId,
         changes: &[Change],
     ) {
@@ -192,7 +192,7 @@ impl Relay {
         }
         let of_session = |session: &SessionId| self.by_session.get(session).copied();
         let by = of_session(&by);
-        coherence.changed(zxid, by, changes);
+        coherence.changed(tree, by, changes);
         let concerned = changes.iter().filter_map(|change| match change {
             Change::Granted { session, .. }
             | Change::SessionMoved { session }
@@ -244,9 +244,10 @@ impl Relay {
         coherence: &mut Coherence,
         session: SessionId,
         zxid: Zxid,
+        extent: Extent,
     ) {
         if let Some(client) = self.by_session.get(&session).copied() {
-            notify_when_visible(ctx, coherence, client, session, zxid);
+            notify_when_visible(ctx, coherence, client, session, zxid, extent);
         }
     }
 
@@ -257,8 +258,9 @@ impl Relay {
         outbox: &mut Outbox,
         coherence: &mut Coherence,
     ) {
-        for held in coherence.take_deliverable(ctx.now.monotonic) {
-            if self.observers.contains(&held.client) {
+        let is_observer = |client| self.observers.contains(&client);
+        for held in coherence.take_deliverable(ctx.now.monotonic, is_observer) {
+            if is_observer(held.client) {
                 outbox.notify(held.client, Notice::Shown { zxid: held.index });
             } else {
                 outbox.answer(held.id, held.answer);
@@ -290,7 +292,8 @@ fn notify_when_visible(
     client: ClientId,
     session: SessionId,
     zxid: Zxid,
+    extent: Extent,
 ) {
     let result = PendingResult { id: 0, shows: Some(zxid), answer: Ok(Reply::Done) };
-    coherence.hold((client, session), zxid, result, ctx.now.monotonic);
+    coherence.hold((client, session), zxid, extent, result, ctx.now.monotonic);
 }

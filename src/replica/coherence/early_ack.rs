@@ -23,6 +23,7 @@ use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
 use crate::replica::session_table::SessionTable;
 use crate::session::READ_LEASE;
+use crate::session::signals::RaftSignal;
 use crate::tree::{Ino, ReplicaId, Zxid, entry};
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -113,7 +114,7 @@ impl Coherence {
         {
             messages.retain(|message| !is_ack_to_leader(message) || message.index >= given);
             for answer in messages.iter_mut().filter(|message| is_ack_to_leader(message)) {
-                answer.context = given.to_le_bytes().to_vec().into();
+                RaftSignal::EarlyAck(given).attach_to(answer);
             }
         }
     }
@@ -138,9 +139,7 @@ impl Coherence {
 
     /// Records the early ack attached to an append response, if there is one.
     pub(crate) fn extract_early_ack(&mut self, ctx: &Context, message: &Message) {
-        if is_append_ack(message)
-            && let Ok(zxid) = message.context[..].try_into().map(u64::from_le_bytes)
-        {
+        if let Some(RaftSignal::EarlyAck(zxid)) = RaftSignal::of(message) {
             self.record_early_ack(
                 ctx,
                 ReplicaId(message.from),

@@ -77,12 +77,8 @@ impl Coherence {
         });
     }
 
-    /// Returns the index that all holders of a lease show, apart from the mount of `caller`.
-    pub(super) fn min_leased_locally(&self, caller: Option<ClientId>) -> Zxid {
-        let behind = self.leased.intersection(&self.unsettled).filter(|it| Some(**it) != caller);
-        let holders = behind.map(|it| &self.mounts[it]).filter(|it| it.leased_until.is_some());
-
-        let shown = holders.map(|mount| mount.visible_index(self.applied));
-        shown.chain(self.abandoned.iter().map(|lease| lease.visible)).fold(Zxid::MAX, Zxid::min)
+    /// Returns the index that all abandoned leases include.
+    pub(super) fn min_abandoned(&self) -> Zxid {
+        self.abandoned.iter().map(|lease| lease.visible).fold(Zxid::MAX, Zxid::min)
     }
 }

@@ -14,26 +14,35 @@
 //! one of them changes, and is then asked to confirm ([`Coherence::take_confirm_requests`]). For
 //! all other inodes it counts as up to date, because it asks this replica before it caches a new
 //! one. An observer that keeps confirming late is told so ([`delays`]), and shrinks its set.
+//! Other entries do not wait behind the ones that it has yet to confirm ([`unconfirmed`]).
 
 mod any_interest;
 mod delays;
 pub(crate) mod early_ack;
 mod local_leases;
 mod peer_leases;
+mod replies;
+#[cfg(test)]
+mod tests;
+mod unconfirmed;
+
+pub(crate) use replies::Extent;
 
 use super::context::Context;
 use super::effects::Notice;
 use super::outbox::Outbox;
-use super::{Answer, PeerMessage, ReplicaConfig};
-use crate::session::interest::{DELAY_REPORT, Mark, mark};
-use crate::session::{ClientId, Interest, PendingResult, READ_LEASE, revoke_grant};
-use crate::tree::{Change, Ino, ReplicaId, SessionId, Zxid};
+use super::{Answer, PeerMessage};
+use crate::session::interest::{Mark, mark};
+use crate::session::signals::{InterestReply, Position};
+use crate::session::{ClientId, Interest, PendingResult, revoke_grant};
+use crate::tree::{Change, Ino, ReplicaId, SessionId, Tree, Zxid};
 use any_interest::AnyInterest;
 use delays::ObserverDelays;
 use early_ack::EarlyAcks;
 use local_leases::AbandonedLease;
 use peer_leases::PeerLeases;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use unconfirmed::{PathEffect, Unconfirmed};
 
 /// The maximum number of entries tracked for peers. It is reached only if a mount is stuck. The
 /// origin of a dropped entry has stopped waiting, or gets the index with the next heartbeat.
@@ -78,6 +87,8 @@ struct MountProgress {
     resync_index: Zxid,
     /// For a peer: the index of its early ack, and when that expires.
     early_ack: (Zxid, u64),
+    /// For a peer: the entries after `visible` that it shows too.
+    visible_entries: BTreeSet<Zxid>,
     /// Set only for an observer.
     observer: Option<ObserverCache>,
     /// The end of its read lease.
@@ -90,10 +101,17 @@ struct MountProgress {
 struct ObserverCache {
     /// The inodes that it may cache. `None` means any.
     interest: Option<Interest>,
-    /// The last entry of another client that changed an inode in `interest`.
-    touched: Zxid,
+    /// The entries of other clients that have changed an inode in `interest`.
+    unconfirmed: Unconfirmed,
     /// The observer's last own entry, or the applied index when it connected.
     own: Zxid,
+}
+
+impl ObserverCache {
+    /// Returns a cache that may have anything up to `index`.
+    fn unknown(index: Zxid) -> ObserverCache {
+        ObserverCache { interest: None, unconfirmed: Unconfirmed::default(), own: index }
+    }
 }
 
 impl MountProgress {
@@ -109,6 +127,16 @@ impl MountProgress {
     fn update(&mut self, visible: Zxid) {
         self.visible = visible;
         self.in_sync |= visible >= self.resync_index;
+
+        self.visible_entries.retain(|index| *index > visible);
+        self.observer.iter_mut().for_each(|cache| cache.unconfirmed.confirm(visible));
+    }
+
+    /// Makes an observer confirm everything up to `index`.
+    fn await_all(&mut self, index: Zxid) {
+        let cache = self.observer.as_mut().expect("only an observer confirms");
+        cache.unconfirmed = Unconfirmed::up_to(index);
+        cache.unconfirmed.confirm(self.visible);
     }
 
     /// Returns a peer's visible index, counting an unexpired early ack.
@@ -124,7 +152,7 @@ impl MountProgress {
     }
 
     fn is_settled(&self) -> bool {
-        self.observer.as_ref().is_some_and(|cache| self.visible >= cache.touched)
+        self.observer.as_ref().is_some_and(|cache| cache.unconfirmed.is_empty())
     }
 
     /// Stops waiting for this mount until it reaches `applied`.
@@ -137,11 +165,14 @@ struct AwaitedEntry {
     index: Zxid,
     origin: ReplicaId,
     since: u64,
+    /// Whether the origin knows that this one entry is visible.
+    is_reported: bool,
 }
 
 /// A reply that is held until the entry at `index` is visible.
 pub(super) struct PendingReply {
     pub index: Zxid,
+    extent: Extent,
     pub client: ClientId,
     session: SessionId,
     pub id: u64,
@@ -156,10 +187,10 @@ impl PendingReply {
 }
 
 impl Coherence {
-    pub(super) fn new(config: &ReplicaConfig) -> Coherence {
+    pub(super) fn new(id: ReplicaId, timeout: u64) -> Coherence {
         Coherence {
-            id: config.id,
-            timeout: config.visibility_timeout,
+            id,
+            timeout,
             peers: BTreeMap::new(),
             held: VecDeque::new(),
             mounts: BTreeMap::new(),
@@ -184,13 +215,17 @@ impl Coherence {
         &mut self,
         (client, session): (ClientId, SessionId),
         index: Zxid,
+        extent: Extent,
         result: PendingResult,
         now: u64,
     ) {
         let PendingResult { id, answer, .. } = result;
         // Usually the end. Only a client that moved from another replica brings older entries.
         let position = self.held.partition_point(|held| held.index <= index);
-        self.held.insert(position, PendingReply { index, client, session, id, answer, since: now });
+        self.held.insert(
+            position,
+            PendingReply { index, extent, client, session, id, answer, since: now },
+        );
     }
 
     /// Turns the held lock grants and queue positions of a lost session into failures.
@@ -213,7 +248,7 @@ impl Coherence {
         if self.awaited.len() == AWAITED_MAX {
             self.awaited.pop_front();
         }
-        self.awaited.push_back(AwaitedEntry { index, origin, since: now });
+        self.awaited.push_back(AwaitedEntry { index, origin, since: now, is_reported: false });
     }
 
     pub(super) fn applied(&mut self, index: Zxid) {
@@ -227,16 +262,18 @@ impl Coherence {
         self.any_interest.add_everything();
         for (client, mount) in &mut self.mounts {
             if let Some(cache) = &mut mount.observer {
-                *cache = ObserverCache { interest: None, touched: index, own: index };
+                *cache = ObserverCache::unknown(index);
+                mount.await_all(index);
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }
         }
     }
 
-    /// Marks the observers that an entry invalidates. `by` is the observer that proposed it, if
-    /// any.
-    pub(super) fn changed(&mut self, index: Zxid, by: Option<ClientId>, changes: &[Change]) {
+    /// Marks the observers that the tree's last entry invalidates. `by` is the observer that
+    /// proposed it, if any.
+    pub(super) fn changed(&mut self, tree: &Tree, by: Option<ClientId>, changes: &[Change]) {
+        let index = tree.zxid();
         if let Some(cache) = by.and_then(|by| self.mounts.get_mut(&by)?.observer.as_mut()) {
             cache.own = index;
             cache.interest.iter_mut().for_each(|interest| interest.learn_own(changes));
@@ -248,15 +285,19 @@ impl Coherence {
             matches!(change, Change::SessionOpened { .. } | Change::SessionMoved { .. })
         };
         let is_touched = |interest: &Interest| interest.is_touched_by(changes);
-        if changes.iter().all(is_of_sessions) || !self.any_interest.may_match(is_touched) {
+        let names_one = |cache: &ObserverCache| cache.unconfirmed.names_one_of(changes);
+        let may_concern_one = self.any_interest.may_match(is_touched)
+            || self.unsettled_mounts(by).filter_map(|it| it.observer.as_ref()).any(names_one);
+        if changes.iter().all(is_of_sessions) || !may_concern_one {
             return;
         }
 
+        let effect = PathEffect::of(tree, changes);
         for (client, mount) in self.mounts.iter_mut().filter(|(client, _)| Some(**client) != by) {
             if let Some(cache) = &mut mount.observer
-                && cache.interest.as_ref().is_none_or(is_touched)
+                && (cache.interest.as_ref().is_none_or(is_touched) || names_one(cache))
             {
-                cache.touched = index;
+                cache.unconfirmed.push(index, effect);
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }
@@ -274,8 +315,8 @@ impl Coherence {
         as_of: Option<Zxid>,
         marks: &[Mark],
     ) -> bool {
-        let cache = self.mounts.get_mut(&client).and_then(|mount| mount.observer.as_mut());
-        let Some(cache) = cache else { return true };
+        let Some(mount) = self.mounts.get_mut(&client) else { return true };
+        let Some(cache) = &mut mount.observer else { return true };
 
         self.any_interest.add(marks);
         match (as_of, &mut cache.interest) {
@@ -283,12 +324,14 @@ impl Coherence {
                 let is_complete = as_of >= cache.own;
                 // An inode that is new to the set may have changed after `as_of`.
                 let grows = |old: &Interest| marks.iter().any(|mark| !old.has(*mark));
-                if as_of < self.applied && interest.as_ref().is_none_or(grows) {
-                    cache.touched = self.applied;
+                let may_be_stale = as_of < self.applied && interest.as_ref().is_none_or(grows);
+                *interest = is_complete.then(|| marks.iter().copied().collect());
+
+                if may_be_stale {
+                    mount.await_all(self.applied);
                     self.unsettled.insert(client);
                     self.confirm_requests.insert(client, self.applied);
                 }
-                *interest = is_complete.then(|| marks.iter().copied().collect());
                 if !is_complete {
                     self.any_interest.add_everything();
                 }
@@ -344,7 +387,9 @@ impl Coherence {
     pub(super) fn add_observer(&mut self, client: ClientId, visible: Zxid) {
         let applied = self.applied;
         let mut new = MountProgress::new(visible.min(applied), applied);
-        new.observer = Some(ObserverCache { interest: None, touched: applied, own: applied });
+        new.observer = Some(ObserverCache::unknown(applied));
+        new.await_all(applied);
+
         self.insert_mount(client, new);
         self.any_interest.add_everything();
         self.confirm_requests.insert(client, applied);
@@ -355,9 +400,9 @@ impl Coherence {
         self.held.retain(|held| held.client != client);
     }
 
-    /// Records a local mount's visible index. `Zxid::MAX` unregisters it, and ends its lease.
+    /// Records a local mount's visible index. One that stops is unregistered, and its lease ends.
     pub(super) fn record_local(&mut self, client: ClientId, index: Zxid, now: u64) {
-        if index == Zxid::MAX {
+        if Position::decode(index) == Position::Nowhere {
             self.mounts.remove(&client);
             return self.set_mount(client, false);
         }
@@ -386,8 +431,8 @@ impl Coherence {
         let others = self.mounts.iter_mut().filter(|(client, _)| Some(**client) != caller);
         for (client, mount) in others.filter(|(_, mount)| mount.visible_index(applied) < late) {
             mount.mark_lagging(applied);
-            if let Some(cache) = &mut mount.observer {
-                cache.touched = applied;
+            if mount.observer.is_some() {
+                mount.await_all(applied);
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, applied);
             }
@@ -396,15 +441,22 @@ impl Coherence {
 
     /// Returns the index that is visible on all local mounts that are in sync or hold a lease.
     fn visible_index(&mut self) -> Zxid {
-        let least = self.min_in_sync(None).min(self.applied);
-        self.visible = self.visible.max(least.min(self.min_leased_locally(None)));
+        let shown = self.awaited_mounts().map(|mount| mount.visible_index(self.applied));
+        let least = shown.fold(self.min_abandoned().min(self.applied), Zxid::min);
+
+        self.visible = self.visible.max(least);
         self.visible
     }
 
-    /// Returns the peers whose changes became visible here since the last call.
-    fn take_peers_to_notify(&mut self, visible: Zxid) -> BTreeSet<ReplicaId> {
-        let served = self.awaited.partition_point(|awaited| awaited.index <= visible);
-        self.awaited.drain(..served).map(|awaited| awaited.origin).collect()
+    /// Returns the local mounts that may be behind, apart from that of `caller`.
+    fn unsettled_mounts(&self, caller: Option<ClientId>) -> impl Iterator<Item = &MountProgress> {
+        let others = self.unsettled.iter().filter(move |client| Some(**client) != caller);
+        others.map(|client| &self.mounts[client])
+    }
+
+    /// Returns those of them for which the peers' writers wait.
+    fn awaited_mounts(&self) -> impl Iterator<Item = &MountProgress> {
+        self.unsettled_mounts(None).filter(|mount| mount.in_sync || mount.leased_until.is_some())
     }
 
     /// Returns whether the periodic broadcast of the visible index is due, and if so schedules the
@@ -444,67 +496,6 @@ impl Coherence {
         in_sync.map(|(id, _)| *id).collect()
     }
 
-    /// Removes and returns the replies that can be sent. First marks any mount or peer that has
-    /// delayed a reply past the timeout as lagging.
-    pub(super) fn take_deliverable(&mut self, now: u64) -> Vec<PendingReply> {
-        while let Some(first) = self.held.front()
-            && now.saturating_sub(first.since) >= self.timeout
-            && self.min_visible(first.client, now) < first.index
-        {
-            let (late, client, applied) = (first.index, first.client, self.applied);
-            let others = self.peers.values_mut().filter(|other| other.acked_index(now) < late);
-            others.for_each(|other| other.mark_lagging(applied));
-            self.mark_mounts_lagging(late, Some(client));
-        }
-        let on_peers = self.min_visible_on_peers(now);
-        let due = self.held.partition_point(|held| held.index <= on_peers);
-        let due = Vec::from_iter(self.held.drain(..due));
-
-        let waits = |held: &PendingReply| {
-            self.min_visible_locally(held.client) < held.index
-                || now < held.since + READ_LEASE && self.min_leased(held.client, now) < held.index
-        };
-        let (waiting, delivered): (Vec<_>, Vec<_>) = due.into_iter().partition(waits);
-        waiting.into_iter().rev().for_each(|held| self.held.push_front(held));
-        delivered
-    }
-
-    /// Returns the index that is visible under every read lease in the cluster except `client`'s.
-    fn min_leased(&self, client: ClientId, now: u64) -> Zxid {
-        let shown_by = |(id, covered): (ReplicaId, Zxid)| {
-            // `Zxid::MAX` announces a stop, and says nothing of the next process.
-            let peer = self.peers.get(&id).filter(|peer| peer.visible != Zxid::MAX);
-            peer.map_or(covered, |peer| peer.acked_index(now).max(covered))
-        };
-
-        let peers = self.peer_leases.covered().filter(|(id, _)| *id != self.id);
-        peers.map(shown_by).fold(self.min_leased_locally(Some(client)), Zxid::min)
-    }
-
-    /// Returns the index that is visible on all in-sync mounts except `client`'s own.
-    fn min_visible(&self, client: ClientId, now: u64) -> Zxid {
-        self.min_visible_on_peers(now).min(self.min_visible_locally(client))
-    }
-
-    /// Returns the index that is visible on all in-sync local mounts except `client`'s own.
-    fn min_visible_locally(&self, client: ClientId) -> Zxid {
-        self.min_in_sync(Some(client))
-    }
-
-    /// Returns the index that the in-sync local mounts show, apart from that of `caller`.
-    /// `Zxid::MAX` means that they show all that is applied.
-    fn min_in_sync(&self, caller: Option<ClientId>) -> Zxid {
-        let others = self.unsettled.iter().filter(|client| Some(**client) != caller);
-        let selected = others.map(|client| &self.mounts[client]).filter(|mount| mount.in_sync);
-        selected.map(|mount| mount.visible_index(self.applied)).min().unwrap_or(Zxid::MAX)
-    }
-
-    /// Returns the index that is visible on, or acknowledged early by, all in-sync peers.
-    fn min_visible_on_peers(&self, now: u64) -> Zxid {
-        let in_sync = self.peers.values().filter(|other| other.in_sync);
-        in_sync.map(|other| other.acked_index(now)).min().unwrap_or(Zxid::MAX)
-    }
-
     /// Checks for lagging local mounts, and broadcasts the visible index once per heartbeat.
     pub(super) fn tick(&mut self, ctx: &Context, outbox: &mut Outbox) {
         self.expire_leases(ctx.now.monotonic);
@@ -541,21 +532,13 @@ impl Coherence {
     /// are asked for confirmations that nobody waits for, to see whether they stay slow.
     fn report_delays(&mut self, ctx: &Context, outbox: &mut Outbox) {
         for (client, delay) in self.delays.tick(ctx.now.monotonic, ctx.config.heartbeat / 2) {
-            outbox.notify(client, Notice::Interest { id: DELAY_REPORT, as_of: Some(delay) });
+            outbox.notify(client, Notice::of_interest(InterestReply::Delays(delay)));
         }
 
         for client in self.delays.to_probe() {
             if self.mounts.get(&client).is_some_and(|mount| mount.visible < self.applied) {
                 self.confirm_requests.insert(client, self.applied);
             }
-        }
-    }
-
-    /// Sends the visible index to the peers whose changes have become visible here.
-    pub(super) fn notify_peers(&mut self, outbox: &mut Outbox) {
-        let zxid = self.visible_index();
-        for peer in self.take_peers_to_notify(zxid) {
-            outbox.send(peer, PeerMessage::Visible { zxid });
         }
     }
 }

@@ -9,27 +9,11 @@
 //!
 //! Older releases ignore these marks. As leaders they name nobody, and their votes name everybody.
 
-use crate::replica::read_context::{LeaseMark, RoundId};
 use crate::session::READ_LEASE;
+use crate::session::signals::{Holders, LeaseMark, RaftSignal, RoundId};
 use crate::tree::{ReplicaId, Zxid};
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A set of replicas, one bit each. Replicas that share a bit only make writers wait for longer.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Holders(u64);
-
-impl Holders {
-    const ALL: Holders = Holders(u64::MAX);
-
-    fn with(self, replica: ReplicaId) -> Holders {
-        Holders(self.0 | 1 << (replica.0 % 64))
-    }
-
-    fn may_have(self, replica: ReplicaId) -> bool {
-        self.with(replica).0 == self.0
-    }
-}
 
 /// The leases that this replica has granted as the leader, and what leaders have said of its peers.
 #[derive(Default)]
@@ -99,32 +83,32 @@ impl PeerLeases {
     /// Reads the marks of a peer's message. What a deposed leader has said stays true, because the
     /// barriers of later leaders include all that it has committed.
     pub(crate) fn on_message(&mut self, message: &Message, now: u64) {
-        let named = Holders(message.commit_term);
-        if names_holders(message) {
-            self.cover(message.commit, named);
+        let kind = message.get_msg_type();
+        match RaftSignal::of(message) {
+            Some(RaftSignal::LeaderKnows(holders)) => {
+                self.cover(message.commit, holders);
+                if kind == MessageType::MsgHeartbeat {
+                    self.hear(holders, now + READ_LEASE);
+                }
+            }
+            Some(RaftSignal::VoterKnows(holders)) => self.hear(holders, now + READ_LEASE),
+            _ => {}
         }
 
-        match (message.get_msg_type(), message.entries.as_slice()) {
-            (MessageType::MsgHeartbeat, _) => self.hear(named, now + READ_LEASE),
-            (MessageType::MsgRequestVoteResponse, _) => {
-                let bits = message.context[..].try_into().map(u64::from_le_bytes);
-                self.hear(bits.map_or(Holders::ALL, Holders), now + READ_LEASE);
-            }
-            (MessageType::MsgReadIndex, [request]) => {
-                self.on_request(ReplicaId(message.from), &request.data, now);
-            }
-            _ => {}
+        if let (MessageType::MsgReadIndex, [request]) = (kind, message.entries.as_slice()) {
+            self.on_request(ReplicaId(message.from), &request.data, now);
         }
     }
 
-    /// Names the holders in votes and in a leader's messages, in fields that Raft leaves unused.
+    /// Names the holders in votes and in a leader's messages.
     pub(crate) fn mark(&self, messages: &mut [Message], now: u64) {
         for message in messages {
-            if names_holders(message) {
-                message.commit_term = self.holders(now).0;
-            } else if message.get_msg_type() == MessageType::MsgRequestVoteResponse {
-                message.context = self.holders(now).0.to_le_bytes().to_vec().into();
-            }
+            let signal = match RaftSignal::of(message) {
+                Some(RaftSignal::LeaderKnows(_)) => RaftSignal::LeaderKnows(self.holders(now)),
+                Some(RaftSignal::VoterKnows(_)) => RaftSignal::VoterKnows(self.holders(now)),
+                _ => continue,
+            };
+            signal.attach_to(message);
         }
     }
 
@@ -140,10 +124,10 @@ impl PeerLeases {
 
     fn holders(&self, now: u64) -> Holders {
         let heard = self.heard.iter().filter(|(_, until)| now < **until);
-        let heard = Holders(heard.fold(0, |all, (holders, _)| all | holders.0));
+        let heard = heard.fold(Holders::default(), |all, (holders, _)| all.union(*holders));
 
         let granted = self.granted.iter().filter(|(_, until)| now < **until);
-        granted.fold(heard, |holders, (grantee, _)| holders.with(grantee.replica))
+        granted.fold(heard, |holders, (grantee, _)| holders.union(Holders::of(grantee.replica)))
     }
 
     fn hear(&mut self, holders: Holders, until: u64) {
@@ -152,13 +136,13 @@ impl PeerLeases {
     }
 
     fn forget_heard(&mut self, replica: ReplicaId) {
-        let bit = Holders::default().with(replica);
+        let bit = Holders::of(replica);
         if self.members.keys().any(|other| *other != replica && bit.may_have(*other)) {
             return;
         }
 
         for (holders, until) in std::mem::take(&mut self.heard) {
-            self.hear(Holders(holders.0 & !bit.0), until);
+            self.hear(holders.without(bit), until);
         }
     }
 
@@ -166,14 +150,6 @@ impl PeerLeases {
         for (_, member) in self.members.iter_mut().filter(|(id, _)| !holders.may_have(**id)) {
             member.covered = member.covered.max(committed);
         }
-    }
-}
-
-/// An append with a context is an offer, which does not pass through Raft.
-fn names_holders(message: &Message) -> bool {
-    match message.get_msg_type() {
-        MessageType::MsgAppend => message.context.is_empty(),
-        kind => kind == MessageType::MsgHeartbeat,
     }
 }
 

@@ -8,6 +8,7 @@ use crate::replica::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::inbound::InboundFilter;
 use crate::replica::outbox::Outbox;
+use crate::session::signals::UNAWAITED;
 use crate::tree::ReplicaId;
 use std::collections::BTreeMap;
 
@@ -18,8 +19,6 @@ const REQUEST_GAP_MAX: u64 = 3;
 /// The session timeouts between two attempts. If no replica reaches all others, leadership moves on
 /// and on, and each election postpones the expiry of sessions.
 const ATTEMPT_INTERVAL: u64 = 6;
-/// The id of the messages, for whose answers no caller waits.
-const PROBE: u64 = u64::MAX;
 
 #[derive(Default)]
 pub(crate) struct Detour {
@@ -41,7 +40,7 @@ impl Detour {
         self.campaigns.entry(from).or_insert(Campaign { first: now, last: now }).last = now;
 
         if self.is_due(ctx, from) {
-            outbox.send(from, PeerMessage::AskLog { process: PROBE });
+            outbox.send(from, PeerMessage::AskLog { process: UNAWAITED });
         }
     }
 
@@ -60,7 +59,7 @@ impl Detour {
         {
             ::log::warn!("replica {from} does not hear the leader: asking for the leadership");
             self.next_attempt = ctx.now.monotonic + ATTEMPT_INTERVAL * ctx.config.session_timeout;
-            outbox.send(leader, PeerMessage::Lead { id: PROBE, member: ctx.config.id });
+            outbox.send(leader, PeerMessage::Lead { id: UNAWAITED, member: ctx.config.id });
         }
     }
 

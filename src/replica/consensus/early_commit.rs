@@ -12,7 +12,7 @@
 //! * The leader applies changes of membership and of its session table before it offers any later
 //!   entry, because it judges the followers' messages by them.
 //!
-//! An offer is an empty append with the context [`OFFER`], and its `index` is the offered entry.
+//! An offer is an empty append with [`RaftSignal::Offer`], and its `index` is the offered entry.
 //! Older releases treat it as an ordinary empty append.
 
 use super::read_index::{ReadIndexQueue, ReadRequest};
@@ -20,12 +20,11 @@ use crate::replica::context::Context;
 use crate::replica::log::persistence::encode_message;
 use crate::replica::membership::Membership;
 use crate::replica::outbox::Outbox;
+use crate::session::signals::RaftSignal;
 use crate::tree::{ReplicaId, Zxid};
 use raft::ProgressState;
 use raft::eraftpb::{Entry, Message, MessageType};
 
-/// The context of an offer. Older releases use the values 1 and 2.
-const OFFER: &[u8] = &[3];
 /// Offers start when commits follow the leader's own write by this much, nanoseconds. On a faster
 /// network the additional message costs more than it saves.
 const COMMIT_LAG_MIN: u64 = 700_000;
@@ -98,7 +97,7 @@ impl EarlyCommit {
                 (offer.from, offer.to) = (ctx.config.id.0, peer.0);
                 (offer.term, offer.log_term) = (ctx.raw.raft.term, ctx.raw.raft.term);
                 (offer.index, offer.commit) = (durable, committed);
-                offer.context = OFFER.into();
+                RaftSignal::Offer.attach_to(&mut offer);
                 let (to, message) = encode_message(offer);
                 outbox.send(to, message);
                 self.offered = durable;
@@ -111,8 +110,7 @@ impl EarlyCommit {
         let raft = &ctx.raw.raft;
         match (message.get_msg_type(), self.uncommitted_offer(ctx)) {
             (MessageType::MsgAppend, _)
-                if message.context == OFFER
-                    && message.entries.is_empty()
+                if RaftSignal::of(&message) == Some(RaftSignal::Offer)
                     && (message.from, message.term) == (raft.leader_id, raft.term) =>
             {
                 self.received = self.received.max(message.index);

@@ -6,7 +6,7 @@
 //! - A follower forwards all waiting proposals in one frame, and the leader proposes them in one
 //!   message. It gathers for at most 4 ms, and not beyond 64 KiB.
 //! - Batching lock requests gives about a fifth more acquisitions per second under contention.
-//! - The leader offers an early commit only while commits trail its own write by 2 ms or more. It
+//! - The leader offers an early commit only while commits trail its own write noticeably. It
 //!   excludes batches over 64 KiB, and changes of members and sessions.
 //! - A change of the commit index alone costs no sync: it goes with the next write, or once per
 //!   heartbeat.

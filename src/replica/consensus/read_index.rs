@@ -4,8 +4,8 @@
 //! leader changes or a message is lost, so an unanswered round is retried with the same context.
 //! That is safe, because any response was confirmed after the round's requests arrived.
 
-use crate::replica::read_context::{LeaseMark, RoundId};
 use crate::session::READ_LEASE;
+use crate::session::signals::{LeaseMark, RoundId};
 use crate::tree::{ReplicaId, SessionId, Zxid};
 use std::collections::VecDeque;
 

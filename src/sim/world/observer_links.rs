@@ -4,9 +4,10 @@
 
 use super::{Event, World, projections};
 use crate::observer::shared::{Connection, Failover, Job, Shared};
-use crate::peers::rpc::observer::{LEASE_FLAG, Request, Standing, Update};
+use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::replica::clients::observers::{Notice, may_propose};
 use crate::replica::{Answer, ClientId, Input};
+use crate::session::signals::BarrierId;
 use crate::sim::env::network::Delivery;
 use crate::sim::host::SESSION_TIMEOUT;
 use crate::sim::observer::{FIRST_HOST, ObserverHost, Turn, identity};
@@ -394,10 +395,11 @@ impl World {
         let replica = &mut self.hosts[host].running.as_mut().expect("the replica runs").replica;
 
         let id = FIRST_BARRIER + self.observers.barriers.len() as u64;
-        if barrier.id & LEASE_FLAG == 0 {
+        let requested = BarrierId::decode(barrier.id);
+        if !requested.has_lease {
             replica.step(now, Input::Barrier { id });
         } else if !replica.request_read_lease(now, client_of(barrier.link), id) {
-            barrier.id &= !LEASE_FLAG;
+            barrier.id = BarrierId { has_lease: false, ..requested }.encode();
         }
 
         self.observers.barriers.push(barrier);

@@ -3,16 +3,20 @@
 //! A command may change an inode only if each of its names is at or below one of the scope's paths.
 //! A change to an entry is a change to its directory, so the paths themselves cannot be removed or
 //! renamed, and nothing moves or is linked across the boundary. Taking a lock counts as a change,
-//! because it makes other hosts wait.
+//! because it makes other hosts wait. The registration of a job delays nobody outside the scope.
 //!
 //! The paths are resolved for each command, without following symbolic links.
 //!
 //! If the host reads only some [`Subtrees`], no result of a command depends on another path.
 
 use super::observer_certificate;
+use crate::tree::jobs::{LAST_BYTE, REGISTRY};
+use crate::tree::level::TEAMS_LEVEL;
 use crate::tree::meta::scope::is_within;
 use crate::tree::txn::Txn;
-use crate::tree::{Ino, Op, Reach, Refusal, Scope, SessionId, Subtrees, Tree, Write};
+use crate::tree::{
+    Ino, Lock, LockMode, Op, Reach, Refusal, Scope, SessionId, Subtrees, Tree, Write,
+};
 
 impl Tree {
     /// Returns whether root is mapped to `nobody` on the hosts that enrolled with `token`.
@@ -62,7 +66,7 @@ impl Tree {
     pub(in crate::tree) fn is_in_scope(&self, scope: &Scope, ino: Ino) -> bool {
         let Some(paths) = &scope.write else { return true };
         if let Some(last) = self.orphans.get(ino).and_then(|orphan| orphan.path.as_ref()) {
-            return paths.iter().any(|top| is_within(last, top.as_bytes()));
+            return paths.iter().any(|top| is_within(last, top.trim_end_matches('/').as_bytes()));
         }
 
         // Programs use unlinked files for temporary data, and not every one has a recorded path.
@@ -97,14 +101,40 @@ impl Txn<'_> {
         if subtrees.reach(path) == Reach::Inside { Ok(()) } else { Err(Refusal::Squashed) }
     }
 
+    /// Returns whether `op` registers a job, for a host that may take some lock.
+    fn may_register(&self, op: &Op<'_>) -> bool {
+        let Op::Lock(lock) = op else { return false };
+        let paths = self.tree.session_scope(self.session).and_then(|scope| scope.write.as_ref());
+        let is_registration = matches!(
+            lock,
+            Lock {
+                ino: REGISTRY,
+                mode: LockMode::Shared,
+                start: 0,
+                end: LAST_BYTE,
+                wait: false,
+                ..
+            }
+        );
+
+        self.tree.level >= TEAMS_LEVEL && is_registration && paths.is_some_and(|it| !it.is_empty())
+    }
+
+    /// Returns whether `op` leaves a partial range, with which the registry holds far fewer jobs.
+    fn splits_registry(&self, op: &Op<'_>) -> bool {
+        let Op::Unlock { ino: REGISTRY, start, end, .. } = *op else { return false };
+        self.tree.level >= TEAMS_LEVEL && (start > 0 || end < LAST_BYTE)
+    }
+
     /// Returns `Squashed` if `op` changes an inode outside the scope of the proposing session.
     pub fn check_scope(&self, op: &Op<'_>) -> Result<(), Refusal> {
-        if self.tree.session_scope(self.session).is_none() {
+        if self.tree.session_scope(self.session).is_none() || self.may_register(op) {
             return Ok(());
         }
 
         match *op {
             Op::Create(create) => self.check_may_write(create.parent),
+            Op::Lock(lock) => self.check_may_write(lock.ino),
             Op::Link { ino, parent, .. } => {
                 self.check_may_write(ino).and(self.check_may_write(parent))
             }
@@ -120,9 +150,10 @@ impl Txn<'_> {
             | Op::RemoveXattr { ino, .. }
             | Op::BreakLock { ino } => self.check_may_write(ino),
             Op::Store(stored) => self.check_may_write(stored.ino),
-            Op::Lock(lock) => self.check_may_write(lock.ino),
-            // The commands that these run are checked in turn.
-            Op::AsOwner { .. }
+            Op::Unlock { ino, .. } if self.splits_registry(op) => self.check_may_write(ino),
+            // What these run is checked in turn, for znodes in `tree/znodes/scope.rs`.
+            Op::Znodes(_)
+            | Op::AsOwner { .. }
             | Op::Authored(_)
             | Op::Attributed(_)
             | Op::Replace(_)
@@ -130,8 +161,6 @@ impl Txn<'_> {
             | Op::Publication(_)
             | Op::Graft(_)
             | Op::ConditionalBreak(_) => Ok(()),
-            // `tree/znodes/scope.rs` checks each znode and ZooKeeper session.
-            Op::Znodes(_) => Ok(()),
             // These give up what the session has.
             Op::CloseSession
             | Op::LetGo { .. }

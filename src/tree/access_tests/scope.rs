@@ -434,3 +434,77 @@ fn the_command_and_the_snapshot_records_keep_their_encoding() {
     let records = [&b"\x00\x07\x01\x01\x04/app\x01\x01"[..], &[session, 7]].concat();
     assert!(it.snapshot().windows(records.len()).any(|bytes| bytes == records));
 }
+
+/// Returns a tree of the latest level, whose mount may write `paths`.
+fn team(paths: &[&str]) -> Fixture {
+    let mut it = scoped(below(paths));
+    it.tree.level = LEVEL;
+    it.checks_invariants = false;
+    it
+}
+
+/// Returns the registration of a job that says that it holds `path` and had the ticket 99.
+fn registration(it: &Fixture, path: &str, owner: u64) -> Command {
+    let job = jobs::HeldLock {
+        queue: it.ino(path).unwrap().0,
+        ticket: Some(99),
+        token: 1,
+        shared: false,
+    };
+    jobs::Record::new(&it.tree, job, b"").register(owner, 1, 0)
+}
+
+/// J12
+#[test]
+fn a_team_registers_jobs_but_cannot_hinder_those_of_others() {
+    let mut it = team(&["/app"]);
+    for (owner, path) in (1..).zip(["/app/f", "/apple/f"]) {
+        it.submit(registration(&it, path, owner)).unwrap();
+        it.as_replica(registration(&it, path, owner));
+
+        let predecessor = jobs::predecessor(&it.tree, SessionId(2), owner).unwrap();
+        assert_eq!(predecessor.is_some(), path == "/app/f");
+    }
+
+    let Command::Lock(plain) = registration(&it, "/app/f", 3) else { unreachable!() };
+    for command in [
+        Command::Lock(Lock { mode: LockMode::Exclusive, ..plain.clone() }),
+        Command::Lock(Lock { end: 5, ..plain.clone() }),
+        Command::Unlock { ino: jobs::REGISTRY, owner: 1, start: 0, end: 5 },
+        Command::BreakLock { ino: jobs::REGISTRY },
+    ] {
+        assert_eq!(it.submit(command), Err(Refusal::Squashed));
+    }
+    assert_eq!(team(&[]).submit(Command::Lock(plain.clone())), Err(Refusal::Squashed));
+    assert_eq!(scoped(below(&["/app"])).submit(Command::Lock(plain)), Err(Refusal::Squashed));
+}
+
+#[test]
+fn the_hosts_of_one_token_leave_locks_for_others() {
+    let mut it = team(&["/app"]);
+    it.tree.limits.inodes = 1000;
+
+    let mut taken = 0;
+    for host in b'a'..=b'e' {
+        let client = format!("mount-{CERTIFICATE:016x}").into_bytes().into();
+        let open = Command::OpenSession {
+            host: [host].into(),
+            client,
+            replica: ReplicaId(1),
+            nonce: 1,
+            timeout_ms: 1,
+            seen: 0,
+        };
+        it.apply(SessionId::NONE, open).unwrap();
+        it.mount = SessionId(it.tree.zxid());
+
+        taken += (0..)
+            .take_while(|owner| it.submit(registration(&it, "/app/f", *owner)).is_ok())
+            .count();
+    }
+    assert_eq!(taken as u64, it.tree.user_capacity().locks * 3 / 4);
+
+    it.as_replica(issuing(TOKEN + 1, below(&["/apple"])));
+    it.become_observer(TOKEN + 1, CERTIFICATE + 1);
+    it.submit(registration(&it, "/apple/f", 1)).unwrap();
+}

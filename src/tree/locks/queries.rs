@@ -73,6 +73,12 @@ impl LockTable {
         Some(self.ranges.get(ino)?.held_by(owner).next()?.token)
     }
 
+    /// Returns the session of each granted range of an inode.
+    pub(crate) fn range_holders(&self, ino: Ino) -> impl Iterator<Item = SessionId> {
+        let held = self.ranges.get(ino).into_iter().flat_map(|queue| queue.held());
+        held.map(|range| range.request.by.session)
+    }
+
     /// Returns whether a session accepted by `is_holder` holds the lock `ino`. That means an
     /// exclusive lock on the whole file, a slot of a `lock` directory, or a granted ticket.
     pub fn is_held_by(&self, ino: Ino, is_holder: impl Fn(SessionId) -> bool) -> bool {

@@ -60,6 +60,10 @@ pub(crate) enum ScopeError {
 }
 
 impl Scope {
+    /// A path that covers the whole tree, so that any test can run on a scoped host.
+    #[cfg(feature = "testing")]
+    pub const TEST_ROOT: &str = "//";
+
     /// Returns the scope without repeated and trailing slashes, with its paths sorted and unique.
     pub fn normalized(mut self) -> Scope {
         if let Some(paths) = &mut self.write {
@@ -126,6 +130,11 @@ pub(super) fn check_paths(paths: &[String], tree: &Tree) -> Result<(), ScopeErro
     if paths.len() > SCOPE_PATHS_MAX {
         return Err(ScopeError::TooManyPaths);
     }
+    #[cfg(feature = "testing")]
+    if paths == [Scope::TEST_ROOT] {
+        return Ok(());
+    }
+
     paths.iter().try_for_each(|path| check_syntax(path).and_then(|()| check_exists(path, tree)))
 }
 

@@ -95,7 +95,7 @@ impl SessionState {
 }
 
 impl Tree {
-    fn sessions_max(&self) -> usize {
+    pub(in crate::tree) fn sessions_max(&self) -> usize {
         if self.level() >= MANY_HOSTS_LEVEL { SESSIONS_MAX } else { EARLY_SESSIONS_MAX }
     }
 
@@ -152,6 +152,7 @@ impl Txn<'_> {
             Some((session, _)) if session.0 > seen => return Err(Refusal::SessionExpired),
             Some((session, _)) => self.end_session(session),
             None if count >= self.tree.sessions_max() => return Err(Refusal::NoSpace),
+            None if !self.tree.token_has_room_for_session(client) => return Err(Refusal::NoSpace),
             None => {}
         }
         let session = SessionId(self.zxid());

@@ -7,6 +7,7 @@
 use super::orphan::UNLISTED;
 use crate::tree::inode::Inode;
 use crate::tree::inode::directory::Directory;
+use crate::tree::jobs::REGISTRY;
 use crate::tree::locks::{EndedTicket, LockGrant, Owner, Span};
 use crate::tree::txn::Txn;
 use crate::tree::types::cookie_key::Cookie;
@@ -154,7 +155,10 @@ impl Txn<'_> {
         }
         let (zxid, stamp) = (self.zxid(), self.stamp());
         self.check_lock_process(&lock.who)?;
-        if !self.has_room_for_locks(1) && self.tree.locks.would_grow(session, zxid, lock) {
+
+        let has_room = self.has_room_for_locks(1)
+            && (lock.ino != REGISTRY || self.tree.token_has_room_for_job(session));
+        if !has_room && self.tree.locks.would_grow(session, zxid, lock) {
             return Err(Refusal::NoLocks);
         }
         let (granted, others) = self.tree.locks.lock(session, zxid, stamp, lock)?;

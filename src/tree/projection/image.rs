@@ -6,8 +6,9 @@ use super::viewer::Viewer;
 use super::writer::{RecordWriter, Sight};
 use crate::tree::access::observer_certificate;
 use crate::tree::inode::Inode;
+use crate::tree::level::IMAGE_DELTA_LEVEL;
 use crate::tree::types::cookie_key::Cookie;
-use crate::tree::{Ino, Reach, SessionId, Tree, Zxid};
+use crate::tree::{Ino, Reach, SessionId, Subtrees, Tree, Zxid};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -58,15 +59,52 @@ impl Image {
         self.tree.zxid
     }
 
-    /// Returns the projection that a host builds from the pieces.
-    #[cfg(any(test, feature = "sim"))]
-    pub fn into_tree(mut self) -> Tree {
-        let mut reader = super::ImageReader::default();
-        let read = |piece: Vec<u8>| {
-            let piece = Piece::parse(&piece).expect("a piece has a header");
-            reader.push(piece, crate::tree::Level::MAX).expect("an image is consistent")
-        };
-        self.find_map(read).expect("an image has an end")
+    /// Returns the records of an image that a host writes of its own projection.
+    pub(super) fn records_of(tree: Tree) -> Vec<u8> {
+        let Some(token) = tree.projected_for else { return Vec::new() };
+        let subtrees = tree.token_subtrees(token).cloned().unwrap_or_else(|| Subtrees::new(["/"]));
+        let own = tree.sessions.iter().find_map(|it| observer_certificate(&it.1.state.client));
+        let certificate = own.unwrap_or_default();
+        let viewer = Viewer { token, certificate, subtrees: Arc::new(subtrees), narrowed: None };
+
+        let mut image = Image::new(Arc::new(tree), viewer);
+        let mut records = Vec::new();
+        while !image.is_complete {
+            records.extend_from_slice(image.next_records());
+        }
+        records
+    }
+
+    /// Returns the piece that asks a host which blocks it has, if the cluster's level allows that.
+    ///
+    /// It is an image of only the head, from which an older release learns that it is too old.
+    pub fn offer(&self) -> Option<Vec<u8>> {
+        let mut records = Vec::new();
+        Record::Head(Head::of(&self.tree)).append_to(&mut records);
+
+        let piece = Piece { kind: PieceKind::ImageEnd, zxid: self.zxid(), records: &records };
+        (self.tree.level >= IMAGE_DELTA_LEVEL).then(|| piece.encode())
+    }
+
+    /// Returns the records of the next piece.
+    pub(super) fn next_records(&mut self) -> &[u8] {
+        assert!(!self.is_complete, "only an incomplete image has another piece");
+        if !self.is_piece_full() {
+            self.writer.bytes.drain(..std::mem::take(&mut self.sent));
+        }
+
+        let tree = Arc::clone(&self.tree);
+        while !self.is_piece_full()
+            && let Some(step) = self.steps.pop()
+        {
+            self.take_step(&tree, step);
+        }
+
+        self.is_complete = !self.is_piece_full();
+        let unsent = &self.writer.bytes[self.sent..];
+        let records = &unsent[..unsent.len().min(PIECE_BYTES)];
+        self.sent += records.len();
+        records
     }
 
     /// Returns whether the last piece was taken.
@@ -102,6 +140,11 @@ impl Image {
         }
         for update in tree.znodes.of_gateways(&own) {
             self.writer.put(Record::Znodes(update));
+        }
+
+        let jobs = tree.jobs_of_host(certificate);
+        if !jobs.is_empty() {
+            self.writer.put(Record::Jobs(jobs));
         }
 
         let orphans = tree.orphans.iter().filter_map(|(ino, it)| Some((ino, it.path.as_deref()?)));
@@ -200,21 +243,9 @@ impl Iterator for Image {
             return None;
         }
 
-        if !self.is_piece_full() {
-            self.writer.bytes.drain(..std::mem::take(&mut self.sent));
-        }
-        let tree = Arc::clone(&self.tree);
-        while !self.is_piece_full()
-            && let Some(step) = self.steps.pop()
-        {
-            self.take_step(&tree, step);
-        }
-
-        self.is_complete = !self.is_piece_full();
-        let kind = if self.is_complete { PieceKind::ImageEnd } else { PieceKind::ImagePart };
-        let unsent = &self.writer.bytes[self.sent..];
-        let records = &unsent[..unsent.len().min(PIECE_BYTES)];
-        self.sent += records.len();
-        Some(Piece { kind, zxid: tree.zxid, records }.encode())
+        let length = self.next_records().len();
+        let records = &self.writer.bytes[self.sent - length..self.sent];
+        let kind = PieceKind::of_image(self.is_complete);
+        Some(Piece { kind, zxid: self.zxid(), records }.encode())
     }
 }

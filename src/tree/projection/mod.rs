@@ -2,7 +2,8 @@
 //!
 //! A host that may not read everything cannot apply the log. Its replica sends it an [`Image`] of
 //! its subtrees, and then a *patch* for each log entry that changes them. Both are sequences of the
-//! same records (`record`), which say what the state is and not how it came about.
+//! same records (`record`), which say what the state is and not how it came about. A host that has
+//! a projection gets only the parts of an image that are new to it (`delta`).
 //!
 //! What a host gets depends only on the tree and on its paths (`paths`):
 //!
@@ -10,13 +11,15 @@
 //!   number of its names there.
 //! * The directories on the way, with their owner, a read-only mode, and no other entries.
 //! * Orphans by their last path.
-//! * The host's own sessions and proposals, and the names of the sessions that hold its locks or
-//!   own its entries.
+//! * The host's own sessions, proposals and jobs, and the names of the sessions that hold its
+//!   locks or own its entries.
 //!
 //! On a replica, [`Viewers`] finds the hosts that an entry concerns. No other host costs anything.
 
+mod delta;
 mod effects;
 mod image;
+mod job_news;
 mod patch;
 mod paths;
 mod receive;
@@ -27,13 +30,14 @@ mod viewer;
 mod viewers;
 mod writer;
 
+pub(crate) use delta::{DeltaWriter, KnownBlocks};
 pub(crate) use image::Image;
-pub(crate) use receive::{ImageReader, Patched, Proposed};
+pub(crate) use receive::{ImageProgress, ImageReader, Patched, Proposed};
 pub(crate) use record::{Piece, PieceKind};
 pub(crate) use viewer::{Viewer, Wanted};
 pub(crate) use viewers::{Feed, Viewers};
 
-use super::{READ_SCOPE_LEVEL, Reach, Subtrees, Tree};
+use super::{Ino, READ_SCOPE_LEVEL, Reach, Subtrees, Tree};
 use std::sync::Arc;
 
 impl Tree {
@@ -55,6 +59,15 @@ impl Tree {
     /// Returns whether this host may know nothing at or below a path from the root.
     pub(crate) fn has_none_of(&self, path: &[u8]) -> bool {
         self.own_reach(path) == Reach::Outside
+    }
+
+    /// For a directory above the subtrees of this host, returns their paths relative to it.
+    pub(crate) fn subtrees_below(&self, directory: Ino) -> Option<Vec<&[u8]>> {
+        let subtrees = self.token_subtrees(self.projected_for?)?;
+        let path = self.path(directory).filter(|path| !self.has_all_of(path))?;
+
+        let prefix = paths::join(path.strip_suffix(b"/").unwrap_or(&path), b"");
+        Some(subtrees.paths().filter_map(|top| top.as_bytes().strip_prefix(&prefix[..])).collect())
     }
 
     /// Returns how much this host may read of a path from the root.

@@ -4,6 +4,7 @@
 //! image instead.
 
 use super::effects::{Effects, NameChange};
+use super::job_news::JobNews;
 use super::record::{Form, Head, Piece, PieceKind, Record};
 use super::writer::{RecordWriter, Sight};
 use crate::limits::PEER_FRAME_BYTES_MAX;
@@ -22,6 +23,7 @@ pub(super) struct AppliedEntry<'a> {
     pub proposal: &'a Proposal,
     pub outcome: &'a Outcome,
     pub effects: &'a Effects,
+    pub jobs: &'a JobNews,
     /// The certificate of the host that has proposed it.
     pub proposer: Option<u64>,
     /// The certificate of each observer's session.
@@ -256,6 +258,10 @@ impl PatchWriter<'_> {
                 self.gone.extend(effects.queues.removed_tickets(ino, &delta));
                 self.writer.put_locks(tree, ino, delta);
             }
+        }
+
+        if let Some(jobs) = self.audience.certificate.and_then(|it| self.entry.jobs.get(&it)) {
+            self.writer.put(Record::Jobs(jobs.clone()));
         }
 
         let changes_kept = matches!(proposal.command.op(), Op::Orphans(_) | Op::LetGo { .. });

@@ -1,5 +1,7 @@
 //! Builds a projection from an image, and applies patches to it.
 
+use super::delta::{Base, KnownBlocks};
+use super::image::Image;
 use super::record::{Form, Piece, PieceKind, Record};
 use crate::tree::entry::EntryError;
 use crate::tree::history::Journal;
@@ -36,17 +38,53 @@ pub(crate) struct Proposed {
 #[derive(Default)]
 pub(crate) struct ImageReader {
     records: Vec<u8>,
+    /// Set from an offer to the end of its image.
+    base: Option<Base>,
+}
+
+pub(crate) enum ImageProgress {
+    /// The replica waits for the result of [`ImageReader::build_on`].
+    Offered,
+    Incomplete,
+    Complete(Box<Tree>),
+}
+
+#[cfg(any(test, feature = "sim"))]
+impl Image {
+    /// Returns the projection that a host builds from the pieces.
+    pub fn into_tree(self) -> Tree {
+        let mut reader = ImageReader::default();
+        for piece in self {
+            let piece = Piece::parse(&piece).expect("a piece has a header");
+            let progress = reader.push(piece, Level::MAX).expect("an image is consistent");
+            if let ImageProgress::Complete(tree) = progress {
+                return *tree;
+            }
+        }
+        unreachable!("an image has an end")
+    }
 }
 
 impl ImageReader {
-    /// Returns the projection once `piece` has completed it. `can` is the highest feature level
-    /// that the caller supports.
-    pub fn push(&mut self, piece: Piece<'_>, can: Level) -> Result<Option<Tree>, EntryError> {
-        self.records.extend_from_slice(piece.records);
+    /// Prepares for an image that leaves out what `projection` has.
+    pub fn build_on(&mut self, projection: Option<Tree>, seed: u64) -> &KnownBlocks {
+        let records = projection.map(Image::records_of).unwrap_or_default();
+        &self.base.insert(Base::new(records, seed)).known
+    }
+
+    /// Adds a piece. `can` is the highest feature level that the caller supports.
+    pub fn push(&mut self, piece: Piece<'_>, can: Level) -> Result<ImageProgress, EntryError> {
+        match &self.base {
+            Some(base) => base
+                .expand(piece, &mut self.records)
+                .ok_or_else(|| damaged("the image does not fit this host's blocks"))?,
+            None => self.records.extend_from_slice(piece.records),
+        }
         if piece.kind != PieceKind::ImageEnd {
-            return Ok(None);
+            return Ok(ImageProgress::Incomplete);
         }
 
+        self.base = None;
         let mut tree = Tree {
             zxid: piece.zxid,
             next_ino: NEXT_INO,
@@ -55,9 +93,11 @@ impl ImageReader {
             ..Tree::blank()
         };
         tree.apply_records(&std::mem::take(&mut self.records), can, &|_, _| {})?;
-        match tree.is_projection() && tree.inodes.contains(Ino::ROOT) {
-            true => Ok(Some(tree)),
-            false => Err(damaged("the image has no token or no root")),
+
+        match (tree.is_projection(), tree.inodes.contains(Ino::ROOT)) {
+            (true, true) => Ok(ImageProgress::Complete(Box::new(tree))),
+            (false, false) => Ok(ImageProgress::Offered),
+            _ => Err(damaged("the image has no token or no root")),
         }
     }
 }
@@ -153,6 +193,7 @@ impl Tree {
                 }
             }
             Record::Writers { ino, writers } => self.put_writers(ino, writers.as_deref()),
+            Record::Jobs(states) => self.own_jobs = states.into(),
             Record::Kept { session, inodes } => self.set_kept(session, &inodes),
             Record::Gone { ino } => self.drop_inode(ino)?,
             Record::Znodes(update) => self.apply_znode_update(update),
@@ -259,6 +300,7 @@ impl Tree {
         let Some(session) = self.sessions.remove(id) else { return };
         self.set_kept(id, &[]);
         self.forget_gateway(id);
+        self.own_jobs = self.own_jobs.iter().filter(|job| job.session != id).cloned().collect();
 
         let ended =
             Session { state: session.state.public(), ephemerals: session.ephemerals.clone() };

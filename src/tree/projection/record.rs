@@ -10,6 +10,7 @@
 
 use crate::limits::PEER_FRAME_BYTES_MAX;
 use crate::tree::inode::{Inode, content};
+use crate::tree::jobs::JobState;
 use crate::tree::locks::LockDelta;
 use crate::tree::meta::session::SessionState;
 use crate::tree::meta::tokens::{ScopeRecord, TokenRecords};
@@ -33,6 +34,12 @@ pub(crate) enum PieceKind {
     ImagePart = 1,
     /// The last bytes of an image.
     ImageEnd = 2,
+}
+
+impl PieceKind {
+    pub(super) fn of_image(is_complete: bool) -> PieceKind {
+        if is_complete { PieceKind::ImageEnd } else { PieceKind::ImagePart }
+    }
 }
 
 /// A patch, or a part of an image.
@@ -134,6 +141,8 @@ pub(super) enum Record {
         ino: Ino,
         writers: Option<Arc<Writers>>,
     },
+    /// All registered jobs of the host. From level 6 on.
+    Jobs(Vec<JobState>),
 }
 
 /// How the inode of a record relates to the one that the host may have.

@@ -2,6 +2,7 @@
 
 use super::effects::{Effects, NameChange, Topic};
 use super::image::Image;
+use super::job_news::WaitingJobs;
 use super::patch::{AppliedEntry, Audience, NeedsImage};
 use super::paths::join;
 use super::record::Head;
@@ -33,6 +34,7 @@ pub(crate) struct Viewers<Id> {
 struct Known {
     head: Head,
     absences: SentAbsences,
+    waiting_jobs: WaitingJobs,
     /// The certificate of each observer's session.
     certificates: BTreeMap<SessionId, u64>,
 }
@@ -52,7 +54,12 @@ impl Known {
             .filter_map(|(id, session)| Some((id, observer_certificate(&session.state.client)?)));
 
         let absences = tree.znodes.sent_absences();
-        Known { head: Head::of(tree), absences, certificates: certificates.collect() }
+        Known {
+            head: Head::of(tree),
+            absences,
+            waiting_jobs: WaitingJobs::default(),
+            certificates: certificates.collect(),
+        }
     }
 
     fn add_opened(&mut self, tree: &Tree, changes: &[Change]) {
@@ -104,7 +111,8 @@ impl<Id: Copy + Ord> Viewers<Id> {
     pub fn add(&mut self, id: Id, viewer: Viewer, tree: &Tree) {
         let viewer = tree.widened(&viewer).unwrap_or(viewer);
         self.remove(id);
-        self.known.get_or_insert_with(|| Known::of(tree));
+        let known = self.known.get_or_insert_with(|| Known::of(tree));
+        known.waiting_jobs.refresh(tree, viewer.certificate);
 
         for path in viewer.subtrees.paths() {
             self.by_path.entry(path.into()).or_default().insert(id);
@@ -152,12 +160,17 @@ impl<Id: Copy + Ord> Viewers<Id> {
         }
         known.add_opened(tree, &outcome.changes);
 
+        let proposer = known.proposer(proposal);
+        let local_proposer = proposer.filter(|it| self.by_certificate.contains_key(it));
+        let jobs = known.waiting_jobs.follow(tree, &effects, proposal, local_proposer);
+
         let entry = AppliedEntry {
             tree,
             proposal,
             outcome,
             effects: &effects,
-            proposer: known.proposer(proposal),
+            jobs: &jobs,
+            proposer,
             certificates: &known.certificates,
             head: is_head_new.then_some(&known.head),
         };
@@ -281,7 +294,7 @@ fn certificates_about(entry: AppliedEntry<'_>) -> BTreeSet<u64> {
     });
 
     let certificates = changed.chain(gateways).filter_map(|it| entry.certificates.get(it));
-    certificates.copied().chain(entry.proposer).collect()
+    certificates.chain(entry.jobs.keys()).copied().chain(entry.proposer).collect()
 }
 
 fn remove_from<K: Ord, Id: Ord>(index: &mut BTreeMap<K, BTreeSet<Id>>, key: K, id: Id) {

@@ -101,7 +101,9 @@ impl Txn<'_> {
                 || total <= capacity.locks && of_host() <= capacity.host_locks
         };
 
-        self.tree.level < LOCK_LIMIT_LEVEL || self.fits_own_capacity(fits)
+        self.tree.level < LOCK_LIMIT_LEVEL
+            || self.fits_own_capacity(fits)
+                && self.tree.token_has_room_for_locks(self.session, added as usize)
     }
 
     /// Returns `Invalid` if the description of a lock's process is too large to keep.

@@ -5,9 +5,10 @@
 //! [`Ledger`] is derived from that, so it is part of neither snapshots nor the state hash.
 
 use super::usage::SubtreeUsage;
+use crate::limits::FREE_DELAY_MAX;
 use crate::tree::inode::Inode;
 use crate::tree::txn::{INODE_EXISTS, Txn};
-use crate::tree::{Ino, Tree};
+use crate::tree::{Ino, Time, Tree};
 use crate::util::cow_map::CowMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,6 +90,30 @@ impl Tree {
     pub(super) fn quota_usage(&self, quota: Ino) -> SubtreeUsage {
         let total = self.ledger.totals.get(quota).copied();
         total.unwrap_or_else(|| self.sum_of_charges(&self.charged_to(quota)))
+    }
+
+    /// Returns whether a quota may be charged for removed files. A projection cannot tell.
+    pub(crate) fn may_have_quotas(&self) -> bool {
+        self.is_projection() || !self.ledger.is_empty()
+    }
+
+    /// Returns the removed inodes that a quota is charged for, but probably nobody has open.
+    pub(crate) fn pending_frees(&self) -> impl Iterator<Item = Ino> {
+        let since = Time::of(self.stamp.saturating_sub(FREE_DELAY_MAX.as_nanos() as u64));
+        let is_pending = move |inode: &Inode| {
+            let is_charged =
+                inode.ext.as_ref().is_some_and(|it| it.xattrs.contains_key(CHARGED_XATTR));
+            is_charged && inode.ctime > since
+        };
+
+        let orphans = self.orphans.iter().map(|(ino, _)| ino);
+        let unwritten = orphans.filter(|ino| !self.writers.files.contains(*ino));
+        unwritten.filter(move |ino| self.inodes.get(*ino).is_some_and(is_pending))
+    }
+
+    /// While this holds, a quota's refusal is not final, and so no reason for a warning.
+    pub(crate) fn has_pending_frees(&self) -> bool {
+        self.pending_frees().next().is_some()
     }
 
     /// Returns what an inode adds to a quota. The names in a directory are part of it.

@@ -13,6 +13,7 @@ mod quota;
 mod room;
 #[cfg(test)]
 mod tests;
+mod token_share;
 mod usage;
 
 pub(crate) use capacity::Capacity;

@@ -10,7 +10,7 @@ mod supervisor;
 mod times;
 
 use crate::support::needs::{NOTES_VARIABLE, SKIPPED, skip_test};
-use crate::support::plan::{PLAN, TEST_VARIABLE, TestName};
+use crate::support::plan::{PLAN, SCOPED_VARIABLE, TEST_VARIABLE, TestName};
 use libtest_mimic::{Arguments, Completion, Conclusion, Failed, Trial};
 use namespaces::{Namespaces, Storage};
 use slots::Slots;
@@ -62,6 +62,7 @@ fn run_all() -> Conclusion {
     let mut tests = list(&[]);
     let ignored = list(&["--ignored"]);
     PLAN.assert_matches(&tests);
+    tests.extend(PLAN.scoped_twins(&tests));
     tests.retain(|test| PLAN.is_in_selected_tier(test));
     if let Some(file) = env::var_os(LIST_VARIABLE) {
         let listed = Vec::from_iter(fs::read_to_string(file).unwrap().lines().map(TestName::new));
@@ -127,7 +128,10 @@ impl Run {
 
         let storage = if PLAN.needs_disk(test) { Storage::Disk } else { Storage::Memory };
         let mut command = self.namespaces.for_test(test).command(&env::current_exe()?, storage);
-        command.args([supervisor::FLAG, test.as_str()]).stdin(Stdio::null());
+        command
+            .args([supervisor::FLAG, test.unscoped().unwrap_or(test.as_str())])
+            .stdin(Stdio::null());
+        command.envs(test.unscoped().map(|_| (SCOPED_VARIABLE, "1")));
         command
             .env("TMPDIR", directory.path())
             .env(NOTES_VARIABLE, &notes)

@@ -158,7 +158,7 @@ fn check_files(cluster: &Cluster, reader: &Host, writer: &Host, squashed: &Host)
     );
     assert_eq!(writer.runs(cluster, &inside), "2\ndump");
     let jobs = format!("{KEEPFS} lock app/job true 2>&1; far lock /app/job true 2>&1");
-    assert_eq!(writer.runs(cluster, &jobs).matches("can overlap").count(), 2);
+    assert_eq!(writer.runs(cluster, &jobs), "");
     assert_eq!(squashed.runs(cluster, "far lock /tmp/lock true 2>&1"), "");
     writer.is_denied(cluster, &["flock etc/conf true", "mv app/file tmp/", "mv app moved"]);
 

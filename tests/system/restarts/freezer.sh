@@ -65,12 +65,11 @@ soon is_gone $job
 
 : a holder is paused in time among two million descriptors
 start_guarded
-python3 -c '
+read -r < <(python3 -S -c '
 import os, time
 for _ in range(1000): os.dup(2)
-all(os.fork() for _ in range(2000)) and open("crowded", "w")
-time.sleep(300)' &
-soon test -e crowded
+all(os.fork() for _ in range(2000)) and print(flush=True)
+time.sleep(300)')
 hold fourth
 follow fourth
 kill -STOP "${pid[h]}"

@@ -1,9 +1,11 @@
 //! Tests of restarts and outages. Each scenario is a script beside this file, which `host.sh` runs.
 
 mod lock_faults;
+mod scoped_hosts;
 mod whole_files;
 
 use crate::support::cluster::quoted;
+use crate::support::plan::SCOPED_VARIABLE;
 use crate::support::{
     KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,
 };
@@ -44,7 +46,8 @@ pub fn run_on(kinds: &[&str], scenario: &str, variables: &dyn Fn() -> String) {
 
     let host = script("host.sh");
     let variables = variables();
-    for kind in kinds {
+    let is_scoped = std::env::var_os(SCOPED_VARIABLE).is_some();
+    for kind in kinds.iter().filter(|kind| !is_scoped || **kind == "observer") {
         let command = format!("{variables} bash {host} {KEEPFS} {kind} {scenario}");
         let result = shell::try_sh(&command, TIMEOUT);
         assert_eq!(result.code, Some(0), "on a {kind}:\n{}{}", result.out, result.err);

@@ -38,8 +38,8 @@ pub fn wait(
             Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
                 print_error(format_args!(
                     "jobs on {} can overlap if it is removed or replaced, because this host may \
-                     not use /lock: its token needs `--write /lock`, and a squashed root must be \
-                     able to read it",
+                     not use /lock: a squashed root must be able to read it, and a scoped token \
+                     needs `--write /lock` until all replicas run 0.1.6",
                     locked.path().display()
                 ));
                 may_register = false;

@@ -199,12 +199,17 @@ impl Server {
         let command = Record::new(&cluster.tree(), job, given_path.as_os_str().as_bytes()).encode();
         let (target, owner) =
             (Target { ino: REGISTRY, ticket: None }, owner + REGISTRATION_OWNER_OFFSET);
+
+        let session = cluster.session().ok_or_else(not_held)?;
+        if let Ok(predecessor) = jobs::predecessor(&cluster.tree(), session, owner) {
+            return Ok(predecessor);
+        }
+
         let uid = geteuid().as_raw();
         let request = LockRequest { target, owner, shared: true, waits: false, pid, uid, command };
         let (sender, receiver) = crossbeam_channel::bounded(1);
         self.locks.lock(request, Box::new(move |result| drop(sender.send(result))));
         receiver.recv().map_err(|_| not_held())??;
-        let session = cluster.session().ok_or_else(not_held)?;
         jobs::predecessor(&cluster.tree(), session, owner).map_err(|_| not_held())
     }
 

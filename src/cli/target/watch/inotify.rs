@@ -5,7 +5,7 @@
 //! only triggers a rescan, so lost or coalesced events do not affect the result.
 
 use super::{EntryState, Rescan, Resolution, WatchSource, is_gone, is_skippable};
-use crate::admin::find_mount::{is_dead_mount, xattr};
+use crate::admin::find_mount::{LINKS_MAX, check_in_sight, is_dead_mount, xattr};
 use crate::cli::refused_mount;
 use crate::error::Error;
 use crate::procfs;
@@ -25,8 +25,6 @@ use std::time::{Duration, Instant};
 /// The delay before changed paths are rescanned a second time. Files that a process has open when
 /// it exits take effect slightly later, without an event.
 const SETTLE_DELAY: Duration = Duration::from_millis(250);
-/// The kernel's limit on symbolic links followed in one lookup.
-const LINKS_MAX: u32 = 40;
 /// The events that indicate a change.
 const CHANGES: WatchFlags = WatchFlags::MODIFY
     .union(WatchFlags::ATTRIB)
@@ -168,6 +166,7 @@ impl InotifySource {
                 }
                 Ok(_) => at = next,
                 Err(error) if is_gone(&error) => {
+                    check_in_sight(&next.join(PathBuf::from_iter(rest)))?;
                     return Ok(if entered_keepfs {
                         Resolution::Missing
                     } else {

@@ -1,5 +1,7 @@
 //! Replays random logs, and compares each host's patched tree with a new image after every entry.
 
+mod delta;
+
 use super::*;
 use crate::tree::znodes::tests::fixture::{Fixture, create};
 use crate::tree::znodes::tests::random::{self, Dice};
@@ -79,7 +81,7 @@ impl Replay {
             match feed {
                 Feed::Image(new) => {
                     image(&self.tree, number).for_each(|piece| assert_no_secret(&piece));
-                    self.hosts[number] = new.into_tree();
+                    delta::send(*new, &mut self.hosts[number]);
                     self.images += 1;
                 }
                 Feed::Patch { bytes, .. } => {

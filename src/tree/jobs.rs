@@ -19,9 +19,14 @@
 //! `queue` is the locked file or the lock directory. A HASH is the first 8 bytes, big-endian, of
 //! the SHA-256 of a path from the root, without the leading slash. Lock listings omit these locks,
 //! except in older releases.
+//!
+//! From feature level 6, a host may register its jobs although `/lock` is outside its scope. It
+//! does not see the registry. Its replica tells it the [`JobState`] of each of its own jobs, and a
+//! registration delays only the jobs whose lock its host could take.
 
 use crate::tree::{Command, Ino, Lock, LockMode, LockOwner, LockView, SessionId};
 use crate::tree::{SessionView, TicketInfo, Tree, Zxid};
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -34,7 +39,7 @@ pub(crate) const REGISTRY_PATH: &str = "/lock";
 const NAMES_MAX: usize = 8;
 /// The most symbolic links followed in one path, as in the kernel.
 const SYMLINKS_MAX: usize = 40;
-const LAST_BYTE: u64 = i64::MAX as u64;
+pub(super) const LAST_BYTE: u64 = i64::MAX as u64;
 
 /// The lock that a job was granted.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -56,7 +61,7 @@ pub(crate) struct Record {
 }
 
 /// A job that still runs under a name which now leads to another lock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub(crate) struct Predecessor {
     pub host: String,
     pub pid: u32,
@@ -64,6 +69,28 @@ pub(crate) struct Predecessor {
     /// wait is bounded so that a stopped supervisor cannot block a lock that an operator has
     /// broken.
     pub killed_within: Option<Duration>,
+}
+
+/// Whether a registered job may start. The order of the fields here and in [`Predecessor`] is part
+/// of the wire format.
+#[derive(Clone, Encode, Decode)]
+pub(super) struct JobState {
+    pub session: SessionId,
+    owner: LockOwner,
+    pub waits_for: Option<Obstacle>,
+}
+
+#[derive(Clone, Encode, Decode)]
+pub(super) struct Obstacle {
+    job: Predecessor,
+    /// The file or directory whose lock that job has.
+    pub queue: Ino,
+}
+
+/// A lock on the registry, with its decoded command line.
+struct Registration {
+    lock: LockView,
+    record: Record,
 }
 
 impl Record {
@@ -99,10 +126,6 @@ impl Record {
         })
     }
 
-    fn decode(registration: &LockView) -> Option<Record> {
-        serde_json::from_slice(&registration.command).ok()
-    }
-
     /// Returns whether the job's lock may have moved to where this host does not see it. The job
     /// then counts as running for as long as it is registered.
     fn is_out_of_sight(&self, tree: &Tree) -> bool {
@@ -113,6 +136,9 @@ impl Record {
     fn excludes(&self, session: SessionId, later: &Record, tree: &Tree) -> bool {
         let HeldLock { queue, ticket, token, shared } = self.job;
         if shared && later.job.shared || !self.names.iter().any(|name| later.names.contains(name)) {
+            return false;
+        }
+        if !tree.session_may_write(session, Ino(later.job.queue)) {
             return false;
         }
         if self.is_out_of_sight(tree) {
@@ -146,26 +172,56 @@ pub(crate) fn predecessor(
     session: SessionId,
     owner: LockOwner,
 ) -> Result<Option<Predecessor>, NotRegistered> {
-    let all = tree.locks_of(REGISTRY);
-    let own = all
-        .iter()
-        .find(|registration| (registration.session, registration.owner) == (session, owner));
-    let (since, own) = own
-        .and_then(|registration| Some((registration.waiter, Record::decode(registration)?)))
-        .ok_or(NotRegistered)?;
-    let found = all.iter().filter(|entry| entry.waiter < since).filter_map(|entry| {
-        let record =
-            Record::decode(entry).filter(|record| record.excludes(entry.session, &own, tree))?;
-        let session = tree.locking_session(entry.session)?;
+    let is_own = |state: &&JobState| (state.session, state.owner) == (session, owner);
+    let told = tree.own_jobs.iter().find(is_own).cloned();
+    let found = || states(tree, |lock| (lock.session, lock.owner) == (session, owner)).pop();
+
+    Ok(told.or_else(found).ok_or(NotRegistered)?.waits_for.map(|obstacle| obstacle.job))
+}
+
+/// Returns the owners of the registrations that a projection knows only from its replica.
+pub(crate) fn hidden_owners(tree: &Tree, session: SessionId) -> impl Iterator<Item = LockOwner> {
+    let is_hidden = !tree.has_all_of(REGISTRY_PATH.as_bytes());
+    tree.own_jobs.iter().filter(move |it| is_hidden && it.session == session).map(|it| it.owner)
+}
+
+/// Returns the state of each selected registration.
+pub(super) fn states(tree: &Tree, is_selected: impl Fn(&LockView) -> bool) -> Vec<JobState> {
+    let all = Registration::all(tree);
+    let state = |own: &Registration| {
+        let earlier = all.iter().filter(|other| other.lock.waiter < own.lock.waiter);
+        let obstacles = earlier.filter_map(|other| other.obstacle_to(&own.record, tree));
+        let waits_for = obstacles.max_by_key(|it| it.job.killed_within.unwrap_or(Duration::MAX));
+        JobState { session: own.lock.session, owner: own.lock.owner, waits_for }
+    };
+
+    all.iter().filter(|own| is_selected(&own.lock)).map(state).collect()
+}
+
+impl Registration {
+    fn all(tree: &Tree) -> Vec<Registration> {
+        let decode = |lock: LockView| {
+            Some(Registration { record: serde_json::from_slice(&lock.command).ok()?, lock })
+        };
+        tree.locks_of(REGISTRY).into_iter().filter_map(decode).collect()
+    }
+
+    fn obstacle_to(&self, later: &Record, tree: &Tree) -> Option<Obstacle> {
+        let Registration { lock, record } = self;
+        if !record.excludes(lock.session, later, tree) {
+            return None;
+        }
+
+        let session = tree.locking_session(lock.session)?;
         let is_broken = !record.is_out_of_sight(tree)
-            && record.job.ticket.is_some_and(|ticket_ino| tree.ticket(Ino(ticket_ino)).is_none());
-        Some(Predecessor {
+            && record.job.ticket.is_some_and(|ticket| tree.ticket(Ino(ticket)).is_none());
+        let job = Predecessor {
             host: String::from_utf8_lossy(&session.host).into_owned(),
-            pid: entry.pid,
+            pid: lock.pid,
             killed_within: is_broken.then(|| Duration::from_millis(session.timeout_ms.into())),
-        })
-    });
-    Ok(found.max_by_key(|candidate| candidate.killed_within.unwrap_or(Duration::MAX)))
+        };
+        Some(Obstacle { job, queue: Ino(record.job.queue) })
+    }
 }
 
 /// Returns the former file or lock directory of that name whose holder keeps the job on `queue`
@@ -173,13 +229,10 @@ pub(crate) fn predecessor(
 pub(crate) fn displaced_queue(tree: &Tree, queue: Ino) -> Option<Ino> {
     let job = HeldLock { queue: queue.0, ticket: None, token: 0, shared: false };
     let named = Record::new(tree, job, b"");
-    tree.locks_of(REGISTRY).iter().find_map(|registration| {
-        let record = Record::decode(registration)
-            .filter(|record| record.excludes(registration.session, &named, tree))?;
-        let is_held =
-            record.job.ticket.is_none_or(|ticket_ino| tree.ticket(Ino(ticket_ino)).is_some());
-        is_held.then_some(Ino(record.job.queue))
-    })
+
+    let all = Registration::all(tree);
+    let mut obstacles = all.iter().filter_map(|it| it.obstacle_to(&named, tree));
+    obstacles.find(|it| it.job.killed_within.is_none()).map(|it| it.queue)
 }
 
 /// Returns the live keepfs and ZooKeeper sessions, with lock counts that exclude registrations.

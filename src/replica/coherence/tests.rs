@@ -1,0 +1,105 @@
+//! C1: which writes wait for a reader that has yet to confirm an earlier one.
+
+use super::*;
+use crate::session::signals::Pledged;
+use crate::tree::znodes::tests::fixture::Fixture;
+use crate::tree::{LEVEL, NewNode, Refusal, Reply, entry};
+
+const READERS_REPLICA: ReplicaId = ReplicaId(1);
+const PEER: ReplicaId = ReplicaId(2);
+const READER: ClientId = ClientId(7);
+
+type Step = fn(&mut Fixture) -> Result<Reply, Refusal>;
+
+/// Makes two changes. Returns whether the second waits for a reader that caches `/app` and
+/// `/app/status`, with its writer on the reader's replica and on another.
+fn second_waits(steps: [Step; 2], extent: Extent, is_ordered: bool) -> [bool; 2] {
+    let mut it = Fixture::new();
+    ["/app", "/other"].iter().for_each(|path| _ = it.make(path, NewNode::Directory, 0o755));
+    ["/app/status", "/other/f"].iter().for_each(|path| _ = it.make(path, NewNode::File, 0o644));
+    let mut tree = it.tree.clone();
+
+    let [mut near, mut peer] = [READERS_REPLICA, PEER].map(|id| Coherence::new(id, u64::MAX));
+    let marks = ["/app", "/app/status"].map(|path| mark(it.ino(path).unwrap()));
+    near.applied(tree.zxid());
+    near.add_observer(READER, tree.zxid());
+    near.update_interest(READER, Some(tree.zxid()), &marks);
+    near.tick_any_interest(u64::MAX / 2);
+    peer.record_peer(READERS_REPLICA, tree.zxid());
+
+    for step in steps {
+        step(&mut it).unwrap();
+        let (stamp, proposal) = entry::decode(it.log.last().unwrap(), LEVEL).unwrap();
+        let index = tree.zxid() + 1;
+        let outcome = tree.apply(index, stamp, &proposal);
+
+        near.changed(&tree, None, &outcome.changes);
+        near.await_visible(index, PEER, 0);
+        for replica in [&mut near, &mut peer] {
+            let result = PendingResult { id: index, shows: Some(index), answer: Ok(Reply::Done) };
+            replica.hold((ClientId::OWN, it.mount), index, extent, result, 0);
+            replica.applied(index);
+        }
+    }
+
+    let early = deliver(&mut near, &mut peer, is_ordered);
+    assert!(early.iter().flatten().all(|index| *index == tree.zxid()), "the first change waits");
+
+    near.record_local(READER, tree.zxid(), 0);
+    deliver(&mut near, &mut peer, is_ordered);
+    assert!(near.held.is_empty() && peer.held.is_empty());
+    early.map(|indexes| indexes.is_empty())
+}
+
+/// Passes on the reports of the reader's replica, and returns the entries that each then answers.
+fn deliver(near: &mut Coherence, peer: &mut Coherence, is_ordered: bool) -> [Vec<Zxid>; 2] {
+    let mut outbox = Outbox::default();
+    near.notify_peers(&mut outbox);
+
+    for (_, message) in outbox.effects.send {
+        match message {
+            PeerMessage::Visible { zxid } => peer.record_peer(READERS_REPLICA, zxid),
+            PeerMessage::Pledge { term, zxid } if Pledged::decode(term) == Pledged::Visible => {
+                peer.record_peer_entry(READERS_REPLICA, zxid);
+            }
+            other => panic!("unexpected: {other:?}"),
+        }
+    }
+    [near, peer]
+        .map(|it| it.take_deliverable(0, |_| is_ordered).iter().map(|it| it.index).collect())
+}
+
+const POLLED: Step = |it| it.write("/app/status", "up");
+const UNRELATED: Step = |it| it.write("/other/f", "x");
+const NEW_FILE: Step = |it| it.make("/app/new", NewNode::File, 0o644);
+
+#[test]
+fn a_write_passes_a_change_that_cannot_hide_it() {
+    let removal: Step = |it| it.remove("/app/status");
+    let rename: Step = |it| it.rename("/app/status", "/app/old");
+
+    for first in [POLLED, NEW_FILE, removal, rename] {
+        assert_eq!(second_waits([first, UNRELATED], Extent::Entry, false), [false; 2]);
+    }
+}
+
+#[test]
+fn a_write_waits_for_a_change_to_its_file_or_to_a_path() {
+    let cases: [[Step; 2]; 5] = [
+        [POLLED, POLLED],
+        [NEW_FILE, |it| it.write("/app/new", "x")],
+        [|it| it.rename("/other/f", "/app/status"), POLLED],
+        [|it| it.rename("/other", "/app/d"), |it| it.write("/app/d/f", "x")],
+        [|it| it.chmod("/app", 0o700), UNRELATED],
+    ];
+
+    for (number, steps) in cases.into_iter().enumerate() {
+        assert_eq!(second_waits(steps, Extent::Entry, false), [true; 2], "case {number}");
+    }
+}
+
+#[test]
+fn a_reply_that_stands_for_earlier_changes_waits_for_them() {
+    assert_eq!(second_waits([POLLED, UNRELATED], Extent::Log, false), [true; 2]);
+    assert_eq!(second_waits([POLLED, UNRELATED], Extent::Entry, true), [true; 2]);
+}
