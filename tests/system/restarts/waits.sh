@@ -12,7 +12,7 @@ hold() {
 }
 ask() {
     bash -c 'exec 9>h/f; flock 9; echo flock >>ran' & waiters=($!)
-    python3 -c 'import fcntl; fcntl.lockf(open("h/f", "a"), 2, 1); print("range")' >>ran & waiters+=($!)
+    python3 -c 'import fcntl, os; fcntl.lockf(open("h/f", "a"), 2, 1); os.write(1, b"range\n")' >>ran & waiters+=($!)
     bash -c 'echo $$ >h/lock/new/me && echo new' >>ran & waiters+=($!)
     dash -c 'echo $$ >h/lock/same/me && echo same' >>ran & waiters+=($!)
 }
