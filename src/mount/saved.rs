@@ -194,6 +194,7 @@ impl Mount {
             }
         }
 
+        closes.time_left = self.core.pending.deadlines.inherited();
         for waiter in waiters.iter().filter(|it| !matches!(it.id.0, Wait::Reopen(_))) {
             closes.time_left.add(waiter.thread, waiter.deadline);
         }

@@ -86,6 +86,16 @@ impl RequestDeadlines {
         }
     }
 
+    /// Returns the time left to the requests that are older than this daemon. After a short run,
+    /// some of them are not among its waiters yet.
+    pub fn inherited(&self) -> TimeLeft {
+        let now = Instant::now();
+        let inherited = self.inherited.lock();
+
+        let pending = inherited.iter().filter(|(_, deadline)| **deadline > now);
+        TimeLeft(pending.map(|(thread, deadline)| (*thread, *deadline - now)).collect())
+    }
+
     /// Keeps the deadline of a request that is repeated.
     pub fn keep(&self, thread: u32, deadline: Option<Instant>) {
         self.inherited.lock().extend(deadline.map(|deadline| (thread, deadline)));
