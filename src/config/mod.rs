@@ -113,9 +113,9 @@ settings! {
     /// The interval between an idle leader's heartbeats. A shorter interval allows a shorter
     /// `election_timeout`, but sends more messages. 10ms to 10s.
     heartbeat: Span = Span::millis(100);
-    /// How long a write waits for a slow mount that holds no read lease. Paths are current with any
-    /// value. A longer timeout also keeps the open files and mappings of a slower mount current,
-    /// but lets it delay a write for longer. 10ms to 10s, and at most `op_timeout`.
+    /// How long a write waits for a slow mount to drop the old data from its cache. After that,
+    /// files that are already open or mapped there can show old data, but newly opened ones do not.
+    /// A longer timeout lets such a mount delay writes more. 10ms to 10s, and at most `op_timeout`.
     visibility_timeout: Span = Span::millis(200);
     /// The maximum size of a file in the tree. Larger writes fail with EFBIG. Files are replicated
     /// through the Raft log, where one large entry delays all others. 4KiB to 16MiB. Read only when
@@ -150,8 +150,8 @@ settings! {
     /// variables of those names, or the host's IAM role.
     bucket_credentials: Option<PathBuf> = None, example "\"/etc/keepfs-bucket.env\"";
     /// The HOST:PORT of the REST server through which stock `restic` and `rustic` can back up to
-    /// this replica. A bare port accepts only local clients. `keepfs backup restic NODE` shows how
-    /// to connect. Default: no server.
+    /// this replica. A bare port accepts only local clients. `keepfs backup key restic NODE` shows
+    /// how to connect. Default: no server.
     restic_listen: Option<String> = None, example "\"8000\"";
     /// A PEM file with the TLS certificate, chain and private key for `restic_listen`. Without it,
     /// the server accepts only local clients, because passwords would be sent in clear text.

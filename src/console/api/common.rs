@@ -1,26 +1,4 @@
 //! The routes that all pages use: the long poll for changes, and tickets for downloads.
-//!
-//! # `GET /api/v1/status`
-//!
-//! Returns the state of the host and the login. With `after`, it is a long poll on the change feed.
-//!
-//! | Parameter | Meaning |
-//! |---|---|
-//! | `after` | Wait until the tree's zxid is larger than this |
-//! | `wait_seconds` | The longest wait: 60 by default and at most |
-//!
-//! | Field | Meaning |
-//! |---|---|
-//! | `host`, `version`, `time` | The daemon's name, version and clock |
-//! | `zxid` | The last change that the host has applied; pass it as the next `after` |
-//! | `quorum` | Whether changes can commit |
-//! | `problem` | The reason why `/readyz` fails, or `null` |
-//! | `login` | Its `id`, `user`, effective `role`, and the time when it `expires` |
-//!
-//! # `GET /api/v1/ticket`
-//!
-//! Takes the path and query of a download route as `url`. Returns a `url` that starts this download
-//! without an `Authorization` header, for one minute and with the caller's role.
 
 use crate::cluster::problems;
 use crate::console::call::Call;
@@ -56,6 +34,20 @@ struct LoginRow<'a> {
     expires: String,
 }
 
+/// Returns the state of the host and the login. With `after`, it is a long poll on the change feed.
+///
+/// | Parameter | Meaning |
+/// |---|---|
+/// | `after` | Wait until the tree's zxid is larger than this |
+/// | `wait_seconds` | The longest wait: 60 by default and at most |
+///
+/// | Field | Meaning |
+/// |---|---|
+/// | `host`, `version`, `time` | The daemon's name, version and clock |
+/// | `zxid` | The last change that the host has applied; pass it as the next `after` |
+/// | `quorum` | Whether changes can commit |
+/// | `problem` | The reason why this host cannot write, or `null` |
+/// | `login` | Its `id`, `user`, effective `role`, and the time when it `expires` |
 fn status(call: &Call) -> Reply {
     let status = call.status();
     let problems = health::with_daemon(&call.state, Vec::from_iter(problems::of_writes(status)));
@@ -83,6 +75,8 @@ struct Download {
     url: String,
 }
 
+/// Takes the path and query of a download route as `url`. Returns a `url` that starts this download
+/// without an `Authorization` header, for one minute and with the caller's role.
 fn ticket(call: &Call) -> Reply {
     let Download { url } = call.query()?;
     let ticket = call.login.ticket(&(call.host().keyring)(), &url);

@@ -1,4 +1,7 @@
 //! The handlers of `/api/v1`, with one module for each page of the console.
+//!
+//! The doc comments of the handlers, and of each module's `ROUTES`, are written for users:
+//! `docs/reference/api/routes.md` is generated from them.
 
 mod backups;
 mod common;
@@ -27,8 +30,8 @@ mod tests {
 
     #[test]
     fn the_reference_lists_exactly_the_routes() {
-        let page = include_str!("../../../docs/reference/api/README.md");
-        let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let page = include_str!("../../../docs/reference/api/routes.md");
+        let rows = page.lines().filter_map(|line| line.strip_prefix("### `")?.split('`').next());
         let listed = BTreeSet::from_iter(rows.map(str::to_owned));
 
         let routes = super::routes().map(|it| format!("{} /api/v1/{}", it.method(), it.name));

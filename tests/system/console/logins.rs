@@ -8,8 +8,8 @@ use serde_json::json;
 
 /// Returns the name of each route with this method. A unit test keeps the reference complete.
 fn routes(method: &str) -> Vec<String> {
-    let page = include_str!("../../../docs/reference/api/README.md");
-    let row = format!("| `{method} /api/v1/");
+    let page = include_str!("../../../docs/reference/api/routes.md");
+    let row = format!("### `{method} /api/v1/");
     let names = page.lines().filter_map(|line| line.strip_prefix(&row)?.split('`').next());
     let names: Vec<String> = names.map(str::to_owned).collect();
     assert!(!names.is_empty());

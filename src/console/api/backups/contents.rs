@@ -39,6 +39,12 @@ struct FileRow {
     target: Option<Name>,
 }
 
+/// Lists the directory `path` (default `/`) in `snapshot` of `node`. Returns `total`, up to 500
+/// `entries` sorted by name, and `next`, which is the parameter `from` of the next page. An entry
+/// has `name`, `kind`, `mode`, `uid`, `gid`, `bytes`, `modified` and a link's `target`.
+///
+/// Data that this replica lacks is fetched from another, so a peer that hangs can delay this route
+/// and the next two. If no reachable replica has the data, the status is 503.
 pub fn files(call: &Call) -> Reply {
     call.require_admin()?;
     let FilesQuery { node, snapshot, path, from } = call.query()?;
@@ -84,6 +90,14 @@ struct ChangeRow {
     bytes: u64,
 }
 
+/// Compares `path` (default `/`) in the snapshots `old` and `new` of `node`. Both must have files.
+///
+/// Fields:
+///
+/// - `changes`: Each has `path`, `kind`, `bytes` and `change`: `added`, `removed`, `modified`,
+///   `type`, or with the parameter `metadata=true` also `metadata`.
+/// - `unreadable`: The directories that could not be compared
+/// - `truncated`: Whether the comparison stopped after 1,000 results or 20 seconds
 pub fn compare(call: &Call) -> Reply {
     call.require_admin()?;
     let ChangesQuery { node, old, new, path, metadata } = call.query()?;
@@ -119,6 +133,21 @@ struct Checked {
     bytes: u64,
 }
 
+/// Downloads from `snapshot` of `node`. With `check=true`, it only reads the first bytes, and
+/// returns `file_name` and `bytes` as JSON.
+///
+/// Without `path`, the reply is the snapshot's stream. If `path` is a regular file, it is that
+/// file's content. A directory comes as a tar archive with modes, numeric owners, times, links and
+/// extended attributes. That has no sockets, and holes become zeros.
+///
+/// Every download has an exact `Content-Length`. If a read fails, the daemon logs the cause and
+/// closes the connection early, so the client reports a failure. The file name starts with
+/// `suspect-` or `bad-` if the snapshot has that state.
+///
+/// An archive has at most 1,000,000 entries and paths of 4,096 bytes (413). After 2 MiB of paths of
+/// hard-linked files, links to further files become copies. A replica serves eight downloads at
+/// once, including those of observers (503). A download cannot be resumed. `keepfs backup restore`
+/// has no limit on entries, and continues past lost data.
 pub fn download(call: &Call) -> Reply {
     let DownloadQuery { node, snapshot, path, check } = call.query()?;
     let of = params::snapshot(&node, &snapshot)?;

@@ -36,6 +36,15 @@ struct Restore {
     to: String,
 }
 
+/// Takes `{"host", "path", "period", "keep"}`, adds that task to the node that is named after this
+/// replica, and returns the `node`. `period` and `keep` are written as in a strategy. Each value is
+/// one line of at most 4,096 bytes.
+///
+/// | Status | Cause |
+/// |---|---|
+/// | 400 | `host` is not this replica, `path` does not exist on it, or the task is invalid. |
+/// | 403 | This host is an observer. |
+/// | 409 | The node backs up another host's files. |
 pub fn schedule(call: &Call) -> Reply {
     let Schedule { host, path, period, keep } = call.body()?;
     check_host(call, &host)?;
@@ -76,6 +85,12 @@ fn add_task(call: &Call, host: &str, line: &str) -> Result<(), ApiError> {
     })
 }
 
+/// Takes `{"host", "node", "snapshot", "path", "to"}`, and restores `path` (default `/`) to `to`,
+/// which is a new place on this replica's host. `host` must name this replica, as for a schedule.
+///
+/// The reply has `finished`, and in `report` the path of the file that gets the result. A restore
+/// that takes over 20 seconds goes on after a reply with `finished: false`. One that fails before
+/// then gives status 400, with the reason.
 pub fn restore(call: &Call) -> Reply {
     let Restore { host, node, snapshot, path, to } = call.body()?;
     check_host(call, &host)?;

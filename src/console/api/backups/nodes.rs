@@ -14,6 +14,45 @@ struct ListQuery {
     node: Option<Name>,
 }
 
+/// Returns up to 2,000 `nodes`, the least healthy first. `omitted` counts the others, including
+/// those hidden from a viewer. The optional parameter `node` filters the list by name.
+///
+/// Fields of a node:
+///
+/// - `name`, `host`, `paused`, `host_key`: `host_key` is true with `key = host`.
+/// - `health`, `problems`: See below. A problem has a `kind` and a `detail`.
+/// - `running`: `null`, or `activity` (updated every 5 s), `started` (`null` for a prune) and
+///   `previous_seconds`, the duration of the last good run
+/// - `tasks`: Each has `source` (`strategy`, `paths`, `command`), `runnable`, `last_good`,
+///   `failed`, `period`, `keep` and up to three `next_runs`.
+/// - `runs`: Newest first. Each has `strategy`, `started`, `finished`, `snapshot`, `bytes` and
+///   `outcome`: the snapshot's state, or `failed`.
+/// - `runs_truncated`: Whether older snapshots exist. The nodes share 2,000 runs, with 5 to 200
+///   each.
+/// - `snapshots`: The number of snapshots
+/// - `newest`: The run of the newest complete or pending snapshot
+/// - `copies`, `wanted_copies`: That snapshot's row in `keepfs backup matrix`. A copy has `holder`,
+///   `bucket`, `state` and the day `scrubbed`. The states are those of that command. A copy
+///   of a node without such a snapshot is `empty`.
+///
+/// `health` is the node's verdict, or `unknown` in place of `ok` if the report is stale. The worst
+/// problem comes first.
+///
+/// | Problem's `kind` | Effect |
+/// |---|---|
+/// | `host`, `strategy`, `run`, `drill`, `damaged`, `status` | `failed` |
+/// | `copies` | `failed` if nothing can be copied to a bucket, otherwise `warning` |
+/// | `alarm`, `prune`, `recovery_key`, `unreviewed`, `snapshot` | `warning` |
+///
+/// `damaged` means that every available copy has damaged files, which may belong to any snapshot. A
+/// snapshot stays `complete` until keepfs or `keepfs backup verify NODE@SNAPSHOT` finds a loss, so
+/// the page shows it as uncertain.
+///
+/// `runs` comes from the snapshots that still exist. A run that left no snapshot is listed only
+/// until its task's next run ends. Afterwards, the history of the node's `run` file has it.
+///
+/// For another host's node, `next_runs` and retention use that host's UTC offset at its last run.
+/// Before its first run, they use the replica's time zone.
 pub fn list(call: &Call) -> Reply {
     let ListQuery { node: only } = call.query()?;
     let only = only.as_ref().map(|node| params::name("node", node)).transpose()?;
@@ -61,6 +100,18 @@ struct RunReply {
     requested: RunRequest,
 }
 
+/// Requests a run, with a body such as `{"node": "web1", "strategy": "auto"}`. `strategy` is the
+/// name of one of the node's strategies, or else `full`, `increment` or `auto` for all of its
+/// tasks.
+///
+/// The reply repeats the body as `requested` once the request is committed. It does not mean that
+/// the backup succeeded: `GET /api/v1/backups` has the result.
+///
+/// | Status | Cause |
+/// |---|---|
+/// | 400, 404 | There is no such strategy, or no such node. |
+/// | 409 | A run of the node is in progress or requested. |
+/// | 503 | The node's host is unavailable, or there is no quorum. |
 pub fn run(call: &Call) -> Reply {
     let request: RunRequest = call.body()?;
     let node = params::name("node", &request.node)?;

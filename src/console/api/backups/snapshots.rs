@@ -27,6 +27,27 @@ struct Page {
     streams_readable: bool,
 }
 
+/// Returns up to 100 `snapshots` of `node`, newest first, starting with the optional snapshot
+/// `from`.
+///
+/// Fields:
+///
+/// - `next`: The `from` of the next page, or `null`
+/// - `total`, `omitted`: The number of snapshots, and of those beyond the newest 10,000, which are
+///   on no page
+/// - `to_remove`: The number of snapshots on all pages that no rule keeps
+/// - `streams_readable`: Whether this role may download the node's streams
+///
+/// Fields of a snapshot:
+///
+/// - `name`, `source`, `incremental`, `started`, `finished`: The run that made it
+/// - `state`, `problem`: `complete`, `pending`, `suspect` or `bad`, with the reason or a warning
+/// - `bytes`, `added_bytes`: Its size, and what it added to the repository
+/// - `has_files`, `has_stream`: An expanded archive has both.
+/// - `verified`: When it was last read back, if nothing was lost
+/// - `previous`: The preceding snapshot of the same task
+/// - `retention`: The `decision` of a prune now: `keep` with `reasons`, or `remove`. Once the
+///   snapshot is marked, `after` is the end of its grace period.
 pub fn list(call: &Call) -> Reply {
     let query: Query = call.query()?;
     let node = params::name("node", &query.node)?;

@@ -15,6 +15,16 @@ struct Body {
     token: Zxid,
 }
 
+/// Takes a lock from all of its holders, like `keepfs unlock --break`. The next holder can start
+/// before the previous one has stopped. The body has two fields of the listed lock:
+///
+/// ```json
+/// {"inode": 4711, "token": 1234}
+/// ```
+///
+/// The reply is the lock as it was before. The status is 409, and nothing changes, if the lock's
+/// `token` differs or nobody holds it. One log entry compares and breaks, so a later holder never
+/// loses the lock. The status is also 409 below feature level 3.
 pub(super) fn break_lock(call: &Call) -> Reply {
     let Body { inode, token } = call.body()?;
     let (ino, reader) = (Ino(inode), LockReader::of(call));

@@ -41,6 +41,9 @@ struct JobFile {
     ino: Ino,
 }
 
+/// Lists up to 200 files in `/elect` by name, each with `name` and `lock`. The lock's holder is the
+/// leader, and its waiters stand by. `filter` matches as for locks. An election or a job whose file
+/// is in another directory appears only among the locks.
 pub(super) fn elections(call: &Call) -> Reply {
     list(call, b"/elect", |reader, JobFile { name, ino }| Election {
         name: Name(name),
@@ -48,6 +51,14 @@ pub(super) fn elections(call: &Call) -> Reply {
     })
 }
 
+/// Lists up to 200 files in `/once` by name, each with `name`, `lock` and `runs`. `filter` matches
+/// as for locks. `runs` has the last 20 runs within the last 4 KiB of the file, newest first.
+///
+/// Fields of a run:
+///
+/// - `state`: `running`, `succeeded`, `failed`, or `interrupted` if its host died or lost the lock
+/// - `host`, `started`: Where and when it started
+/// - `ended`, `code`: Its end and exit code; null unless it succeeded or failed
 pub(super) fn once_jobs(call: &Call) -> Reply {
     list(call, b"/once", |reader, JobFile { name, ino }| OnceJob {
         name: Name(name),

@@ -36,6 +36,34 @@ fn ranked(tree: &Tree) -> impl Iterator<Item = Ino> {
     ranks.into_iter().map(|rank| rank.ino)
 }
 
+/// Lists up to 100 locks that are held or waited for, each with its first 10 holders and 10
+/// waiters. Locks with waiters come first, and each group is sorted by path. A truncated list keeps
+/// the locks with waiters, and then the oldest. `filter` matches the path, and the host, pid,
+/// session, command or ticket of any holder or waiter.
+///
+/// A ZooKeeper client's lock is listed only in a directory with the role `lock`.
+///
+/// Fields of a lock:
+///
+/// - `inode`, `path`: The locked file or directory. `path` is null if it has been deleted.
+/// - `kind`: `file`, `directory` or `barrier`. The holders of a barrier have passed it.
+/// - `slots`: How many can hold a directory at once, or must arrive at a barrier; null for a file
+/// - `token`: The largest fencing token of the holders; null if there is no holder
+/// - `holders`, `waiters`: The first requests. Waiters are in the order of arrival.
+/// - `holder_count`, `waiter_count`: The numbers of all requests. Each byte range counts.
+///
+/// Fields of a request:
+///
+/// - `kind`: `flock`, `fcntl` or `ticket`. An `fcntl` lock on the whole file counts as `flock`.
+/// - `shared`: False for an exclusive lock
+/// - `range`: For `fcntl`, the inclusive offsets `start` and `end` as strings. A null `end` is the
+///   end of the file.
+/// - `ticket`: The ticket's name, or null
+/// - `host`, `session`: The host's name, or a ZooKeeper client's address; the id of its session
+/// - `process`: `pid`, `uid` and `command`; null for a ZooKeeper client
+/// - `requested`, `age_seconds`: The time of the request, and the time since. A holder's age
+///   includes its wait.
+/// - `token`: The fencing token; null for a waiter
 pub(super) fn list(call: &Call) -> Reply {
     let (filter, reader) = (Filter::of(call)?, LockReader::of(call));
     let (mut locks, hidden): (Vec<Ino>, _) =
@@ -54,6 +82,8 @@ struct Parameters {
     inode: u64,
 }
 
+/// Returns the lock with the parameter `inode`, with up to 1,000 holders and 1,000 waiters. The
+/// status is 404 if the inode does not exist or is hidden.
 pub(super) fn one(call: &Call) -> Reply {
     let (Parameters { inode }, reader) = (call.query()?, LockReader::of(call));
     if reader.tree.attributes(Ino(inode)).is_none() || !reader.may_see(Ino(inode)) {

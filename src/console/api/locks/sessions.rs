@@ -32,6 +32,19 @@ struct Session {
     ephemerals: usize,
 }
 
+/// Returns three lists of up to 200 sessions each, sorted by host: `replicas`, `observers` and
+/// `zookeeper`. Commands that run with `--cluster` count as observers. `filter` matches `host`,
+/// `via` and `id`. Viewers see all sessions.
+///
+/// Fields of a session:
+///
+/// - `id`: The id, in hexadecimal
+/// - `host`: The host's name, or a ZooKeeper client's address
+/// - `client`: The client's name on its host; empty for a replica's own mount
+/// - `via`: The host that it last connected to; null if that host is gone
+/// - `opened`, `timeout_seconds`: When it began, and how long it lasts without contact
+/// - `locks`, `ephemerals`: How many locks it holds or waits for, and how many ephemeral entries it
+///   owns
 pub(super) fn list(call: &Call) -> Reply {
     let (filter, tree) = (Filter::of(call)?, call.tree());
     let mut views = jobs::sessions(&tree);

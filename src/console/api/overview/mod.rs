@@ -1,30 +1,4 @@
 //! The Overview page's data: health, members, usage and recent activity.
-//!
-//! # `GET /api/v1/overview`
-//!
-//! Fields:
-//!
-//! - `health`: `healthy`; `degraded` with an open alarm; `unavailable` if this host cannot write or
-//!   is far behind
-//! - `alarms`: Each with a `severity` (`warning`, `critical`), a `message`, a `remedy`, and a
-//!   `kind`: `readiness`, `member`, `mount`, `disk`, `observer`, `job`, `clock`, `limit`, `backup`,
-//!   `following` or `upgrade`
-//! - `host`, `observer`: The daemon's name, and whether it is an observer
-//! - `cluster`, `feature_level`, `term`: The cluster's id, feature level and Raft term
-//! - `leader`, `leader_seconds`: The leader's name, and the time since it became known or was lost
-//! - `members`: Each with `name`, `address`, `learner`, `version`, `reachable`, `disk_stalled`,
-//!   `disk_free_bytes`, `disk_filling`, `lag_entries`, `round_trip_seconds` and `silent_seconds`
-//! - `members_seen_by`: The source of `members`: the leader, at most 5 seconds ago, or else this
-//!   host
-//! - `sessions`, `memory_bytes`: The number of sessions, ZooKeeper clients included; the daemon's
-//!   resident memory
-//! - `backups`: The number of backup `nodes`, and of those that are `ok`, `failed` and `waiting`
-//!   for a first backup. Without a current report it is `null`, which is an alarm.
-//! - `limits`: The tree's limits and usage, as in `.keepfs/limits.json`
-//! - `samples`: One for every 2 seconds of the last 10 minutes, the oldest first
-//!
-//! A sample has its `time`, the cluster's log `entries_per_second`, and this host's
-//! `changes_per_second`, mean `change_seconds` and mean `log_sync_seconds`.
 
 mod alarms;
 mod backups;
@@ -104,6 +78,30 @@ impl<'a> Member<'a> {
     }
 }
 
+/// Returns the state of the cluster, with these fields:
+///
+/// - `health`: `healthy`; `degraded` with an open alarm; `unavailable` if this host cannot write or
+///   is far behind
+/// - `alarms`: Each with a `severity` (`warning`, `critical`), a `message`, a `remedy`, and a
+///   `kind`: `readiness`, `member`, `mount`, `disk`, `observer`, `job`, `clock`, `limit`, `backup`,
+///   `following` or `upgrade`
+/// - `host`, `observer`: The daemon's name, and whether it is an observer
+/// - `cluster`, `feature_level`, `term`: The cluster's id, feature level and Raft term
+/// - `leader`, `leader_seconds`: The leader's name, and the time since it became known or was lost
+/// - `members`: Each with `name`, `address`, `learner`, `version`, `reachable`, `disk_stalled`,
+///   `disk_free_bytes`, `disk_filling`, `lag_entries`, `round_trip_seconds` and `silent_seconds`
+/// - `members_seen_by`: The source of `members`: the leader, at most 5 seconds ago, or else this
+///   host
+/// - `sessions`, `memory_bytes`: The number of sessions, ZooKeeper clients included; the daemon's
+///   resident memory
+/// - `backups`: The number of backup `nodes`, and of those that are `ok`, `failed` and `waiting`
+///   for a first backup. Without a current report it is `null`, which is an alarm.
+/// - `following`: While the cluster follows ZooKeeper, as in `keepfs status --json`; else `null`
+/// - `limits`: The tree's limits and usage, as in `.keepfs/limits.json`
+/// - `samples`: One for every 2 seconds of the last 10 minutes, the oldest first
+///
+/// A sample has its `time`, the cluster's log `entries_per_second`, and this host's
+/// `changes_per_second`, mean `change_seconds` and mean `log_sync_seconds`.
 fn overview(call: &Call) -> Reply {
     let status = call.status();
     let activity = call.cluster().activity();

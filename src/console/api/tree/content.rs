@@ -43,6 +43,14 @@ struct Content<'a> {
     truncated: bool,
 }
 
+/// Returns the start of a file.
+///
+/// | Field | Meaning |
+/// |---|---|
+/// | `text` | The first MiB of the file, if that is UTF-8 without NUL |
+/// | `hex` | Otherwise its first 4 KiB |
+/// | `truncated` | Whether the file is longer |
+/// | `revision` | The value to pass to an edit |
 pub(super) fn content(call: &Call) -> Reply {
     let (PathQuery { path }, view) = (call.query()?, View::of(call));
     let ino = view.open_file(&path)?;
@@ -72,6 +80,7 @@ struct Download {
     zxid: Option<Zxid>,
 }
 
+/// Returns a whole file as an attachment. With `zxid`, returns it as it was after that log entry.
 pub(super) fn download(call: &Call) -> Reply {
     let (Download { path, zxid }, view) = (call.query()?, View::of(call));
     let bytes = match zxid {

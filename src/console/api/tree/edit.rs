@@ -60,12 +60,24 @@ pub(super) fn read_only(tree: &Tree, ino: Ino) -> Option<ReadOnly> {
     }
 }
 
+/// Makes the checks of an edit and returns its `diff`. It changes nothing.
 pub(super) fn preview(call: &Call) -> Reply {
     let edit: Edit = call.body()?;
     let old = edit.check(call, &committed_tree(call)?)?;
     reply::json(&Preview { diff: unified_diff(&old, &edit.text) })
 }
 
+/// Takes `{"path", "revision", "text"}`, replaces the file's content, and returns its `size`. The
+/// comparison and the write are one log entry. The file keeps its inode, owner and mode. Like any
+/// write, an edit ignores advisory locks.
+///
+/// Errors:
+///
+/// - 409: The file was written, replaced, moved or removed since `revision`.
+/// - 400: The file is a backup strategy, and the text is invalid. The message names the line.
+/// - 403: The file is ephemeral, a ticket, fenced, maintained by keepfs, binary or over 1 MiB; or
+///   the tree refuses the write.
+/// - 413: The text exceeds 1 MiB or `max_file_size`.
 pub(super) fn edit(call: &Call) -> Reply {
     let edit: Edit = call.body()?;
     call.logged(format_args!("edit {}", edit.path), || edit.commit(call))?;

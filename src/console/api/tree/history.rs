@@ -44,6 +44,30 @@ struct Row {
     diff: Option<String>,
 }
 
+/// Lists the changes of a path, newest first. The path need not exist. An observer reads the
+/// history from a replica, so it must be able to reach one.
+///
+/// A page ends at `limit` changes, 1 MiB of diffs or 3 seconds of searching, but never within a log
+/// entry. It can therefore be longer than `limit`, or be empty and still have a `next`.
+///
+/// | Parameter | Meaning |
+/// |---|---|
+/// | `recursive` | `true` includes everything below the path, and omits the diffs. |
+/// | `since`, `until` | Only changes after the first zxid, and up to the second |
+///
+/// Fields:
+///
+/// - `changes[].zxid`, `.time`, `.operation`, `.path`, `.from`: As in `keepfs history`
+/// - `changes[].host`, `.uid`, `.login`: The author. `login` is that of a ZooKeeper client or of
+///   the console's user.
+/// - `changes[].command`, `.command_id`: The command's name, and an id that its changes share; or
+///   null
+/// - `changes[].transient`: Whether undo ignores the file
+/// - `changes[].diff`: A unified diff, for text files of up to 1 MiB
+/// - `next`: The `until` of the next page, or null
+/// - `oldest`: The time at which the history starts, if older changes are no longer kept
+/// - `zxid`: The `since` with which to ask for newer changes
+/// - `last_erasure`: When this changes, discard the pages that you have kept.
 pub(super) fn history(call: &Call) -> Reply {
     let Query { path, recursive, since, until, limit } = call.query()?;
     let (view, limit) = (View::of(call), row_limit(limit)?);

@@ -53,6 +53,19 @@ impl<T: Ord> Smallest<T> {
     }
 }
 
+/// Returns one page of a directory, sorted by the bytes of the names. Paging misses and repeats no
+/// entry that exists throughout.
+///
+/// | Parameter | Meaning |
+/// |---|---|
+/// | `filter` | Only names that contain this text, ignoring case. At most 255 bytes. |
+/// | `from`, `limit` | The name at which the page starts, and its length |
+///
+/// | Field | Meaning |
+/// |---|---|
+/// | `entries` | The entries |
+/// | `total`, `offset` | The number of matching names, and how many come before the page |
+/// | `previous`, `next` | The `from` of the neighboring pages, or null |
 pub(super) fn list(call: &Call) -> Reply {
     let Query { path, filter, from, limit } = call.query()?;
     let (view, limit) = (View::of(call), row_limit(limit)?);

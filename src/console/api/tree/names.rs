@@ -26,6 +26,9 @@ struct Rename {
     to: TreePath,
 }
 
+/// Takes `{"path", "text"}`, creates that file, and returns its `path`. The text has at most 1 MiB
+/// (413). The status is 400 if the path exists, and 404 if its directory does not. It is 403 in
+/// `/backup`, and in a directory with a role or a fence.
 pub(super) fn create(call: &Call) -> Reply {
     let Create { path, text } = call.body()?;
     if text.len() > TEXT_BYTES_MAX {
@@ -40,6 +43,8 @@ pub(super) fn create(call: &Call) -> Reply {
     reply::json(&json!({"path": path.to_name()}))
 }
 
+/// Takes `{"path", "to"}`, moves a file, and returns its new `path`. The file must be one that
+/// `tree/remove` accepts, and `to` a path that `tree/create` accepts, so nothing is replaced.
 pub(super) fn rename(call: &Call) -> Reply {
     let Rename { path, to } = call.body()?;
 
@@ -52,6 +57,8 @@ pub(super) fn rename(call: &Call) -> Reply {
     reply::json(&json!({"path": to.to_name()}))
 }
 
+/// Takes `{"path"}`, removes that file, and returns its `path`. The status is 403 for a directory,
+/// a file in `/backup`, and one that is locked, ephemeral, fenced or maintained by keepfs.
 pub(super) fn remove(call: &Call) -> Reply {
     let PathQuery { path } = call.body()?;
 

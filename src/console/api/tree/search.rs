@@ -57,8 +57,21 @@ struct Search<'a> {
     reads_content: bool,
 }
 
-/// Searches breadth first, so that a large directory hides no match above it.
+/// Searches below a directory, level by level, for at most 5 seconds.
+///
+/// | Parameter | Meaning |
+/// |---|---|
+/// | `text` | The text to find in names, ignoring case. At most 255 bytes. |
+/// | `content` | `true` also searches text files of up to 1 MiB. |
+/// | `limit` | The most matches |
+///
+/// Fields:
+///
+/// - `matches`: Entries. `line` has the first matching line's `number`, and 200 characters of its
+///   `text`.
+/// - `stopped`: `limit` or `time` if the search is incomplete, or null
 pub(super) fn search(call: &Call) -> Reply {
+    // Searches breadth first, so that a large directory hides no match above it.
     let Query { path, text, content, limit } = call.query()?;
     let (view, limit) = (&View::of(call), row_limit(limit)?);
     let mut search = Search { view, pattern: Pattern::new(&text)?, reads_content: content };

@@ -75,6 +75,22 @@ struct Grant {
     permissions: Vec<&'static str>,
 }
 
+/// Returns an entry with more fields. `revision` and `details` are null unless the caller
+/// may read it.
+///
+/// Fields:
+///
+/// - `inode`, `links`, `ctime`: As in `stat`
+/// - `revision`: An opaque string that changes when the file is written or replaced
+/// - `read_only`: Why the console would not edit it even if it were text, or null
+/// - `details.czxid`, `.mzxid`, `.version`: Its creation, its last write and the number of writes
+/// - `details.locked`: Whether someone holds a lock on it
+/// - `details.owner_host`: The host of the session with which it ends
+/// - `details.xattrs`: `name` and `value` of each xattr, including roles, options and fences
+/// - `details.znode`: For a znode: the fields of ZooKeeper's Stat, `container` and `ttl_seconds`
+/// - `details.znode.data_path`: The file that holds the data of a znode that is a directory
+/// - `details.znode.acl`: `scheme`, `id` and `permissions` of each entry. Password hashes are
+///   omitted.
 pub(super) fn stat(call: &Call) -> Reply {
     let (PathQuery { path }, view) = (call.query()?, View::of(call));
     let (tree, inode) = (&view.tree, view.find(&path)?);

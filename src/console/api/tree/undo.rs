@@ -94,6 +94,21 @@ struct Preview {
     diff: Option<String>,
 }
 
+/// Takes `{"path", "to"}`, and reports what `keepfs undo` would do. Without the zxid `to`, that is
+/// to revert the last command at or below the path.
+///
+/// Fields:
+///
+/// - `created`, `updated`, `removed`: The numbers of paths
+/// - `steps`, `truncated`: `action` and `path` of the first 1,000, and whether there are more
+/// - `to`: The zxid whose state returns
+/// - `reverted`, `previous`: The command, and the latest other one: `command`, `host`, `uid`,
+///   `login`, `time`, and the zxid `before` it; or null
+/// - `outside`: The command's changes elsewhere: `state` is `changed`, with `paths` and
+///   `directory`, or `unknown`; or null
+/// - `left`: The paths that are left alone, each with its reason, as text
+/// - `diff`: For a text file, the change of its content
+/// - `seen`: The value to pass to the undo
 pub(super) fn preview(call: &Call) -> Reply {
     let (request, cluster) = (call.body::<Request>()?, &**call.cluster());
     let now = committed_tree(call)?;
@@ -109,6 +124,12 @@ pub(super) fn preview(call: &Call) -> Reply {
     reply::json(&Preview { report, seen: ZxidText(now.zxid()), diff })
 }
 
+/// Takes the body of the preview plus `seen`, and runs the undo. It returns the same fields,
+/// without `diff` and `seen`. If anything at or below the path has changed since the preview, it
+/// changes nothing and answers 409.
+///
+/// Unlike an edit, an undo is not atomic. If it must leave a path alone, as after a write that
+/// arrives while it runs, it reverts the others and answers 409.
 pub(super) fn undo(call: &Call) -> Reply {
     let request: Request = call.body()?;
     if request.seen.is_none() {

@@ -1,8 +1,9 @@
-//! Generates the reference pages of commands, settings and metrics from the program's output, and
-//! checks that the pages in `docs/reference` are current.
+//! Generates the reference pages of commands, settings, metrics and routes, and checks that the
+//! pages in `docs/reference` are current.
 
 mod commands;
 mod metrics;
+mod routes;
 mod settings;
 
 use crate::support::KEEPFS;

@@ -1,7 +1,7 @@
 //! Generates `docs/reference/settings.md` from `keepfs config` and `keepfs serve --help`.
 
 use super::commands::Help;
-use super::{assert_current, output_of, table};
+use super::{assert_current, output_of, paragraph};
 
 const INTRODUCTION: &str = "\
 # Settings
@@ -15,7 +15,9 @@ A daemon takes each setting from the first of these that has it:
    `/etc/keepfs.toml`.
 4. The default.
 
-`keepfs config` describes every setting, and `keepfs serve --check` validates them.
+`keepfs config` prints a sample file with [all settings](#all-settings), and `keepfs serve --check`
+validates yours. A change needs a restart, except for what a
+[reload](../operations/restarts.md#under-systemd) applies.
 
 ## Durations, sizes and times
 
@@ -54,13 +56,12 @@ that they understood on standard error. A time has at most 100 bytes.
 
 ## All settings
 
-A setting without a value here is unset, or has a default that `keepfs config` explains.
-
 ";
 
 /// One entry of the sample file.
 struct Setting {
     name: String,
+    description: String,
     /// The value in TOML.
     value: String,
     is_default: bool,
@@ -69,9 +70,14 @@ struct Setting {
 impl Setting {
     fn parse(entry: &str) -> Setting {
         let lines: Vec<&str> = entry.lines().map(|line| line[1..].trim()).collect();
-        let [.., label, assignment] = &lines[..] else { panic!("{entry}") };
+        let [description @ .., label, assignment] = &lines[..] else { panic!("{entry}") };
         let (name, value) = assignment.split_once(" = ").expect("NAME = VALUE");
-        Setting { name: name.into(), value: value.into(), is_default: *label == "Default value:" }
+        Setting {
+            name: name.into(),
+            description: description.join(" "),
+            value: value.into(),
+            is_default: *label == "Default value:",
+        }
     }
 
     /// Returns the flag of `keepfs serve` that has this setting's name or an alias of that name.
@@ -80,19 +86,21 @@ impl Setting {
         serve.option(&flag).is_some().then_some(flag)
     }
 
-    fn row(&self, serve: &Help) -> [String; 3] {
-        let default = if self.is_default { format!("`{}`", self.value) } else { String::new() };
-        let flag = self.flag(serve).map(|flag| format!("`{flag}`")).unwrap_or_default();
-        [format!("`{}`", self.name), default, flag]
+    fn section(&self, serve: &Help) -> String {
+        let Setting { name, description, value, .. } = self;
+        let label = if self.is_default { "Default" } else { "Example" };
+        let flag = self.flag(serve).map(|flag| format!(" Flag: `{flag}`.")).unwrap_or_default();
+
+        assert!(!description.is_empty(), "{name}");
+        format!("### `{name}`\n\n{}{label}: `{value}`.{flag}\n\n", paragraph(description))
     }
 }
 
 #[test]
 fn the_page_is_current() {
-    let (sample, serve) = (output_of(&["keepfs", "config"]), Help::of(&["keepfs", "serve"]));
-    let settings: Vec<Setting> = sample.split("\n\n").skip(1).map(Setting::parse).collect();
+    let sample = output_of(&["keepfs", "config"]);
+    let serve = Help::of(&["keepfs", "serve"]);
 
-    let rows = settings.iter().map(|setting| setting.row(&serve));
-    let page = INTRODUCTION.to_owned() + &table(["Setting", "Default", "Flag"], rows);
-    assert_current("settings.md", &page);
+    let sections = sample.split("\n\n").skip(1).map(|entry| Setting::parse(entry).section(&serve));
+    assert_current("settings.md", &(INTRODUCTION.to_owned() + &String::from_iter(sections)));
 }
