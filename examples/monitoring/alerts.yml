@@ -2,6 +2,28 @@
 # The thresholds suit a LAN and the default timeouts. See docs/operations/monitoring.md.
 
 groups:
+  # The verdict of `keepfs status`. These two rules also cover the problems that have no rule below.
+  - name: keepfs-verdict
+    rules:
+      - alert: KeepfsCritical
+        expr: max by (job, instance) (keepfs_problems{severity="critical"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} critical problems"
+          description: "`keepfs status` on that host gives the causes and the remedies."
+
+      - alert: KeepfsWarning
+        expr: max by (job) (keepfs_problems{severity="warning"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A host of {{ $labels.job }} has {{ $value }} warnings"
+          description: >-
+            `keepfs_problems` names the host, and `keepfs status` there gives the remedies.
+
   - name: keepfs-cluster
     rules:
       - alert: KeepfsNoQuorum
@@ -40,7 +62,7 @@ groups:
         expr: keepfs_has_quorum == 0 and on (job) keepfs_has_quorum == 1
         for: 2m
         labels:
-          severity: warning
+          severity: critical
         annotations:
           summary: "{{ $labels.instance }} has no quorum, although other hosts have one"
           description: >-
@@ -96,8 +118,8 @@ groups:
 
       - alert: KeepfsTreeNearlyFull
         expr: |-
-          max by (job) (keepfs_tree_bytes / keepfs_tree_bytes_max) > 0.85
-          or max by (job) (keepfs_tree_inodes / keepfs_tree_inodes_max) > 0.85
+          max by (job) (keepfs_tree_bytes / keepfs_tree_bytes_max) >= 0.90
+          or max by (job) (keepfs_tree_inodes / keepfs_tree_inodes_max) >= 0.90
         for: 5m
         labels:
           severity: warning
@@ -142,7 +164,7 @@ groups:
         expr: max by (job, host) (keepfs_mount_lost) > 0
         for: 1m
         labels:
-          severity: warning
+          severity: critical
         annotations:
           summary: "{{ $labels.host }} has lost its mount"
           description: >-
@@ -221,7 +243,7 @@ groups:
         expr: keepfs_disk_stalled_seconds > 0
         for: 1m
         labels:
-          severity: warning
+          severity: critical
         annotations:
           summary: "The disk under {{ $labels.data }} on {{ $labels.instance }} is stalled"
           description: >-
@@ -268,7 +290,7 @@ groups:
         expr: max by (job, node) (keepfs_backup_alarms) > 0
         for: 5m
         labels:
-          severity: critical
+          severity: warning
         annotations:
           summary: "The backup of {{ $labels.node }} is overdue, lacks copies or cannot run"
           description: >-

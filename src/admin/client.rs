@@ -9,6 +9,7 @@ use crate::admin::{find_mount, start_hint};
 use crate::backup::restore::CallerTimes;
 use crate::backup::run::RELEASE;
 use crate::cluster::Status;
+use crate::cluster::history::FullStatus;
 use crate::config::{Config, Flags};
 use crate::error::Error;
 use crate::observer::state::State;
@@ -29,6 +30,8 @@ use std::{fmt, fs};
 /// Time to wait for a reply. It exceeds the time for which the daemon waits for a membership change
 /// to commit.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time to wait for the status, which a daemon has in memory.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of the read buffer, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -131,8 +134,8 @@ impl Daemon {
             in_data
         } else if at.is_dir() && fs::metadata(at.join("identity")).is_ok() {
             return Err(Error::Other(format!(
-                "no daemon runs on {}; start it, or examine the directory with `keepfs inspect \
-                 {}`",
+                "no daemon runs on {}; start it, or examine the directory with `keepfs debug \
+                 inspect {}`",
                 at.display(),
                 at.display()
             )));
@@ -146,7 +149,12 @@ impl Daemon {
             // Perhaps another user's data directory. A request reports the missing permission.
             in_data
         } else {
-            let status = find_mount::status(&find_mount::absolute(at)?)?;
+            let path = find_mount::absolute(at)?;
+            let status =
+                find_mount::status(&path).map_err(|error| match find_mount::is_mounted(&path) {
+                    true => error,
+                    false => not_running(at).unwrap_or(error),
+                })?;
             if status.is_of_observer() {
                 let problem = "is an observer's mount: run this command on a replica's host";
                 return Err(Error::Other(format!("{} {problem}", at.display())));
@@ -180,6 +188,10 @@ impl Daemon {
     /// Sends a request and waits up to [`REPLY_TIMEOUT`] for the reply.
     pub fn request<T: DeserializeOwned>(&self, verb: Verb, arguments: Value) -> Result<T, Error> {
         self.call(verb, arguments, Some(REPLY_TIMEOUT)).map(|(answer, _)| answer)
+    }
+
+    pub(crate) fn status(&self) -> Result<FullStatus, Error> {
+        self.call(Verb::Status, Value::Null, Some(STATUS_TIMEOUT)).map(|(status, _)| status)
     }
 
     /// Returns the listing that `verb` asks for, ready to print.
@@ -300,6 +312,25 @@ impl Daemon {
             _ => format!("cannot communicate with the daemon at {socket}: {error}"),
         })
     }
+}
+
+/// Explains an `at` that leads to no daemon, if it is a name or belongs to this host's service.
+fn not_running(at: &Path) -> Option<Error> {
+    let shown = at.display();
+    if let Some(service) = start_hint::HostService::named(at) {
+        let hint = match Daemon::all().is_empty() && Daemon::denial().is_none() {
+            true => service.hint,
+            false => "a daemon runs without this mount: restart it",
+        };
+        return Some(Error::Other(format!("{shown} is not being served; {hint}")));
+    }
+
+    (at.components().count() == 1 && !at.exists()).then(|| {
+        Error::Other(format!(
+            "no daemon named {shown} runs on this host; `keepfs status` without a name lists all \
+             replicas"
+        ))
+    })
 }
 
 /// Returns the error for a host on which this user finds no admin socket.

@@ -155,7 +155,7 @@ pub(super) fn is_of_other_user(mount: &Path) -> bool {
 }
 
 /// Returns whether this user lacks the permission to enter `directory`.
-pub(super) fn is_denied(directory: &Path) -> bool {
+pub(crate) fn is_denied(directory: &Path) -> bool {
     fs::metadata(directory.join(".")).is_err_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
 }
 
@@ -183,7 +183,8 @@ pub fn with_timeout<T: Send + 'static>(
     threads::detach("ask", move || drop(sender.send(query())))?;
     receiver.recv_timeout(QUERY_TIMEOUT).map_err(|_| {
         let mount = mount.display();
-        Error::Other(format!("{mount} does not answer; is its keepfs stopped or overloaded?"))
+        let advice = "is its keepfs stopped or overloaded? If it has exited, its log says why";
+        Error::Other(format!("{mount} does not answer; {advice}"))
     })
 }
 
@@ -266,8 +267,8 @@ fn control_file_error(mount: &Path, error: io::Error) -> Error {
     let path = mount.display();
     Error::Other(if is_dead_mount(&error) {
         format!(
-            "{path}: its keepfs daemon has died or was stopped; start it again, or run \
-             `keepfs stop {path}` or umount"
+            "{path}: its keepfs daemon has died or was stopped; read its log and start it \
+             again, or run `keepfs stop {path}` or umount"
         )
     } else if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) {
         format!("{path} is not a keepfs mount; `grep fuse.keepfs /proc/mounts` lists the mounts")

@@ -20,6 +20,8 @@ pub(crate) struct HostService {
     pub hint: &'static str,
     /// `None` if it has none, or this user cannot read the settings.
     mount: Option<PathBuf>,
+    /// The name of a replica.
+    name: Option<String>,
 }
 
 impl HostService {
@@ -29,6 +31,12 @@ impl HostService {
         let is_there =
             |mount: &PathBuf| find_mount::resolved_mount_point(mount).is_ok_and(|it| it == point);
         HostService::all().find(|service| service.mount.as_ref().is_some_and(is_there))
+    }
+
+    /// Returns the service for which `at` is the name or the mount point.
+    pub fn named(at: &Path) -> Option<HostService> {
+        let has_name = |service: &HostService| service.name.as_deref().map(Path::new) == Some(at);
+        HostService::replica().filter(has_name).or_else(|| HostService::mounting(at))
     }
 
     fn all() -> impl Iterator<Item = HostService> {
@@ -46,6 +54,7 @@ impl HostService {
             file: DEFAULT_FILE,
             hint: "as root, start this host's replica with `systemctl start keepfs` or \
                    `keepfs serve`",
+            name: settings.as_ref().ok().and_then(|it| it.config.core.name.clone()),
             mount: settings.ok().and_then(|it| it.config.core.mount),
         })
     }
@@ -59,6 +68,7 @@ impl HostService {
             file: TOKEN_FILE,
             hint: "as root, start this host's observer with `systemctl start keepfs-mount`",
             mount: Some(mount.into()),
+            name: None,
         })
     }
 
@@ -70,6 +80,7 @@ impl HostService {
                     file: FSTAB,
                     hint,
                     mount: Some(point.replace(r"\040", " ").into()),
+                    name: None,
                 })
             }
             _ => None,

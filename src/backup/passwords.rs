@@ -78,7 +78,7 @@ impl Passwords {
         repository.key()?;
         match &*repository.credentials.password {
             "" => Err(Error::Backup(format!(
-                "this host has the key of {node} but not its password; `keepfs backup password \
+                "this host has the key of {node} but not its password; `keepfs backup key password \
                  --rotate {node}` sets a new one"
             ))),
             password => Ok(password.to_owned()),
@@ -163,7 +163,7 @@ impl Passwords {
         Some(match count {
             0 => format!(
                 "on {host} alone, and there is NO RECOVERY KEY: if {host} is lost, all backups of \
-             {node} are lost. Make one now: keepfs backup recovery-key {node}"
+             {node} are lost. Make one now: keepfs backup key recovery-key {node}"
             ),
             1 => format!("on {host} alone; there is a recovery key"),
             count => format!("on {host} alone; there are {count} recovery keys"),

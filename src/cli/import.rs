@@ -75,7 +75,7 @@ pub struct ZookeeperArgs {
     /// Go on although the znodes do not match ZooKeeper's digest, so changes may be missing.
     #[arg(long)]
     ignore_digest: bool,
-    /// Copy a running ensemble, and keep following it until `keepfs cut-over`.
+    /// Copy a running ensemble, and keep following it until `keepfs zookeeper cut-over`.
     #[arg(long, conflicts_with_all = ["rehearse", "ignore_digest", "logs"])]
     follow: bool,
 }
@@ -148,7 +148,7 @@ pub fn run(args: &ZookeeperArgs) -> Result<ExitCode, Error> {
         key.display()
     ));
     if args.follow {
-        print_error("let the other hosts join this one, and then run `keepfs cut-over --wait`");
+        print_error("let the other hosts join, and then run `keepfs zookeeper cut-over --wait`");
     }
     Ok(ExitCode::SUCCESS)
 }

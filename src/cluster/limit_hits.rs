@@ -2,15 +2,21 @@
 
 use super::{ReachedLimit, clock};
 use crate::limits;
-use crate::tree::{Capacity, Refusal, Usage};
+use crate::tree::{Capacity, Refusal, Tree, Usage};
 use log::warn;
 use parking_lot::Mutex;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 /// The minimum interval between log lines about one limit, in nanoseconds.
 const LOG_INTERVAL_NANOS: u64 = 60_000_000_000;
 /// The time for which the status reports a hit, in nanoseconds.
 const RETENTION_NANOS: u64 = 3_600_000_000_000;
+
+/// The limits that `keepfs limits` can raise.
+const FILE_BYTES: &str = "file bytes";
+const TREE_BYTES: &str = "tree bytes";
+const INODES: &str = "inodes";
 
 /// The most recent hit of each limit on this host.
 #[derive(Default)]
@@ -21,18 +27,32 @@ struct Hit {
     at: u64,
     logged_at: u64,
     message: String,
+    /// The value of the limit at that time, if it can be raised.
+    value: Option<u64>,
 }
 
 impl LimitHits {
     /// Records a rejection if a limit caused it, and logs a rate-limited warning. `usage` is called
     /// if needed to identify the limit.
     pub fn note(&self, refusal: Refusal, usage: impl FnOnce() -> Usage) {
-        if let Some((limit, message)) = explain(refusal, usage) {
-            self.record(limit, message);
+        let usage = LazyCell::new(usage);
+        if let Some((limit, message)) = explain(refusal, || *usage) {
+            self.insert(limit, message, value_of(limit, &usage));
+        }
+    }
+
+    /// Like [`LimitHits::note`], but not for a change that is repeated once its quota has room.
+    pub(crate) fn note_answer(&self, refusal: Refusal, tree: &Tree) {
+        if refusal != Refusal::OVER_QUOTA || !tree.has_pending_frees() {
+            self.note(refusal, || tree.usage());
         }
     }
 
     pub(crate) fn record(&self, limit: &'static str, message: String) {
+        self.insert(limit, message, None);
+    }
+
+    fn insert(&self, limit: &'static str, message: String, value: Option<u64>) {
         let at = clock::now();
         let mut reached = self.0.lock();
         let logged_at = reached.get(limit).map(|seen| seen.logged_at);
@@ -41,7 +61,13 @@ impl LimitHits {
             warn!("a change was refused: {message}");
         }
         let logged_at = logged_at.filter(|_| !is_due).unwrap_or(at);
-        reached.insert(limit, Hit { at, logged_at, message });
+        reached.insert(limit, Hit { at, logged_at, message, value });
+    }
+
+    /// Like [`LimitHits::lately`], without the limits that have been raised since.
+    pub(crate) fn still_in_force(&self, usage: &Usage) -> Vec<ReachedLimit> {
+        self.0.lock().retain(|limit, hit| value_of(limit, usage) <= hit.value);
+        self.lately()
     }
 
     /// Returns the limits that were hit in the last hour.
@@ -58,6 +84,15 @@ impl LimitHits {
     }
 }
 
+fn value_of(limit: &str, usage: &Usage) -> Option<u64> {
+    match limit {
+        FILE_BYTES => Some(usage.limits.file_bytes),
+        TREE_BYTES => Some(usage.limits.tree_bytes),
+        INODES => Some(usage.limits.inodes),
+        _ => None,
+    }
+}
+
 /// Returns the name of the limit behind a rejection and a message with the remedy, or `None` if no
 /// limit caused it.
 fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static str, String)> {
@@ -69,7 +104,7 @@ fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static 
                 "files are limited to {current} bytes; `keepfs limits --file-size SIZE` raises the \
                  limit, up to {maximum}"
             );
-            ("file bytes", message)
+            (FILE_BYTES, message)
         }
         Refusal::NoSpace => {
             let Usage { inodes, bytes, limits, .. } = usage();
@@ -79,14 +114,14 @@ fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static 
                     "the tree is limited to {} inodes; `keepfs limits --inodes N` allows more",
                     limits.inodes
                 );
-                ("inodes", message)
+                (INODES, message)
             } else {
                 let message = format!(
                     "the tree is limited to {} bytes; `keepfs limits --tree-size SIZE` raises \
                      the limit, if every replica has enough memory",
                     limits.tree_bytes
                 );
-                ("tree bytes", message)
+                (TREE_BYTES, message)
             }
         }
         Refusal::XattrTooBig => {

@@ -85,7 +85,7 @@ pub use crate::session::{Answer, Failure};
 pub(crate) use crate::session::{READ_LEASE, read_lease};
 pub use event::Event;
 pub use limit_hits::LimitHits;
-pub(crate) use status::UNHEALTHY;
+pub(crate) use status::{ALARMS_MAX, BackupAdvice, UNHEALTHY};
 pub use status::{MemberStatus, ReachedLimit, Status};
 
 use crate::tree::{Batch, Command, Ino, Refusal, SessionId, Tree, Zxid};

@@ -3,9 +3,9 @@
 use crate::tree::{Ino, Tree};
 use std::path::PathBuf;
 
-/// The maximum number of bytes read from `/backup/alarms`.
-const ALARMS_MAX: usize = 64 << 10;
-/// The file in `/backup` with a line for each node that is not healthy, but has no alarm.
+/// The maximum number of bytes read from each list of backup problems.
+pub(crate) const ALARMS_MAX: usize = 64 << 10;
+/// The file in `/backup` with the problems of nodes that are not alarms, one per line.
 pub(crate) const UNHEALTHY: &str = ".unhealthy";
 
 /// The status of one host and its view of the cluster, as shown by `.keepfs/status` and `keepfs
@@ -54,7 +54,7 @@ pub struct Status {
     #[serde(default)]
     pub reached: Vec<ReachedLimit>,
     pub members: Vec<MemberStatus>,
-    /// One message for each backup alarm, and for each other backup node that is not healthy.
+    /// One message for each backup alarm, and for each node with another problem.
     #[serde(default)]
     pub alarms: Vec<String>,
 }
@@ -75,6 +75,26 @@ fn backup_file_lines(tree: &Tree, name: &str) -> Vec<String> {
     let file = tree.lookup(Ino::BACKUP, name.as_bytes());
     let text = file.and_then(|ino| tree.read(ino, 0, ALARMS_MAX)).unwrap_or_default();
     String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
+}
+
+/// What the coordinator adds to one of [`Status::alarms`]. One of an earlier release adds nothing,
+/// and leaves old advice in place, so advice counts only together with its message.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct BackupAdvice {
+    pub message: String,
+    pub remedy: String,
+    /// Whether no intact copy is left.
+    pub lost: bool,
+}
+
+impl BackupAdvice {
+    /// The file in `/backup`, with one JSON object per line.
+    pub const FILE: &str = ".advice";
+
+    pub fn read(tree: &Tree) -> Vec<BackupAdvice> {
+        let lines = backup_file_lines(tree, BackupAdvice::FILE);
+        lines.iter().flat_map(|line| serde_json::from_str(line)).collect()
+    }
 }
 
 /// A limit that caused a recent rejection.

@@ -39,8 +39,11 @@ impl Call {
 
     /// Parses the JSON body.
     pub fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        serde_json::from_slice(&self.raw_body)
-            .map_err(|error| ApiError::Invalid(format!("invalid JSON body: {error}")))
+        let json: serde_json::Value = serde_json::from_slice(&self.raw_body)
+            .map_err(|error| ApiError::Invalid(format!("invalid JSON body: {error}")))?;
+
+        serde_path_to_error::deserialize(json)
+            .map_err(|error| ApiError::Invalid(format!("invalid parameter: {error}")))
     }
 
     pub fn is_admin(&self) -> bool {

@@ -73,7 +73,10 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
     let mut memory = HeapTrimmer::new();
     raise_fd_limit(&settings);
     let stop = signals::subscribe(settings.loader.is_some())?;
-    let port = HttpPort::open(&settings.http)?;
+    let port = HttpPort::open(&settings.http).or_else(|error| {
+        // The port may belong to a daemon that runs with these settings already.
+        DataDirectory::check_unused(&settings.current.node()?.data).and(Err(error))
+    })?;
     let outcome = match run_once(&mut settings, &port, &stop, &mut memory, &announce) {
         // The other initial members may have bootstrapped the cluster without this replica. It can
         // then join them.

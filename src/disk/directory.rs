@@ -211,7 +211,7 @@ fn reject_foreign(directory: &Path) -> Result<(), Error> {
     if directory.join(seed::STAGING).exists() {
         let problem = match directory.join("backup").exists() {
             true => "holds an unfinished recovery; run `keepfs recover --from` again".into(),
-            false => "holds an unfinished import; run `keepfs import` again".into(),
+            false => "holds an unfinished import; run `keepfs zookeeper import` again".into(),
         };
         return Err(Error::DataDirectory { path: directory.to_path_buf(), problem });
     }

@@ -12,11 +12,12 @@ use super::startup::{recovery, single_member};
 use crate::disk::{DataDirectory, Disk, Identity, LogState, RaftLog, seed};
 use crate::error::Error;
 use crate::tree::entry::{self, EntryError};
-use crate::tree::{BackupOrigin, Ino, LEVEL, Member, Newer, Tree};
+use crate::tree::{BackupOrigin, Ino, LEVEL, Member, Newer, Tree, Vacancies};
 use crate::util::clock::wall_clock;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The size of one read from the log, in bytes.
@@ -204,16 +205,19 @@ pub fn stand_alone(data: &Path) -> Result<ForcedRecovery, Error> {
         tree.set_backup_origin(BackupOrigin::TakenOver(now));
     }
 
-    let old_members = identity.members.clone();
+    let others = identity.members.iter().filter(|member| member.id != identity.id);
+    let gone = Vec::from_iter(others.map(|member| member.name.clone()));
+    let vacant = BTreeSet::from_iter(gone.iter().cloned().chain(tree.vacancies()));
+    tree.set_vacancies(&Vacancies::new(Vec::from_iter(vacant), 1));
+
     let identity = single_member_identity(identity)?;
     single_member::store(&directory, &disk, &identity, &mut tree, recovered.hard_state.term + 1)?;
-    let others = old_members.into_iter().filter(|member| member.id != identity.id);
     Ok(ForcedRecovery {
         name: identity.name,
         last: recovered.last,
         uncommitted: recovered.last.saturating_sub(recovered.hard_state.commit),
         inodes: tree.usage().inodes,
-        gone: others.map(|member| member.name).collect(),
+        gone,
     })
 }
 

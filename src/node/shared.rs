@@ -11,7 +11,6 @@ use crate::cluster::pipelining::ApplyHookSlot;
 use crate::disk::{BootIds, DataDirectory, Disk, Identity, Snapshots};
 use crate::peers::Peers;
 use crate::replica::{Answer, ClientId, Failure, Health, Input, PeerMessage, ReplicaStatus};
-use crate::tree::Refusal;
 use crate::tree::{ReplicaId, Reply, SessionId, Tree};
 use crate::util::mailbox::Mailbox;
 use crate::util::threads::{SpawnError, Spawner};
@@ -209,10 +208,8 @@ impl Shared {
             self.published.metrics.host.changes.record(submitted.elapsed());
         }
         self.published.metrics.record_answer(answer);
-        if let Err(Failure::Refused(refusal)) = answer
-            && !(*refusal == Refusal::OVER_QUOTA && self.tree.read().has_pending_frees())
-        {
-            self.published.limit_hits.note(*refusal, || self.tree.read().usage());
+        if let Err(Failure::Refused(refusal)) = answer {
+            self.published.limit_hits.note_answer(*refusal, &self.tree.read());
         }
     }
 

@@ -77,10 +77,11 @@ impl Rejections {
             Rejection::Revoked => "",
             Rejection::OtherCluster => {
                 "; if the cluster was recovered or replaced, use a new token (`keepfs token --role \
-                 mount`) and an empty cache directory"
+                 observer`) and an empty cache directory"
             }
             Rejection::OtherKey => {
-                "; if the cluster's key has changed, use a new token (`keepfs token --role mount`)"
+                "; if the cluster's key has changed, use a new token (`keepfs token --role \
+                 observer`)"
             }
             Rejection::OtherTree => {
                 "; if the cluster was recovered or replaced, start again with an empty cache \

@@ -27,7 +27,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub fn no_certificate(state: &Path) -> Error {
     Error::Configuration(format!(
         "this host has no certificate of the cluster in {}; enroll it with a token from `keepfs \
-         token --role mount` on a host of the cluster",
+         token --role observer` on a host of the cluster",
         state.display()
     ))
 }

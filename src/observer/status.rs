@@ -60,7 +60,7 @@ pub fn gather(shared: &Shared) -> Status {
         session: shared.lease.session().map(|session| session.to_string()),
         session_left_ms: shared.lease.left() / 1_000_000,
         session_timeout_ms: shared.lease.timeout_ms(&tree, shared.config.session_timeout),
-        reached: shared.limit_hits.lately(),
+        reached: shared.limit_hits.still_in_force(&tree.usage()),
         members: members.iter().map(member_status).collect(),
         alarms: Status::backup_problems(&tree),
     }

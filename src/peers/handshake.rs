@@ -289,7 +289,7 @@ impl Shared {
             let text = format!(
                 "the mount {name} enrolled with token {token:016x}, which is revoked or which {} \
                  does not know as a mount token; create a new one with `keepfs token --role \
-                 mount` on a member",
+                 observer` on a member",
                 self.name
             );
             let reason = handler.classify_denied_token(token);

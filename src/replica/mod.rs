@@ -76,6 +76,7 @@ pub use effects::{Effects, Fatal, MembersAnswer, Persist, SessionEvent};
 pub(crate) use health::Health;
 pub use inbound::incarnation::{IncarnationCheck, merge_incarnations};
 pub use input::{Input, LogBounds, LogReader, Moment, Recovered, ReplicaConfig, SnapshotMark};
+pub(crate) use membership::plan::is_permanent_refusal;
 pub use message::PeerMessage;
 pub use retired::{Doze, Runs, WAKING_BYTES};
 pub use status::ReplicaStatus;

@@ -36,33 +36,44 @@ pub fn status(status: &Status) -> String {
 
 /// Renders `.keepfs/status`. Scripts search it, so no line repeats a field or a member's row.
 pub(crate) fn full_status(full: &FullStatus) -> String {
-    let line = |Problem { kind, message, remedy, .. }| match kind {
-        Kind::NoQuorum | Kind::NotServing | Kind::Unreachable | Kind::Lagging => String::new(),
-        Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing | Kind::TreeFull => {
-            format!("{message}; {remedy}\n")
-        }
-        Kind::Upgrade => format!("{message}: {remedy}\n"),
-        _ => message + "\n",
-    };
-    let warnings: String = problems::find(full).into_iter().map(line).collect();
+    let problems = problems::find(full);
+    let mut fields = fields(full);
+    fields.push(("verdict", Verdict::of(&problems).word().into()));
 
-    rehearsal(full) + &pairs(&fields(full)) + &warnings + "\n" + &members(&full.status.members)
+    let mut text = pairs(&fields);
+    for Problem { kind, severity, message, remedy } in problems {
+        let line = match kind {
+            Kind::NoQuorum => "this host cannot write".into(),
+            // A member's row has the name as its second word.
+            Kind::Unreachable | Kind::Lagging => format!("the {message}"),
+            Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing | Kind::TreeFull => {
+                format!("{message}; {remedy}")
+            }
+            Kind::Upgrade => format!("{message}: {remedy}"),
+            _ => message,
+        };
+        let _ = writeln!(text, "{line} ({})", severity.word());
+    }
+
+    text + "\n" + &members(&full.status.members)
 }
 
 /// Renders the start of `keepfs status`: one line with the verdict, and then the problems.
 pub(crate) fn verdict(full: &FullStatus, problems: &[Problem]) -> String {
-    let word = Verdict::of(problems).word();
+    let mut text = headline(full, problems) + "\n";
+    for Problem { message, remedy, .. } in problems {
+        let _ = writeln!(text, "  * {message}\n    -> {remedy}");
+    }
+    text
+}
+
+pub(crate) fn headline(full: &FullStatus, problems: &[Problem]) -> String {
     let count = match problems.len() {
         0 => String::new(),
         1 => "1 problem; ".to_owned(),
         count => format!("{count} problems; "),
     };
-
-    let mut text = format!("{word}: {count}{}\n", margin(full));
-    for Problem { message, remedy, .. } in problems {
-        let _ = writeln!(text, "  * {message}\n    -> {remedy}");
-    }
-    text
+    format!("{}: {count}{}", Verdict::of(problems).word(), margin(full))
 }
 
 /// Says how far the cluster is from losing its quorum.
@@ -91,11 +102,7 @@ pub(crate) fn details(full: &FullStatus, is_verbose: bool) -> String {
     let mut fields = fields(full);
     fields.retain(|(name, _)| is_verbose || !RAFT_DETAILS.contains(name));
 
-    rehearsal(full) + &pairs(&fields) + "\n" + &members(&full.status.members)
-}
-
-fn rehearsal(full: &FullStatus) -> String {
-    if full.rehearsal { format!("{}\n\n", FullStatus::REHEARSAL) } else { String::new() }
+    pairs(&fields) + "\n" + &members(&full.status.members)
 }
 
 fn fields(full: &FullStatus) -> Vec<(&'static str, String)> {

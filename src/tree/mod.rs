@@ -73,6 +73,7 @@ mod space;
 mod tracked;
 mod txn;
 mod types;
+mod vacancies;
 mod view;
 mod writers;
 pub(crate) mod znodes;
@@ -116,6 +117,7 @@ pub use types::ids::*;
 pub use types::member::{Member, check_address, check_location, check_name};
 pub use types::outcome::*;
 pub use types::time::Time;
+pub(crate) use vacancies::Vacancies;
 pub use view::*;
 pub(crate) use writers::{
     Close, ELF_MAGIC, FuturePlace, IfTaken, NewContents, NewFile, NewName, Notice, Publish,

@@ -113,7 +113,7 @@ impl Tree {
         seen as u32 != 0 && gap.is_some_and(|(last, first)| last < seen && seen < first)
     }
 
-    fn backup_text(&self, name: &str) -> Option<String> {
+    pub(super) fn backup_text(&self, name: &str) -> Option<String> {
         let file = self.attributes(self.lookup(Ino::BACKUP, name.as_bytes()).ok()?)?;
         let text = self.read(file.ino, 0, file.size as usize).ok()?;
         Some(String::from_utf8_lossy(&text).trim().to_owned())
@@ -124,7 +124,7 @@ impl Tree {
         self.seed_txn().set_backup_text(BackupOrigin::FILE, &origin.to_text());
     }
 
-    fn seed_txn(&mut self) -> Txn<'_> {
+    pub(super) fn seed_txn(&mut self) -> Txn<'_> {
         Txn::new(self, SessionId::NONE)
     }
 
@@ -163,7 +163,7 @@ impl Txn<'_> {
         self.set_backup_text(IMPORT_GAP, &format!("{last} {}\n", self.zxid()));
     }
 
-    fn set_backup_text(&mut self, name: &str, text: &str) {
+    pub(super) fn set_backup_text(&mut self, name: &str, text: &str) {
         let name = name.as_bytes();
         let mut content = Content::empty();
         content.write(0, text.as_bytes());

@@ -117,6 +117,10 @@ daemon 'backup forget' backup forget "web@$replaced" --dry-run
 daemon 'backup pause' backup pause web
 daemon 'backup resume' backup resume web
 daemon 'backup login' backup login web
+# A refused edit gives the second schedule a fault to report.
+"$keepfs" backup schedule --node scheduled "$scratch/files" --at "$data" >&2
+echo nonsense >"$a/backup/node/scheduled/strategy" || :
+until_true grep -q scheduled "$a/backup/strategy/.errors"
 daemon 'backup schedule' backup schedule --node scheduled "$scratch/files"
 mkdir "$a/backup/node/stored"
 echo dump >dump

@@ -33,6 +33,7 @@ const DETACHING: &[&str] = &[
     "src/cli/backup/report.rs",
     "src/cli/bench/mod.rs",
     "src/cli/bench/watch.rs",
+    "src/cli/cluster/status.rs",
     "src/cli/doctor/probes.rs",
     "src/cli/jobs/runner/grant.rs",
     "src/cli/server/mount_background.rs",

@@ -1,16 +1,17 @@
 //! Handlers for the `backup.*` requests that list, run, hold and read backups.
 
 use super::{AdminError, AdminRequest, BodyWriter, Caller, to_json};
-use crate::backup::access::Action;
 use crate::backup::catalog::{Catalog, TreeCatalog};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::writer::Attribution;
+use crate::backup::repository::key_conflict;
 use crate::backup::restore::{
     Depth, Dump, Holes, OpenedTarget, Output, Provenance, RestoreFilter, Target, Wanted,
 };
 use crate::backup::run::RELEASE;
+use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::status::pause::{note_restore, set_paused};
-use crate::backup::run::status::summary::Assessment;
+use crate::backup::run::status::summary::{Assessment, faults_of};
 use crate::cluster::streams::{StreamStore, wait};
 use crate::error::errno_of;
 use crate::util::escape;
@@ -170,6 +171,10 @@ pub(super) fn catalog(request: &AdminRequest<'_>) -> TreeCatalog {
 pub fn list(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let NodeFilter { host } = request.arguments()?;
     let catalog = catalog(request);
+    if let Some(host) = host.as_ref().filter(|host| !catalog.is_registered(host)) {
+        return Err(AdminError::UnknownNode(host.clone()));
+    }
+
     let hosts = host.map_or_else(|| catalog.hosts(), |host| Ok(vec![host]))?;
     let mut rows = Vec::new();
     for host in hosts {
@@ -298,17 +303,24 @@ fn run_job(request: &AdminRequest<'_>, file: &str) -> Result<Value, AdminError> 
     to_json(JobResult { errno, text })
 }
 
-/// Returns the errors in all strategies, one message each. A host that may not read all nodes gets
-/// only those of the node that it names.
+/// Returns the errors in the strategies of one node or of all, one message each.
 pub fn check(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let mut faults = crate::backup::run::faults(request.cluster());
+    let files = BackupDir::new(request.cluster());
+    let only = NodeFilter::of(request)?;
+    let only =
+        only.map(|name| files.node(&name).ok_or(AdminError::UnknownNode(name))).transpose()?;
 
-    if let Caller::Remote(host) = &request.caller
-        && request.backup.authorize(request.node, host, Action::Inspect).is_err()
-    {
-        let node = NodeFilter::of(request)?.expect("such a host must name a node");
-        let directory = escape::line(format_args!("/backup/node/{node}/"));
-        faults.retain(|fault| fault.starts_with(&directory));
+    let mut faults = match &only {
+        Some(node) => faults_of(&files, node),
+        None => crate::backup::run::faults(request.cluster()),
+    };
+
+    let catalog = catalog(request);
+    for node in only.map_or_else(|| files.nodes(), |node| vec![node]) {
+        let path = format!("/backup/node/{}/strategy", node.name);
+        faults.extend(
+            key_conflict(&node.name, &catalog).map(|it| escape::line(format!("{path}: {it}"))),
+        );
     }
     to_json(faults)
 }

@@ -2,6 +2,7 @@
 //! resulting members.
 
 use super::{AdminError, AdminRequest, to_json};
+use crate::backup::run::status::files::BackupDir;
 use crate::cluster::{Cluster, MemberStatus};
 use crate::node::ReplicaId;
 use serde::Deserialize;
@@ -33,10 +34,22 @@ pub fn add(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     list(request)
 }
 
+/// Removes a member for good, or stops expecting a successor for one that is gone already.
 pub fn remove(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let (member, _) = find_member(request)?;
-    request.node.remove_member(ReplicaId(member.id))?;
-    list(request)
+    let MemberArguments { member: wanted, .. } = request.arguments()?;
+    let vacant = request.node.tree().vacancies();
+    let without = |name: &str| Vec::from_iter(vacant.iter().filter(|it| *it != name).cloned());
+
+    let (member, _) = match find_member(request) {
+        Err(_) if vacant.contains(&wanted) => {
+            record_vacancies(request, without(&wanted), None)?;
+            return list(request);
+        }
+        found => found?,
+    };
+
+    remove_and_record(request, &member, without(&member.name))
+        .inspect_err(|_| drop(record_vacancies(request, vacant, None)))
 }
 
 /// Removes a member so that a new data directory can join under its name. Rejects this replica
@@ -55,8 +68,38 @@ pub fn replace(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
              or use --force"
         )));
     }
+
+    let mut vacant = request.node.tree().vacancies();
+    vacant.retain(|other| other != name);
+    vacant.push(name.clone());
+    remove_and_record(request, &member, vacant)
+}
+
+/// The record comes first, so that the status is never OK in between. But a tree that refuses it
+/// must not prevent a repair.
+fn remove_and_record(
+    request: &AdminRequest<'_>,
+    member: &MemberStatus,
+    vacant: Vec<String>,
+) -> Result<Value, AdminError> {
+    if let Err(error) = record_vacancies(request, vacant, Some(member)) {
+        log::warn!("cannot record which replicas await a successor: {error}");
+    }
+
     request.node.remove_member(ReplicaId(member.id))?;
     list(request)
+}
+
+/// Records the vacancies that the cluster has once `leaving` is gone.
+fn record_vacancies(
+    request: &AdminRequest<'_>,
+    names: Vec<String>,
+    leaving: Option<&MemberStatus>,
+) -> Result<(), AdminError> {
+    let stays = |it: &&MemberStatus| !it.learner && leaving.is_none_or(|gone| gone.id != it.id);
+    let voters = request.node.status().members.iter().filter(stays).count();
+
+    Ok(BackupDir::new(request.cluster()).put_vacancies(names, voters)?)
 }
 
 pub fn transfer(request: &AdminRequest<'_>) -> Result<Value, AdminError> {

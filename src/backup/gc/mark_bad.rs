@@ -3,7 +3,7 @@
 
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::Engine;
-use crate::backup::file_id::FileId;
+use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::model::manifest::{Manifest, State, Verified, timestamp};
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::read::verify::{Verifier, VerifyOptions};
@@ -35,6 +35,8 @@ struct LossEvidence {
     /// The local indexes, if `snapshots` is not empty. A new index may list blobs that were stored
     /// again.
     indexes: BTreeSet<FileId>,
+    /// The snapshots that are marked for deletion, if files are missing.
+    going: BTreeSet<FileId>,
 }
 
 impl LossEvidence {
@@ -52,6 +54,11 @@ impl LossEvidence {
             if manifest.verified.is_some_and(|verified| verified.lost > 0) {
                 evidence.snapshots.insert(manifest.snapshot);
             }
+            evidence.going.extend(manifest.going.map(|_| manifest.snapshot));
+        }
+
+        if evidence.files.is_empty() {
+            evidence.going.clear();
         }
         if !evidence.snapshots.is_empty() {
             evidence.indexes = store.indexes()?;
@@ -133,6 +140,19 @@ impl LossTracker {
                 self.verifier.verify(&whole, &options, &progress)?;
             }
         }
+
+        let mut kept = snapshots.iter().zip(&lacks).filter(|(id, _)| !evidence.going.contains(id));
+        if !evidence.going.is_empty() && kept.all(|(_, lost)| *lost == 0) {
+            give_up(repository, &(&evidence.files - &files));
+        }
         Ok(snapshots.into_iter().zip(lacks).collect())
+    }
+}
+
+/// Stops expecting lost files that no retained snapshot needs. A prune does that for packs, but it
+/// cannot replace an index that it cannot read. Nothing is deleted.
+fn give_up(repository: &Repository, lost: &BTreeSet<FileKey>) {
+    if lost.iter().any(|(kind, _)| *kind == FileKind::Index) {
+        lost.iter().for_each(|file| repository.store.ledger().forget(*file));
     }
 }

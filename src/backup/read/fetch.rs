@@ -69,6 +69,24 @@ pub fn fetch_missing(
     result
 }
 
+/// Counts the snapshots whose files are on no replica and not in the bucket. None counts as lost
+/// while one of those does not answer.
+pub(crate) fn count_lost_snapshots(repository: &Repository, snapshots: Vec<FileId>) -> usize {
+    let mut lost = Vec::from_iter(snapshots.into_iter().map(|id| (FileKind::Snapshot, id)));
+    lost.retain(|(kind, id)| !repository.store.has(*kind, *id));
+    if lost.is_empty() {
+        return 0;
+    }
+
+    let (inventories, None) = peer_inventories(repository) else { return 0 };
+    lost.retain(|file| !inventories.iter().any(|inventory| inventory.has(file)));
+    if lost.is_empty() {
+        return 0;
+    }
+
+    repository.in_bucket().map_or(0, |all| lost.iter().filter(|it| !all.contains(it)).count())
+}
+
 fn interrupted() -> Error {
     Error::Backup("the other files are fetched later".into())
 }

@@ -173,7 +173,7 @@ impl CatalogUpdate<'_> {
         if repository.key().is_err() {
             notes.push(format!(
                 "{node}: its data cannot be checked without its key (key = host): run `keepfs \
-                 backup unlock {node}`, and then `keepfs backup verify {node}`"
+                 backup key unlock {node}`, and then `keepfs backup verify {node}`"
             ));
         }
         self.check_unrecorded(node, repository, &manifests)

@@ -64,7 +64,8 @@ impl HostKeys {
             other => other.map_err(Error::file("read", &path))?,
         };
         let host_key: HostKey = serde_json::from_slice(&json).map_err(|_| {
-            let problem = "not a valid key file; `keepfs backup unlock` recreates it".to_owned();
+            let problem =
+                "not a valid key file; `keepfs backup key unlock` recreates it".to_owned();
             Error::Damaged { path: path.clone(), problem }
         })?;
         Ok((host_key.repository == repository).then_some(host_key))

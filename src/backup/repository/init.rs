@@ -7,6 +7,21 @@ use crate::backup::repository::host_keys::HostKey;
 use crate::error::Error;
 use std::sync::Arc;
 
+/// Explains why the next backup of `host` fails, if its strategy asks for `key = host` too late.
+pub(crate) fn key_conflict(host: &str, catalog: &dyn Catalog) -> Option<String> {
+    catalog.own_key_at(host).ok()??;
+    let credentials = Credentials::from_json(&catalog.credentials(host).ok()??).ok()?;
+
+    (!credentials.are_hosts()).then(|| late_host_key(host))
+}
+
+fn late_host_key(host: &str) -> String {
+    format!(
+        "cannot apply `key = host` to {host}, because all replicas have had its key since its \
+         first backup: register it under another name, or remove that setting"
+    )
+}
+
 impl Repositories {
     /// Returns the host's repository for writing, and creates it if it does not exist.
     ///
@@ -25,11 +40,7 @@ impl Repositories {
         let key_owner = catalog.own_key_at(host)?;
         if let Some(repository) = self.of_host(host, catalog)? {
             if key_owner.is_some() && !repository.credentials.are_hosts() {
-                return Err(Error::Backup(format!(
-                    "cannot apply `key = host` to {host}, because all replicas have had its key \
-                     since its first backup: register it under another name, or remove that \
-                     setting"
-                )));
+                return Err(Error::Backup(late_host_key(host)));
             }
             repository.key()?;
             self.lay_out(host, &repository)?;

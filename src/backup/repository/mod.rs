@@ -12,6 +12,8 @@ pub(crate) mod write_lock;
 
 pub use registry::Repositories;
 
+pub(crate) use init::key_conflict;
+
 use super::file_id::{FileId, FileKind};
 use super::io::direct_io;
 use super::io::throttle::Throttled;
@@ -80,7 +82,7 @@ impl Repository {
             [] => Err(Error::Locked(format!(
                 "only the host that runs the backups of {host} has their key (key = host): run \
                  this command there; if that host is lost, enter a recovery key on this one: \
-                 `keepfs backup unlock {host}`",
+                 `keepfs backup key unlock {host}`",
                 host = self.host
             ))),
             key => Ok(key),

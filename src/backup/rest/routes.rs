@@ -94,8 +94,7 @@ impl RestHandler {
             return closing(text(StatusCode::BAD_REQUEST, message));
         };
         if !self.is_authorized(&request) {
-            let message =
-                "authentication failed: run `keepfs backup restic NODE` to get the node's login";
+            let message = "authentication failed: `keepfs backup key restic NODE` prints the login";
             let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"keepfs\"")];
             return (challenge, text(StatusCode::UNAUTHORIZED, message)).into_response();
         }

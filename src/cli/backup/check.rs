@@ -25,22 +25,15 @@ pub fn run(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Erro
         (false, _) => {
             let mut lines: Vec<String> = tasks.iter().flat_map(describe).collect();
             lines.extend(faults.iter().cloned());
-            lines.extend(faults.is_empty().then(|| match (daemon, node) {
-                // The replica leaves out what this host may not read.
-                (Daemon::Remote(..), Some(node)) if sees_only_part(daemon) => {
-                    escape::line(format_args!("the strategy of {node} is valid"))
-                }
-                _ => "all strategies are valid".to_owned(),
+            lines.extend(faults.is_empty().then(|| match node {
+                Some(node) => escape::line(format_args!("the strategy of {node} is valid")),
+                None => "all strategies are valid".to_owned(),
             }));
             lines.join("\n")
         }
     };
     print(format!("{text}\n").as_bytes())?;
     Ok(faults.is_empty())
-}
-
-fn sees_only_part(daemon: &Daemon) -> bool {
-    daemon.request::<Vec<String>>(Verb::BackupCheck, json!(null)).is_err()
 }
 
 /// Returns the output lines for one task, with control characters escaped.

@@ -1,5 +1,6 @@
 //! `keepfs backup diff` and `keepfs backup find`, which print differences between snapshots.
 
+use super::names;
 use super::report::{entry_to_json, format_entry};
 use crate::admin::{Daemon, Verb};
 use crate::backup::restore::{ChangeKind, CompareEvent, DiffHeader, Difference, Provenance};
@@ -22,8 +23,10 @@ Examples:
   keepfs backup diff web1@2026-12-24:/etc        what has changed in /etc since that day")]
 pub struct DiffArgs {
     /// NODE@SNAPSHOT[:PATH], as for `keepfs backup restore`.
+    #[arg(value_parser = names::target)]
     pub(super) old: String,
     /// [NODE@]SNAPSHOT[:PATH] [default: the newest complete snapshot of the same task].
+    #[arg(value_parser = names::target)]
     pub(super) new: Option<String>,
     /// Also list entries that differ only in owner, mode, time or extended attributes.
     #[arg(long)]
@@ -43,6 +46,7 @@ Examples:
   keepfs backup find web1:/etc/hosts             list the versions of a file")]
 pub struct FindArgs {
     /// Where to search: NODE[@SNAPSHOT][:PATH]. Without SNAPSHOT, all snapshots are searched.
+    #[arg(value_parser = names::target)]
     pub(super) target: String,
     /// Names or paths, with wildcards as in .gitignore [default: everything in PATH].
     patterns: Vec<String>,

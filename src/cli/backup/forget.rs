@@ -1,5 +1,6 @@
 //! `keepfs backup forget` and `delete`: mark snapshots, or a whole node, for deletion.
 
+use super::names;
 use crate::admin::{Daemon, Verb};
 use crate::backup::run::deletion::Deleted;
 use crate::backup::{ForgetMode, Forgotten};
@@ -21,6 +22,7 @@ Examples:
 pub struct Args {
     /// NODE@SNAPSHOT, which must select exactly one snapshot.
     #[arg(required = true)]
+    #[arg(value_parser = names::target)]
     pub(super) snapshots: Vec<String>,
     /// Only show which snapshots would be forgotten.
     #[arg(short = 'n', long)]
@@ -65,6 +67,7 @@ Examples:
   keepfs backup delete web1 --undo")]
 pub struct DeleteArgs {
     /// Name of the backup node.
+    #[arg(value_parser = names::node)]
     node: String,
     /// Only show what would be deleted.
     #[arg(short = 'n', long)]

@@ -1,6 +1,7 @@
 //! `keepfs backup password`, `recovery-key`, `unlock`, `restic` and `login`: the credentials of a
 //! node's repository.
 
+use super::names;
 use crate::admin::{Daemon, NewKeyReply, ResticLogin, Verb};
 use crate::error::Error;
 use serde_json::json;
@@ -25,11 +26,12 @@ pub enum KeyCommand {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  export RESTIC_PASSWORD=$(keepfs backup password db1)
+  export RESTIC_PASSWORD=$(keepfs backup key password db1)
   restic -r /var/lib/keepfs/backup/node/db1 snapshots")]
 pub struct Password {
     /// Name of the backup node, as listed in /backup/node.
     #[arg(value_name = "NODE")]
+    #[arg(value_parser = names::node)]
     host: String,
     /// Replace the password and print the new one.
     ///
@@ -48,14 +50,15 @@ pub struct Password {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs backup recovery-key web1 | lpr            print the key on paper
-  keepfs backup unlock web1                        enter it on another replica, then restore
+  keepfs backup key recovery-key web1 | lpr            print the key on paper
+  keepfs backup key unlock web1                        enter it on another replica, then restore
 
   Restore from any copy, without keepfs:
   RESTIC_PASSWORD=7f3a-... restic -r /var/lib/keepfs/backup/node/web1 restore latest --target /new\
 ")]
 pub struct RecoveryKey {
     /// Name of the backup node.
+    #[arg(value_parser = names::node)]
     node: String,
     /// Revoke all earlier recovery keys.
     #[arg(long)]
@@ -69,11 +72,12 @@ pub struct RecoveryKey {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs backup unlock web1                        type the recovery key
-  keepfs backup unlock web1 < /media/usb/web1.key
+  keepfs backup key unlock web1                        type the recovery key
+  keepfs backup key unlock web1 < /media/usb/web1.key
   keepfs backup restore web1 /srv/back")]
 pub struct Unlock {
     /// Name of the backup node.
+    #[arg(value_parser = names::node)]
     node: String,
 }
 
@@ -81,29 +85,31 @@ pub struct Unlock {
 ///
 /// Snapshots that restic writes are replicated and recorded like the node's other backups. Access
 /// is append-only. The daemon on this host needs the `restic_listen` setting. Rotating the node's
-/// password (`keepfs backup password --rotate`) revokes the login.
+/// password (`keepfs backup key password --rotate`) revokes the login.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  eval \"$(keepfs backup restic web1)\"     sets RESTIC_REPOSITORY and RESTIC_PASSWORD
+  eval \"$(keepfs backup key restic web1)\"     sets RESTIC_REPOSITORY and RESTIC_PASSWORD
   restic backup /srv/app
   keepfs backup list web1")]
 pub struct Restic {
     /// Name of the backup node.
+    #[arg(value_parser = names::node)]
     node: String,
 }
 
 /// Print the `digest` credentials with which a ZooKeeper client can back up a node.
 ///
 /// With them, a client of any replica sees the node under /backup. It can add snapshots, read the
-/// newest one and start runs. Rotating the node's password (`keepfs backup password --rotate`)
+/// newest one and start runs. Rotating the node's password (`keepfs backup key password --rotate`)
 /// revokes the login.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs backup login app1     prints app1:SECRET, for `addauth digest` in zkCli.sh")]
+  keepfs backup key login app1     prints app1:SECRET, for `addauth digest` in zkCli.sh")]
 pub struct Login {
     /// Name of the backup node.
+    #[arg(value_parser = names::node)]
     node: String,
 }
 

@@ -10,6 +10,7 @@ mod check;
 mod compare;
 mod forget;
 mod keys;
+mod names;
 mod rebuild;
 mod report;
 mod restore;
@@ -68,6 +69,7 @@ enum BackupCommand {
     /// quorum.
     Status {
         /// Name of the backup node [default: all nodes].
+        #[arg(value_parser = names::node)]
         node: Option<String>,
         /// Do not fail for a node or task that only waits for its first backup.
         #[arg(long)]
@@ -80,6 +82,7 @@ enum BackupCommand {
     #[command(alias = "snapshots")]
     List {
         /// Name of the backup node [default: all nodes].
+        #[arg(value_parser = names::node)]
         node: Option<String>,
     },
     /// List the files in a snapshot.
@@ -87,6 +90,7 @@ enum BackupCommand {
     /// With --json, prints one object per line for each entry.
     Ls {
         /// NODE[@SNAPSHOT][:PATH], as for `keepfs backup restore`.
+        #[arg(value_parser = names::target)]
         target: String,
         /// List subdirectories recursively.
         #[arg(short, long, short_alias = 'R')]
@@ -102,6 +106,7 @@ enum BackupCommand {
     /// The backups run on the node's host. Ctrl-C stops waiting but does not cancel the run.
     Run {
         /// Name of the backup node.
+        #[arg(value_parser = names::node)]
         node: String,
         /// One of the node's strategies; `full`, `increment` or `auto` to run all of them in that
         /// mode; or `cancel` to stop the current run.
@@ -114,11 +119,13 @@ enum BackupCommand {
     /// that lasts too long is reported.
     Pause {
         /// Name of the backup node.
+        #[arg(value_parser = names::node)]
         node: String,
     },
     /// Resume a paused node. A single run makes up for those that were missed.
     Resume {
         /// Name of the backup node.
+        #[arg(value_parser = names::node)]
         node: String,
     },
     Forget(forget::Args),
@@ -130,6 +137,7 @@ enum BackupCommand {
     /// recovered with `keepfs backup hold` during the grace period (one week by default).
     Prune {
         /// Name of the backup node.
+        #[arg(value_parser = names::node)]
         node: String,
         /// Only show which snapshots would be deleted and how much space that would free.
         #[arg(short = 'n', long)]
@@ -142,6 +150,7 @@ Examples:
   keepfs backup hold web1@1a2b3c4d --release     allow it to be pruned again")]
     Hold {
         /// NODE@SNAPSHOT, where SNAPSHOT is a name, an id, a time, or `latest`.
+        #[arg(value_parser = names::target)]
         snapshot: String,
         /// Remove the hold, so that the retention rules apply again.
         #[arg(long)]
@@ -154,6 +163,7 @@ Examples:
     /// replica is fetched from another one. Ctrl-C cancels the verification.
     Verify {
         /// NODE[@SNAPSHOT][:PATH], as for `keepfs backup restore`.
+        #[arg(value_parser = names::target)]
         target: String,
     },
     /// Run a restore test on a node's newest snapshot.
@@ -163,6 +173,7 @@ Examples:
     #[command(visible_alias = "restore-test")]
     Drill {
         /// Name of the backup node.
+        #[arg(value_parser = names::node)]
         node: String,
     },
     /// Show which replicas store each node's backups, and when they were last verified.
@@ -178,7 +189,8 @@ Examples:
     /// each line; other hosts show the matches of the last run. With --json the errors are an
     /// array; with --json and NODE, an object has `faults` and `tasks`.
     Check {
-        /// Show the runs and excludes of this node only [default: all nodes].
+        /// Check only this node, and the strategies that it names [default: all nodes].
+        #[arg(value_parser = names::node)]
         node: Option<String>,
     },
     /// Accept that a source has shrunk, is not mounted, or is no longer backed up.
@@ -187,6 +199,7 @@ Examples:
     /// are compared with it.
     Accept {
         /// NODE@SNAPSHOT, or NODE for the newest snapshot of each line of the node's strategy.
+        #[arg(value_parser = names::target)]
         target: String,
     },
     RebuildCatalog(rebuild::Args),

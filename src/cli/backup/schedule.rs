@@ -100,7 +100,7 @@ pub fn run(daemon: &Daemon, site: &TargetArgs, args: &Args, json: bool) -> Resul
     if matches!(daemon, Daemon::Remote(..)) && new.strategy.keep.is_some() {
         print_error("an observer's --keep applies once a replica removes the node's `.unreviewed`");
     }
-    // This node's strategy is valid. The report may also list the errors of other nodes.
+    // This node's strategy is valid. The report may still list an earlier, refused text.
     super::check::run(daemon, Some(node), json)?;
     Ok(true)
 }

@@ -3,6 +3,7 @@
 //! The mount judges this process like any other writer. A failure before the `close` aborts the
 //! stream, and one after it would make the snapshot suspect.
 
+use super::names;
 use crate::backup::model::manifest::Manifest;
 use crate::cli::target::TargetArgs;
 use crate::cli::{at, print_error, print_line};
@@ -35,6 +36,7 @@ Examples:
   keepfs backup store db1 < dump.sql")]
 pub struct Args {
     /// Name of the backup node. `mkdir` in /backup/node creates one.
+    #[arg(value_parser = names::node)]
     node: String,
     /// Command to run. Its output counts only if it succeeds.
     #[arg(last = true)]

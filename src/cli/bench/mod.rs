@@ -29,10 +29,10 @@ use std::time::{Duration, Instant};
 #[command(subcommand_negates_reqs = true)]
 #[command(after_help = "\
 Examples:
-  keepfs bench /keep
-  keepfs bench locks /keep
-  keepfs bench --json --each 10s /keep > figures.json
-  keepfs bench --watch /tmp/play/b /tmp/play/a    # two mounts of a playground")]
+  keepfs debug bench /keep
+  keepfs debug bench locks /keep
+  keepfs debug bench --json --each 10s /keep > figures.json
+  keepfs debug bench --watch /tmp/play/b /tmp/play/a    # two mounts of a playground")]
 pub struct Args {
     #[command(subcommand)]
     only: Option<Suite>,
@@ -70,7 +70,7 @@ pub struct Args {
 #[derive(clap::Subcommand)]
 enum Suite {
     /// Measure only `flock`: uncontended, and with eight contenders.
-    #[command(after_help = "Examples:\n  keepfs bench locks --each 10s /keep")]
+    #[command(after_help = "Examples:\n  keepfs debug bench locks --each 10s /keep")]
     Locks {
         /// Directory to measure in.
         dir: PathBuf,

@@ -14,8 +14,8 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs inspect /var/lib/keepfs
-  keepfs inspect --json /var/lib/keepfs | jq .log.Ok.last      compare the logs of survivors")]
+  keepfs debug inspect /var/lib/keepfs
+  keepfs debug inspect --json /var/lib/keepfs | jq .log.Ok.last   compare the logs of survivors")]
 pub struct Args {
     /// Data directory of the replica.
     data: PathBuf,

@@ -58,7 +58,7 @@ enum MemberCommand {
     ///
     /// Use this when a disk was lost, wiped, or restored from an old copy. It needs a healthy
     /// majority. Afterwards, start the replica with an empty data directory and either its previous
-    /// flags or --join.
+    /// flags or --join. `keepfs status` warns until it votes, or until you `remove` it.
     Replace {
         /// Name or id of the replica.
         member: String,

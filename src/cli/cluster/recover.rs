@@ -22,7 +22,7 @@ use std::process::ExitCode;
 /// start it instead.
 ///
 /// Acknowledged changes that this replica had not received are lost. If several replicas survive,
-/// use `keepfs inspect` to choose the one whose log is most recent. Unacknowledged changes in its
+/// use `keepfs debug inspect` to choose the one with the newest log. Unacknowledged changes in its
 /// log become committed.
 ///
 /// The other replicas of the old cluster must never run again with their data. There would be two

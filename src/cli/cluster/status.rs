@@ -1,26 +1,29 @@
 //! `keepfs status`: shows the cluster status as seen by the mounts and daemons on this host.
 
-use crate::admin::{Daemon, Verb, find_mount, start_hint};
+use crate::admin::start_hint::HostService;
+use crate::admin::{Daemon, find_mount, start_hint};
 use crate::cli::at;
+use crate::cli::jobs::lock;
 use crate::cli::target::TargetArgs;
 use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, Kind, Problem, Verdict};
+use crate::cluster::problems::{self, JudgedStatus, Kind, Problem, Verdict};
 use crate::error::Error;
 use crate::report::text;
-use crate::util::escape;
+use crate::util::{escape, threads};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Show whether the cluster is fine, and what to do if not.
 ///
-/// The first line is the verdict: OK, WARNING, or CRITICAL if this host's users are affected. Each
-/// problem follows with its remedy.
+/// The first line is the verdict: OK, WARNING, or CRITICAL if this host's users are affected or
+/// backups are lost. Each problem follows with its remedy.
 ///
 /// Exits with 1 if a queried mount or daemon has no quorum, a stalled disk or a full tree, or
 /// cannot follow or replace a ZooKeeper ensemble. Use --check to fail for every problem.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 #[command(after_help = "\
 Examples:
   keepfs status                      query every keepfs on this host
@@ -40,9 +43,14 @@ pub struct Args {
     #[arg(short, long)]
     verbose: bool,
     /// Act as a monitoring plugin: print only the verdict and the problems, and exit with 0 (OK),
-    /// 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN: a daemon does not answer, or a wrong argument).
+    /// 1 (WARNING), 2 (CRITICAL, also if the daemon does not run or answer) or 3 (UNKNOWN: a wrong
+    /// argument, or no permission).
     #[arg(long)]
     check: bool,
+    /// With --check, say CRITICAL if there is no answer after SECS seconds.
+    #[arg(short = 'w', short_alias = 't', long, value_name = "SECS", requires = "check")]
+    #[arg(default_value = "9", value_parser = lock::seconds)]
+    timeout: Duration,
     /// Print one JSON object per line for each mount or daemon. If a query fails, its object has
     /// only `at` and `error`.
     #[arg(long)]
@@ -54,17 +62,11 @@ struct Answer {
     at: PathBuf,
     status: Result<FullStatus, Error>,
     problems: Vec<Problem>,
+    verdict: Verdict,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let mut answers = match query(args) {
-        Err(error) if args.check => vec![Answer::new(PathBuf::new(), Err(error))],
-        answers => answers?,
-    };
-    if args.check {
-        // A monitor reads the first line.
-        answers.sort_by_key(|it| Reverse((it.verdict() == Verdict::Critical, it.verdict())));
-    }
+    let answers = if args.check { check(args) } else { query(args)? };
 
     for (position, answer) in answers.iter().enumerate() {
         let gap = if position > 0 { "\n" } else { "" };
@@ -77,22 +79,30 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
                 gap.to_owned() + &render(full, &answer.problems, args).replacen('\n', &place, 1)
             }
             Err(error) if args.check => {
-                format!("{gap}{}: {}\n", Verdict::Unknown.word(), escape::line(error))
+                format!("{gap}{}: {}\n", answer.verdict.word(), escape::line(error))
             }
             Err(error) => {
                 crate::cli::print_error(error);
                 continue;
             }
         };
+
+        // A monitor takes what follows a `|` for performance data.
+        let text = if args.check && !args.json { text.replace('|', "¦") } else { text };
         crate::cli::print(text.as_bytes())?;
     }
 
     let has_failed = answers.iter().any(Answer::has_failed);
-    Ok(ExitCode::from(if args.check { answers[0].verdict() as u8 } else { has_failed.into() }))
+    Ok(ExitCode::from(if args.check { answers[0].verdict as u8 } else { has_failed.into() }))
 }
 
 fn render(full: &FullStatus, problems: &[Problem], args: &Args) -> String {
-    let verdict = text::verdict(full, problems);
+    let mut verdict = text::verdict(full, problems);
+    if let Some(worst) = problems.first().filter(|_| args.check) {
+        // A notification has only the first line.
+        verdict = verdict.replacen(": ", &format!(": {}; ", worst.message), 1);
+    }
+
     if args.check && !args.verbose {
         return verdict;
     }
@@ -102,11 +112,12 @@ fn render(full: &FullStatus, problems: &[Problem], args: &Args) -> String {
 impl Answer {
     fn new(at: PathBuf, status: Result<FullStatus, Error>) -> Answer {
         let problems = status.as_ref().map(problems::find).unwrap_or_default();
-        Answer { at, status, problems }
-    }
-
-    fn verdict(&self) -> Verdict {
-        if self.status.is_ok() { Verdict::of(&self.problems) } else { Verdict::Unknown }
+        let verdict = match status {
+            Ok(_) => Verdict::of(&problems),
+            Err(Error::Configuration(_)) => Verdict::Unknown,
+            Err(_) => Verdict::Critical,
+        };
+        Answer { at, status, problems, verdict }
     }
 
     fn has_failed(&self) -> bool {
@@ -115,14 +126,49 @@ impl Answer {
 
     fn to_json(&self) -> Value {
         let mut object = match &self.status {
-            Ok(status) => json!(status),
+            Ok(full) => json!(JudgedStatus::new(full, &self.problems)),
             Err(error) => return json!({"at": self.at, "error": error.to_string()}),
         };
         object["at"] = json!(self.at);
-        object["verdict"] = json!(self.verdict());
-        object["problems"] = json!(self.problems);
         object
     }
+}
+
+/// Returns at least one answer within the timeout. The worst is first, where a monitor reads.
+fn check(args: &Args) -> Vec<Answer> {
+    let failure = |error| vec![Answer::new(PathBuf::new(), Err(error))];
+    let (sender, receiver) = crossbeam_channel::bounded(1);
+
+    let owned = args.clone();
+    let ask = move || {
+        let mut answers = query(&owned).unwrap_or_else(failure);
+        for answer in &mut answers {
+            if answer.status.is_err() && !owned.site.has_cluster() && is_wrong_call(&answer.at) {
+                answer.verdict = Verdict::Unknown;
+            }
+        }
+        answers.sort_by_key(|it| Reverse((it.verdict == Verdict::Critical, it.verdict)));
+        drop(sender.send(answers));
+    };
+    if let Err(error) = threads::detach("check", ask) {
+        return failure(Error::Configuration(error.to_string()));
+    }
+
+    let silence =
+        format!("keepfs does not answer within {:?}; is it stopped or overloaded?", args.timeout);
+    receiver.recv_timeout(args.timeout).unwrap_or_else(|_| failure(Error::Other(silence)))
+}
+
+/// Returns whether a query of `at` fails whatever the daemon's state: `at` is mistyped, or this
+/// user may not ask. An empty `at` stands for all daemons.
+fn is_wrong_call(at: &Path) -> bool {
+    if !at::is_missing(at) {
+        return find_mount::is_denied(at);
+    }
+
+    let is_known =
+        at == Path::new("") || HostService::named(at).is_some() || Daemon::find(Some(at)).is_ok();
+    !is_known || Daemon::denial().is_some()
 }
 
 /// Returns at least one answer.
@@ -134,6 +180,7 @@ fn query(args: &Args) -> Result<Vec<Answer>, Error> {
         let mut answer = Answer::new("/".into(), Ok(status));
         // This process only reads, and so has no session.
         answer.problems.retain(|problem| problem.kind != Kind::NotServing);
+        answer.verdict = Verdict::of(&answer.problems);
         return Ok(vec![answer]);
     }
 
@@ -153,10 +200,10 @@ fn query(args: &Args) -> Result<Vec<Answer>, Error> {
 pub fn query_one(at: &Path) -> Result<FullStatus, Error> {
     let path = find_mount::resolve_with_timeout(at)?;
     let Some(mount) = find_mount::containing(&path) else {
-        return Daemon::find(Some(at))?.request(Verb::Status, Value::Null);
+        return Daemon::find(Some(at))?.status();
     };
     match (at::is_name(at) && mount != path).then(|| Daemon::find(Some(at))) {
-        Some(Ok(daemon)) => daemon.request(Verb::Status, Value::Null),
+        Some(Ok(daemon)) => daemon.status(),
         Some(Err(error)) if !path.exists() => Err(error),
         _ => find_mount::full_status(&mount),
     }
@@ -171,7 +218,7 @@ fn query_all() -> Vec<(PathBuf, Result<FullStatus, Error>)> {
     let data =
         |status: &Result<FullStatus, Error>| status.as_ref().ok().map(|s| s.status.data.clone());
     for daemon in Daemon::all() {
-        let status: Result<FullStatus, Error> = daemon.request(Verb::Status, Value::Null);
+        let status = daemon.status();
         if let Some(data_dir) = data(&status)
             && !results.iter().any(|(_, mounted)| data(mounted).as_ref() == Some(&data_dir))
         {

@@ -1,16 +1,16 @@
 //! Checks this host's keepfs daemons: their view of the cluster, their disks and their settings.
 
 use super::{Finding, Severity};
-use crate::admin::{Daemon, Verb, find_mount, start_hint};
+use crate::admin::{Daemon, find_mount, start_hint};
 use crate::client::{ATOMIC_XATTR, WRITERS_LEVEL};
 use crate::cluster::MemberStatus;
 use crate::cluster::history::FullStatus;
 use crate::cluster::problems::{self, Kind, Problem};
 use crate::daemon::loopback;
 use crate::procfs::mountinfo::TYPE;
+use crate::report::text;
 use crate::util::{disk_reserve, secret_file};
 use rustix::fs::{CWD, Mode, OFlags, fdatasync, openat, statvfs};
-use serde_json::Value;
 use std::fs::{self, DirEntry, File};
 use std::io::Write;
 use std::net::{IpAddr, TcpStream, ToSocketAddrs};
@@ -27,7 +27,7 @@ pub fn examine() -> Vec<Finding> {
     let mounts = find_mount::all();
     let mut findings: Vec<Finding> = mounts.iter().flat_map(|mount| examine_mount(mount)).collect();
     for daemon in Daemon::all() {
-        if let Ok(full) = daemon.request::<FullStatus>(Verb::Status, Value::Null)
+        if let Ok(full) = daemon.status()
             && !full.status.mounted
         {
             findings.extend(examine_daemon(&full));
@@ -52,7 +52,8 @@ pub fn examine_daemon(full: &FullStatus) -> Vec<Finding> {
     let status = &full.status;
     let message = "runs without a mount: it votes, but serves no files on this host".into();
     let unmounted = Finding::new("mount", &status.data, Severity::Warning, message);
-    let unmounted = (!status.mounted).then_some(unmounted);
+    let is_lost = full.health.lost_mounts.iter().any(|lost| lost.host == status.name);
+    let unmounted = (!status.mounted && !is_lost).then_some(unmounted);
     unmounted.into_iter().chain(examine_replica(&status.data, full)).collect()
 }
 
@@ -115,7 +116,10 @@ fn examine_replica(at: &Path, full: &FullStatus) -> Vec<Finding> {
 
     if status.is_of_observer() {
         // An observer is connected to only one member, so the others are probed.
-        let is_down = |it: &&MemberStatus| !it.reachable && !accepts_connections(&it.address);
+        let listed = &full.health.unreachable_replicas;
+        let is_down = |it: &&MemberStatus| {
+            !it.reachable && !listed.contains(&it.id) && !accepts_connections(&it.address)
+        };
         let down = status.members.iter().filter(is_down).map(problems::unreachable);
         findings.extend(down.map(|problem| to_finding(at, problem)));
         findings.extend(check_private("state directory", &status.data, "this host's certificate"));
@@ -138,11 +142,20 @@ fn examine_cluster(at: &Path, full: &FullStatus) -> Vec<Finding> {
     let message = format!("the cluster accepts writes{}", leader.unwrap_or_default());
     let quorum = full.status.quorum.then(|| Finding::new("quorum", at, Severity::Ok, message));
 
-    let problems = problems::find(full).into_iter().map(|problem| to_finding(at, problem));
-    quorum.into_iter().chain(problems).collect()
+    let problems = problems::find(full);
+    let severity = problems.first().map(|worst| worst.severity);
+    let state = match severity {
+        None => Severity::Ok,
+        Some(problems::Severity::Warning) => Severity::Warning,
+        Some(problems::Severity::Critical) => Severity::Wrong,
+    };
+    let verdict = Finding::new("verdict", at, state, text::headline(full, &problems));
+
+    let problems = problems.into_iter().map(|problem| to_finding(at, problem));
+    [Finding { severity, ..verdict }].into_iter().chain(quorum).chain(problems).collect()
 }
 
-fn to_finding(at: &Path, Problem { kind, message, remedy, .. }: Problem) -> Finding {
+fn to_finding(at: &Path, Problem { kind, severity, message, remedy }: Problem) -> Finding {
     let about = match kind {
         Kind::NoQuorum => "quorum",
         Kind::NotServing | Kind::Upgrade | Kind::Setting => "keepfs",
@@ -151,17 +164,20 @@ fn to_finding(at: &Path, Problem { kind, message, remedy, .. }: Problem) -> Find
         Kind::Offline => "reads",
         Kind::ClosedListener | Kind::OldEnsemble | Kind::Following => "zookeeper",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "room",
-        Kind::Unreachable | Kind::Lagging => "member",
+        Kind::Unreachable | Kind::Lagging | Kind::TooFewReplicas => "member",
         Kind::Clock => "clock",
-        Kind::KeyFile => "key",
+        Kind::KeyFile | Kind::KeyRotation => "key",
         Kind::LockHolder | Kind::UnsafeLock => "lock holder",
         Kind::UnsavedFile => "file",
         Kind::Job => "job",
-        Kind::Backup => "backup",
+        Kind::Backup | Kind::BackupLost | Kind::Recovery => "backup",
     };
 
     let state = if kind.fails_doctor() { Severity::Wrong } else { Severity::Warning };
-    Finding::new(about, at, state, message).with_remedy(remedy)
+    Finding {
+        severity: Some(severity),
+        ..Finding::new(about, at, state, message).with_remedy(remedy)
+    }
 }
 
 /// Reports member addresses that other hosts cannot connect to.
@@ -329,6 +345,7 @@ mod tests {
             let found = examine_cluster(Path::new("/k"), &case.full).pop().unwrap();
             let state = if case.fails("doctor") { Severity::Wrong } else { Severity::Warning };
 
+            assert_eq!(serde_json::json!(found.severity), case.severity());
             let expected = (state, case.problem.message, Some(case.problem.remedy));
             assert_eq!((found.state, found.says, found.remedy), expected);
         }

@@ -14,6 +14,7 @@ use super::cluster::status;
 use super::print;
 use crate::admin::find_mount;
 use crate::admin::start_hint::HostService;
+use crate::cluster::problems;
 use crate::error::Error;
 use crate::procfs::mountinfo as table;
 use crate::util::escape;
@@ -33,7 +34,8 @@ use std::process::ExitCode;
 /// Without DIR, or if DIR is in a keepfs mount: checks the cluster's members and this host's disk,
 /// clock, settings and kernel features.
 ///
-/// Exits with 1 if a check fails, and with 0 otherwise. Warnings are not failures.
+/// The verdict and the problems of `keepfs status` are listed too. Exits with 1 if a line says
+/// WRONG or CRITICAL, or if a replica is unreachable or its disk is stalled.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   keepfs doctor                  diagnose keepfs on this host
@@ -71,6 +73,9 @@ struct Finding {
     /// The directory, mount or data directory that was checked.
     at: PathBuf,
     state: Severity,
+    /// Its severity in `keepfs status`, if that lists it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    severity: Option<problems::Severity>,
     /// The result, in words.
     says: String,
     /// The suggested fix.
@@ -125,7 +130,14 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
 impl Finding {
     fn new(about: &'static str, at: impl Into<PathBuf>, state: Severity, says: String) -> Finding {
-        Finding { about, at: at.into(), state, says: without_errno(&says), remedy: None }
+        Finding {
+            about,
+            at: at.into(),
+            state,
+            severity: None,
+            says: without_errno(&says),
+            remedy: None,
+        }
     }
 
     fn with_remedy(mut self, remedy: impl Into<String>) -> Finding {
@@ -148,6 +160,7 @@ impl Display for Report {
                 Severity::Warning => "warning",
                 Severity::Wrong => "WRONG",
             };
+            let state = finding.severity.map_or(state, problems::Severity::word);
             writeln!(to, "  {state:<9}{:<18}{}", finding.about, escape::line(&finding.says))?;
             if let Some(remedy) = &finding.remedy {
                 writeln!(to, "{:29}-> {}", "", escape::line(remedy))?;

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs cat --cluster keepfs-token-... /config/app.conf")]
+  keepfs file cat --cluster keepfs-token-... /config/app.conf")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// Files to print.

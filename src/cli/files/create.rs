@@ -15,8 +15,8 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  job=$(keepfs create /keep/queue/job- 'resize a.png')       prints /keep/queue/job-0000000007
-  keepfs create /keep/leader \"$(hostname)\" || echo another host was first")]
+  job=$(keepfs file create /keep/queue/job- 'resize a.png')       prints /keep/queue/job-0000000007
+  keepfs file create /keep/leader \"$(hostname)\" || echo another host was first")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// File to create.

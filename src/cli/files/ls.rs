@@ -16,8 +16,8 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs ls --cluster keepfs-token-... /services/web
-  keepfs ls --json --cluster keepfs-token-... / | jq -r '.[] | select(.directory) | .name'")]
+  keepfs file ls --cluster keepfs-token-... /services/web
+  keepfs file ls --json --cluster keepfs-token-... / | jq -r '.[] | select(.directory) | .name'")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// Directory to list.

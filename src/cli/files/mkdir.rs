@@ -13,7 +13,7 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs mkdir --cluster web1:7411 -p /app/conf")]
+  keepfs file mkdir --cluster web1:7411 -p /app/conf")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// Directories to create.

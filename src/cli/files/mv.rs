@@ -13,7 +13,7 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs mv --cluster web1:7411 /app/conf.new /app/conf")]
+  keepfs file mv --cluster web1:7411 /app/conf.new /app/conf")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// Entries to move.

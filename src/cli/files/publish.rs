@@ -27,9 +27,9 @@ use std::process::{ExitCode, Stdio};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs publish ./tls /keep/config/tls
-  keepfs publish --delete --exclude '*.md' --check 'make -C \"$1\" test' ./etc /keep/config/app
-  keepfs publish --cluster keepfs-token-... --dry-run ./etc /config/app")]
+  keepfs file publish ./tls /keep/config/tls
+  keepfs file publish --delete --exclude '*.md' --check 'make -C \"$1\" test' ./etc /keep/config/app
+  keepfs file publish --cluster keepfs-token-... --dry-run ./etc /config/app")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// Local directory whose entries are published.

@@ -20,9 +20,9 @@ use std::process::{Command, ExitCode, Stdio};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  keepfs put --cluster keepfs-token-... /config/app.conf < app.conf
-  keepfs put --if-changed --check 'jq empty' /keep/hosts.json -- ./list-hosts
-  hostname | keepfs put --new /keep/leader || echo another host was first")]
+  keepfs file put --cluster keepfs-token-... /config/app.conf < app.conf
+  keepfs file put --if-changed --check 'jq empty' /keep/hosts.json -- ./list-hosts
+  hostname | keepfs file put --new /keep/leader || echo another host was first")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// File to write.

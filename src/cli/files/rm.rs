@@ -14,7 +14,7 @@ use std::process::ExitCode;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs rm --cluster web1:7411 -r /app/old")]
+  keepfs file rm --cluster web1:7411 -r /app/old")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
     /// Entries to remove.

@@ -5,10 +5,16 @@ use clap::Error;
 use clap::error::{ContextKind, ContextValue};
 use std::path::Path;
 
-/// Words that are no commands, and the advice for them.
+/// Words that are no commands or flags, and the advice for them.
 struct Guess {
     words: &'static str,
     advice: &'static str,
+}
+
+impl Guess {
+    fn has(&self, word: &str) -> bool {
+        self.words.split(' ').any(|it| it == word)
+    }
 }
 
 const GUESSES: [Guess; 13] = [
@@ -34,6 +40,14 @@ const GUESSES: [Guess; 13] = [
     Guess { words: "version", advice: "use `keepfs --version`" },
 ];
 
+const RESTIC_FLAGS: [Guess; 2] = [
+    Guess { words: "--target -t", advice: "write `keepfs backup restore NODE[:PATH] DEST`" },
+    Guess {
+        words: "--repo --host --path --snapshot --latest",
+        advice: "select a backup as NODE[@SNAPSHOT][:PATH]; `keepfs backup list` lists them",
+    },
+];
+
 /// The starts of the flags that can destroy something. Only the help, which warns, offers them.
 const DESTRUCTIVE: [&str; 7] =
     ["--force", "--delete", "--erase", "--in-place", "--yes", "--replace", "--take-over"];
@@ -42,9 +56,10 @@ const DESTRUCTIVE: [&str; 7] =
 pub fn improve(error: &mut Error, first: &str) {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let unknown = context(ContextKind::InvalidSubcommand);
+    let flag = context(ContextKind::InvalidArg);
     let suggested = context(ContextKind::SuggestedArg);
 
-    let guess = GUESSES.iter().find(|guess| guess.words.split(' ').any(|word| word == first));
+    let guess = GUESSES.iter().find(|guess| guess.has(first));
     if let Some(Guess { advice, .. }) = guess.filter(|_| unknown == first) {
         advise(error, advice);
     }
@@ -52,7 +67,14 @@ pub fn improve(error: &mut Error, first: &str) {
         advise(error, "`keepfs backup schedule PATH` backs up files");
     }
 
-    if DESTRUCTIVE.iter().any(|flag| suggested.starts_with(flag)) {
+    let of_restic = RESTIC_FLAGS.iter().find(|guess| first == "backup" && guess.has(&flag));
+    if let Some(Guess { advice, .. }) = of_restic {
+        advise(error, advice);
+    }
+
+    // A flag that starts with another letter is rarely a typo of the one that was meant.
+    let is_far = !suggested.is_empty() && flag.get(..3) != suggested.get(..3);
+    if is_far || of_restic.is_some() || DESTRUCTIVE.iter().any(|it| suggested.starts_with(it)) {
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Usage);
     }

@@ -1,5 +1,6 @@
 //! `keepfs key`: generates and rotates the cluster key.
 
+use crate::admin::Daemon;
 use crate::disk::permissions;
 use crate::error::Error;
 use crate::peers::identity::{Keyring, Secret};
@@ -10,6 +11,13 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// The time in which the replicas load a changed key file, and tell each other.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
+/// How long a step waits for the replicas to have equal keys.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Generate the key for a new cluster.
 ///
@@ -39,7 +47,9 @@ enum KeyCommand {
 ///
 /// Each step modifies FILE. Copy the file to every host before the next step. Running replicas
 /// reload it within a second. Certificates of both keys are trusted until the last step, which
-/// makes the replicas reconnect.
+/// makes the replicas reconnect. Observers then need fresh tokens.
+///
+/// If a replica on this host uses FILE, a step is refused until the others have the one before it.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
@@ -95,19 +105,48 @@ fn rotate(step: RotationStep, path: &Path) -> Result<ExitCode, Error> {
         }
         other => other,
     })?;
+
+    if !matches!(step, RotationStep::Begin) {
+        check_copied(path)?;
+    }
     permissions::replace_file(path, next.to_text().as_bytes())
         .map_err(Error::file("write", path))?;
+
+    let file = path.to_string_lossy();
+    let then = |step| format!("then run `keepfs key rotate {step} {}`", shell_words::quote(&file));
+    let copy = "Copy the file to every replica";
     crate::cli::print_line(match step {
-        RotationStep::Begin => {
-            "Added the new key. Copy the file to every host, then run: keepfs key rotate switch"
+        RotationStep::Begin => format!("Added the new key. {copy}, {}.", then("switch")),
+        RotationStep::Switch => format!("Switched to the new key. {copy}, {}.", then("finish")),
+        RotationStep::Finish => {
+            format!("Removed the old key. {copy}, and give each observer a fresh token.")
         }
-        RotationStep::Switch => {
-            "Switched to the new key. Copy the file to every host, then run: keepfs key rotate \
-             finish"
-        }
-        RotationStep::Finish => "Removed the old key. Copy the file to every host.",
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if a replica on this host uses the file, and knows of another one with other keys. A
+/// further step would cut them off from each other.
+fn check_copied(path: &Path) -> Result<(), Error> {
+    let file = path.canonicalize().map_err(Error::file("find", path))?;
+    let key_of = |daemon: &Daemon| daemon.status().ok()?.status.key?.canonicalize().ok();
+    let Some(daemon) = Daemon::all().into_iter().find(|it| key_of(it).as_ref() == Some(&file))
+    else {
+        return Ok(());
+    };
+
+    let began = Instant::now();
+    loop {
+        sleep(REPORT_DELAY);
+        let others = daemon.status()?.health.differing_keys.join(", ");
+        if others.is_empty() {
+            return Ok(());
+        }
+        if began.elapsed() > COPY_TIMEOUT {
+            let advice = "copy the newest key file to every replica first; nothing was changed";
+            return Err(Error::Other(format!("the key file differs on {others}: {advice}")));
+        }
+    }
 }
 
 /// Generates a key at `path` unless one exists. Used by `up` and the playground at their first

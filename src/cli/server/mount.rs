@@ -235,6 +235,7 @@ fn options(args: &Args, config: &Config) -> Result<Options, Error> {
         args.token_file.as_ref().map(|file| format!("token-file={}", file.display())),
         args.backups.then(|| "backups".to_owned()),
         args.feed.as_ref().map(|feed| format!("feed={feed}")),
+        args.lost_lock.as_ref().map(|action| format!("lost-lock={action}")),
         args.http.as_ref().map(|address| format!("http={address}")),
         args.zookeeper.as_ref().map(|address| format!("zookeeper={address}")),
     ];

@@ -33,7 +33,7 @@ pub fn arguments(text: &str, options: &mut Options) -> Vec<String> {
     let is_observer_option = |option: &mut String| {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         option == "backups"
-            || (["name", "state", "cache", "feed", "http", "zookeeper", "token-file"]
+            || (["name", "state", "cache", "feed", "http", "zookeeper", "token-file", "lost-lock"]
                 .contains(&name)
                 && !value.is_empty())
     };

@@ -47,8 +47,8 @@ struct Args {
     directory: PathBuf,
     /// Mount options as in /etc/fstab: ro, noexec, uid=, gid=, umask=, subtree=, allow_other,
     /// noinotify, direct_io, nosymfollow, context=, trust_producers. A host that is not a replica
-    /// also accepts relaxed, backups, token-file=, name=, state=, cache=, feed=, http= and
-    /// zookeeper=, as for `keepfs mount`.
+    /// also accepts relaxed, backups, token-file=, name=, state=, cache=, feed=, http=,
+    /// lost-lock= and zookeeper=, as for `keepfs mount`.
     #[arg(short, value_name = "OPTION,...")]
     options: Vec<String>,
     /// Ignore unknown options.

@@ -180,6 +180,10 @@ impl TargetArgs {
         self.cluster.is_some().then(|| Replicas { site: self }.status()).transpose()
     }
 
+    pub fn has_cluster(&self) -> bool {
+        self.cluster.is_some()
+    }
+
     /// Builds the observer's configuration for the selected cluster, enrolling first if necessary.
     fn observer_config(&self, kind: ObserverKind) -> Result<ObserverConfig, Error> {
         let flags = Flags::default().set("name", self.name.as_ref());

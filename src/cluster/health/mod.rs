@@ -57,6 +57,12 @@ pub(crate) struct Health {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsaved_files: Vec<UnsavedFile>,
     pub wrong_key_files: Vec<WrongKeyFile>,
+    /// The replicas that trust both keys of a rotation.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rotating_key: Vec<String>,
+    /// The replicas that are at another step of a rotation than this one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differing_keys: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing_settings: Vec<DifferingSetting>,
     pub missing_observers: Vec<MissingObserver>,

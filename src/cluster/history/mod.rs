@@ -21,6 +21,7 @@ pub(crate) use rewinder::Rewinder;
 pub(crate) use undo::{CommandRow, Outside, Report, Undo};
 pub(crate) use when::When;
 
+use super::BackupAdvice;
 use super::activity::Activity;
 use super::disk_stalls::DiskStall;
 use super::following::FollowStatus;
@@ -97,6 +98,14 @@ pub(crate) struct FullStatus {
     pub following: Option<FollowStatus>,
     #[serde(default)]
     pub tree_percent: BTreeMap<FullTree, u64>,
+    /// The former replicas whose places no voter has taken.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vacancies: Vec<String>,
+    /// The snapshot of a lost cluster's tree, while it awaits its restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_tree: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backup_advice: Vec<BackupAdvice>,
     #[serde(flatten)]
     pub health: Health,
 }
@@ -115,16 +124,19 @@ impl FullStatus {
         let mut status = disks.amend(cluster.status());
         status.mounted &= !health.is_own_mount_lost;
         let following = FollowStatus::of(cluster);
-        let rehearsal = cluster.tree().is_rehearsal();
-        let tree_percent = FullTree::percentages(&cluster.tree());
+
+        let tree = cluster.tree();
         FullStatus {
             status,
             history,
             newer_binary,
             stalled_disks: disks.stalls,
-            rehearsal,
+            rehearsal: tree.is_rehearsal(),
             following,
-            tree_percent,
+            tree_percent: FullTree::percentages(&tree),
+            vacancies: tree.vacancies(),
+            lost_tree: tree.lost_tree(),
+            backup_advice: BackupAdvice::read(&tree),
             health,
         }
     }
@@ -139,6 +151,9 @@ impl FullStatus {
         self.rehearsal = other.rehearsal;
         self.following = other.following;
         self.tree_percent = other.tree_percent;
+        self.vacancies = other.vacancies;
+        self.lost_tree = other.lost_tree;
+        self.backup_advice = other.backup_advice;
         self.health.full_tree = other.health.full_tree;
     }
 
@@ -164,6 +179,9 @@ impl From<Status> for FullStatus {
             rehearsal: false,
             following: None,
             tree_percent: BTreeMap::new(),
+            vacancies: Vec::new(),
+            lost_tree: None,
+            backup_advice: Vec::new(),
             health: Health::default(),
         }
     }

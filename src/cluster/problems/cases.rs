@@ -1,21 +1,23 @@
 //! A status for each kind of problem. The tests of every report go through all of them.
 
-use super::{FullStatus, Problem};
+use super::{FullStatus, Kind, Problem};
 use serde_json::{Value, json};
 
-/// On each line: the kind; the checks that fail; a field of the status, and its value.
+/// On each line: the kind; the checks that fail, and `data` for a loss; a field of the status, and
+/// its value.
 const TABLE: &str = r#"
 no_quorum        status,doctor,readyz,writes quorum false
-not_serving      readyz,writes        session null
-not_serving      readyz,writes        commit 20000
+not_serving      doctor,readyz,writes session null
+not_serving      doctor,readyz,writes commit 20000
 own_disk_stalled status,doctor,readyz stalled_disks [{"member":"a","data":"/d","seconds":3}]
-own_mount_lost   readyz               lost_mounts [{"host":"a","path":"/k"}]
-offline          readyz               offline_mounts [{"path":"/k","fails_reads":true}]
+own_mount_lost   doctor,readyz        lost_mounts [{"host":"a","path":"/k"}]
+offline          doctor,readyz        offline_mounts [{"path":"/k","fails_reads":true}]
 closed_listener  status,doctor,readyz closed_listener {"host":"a","reason":"busy"}
 old_ensemble     status,doctor        old_ensemble {"leader":"zk1"}
 following        status,doctor        following/digests "diverged"
 following        status,doctor        following/reason "refused"
 tree_full        status,doctor        full_tree ["locks"]
+backup_lost      doctor,data          alarms ["gone"]
 unreachable      doctor               members/0/reachable false
 disk_stalled     doctor               stalled_disks [{"member":"b","data":"/d","seconds":3}]
 lagging          - members/0/behind 20000
@@ -33,6 +35,12 @@ unsafe_lock      - unsafe_locks [{"path":"/d\n","hazard":"directory","pid":7}]
 job              - overdue_jobs [{"running":true}]
 job              - failed_jobs [{}]
 backup           - alarms ["db"]
+too_few_replicas - vacancies ["c"]
+too_few_replicas - members/1/learner false
+key_rotation     - differing_keys ["b"]
+key_rotation     - rotating_key ["b"]
+recovery         - lost_tree "t@1"
+recovery         - rehearsal true
 upgrade          - newer_binary "/usr/bin/keepfs"
 "#;
 
@@ -44,7 +52,10 @@ const HEALTHY: &str = r#"{
     "following": {"phase": "live", "heard_secs_ago": 0, "digests": "agree", "members": []},
     "members": [{
         "id": 2, "name": "b", "address": "", "learner": false, "is_self": false, "reachable": true
-    }]
+    }, {
+        "id": 3, "name": "d", "address": "", "learner": true, "is_self": false, "reachable": true
+    }],
+    "backup_advice": [{"message": "gone", "remedy": "again", "lost": true}]
 }"#;
 
 pub(crate) struct Case {
@@ -81,7 +92,8 @@ impl Case {
     }
 
     pub fn severity(&self) -> &'static str {
-        if self.fails("status") || self.fails("readyz") { "critical" } else { "warning" }
+        let is_critical = ["status", "readyz", "data"].iter().any(|check| self.fails(check));
+        if is_critical { "critical" } else { "warning" }
     }
 }
 
@@ -92,4 +104,30 @@ fn the_metrics_count_each_problem() {
         let sample = format!("keepfs_problems{{severity=\"{}\"}} 1\n", case.severity());
         assert!(page.contains(&sample) && page.contains("} 0\n"), "{:?}", case.problem);
     }
+}
+
+#[test]
+fn each_alert_has_the_severity_of_its_problem() {
+    let rules = include_str!("../../../examples/monitoring/alerts.yml");
+
+    for rule in rules.split("- alert: Keepfs").skip(1) {
+        let kind = match rule.lines().next().unwrap() {
+            "NoQuorum" | "HostCutOff" | "ClusterDown" | "Critical" => Kind::NoQuorum,
+            "OldEnsembleServing" => Kind::OldEnsemble,
+            "BackupFilesLost" => Kind::BackupLost,
+            "DiskStalled" => Kind::OwnDiskStalled,
+            "MountLost" => Kind::OwnMountLost,
+            "HostDown" | "MemberDown" => Kind::Unreachable,
+            "BackupAlarm" | "BackupFailing" | "BackupSuspect" => Kind::Backup,
+            _ => {
+                assert!(rule.contains("severity: warning"), "{rule}");
+                continue;
+            }
+        };
+        let label = format!("severity: {}", kind.severity().word().to_lowercase());
+        assert!(rule.contains(&label), "{rule}");
+    }
+
+    let threshold = format!("_max) >= 0.{}\n", super::NEARLY_FULL_PERCENT);
+    assert_eq!(rules.matches(&threshold).count(), 2);
 }

@@ -8,6 +8,7 @@ use super::health::observers::MissingObserver;
 use super::health::{DifferingSetting, DiskSpace, LostMount};
 use super::history::FullStatus;
 use super::{MemberStatus, Status};
+use crate::tree::LOST_TREE;
 use crate::util::escape;
 use crate::util::prometheus::Page;
 use crate::util::size::bytes;
@@ -36,7 +37,7 @@ pub(crate) struct Problem {
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Severity {
     Warning,
-    /// The users of this host are affected now.
+    /// The users of this host are affected now, or data is lost.
     Critical,
 }
 
@@ -53,12 +54,15 @@ pub(crate) enum Kind {
     OldEnsemble,
     Following,
     TreeFull,
+    BackupLost,
     Unreachable,
+    TooFewReplicas,
     Lagging,
     DiskStalled,
     DiskFilling,
     Clock,
     KeyFile,
+    KeyRotation,
     Setting,
     MountLost,
     ObserverMissing,
@@ -69,6 +73,8 @@ pub(crate) enum Kind {
     UnsavedFile,
     Job,
     Backup,
+    /// The cluster is a copy, or its recovery is unfinished.
+    Recovery,
     Upgrade,
 }
 
@@ -79,8 +85,32 @@ pub(crate) enum Verdict {
     Ok = 0,
     Warning = 1,
     Critical = 2,
-    /// There is no status to judge.
+    /// The check was called wrongly, or lacks a permission.
     Unknown = 3,
+}
+
+/// A status in JSON, with the judgment on it.
+#[derive(Serialize)]
+pub(crate) struct JudgedStatus<'a> {
+    #[serde(flatten)]
+    full: &'a FullStatus,
+    verdict: Verdict,
+    problems: &'a [Problem],
+}
+
+impl<'a> JudgedStatus<'a> {
+    pub fn new(full: &'a FullStatus, problems: &'a [Problem]) -> JudgedStatus<'a> {
+        JudgedStatus { full, verdict: Verdict::of(problems), problems }
+    }
+}
+
+impl Severity {
+    pub fn word(self) -> &'static str {
+        match self {
+            Severity::Warning => "warning",
+            Severity::Critical => "CRITICAL",
+        }
+    }
 }
 
 impl Verdict {
@@ -123,16 +153,21 @@ impl Kind {
         )
     }
 
-    /// Returns whether `keepfs doctor` exits with 1.
+    /// Returns whether `keepfs doctor` exits with 1. Scripts rely on that for these two warnings.
     pub fn fails_doctor(self) -> bool {
-        self.fails_status() || matches!(self, Kind::Unreachable | Kind::DiskStalled)
+        self.severity() == Severity::Critical
+            || matches!(self, Kind::Unreachable | Kind::DiskStalled)
+    }
+
+    pub fn severity(self) -> Severity {
+        let is_critical = self.fails_readiness() || self.fails_status() || self == Kind::BackupLost;
+        if is_critical { Severity::Critical } else { Severity::Warning }
     }
 
     pub fn problem(self, message: impl Display, remedy: impl Display) -> Problem {
-        let is_critical = self.fails_readiness() || self.fails_status();
         Problem {
             kind: self,
-            severity: if is_critical { Severity::Critical } else { Severity::Warning },
+            severity: self.severity(),
             message: escape::line(message),
             remedy: escape::line(remedy),
         }
@@ -149,11 +184,13 @@ pub(crate) fn find(full: &FullStatus) -> Vec<Problem> {
         found.extend(full.status.members.iter().filter(is_down).map(unreachable));
     }
 
+    add_membership(&mut found, full);
     add_disks(&mut found, full);
     add_hosts(&mut found, full);
     add_zookeeper(&mut found, full);
     add_limits(&mut found, full);
     add_work(&mut found, full);
+    add_backups(&mut found, full);
 
     found.sort_by_key(|problem| Reverse(problem.severity));
     found
@@ -201,11 +238,15 @@ pub(crate) fn unreachable(member: &MemberStatus) -> Problem {
     let MemberStatus { name, address, .. } = member;
     let heard = member.heard_secs_ago.map(|secs| format!(", last heard {} ago", age(secs as u64)));
 
+    let otherwise = match member.learner {
+        true => format!("if it will not join, run `keepfs member remove {name}`"),
+        false => format!("if its data is lost, run `keepfs member replace {name}`"),
+    };
+
     Kind::Unreachable.problem(
         format!("replica {name} is unreachable at {address}{}", heard.unwrap_or_default()),
         format!(
-            "start it, or check its log and the network; if its data is lost, run `keepfs member \
-             replace {name}` on a replica with a quorum"
+            "start it, or check its log and the network; {otherwise} on a replica with a quorum"
         ),
     )
 }
@@ -229,6 +270,25 @@ fn of_member(member: &MemberStatus) -> Vec<Problem> {
         ));
     }
     found
+}
+
+fn add_membership(found: &mut Vec<Problem>, full: &FullStatus) {
+    for name in &full.vacancies {
+        found.push(Kind::TooFewReplicas.problem(
+            format!("the former replica {name} has no successor that votes"),
+            format!(
+                "let one join with an empty data directory; to do without, run `keepfs member \
+                 remove {name}`"
+            ),
+        ));
+    }
+
+    let voters = full.status.members.iter().filter(|member| !member.learner).count();
+    if voters == 2 && full.vacancies.is_empty() {
+        let message = "only two replicas vote, so writes need both";
+        let remedy = "add a third replica: `keepfs init` prints the command for its host";
+        found.push(Kind::TooFewReplicas.problem(message, remedy));
+    }
 }
 
 fn add_disks(found: &mut Vec<Problem>, full: &FullStatus) {
@@ -257,6 +317,19 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
     for file in &full.health.wrong_key_files {
         let remedy = "put the cluster's key back; to change it, use `keepfs key rotate`";
         found.push(Kind::KeyFile.problem(file, remedy));
+    }
+
+    if !full.health.differing_keys.is_empty() {
+        let others = full.health.differing_keys.join(", ");
+        found.push(Kind::KeyRotation.problem(
+            format!("the key file on {others} is at another step of a rotation"),
+            "copy the file that `keepfs key rotate` has changed last to every replica",
+        ));
+    } else if !full.health.rotating_key.is_empty() {
+        found.push(Kind::KeyRotation.problem(
+            format!("a key rotation is unfinished on {}", full.health.rotating_key.join(", ")),
+            "take the remaining steps of `keepfs key rotate`; until then, the old key is trusted",
+        ));
     }
 
     for DifferingSetting { host, setting } in &full.health.differing_settings {
@@ -317,7 +390,8 @@ fn add_limits(found: &mut Vec<Problem>, full: &FullStatus) {
     for reached in &full.status.reached {
         found.push(Kind::LimitReached.problem(
             format!("limit reached {} ago: {}", age(reached.secs_ago), reached.says),
-            "check the program whose change was refused; this warning ends after an hour",
+            "check the program whose change was refused; this warning ends after an hour, or when \
+             the tree's own limit is raised",
         ));
     }
 }
@@ -343,10 +417,29 @@ fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
     for job in &full.health.failed_jobs {
         found.push(Kind::Job.problem(job, "correct it, and run it with `keepfs once --retry`"));
     }
+}
 
+fn add_backups(found: &mut Vec<Problem>, full: &FullStatus) {
     for alarm in &full.status.alarms {
-        let remedy = "read `keepfs backup status`, correct the cause, and run the backup";
-        found.push(Kind::Backup.problem(format!("backup of {alarm}"), remedy));
+        let advice = full.backup_advice.iter().find(|advice| advice.message == *alarm);
+        let kind = if advice.is_some_and(|it| it.lost) { Kind::BackupLost } else { Kind::Backup };
+        let remedy = advice.map_or("read `keepfs backup status`", |it| &it.remedy);
+        found.push(kind.problem(format!("backup of {alarm}"), remedy));
+    }
+
+    if let Some(snapshot) = &full.lost_tree {
+        found.push(Kind::Recovery.problem(
+            format!("the tree of the lost cluster is not restored: {snapshot}"),
+            format!(
+                "run `keepfs backup restore SNAPSHOT - | keepfs tree restore - MOUNT`; to do \
+                 without, remove /backup/{LOST_TREE} in the tree"
+            ),
+        ));
+    }
+
+    if full.rehearsal {
+        let remedy = "delete it after the trial, and do not use it in production";
+        found.push(Kind::Recovery.problem(FullStatus::REHEARSAL, remedy));
     }
 }
 

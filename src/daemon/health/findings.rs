@@ -29,6 +29,8 @@ pub(super) struct Report {
     pub disk: Option<DiskSpace>,
     pub lost_mount: Option<LostMount>,
     pub wrong_key_file: Option<WrongKeyFile>,
+    /// `None` from an earlier release.
+    pub key_ids: Option<Vec<String>>,
     pub listener: Option<ListenerOffer>,
     #[serde(default)]
     pub settings: SharedSettings,
@@ -140,11 +142,18 @@ impl HealthSource for Findings {
         let mut reports = self.reports.lock();
         reports.retain(|_, received| received.at.elapsed() < REPORT_LIFETIME);
         let own = |setting: &str| reports.get(&self.name)?.report.settings.get(setting);
+        let own_keys = reports.get(&self.name).and_then(|it| it.report.key_ids.as_ref());
         for (member, Received { report, .. }) in reports.iter() {
             health.listeners.extend(report.listener.clone().map(|it| (member.clone(), it)));
             health.disks.extend(report.disk.clone());
             health.lost_mounts.extend(report.lost_mount.clone());
             health.wrong_key_files.extend(report.wrong_key_file.clone());
+
+            if let Some(ids) = &report.key_ids {
+                let differs = own_keys.is_some_and(|own| own != ids);
+                health.rotating_key.extend((ids.len() > 1).then(|| member.clone()));
+                health.differing_keys.extend(differs.then(|| member.clone()));
+            }
 
             for (setting, value) in &report.settings {
                 if own(setting).is_some_and(|own| own != value) {

@@ -35,6 +35,7 @@ impl Reporter {
             disk: self.disk_space(),
             lost_mount: findings.lost_mount(),
             wrong_key_file: findings.wrong_key_file.lock().clone(),
+            key_ids: Some(self.node.bulk().keyring().ids()),
             listener: Some(self.listener.clone()),
             settings: self.settings.clone(),
         };

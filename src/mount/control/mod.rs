@@ -12,6 +12,7 @@ pub use listings::{Listings, Text};
 
 use crate::cluster::Cluster;
 use crate::cluster::history::FullStatus;
+use crate::cluster::problems::{self, JudgedStatus};
 use crate::report::rows;
 use crate::report::text;
 use crate::tree::Ino;
@@ -111,7 +112,10 @@ impl ControlFile {
     pub fn render(self, cluster: &dyn Cluster) -> Vec<u8> {
         match self {
             ControlFile::Status => text::full_status(&FullStatus::of(cluster)),
-            ControlFile::StatusJson => rows::json(&FullStatus::of(cluster)),
+            ControlFile::StatusJson => {
+                let full = FullStatus::of(cluster);
+                rows::json(&JudgedStatus::new(&full, &problems::find(&full)))
+            }
             ControlFile::Members => text::members(&cluster.status().members),
             ControlFile::Leader => text::leader(&cluster.status()),
             ControlFile::Metrics => cluster.metrics(),

@@ -27,6 +27,7 @@ pub fn gather(shared: &Shared, state: &ClientState) -> Status {
     let since = clock::now().monotonic.saturating_sub(replica.leader_since);
     let session_timeout_ms =
         state.lease.timeout_ms(&shared.tree.read(), shared.config.session_timeout);
+    let usage = shared.tree.read().usage();
     Status {
         name: shared.config.name.clone(),
         id: shared.id.0,
@@ -53,7 +54,7 @@ pub fn gather(shared: &Shared, state: &ClientState) -> Status {
         session: state.lease.session().map(|session| session.to_string()),
         session_left_ms: state.lease.left() / 1_000_000,
         session_timeout_ms,
-        reached: shared.published.limit_hits.lately(),
+        reached: shared.published.limit_hits.still_in_force(&usage),
         members: listed
             .map(|(member, program)| member_status(shared, &replica, member, program))
             .collect(),

@@ -43,7 +43,7 @@ impl Node {
     ) -> Result<Token, String> {
         if !terms.mount {
             return Err("a replica gets the cluster key, so its token cannot be restricted: use \
-                        --role mount"
+                        --role observer"
                 .into());
         }
         let token = self.new_token(&terms)?;

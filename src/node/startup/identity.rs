@@ -7,6 +7,7 @@ use crate::limits::REPLICAS_MAX;
 use crate::node::{KEY_FILE, NodeConfig, Start, key_file};
 use crate::peers::identity::{Keyring, Token};
 use crate::peers::{self, Listener};
+use crate::replica::is_permanent_refusal;
 use crate::tree::{Incarnation, Member, ReplicaId};
 use crate::util::threads;
 use log::{info, warn};
@@ -357,6 +358,9 @@ pub(super) fn join(
                     members,
                     ..unassigned_identity(&config.name, incarnation)
                 });
+            }
+            Err(error) if is_permanent_refusal(&error.to_string()) => {
+                return Err(Error::Refused(error.to_string()));
             }
             Err(error) => last_error = error,
         }

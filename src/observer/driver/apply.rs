@@ -67,7 +67,7 @@ impl Driver {
         if tree.token(token).is_some_and(|token| token.revoked) {
             shared.fail(format!(
                 "token {token:016x} is revoked; create a new one with `keepfs token --role \
-                 mount` on a member"
+                 observer` on a member"
             ));
         }
         drop(tree);

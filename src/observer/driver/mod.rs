@@ -357,11 +357,8 @@ impl Driver {
     fn run_callbacks(&mut self) {
         wake_batch::run(|| {
             for (done, answer) in self.ready_replies.drain(..) {
-                if let Err(Failure::Refused(refusal)) = answer
-                    && !(refusal == Refusal::OVER_QUOTA
-                        && self.shared.tree.read().has_pending_frees())
-                {
-                    self.shared.limit_hits.note(refusal, || self.shared.tree.read().usage());
+                if let Err(Failure::Refused(refusal)) = answer {
+                    self.shared.limit_hits.note_answer(refusal, &self.shared.tree.read());
                 }
                 done(answer);
             }

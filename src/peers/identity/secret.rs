@@ -140,6 +140,11 @@ impl Keyring {
         text
     }
 
+    /// Returns names for the trusted secrets, in their order, which reveal nothing of them.
+    pub(crate) fn ids(&self) -> Vec<String> {
+        self.trusted.iter().map(|secret| hex::encode(&secret.derive(b"key id")[..8])).collect()
+    }
+
     /// Step 1 of a rotation: generates a new secret and trusts it in addition to the old one.
     ///
     /// # Errors

@@ -87,8 +87,7 @@ fn unexpected_grant(address: &str) -> Error {
 /// credentials. Retries for up to [`GRANT_TIMEOUT`] while a replica is reachable but cannot decide.
 fn enroll<'a>(token: &'a Token, name: &str, joiner: Enrollee) -> Result<(&'a str, Granted), Error> {
     let config = token_client(token.fingerprint)?;
-    let is_mount = matches!(joiner, Enrollee::Mount(_));
-    let permanent = |error: Error| if is_mount { Error::Refused(error.to_string()) } else { error };
+    let permanent = |error: Error| Error::Refused(error.to_string());
     let redeem = Redeem { sealed: token.sealed.clone(), name: name.to_owned(), joiner };
     let present_token = |address: &str| -> io::Result<Grant> {
         let handshake = |stream| TlsStream::dial(stream, config.clone(), HELLO_TIMEOUT);
@@ -161,9 +160,10 @@ fn grant(shared: &Shared, handler: &dyn PeerHandler, redeem: &Redeem) -> Grant {
     };
     let role = &sealed.claims.role;
     if *role != requested_role.to_string() {
+        let flag = if requested_role == Role::Mount { "observer" } else { "replica" };
         return Err(EnrollError::Refused(format!(
-            "a token for a {role} is not valid for a {requested_role}; create one with `keepfs token \
-             --role {requested_role}` on a member"
+            "a token for a {role} is not valid for a {requested_role}; create one with `keepfs \
+             token --role {flag}` on a member"
         )));
     }
     if !is_name(name) {

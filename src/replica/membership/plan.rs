@@ -5,6 +5,18 @@ use crate::replica::MembersAnswer;
 use crate::tree::{Incarnation, Level, Member, ReplicaId, check_address, check_name};
 use raft::eraftpb::ConfChangeType;
 
+/// Phrases of the refusals that last until an operator acts. All releases send a refusal as text,
+/// so these must not change.
+const TOO_OLD: &str = "runs an older keepfs";
+const ADDRESS_TAKEN: &str = "is the address of";
+const NAME_TAKEN: &str = "is a member already";
+const CLUSTER_FULL: &str = "a cluster has at most";
+
+/// Returns whether a replica whose request to join has failed with `text` would retry in vain.
+pub(crate) fn is_permanent_refusal(text: &str) -> bool {
+    [TOO_OLD, ADDRESS_TAKEN, NAME_TAKEN, CLUSTER_FULL].iter().any(|phrase| text.contains(phrase))
+}
+
 /// A requested change of the membership or the leader.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum MemberRequest {
@@ -64,7 +76,7 @@ impl Planner<'_> {
                 if *incarnation != 0 && *level < self.level =>
             {
                 refuse(format!(
-                    "{name} runs an older keepfs (level {level}) than this cluster needs (level \
+                    "{name} {TOO_OLD} (level {level}) than this cluster needs (level \
                      {}): upgrade it to the version that the other members run",
                     self.level
                 ))
@@ -84,7 +96,7 @@ impl Planner<'_> {
         let mut members = self.members.to_vec();
         let holder = members.iter().find(|member| member.address == address);
         if let Some(holder) = holder.filter(|holder| holder.name != name) {
-            return refuse(format!("{address} is the address of {}", holder.name));
+            return refuse(format!("{address} {ADDRESS_TAKEN} {}", holder.name));
         }
         let full = members.len() >= REPLICAS_MAX;
         let named = members.iter_mut().find(|member| member.name == name);
@@ -95,7 +107,7 @@ impl Planner<'_> {
                 if incarnation == 0 && (known.incarnation != 0 || known.address != address) =>
             {
                 return refuse(format!(
-                    "{name} is a member already, at {}; to replace its data directory, run \
+                    "{name} {NAME_TAKEN}, at {}; to replace its data directory, run \
                      `keepfs member replace {name}`; to change its address, restart it with \
                      another --listen",
                     known.address
@@ -124,12 +136,12 @@ impl Planner<'_> {
             }
             Some(_) => {
                 return refuse(format!(
-                    "{name} is a member already, with another data directory; if that one is \
+                    "{name} {NAME_TAKEN}, with another data directory; if that one is \
                      lost, run `keepfs member replace {name}` on any host, then join again"
                 ));
             }
             None if full => {
-                return refuse(format!("a cluster has at most {REPLICAS_MAX} replicas"));
+                return refuse(format!("{CLUSTER_FULL} {REPLICAS_MAX} replicas"));
             }
             None => {
                 let (id, name, address) = (self.new_id, name.to_owned(), address.to_owned());

@@ -41,7 +41,7 @@ fn replicas_without_a_host_key_cannot_read_but_repair_files() {
         assert_eq!(refused.raw_os_error(), Some(libc::ENOKEY), "{refused}");
         let opened = world.replicas[replica].backup.look_into(&"web1".parse().unwrap());
         let message = opened.map(drop).unwrap_err().to_string();
-        assert!(message.contains("keepfs backup unlock web1"), "{message}");
+        assert!(message.contains("keepfs backup key unlock web1"), "{message}");
     }
     assert_eq!(world.manifests().len(), 1);
 

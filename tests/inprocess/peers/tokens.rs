@@ -153,7 +153,7 @@ fn a_token_is_bound_to_its_role_and_its_joiners_key() {
     let at = vec![one.peers.address().to_string()];
     let replica = Token::new(&keyring(), at, Role::Replica).unwrap();
     let refused = redeem_mount(&replica, "web1").err().unwrap().to_string();
-    assert!(refused.contains("--role mount"), "{refused}");
+    assert!(refused.contains("--role observer"), "{refused}");
     let mount = mount_token(&one);
     let refused = keepfs::peers::redeem(&mount, "r3", 5).unwrap_err().to_string();
     assert!(refused.contains("--role replica"), "{refused}");

@@ -88,7 +88,10 @@ fn no_secret_is_in_logs_attributes_arguments_or_data_that_others_can_read() {
     // A restore on b fails with a hint until b gets the recovery key on standard input.
     let restore = format!("{KEEPFS} backup restore own --at $b {}", quoted(&dir.join("restored")));
     let refused = cluster.try_sh(&restore, SOON);
-    assert!(refused.code != Some(0) && refused.err.contains("backup unlock own"), "{refused:?}");
+    assert!(
+        refused.code != Some(0) && refused.err.contains("backup key unlock own"),
+        "{refused:?}"
+    );
     let recovery_key = tempfile::NamedTempFile::new().unwrap();
     fs::write(&recovery_key, &secrets[0].1).unwrap();
     let unlock = format!("{KEEPFS} backup unlock own --at $b < {}", quoted(recovery_key.path()));

@@ -63,7 +63,7 @@ fn at_overrides_the_environment_which_overrides_the_working_directory() {
     assert_eq!(selected("at() { $k $@ --at $a; }; KEEPFS_MOUNT=$b at"), "a");
 
     for (command, message) in [
-        ("$k member list --at typo", "typo is not a keepfs mount"),
+        ("$k member list --at typo", "no daemon named typo runs"),
         ("$k create --at typo f", "typo is not in a keepfs mount, and names no running daemon"),
         ("$k create --at $a f", "but --at selects"),
         ("$k create --at $c --cluster x f", "--at cannot be combined with --cluster"),

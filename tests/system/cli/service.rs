@@ -350,6 +350,10 @@ fn doctor_reports_real_problems_only() {
     );
     cluster.sh("chmod 700 $a/../g.state; chmod 644 $a/../data/b/key");
     wait_for_finding(&cluster, &format!("{KEEPFS} doctor $b/lock"), "chmod 600");
+    cluster.sh(&format!(
+        "$({KEEPFS} doctor $b/lock | grep -o 'chmod 600 .*')
+        ! {KEEPFS} doctor $b/lock | grep chmod"
+    ));
     cluster.replicas[2].stop();
     wait_for_finding(&cluster, &doctor, "`keepfs member replace c`");
     cluster.replicas[2].program = cluster.dir.path().join("ahead");

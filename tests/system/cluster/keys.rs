@@ -21,6 +21,15 @@ fn log_of(cluster: &Cluster, index: usize) -> String {
 fn rotate_key(cluster: &Cluster, step: &str, nth: usize) {
     let files: Vec<_> = cluster.replicas.iter().map(|replica| replica.data.join("key")).collect();
     shell::sh(&format!("{KEEPFS} key rotate {step} {}", quoted(&files[0])));
+    if step != "finish" {
+        eventually("the status says who lacks the step", SOON, || {
+            cluster.try_sh(&format!("{KEEPFS} status $a"), SOON).out.contains("key file on b, c is")
+        });
+        let early =
+            shell::try_sh(&format!("{KEEPFS} key rotate finish {}", quoted(&files[0])), SOON);
+        assert!(early.code == Some(1) && early.err.contains("differs on b, c"), "{early:?}");
+    }
+
     for other in &files[1..] {
         shell::sh(&format!("cp -p {0} {1}.new; mv {1}.new {1}", quoted(&files[0]), quoted(other)));
     }
@@ -229,7 +238,7 @@ fn a_token_is_all_that_a_new_replica_needs() {
     // The token is for a single use.
     let other = cluster.dir.path().join("other");
     let ran = shell::try_sh(&serve(&token, "y", &other), SOON);
-    assert_eq!(ran.code, Some(1));
+    assert_eq!(ran.code, Some(3));
     assert!(ran.out.contains("used up"), "{ran:?}");
     assert!(!other.join("key").exists());
     let rows: Vec<String> = token_command("list").lines().map(str::to_owned).collect();
@@ -237,13 +246,13 @@ fn a_token_is_all_that_a_new_replica_needs() {
     // A token is rejected for another name, and after it is revoked.
     let token = token_command("--uses 2 --name x");
     let ran = shell::try_sh(&serve(&token, "w", &cluster.dir.path().join("fourth")), SOON);
-    assert!(ran.code == Some(1) && ran.out.contains("for x only"), "{ran:?}");
+    assert!(ran.code == Some(3) && ran.out.contains("for x only"), "{ran:?}");
     let tokens: serde_json::Value = serde_json::from_str(&token_command("list --json")).unwrap();
     let known = tokens.as_array().unwrap().iter().find(|row| row["state"] == "valid").unwrap();
     assert_eq!((&known["name"], &known["left"]), (&"x".into(), &2.into()));
     token_command(&format!("revoke {}", known["id"].as_str().unwrap()));
     let ran = shell::try_sh(&serve(&token, "x", &cluster.dir.path().join("third")), SOON);
-    assert!(ran.code == Some(1) && ran.out.contains("revoked"), "{ran:?}");
+    assert!(ran.code == Some(3) && ran.out.contains("revoked"), "{ran:?}");
     token_command("--ttl 1ms");
     eventually("the token expires", SOON, || token_command("list").contains("expired"));
     let script = format!("{KEEPFS} token --at {} revoke 1", quoted(&a.data));
@@ -267,7 +276,7 @@ fn a_mount_enrolls_with_a_token_and_loses_access_when_it_is_revoked() {
         free_address()
     );
     let ran = shell::try_sh(&serve, SOON);
-    assert!(ran.code == Some(1) && ran.out.contains("a token for a mount is not"), "{ran:?}");
+    assert!(ran.code == Some(3) && ran.out.contains("a token for a mount is not"), "{ran:?}");
     let parsed: Token = text.parse().unwrap();
     let other = redeem_mount(&parsed, "web2").err().unwrap().to_string();
     assert!(other.contains("for web1 only"), "{other}");

@@ -195,7 +195,8 @@ fn the_mount_helper_starts_an_observer() {
     fs::create_dir(cluster.path(0, "app")).unwrap();
     fs::write(cluster.path(0, "app/f"), "v1\n").unwrap();
 
-    sh("$mount $token $m -o relaxed,nofail,name=web8,state=$state; umount $m");
+    sh("$mount $token $m -o relaxed,nofail,name=web8,state=$state,lost-lock=stop");
+    sh(&format!("({KEEPFS} doctor --at $m || :) | grep 'ok  *lost locks'; umount $m"));
     let source = "$replica,$replica:/app";
     let again = format!("$mount {source} $m -o ro,name=web8,state=$state; cat $m/f");
     assert_eq!(sh(&again), "v1");

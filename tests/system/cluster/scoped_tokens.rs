@@ -134,7 +134,7 @@ fn check_issuing(cluster: &Cluster) {
     for (flags, expected) in [
         ("--write $a/app", "leave out the mount point"),
         ("--read-only --write /app", "cannot be used with"),
-        ("--read-only --role replica", "use --role mount"),
+        ("--read-only --role replica", "use --role observer"),
     ] {
         let ran = cluster.try_sh(&format!("{KEEPFS} token --at $a {flags}"), WAIT_TIMEOUT);
         assert!(ran.code != Some(0) && ran.out.is_empty() && ran.err.contains(expected), "{ran:?}");

@@ -25,6 +25,30 @@ tests:
           - labels: '{alertname="KeepfsNoQuorum", job="keepfs"}'
             value: 1
 
+  - name: KeepfsCritical and KeepfsWarning
+    interval: 1m
+    input_series:
+      - series: up{job="keepfs", instance="a"}
+        values: 1x300
+      - series: keepfs_problems{job="keepfs", instance="a", severity="critical"}
+        values: 1x60
+      - series: keepfs_problems{job="keepfs", instance="a", severity="warning"}
+        values: 0x60
+      - series: keepfs_problems{job="keepfs-2", instance="a", severity="critical"}
+        values: 0x60
+      - series: keepfs_problems{job="keepfs-2", instance="a", severity="warning"}
+        values: 2x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="KeepfsCritical", job="keepfs", instance="a"}'
+            value: 1
+          - labels: '{alertname="KeepfsWarning", job="keepfs-2"}'
+            value: 1
+
   - name: KeepfsClusterDown
     interval: 1m
     input_series:

@@ -142,4 +142,5 @@ fn the_dashboard_has_data_and_real_faults_raise_alerts() {
     prometheus.wait_for_alert("KeepfsMemberDown", "member='c'");
     cluster.replicas[1].kill();
     prometheus.wait_for_alert("KeepfsNoQuorum", "job='keepfs'");
+    prometheus.wait_for_alert("KeepfsCritical", "job='keepfs'");
 }

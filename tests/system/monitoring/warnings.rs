@@ -35,7 +35,7 @@ fn a_replica_warns_of_the_lost_mount_and_the_filling_disk_of_its_peer() {
     if !can_mount() || !can_make_namespaces() {
         return;
     }
-    let addresses = (0..2).map(|_| (free_address(), None)).collect();
+    let addresses = (0..3).map(|_| (free_address(), None)).collect();
     let mut cluster = Cluster::prepare(Path::new(KEEPFS), addresses, LISTENER_SETTINGS);
     let data = cluster.replicas[1].data.display().to_string();
     cluster.sh(&format!(
@@ -43,7 +43,7 @@ fn a_replica_warns_of_the_lost_mount_and_the_filling_disk_of_its_peer() {
          cp -a . {data}"
     ));
     cluster.replicas.iter_mut().for_each(|replica| replica.http = Some(free_address()));
-    cluster.run(&[0, 1]);
+    cluster.run(&[0, 1, 2]);
     cluster.wait_ready();
     await_metric(&cluster, r#"disk_size_bytes{member="b"} 209715200"#);
     await_healthy(&cluster);

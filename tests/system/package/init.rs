@@ -66,6 +66,14 @@ fn a_stopped_host_gets_no_second_cluster_at_its_mount_point() {
     host.sh("keepfs init --replicas 1; echo 1 > /keep/conf; ln -s /keep /link");
     host.stop_daemon();
 
+    for place in ["", "web1", "/keep"] {
+        host.sh(&format!(
+            "keepfs status --check {place} > said || [ $? = 2 ]; grep ^CRIT.*systemctl said"
+        ));
+    }
+    host.sh("$(cut -d '`' -f 2 said); keepfs status /keep");
+    host.stop_daemon();
+
     for (set_up, advice) in [
         ("", "`systemctl start keepfs`"),
         ("mv /etc/keepfs.toml .; touch /etc/keepfs.token", "`systemctl start keepfs-mount`"),

@@ -33,8 +33,8 @@ fn a_schedule_runs_and_keeps_the_other_lines() {
     // An unknown host is an error only in a node that has something to back up.
     host.sh("cd /keep/backup/node; mkdir db; echo web2 > db/host; echo full path=/a > db/strategy");
     host.fails("keepfs backup schedule /srv --node db", "backs up the files of web2");
-    // The error of another node is shown, and does not fail the command.
-    assert!(host.sh("keepfs backup schedule /srv").contains("/backup/node/db/host, "));
+    // The error of another node does not concern the command.
+    assert!(host.sh("keepfs backup schedule /srv").ends_with("the strategy of web1 is valid"));
     host.sh("cd /keep/backup/node; rm db/strategy; echo web1 > db/host");
 
     host.sh("keepfs backup schedule /opt /srv; keepfs backup schedule /srv /opt");

@@ -1,6 +1,7 @@
 //! Tests of restarts and outages. Each scenario is a script beside this file, which `host.sh` runs.
 
 mod lock_faults;
+mod remedies;
 mod scoped_hosts;
 mod whole_files;
 

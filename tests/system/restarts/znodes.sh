@@ -46,4 +46,6 @@ PY
 grep -q 'refused to move the znode /zk/live,' h.log
 
 keepfs role o/zk --no-atomic
-sh -c "keepfs doctor --at $work/o | grep 'zk --atomic'"
+remedy=$(keepfs doctor --at "$work/o" | grep -o 'keepfs role .*zk --atomic')
+$remedy
+never sh -c "keepfs doctor --at $work/o | grep -e --atomic"

@@ -21,7 +21,7 @@ use crate::backup::metrics::Metrics;
 use crate::backup::model::manifest::{Holder, Manifest, State};
 use crate::backup::passwords::Passwords;
 use crate::backup::read::browse::BrowseCache;
-use crate::backup::read::fetch::{fetch_all_from_peers, fetch_missing};
+use crate::backup::read::fetch::{count_lost_snapshots, fetch_all_from_peers, fetch_missing};
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::store::Residency;
@@ -332,11 +332,11 @@ impl Reconciler {
         }
         let kept = self.state.present.len();
         // A failure on one snapshot must not block the others.
-        for name in names.into_iter().filter(|_| stays) {
+        for name in names.iter().filter(|_| stays) {
             if self.is_turn_over() {
                 return outcome;
             }
-            let key = (host.to_owned(), name);
+            let key = (host.to_owned(), name.clone());
             let present = self.state.present.get(&key);
             if present.is_some_and(|snapshot| repository.store.counts(*snapshot)) {
                 continue;
@@ -349,11 +349,29 @@ impl Reconciler {
         if self.state.present.len() > kept {
             status.missing = repository.store.missing(&[FileKind::Pack, FileKind::Index]).len();
         }
+
+        let lost = if stays { self.count_lost(host, repository, &names) } else { 0 };
+        status.missing += lost;
+        result.missing += lost;
+        result.lost += lost;
+
         let unrecorded = self.state.unrecorded.entry(repository.id()).or_default();
         unrecorded.expire(&repository.store, Instant::now())?;
         outcome
             .and(self.fetch_prune_indexes(host, repository))
             .and(self.write_sidecar(host, repository))
+    }
+
+    /// Counts the retained snapshots that nobody has. The ledger does not expect their files if
+    /// this replica has taken over from a lost one.
+    fn count_lost(&self, host: &str, repository: &Repository, names: &[String]) -> usize {
+        let is_absent =
+            |name: &&String| !self.state.present.contains_key(&(host.into(), name.to_string()));
+        let read = |name: &String| Manifest::from_json(&self.catalog.manifest(host, name)?);
+
+        let retained =
+            names.iter().filter(is_absent).flat_map(read).filter(|it| it.going.is_none());
+        count_lost_snapshots(repository, retained.map(|it| it.snapshot).collect())
     }
 
     /// Updates the sidecar, from which the catalog can be rebuilt if the tree is lost.

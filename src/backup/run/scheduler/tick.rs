@@ -9,7 +9,7 @@ use crate::backup::run::status::pause::PAUSED;
 use crate::backup::run::status::record::Survey;
 use crate::backup::run::status::task_status::{self, ABORTED};
 use crate::backup::transfer::peers::{CLIENT, COPIES};
-use crate::cluster::UNHEALTHY;
+use crate::cluster::{BackupAdvice, UNHEALTHY};
 use crate::tree::Ino;
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -111,7 +111,7 @@ impl Scheduler {
             let entry = self.backup_dir.0.tree().attributes(ino);
             if name.starts_with(COPIES) {
                 copies.push(ino);
-            } else if [MATRIX, UNHEALTHY].contains(&&*name)
+            } else if [MATRIX, UNHEALTHY, BackupAdvice::FILE].contains(&&*name)
                 || entry.is_some_and(|it| it.is_directory())
             {
                 each_tick.push(ino);

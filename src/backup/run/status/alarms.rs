@@ -1,13 +1,15 @@
 //! Publishes the alarms in the verdicts on all nodes.
 //!
 //! The coordinator does it, because the host that should have made the backups may be down. It
-//! lists them in `/backup/alarms`, and runs the strategy's `notify` command once for each.
+//! lists them in `/backup/alarms`, and runs the strategy's `notify` command once for each. Two
+//! more files give `keepfs status` the nodes' other problems, and the remedies.
 
 use super::files::{BackupDir, Node};
 use super::health::{Alarm, Condition, Onset, Verdict};
+use super::remedy::Remedy;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::command::hook;
-use crate::cluster::UNHEALTHY;
+use crate::cluster::{ALARMS_MAX, BackupAdvice, UNHEALTHY};
 use crate::error::Error;
 use crate::tree::{Ino, TREE_NODE};
 use crate::util::escape;
@@ -38,7 +40,7 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Writes the open alarms and the list of other unhealthy nodes. Logs and notifies the alarms
+    /// Writes the open alarms and the other problems of the nodes. Logs and notifies the alarms
     /// that are new.
     ///
     /// Returns when the next alarm begins if nothing changes before then.
@@ -50,8 +52,8 @@ impl Publisher {
     ) -> Result<Option<Timestamp>, Error> {
         let before = std::mem::take(&mut self.begins);
         let published = backup_dir.published_alarms();
-        let mut alarms = String::new();
-        let mut unhealthy = String::new();
+        let mut alarms = Vec::new();
+        let mut others = Vec::new();
         let mut later = Vec::new();
 
         for (node, verdict) in verdicts {
@@ -78,20 +80,22 @@ impl Publisher {
                     log::error!("backup of {line}");
                     notify(backup_dir, node, alarm);
                 }
-                alarms += &(line + "\n");
+                alarms.push(advice(node, line, alarm.remedy));
             }
-
-            // The tree's node is made by its first backup, which is then under way.
-            let is_beginning = node.name == TREE_NODE && verdict.health.is_waiting();
-            if !verdict.is_healthy() && verdict.alarms.is_empty() && !is_beginning {
-                let what = if verdict.health.is_waiting() { "no backup yet" } else { "failed" };
-                let name = escape::line(&node.name);
-                unhealthy += &format!("{name}: {what}; see `keepfs backup status`\n");
-            }
+            others.extend(other_problem(backup_dir, node, verdict));
         }
 
-        write_list(backup_dir, ALARMS, &alarms)?;
-        write_list(backup_dir, UNHEALTHY, &unhealthy)?;
+        // Readers see only the start of a long list, so a loss comes first.
+        others.sort_by_key(|it| !it.lost);
+        let message = |it: &BackupAdvice| format!("{}\n", it.message);
+        let json = |it: &BackupAdvice| format!("{}\n", serde_json::json!(it));
+
+        // No problem is seen without its advice, and no alarm is held up by it.
+        let all = others.iter().chain(&alarms).map(json);
+        let advised = write_list(backup_dir, BackupAdvice::FILE, &first_lines(all));
+        write_list(backup_dir, ALARMS, &String::from_iter(alarms.iter().map(message)))?;
+        write_list(backup_dir, UNHEALTHY, &first_lines(others.iter().map(message)))?;
+        advised?;
         Ok(later.into_iter().min())
     }
 
@@ -100,6 +104,55 @@ impl Publisher {
     pub fn resign(self, backup_dir: &BackupDir) -> Result<(), Error> {
         write_list(backup_dir, UNHEALTHY, "")
     }
+}
+
+/// Returns the worst problem of a node that is not an open alarm.
+fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Option<BackupAdvice> {
+    let problem = |cause: &str, remedy| {
+        advice(node, escape::message(format!("{}: {cause}", node.name)), remedy)
+    };
+
+    // The tree's node is made by its first backup, which is then under way.
+    if verdict.health.is_waiting() {
+        return (node.name != TREE_NODE).then(|| problem("no backup yet", verdict.first_backup));
+    }
+
+    let worst = (verdict.failures.iter().chain(&verdict.notices))
+        .filter(|it| it.remedy.is_some())
+        .filter(|it| verdict.alarms.iter().all(|alarm| alarm.message != it.message))
+        .min_by_key(|it| it.remedy != Some(Remedy::ReplaceData))?;
+    let cause = match node.name == TREE_NODE || has_public_status(backup_dir, node) {
+        true => &worst.message,
+        false => "the node is private; `keepfs backup status` has the cause",
+    };
+    Some(problem(cause, worst.remedy?))
+}
+
+/// A cause can quote a command or its output, and every user can read the cluster's status.
+fn has_public_status(backup_dir: &BackupDir, node: &Node) -> bool {
+    let tree = backup_dir.0.tree();
+    let allows = |ino, bits: u32| tree.attributes(ino).is_some_and(|it| it.mode & bits == bits);
+
+    [Ino::BACKUP, Ino::BACKUP_NODE, node.directory].into_iter().all(|ino| allows(ino, 0o011))
+        && tree.lookup(node.directory, b"status").ok().is_none_or(|ino| allows(ino, 0o044))
+}
+
+fn advice(node: &Node, message: String, remedy: Remedy) -> BackupAdvice {
+    BackupAdvice {
+        message,
+        remedy: remedy.describe(&node.name),
+        lost: remedy == Remedy::ReplaceData,
+    }
+}
+
+/// Joins as many lines as a reader takes.
+fn first_lines(lines: impl Iterator<Item = String>) -> String {
+    let mut bytes = 0;
+    let fits = |line: &String| {
+        bytes += line.len();
+        bytes <= ALARMS_MAX
+    };
+    lines.take_while(fits).collect()
 }
 
 /// Writes a file in `/backup`, but creates no empty one.

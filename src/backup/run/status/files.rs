@@ -7,7 +7,9 @@ use crate::backup::strategy::{self, Fault, parse_tasks};
 use crate::backup::transfer::peers::is_backup_running;
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
-use crate::tree::{Command, Create, Ino, Kind, NewNode, RenameMode, Reply, Write, WritePosition};
+use crate::tree::{
+    Command, Create, Ino, Kind, NewNode, RenameMode, Reply, Vacancies, Write, WritePosition,
+};
 use crate::util::random;
 use crossbeam_channel::{Receiver, bounded, never, select};
 use jiff::Timestamp;
@@ -142,6 +144,14 @@ impl BackupDir {
         let at = found.and_then(|ino| tree.attributes(ino)).map(|found| found.mtime);
         let at = at.and_then(|at| Timestamp::new(at.seconds(), at.nanoseconds() as i32).ok());
         at.unwrap_or(Timestamp::UNIX_EPOCH)
+    }
+
+    /// Records the replicas that lack a successor. A cluster that never had any gets no file.
+    pub(crate) fn put_vacancies(&self, names: Vec<String>, voters: usize) -> Result<(), Error> {
+        if names.is_empty() && self.read(Ino::BACKUP, Vacancies::FILE).is_none() {
+            return Ok(());
+        }
+        self.put(Ino::BACKUP, Vacancies::FILE, Vacancies::new(names, voters).to_text().as_bytes())
     }
 
     /// Returns the sorted names of all members.

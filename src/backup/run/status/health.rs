@@ -5,6 +5,7 @@ use super::expected_tasks::Emptied;
 use super::history::parse_time;
 use super::pause;
 use super::record::{HostState, KeyHolder, NodeRecord, TaskState};
+use super::remedy::Remedy;
 use crate::backup::model::manifest::timestamp;
 use crate::backup::strategy::Strategy;
 use crate::backup::strategy::task::Task;
@@ -29,17 +30,22 @@ pub(crate) struct Verdict {
     pub pending: Vec<Alarm>,
     /// The findings with which the node is still healthy.
     pub notices: Vec<Finding>,
+    /// How the node gets a first backup, if it is waiting or idle.
+    pub first_backup: Remedy,
 }
 
 pub(crate) struct Finding {
     pub kind: ProblemKind,
     pub message: String,
+    /// `None` for a notice that asks for no action.
+    pub remedy: Option<Remedy>,
 }
 
 /// A finding for which an operator is called.
 pub(crate) struct Alarm {
     /// It must not change while the alarm is open, or the alarm is notified again.
     pub message: String,
+    pub remedy: Remedy,
     pub onset: Onset,
     /// Whether `/backup/alarms` lists it.
     pub is_published: bool,
@@ -127,7 +133,12 @@ impl NodeRecord {
         } else {
             Health::Ok
         };
-        Verdict { health, failures, alarms, pending, notices }
+        Verdict { health, failures, alarms, pending, notices, first_backup: self.first_backup() }
+    }
+
+    fn first_backup(&self) -> Remedy {
+        let waiting = self.tasks.iter().filter(|it| it.record.good.is_none()).map(|it| &it.task);
+        waiting.chain(&self.declared).next().map_or(Remedy::Schedule, next_backup)
     }
 }
 
@@ -143,18 +154,27 @@ impl Review<'_> {
     fn host(&mut self) {
         if let Some(message) = pause::hold_message(&self.record.name, self.record.paused.as_deref())
         {
-            self.fail_with_alarm(ProblemKind::Host, message);
+            self.fail_with_alarm(ProblemKind::Host, message, Remedy::Resume);
         }
 
         match &self.record.host_state {
             HostState::Replica | HostState::Observer { scheduler: Some(_) } => {}
             HostState::Invalid(fault) => {
-                self.fail_with_alarm(ProblemKind::Host, format!("host, {fault}"));
+                self.fail_with_alarm(
+                    ProblemKind::Host,
+                    format!("host, {fault}"),
+                    Remedy::StartHost,
+                );
             }
             HostState::Away | HostState::Observer { scheduler: None } => {
                 let message = missing_host(self.record.host.as_deref());
-                self.fail(ProblemKind::Host, message.clone());
-                self.alarm(message, Onset::AfterGrace(Condition::HostAway), None);
+                self.fail(ProblemKind::Host, message.clone(), Remedy::StartHost);
+                self.alarm(
+                    message,
+                    Remedy::StartHost,
+                    Onset::AfterGrace(Condition::HostAway),
+                    None,
+                );
             }
             HostState::StreamsOnly => {
                 let message = "no host prunes it: write a replica's name into its `host` file";
@@ -167,7 +187,8 @@ impl Review<'_> {
     fn strategy(&mut self) {
         let record = self.record;
         for fault in &record.faults {
-            self.fail_with_alarm(ProblemKind::Strategy, format!("strategy, {fault}"));
+            let message = format!("strategy, {fault}");
+            self.fail_with_alarm(ProblemKind::Strategy, message, Remedy::EditStrategy);
         }
 
         for task in &record.declared {
@@ -182,7 +203,7 @@ impl Review<'_> {
                  remove {UNREVIEWED} on a replica",
                 stopped.task.id()
             );
-            self.fail_with_alarm(ProblemKind::Strategy, message);
+            self.fail_with_alarm(ProblemKind::Strategy, message, Remedy::Review);
         }
 
         // Pausing is the way to keep the snapshots of a node that is no longer backed up.
@@ -195,12 +216,13 @@ impl Review<'_> {
                     "/backup/strategy/{name} was emptied or removed: write its settings again"
                 ),
             };
-            self.fail_with_alarm(ProblemKind::Strategy, message);
+            self.fail_with_alarm(ProblemKind::Strategy, message, Remedy::EditStrategy);
         }
 
         let is_explained = record.paused.is_some() || !record.emptied.is_empty();
         for dropped in record.dropped.iter().filter(|_| !is_explained) {
-            self.fail_with_alarm(ProblemKind::Strategy, dropped.problem(&record.name));
+            let message = dropped.problem(&record.name);
+            self.fail_with_alarm(ProblemKind::Strategy, message, Remedy::Accept);
         }
     }
 
@@ -208,14 +230,14 @@ impl Review<'_> {
         let record = self.record;
         for TaskState { task, record } in &record.tasks {
             if let Some(why) = &record.failed {
-                self.fail(ProblemKind::Run, format!("{}: {why}", task.name));
+                self.fail(ProblemKind::Run, format!("{}: {why}", task.name), next_backup(task));
             }
             if let Some(warning) = &record.warning {
                 self.notice(ProblemKind::Snapshot, format!("{}: {warning}", task.name));
             }
         }
         for why in record.history.drills.values().filter_map(|drill| drill.past.failed.clone()) {
-            self.fail(ProblemKind::Drill, why);
+            self.fail(ProblemKind::Drill, why, Remedy::Drill);
         }
 
         // An observer cannot put off an alarm: the reviewed limits hold as well.
@@ -225,7 +247,7 @@ impl Review<'_> {
             let limits = reviewed.map(|it| &it.task).chain([task]);
             let deadlines = limits.filter_map(|it| Some((self.deadline(&id, &it.strategy)?, it)));
             if let Some((deadline, task)) = deadlines.min_by_key(|(deadline, _)| deadline.at) {
-                self.alarm(deadline.message, Onset::At(deadline.at), Some(task));
+                self.alarm(deadline.message, next_backup(task), Onset::At(deadline.at), Some(task));
             }
         }
     }
@@ -249,7 +271,7 @@ impl Review<'_> {
                  `stream alarm=8d`, or pause the node",
                 timestamp(last)
             );
-            self.notice(ProblemKind::Snapshot, message);
+            self.advise(ProblemKind::Snapshot, message, Remedy::Store);
         }
     }
 
@@ -287,12 +309,17 @@ impl Review<'_> {
         let damage = format!("repository files are damaged or missing: {}", row.states());
         let too_few = row.replica_complaint();
         if row.is_damaged() {
-            self.fail(ProblemKind::Damaged, damage);
+            self.fail(
+                ProblemKind::Damaged,
+                format!("no copy is intact: {damage}"),
+                Remedy::ReplaceData,
+            );
         } else if let Some(message) = has_damage.then_some(damage).or(too_few.clone()) {
             self.notice(ProblemKind::Copies, message);
         }
         if let Some(message) = too_few {
-            self.alarm(message, Onset::AfterGrace(Condition::TooFewCopies), None);
+            let onset = Onset::AfterGrace(Condition::TooFewCopies);
+            self.alarm(message, Remedy::CompleteCopies, onset, None);
         }
 
         for (url, error) in &copies.bucket_errors {
@@ -300,53 +327,65 @@ impl Review<'_> {
             self.fail(
                 ProblemKind::Copies,
                 format!("{attempt}{}", error.trim_start_matches(&attempt)),
+                Remedy::ReachBucket,
             );
         }
         if let Some(message) = row.bucket_complaint() {
             if copies.bucket_errors.is_empty() {
                 self.notice(ProblemKind::Copies, message.clone());
             }
-            self.alarm(message, Onset::AfterGrace(Condition::BucketIncomplete), None);
+            let onset = Onset::AfterGrace(Condition::BucketIncomplete);
+            self.alarm(message, Remedy::ReachBucket, onset, None);
         }
     }
 
     fn upkeep(&mut self) {
         let record = self.record;
         if let Some(why) = &record.report.prune_failure {
-            self.notice(ProblemKind::Prune, why.clone());
+            self.advise(ProblemKind::Prune, why.clone(), Remedy::Prune);
         }
         if let Some(note) = &record.unreviewed {
-            self.notice(ProblemKind::Unreviewed, note.clone());
+            self.advise(ProblemKind::Unreviewed, note.clone(), Remedy::Review);
         }
         if record.key == KeyHolder::HostAlone {
-            let remedy = format!("run `keepfs backup recovery-key {}` there", record.name);
-            self.notice(ProblemKind::RecoveryKey, format!("only its host has the key: {remedy}"));
+            let remedy = format!("run `keepfs backup key recovery-key {}` there", record.name);
+            let message = format!("only its host has the key: {remedy}");
+            self.advise(ProblemKind::RecoveryKey, message, Remedy::MakeRecoveryKey);
         }
     }
 
-    fn fail(&mut self, kind: ProblemKind, message: String) {
-        self.failures.push(Finding { kind, message });
+    fn fail(&mut self, kind: ProblemKind, message: String, remedy: Remedy) {
+        self.failures.push(Finding { kind, message, remedy: Some(remedy) });
     }
 
     fn notice(&mut self, kind: ProblemKind, message: String) {
-        self.notices.push(Finding { kind, message });
+        self.notices.push(Finding { kind, message, remedy: None });
     }
 
-    fn fail_with_alarm(&mut self, kind: ProblemKind, message: String) {
-        self.fail(kind, message.clone());
-        self.alarm(message, Onset::At(Timestamp::MIN), None);
+    /// Adds a notice that lasts until an operator acts.
+    fn advise(&mut self, kind: ProblemKind, message: String, remedy: Remedy) {
+        self.notices.push(Finding { kind, message, remedy: Some(remedy) });
+    }
+
+    fn fail_with_alarm(&mut self, kind: ProblemKind, message: String, remedy: Remedy) {
+        self.fail(kind, message.clone(), remedy);
+        self.alarm(message, remedy, Onset::At(Timestamp::MIN), None);
     }
 
     /// Adds an alarm of `task`. One of the whole node is notified by the first task that can.
-    fn alarm(&mut self, message: String, onset: Onset, task: Option<&Task>) {
+    fn alarm(&mut self, message: String, remedy: Remedy, onset: Onset, task: Option<&Task>) {
         let record = self.record;
         let mut all = record.reviewed.iter().map(|it| &it.task).chain(&record.declared);
         let notifier = task.or_else(|| all.find(|task| task.strategy.notify.is_some())).cloned();
 
-        let mut alarm = Alarm { message, onset, is_published: false, notifier };
+        let mut alarm = Alarm { message, remedy, onset, is_published: false, notifier };
         alarm.is_published = record.published_alarms.contains(&alarm.line(&record.name));
         self.alarms.push(alarm);
     }
+}
+
+fn next_backup(task: &Task) -> Remedy {
+    if task.is_of_streams() { Remedy::Store } else { Remedy::Run }
 }
 
 /// The time by which a task needs its next good backup, and the alarm after it.

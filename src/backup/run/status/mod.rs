@@ -17,6 +17,7 @@ pub mod matrix;
 mod observers;
 pub(crate) mod pause;
 pub(crate) mod record;
+mod remedy;
 pub(crate) mod render;
 pub(crate) mod saved_sources;
 pub(crate) mod sheet;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub const PAUSED: &str = tree::PAUSED;
 /// The start of the file in `/backup` that marks a node as deleted.
 pub(crate) const TOMBSTONE_PREFIX: &str = ".deleted.";
-const DELETED: &str = "the node is deleted: `keepfs backup delete --undo` keeps it";
+pub(super) const DELETED: &str = "the node is deleted: `keepfs backup delete --undo` keeps it";
 
 /// The state of a node after a restore on its host.
 #[derive(Serialize, Deserialize)]

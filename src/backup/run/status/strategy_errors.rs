@@ -56,6 +56,18 @@ impl BackupDir {
         rejections
     }
 
+    /// Returns the rejections for a node's `strategy`, and for the strategies that it names.
+    pub(super) fn rejections_for(&self, node: &Node) -> Vec<Rejection> {
+        let text = self.read(node.directory, "strategy").unwrap_or_default();
+        let named = referenced_files(&text, &|name| self.read(Ino::BACKUP_STRATEGY, name));
+        let shared = named.into_keys().map(|name| StrategyFile::strategy(&name));
+        let files = Vec::from_iter(shared.chain([StrategyFile::of_node(node)]));
+
+        let mut rejections = self.rejections();
+        rejections.retain(|it| files.iter().any(|file| is_about(it, &file.path)));
+        rejections
+    }
+
     /// Returns whether a valid write of this mode clears a rejection recorded for `path`.
     pub fn clears_rejection(&self, path: &str, mode: WriteMode) -> bool {
         let is_cleared = |it: &Rejection| mode == WriteMode::Whole || !it.is_append;

@@ -3,8 +3,10 @@
 use super::files::{BackupDir, Node};
 use super::health::Verdict;
 use super::history::parse_time;
+use super::pause::DELETED;
 use super::record::{NodeRecord, Survey};
 use super::sheet::StatusSheet;
+use crate::backup::model::stored_text::Rejection;
 use crate::cluster::Cluster;
 use crate::tree::Ino;
 use crate::util::escape;
@@ -62,6 +64,7 @@ impl Brief {
         // A failure is often an alarm too.
         let mut seen = BTreeSet::new();
         let reasons = verdict.problems().into_iter().filter_map(|problem| problem.detail);
+        let reasons = reasons.chain(record.is_deleted.then(|| DELETED.to_owned()));
 
         Brief {
             verdict: verdict.health.name().to_owned(),
@@ -125,7 +128,8 @@ pub fn node_statuses(cluster: Arc<dyn Cluster>) -> Vec<NodeStatus> {
 /// N: reason`.
 pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
     let backup_dir = BackupDir::new(cluster);
-    let mut faults = BTreeSet::from_iter(backup_dir.rejections().iter().map(|it| it.encode()));
+    let mut faults = BTreeSet::from_iter(backup_dir.rejections().iter().map(describe_rejection));
+
     for (ino, name) in backup_dir.list(Ino::BACKUP_STRATEGY) {
         // Skip editors' swap and backup files, as the mount does.
         if !name.starts_with('.') && !name.ends_with('~') {
@@ -134,13 +138,27 @@ pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
             faults.extend(fault.map(|fault| format!("{path}, {fault}")));
         }
     }
-    for node in backup_dir.nodes() {
-        let with_path = |fault| format!("/backup/node/{}/strategy, {fault}", node.name);
-        faults.extend(backup_dir.tasks(&node).1.into_iter().map(with_path));
-        let host = backup_dir.host_fault(&node);
-        faults.extend(host.map(|fault| format!("/backup/node/{}/host, {fault}", node.name)));
-    }
+
+    faults.extend(backup_dir.nodes().iter().flat_map(|node| errors_in(&backup_dir, node)));
     faults.iter().map(escape::line).collect()
+}
+
+/// Returns those of the [`faults`] that concern one node.
+pub(crate) fn faults_of(backup_dir: &BackupDir, node: &Node) -> BTreeSet<String> {
+    let rejections = backup_dir.rejections_for(node);
+    let all = rejections.iter().map(describe_rejection).chain(errors_in(backup_dir, node));
+    all.map(escape::line).collect()
+}
+
+fn errors_in(backup_dir: &BackupDir, node: &Node) -> Vec<String> {
+    let in_file = |file, fault| format!("/backup/node/{}/{file}, {fault}", node.name);
+    let of_strategy = backup_dir.tasks(node).1.into_iter().map(|it| in_file("strategy", it));
+    of_strategy.chain(backup_dir.host_fault(node).map(|it| in_file("host", it))).collect()
+}
+
+fn describe_rejection(rejection: &Rejection) -> String {
+    let outcome = " (that text was refused, so the file has its earlier lines: save it again)";
+    rejection.encode() + if rejection.is_append { "" } else { outcome }
 }
 
 /// Returns the text of one of a node's files, such as `run`, or `None` if the node does not exist.

@@ -4,6 +4,7 @@ mod host;
 mod in_place;
 mod summary;
 
+use super::names;
 use crate::admin::{Daemon, ReadHeader, Verb};
 use crate::backup::model::entry::EntryKind;
 use crate::backup::restore::{
@@ -51,6 +52,7 @@ Examples:
   keepfs backup restore db1:roles - | psql postgres")]
 pub struct Args {
     /// Source of the restore: NODE[@SNAPSHOT][:PATH].
+    #[arg(value_parser = names::target)]
     pub(super) target: String,
     /// Destination path, or `-` to write a single file to standard output [default with
     /// --in-place: PATH].

@@ -3,6 +3,8 @@
 use crate::cluster::problems::{Kind, Problem, Severity};
 use serde::Serialize;
 
+const BACKUP_REMEDY: &str = "run `keepfs backup status`";
+
 #[derive(Serialize)]
 pub(super) struct Alarms {
     health: Health,
@@ -31,14 +33,16 @@ impl Alarms {
     /// The problem of a backup may quote a command, so viewers get only their number.
     /// `lacks_backups` says that the page could not get its report of the backups.
     pub fn new(mut problems: Vec<Problem>, is_admin: bool, lacks_backups: bool) -> Alarms {
-        let is_private = |problem: &mut Problem| !is_admin && problem.kind == Kind::Backup;
+        let is_private = |problem: &mut Problem| {
+            !is_admin && matches!(problem.kind, Kind::Backup | Kind::BackupLost)
+        };
         let private = Vec::from_iter(problems.extract_if(.., is_private));
         let message = format!("open backup alarms: {}", private.len());
-        problems.extend(private.into_iter().next().map(|first| Problem { message, ..first }));
+        problems.extend(private.first().map(|worst| worst.kind.problem(message, BACKUP_REMEDY)));
 
         if lacks_backups {
             let message = "the state of the backups is unknown";
-            problems.push(Kind::Backup.problem(message, "run `keepfs backup status`"));
+            problems.push(Kind::Backup.problem(message, BACKUP_REMEDY));
         }
 
         let health = if problems.iter().any(|problem| problem.kind.stops_writes()) {
@@ -62,6 +66,8 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         | Kind::ClosedListener
         | Kind::OldEnsemble
         | Kind::Setting
+        | Kind::TooFewReplicas
+        | Kind::KeyRotation
         | Kind::KeyFile => "member",
         Kind::OwnMountLost | Kind::MountLost | Kind::Offline => "mount",
         Kind::DiskFilling => "disk",
@@ -69,7 +75,7 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         Kind::Job | Kind::LockHolder | Kind::UnsafeLock | Kind::UnsavedFile => "job",
         Kind::Clock => "clock",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "limit",
-        Kind::Backup => "backup",
+        Kind::Backup | Kind::BackupLost | Kind::Recovery => "backup",
         Kind::Upgrade => "upgrade",
         Kind::Following => "following",
     };

@@ -88,8 +88,7 @@ function following({ phase, behind, heard_secs_ago, digests }) {
 
 function backupFigure(backups) {
   if (!backups) return 'Unknown';
-  const { nodes, failed, waiting } = backups;
-  return nodes ? `${count(nodes - failed - waiting)} of ${count(nodes)} saved` : 'None';
+  return backups.nodes ? `${count(backups.ok)} of ${count(backups.nodes)} ok` : 'None';
 }
 
 function figures({ leader, leader_seconds, term, sessions, backups, limits, memory_bytes }) {

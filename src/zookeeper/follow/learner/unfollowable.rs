@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 /// What to do with an ensemble that cannot be followed.
 pub(crate) const USE_THE_IMPORT: &str =
-    "to move without following, stop ZooKeeper and run `keepfs import zookeeper` without --follow";
+    "to move without following, stop ZooKeeper and run `keepfs zookeeper import` without --follow";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unfollowable {

@@ -245,6 +245,8 @@ fn the_manual_steps_have_the_same_guards() {
     new.cluster.wait_ready();
     new.sh("echo seen > $d/seen; sync $c/seen; grep seen $c/seen; ! flock -n $b/held.lck true");
 
+    new.fails("$k status --check $a", "the tree of the lost cluster is not restored");
+
     // After a partial restore the tree is saved again, but is not taken for the lost one.
     let lost = "$(cat $a/backup/.lost-tree) -";
     new.sh(&format!("{}/file --path /file", restore.replace(".keepfs-tree -", lost)));
@@ -260,6 +262,7 @@ fn the_manual_steps_have_the_same_guards() {
     assert_eq!(new.sh(SHOW), shown);
     new.until("test ! -e $a$n/.lost-history && grep -A1 filled $a$n/.history | grep /files");
     new.sh("test ! -e $a/backup/.lost-tree; echo > $a/later");
+    assert!(!new.sh("$k status $a").contains("is not restored"));
     new.until(&format!("test -s $a{NODE}/strategy"));
     wait_for_manifest(&bucket, &wait_for_saved(&new, "later"));
     new.fails("$k backup rebuild-catalog --yes --rehearse --at $a", "backups of its own");

@@ -28,7 +28,7 @@ const EXIT_CODES: &str = "\
 | Code | Meaning |
 |---|---|
 | 0 | Success |
-| 1 | Failure, a refused value, or a check such as `status` or `doctor` found a problem |
+| 1 | Failure, a refused value, or a check has failed |
 | 2 | The command line cannot be parsed, or the settings are invalid |
 | 3 | The cluster refuses this host permanently |
 | 32 | `mount -t keepfs` failed |
@@ -38,8 +38,9 @@ const EXIT_CODES: &str = "\
 | 77 | A job, `wait` or `watch` has no mount, daemon, quorum or permission |
 | 126, 127 | The command of a job or of `watch` cannot be run, or was not found |
 
-Otherwise, `lock` and `once` exit with the code of their command. `status --check` has
-[its own codes](../operations/monitoring.md#health-checks-in-scripts).
+Otherwise, `lock` and `once` exit with the code of their command. `status` and `doctor` fail only
+for some problems. Use [`status --check`](../operations/monitoring.md#health-checks-in-scripts) to
+test for all.
 ";
 /// In a list, clap indents a term by less than this, and a description below it by at least this.
 const DESCRIPTION_INDENT: usize = 10;

@@ -46,6 +46,11 @@ await run({
     await shows(page, '−7 d');
     await check(page, 'backups-node');
     changesUrl = await link(page, 'Changes').getAttribute('href');
+
+    await page.setViewportSize({ width: 390, height: 844 });
+    for (const name of ['Next runs', 'Snapshots']) {
+      assert.match(await tableOf(page, name).innerText(), /full \S+files/);
+    }
   },
 
   async 'snapshots are compared, browsed and downloaded'() {

@@ -143,15 +143,15 @@ await run({
       await page.keyboard.press('Enter');
       await shows(dialog, refusal);
     }
-    await dialog.getByLabel('New path').fill('/renamed');
+    await dialog.getByLabel('New path').fill('renamed');
     await confirm(page, 'Rename');
     await page.getByRole('heading', { name: 'renamed' }).waitFor();
 
     await press(page, 'Delete');
     await confirm(page, 'Delete');
-    assert.equal(await sh('sync $a; test ! -e $a/renamed; cat $a/notes/*'), 'kept');
-    assert.match(await sh('keepfs undo $a/renamed'), /reverted: .*console/);
-    assert.equal(await stored('/renamed'), 'first\n');
+    assert.equal(await sh('sync $a; test ! -e $a/notes/renamed; cat $a/notes/*'), 'kept');
+    assert.match(await sh('keepfs undo $a/notes/renamed'), /reverted: .*console/);
+    assert.equal(await stored('/notes/renamed'), 'first\n');
   },
 
   async 'a draft survives a conflict, a removal and a lost quorum'() {

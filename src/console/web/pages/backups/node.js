@@ -92,7 +92,10 @@ function snapshotsCard(page, report, params) {
     return card({ title: 'Snapshots' }, empty);
   }
   const state = (row) => h('span', { title: row.problem }, snapshotBadge(row, report));
-  const open = (row) => link({ node, snapshot: row.name }, snapshotTitle(row));
+  const open = (row) => [
+    link({ node, snapshot: row.name }, snapshotTitle(row)),
+    h('div.snapshot-task', sourceLabel(row.source)),
+  ];
   const changes = (row) => isAdmin() && row.has_files && row.previous &&
     link({ node, snapshot: row.name, old: row.previous }, 'Changes');
   const columns = [

@@ -3,7 +3,7 @@
 import { now } from '../../api.js';
 import { dateTime } from '../../format.js';
 import { card, emptyState, table, time } from '../../widgets.js';
-import { nodeLink } from './labels.js';
+import { nodeLink, sourceLabel } from './labels.js';
 
 const RUNS_SHOWN = 6;
 
@@ -25,7 +25,7 @@ export function scheduleCard(nodes) {
   const note = firsts.length > rows.length && `of ${rows.length} out of ${firsts.length} tasks`;
   const columns = [
     { title: 'Node', cell: (run) => nodeLink(run.node) },
-    { title: 'Strategy', cell: (run) => run.task.source.strategy },
+    { title: 'Task', cell: (run) => sourceLabel(run.task.source) },
     { title: 'Time', class: 'nowrap wide-only', cell: (run) => dateTime(run.at).slice(0, -3) },
     { title: 'Starts', class: 'number', cell: dueTime },
   ];

@@ -29,7 +29,7 @@ const KINDS = [
       icon: 'server',
       title: 'No observers',
       text: 'An observer mounts the tree without voting. Create a token for its “keepfs mount”.',
-      command: 'keepfs token --role mount',
+      command: 'keepfs token --role observer',
     },
   },
   {

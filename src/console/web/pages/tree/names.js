@@ -28,11 +28,12 @@ function create(directory) {
 }
 
 function rename(path) {
+  const resolve = (to) => (to.startsWith('/') ? to : `${parentOf(path)}/${to}`);
   return confirmAction({
     title: `Rename ${path}`,
     fields: { to: { label: 'New path', value: path } },
     confirmLabel: 'Rename',
-    action: ({ to }) => post('tree/rename', { path, to }).then(show),
+    action: ({ to }) => post('tree/rename', { path, to: resolve(to) }).then(show),
   });
 }
 

@@ -1,0 +1,24 @@
+//! Tests that each report names a problem's cause, and that the printed remedy ends it.
+
+use super::run_on;
+
+#[test]
+fn a_missing_replica_is_a_problem_until_its_successor_votes() {
+    run_on(&["replica"], "remedies_members", &String::new);
+}
+
+#[test]
+fn each_problem_of_a_backup_has_its_cause_and_its_remedy() {
+    run_on(&["replica"], "remedies_backups", &String::new);
+}
+
+#[test]
+fn the_remedies_for_limits_jobs_keys_and_mounts_work() {
+    run_on(&["observer"], "remedies_host", &String::new);
+}
+
+/// The sweeper runs more often with a short grace period.
+#[test]
+fn the_loss_of_every_copy_is_critical_until_nothing_needs_the_data() {
+    run_on(&["replica"], "remedies_losses", &|| "KEEPFS_GRACE=1m".into());
+}
