@@ -5,7 +5,7 @@
 # except for files that were private to their owner. An old copy pushed by another user is removed
 # by that user's next push.
 #
-# Prefer `keepfs publish`, unless the cluster is below feature level 6.
+# Prefer `keepfs file publish`, unless the cluster is below feature level 6.
 #
 #   examples/config_push.sh /keep/config ./etc app         /keep/config/app is now a copy of ./etc
 [ $# -ge 3 ] || { echo "usage: $0 DIRECTORY SOURCE NAME" >&2; exit 2; }

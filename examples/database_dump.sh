@@ -23,7 +23,7 @@ drill = 1w at sun 05:00
 check = $load
 END
 mkdir -p "$node"
-echo "$name" >"$node/strategy"
+grep -qsxF "$name" "$node/strategy" || echo "$name" >>"$node/strategy"
 
 # Run the first backup now. It fails if the dump command fails, even after partial output.
 echo "$name" >"$node/run" || {

@@ -26,7 +26,8 @@ line=nightly
 for directory; do
     line="$line 'path=$directory'"
 done
-echo "$line" >"$node/strategy"
+# The node may have other tasks, which stay.
+grep -qsxF "$line" "$node/strategy" || echo "$line" >>"$node/strategy"
 
 # Run the first backup now. If the write fails, the last line of `run` gives the reason.
 echo nightly >"$node/run" || {

@@ -7,9 +7,11 @@ set -eu
 snapshots=$1/backup/node/$2/snapshots
 directory=$3
 
-# Snapshot names begin with a timestamp, so they sort by age.
-# shellcheck disable=SC2012
-before=$(ls "$snapshots" | tail -n 2 | head -n 1)
-echo "since $before:"
-diff -r --no-dereference "$snapshots/$before/files$directory" "$snapshots/latest/files$directory" ||
-    [ $? = 1 ]
+# Snapshot names begin with a timestamp, so they sort by age. Those of other tasks lack the directory.
+set -- "$snapshots"/*/files"$directory"
+[ $# -ge 2 ] || { echo "fewer than two snapshots have $directory" >&2; exit 1; }
+shift $(($# - 2))
+
+before=${1#"$snapshots"/}
+echo "since ${before%%/*}:"
+diff -r --no-dereference "$1" "$2" || [ $? = 1 ]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Backs up a node over ZooKeeper's protocol, with kazoo.
 
-Usage: BACKUP_LOGIN=$(keepfs backup login NODE) zookeeper_backup.py HOST:PORT,... < state.json
+Usage: BACKUP_LOGIN=$(keepfs backup key login NODE) zookeeper_backup.py HOST:PORT,... < state.json
 
 Stores standard input as a snapshot, runs the tasks of the node's strategy, and prints the report
 and the status. Exits with 1 if the run fails.

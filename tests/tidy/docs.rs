@@ -46,6 +46,24 @@ fn is_module_folder(word: &str) -> bool {
     word.ends_with('/') && LAYERS.iter().any(|(module, _)| *module == first)
 }
 
+/// The short forms still work, but a reader would not find them in the help.
+#[test]
+fn the_manual_spells_commands_as_the_help_does() {
+    let commands = "put publish create cat ls rm mv mkdir import export cut-over inspect bench";
+    let of_keys = "password recovery-key unlock restic login";
+    let hidden = (commands.split(' ').map(|name| format!(" keepfs {name} ")))
+        .chain(of_keys.split(' ').map(|name| format!(" keepfs backup {name} ")))
+        .chain([" --role mount ".into()]);
+
+    let mut problems = Vec::new();
+    for page in pages().iter().filter(|page| !page.ends_with("CHANGELOG.md")) {
+        let text = fs::read_to_string(page).unwrap().replace(['`', '(', '\n'], " ");
+        let used = hidden.clone().filter(|spelling| text.contains(spelling));
+        problems.extend(used.map(|spelling| format!("{}:{spelling}", page.display())));
+    }
+    report(problems);
+}
+
 #[test]
 fn links_in_the_docs_resolve() {
     let mut problems = Vec::new();

@@ -4,7 +4,6 @@ mod at;
 mod bench;
 mod careless;
 mod examples;
-mod guides;
 mod history;
 mod history_catch_up;
 mod mounting;

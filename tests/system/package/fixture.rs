@@ -50,14 +50,30 @@ pub struct Site<const N: usize> {
 impl<const N: usize> Site<N> {
     /// Returns `None` if the test must be skipped.
     pub fn new() -> Option<Site<N>> {
+        Site::boot(std::array::from_fn(|index| format!("web{}", index + 1)), Programs::Minimal)
+    }
+
+    pub fn boot(names: [String; N], programs: Programs) -> Option<Site<N>> {
         let root = clean_root().filter(|_| can_mount() && can_make_namespaces())?;
         let network = Network::new(N);
         let addresses = network.addresses();
         let hosts = std::array::from_fn(|index| {
-            Host::boot(format!("web{}", index + 1), &root, addresses[index].1.as_ref().unwrap())
+            Host::boot(names[index].clone(), &root, addresses[index].1.as_ref().unwrap(), programs)
         });
         Some(Site { hosts, _network: network })
     }
+
+    pub fn host(&self, name: &str) -> Option<&Host> {
+        self.hosts.iter().find(|host| host.name == name)
+    }
+}
+
+/// What a host has installed besides keepfs.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Programs {
+    Minimal,
+    /// All that this machine has.
+    Borrowed,
 }
 
 /// A host with its own files, processes and name. Dropping it ends its processes and mounts.
@@ -70,14 +86,15 @@ pub struct Host {
 }
 
 impl Host {
-    fn boot(name: String, root: &Path, namespace: &str) -> Host {
+    fn boot(name: String, root: &Path, namespace: &str, programs: Programs) -> Host {
+        let programs = if programs == Programs::Borrowed { "borrowed" } else { "minimal" };
         let directory = tempfile::tempdir().unwrap();
         let (root, packages, scratch) = (quoted(root), quoted(&PACKAGES), quoted(directory.path()));
         let mut process = shell::background(&format!(
             "exec &> {scratch}/log
             echo $$ > {scratch}/pid
             ip -n {namespace} route add default dev eth0
-            export debian={root} packages={packages} scratch={scratch}
+            export debian={root} packages={packages} scratch={scratch} programs={programs}
             exec nsenter --net=/run/netns/{namespace} unshare --mount --uts --pid --kill-child \
                 '{HERE}/boot.sh' bash -c 'hostname {name}; echo booted; sleep 1500 & wait'"
         ));
@@ -93,7 +110,7 @@ impl Host {
         host
     }
 
-    fn try_sh(&self, script: &str) -> ScriptResult {
+    pub fn try_sh(&self, script: &str) -> ScriptResult {
         let pid = self.pid;
         let script = shell_words::quote(script);
         let command = format!(

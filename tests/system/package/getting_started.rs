@@ -6,21 +6,25 @@ use crate::support::transcript::matches;
 
 const PAGE: &str = include_str!("../../../docs/getting-started.md");
 
-#[test]
-fn five_commands_give_three_replicas_a_lock_and_a_backup() {
-    let Some(site) = Site::<3>::new() else { return };
+pub fn follow<const N: usize>(site: &Site<N>) {
     let blocks: Vec<&str> = PAGE.split("```").skip(1).step_by(2).collect();
     assert_eq!(blocks.len(), 5);
     let mut printed: Option<String> = None;
     for block in blocks {
         let (typed, shown) = block.strip_prefix("console\n").unwrap().split_once('\n').unwrap();
         let (name, command) = typed.split_once("# ").unwrap();
-        let host = site.hosts.iter().find(|host| host.name == name).unwrap();
+        let host = site.host(name).unwrap();
         let pasted = printed.as_deref().filter(|line| matches(command, line));
         let output = host.sh(pasted.unwrap_or(command));
         assert!(matches(shown.trim_end(), &output), "{typed}\n{output}");
         printed = printed.or(join_line(&output));
     }
+}
+
+#[test]
+fn five_commands_give_three_replicas_a_lock_and_a_backup() {
+    let Some(site) = Site::<3>::new() else { return };
+    follow(&site);
 
     let [web1, web2, web3] = &site.hosts;
     assert_eq!(web3.sh("keepfs member list | grep -c voter"), "3");

@@ -2,7 +2,7 @@
 //!
 //! This module packages the binary under test, runs `lintian`, and installs the package into copies
 //! of a minimal Debian, `target/debian-root`. Three such hosts in namespaces run
-//! `docs/getting-started.md` as written, with a stand-in for `systemctl`. One host in user-mode
+//! Getting started and the guides, with a stand-in for `systemctl`. One host in user-mode
 //! Linux covers installation, `keepfs init`, upgrade and purge under the real systemd. Another
 //! boots, is upgraded and shuts down under running programs. Podman runs the commands of
 //! `docs/guides/containers.md`, with that Debian as the base image.
@@ -12,6 +12,7 @@
 
 mod fixture;
 mod getting_started;
+mod guides;
 mod init;
 mod schedule;
 

@@ -110,7 +110,7 @@ impl Site {
             "systemctl disable --now zookeeper" => self.stop_zookeeper(host, leader),
             "editor /etc/keepfs.toml" => self.apply_comments(host),
             "keepfs status" => self.wait_for_status(&script, &shown),
-            "keepfs cut-over --wait" => {
+            "keepfs zookeeper cut-over --wait" => {
                 let log = quoted(&self.path(0, "cut-over.log"));
                 let script = format!("{{ {script}; echo \"exit $?\"; }} > {log} 2>&1");
                 self.cut_over = Some(shell::background(&format!("set +e\n{script}")));
