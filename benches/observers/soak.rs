@@ -223,6 +223,10 @@ impl Load<'_> {
                 client.call(Request::get(&path).watched()).unwrap();
                 client.set(&path, &[version; 1000]);
             }
+
+            // A replica's buffer of recent events must be full early in the run.
+            let changes = (0..200).map(|_| Request::set(&path, &[]));
+            client.call(Request::Multi(changes.collect())).unwrap();
             sleep(SAMPLE_INTERVAL);
         }
     }
