@@ -218,7 +218,8 @@ impl Tree {
         if let Some(directory) = inode.directory_mut() {
             directory.entries = Entries::new(self.name_key);
         }
-        if appends > 0 {
+        // This also drops an empty extension, which the replica had for the inode's other names.
+        if appends > 0 || inode.ext.is_some() {
             inode.update_ext(|ext| ext.appends.0 = appends);
         }
 

@@ -279,6 +279,16 @@ fn a_rename_across_the_boundary_looks_like_a_creation_or_a_removal() {
 }
 
 #[test]
+fn a_file_with_two_names_loses_one_to_the_outside() {
+    let mut it = fixture();
+    it.make("/a/a/f", NewNode::File, 0o644).unwrap();
+    let (parent, name) = place(&it, "/a/a/g").unwrap();
+    it.apply(it.mount, Command::Link { ino: it.ino("/a/a/f").unwrap(), parent, name }).unwrap();
+
+    assert_eq!(seen(&mut it, |it| it.rename("/a/a/g", "/s/g")), ["Removed"]);
+}
+
+#[test]
 fn a_projection_has_the_subtrees_and_read_only_ancestors() {
     let mut it = fixture();
     it.make("/a/a/f", NewNode::File, 0o644).unwrap();
