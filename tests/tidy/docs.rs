@@ -57,7 +57,7 @@ fn the_manual_spells_commands_as_the_help_does() {
 
     let mut problems = Vec::new();
     for page in pages().iter().filter(|page| !page.ends_with("CHANGELOG.md")) {
-        let text = fs::read_to_string(page).unwrap().replace(['`', '(', '\n'], " ");
+        let text = fs::read_to_string(page).unwrap().replace(['`', '('], " ").replace('\n', " \n ");
         let used = hidden.clone().filter(|spelling| text.contains(spelling));
         problems.extend(used.map(|spelling| format!("{}:{spelling}", page.display())));
     }

@@ -89,7 +89,7 @@ fn an_incomplete_snapshot_is_suspect_and_restored_only_by_name() {
     assert!(named.err.contains("is suspect: 1 of "), "{named:?}");
     assert_eq!(runs.sh("cat $s.named$s/one"), "one");
     let unknown = runs.try_sh(&format!("{keepfs}; keepfs list nobody"));
-    assert!(unknown.err.contains("cannot find /backup/node/nobody: No such file"), "{unknown:?}");
+    assert!(unknown.err.contains("there is no nobody"), "{unknown:?}");
 }
 
 /// B12: an invalid write fails with EINVAL, is explained in `.errors`, and keeps the old text.

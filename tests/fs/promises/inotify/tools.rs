@@ -92,8 +92,10 @@ fn servers_are_reloaded_when_another_host_changes_their_settings() {
         let answers = |word: &str| cluster.try_sh(&request, timeout).out == word;
         cluster.sh(&format!("mkdir $a/{number}"));
         configure("say first > f");
+        // The event of that write may still come, and its signal would kill a server that starts.
         let _server = cluster.background(&format!(
             "cd $b/{number}; PATH=$PATH:/usr/sbin; {server} & server=$!
+             until {request} > /dev/null; do sleep 0.1; done
              inotifywait -qm -e close_write,moved_to --include '/f$' . |
                  while read -r _; do kill -{signal} $server; done"
         ));
