@@ -31,6 +31,16 @@ impl NodeFilter {
     pub fn of(request: &AdminRequest<'_>) -> Result<Option<String>, AdminError> {
         Ok(request.arguments::<Option<NodeFilter>>()?.and_then(|filter| filter.host))
     }
+
+    /// Returns the node, if any. Fails if there is none of that name.
+    fn registered(request: &AdminRequest<'_>) -> Result<Option<String>, AdminError> {
+        match request.arguments::<NodeFilter>()?.host {
+            Some(host) if !catalog(request).is_registered(&host) => {
+                Err(AdminError::UnknownNode(host))
+            }
+            host => Ok(host),
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -169,12 +179,8 @@ pub(super) fn catalog(request: &AdminRequest<'_>) -> TreeCatalog {
 
 /// Returns the snapshots of one node or of all, oldest first within each node.
 pub fn list(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let NodeFilter { host } = request.arguments()?;
+    let host = NodeFilter::registered(request)?;
     let catalog = catalog(request);
-    if let Some(host) = host.as_ref().filter(|host| !catalog.is_registered(host)) {
-        return Err(AdminError::UnknownNode(host.clone()));
-    }
-
     let hosts = host.map_or_else(|| catalog.hosts(), |host| Ok(vec![host]))?;
     let mut rows = Vec::new();
     for host in hosts {
@@ -327,10 +333,7 @@ pub fn check(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 
 /// Returns the next runs and the matches of excludes. Remote callers get no file names.
 pub fn preview(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let NodeFilter { host } = request.arguments()?;
-    if let Some(host) = host.as_ref().filter(|host| !catalog(request).is_registered(host)) {
-        return Err(AdminError::UnknownNode(host.clone()));
-    }
+    let host = NodeFilter::registered(request)?;
     to_json(request.backup.preview(host.as_deref(), matches!(request.caller, Caller::Local { .. })))
 }
 
