@@ -127,11 +127,12 @@ fn a_failed_backup_is_an_alarm_whose_command_viewers_do_not_see() {
     let cluster = start_cluster(1);
     cluster.sh(r#"mkdir $a/backup/node/db
         echo 'full command="false secret" period=1h alarm=1s' > $a/backup/node/db/strategy"#);
-    await_overview(&cluster.console(0, Role::Admin), "the alarm is open", |it| {
-        it["backups"]["failed"] == 1 && it["alarms"].to_string().contains("backup of db: ")
+    await_overview(&cluster.console(0, Role::Admin), "the alarm and its cause show", |it| {
+        it["backups"]["failed"] == 1
+            && it["alarms"].to_string().matches("backup of db: ").count() == 2
     });
     let overview = cluster.console(0, Role::Viewer).get("overview", &[]);
-    overview.expect(200, "open backup alarms: ");
+    overview.expect(200, "open backup alarms: 2");
     assert!(overview.json()["health"] != "healthy" && !overview.text().contains("secret"));
 }
 
