@@ -66,16 +66,22 @@ impl LimitHits {
 
     /// Like [`LimitHits::lately`], without the limits that have been raised since.
     pub(crate) fn still_in_force(&self, usage: &Usage) -> Vec<ReachedLimit> {
-        self.0.lock().retain(|limit, hit| value_of(limit, usage) <= hit.value);
-        self.lately()
+        self.recent(|limit, hit| value_of(limit, usage) <= hit.value)
     }
 
     /// Returns the limits that were hit in the last hour.
     pub fn lately(&self) -> Vec<ReachedLimit> {
+        self.recent(|_, _| true)
+    }
+
+    /// Removes no hit: neither the log nor a later status may depend on when a status was read.
+    fn recent(&self, is_wanted: impl Fn(&str, &Hit) -> bool) -> Vec<ReachedLimit> {
         let now = clock::now();
-        let mut reached = self.0.lock();
-        reached.retain(|_, seen| now.saturating_sub(seen.at) < RETENTION_NANOS);
-        let hits = reached.iter().map(|(limit, hit)| ReachedLimit {
+        let reached = self.0.lock();
+
+        let recent = reached.iter().filter(|(_, hit)| now.saturating_sub(hit.at) < RETENTION_NANOS);
+        let wanted = recent.filter(|(limit, hit)| is_wanted(limit, hit));
+        let hits = wanted.map(|(limit, hit)| ReachedLimit {
             limit: (*limit).to_owned(),
             secs_ago: now.saturating_sub(hit.at) / 1_000_000_000,
             says: hit.message.clone(),

@@ -39,6 +39,10 @@ fn check_file_size_limit(cluster: &Cluster, limits: &str) {
     );
     assert_reported(cluster, "--file-size");
     cluster.sh(&format!("{limits} --file-size 4MiB; truncate -s 3M $b/t/f"));
+    // That ends the warning. Reading the status must not make the next refusal a new log line.
+    let status = cluster.sh("cat $a/.keepfs/status");
+    assert!(!status.contains("--file-size"), "{status}");
+
     // A file above a lowered limit can be overwritten and shrunk, but cannot grow.
     cluster.sh(&format!("{limits} --file-size 1MiB; truncate -s 2M $a/t/f"));
     cluster.sh("echo | dd of=$a/t/f bs=1 seek=1500000 conv=notrunc; fallocate -l 2M $a/t/f");
