@@ -145,6 +145,11 @@ impl Tree {
         self.resolve_hint(ino, self.inodes.get(ino)?.parent_hint)?.next()
     }
 
+    /// Returns whether an inode exists and has all of `bits` in its mode.
+    pub(crate) fn has_mode_bits(&self, ino: Ino, bits: u32) -> bool {
+        self.attributes(ino).is_some_and(|it| it.mode & bits == bits)
+    }
+
     /// Returns the directory and name of each of the inode's entries.
     pub fn places(&self, ino: Ino) -> impl Iterator<Item = (Ino, &[u8])> {
         let hints = self.inodes.get(ino).into_iter().flat_map(Inode::parent_hints);

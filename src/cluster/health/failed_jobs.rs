@@ -51,8 +51,9 @@ pub(super) fn scan<T>(cluster: &dyn Cluster, examine: fn(&Tree, JobFile) -> Opti
         let ino = tree.lookup(directory, name).ok()?;
         tree.attributes(ino).filter(|file| file.kind == Kind::File)?;
 
-        let allows = |ino, bits: u32| tree.attributes(ino).is_some_and(|it| it.mode & bits == bits);
-        let is_public = allows(Ino::ROOT, 0o011) && allows(directory, 0o055) && allows(ino, 0o044);
+        let is_public = tree.has_mode_bits(Ino::ROOT, 0o011)
+            && tree.has_mode_bits(directory, 0o055)
+            && tree.has_mode_bits(ino, 0o044);
         examine(&tree, JobFile { ino, name: String::from_utf8_lossy(name).into_owned(), is_public })
     };
     names.iter().filter_map(examine_name).collect()

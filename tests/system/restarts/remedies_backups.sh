@@ -32,7 +32,6 @@ keepfs backup run db
 never keepfs backup drill db
 problem 1 'db: .*secret'
 chmod 700 $nodes/db
-never keepfs backup drill db
 problem 1 'db: the node is private'
 never grep secret o/.keepfs/status.json o/backup/.{advice,unhealthy}
 echo rows >secret

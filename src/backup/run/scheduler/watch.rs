@@ -75,6 +75,11 @@ impl WatchSet {
                     _ => touched.extend(watched.concerns_of(*parent)),
                 },
                 Change::Data { ino, .. } => touched.extend(watched.concerns_of(*ino)),
+                // A node's keys and modes are attributes, and its reports depend on both.
+                Change::Attributes { ino } => {
+                    let concerns = watched.concerns_of(*ino);
+                    touched.extend(concerns.filter(|it| matches!(it, Concern::Node(_))));
+                }
                 Change::SessionEnded { session } if watched.sessions.contains(session) => {
                     touched.insert(Concern::Everything);
                 }
@@ -134,4 +139,25 @@ pub fn start(
         }
     })?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::Applied;
+
+    #[test]
+    fn only_the_attributes_of_a_node_wake_the_scheduler() {
+        let directory = Ino(1000);
+        let node = Concern::Node("web".into());
+        let watched = WatchSet::default();
+        watched.set(node.clone(), vec![directory]);
+        watched.set(Concern::Everything, vec![Ino::BACKUP]);
+
+        let changes = [directory, Ino::BACKUP].map(|ino| Change::Attributes { ino }).into();
+        let applied = vec![Applied { zxid: 1, stamp: 0, origin: SessionId::NONE, changes }];
+        let batch = Batch { last: 1, applied, reset: false };
+
+        assert!(watched.touched_by(&batch) == BTreeSet::from([node]));
+    }
 }

@@ -131,10 +131,13 @@ fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Opti
 /// A cause can quote a command or its output, and every user can read the cluster's status.
 fn has_public_status(backup_dir: &BackupDir, node: &Node) -> bool {
     let tree = backup_dir.0.tree();
-    let allows = |ino, bits: u32| tree.attributes(ino).is_some_and(|it| it.mode & bits == bits);
+    let directories = [Ino::ROOT, Ino::BACKUP, Ino::BACKUP_NODE, node.directory];
 
-    [Ino::BACKUP, Ino::BACKUP_NODE, node.directory].into_iter().all(|ino| allows(ino, 0o011))
-        && tree.lookup(node.directory, b"status").ok().is_none_or(|ino| allows(ino, 0o044))
+    directories.into_iter().all(|ino| tree.has_mode_bits(ino, 0o011))
+        && tree
+            .lookup(node.directory, b"status")
+            .ok()
+            .is_none_or(|ino| tree.has_mode_bits(ino, 0o044))
 }
 
 fn advice(node: &Node, message: String, remedy: Remedy) -> BackupAdvice {
