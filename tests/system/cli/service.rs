@@ -350,9 +350,11 @@ fn doctor_reports_real_problems_only() {
     );
     cluster.sh("chmod 700 $a/../g.state; chmod 644 $a/../data/b/key");
     wait_for_finding(&cluster, &format!("{KEEPFS} doctor $b/lock"), "chmod 600");
+    // The daemon polls its key file, so its own warning begins and ends after the doctor's.
+    wait_for_finding(&cluster, &format!("{KEEPFS} doctor $b/lock"), "key of b is wrong");
     cluster.sh(&format!(
-        "$({KEEPFS} doctor $b/lock | grep -o 'chmod 600 .*')
-        ! {KEEPFS} doctor $b/lock | grep chmod"
+        "$({KEEPFS} doctor $b/lock | grep -oP '> \\Kchmod 600 .*')
+        while {KEEPFS} doctor $b/lock | grep chmod; do sleep 0.1; done"
     ));
     cluster.replicas[2].stop();
     wait_for_finding(&cluster, &doctor, "`keepfs member replace c`");
