@@ -42,6 +42,13 @@ impl Tree {
         serde_json::from_str::<Vacancies>(&text).unwrap_or_default().open_among(self.members())
     }
 
+    /// Returns the places that a cluster must fill to succeed this one.
+    pub(crate) fn vacancies_of_successor(&self) -> Vacancies {
+        let voters = self.members().iter().filter(|member| !member.learner);
+        let names = voters.map(|voter| voter.name.clone()).chain(self.vacancies());
+        Vacancies::new(names.collect(), 0)
+    }
+
     /// Records vacancies without a log entry, in a tree from which a new cluster will start.
     pub(crate) fn set_vacancies(&mut self, vacancies: &Vacancies) {
         self.seed_txn().set_backup_text(Vacancies::FILE, &vacancies.to_text());

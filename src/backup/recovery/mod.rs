@@ -262,7 +262,10 @@ impl<'a> Recovery<'a> {
             }
         };
 
-        let catalog = self.catalog(tree.to_seed(wall_clock()));
+        let mut seed = tree.to_seed(wall_clock());
+        seed.set_vacancies(&tree.vacancies_of_successor());
+
+        let catalog = self.catalog(seed);
         revoke_tokens(catalog.cluster())?;
         let update = CatalogUpdate {
             catalog: &catalog,
