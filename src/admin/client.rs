@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::observer::state::State;
 use crate::peers::identity::MountCertificate;
 use crate::peers::rpc::bulk;
+use crate::util::escape;
 use crate::util::moment;
 use rustix::process::geteuid;
 use serde::de::DeserializeOwned;
@@ -99,6 +100,11 @@ impl Daemon {
         sockets.into_iter().map(Daemon::Local).collect()
     }
 
+    /// Returns whether a daemon of this user or of another runs on this host.
+    pub(crate) fn is_any_running() -> bool {
+        !Daemon::all().is_empty() || Daemon::denial().is_some()
+    }
+
     /// Returns the error to report if this host runs a daemon that this user may not administer.
     pub(crate) fn denial() -> Option<Error> {
         let user = geteuid();
@@ -137,7 +143,7 @@ impl Daemon {
                 "no daemon runs on {}; start it, or examine the directory with `keepfs debug \
                  inspect {}`",
                 at.display(),
-                at.display()
+                escape::argument(at)
             )));
         } else if let Some(named) = find_socket(&run_directories(), at) {
             named
@@ -318,11 +324,8 @@ impl Daemon {
 fn not_running(at: &Path) -> Option<Error> {
     let shown = at.display();
     if let Some(service) = start_hint::HostService::named(at) {
-        let hint = match Daemon::all().is_empty() && Daemon::denial().is_none() {
-            true => service.hint,
-            false => "a daemon runs without this mount: restart it",
-        };
-        return Some(Error::Other(format!("{shown} is not being served; {hint}")));
+        let remedy = service.remedy(Daemon::is_any_running());
+        return Some(Error::Other(format!("{shown} is not being served; {remedy}")));
     }
 
     (at.components().count() == 1 && !at.exists()).then(|| {

@@ -7,6 +7,7 @@ use crate::cluster::Status;
 use crate::cluster::history::FullStatus;
 use crate::error::Error;
 use crate::procfs::mountinfo;
+use crate::util::escape;
 use crate::util::threads;
 use std::fs;
 use std::io;
@@ -268,7 +269,8 @@ fn control_file_error(mount: &Path, error: io::Error) -> Error {
     Error::Other(if is_dead_mount(&error) {
         format!(
             "{path}: its keepfs daemon has died or was stopped; read its log and start it \
-             again, or run `keepfs stop {path}` or umount"
+             again, or run `keepfs stop {}` or umount",
+            escape::argument(mount)
         )
     } else if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) {
         format!("{path} is not a keepfs mount; `grep fuse.keepfs /proc/mounts` lists the mounts")

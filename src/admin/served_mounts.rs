@@ -14,6 +14,7 @@ use crate::mount::keeper::{MountRequest, Predecessor, Predecessors};
 use crate::mount::options::Options;
 use crate::mount::{JobRegistry, Mount, MountConfig, MountHandle, Persistence, change_flags};
 use crate::node::{Node, NodeClient};
+use crate::util::escape;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
@@ -243,7 +244,8 @@ pub fn update_flags(point: &Path, current: &mut Options, requested: Options) -> 
 
 /// Returns the message for an attempt to change an option that is fixed while mounted.
 pub fn fixed_option_message(point: &Path) -> String {
-    format!("only ro and noexec can change while it is mounted; `umount {}` first", point.display())
+    let point = escape::argument(point);
+    format!("only ro and noexec can change while it is mounted; `umount {point}` first")
 }
 
 /// Parses the mount options in the settings.

@@ -39,6 +39,14 @@ impl HostService {
         HostService::replica().filter(has_name).or_else(|| HostService::mounting(at))
     }
 
+    /// Returns how to get its mount back. Starting a replica that runs would do nothing.
+    pub fn remedy(&self, has_daemon: bool) -> &'static str {
+        match self.file == DEFAULT_FILE && has_daemon {
+            true => "a daemon runs without this mount: restart it",
+            false => self.hint,
+        }
+    }
+
     fn all() -> impl Iterator<Item = HostService> {
         HostService::replica()
             .into_iter()

@@ -17,6 +17,7 @@ use crate::backup::strategy::KeyOwner;
 use crate::backup::strategy::task::Task;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
+use crate::util::escape;
 use crate::util::random;
 use crate::util::threads::Shutdown;
 use std::collections::BTreeSet;
@@ -79,7 +80,8 @@ impl Passwords {
         match &*repository.credentials.password {
             "" => Err(Error::Backup(format!(
                 "this host has the key of {node} but not its password; `keepfs backup key password \
-                 --rotate {node}` sets a new one"
+                 --rotate {}` sets a new one",
+                escape::argument(node)
             ))),
             password => Ok(password.to_owned()),
         }

@@ -4,6 +4,7 @@
 //! Unicode characters that break or reorder a line, become octal bytes: `\033`. Everything else is
 //! kept, backslashes too, so escaping twice changes nothing more.
 
+use std::ffi::OsStr;
 use std::fmt::Display;
 
 /// Returns the text as one line without control characters.
@@ -23,6 +24,11 @@ pub(crate) fn line(text: impl Display) -> String {
         }
     }
     escaped
+}
+
+/// Quotes a name or path as one argument of a command that a user will paste into a shell.
+pub(crate) fn argument(text: impl AsRef<OsStr>) -> String {
+    line(shell_words::quote(&text.as_ref().to_string_lossy()))
 }
 
 /// Escapes each line of a text that is meant to have several.

@@ -12,6 +12,7 @@ use crate::backup::repository::Repositories;
 use crate::cluster::streams::{StreamDone, StreamSource};
 use crate::error::Error;
 use crate::limits::BACKUP_WINDOW_BYTES;
+use crate::util::escape;
 use crate::util::threads::{self, Shutdown};
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use std::collections::VecDeque;
@@ -54,7 +55,8 @@ impl StreamOpener {
             None => Ok(manifest),
             Some(why) => Err(Error::Backup(format!(
                 "{host} has no complete stream, and {latest} is {why}; `keepfs backup restore \
-             {host}@{latest} DEST` restores what is available"
+                 {}@{latest} DEST` restores what is available",
+                escape::argument(host)
             ))),
         }
     }

@@ -18,6 +18,7 @@ use crate::cluster::graft::explain;
 use crate::cluster::tree_recovery::put_file;
 use crate::error::Error;
 use crate::tree::{Ino, LOST_HISTORY};
+use crate::util::escape;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
@@ -173,7 +174,8 @@ impl CatalogUpdate<'_> {
         if repository.key().is_err() {
             notes.push(format!(
                 "{node}: its data cannot be checked without its key (key = host): run `keepfs \
-                 backup key unlock {node}`, and then `keepfs backup verify {node}`"
+                 backup key unlock {0}`, and then `keepfs backup verify {0}`",
+                escape::argument(node)
             ));
         }
         self.check_unrecorded(node, repository, &manifests)

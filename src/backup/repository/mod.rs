@@ -26,6 +26,7 @@ use super::transfer::receipt::{self, Inventory, Receipt, ReceiptReply};
 use super::transfer::s3::{self, Bucket};
 use crate::error::Error;
 use crate::tree::ReplicaId;
+use crate::util::escape;
 use memory_cache::MemoryCache;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +83,8 @@ impl Repository {
             [] => Err(Error::Locked(format!(
                 "only the host that runs the backups of {host} has their key (key = host): run \
                  this command there; if that host is lost, enter a recovery key on this one: \
-                 `keepfs backup key unlock {host}`",
+                 `keepfs backup key unlock {}`",
+                escape::argument(&self.host),
                 host = self.host
             ))),
             key => Ok(key),

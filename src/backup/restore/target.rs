@@ -11,6 +11,7 @@ use crate::backup::model::manifest::{Manifest, Missed, timestamp};
 use crate::backup::strategy::RESTIC;
 use crate::backup::strategy::path_pattern;
 use crate::error::Error;
+use crate::util::escape;
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -250,7 +251,9 @@ impl Target {
         let dumps = selected.iter().filter_map(|(_, manifest)| Dump::of(manifest));
         let dumps = Vec::from_iter(dumps.map(|dump| dump.name()).collect::<BTreeSet<_>>());
         let is_unknown_dump = !selected.iter().any(|(_, manifest)| self.may_be_in(manifest));
-        let (path, list) = (self.shown_path(), format!("`keepfs backup list {node}`"));
+        let path = self.shown_path();
+        let list = format!("`keepfs backup list {}`", escape::argument(node));
+
         Error::Backup(match (named, self.dump()) {
             (Some(selector), _) if selected.is_empty() => {
                 format!("{node} has no snapshot {selector}")

@@ -273,8 +273,8 @@ pub fn select_tasks(tasks: Vec<Task>, word: &str) -> Result<Vec<Task>, String> {
         ));
     };
     if tasks.is_empty() {
-        return Err("the node's `strategy` has nothing to back up; add a line such as `full \
-                 path=/srv`"
+        return Err("the node's `strategy` has no valid task; correct what `keepfs backup check` \
+                    reports, or add a line such as `full path=/srv`"
             .into());
     }
     let of_kind = |mut task: Task| {

@@ -126,7 +126,7 @@ fn render(report: &Report, data: &Path) -> String {
         }
     };
 
-    let data = escape::line(shell_words::quote(&data.to_string_lossy()));
+    let data = escape::argument(data);
     text + &format!(
         "Start one replica, without `bootstrap` and `join`. To set `bucket` first, add --no-start.\n\n  \
          keepfs init --data {data}\n"

@@ -9,6 +9,7 @@ use crate::cluster::problems::{self, Kind, Problem};
 use crate::daemon::loopback;
 use crate::procfs::mountinfo::TYPE;
 use crate::report::text;
+use crate::util::escape;
 use crate::util::{disk_reserve, secret_file};
 use rustix::fs::{CWD, Mode, OFlags, fdatasync, openat, statvfs};
 use std::fs::{self, DirEntry, File};
@@ -104,8 +105,7 @@ fn check_znodes(mount: &Path) -> Option<Finding> {
     }
 
     let message = "/zk is not atomic, so clients can see half of what a script writes there";
-    let remedy =
-        format!("run `keepfs role {} --atomic`", shell_words::quote(&zk.to_string_lossy()));
+    let remedy = format!("run `keepfs role {} --atomic`", escape::argument(zk));
     Some(Finding::new("zookeeper", mount, Severity::Warning, message.into()).with_remedy(remedy))
 }
 
@@ -236,7 +236,7 @@ fn check_private(about: &'static str, path: &Path, secret: &str) -> Option<Findi
     }
 
     let message = format!("its mode is {mode:o}: other users may be able to read {secret}");
-    let remedy = format!("chmod {:o} {}", mode & 0o700, path.display());
+    let remedy = format!("chmod {:o} {}", mode & 0o700, escape::argument(path));
     Some(Finding::new(about, path, Severity::Wrong, message).with_remedy(remedy))
 }
 
@@ -258,7 +258,7 @@ fn check_streams(mount: &Path) -> Vec<Finding> {
         is_exposed.then(|| {
             let name = node.file_name();
             let message = format!("every user can read the streams of node {}", name.display());
-            let remedy = format!("chmod o-r {}", shell_words::quote(&stream.to_string_lossy()));
+            let remedy = format!("chmod o-r {}", escape::argument(&stream));
             Finding::new("backup access", mount, Severity::Warning, message).with_remedy(remedy)
         })
     };

@@ -12,8 +12,8 @@ mod restarts;
 use super::at::{self, AtArgs};
 use super::cluster::status;
 use super::print;
-use crate::admin::find_mount;
 use crate::admin::start_hint::HostService;
+use crate::admin::{Daemon, find_mount};
 use crate::cluster::problems;
 use crate::error::Error;
 use crate::procfs::mountinfo as table;
@@ -100,7 +100,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             if let Some(service) = HostService::mounting(&dir).filter(|_| mount.is_none()) {
                 let message = "keepfs is not mounted here".into();
                 let finding = Finding::new("mount", &dir, Severity::Wrong, message);
-                findings.push(finding.with_remedy(service.hint));
+                findings.push(finding.with_remedy(service.remedy(Daemon::is_any_running())));
             }
 
             findings.extend(probes::examine(&dir, other.as_deref(), &filesystem));

@@ -6,6 +6,7 @@ use crate::mount::guard::RunningGuard;
 use crate::mount::keeper;
 use crate::mount::seal::{self, SealDefect};
 use crate::procfs::{self, mountinfo};
+use crate::util::escape;
 use std::path::Path;
 use std::process::Command;
 
@@ -57,7 +58,7 @@ fn check_seal(mount: &Path) -> Option<Finding> {
         return Some(Finding::new("mount point", mount, Severity::Ok, message));
     };
 
-    let path = mount.display();
+    let path = escape::argument(mount);
     let remedy = match defect {
         SealDefect::HasFiles => format!("unmount it, run `chattr -i {path}`, and move them away"),
         _ => format!("run `chattr +i {path}` while it is unmounted"),

@@ -5,6 +5,7 @@ use crate::disk::permissions;
 use crate::error::Error;
 use crate::peers::identity::{Keyring, Secret};
 use crate::util::atomic_file::{self, PRIVATE};
+use crate::util::escape;
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -112,8 +113,7 @@ fn rotate(step: RotationStep, path: &Path) -> Result<ExitCode, Error> {
     permissions::replace_file(path, next.to_text().as_bytes())
         .map_err(Error::file("write", path))?;
 
-    let file = path.to_string_lossy();
-    let then = |step| format!("then run `keepfs key rotate {step} {}`", shell_words::quote(&file));
+    let then = |step| format!("then run `keepfs key rotate {step} {}`", escape::argument(path));
     let copy = "Copy the file to every replica";
     crate::cli::print_line(match step {
         RotationStep::Begin => format!("Added the new key. {copy}, {}.", then("switch")),

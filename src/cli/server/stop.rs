@@ -64,7 +64,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
 
     if is_mounted() {
-        let point = point.display();
+        let point = escape::argument(point);
         return Err(Error::Other(format!("{point} is still mounted; run `umount -l {point}`")));
     }
     crate::cli::print_line(format_args!("{} is unmounted", point.display()));

@@ -4,6 +4,7 @@
 //! `Debug`, and is zeroed when dropped.
 
 use crate::error::Error;
+use crate::util::escape;
 use crate::util::secret_file;
 use crate::util::{input, random};
 use ring::hkdf::{self, KeyType};
@@ -93,7 +94,7 @@ impl Keyring {
         let file = opened.map_err(Error::file("read the key", path))?;
         let metadata = file.metadata().map_err(Error::file("stat", path))?;
         check_key_file(&metadata).map_err(|problem| {
-            Error::Configuration(problem.replace("FILE", &path.display().to_string()))
+            Error::Configuration(problem.replace("FILE", &escape::argument(path)))
         })?;
         let bytes = input::read(file, FILE_BYTES_MAX).map_err(Error::file("read the key", path))?;
         let bytes = Zeroizing::new(bytes);

@@ -342,13 +342,14 @@ impl Review<'_> {
     fn upkeep(&mut self) {
         let record = self.record;
         if let Some(why) = &record.report.prune_failure {
-            self.advise(ProblemKind::Prune, why.clone(), Remedy::Prune);
+            self.advise(ProblemKind::Prune, format!("the last prune failed: {why}"), Remedy::Prune);
         }
         if let Some(note) = &record.unreviewed {
             self.advise(ProblemKind::Unreviewed, note.clone(), Remedy::Review);
         }
         if record.key == KeyHolder::HostAlone {
-            let remedy = format!("run `keepfs backup key recovery-key {}` there", record.name);
+            let node = escape::argument(&record.name);
+            let remedy = format!("run `keepfs backup key recovery-key {node}` there");
             let message = format!("only its host has the key: {remedy}");
             self.advise(ProblemKind::RecoveryKey, message, Remedy::MakeRecoveryKey);
         }

@@ -87,7 +87,7 @@ pub(crate) fn pause(backup_dir: &BackupDir, node: &Node, why: String) -> Result<
 
 /// Returns the message for a node whose [`note`] says that it is held, and not paused as well.
 pub(crate) fn hold_message(node: &str, note: Option<&str>) -> Option<String> {
-    let node = shell_words::quote(node);
+    let node = escape::argument(node);
     (note == Some(HELD))
         .then(|| format!("{HELD}: restore them, or run `keepfs backup resume {node}`"))
 }

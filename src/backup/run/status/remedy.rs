@@ -1,6 +1,7 @@
 //! What an operator can do about a finding on a backup node.
 
 use crate::tree::UNREVIEWED;
+use crate::util::escape;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Remedy {
@@ -24,7 +25,7 @@ pub(crate) enum Remedy {
 impl Remedy {
     pub fn describe(self, node: &str) -> String {
         let directory = format!("/backup/node/{node}");
-        let node = shell_words::quote(node);
+        let node = escape::argument(node);
 
         match self {
             Remedy::Resume => {

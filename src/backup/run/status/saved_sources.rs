@@ -9,6 +9,7 @@ use crate::backup::model::origin::{Root, Scope};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{Kind, path_pattern};
 use crate::error::Error;
+use crate::util::escape;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -100,7 +101,7 @@ impl SavedSource {
             Source::Dump { command, .. } => format!("the output of `{command}`"),
         };
         let how = if self.is_scheduled { " on a schedule" } else { "" };
-        let remedy = format!("keepfs backup accept {}", shell_words::quote(node));
+        let remedy = format!("keepfs backup accept {}", escape::argument(node));
         format!("no task saves {source}{how} any more: add it to `strategy`, or run `{remedy}`")
     }
 
