@@ -68,6 +68,17 @@ impl AtArgs {
         }
     }
 
+    /// Selects `mount` as `--at` does. Fails if `--at` or an earlier call has selected another.
+    pub fn select_mount(&mut self, mount: PathBuf) -> Result<(), Error> {
+        let selected = named_mount(self.at.get_or_insert_with(|| mount.clone()))?;
+        if selected == mount {
+            return Ok(());
+        }
+
+        let both = format!("{} and {}", selected.display(), mount.display());
+        Err(Error::Other(format!("the arguments select two mounts, {both}: use only one")))
+    }
+
     /// Returns the path on this host that the argument `path` stands for. With `--at`, a path that
     /// is in no keepfs mount is relative to the selected mount point. Without it, only a path that
     /// can mean nothing else is: its first name is in the tree, and not in this host's root.
@@ -173,7 +184,7 @@ fn only_mount() -> Result<PathBuf, Error> {
 
     match &mounts[..] {
         [only] => Ok(only.clone()),
-        [] if !Daemon::all().is_empty() || Daemon::denial().is_some() => Err(Error::Other(
+        [] if Daemon::is_any_running() => Err(Error::Other(
             "no keepfs is mounted on this host, but a daemon runs; as root, mount its tree with \
              `mount -t keepfs NAME DIR`"
                 .into(),

@@ -1,6 +1,6 @@
 //! `keepfs backup diff` and `keepfs backup find`, which print differences between snapshots.
 
-use super::names;
+use super::names::{self, NodeArg};
 use super::report::{entry_to_json, format_entry};
 use crate::admin::{Daemon, Verb};
 use crate::backup::restore::{ChangeKind, CompareEvent, DiffHeader, Difference, Provenance};
@@ -24,10 +24,10 @@ Examples:
 pub struct DiffArgs {
     /// NODE@SNAPSHOT[:PATH], as for `keepfs backup restore`.
     #[arg(value_parser = names::target)]
-    pub(super) old: String,
+    pub(super) old: NodeArg,
     /// [NODE@]SNAPSHOT[:PATH] [default: the newest complete snapshot of the same task].
     #[arg(value_parser = names::target)]
-    pub(super) new: Option<String>,
+    pub(super) new: Option<NodeArg>,
     /// Also list entries that differ only in owner, mode, time or extended attributes.
     #[arg(long)]
     metadata: bool,
@@ -47,7 +47,7 @@ Examples:
 pub struct FindArgs {
     /// Where to search: NODE[@SNAPSHOT][:PATH]. Without SNAPSHOT, all snapshots are searched.
     #[arg(value_parser = names::target)]
-    pub(super) target: String,
+    pub(super) target: NodeArg,
     /// Names or paths, with wildcards as in .gitignore [default: everything in PATH].
     patterns: Vec<String>,
     /// Ignore the case of ASCII letters in the patterns.
@@ -104,7 +104,7 @@ pub fn find(daemon: &Daemon, args: &FindArgs, json: bool) -> Result<bool, Error>
         Some(format!("{} {snapshot} {entry}", mark(difference.kind)))
     })?;
     if !has_match {
-        print_error(format!("nothing matches in {target}: {}", patterns.join(" ")));
+        print_error(format!("nothing matches in {}: {}", &**target, patterns.join(" ")));
     }
     Ok(is_complete && has_match)
 }

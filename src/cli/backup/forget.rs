@@ -1,6 +1,6 @@
 //! `keepfs backup forget` and `delete`: mark snapshots, or a whole node, for deletion.
 
-use super::names;
+use super::names::{self, NodeArg};
 use crate::admin::{Daemon, Verb};
 use crate::backup::run::deletion::Deleted;
 use crate::backup::{ForgetMode, Forgotten};
@@ -23,7 +23,7 @@ pub struct Args {
     /// NODE@SNAPSHOT, which must select exactly one snapshot.
     #[arg(required = true)]
     #[arg(value_parser = names::target)]
-    pub(super) snapshots: Vec<String>,
+    pub(super) snapshots: Vec<NodeArg>,
     /// Only show which snapshots would be forgotten.
     #[arg(short = 'n', long)]
     dry_run: bool,
@@ -68,7 +68,7 @@ Examples:
 pub struct DeleteArgs {
     /// Name of the backup node.
     #[arg(value_parser = names::node)]
-    node: String,
+    pub(super) node: NodeArg,
     /// Only show what would be deleted.
     #[arg(short = 'n', long)]
     dry_run: bool,
@@ -90,7 +90,10 @@ pub fn delete(daemon: &Daemon, args: &DeleteArgs, json: bool) -> Result<(), Erro
     let verb = if args.dry_run { "would be" } else { "is" };
     let text = match &deleted.recoverable_until {
         _ if json => format!("{:#}\n", json!(deleted)),
-        _ if args.undo => format!("{node} is kept, and paused until `keepfs backup resume`\n"),
+        _ if args.undo => {
+            let argument = escape::argument(&deleted.node);
+            format!("{node} is kept, and paused until `keepfs backup resume {argument}`\n")
+        }
         Some(until) => format!(
             "{node} {verb} deleted with {} snapshots; --undo recovers it until {until}\n",
             deleted.snapshots

@@ -1,7 +1,7 @@
 //! `keepfs backup password`, `recovery-key`, `unlock`, `restic` and `login`: the credentials of a
 //! node's repository.
 
-use super::names;
+use super::names::{self, NodeArg};
 use crate::admin::{Daemon, NewKeyReply, ResticLogin, Verb};
 use crate::error::Error;
 use serde_json::json;
@@ -19,6 +19,18 @@ pub enum KeyCommand {
     Login(Login),
 }
 
+impl KeyCommand {
+    pub(super) fn node(&self) -> &NodeArg {
+        match self {
+            KeyCommand::Password(Password { host: node, .. })
+            | KeyCommand::RecoveryKey(RecoveryKey { node, .. })
+            | KeyCommand::Unlock(Unlock { node })
+            | KeyCommand::Restic(Restic { node })
+            | KeyCommand::Login(Login { node }) => node,
+        }
+    }
+}
+
 /// Print the restic password of a node's repository.
 ///
 /// Store it as safely as the root password. With this password and any replica's disk, restic can
@@ -32,7 +44,7 @@ pub struct Password {
     /// Name of the backup node, as listed in /backup/node.
     #[arg(value_name = "NODE")]
     #[arg(value_parser = names::node)]
-    host: String,
+    host: NodeArg,
     /// Replace the password and print the new one.
     ///
     /// The old password keeps working until all replicas have the new one, and for one more week.
@@ -59,7 +71,7 @@ Examples:
 pub struct RecoveryKey {
     /// Name of the backup node.
     #[arg(value_parser = names::node)]
-    node: String,
+    node: NodeArg,
     /// Revoke all earlier recovery keys.
     #[arg(long)]
     replace: bool,
@@ -78,7 +90,7 @@ Examples:
 pub struct Unlock {
     /// Name of the backup node.
     #[arg(value_parser = names::node)]
-    node: String,
+    node: NodeArg,
 }
 
 /// Print the environment variables that let restic back up to this replica.
@@ -95,7 +107,7 @@ Example:
 pub struct Restic {
     /// Name of the backup node.
     #[arg(value_parser = names::node)]
-    node: String,
+    node: NodeArg,
 }
 
 /// Print the `digest` credentials with which a ZooKeeper client can back up a node.
@@ -110,7 +122,7 @@ Example:
 pub struct Login {
     /// Name of the backup node.
     #[arg(value_parser = names::node)]
-    node: String,
+    node: NodeArg,
 }
 
 pub fn run(daemon: &Daemon, command: &KeyCommand, json: bool) -> Result<(), Error> {
@@ -124,7 +136,7 @@ pub fn run(daemon: &Daemon, command: &KeyCommand, json: bool) -> Result<(), Erro
 }
 
 fn login(daemon: &Daemon, args: &Login, json: bool) -> Result<(), Error> {
-    let node = &args.node;
+    let node = &*args.node;
     let secret: String = daemon.request(Verb::BackupLogin, json!({ "host": node }))?;
     let text = match json {
         true => format!("{:#}\n", json!({"node": node, "secret": secret})),
@@ -169,7 +181,7 @@ fn recovery_key(daemon: &Daemon, args: &RecoveryKey, json: bool) -> Result<(), E
 }
 
 fn unlock(daemon: &Daemon, args: &Unlock) -> Result<(), Error> {
-    let node = &args.node;
+    let node = &*args.node;
     if io::stdin().is_terminal() {
         eprint!("Recovery key or password of {node}: ");
     }

@@ -24,6 +24,7 @@ use super::target::TargetArgs;
 use crate::admin::{Daemon, JobResult, Verb};
 use crate::backup::model::stored_text::report_fields;
 use crate::error::Error;
+use names::NodeArg;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -32,6 +33,9 @@ use std::process::ExitCode;
 /// Each subcommand contacts a daemon on this host and must be run as root or as the daemon's user.
 /// On an observer, or with --cluster, it contacts a remote replica; `forget`, `delete`, `pause`,
 /// `resume`, `rebuild-catalog` and `key` do not support that. `schedule` and `store` need a mount.
+///
+/// NODE is a name, such as `web1` or `web1/`, or a path that also selects its mount, such as
+/// `/keep/backup/node/web1`.
 ///
 /// Exit codes: 0 success; 1 an error or a problem with the backups, such as a failed run, an
 /// incomplete restore, or a node whose last backup failed.
@@ -70,7 +74,7 @@ enum BackupCommand {
     Status {
         /// Name of the backup node [default: all nodes].
         #[arg(value_parser = names::node)]
-        node: Option<String>,
+        node: Option<NodeArg>,
         /// Do not fail for a node or task that only waits for its first backup.
         #[arg(long)]
         allow_waiting: bool,
@@ -83,7 +87,7 @@ enum BackupCommand {
     List {
         /// Name of the backup node [default: all nodes].
         #[arg(value_parser = names::node)]
-        node: Option<String>,
+        node: Option<NodeArg>,
     },
     /// List the files in a snapshot.
     ///
@@ -91,7 +95,7 @@ enum BackupCommand {
     Ls {
         /// NODE[@SNAPSHOT][:PATH], as for `keepfs backup restore`.
         #[arg(value_parser = names::target)]
-        target: String,
+        target: NodeArg,
         /// List subdirectories recursively.
         #[arg(short, long, short_alias = 'R')]
         recursive: bool,
@@ -107,7 +111,7 @@ enum BackupCommand {
     Run {
         /// Name of the backup node.
         #[arg(value_parser = names::node)]
-        node: String,
+        node: NodeArg,
         /// One of the node's strategies; `full`, `increment` or `auto` to run all of them in that
         /// mode; or `cancel` to stop the current run.
         #[arg(default_value = "auto")]
@@ -120,13 +124,13 @@ enum BackupCommand {
     Pause {
         /// Name of the backup node.
         #[arg(value_parser = names::node)]
-        node: String,
+        node: NodeArg,
     },
     /// Resume a paused node. A single run makes up for those that were missed.
     Resume {
         /// Name of the backup node.
         #[arg(value_parser = names::node)]
-        node: String,
+        node: NodeArg,
     },
     Forget(forget::Args),
     Delete(forget::DeleteArgs),
@@ -138,7 +142,7 @@ enum BackupCommand {
     Prune {
         /// Name of the backup node.
         #[arg(value_parser = names::node)]
-        node: String,
+        node: NodeArg,
         /// Only show which snapshots would be deleted and how much space that would free.
         #[arg(short = 'n', long)]
         dry_run: bool,
@@ -151,7 +155,7 @@ Examples:
     Hold {
         /// NODE@SNAPSHOT, where SNAPSHOT is a name, an id, a time, or `latest`.
         #[arg(value_parser = names::target)]
-        snapshot: String,
+        snapshot: NodeArg,
         /// Remove the hold, so that the retention rules apply again.
         #[arg(long)]
         release: bool,
@@ -164,7 +168,7 @@ Examples:
     Verify {
         /// NODE[@SNAPSHOT][:PATH], as for `keepfs backup restore`.
         #[arg(value_parser = names::target)]
-        target: String,
+        target: NodeArg,
     },
     /// Run a restore test on a node's newest snapshot.
     ///
@@ -174,7 +178,7 @@ Examples:
     Drill {
         /// Name of the backup node.
         #[arg(value_parser = names::node)]
-        node: String,
+        node: NodeArg,
     },
     /// Show which replicas store each node's backups, and when they were last verified.
     ///
@@ -191,7 +195,7 @@ Examples:
     Check {
         /// Check only this node, and the strategies that it names [default: all nodes].
         #[arg(value_parser = names::node)]
-        node: Option<String>,
+        node: Option<NodeArg>,
     },
     /// Accept that a source has shrunk, is not mounted, or is no longer backed up.
     ///
@@ -200,7 +204,7 @@ Examples:
     Accept {
         /// NODE@SNAPSHOT, or NODE for the newest snapshot of each line of the node's strategy.
         #[arg(value_parser = names::target)]
-        target: String,
+        target: NodeArg,
     },
     RebuildCatalog(rebuild::Args),
     /// Show and change the passwords, recovery keys and logins of a node.
@@ -210,13 +214,49 @@ Examples:
     KeyAlias(keys::KeyCommand),
 }
 
+impl BackupCommand {
+    /// Returns the arguments that name a node.
+    fn nodes(&self) -> Vec<&NodeArg> {
+        match self {
+            Self::Status { node, .. } | Self::List { node } | Self::Check { node } => {
+                Vec::from_iter(node)
+            }
+            Self::Run { node, .. }
+            | Self::Pause { node }
+            | Self::Resume { node }
+            | Self::Prune { node, .. }
+            | Self::Drill { node } => vec![node],
+            Self::Ls { target, .. }
+            | Self::Verify { target }
+            | Self::Accept { target }
+            | Self::Hold { snapshot: target, .. } => vec![target],
+            Self::Diff(args) => [&args.old].into_iter().chain(&args.new).collect(),
+            Self::Find(args) => vec![&args.target],
+            Self::Forget(args) => Vec::from_iter(&args.snapshots),
+            Self::Delete(args) => vec![&args.node],
+            Self::Restore(args) => vec![&args.target],
+            Self::Store(args) => vec![&args.node],
+            Self::Key(command) | Self::KeyAlias(command) => vec![command.node()],
+            Self::Schedule(_) | Self::RebuildCatalog(_) | Self::Matrix => Vec::new(),
+        }
+    }
+}
+
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
+    // Another cluster on this host may have a node of the same name.
+    let mut site = args.site.clone();
+    for node in args.verb.nodes() {
+        if let Some(mount) = node.mount()? {
+            site.select_mount(mount)?;
+        }
+    }
+
     if let BackupCommand::Store(what) = &args.verb {
-        return store::run(&args.site, what, args.json).map(|()| ExitCode::SUCCESS);
+        return store::run(&site, what, args.json).map(|()| ExitCode::SUCCESS);
     }
     times::show(&args.verb);
 
-    let daemon = args.site.tree_unless_at().daemon()?;
+    let daemon = site.tree_unless_at().daemon()?;
     run_subcommand(args, daemon.clone()).map_err(|error| daemon.refusal_or(error))
 }
 

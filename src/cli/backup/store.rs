@@ -3,7 +3,7 @@
 //! The mount judges this process like any other writer. A failure before the `close` aborts the
 //! stream, and one after it would make the snapshot suspect.
 
-use super::names;
+use super::names::{self, NodeArg};
 use crate::backup::model::manifest::Manifest;
 use crate::cli::target::TargetArgs;
 use crate::cli::{at, print_error, print_line};
@@ -37,7 +37,7 @@ Examples:
 pub struct Args {
     /// Name of the backup node. `mkdir` in /backup/node creates one.
     #[arg(value_parser = names::node)]
-    node: String,
+    pub(super) node: NodeArg,
     /// Command to run. Its output counts only if it succeeds.
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -47,7 +47,7 @@ pub struct Args {
 enum StoreError {
     #[error("{0:?} is not the name of a node")]
     NodeName(String),
-    #[error("there is no such node; `mkdir {0}` creates it")]
+    #[error("there is no such node; `mkdir {}` creates it", escape::argument(.0))]
     NoNode(PathBuf),
     #[error("standard input is a terminal: redirect it, or add `-- COMMAND`")]
     Terminal,

@@ -7,17 +7,19 @@ use crate::util::{escape, moment};
 
 pub(super) fn show(command: &BackupCommand) {
     let targets = match command {
-        BackupCommand::Ls { target, .. }
-        | BackupCommand::Verify { target }
-        | BackupCommand::Accept { target }
-        | BackupCommand::Hold { snapshot: target, .. } => vec![target.clone()],
-        BackupCommand::Restore(args) => vec![args.target.clone()],
-        BackupCommand::Find(args) => vec![args.target.clone()],
-        BackupCommand::Forget(args) => args.snapshots.clone(),
+        BackupCommand::Ls { .. }
+        | BackupCommand::Verify { .. }
+        | BackupCommand::Accept { .. }
+        | BackupCommand::Hold { .. }
+        | BackupCommand::Restore(_)
+        | BackupCommand::Find(_)
+        | BackupCommand::Forget(_) => {
+            Vec::from_iter(command.nodes().iter().map(|it| it.to_string()))
+        }
         BackupCommand::Diff(args) => {
             // The second target may omit the node.
-            let new = args.new.iter().map(|new| format!("@{new}"));
-            [args.old.clone()].into_iter().chain(new).collect()
+            let new = args.new.as_deref().map(|new| format!("@{new}"));
+            [args.old.to_string()].into_iter().chain(new).collect()
         }
         _ => return,
     };

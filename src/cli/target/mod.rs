@@ -107,6 +107,16 @@ impl TargetArgs {
         }
     }
 
+    /// Selects the mount that a path argument is in: see [`AtArgs::select_mount`].
+    pub fn select_mount(&mut self, mount: PathBuf) -> Result<(), Error> {
+        if self.has_cluster() {
+            let message =
+                format!("a path in {} cannot be combined with --cluster", mount.display());
+            return Err(Error::Other(message));
+        }
+        self.at.select_mount(mount)
+    }
+
     /// Returns the path of the tree's root.
     pub fn root(&self) -> Result<PathBuf, Error> {
         if self.is_remote() { Ok("/".into()) } else { self.at.mount() }

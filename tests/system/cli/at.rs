@@ -75,6 +75,49 @@ fn at_overrides_the_environment_which_overrides_the_working_directory() {
 }
 
 #[test]
+fn the_path_of_a_backup_node_selects_its_cluster() {
+    if !can_mount() {
+        return;
+    }
+    let default = Cluster::start(1);
+    let other = Cluster::start(1);
+    sh(&default, "mkdir $a/backup/node/db; echo default > $a/backup/node/db/backup");
+    sh(&other, "mkdir $a/backup/node/db");
+
+    let nodes = quoted(&other.path(0, "backup/node"));
+    let prelude = format!("export KEEPFS_MOUNT=$a; nodes={nodes}");
+    for (command, output) in [
+        ("$k backup store $nodes/db/ -- echo other >&2; cat $nodes/db/backup", "other\n"),
+        ("$k backup restore $nodes/db@latest -", "other\n"),
+        ("ln -s $nodes/../.. link; $k backup restore link/backup/node/db -", "other\n"),
+        ("cd $nodes/../..; $k backup restore backup/node/db -", "other\n"),
+        ("cd $nodes; $k backup restore ./db/ -", "other\n"),
+        ("cd $nodes/..; $k backup restore node/db@latest -", "other\n"),
+        ("cd $nodes/db; $k backup restore . -", "other\n"),
+        ("cd $a; ln -s $nodes/db .; $k backup restore ./db/ -", "other\n"),
+        ("cd $nodes; $k backup restore db/ -", "default\n"),
+        ("KEEPFS_CLUSTER=127.0.0.1:1 $k backup restore $nodes/db -", "other\n"),
+        ("$k backup restore /backup/node/db -", "default\n"),
+        ("$k backup restore $a/backup/node/db - --at data/a", "default\n"),
+        ("$k backup delete $nodes/db >&2; ls $nodes/db | grep -x paused", "paused\n"),
+    ] {
+        assert_eq!(sh(&default, &format!("{prelude}; {command}")), output, "{command}");
+    }
+
+    for (arguments, message) in [
+        ("delete $nodes/db --at $a", "two mounts"),
+        ("forget {$a/backup/node,$nodes}/db@latest", "two mounts"),
+        ("prune $nodes/db --cluster 127.0.0.1:1", "cannot be combined with --cluster"),
+        ("delete unmounted/backup/node/db", "is not in a keepfs mount"),
+        ("delete data/a/backup/node/db", "is not in a keepfs mount"),
+    ] {
+        let ran = try_sh(&default, &format!("{prelude}; $k backup {arguments}"));
+        assert!(ran.code == Some(1) && ran.err.contains(message), "{arguments}: {ran:?}");
+    }
+    assert!(!default.path(0, "backup/node/db/paused").exists());
+}
+
+#[test]
 fn backup_subcommands_print_only_their_result_to_standard_output() {
     if !can_mount() {
         return;

@@ -4,7 +4,7 @@ mod host;
 mod in_place;
 mod summary;
 
-use super::names;
+use super::names::{self, NodeArg};
 use crate::admin::{Daemon, ReadHeader, Verb};
 use crate::backup::model::entry::EntryKind;
 use crate::backup::restore::{
@@ -53,7 +53,7 @@ Examples:
 pub struct Args {
     /// Source of the restore: NODE[@SNAPSHOT][:PATH].
     #[arg(value_parser = names::target)]
-    pub(super) target: String,
+    pub(super) target: NodeArg,
     /// Destination path, or `-` to write a single file to standard output [default with
     /// --in-place: PATH].
     #[arg(required_unless_present = "in_place")]
