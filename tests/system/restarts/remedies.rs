@@ -8,6 +8,11 @@ fn a_missing_replica_is_a_problem_until_its_successor_votes() {
 }
 
 #[test]
+fn a_cluster_that_is_recovered_from_backups_lacks_its_other_replicas() {
+    run_on(&["replica"], "remedies_recovery", &|| "KEEPFS_TREE_BACKUP=1s".into());
+}
+
+#[test]
 fn each_problem_of_a_backup_has_its_cause_and_its_remedy() {
     run_on(&["replica"], "remedies_backups", &String::new);
 }
@@ -15,6 +20,11 @@ fn each_problem_of_a_backup_has_its_cause_and_its_remedy() {
 #[test]
 fn the_remedies_for_limits_jobs_keys_and_mounts_work() {
     run_on(&["observer"], "remedies_host", &String::new);
+}
+
+#[test]
+fn the_commands_in_errors_and_in_the_doctors_advice_work() {
+    run_on(&["observer"], "remedies_hints", &String::new);
 }
 
 /// The sweeper runs more often with a short grace period.
