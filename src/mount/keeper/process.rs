@@ -60,7 +60,10 @@ struct KeeperProcess {
 /// Keeps a mount until it is unmounted or taken over. Standard input is the link to the daemon, and
 /// standard output listens at `socket`.
 pub(crate) fn run(socket: &Path) -> io::Result<()> {
-    processes::detach_self(super::NAME)?;
+    // Some may be files of this mount. Once the daemon has left, only the loop below can answer
+    // their closes.
+    let inherited = processes::detach_self_with_files(super::NAME)?;
+    threads::detach("inherited files", move || drop(inherited))?;
 
     let link = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let unanswered = protocol::receive_files(&link)?.files.pop();

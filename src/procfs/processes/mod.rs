@@ -8,7 +8,7 @@ use super::{Process, hidden};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Maximum length of a command line shown in `.keepfs/locks`.
@@ -405,6 +405,25 @@ pub(crate) fn detach_self(name: &str) -> std::io::Result<()> {
     // SAFETY: this process has opened nothing yet.
     unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
 
+    start_session(name)
+}
+
+/// Like [`detach_self`], but returns the inherited files for the caller to close.
+pub(crate) fn detach_self_with_files(name: &str) -> std::io::Result<Vec<OwnedFd>> {
+    start_session(name)?;
+
+    let entries = std::fs::read_dir("/proc/self/fd")?.flatten();
+    let numbers: Vec<RawFd> =
+        entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).collect();
+
+    // The listing's own descriptor is closed by now.
+    let is_open = |fd: &RawFd| std::fs::symlink_metadata(format!("/proc/self/fd/{fd}")).is_ok();
+    let inherited = numbers.into_iter().filter(|fd| *fd > libc::STDERR_FILENO).filter(is_open);
+    // SAFETY: this process has opened nothing yet, so nothing else owns them.
+    Ok(inherited.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }).collect())
+}
+
+fn start_session(name: &str) -> std::io::Result<()> {
     let _ = rustix::process::setsid();
     Ok(rustix::thread::set_name(&std::ffi::CString::new(name)?)?)
 }
