@@ -1,7 +1,7 @@
 //! `keepfs history` and `keepfs undo`.
 
+use crate::cli::access::{PastPath, TargetArgs};
 use crate::cli::at;
-use crate::cli::target::{PastPath, TargetArgs};
 use crate::cluster::graft::Summary;
 use crate::cluster::history::{
     Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, When,

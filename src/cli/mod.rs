@@ -17,6 +17,7 @@
 //! Subcommands that run a command pass on its exit code. They also use 75 (lock busy), 76 (lock
 //! lost), 77 (unavailable), 126 (cannot execute) and 127 (not found).
 
+mod access;
 mod at;
 mod backup;
 mod bench;
@@ -33,7 +34,6 @@ mod jobs;
 mod refused_mount;
 mod role;
 mod server;
-mod target;
 mod tree;
 
 use crate::daemon::signals;
@@ -41,6 +41,7 @@ use crate::error::Error;
 use crate::node::{Program, TOKEN_PREFIX};
 use crate::procfs::own_arguments;
 use crate::util::terminal::{print_error, print_line};
+use access::agent;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use cluster::inspect;
 use cluster::limits;
@@ -72,7 +73,6 @@ use server::{lock_guard, mount_keeper};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use target::agent;
 
 /// A replicated filesystem for cluster coordination. Every host mounts the same tree, and `ls`,
 /// `echo`, `mv` and `flock` are its client library.

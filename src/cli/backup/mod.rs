@@ -20,7 +20,7 @@ mod times;
 
 pub(super) use restore::progress_bar;
 
-use super::target::TargetArgs;
+use super::access::TargetArgs;
 use crate::admin::{Daemon, JobResult, Verb};
 use crate::backup::model::stored_text::report_fields;
 use crate::error::Error;

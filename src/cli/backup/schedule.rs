@@ -3,7 +3,7 @@
 use crate::admin::{Daemon, Verb, find_mount};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{self, Strategy};
-use crate::cli::target::TargetArgs;
+use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
 use crate::cluster::Status;
 use crate::error::Error;

@@ -5,7 +5,7 @@
 
 use super::names::{self, NodeArg};
 use crate::backup::model::manifest::Manifest;
-use crate::cli::target::TargetArgs;
+use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
 use crate::cluster::streams::describe_failure;
 use crate::error::Error;

@@ -1,6 +1,6 @@
 //! `keepfs locks`: lists locks with their holders and waiters.
 
-use crate::cli::target::{LockListing, TargetArgs};
+use crate::cli::access::{LockListing, TargetArgs};
 use crate::error::Error;
 use crate::mount::control::escaped;
 use serde_json::Value;

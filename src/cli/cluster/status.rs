@@ -2,9 +2,9 @@
 
 use crate::admin::start_hint::HostService;
 use crate::admin::{Daemon, find_mount, start_hint};
+use crate::cli::access::TargetArgs;
 use crate::cli::at;
 use crate::cli::jobs::lock;
-use crate::cli::target::TargetArgs;
 use crate::cluster::history::FullStatus;
 use crate::cluster::problems::{self, JudgedStatus, Kind, Problem, Verdict};
 use crate::error::Error;

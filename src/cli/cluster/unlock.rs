@@ -1,8 +1,8 @@
 //! `keepfs unlock`: breaks a lock on an operator's request.
 
 use crate::admin::{Daemon, Verb};
+use crate::cli::access::{ServedInode, TargetArgs};
 use crate::cli::at;
-use crate::cli::target::{ServedInode, TargetArgs};
 use crate::error::Error;
 use crate::util::escape;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! `keepfs cat`: prints files of the tree, with or without a mount.
 
+use crate::cli::access::TargetArgs;
 use crate::cli::at;
-use crate::cli::target::TargetArgs;
 use crate::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,7 +1,7 @@
 //! `keepfs create`: creates a file exclusively and prints its final path.
 
+use crate::cli::access::TargetArgs;
 use crate::cli::at;
-use crate::cli::target::TargetArgs;
 use crate::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,6 +1,6 @@
 //! Runs an operation on each path of a command line, through a mount or with `--cluster`.
 
-use crate::cli::target::{FileAccess, TargetArgs};
+use crate::cli::access::{FileAccess, TargetArgs};
 use crate::cli::{print_error, print_line};
 use crate::error::Error;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! `keepfs ls`: lists a directory of the tree, with or without a mount.
 
+use crate::cli::access::{Stat, TargetArgs};
 use crate::cli::at;
-use crate::cli::target::{Stat, TargetArgs};
 use crate::error::Error;
 use crate::util::escape;
 use jiff::Timestamp;

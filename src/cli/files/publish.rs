@@ -1,7 +1,7 @@
 //! `keepfs publish`: gives a directory the files of a local one, in one change.
 
 use super::check;
-use crate::cli::target::TargetArgs;
+use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_line};
 use crate::cluster::graft::Summary;
 use crate::cluster::graft::publish::{

@@ -1,7 +1,7 @@
 //! `keepfs put`: replaces a file's contents atomically.
 
 use super::check;
-use crate::cli::target::TargetArgs;
+use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;

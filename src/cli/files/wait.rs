@@ -1,11 +1,11 @@
 //! `keepfs wait`: blocks until a path meets a condition.
 
 use super::unfinished::{OPEN_FILE_DELAY, Unfinished};
+use crate::cli::access::TargetArgs;
+use crate::cli::access::watch::{EntryState, Resolution, WatchSource, is_unreachable};
 use crate::cli::at;
 use crate::cli::jobs::lock;
 use crate::cli::jobs::runner::exit_code::{BUSY, UNAVAILABLE};
-use crate::cli::target::TargetArgs;
-use crate::cli::target::watch::{EntryState, Resolution, WatchSource, is_unreachable};
 use crate::error::Error;
 use crate::node::CLAIMED;
 use std::ffi::{OsStr, OsString};

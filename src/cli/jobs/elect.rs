@@ -8,7 +8,7 @@ use super::runner::{
     Ownership, Task,
 };
 use super::{job_files, lock};
-use crate::cli::target::TargetArgs;
+use crate::cli::access::TargetArgs;
 use crate::cli::{print_error, refused_mount};
 use crate::error::Error;
 use std::ffi::OsString;

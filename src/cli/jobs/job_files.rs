@@ -3,7 +3,7 @@
 //! The files are readable by all users, and writable by those who may run the job.
 
 use super::runner::{LockRequest, Lockable, Ownership};
-use crate::cli::target::TargetArgs;
+use crate::cli::access::TargetArgs;
 use crate::error::Error;
 use std::path::Path;
 

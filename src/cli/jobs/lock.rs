@@ -5,9 +5,9 @@ use super::runner::{
     self, InheritedSignals, JobOutcome, LeaseArgs, Leftovers, LockLoss, LockRequest, Ownership,
     Task,
 };
+use crate::cli::access::{Attribute, JobAccess, TargetArgs};
 use crate::cli::at;
 use crate::cli::print_error;
-use crate::cli::target::{Attribute, JobAccess, TargetArgs};
 use crate::config;
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;

@@ -1,8 +1,8 @@
 //! `keepfs tree restore`: puts a saved tree into a running cluster, or into a new data directory.
 
 use crate::admin::find_mount;
+use crate::cli::access::{Destination, TargetArgs};
 use crate::cli::backup::progress_bar;
-use crate::cli::target::{Destination, TargetArgs};
 use crate::cli::{print_error, print_line};
 use crate::cluster::graft::{Extra, Step, Summary};
 use crate::cluster::saved_tree::SavedTree;

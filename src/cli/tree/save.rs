@@ -1,7 +1,7 @@
 //! `keepfs tree save`: writes a copy of the tree at one zxid.
 
+use crate::cli::access::TargetArgs;
 use crate::cli::backup::progress_bar;
-use crate::cli::target::TargetArgs;
 use crate::cli::{print_error, print_line};
 use crate::error::Error;
 use crate::util::atomic_file::{self, PRIVATE};

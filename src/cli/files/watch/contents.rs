@@ -1,7 +1,7 @@
 //! `keepfs watch --if-changed`: remembers the contents that were last reported.
 
 use super::snapshot::ChangeKind;
-use crate::cli::target::watch::WatchSource;
+use crate::cli::access::watch::WatchSource;
 use crate::node::CLAIMED;
 use crate::util::temporary_names::{is_of_editor, is_probe_of_vim, may_be_random};
 use std::collections::BTreeMap;

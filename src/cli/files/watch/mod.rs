@@ -9,11 +9,11 @@ mod pacing;
 mod snapshot;
 
 use super::unfinished::{OPEN_FILE_DELAY, Unfinished};
+use crate::cli::access::TargetArgs;
+use crate::cli::access::watch::{Rescan, Resolution, WatchSource};
 use crate::cli::at;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, UNAVAILABLE};
 use crate::cli::print_error;
-use crate::cli::target::TargetArgs;
-use crate::cli::target::watch::{Rescan, Resolution, WatchSource};
 use crate::daemon::signals;
 use crate::error::Error;
 use crate::util::{escape, units};
@@ -377,7 +377,7 @@ fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::target::watch::EntryState;
+    use crate::cli::access::watch::EntryState;
     use std::collections::BTreeSet;
 
     /// One file, on a host whose mounts change during the first scan.

@@ -1,7 +1,7 @@
 //! A snapshot of the entries at and below a watched path. Changes are found by comparing scans.
 
 use crate::admin::find_mount::is_dead_mount;
-use crate::cli::target::watch::{EntryState, WatchSource, is_skippable};
+use crate::cli::access::watch::{EntryState, WatchSource, is_skippable};
 use crate::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -126,7 +126,7 @@ impl WatchSnapshot {
 mod tests {
     use super::ChangeKind::{Changed, Created, Present, Removed};
     use super::*;
-    use crate::cli::target::watch::{Rescan, Resolution};
+    use crate::cli::access::watch::{Rescan, Resolution};
     use std::ffi::OsString;
     use std::time::Instant;
     use std::{fs, io};

@@ -12,8 +12,8 @@ use super::runner::{
     Ownership, Task, now,
 };
 use super::{job_files, lock};
+use crate::cli::access::{Attribute, JobAccess, TargetArgs};
 use crate::cli::print_error;
-use crate::cli::target::{Attribute, JobAccess, TargetArgs};
 use crate::client::Role;
 use crate::cluster::job_runs::{self, Records, Run};
 use crate::error::Error;

@@ -5,7 +5,7 @@
 //! runs and counts them. Root does the same for users only when started interactively, so that no
 //! user can suppress a job in root's crontab.
 
-use crate::cli::target::{Attribute, JobAccess, Stat};
+use crate::cli::access::{Attribute, JobAccess, Stat};
 use crate::client::unsquashed;
 use crate::cluster::job_runs::Records;
 use crate::error::Error;

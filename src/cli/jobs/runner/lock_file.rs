@@ -1,6 +1,6 @@
 //! A job's lock file, and who may own it.
 
-use crate::cli::target::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE};
+use crate::cli::access::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE};
 use crate::client::unsquashed;
 use crate::error::Error;
 use jiff::Timestamp;

@@ -1,7 +1,7 @@
 //! Acquires a job's lock: that of one file, or of whichever of several becomes free first.
 
 use super::lock_file::{Lockable, Ownership};
-use crate::cli::target::JobAccess;
+use crate::cli::access::JobAccess;
 use crate::daemon::signals;
 use crate::error::Error;
 use nix::unistd::{ForkResult, fork};

@@ -1,8 +1,8 @@
 //! Watches a path without a mount, through the change feed of a remote cluster.
 
 use super::{EntryState, Rescan, Resolution, WatchSource, is_gone};
+use crate::cli::access::{FileAccess, RemoteTree};
 use crate::cli::print_error;
-use crate::cli::target::{FileAccess, RemoteTree};
 use crate::client::{self, Changes};
 use crate::error::Error;
 use std::collections::BTreeSet;

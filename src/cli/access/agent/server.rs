@@ -1,8 +1,8 @@
 //! The server side of the agent. Each channel is served by its own thread.
 
 use super::{AgentError, AgentRequest, Reply, RequestFrame};
-use crate::cli::target::job_access::queue_of;
-use crate::cli::target::{
+use crate::cli::access::job_access::queue_of;
+use crate::cli::access::{
     Attribute, FileAccess, RemoteTree, SHARED_DIRECTORY_MODE, Stat, TargetArgs,
 };
 use crate::client::{Entry, Files, LockRequest, Locks, Target};

@@ -1,8 +1,8 @@
 //! [`JobAccess`] through the agent.
 
 use super::{Agent, AgentRequest, Channel, REFUSED};
+use crate::cli::access::{Attribute, JobAccess, OpenLock, Stat};
 use crate::cli::role::role_error;
-use crate::cli::target::{Attribute, JobAccess, OpenLock, Stat};
 use crate::cluster::jobs::Predecessor;
 use crate::error::Error;
 use crate::mount::LockStatus;

@@ -18,7 +18,7 @@ mod server;
 
 pub use server::{Args, run};
 
-use crate::cli::target::{Attribute, TargetArgs};
+use crate::cli::access::{Attribute, TargetArgs};
 use crate::error::Error;
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use parking_lot::Mutex;
