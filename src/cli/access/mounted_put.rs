@@ -3,16 +3,18 @@
 //! In an atomic directory, it is an ordinary write. Elsewhere, only a rename lets a reader that has
 //! begun finish with the old contents. So a file is replaced by a copy with its owner, mode and
 //! attributes. If it has something that a copy cannot have, one write replaces its contents.
+//! If that is not possible either, a copy takes its place with as much as it can have.
 
 use crate::admin::find_mount::{is_atomic, options, xattr};
+use crate::cli::print_error;
 use crate::client::{ELF_MAGIC, FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
 use crate::procfs::mountinfo;
-use crate::util::{atomic_file, random};
+use crate::util::{atomic_file, escape, random};
 use rustix::fs::{CWD, RenameFlags, XattrFlags, fsetxattr, getxattr, listxattr, renameat_with};
 use rustix::io::Errno;
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// The kernel's limit for an attribute's value and for the list of names, in bytes.
@@ -52,8 +54,11 @@ pub(super) fn put(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(_) if new => Err(Errno::EXIST.into()),
         Ok(old) if old.is_dir() => Err(Errno::ISDIR.into()),
-        Ok(old) if old.is_symlink() => Err(io::Error::other("it is a link to a missing file")),
-        Ok(old) if !old.is_file() => Err(io::Error::other("it is not a regular file")),
+        Ok(old) if !old.is_file() && role == Role::Sequential => {
+            Err(io::Error::other(Obstacle::Sequence))
+        }
+        Ok(old) if old.is_symlink() => rename_new(path, content, RenameFlags::empty()),
+        Ok(old) if !old.is_file() => fs::rename(stage_likeness(path, &old, content)?.path(), path),
         Ok(old) => replace(path, &old, role, content),
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         Err(_) if role == Role::Sequential => {
@@ -68,19 +73,18 @@ fn create(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
         return write(File::options().create(true).create_new(new), path, content);
     }
 
-    let staged = atomic_file::stage(temporary_path(path)?, 0o666, |file| file.write_all(content))?;
+    rename_new(path, content, if new { RenameFlags::NOREPLACE } else { RenameFlags::empty() })
+}
 
-    let flags = if new { RenameFlags::NOREPLACE } else { RenameFlags::empty() };
+fn rename_new(path: &Path, content: &[u8], flags: RenameFlags) -> io::Result<()> {
+    let staged = atomic_file::stage(temporary_path(path)?, 0o666, |file| file.write_all(content))?;
     Ok(renameat_with(CWD, staged.path(), CWD, path, flags)?)
 }
 
 fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Result<()> {
-    // A copy can still replace a file that the user may not write, and spares running programs.
-    match (is_atomic(path) && !is_binary(path)).then(|| write(&mut File::options(), path, content))
-    {
-        Some(Err(error)) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::ETXTBSY)) => {}
-        Some(written) => return written,
-        None => {}
+    // A copy spares the programs that run a binary.
+    if is_atomic(path) && !is_binary(path) && overwrite(path, content)? {
+        return Ok(());
     }
 
     let obstacle = match find_obstacle(path, old, role) {
@@ -92,13 +96,36 @@ fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Resul
         },
     };
 
-    if content.len() > WRITE_BYTES_MAX {
-        return Err(io::Error::other(format!(
-            "{obstacle}, so a mount can replace it with at most {} KiB at once; use --cluster",
-            WRITE_BYTES_MAX >> 10
-        )));
+    let fits = content.len() <= WRITE_BYTES_MAX || is_atomic(path);
+    if fits && overwrite(path, content)? {
+        return Ok(());
     }
-    write(&mut File::options(), path, content)
+
+    let why = match fits {
+        true => "it cannot be written".to_owned(),
+        false => format!("only --cluster writes over {} KiB in place", WRITE_BYTES_MAX >> 10),
+    };
+    if role == Role::Sequential || matches!(obstacle, Obstacle::Mounted) {
+        return Err(io::Error::other(format!("{obstacle}, and {why}")));
+    }
+
+    fs::rename(stage_likeness(path, old, content)?.path(), path)?;
+    if !matches!(obstacle, Obstacle::Permission | Obstacle::Mapped) {
+        print_error(format_args!(
+            "warning: a new file has replaced {} although {obstacle}, because {why}",
+            escape::line(path.display())
+        ));
+    }
+    Ok(())
+}
+
+/// Replaces the contents in place. Returns `false` if the user may not, or the file is running.
+fn overwrite(path: &Path, content: &[u8]) -> io::Result<bool> {
+    match write(&mut File::options(), path, content) {
+        Ok(()) => Ok(true),
+        Err(it) if matches!(it.raw_os_error(), Some(libc::EACCES | libc::ETXTBSY)) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 fn is_binary(path: &Path) -> bool {
@@ -156,6 +183,21 @@ fn stage_copy(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<atomic_
             fchown(&*file, Some(old.uid()), Some(old.gid()))?;
         }
         file.set_permissions(old.permissions())
+    })
+}
+
+/// Like [`stage_copy`], but does without the attributes, group and owner that the user cannot set.
+fn stage_likeness(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<atomic_file::Staged> {
+    atomic_file::stage(temporary_path(path)?, atomic_file::PRIVATE, |file| {
+        file.write_all(content)?;
+        let _ = copy_xattrs(path, file);
+
+        let has_group = fchown(&*file, None, Some(old.gid())).is_ok();
+        let has_owner = fchown(&*file, Some(old.uid()), None).is_ok();
+
+        // A set-ID bit must not pass to another user or group.
+        let lost = if has_group && has_owner { 0 } else { libc::S_ISUID | libc::S_ISGID };
+        file.set_permissions(Permissions::from_mode(old.mode() & !lost))
     })
 }
 

@@ -50,12 +50,12 @@ fn it_changes_nothing_but_the_contents() {
 END
 
         umount mapped; mkdir -m 777 a/d; ln -s missing a/d/f
-        (echo new | mount_put 2>&1 || :) | grep 'link to a missing file'
-        rm a/d/f; echo old > a/d/f
-        (echo new | user_put 2>&1 || :) | grep 'Permission denied'
+        echo old | mount_put; chgrp 9 a/d/f; chmod 4644 a/d/f
+        echo new | user_put
+        test "$(stat -c '%a %u %g' b/d/f)" = '644 7 9'
         ln a/d/f a/link
-        (seq 300000 | mount_put 2>&1 || :) | grep 'several names.*1020 KiB'
-        test "$(ls -A b/d) $(cat b/d/f)" = 'f old'"#;
+        seq 300000 | mount_put 2>&1 | grep 'warning.*several names.*1020 KiB'
+        test "$(ls -A b/d) $(wc -l < b/d/f) $(cat b/link)" = 'f 300000 new'"#;
 
     sh(&cluster, script);
 }
