@@ -4,6 +4,7 @@
 //! requested by mount(8), and each has its own session.
 
 use crate::backup::Backup;
+use crate::cluster::Cluster;
 use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::mount_host::LostLock;
 use crate::cluster::snapshots::SnapshotStore;
@@ -118,6 +119,11 @@ impl ServedMounts {
         drop(predecessors);
 
         let client = self.client(point, predecessor.as_ref().and_then(|it| it.session));
+        if predecessor.is_none() && client.has_quorum() {
+            // The mount is ready when `mount` returns.
+            let _ = client.wait_for_session();
+        }
+
         let mount = self.start(client, point, options, Some(request), predecessor)?;
         let mut served = self.state.lock();
         if served.closed {

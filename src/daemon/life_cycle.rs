@@ -39,6 +39,12 @@ impl LifeCycle<'_> {
         mut apply: impl FnMut(&Config) -> Result<(), Error>,
         mut tick: impl FnMut() -> Result<Duration, Error>,
     ) -> Result<Option<i32>, Error> {
+        // A host that lacks a quorum starts without a session. A single replica is its own quorum.
+        let is_alone = matches!(&self.cluster.status().members[..], [only] if only.is_self);
+        if is_alone || self.cluster.has_quorum() {
+            let _ = self.cluster.wait_for_session();
+        }
+
         self.http.enter(Phase::Serving);
         announce();
         let mut notifier = ServiceNotifier::from_env();

@@ -43,11 +43,13 @@ impl ServiceNotifier {
         }
     }
 
-    /// Reports readiness if each mount is current or offline. If not, a later tick does.
+    /// Reports readiness if each mount is current or offline, and a host with a quorum has its
+    /// session. If not, a later tick does.
     pub fn ready(&mut self, cluster: &dyn Cluster) {
         let mounts = || cluster.mount_host().into_iter().flat_map(|host| host.0.mounts().all());
 
-        if !self.is_ready && mounts().all(|mount| mount.is_ready()) {
+        let is_opening = cluster.has_quorum() && cluster.session().is_none();
+        if !self.is_ready && !is_opening && mounts().all(|mount| mount.is_ready()) {
             self.is_ready = true;
             self.send("READY=1");
         }

@@ -46,7 +46,8 @@ impl Replica {
             return;
         }
 
-        let sessions = self.clients.tick(&self.ctx, &mut self.outbox);
+        let may_open = !self.levels.awaits_first_raise(&self.ctx);
+        let sessions = self.clients.tick(&self.ctx, &mut self.outbox, may_open);
         if !sessions.is_empty() {
             self.send_keep_alive(sessions, self.ctx.now.monotonic);
         }

@@ -7,7 +7,6 @@ use crate::cluster::MemberStatus;
 use crate::cluster::history::FullStatus;
 use crate::cluster::problems::{self, Kind, Problem};
 use crate::daemon::loopback;
-use crate::error::Error;
 use crate::procfs::mountinfo::TYPE;
 use crate::report::text;
 use crate::util::escape;
@@ -23,9 +22,6 @@ use std::time::{Duration, Instant};
 /// The fdatasync latency above which users notice, since every write waits for one.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a mount that has a quorum may take to open its session.
-const SESSION_WAIT: Duration = Duration::from_secs(5);
-const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Checks every mount and daemon on this host.
 pub fn examine() -> Vec<Finding> {
@@ -73,7 +69,7 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
                 .with_remedy("run `keepfs doctor` where the whole tree is mounted"),
         ];
     }
-    let full = match settled_status(mount) {
+    let full = match find_mount::full_status(mount) {
         Ok(full) => full,
         Err(error) => {
             let finding = Finding::new("mount", mount, Severity::Wrong, error.to_string());
@@ -98,20 +94,6 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
         findings.push(Finding::new("data directory", mount, Severity::Wrong, error.to_string()));
     }
     findings
-}
-
-/// Returns the status of a mount. A new one gets time to open its session, as for any write.
-fn settled_status(mount: &Path) -> Result<FullStatus, Error> {
-    let deadline = Instant::now() + SESSION_WAIT;
-    loop {
-        let full = find_mount::full_status(mount)?;
-        let is_opening = full.status.quorum && full.status.session.is_none();
-        if !is_opening || Instant::now() >= deadline {
-            return Ok(full);
-        }
-
-        std::thread::sleep(SESSION_POLL_INTERVAL);
-    }
 }
 
 /// Recommends making the `/zk` of an earlier release atomic.

@@ -7,11 +7,11 @@ use crate::peers::identity::{Role, Token};
 use crate::peers::{EnrollError, Reason};
 use crate::replica::{Answer, Failure};
 use crate::tree::{
-    Command, Level, READ_SCOPE_LEVEL, ReadToken, Refusal, SCOPE_LEVEL, Scope, ScopedToken,
-    TOKENS_MAX, TokenTerms, Tree,
+    Command, READ_SCOPE_LEVEL, ReadToken, Refusal, SCOPE_LEVEL, Scope, ScopedToken, TOKENS_MAX,
+    TokenTerms, Tree,
 };
 use crate::util::oneshot;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a handshake waits for a barrier before it calls a denial transient.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,18 +33,6 @@ impl Node {
         self.record_token(token.sealed.claims.id, terms).map(|()| token)
     }
 
-    /// Returns the feature level. A new cluster raises it a moment after its first writes.
-    fn await_level(&self, needed: Level) -> Level {
-        const WAIT: Duration = Duration::from_secs(2);
-        const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-        let deadline = Instant::now() + WAIT;
-        while self.tree().level() < needed && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        self.tree().level()
-    }
-
     /// Like [`Node::issue_token`], for a token whose hosts are restricted to `scope`. With
     /// `read`, they get only those paths and the ones that they may write.
     pub(crate) fn issue_scoped_token(
@@ -64,7 +52,7 @@ impl Node {
         let barrier = oneshot::call(|done| self.barrier(done));
         barrier.recv().unwrap_or(Err(Failure::Stopping)).map_err(retry_message)?;
         let needed = if read.is_some() { READ_SCOPE_LEVEL } else { SCOPE_LEVEL };
-        let level = self.await_level(needed);
+        let level = self.tree().level();
         if level < needed {
             return Err(format!(
                 "a restricted token needs feature level {needed}, and the cluster has level \

@@ -238,13 +238,18 @@ impl Clients {
     }
 
     /// Opens or moves sessions as needed, and returns the sessions whose keep-alive is due.
-    pub(super) fn tick(&mut self, ctx: &Context, outbox: &mut Outbox) -> Vec<SessionId> {
+    pub(super) fn tick(
+        &mut self,
+        ctx: &Context,
+        outbox: &mut Outbox,
+        may_open: bool,
+    ) -> Vec<SessionId> {
         let now = ctx.now.monotonic;
         if ctx.leadership.leader.is_none() {
             return Vec::new();
         }
 
-        for client in self.by_id.values_mut() {
+        for client in self.by_id.values_mut().filter(|it| may_open || it.session().is_some()) {
             if let Some(command) = client.session_command(ctx.config.id, ctx.applied, now) {
                 outbox.propose(command);
             }

@@ -18,6 +18,8 @@ use crate::tree::{Command, FIRST_LEVEL, Level, Member, Newer, Program, Refusal, 
 
 /// The version that the leader declares for an absent member.
 const UNKNOWN_VERSION: &str = "unknown";
+/// The longest that a new cluster's sessions wait for its level, in nanoseconds.
+const FIRST_RAISE_WAIT: u64 = 3_000_000_000;
 
 /// The feature levels recorded in the tree, and the retry timers for changing them.
 pub(crate) struct FeatureLevels {
@@ -32,6 +34,8 @@ pub(crate) struct FeatureLevels {
     holdback: Option<Holdback>,
     /// When to declare for absent members next.
     declare_absent_at: u64,
+    /// When this replica first knew a leader.
+    led_since: Option<u64>,
 }
 
 /// The voters that keep the level from rising only because their version is unknown.
@@ -71,6 +75,7 @@ impl Default for FeatureLevels {
             raise_at: 0,
             holdback: None,
             declare_absent_at: 0,
+            led_since: None,
         }
     }
 }
@@ -79,6 +84,17 @@ impl FeatureLevels {
     /// Returns the cluster's feature level.
     pub(crate) fn cluster_level(&self) -> Level {
         self.cluster
+    }
+
+    /// Returns whether a new cluster is about to leave the first level. Sessions open after that,
+    /// so whoever has written can use every feature. A member that holds the level back delays
+    /// them only for a while.
+    pub(crate) fn awaits_first_raise(&self, ctx: &Context) -> bool {
+        let waited = self.led_since.map_or(0, |since| ctx.now.monotonic.saturating_sub(since));
+
+        self.cluster == FIRST_LEVEL
+            && ctx.config.program.level > FIRST_LEVEL
+            && waited < FIRST_RAISE_WAIT
     }
 
     /// Reloads the levels after a change of the members, their versions or the cluster's level.
@@ -98,6 +114,10 @@ impl FeatureLevels {
     /// Declares this replica's version if needed. On the leader, also raises the level.
     pub(crate) fn tick(&mut self, ctx: &Context, outbox: &mut Outbox, inbound: &InboundFilter) {
         let now = ctx.now.monotonic;
+        if ctx.leadership.leader.is_some() {
+            self.led_since.get_or_insert(now);
+        }
+
         if self.undeclared && ctx.leadership.leader.is_some() && now >= self.declare_at {
             self.declare_at = now + RETRY_AFTER;
             let (replica, program) = (ctx.config.id, ctx.config.program.clone());
