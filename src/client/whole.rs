@@ -1,8 +1,8 @@
 //! Creates a file, or fills a directory, in one change.
 
 use super::{Files, Owner, refused};
-use crate::cluster::graft::publish::{PublishRequest, Publisher};
-use crate::cluster::graft::{Caller, Step};
+use crate::cluster::graft::Caller;
+use crate::cluster::graft::publish::{PublishRequest, Published, Publisher};
 use crate::limits::FILE_BYTES_MAX;
 use crate::tree::{
     Close, Command, Data, IfTaken, Ino, NOBODY, Name, NewContents, NewFile, NewNode, Publish,
@@ -52,7 +52,7 @@ impl Files {
     }
 
     /// Runs a publication. As elsewhere in a client, modes restrict only a squashed root.
-    pub(crate) fn publish(&self, request: &PublishRequest) -> io::Result<Vec<Step>> {
+    pub(crate) fn publish(&self, request: &PublishRequest) -> io::Result<Published> {
         let Owner { uid, gid, .. } = self.owner;
         let publisher = match self.cluster.squashes(uid) {
             true => {
@@ -61,6 +61,6 @@ impl Files {
             }
             false => Publisher { caller: Caller::ROOT, uid, gid },
         };
-        request.run(&*self.cluster, &publisher, &|| Ok(()))
+        request.run(&*self.cluster, publisher, None, &|| Ok(()))
     }
 }

@@ -72,6 +72,11 @@ impl View {
         }
     }
 
+    /// Returns whether `uid=`, `gid=` or `umask=` is set.
+    pub(super) fn has_overrides(&self) -> bool {
+        self.uid.or(self.gid).or(self.umask).is_some()
+    }
+
     /// Returns whether files are shown with their real owners, that is, `uid=` is not set.
     pub fn shows_owners(&self) -> bool {
         self.uid.is_none()

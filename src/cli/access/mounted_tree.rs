@@ -8,7 +8,7 @@ use super::watch::{InotifySource, WatchSource};
 use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
 use crate::cli::at::{self, AtArgs};
 use crate::cluster::Status;
-use crate::cluster::graft::publish::PublishRequest;
+use crate::cluster::graft::publish::{PublishRequest, Published};
 use crate::cluster::graft::{Step, Summary};
 use crate::cluster::history::{Action, Output, Request};
 use crate::cluster::mounted_inode::MountedInode;
@@ -93,7 +93,7 @@ impl TreeAccess for MountedTree<'_> {
         &self,
         directory: &Path,
         mut request: PublishRequest,
-    ) -> Result<io::Result<Vec<Step>>, Error> {
+    ) -> Result<io::Result<Published>, Error> {
         let (mount, inside) = locate(&find_mount::resolve_in_mount(directory)?)?;
         request.directory = inside.as_os_str().as_bytes().into();
 
@@ -104,7 +104,7 @@ impl TreeAccess for MountedTree<'_> {
             }
             Ok(())
         });
-        Ok(published.map(|()| steps.into_inner()))
+        Ok(published.map(|remarks| Published { steps: steps.into_inner(), remarks }))
     }
 
     fn locks(&self, path: Option<&Path>, json: bool) -> Result<LockListing, Error> {

@@ -9,7 +9,7 @@ use super::watch::{RemoteSource, WatchSource};
 use super::{RemoteTree, TargetArgs};
 use crate::admin::Daemon;
 use crate::admin::query::Query;
-use crate::cluster::graft::publish::PublishRequest;
+use crate::cluster::graft::publish::{PublishRequest, Published};
 use crate::cluster::graft::{Caller, Step};
 use crate::cluster::history::{Action, FullStatus, Request, normalize};
 use crate::cluster::saved_tree::SavedTree;
@@ -85,9 +85,11 @@ impl TreeAccess for Replicas<'_> {
         &self,
         directory: &Path,
         mut request: PublishRequest,
-    ) -> Result<io::Result<Vec<Step>>, Error> {
+    ) -> Result<io::Result<Published>, Error> {
         // A dry run is tried on a copy, against limits, quotas and fences anywhere in the tree.
-        let further = Vec::from_iter(request.dry_run.then_some(Path::new("/")));
+        // A link may lead anywhere too.
+        let needs_all = request.dry_run || request.has_upward_links();
+        let further = Vec::from_iter(needs_all.then_some(Path::new("/")));
         let remote = RemoteTree::to_change(self.site, &[directory], &further)?;
 
         let resolved = normalize(remote.resolve(directory)?.as_os_str().as_bytes());

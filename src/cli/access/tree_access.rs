@@ -3,7 +3,7 @@
 use super::watch::WatchSource;
 use crate::admin::Daemon;
 use crate::admin::find_mount::PARTLY_IN_SIGHT;
-use crate::cluster::graft::publish::PublishRequest;
+use crate::cluster::graft::publish::{PublishRequest, Published};
 use crate::cluster::graft::{Step, Summary};
 use crate::cluster::history::{Action, Output};
 use crate::cluster::saved_tree::SavedTree;
@@ -35,7 +35,7 @@ pub trait TreeAccess {
         &self,
         directory: &Path,
         request: PublishRequest,
-    ) -> Result<io::Result<Vec<Step>>, Error>;
+    ) -> Result<io::Result<Published>, Error>;
 
     /// Lists at least the locks at and below `path`.
     fn locks(&self, path: Option<&Path>, json: bool) -> Result<LockListing, Error>;

@@ -1,17 +1,19 @@
 //! `keepfs publish`: gives a directory the files of a local one, in one change.
 
 use super::check;
+use crate::admin::find_mount;
 use crate::cli::access::TargetArgs;
-use crate::cli::{at, print_line};
+use crate::cli::{at, print_error, print_line};
 use crate::cluster::graft::Summary;
 use crate::cluster::graft::publish::{
-    Exclusions, NewNode, PublishRequest, Source, SourceEntry, check_limits,
+    Exclusions, NewNode, PublishRequest, Published, Source, SourceEntry, check_limits,
 };
+use crate::cluster::graft::remarks::{DeadLink, Remarks};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
 use crate::util::{escape, input};
 use serde_json::json;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -37,7 +39,8 @@ pub struct Args {
     /// Directory that gets them. It is created if it is missing.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Also remove the entries that SOURCE lacks, except for directories with a role.
+    /// Also remove the entries that SOURCE lacks. Locked files, the records of jobs, the entries
+    /// of sessions and directories with a role stay, and are named.
     #[arg(long)]
     delete: bool,
     /// Let --delete remove everything if SOURCE has no files.
@@ -70,22 +73,79 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         exclude: args.exclude.clone(),
         dry_run: args.dry_run,
     };
+    let absolute_links = absolute_links(&request.source, &directory);
     let published = args.site.tree().publish(&directory, request)?;
-    let steps = published.map_err(Error::file("publish to", &args.directory))?;
+    let mut published = published.map_err(Error::file("publish to", &args.directory))?;
 
+    // A link into SOURCE works here, but on no other host.
+    let source = args.source.canonicalize().ok().filter(|it| find_mount::containing(it).is_none());
+    for link in absolute_links {
+        let target = Path::new(&link.target);
+        let is_pending = args.dry_run && target.starts_with(&directory);
+        if source.as_ref().is_some_and(|it| target.starts_with(it))
+            || !is_pending && matches!(target.try_exists(), Ok(false))
+        {
+            published.remarks.dead_links.push(link);
+        }
+    }
+
+    print_changes(args, &published);
+    print_warnings(&published.remarks);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the links whose targets only this host can look for.
+fn absolute_links(source: &Source, directory: &Path) -> Vec<DeadLink> {
+    let mut links = Vec::new();
+    for (inside, entry) in source {
+        if let NewNode::Symlink { target } = &entry.node
+            && target.starts_with(b"/")
+        {
+            let path = directory.join(OsStr::from_bytes(&inside[1..])).display().to_string();
+            links.push(DeadLink { path, target: String::from_utf8_lossy(target).into() });
+        }
+    }
+    links
+}
+
+fn print_changes(args: &Args, Published { steps, remarks }: &Published) {
+    let Remarks { kept, modes, dead_links } = remarks;
     let mut summary = Summary::default();
     steps.iter().for_each(|step| summary.count(step.action));
+
     if args.json {
         let Summary { created, updated, removed } = summary;
-        print_line(json!({
-            "created": created, "updated": updated, "removed": removed,
-            "dry_run": args.dry_run, "changes": steps,
+        return print_line(json!({
+            "created": created, "updated": updated, "removed": removed, "dry_run": args.dry_run,
+            "changes": steps, "modes": modes, "kept": kept, "dead_links": dead_links,
         }));
-    } else {
-        let lines = String::from_iter(steps.iter().map(|step| format!("{step}\n")));
-        print_line(format!("{lines}{summary}{}", if args.dry_run { " (dry run)" } else { "" }));
     }
-    Ok(ExitCode::SUCCESS)
+
+    let mut lines = String::from_iter(steps.iter().map(|step| format!("{step}\n")));
+    lines.extend(modes.iter().map(|change| format!("{change}\n")));
+    lines.extend(kept.iter().map(|entry| format!("{entry}\n")));
+    print_line(format!("{lines}{summary}{}", if args.dry_run { " (dry run)" } else { "" }));
+}
+
+fn print_warnings(remarks: &Remarks) {
+    for change in remarks.modes.iter().filter(|it| it.opens()) {
+        print_error(format_args!(
+            "warning: mode {:04o} opens {} to more users; to keep it private, give it mode {:04o} \
+             in the source, and publish again",
+            change.to,
+            escape::line(&change.path),
+            change.from
+        ));
+    }
+
+    for DeadLink { path, target } in &remarks.dead_links {
+        print_error(format_args!(
+            "warning: {} is a dead link, because the tree lacks {}; to publish the file itself, \
+             copy the source with `cp -rL`",
+            escape::line(path),
+            escape::line(target)
+        ));
+    }
 }
 
 fn checked_source(args: &Args) -> Result<Source, Error> {

@@ -1,11 +1,13 @@
 //! Sends the edits of a plan through the log, in batches.
 
-use super::{Step, Summary, current_tree, shown};
+use super::proposer::Proposer;
+use super::{Step, Summary, current_tree, nearest_inode, shown};
 use crate::cluster::{Cluster, Failure};
-use crate::tree::graft::{Caller, Edit, EditBatch, PlannedEdit, RefusedEdit};
+use crate::tree::graft::{Caller, Edit, EditBatch, OneStep, PlannedEdit, Publisher, RefusedEdit};
 use crate::tree::history::Origin;
-use crate::tree::{Refusal, SessionId, Zxid};
+use crate::tree::{Refusal, SessionId, Tree, WRITERS_LEVEL, Zxid};
 use std::collections::{BTreeSet, VecDeque};
+use std::io;
 
 /// The most edits in one log entry, without guards. Other writers wait while it is applied.
 const BATCH_EDITS: usize = 256;
@@ -46,17 +48,54 @@ impl Commit<'_> {
             let refused = if self.dry_run { None } else { self.submit(count)? };
 
             let applied = refused.as_ref().map_or(count, |refused| refused.index);
-            for PlannedEdit { edit, action, .. } in self.pending.drain(..applied) {
-                let Some(action) = action else { continue };
-                self.done.count(action);
-                report(&Step { action, path: shown(&edit.path) });
-            }
+            self.mark_done(applied, report);
 
             if let Some(refused) = refused {
                 return Err(self.failed(Failure::Refused(refused.refusal)));
             }
         }
         Ok(())
+    }
+
+    /// Changes all names and contents in one log entry, even if the edits need several batches.
+    /// What else they set stays pending. So does everything if the cluster refuses that entry.
+    ///
+    /// The plan is for `directory` in `target`.
+    pub fn begin_in_one_step(
+        &mut self,
+        target: &Tree,
+        directory: &[u8],
+        report: &mut dyn FnMut(&Step),
+    ) -> io::Result<()> {
+        let fits = self.batch_length() >= self.pending.len();
+        if self.dry_run || fits || target.level() < WRITERS_LEVEL {
+            return Ok(());
+        }
+        let Some(step) = OneStep::of(self.pending.iter(), target) else { return Ok(()) };
+
+        let Commit { cluster, session, caller, .. } = *self;
+        let publisher = Publisher { caller: caller.clone(), uid: caller.uid, gid: caller.gid };
+        let origin = self.origin.clone();
+        let proposer =
+            Proposer { cluster, session, origin, progress: &|| Ok(()), parts: Vec::new() };
+        match proposer.commit(&publisher, nearest_inode(target, directory), &step.published) {
+            Ok(None) => {}
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
+            Ok(Some(_)) | Err(_) => return Ok(()),
+        }
+
+        let published = cluster.frozen();
+        self.mark_done(self.pending.len(), report);
+        self.pending.extend(step.rest.into_iter().map(|it| PlannedEdit::following(it, &published)));
+        Ok(())
+    }
+
+    fn mark_done(&mut self, count: usize, report: &mut dyn FnMut(&Step)) {
+        for PlannedEdit { edit, action, .. } in self.pending.drain(..count) {
+            let Some(action) = action else { continue };
+            self.done.count(action);
+            report(&Step { action, path: shown(&edit.path) });
+        }
     }
 
     /// Returns how many of the pending edits go into the next log entry.

@@ -1,7 +1,9 @@
 //! Puts a file or subtree of another tree into the running cluster, as new changes.
 
 mod commit;
+mod proposer;
 pub(crate) mod publish;
+pub(crate) mod remarks;
 
 pub(crate) use crate::tree::graft::{Action, Caller, Extra};
 pub(crate) use commit::{Commit, Stop};
@@ -10,7 +12,7 @@ use super::issuer::Issuer;
 use super::{Cluster, Failure};
 use crate::tree::graft::{EditBatch, PlanError, Planner};
 use crate::tree::history::Extent;
-use crate::tree::{Refusal, SessionId, Tree};
+use crate::tree::{Ino, Refusal, SessionId, Tree};
 use crate::util::terminal::without_errno;
 use crate::util::{escape, oneshot};
 use serde::{Deserialize, Serialize};
@@ -150,6 +152,12 @@ pub(crate) fn explain(failure: Failure) -> String {
 /// Returns the directories above a path, nearest first. The root's path is empty.
 pub(crate) fn ancestors(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     (0..path.len()).rev().filter(|end| path[*end] == b'/').map(|end| &path[..end])
+}
+
+/// Returns the inode at a path, or else that of the nearest directory above it.
+fn nearest_inode(tree: &Tree, path: &[u8]) -> Ino {
+    let mut upward = [path].into_iter().chain(ancestors(path));
+    upward.find_map(|path| tree.at_path(path)).unwrap_or(Ino::ROOT)
 }
 
 impl GraftError {

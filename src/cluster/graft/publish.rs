@@ -1,16 +1,18 @@
 //! Gives a directory the files of a source, in one log entry.
 
-use super::{Action, GraftError, Step, current_tree, explain, shown};
+use super::proposer::{Proposer, unchanged};
+use super::remarks::Remarks;
+use super::{Action, GraftError, Step, current_tree, nearest_inode, shown};
+use crate::cluster::Cluster;
 use crate::cluster::issuer::Issuer;
+use crate::cluster::job_runs::latest_runs;
 use crate::cluster::pending_frees::QuotaWait;
-use crate::cluster::{Cluster, Failure};
 use crate::limits::{PUBLISHED_BYTES_MAX, PUBLISHED_ENTRIES_MAX};
-use crate::tree::graft::{Comparison, PlanError, Publication, PublishedEdit, RefusedEdit};
-use crate::tree::history::{Extent, Origin};
-use crate::tree::{
-    Attributes, Close, Command, Ino, Purpose, Refusal, Reply, SessionId, Tree, WRITERS_LEVEL,
-    WriteCommand,
+use crate::tree::graft::{
+    Caller, Comparison, PlanError, PublicationPlan, PublishedEdit, RefusedEdit, Shown,
 };
+use crate::tree::history::Extent;
+use crate::tree::{Attributes, Refusal, Tree, WRITERS_LEVEL};
 use crate::util::escape;
 use bincode::{Decode, Encode};
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -21,8 +23,8 @@ use std::os::unix::ffi::OsStrExt;
 pub(crate) use crate::tree::NewNode;
 pub(crate) use crate::tree::graft::{Publisher, Source, SourceEntry};
 
-/// The size at which a log entry takes no further edit.
-const PART_BYTES: usize = 512 << 10;
+/// The command that the history names.
+pub(crate) const COMMAND: &str = "keepfs publish";
 /// How often a publication is planned, if others change its files meanwhile.
 const ATTEMPTS_MAX: usize = 20;
 /// The length of all patterns together.
@@ -71,31 +73,39 @@ pub(crate) fn check_limits(entries: usize, bytes: usize) -> io::Result<()> {
     Err(io::Error::other(format!("the limit is {limit} at once; nothing was changed")))
 }
 
-/// One publication on its way into the log.
-struct Proposer<'a> {
-    cluster: &'a dyn Cluster,
-    session: SessionId,
-    origin: Origin,
-    /// Fails if the user has gone.
-    progress: &'a dyn Fn() -> io::Result<()>,
-    parts: Vec<Ino>,
+/// What a publication has done, or would do.
+pub(crate) struct Published {
+    pub steps: Vec<Step>,
+    pub remarks: Remarks,
 }
 
 impl PublishRequest {
-    /// Publishes, unless it is a dry run, and returns the changes. A failure of `progress` cancels.
+    /// Publishes, unless it is a dry run. A failure of `progress` cancels.
+    ///
+    /// With the `overrides` of a mount, the plan is held to those instead of the stored permissions.
     pub fn run(
         &self,
         cluster: &dyn Cluster,
-        publisher: &Publisher,
+        mut publisher: Publisher,
+        overrides: Option<Shown<'_>>,
         progress: &dyn Fn() -> io::Result<()>,
-    ) -> io::Result<Vec<Step>> {
-        cluster.status().check_level(WRITERS_LEVEL).map_err(io::Error::other)?;
+    ) -> io::Result<Published> {
         let session = cluster.wait_for_session().map_err(unchanged)?;
-        let mut quota_wait = QuotaWait::begin(cluster);
+        if cluster.tree().level() < WRITERS_LEVEL {
+            cluster.status().check_level(WRITERS_LEVEL).map_err(io::Error::other)?;
+        }
 
+        let caller = publisher.caller.clone();
+        if overrides.is_some() && !cluster.squashes(0) {
+            publisher.caller = Caller::ROOT;
+        }
+
+        let mut quota_wait = QuotaWait::begin(cluster);
         for attempt in 1..=ATTEMPTS_MAX {
-            let tree = current_tree(cluster).map_err(unchanged)?;
-            let edits = self.plan(&tree, publisher)?;
+            let mut tree = current_tree(cluster).map_err(unchanged)?;
+            let plan = self.plan(&tree, &caller, overrides)?;
+            let mut remarks = Remarks::of(&plan, &tree);
+            let edits = plan.edits;
             let to_step =
                 |it: &PublishedEdit| Some(Step { action: it.action()?, path: shown(&it.path) });
             let steps = Vec::from_iter(edits.iter().filter_map(to_step));
@@ -103,21 +113,23 @@ impl PublishRequest {
             let refused = if steps.is_empty() {
                 None
             } else if self.dry_run {
-                publisher.try_on(tree, session, &edits)
+                publisher.try_on(&mut tree, session, &edits)
             } else {
-                let mut above =
-                    [&self.directory[..]].into_iter().chain(super::ancestors(&self.directory));
-                let top = above.find_map(|path| tree.at_path(path)).unwrap_or(Ino::ROOT);
-                let origin =
-                    Issuer::new("keepfs publish", Extent::Whole).origin(publisher.uid, tree.zxid());
+                let top = nearest_inode(&tree, &self.directory);
+                let origin = Issuer::new(COMMAND, Extent::Whole).origin(publisher.uid, tree.zxid());
                 drop(tree);
 
                 let proposer = Proposer { cluster, session, origin, progress, parts: Vec::new() };
-                proposer.commit(publisher, top, &edits)?
+                let refused = proposer.commit(&publisher, top, &edits)?;
+                tree = cluster.frozen();
+                refused
             };
 
             match refused {
-                None => return Ok(steps),
+                None => {
+                    remarks.add_dead_links(&self.directory, &self.source, &tree);
+                    return Ok(Published { steps, remarks });
+                }
                 Some(RefusedEdit { refusal: Refusal::Stale, .. }) => {}
                 Some(RefusedEdit { refusal: Refusal::OVER_QUOTA, .. })
                     if quota_wait.is_some() && attempt < ATTEMPTS_MAX =>
@@ -133,7 +145,20 @@ impl PublishRequest {
         Err(io::Error::other("others keep changing its files; nothing was changed"))
     }
 
-    fn plan(&self, tree: &Tree, publisher: &Publisher) -> io::Result<Vec<PublishedEdit>> {
+    /// Returns whether a symbolic link of the source may lead out of the directory.
+    pub fn has_upward_links(&self) -> bool {
+        let leads_up = |target: &[u8]| target.split(|it| *it == b'/').any(|name| name == b"..");
+        self.source
+            .values()
+            .any(|it| matches!(&it.node, NewNode::Symlink { target } if leads_up(target)))
+    }
+
+    fn plan(
+        &self,
+        tree: &Tree,
+        caller: &Caller,
+        overrides: Option<Shown<'_>>,
+    ) -> io::Result<PublicationPlan> {
         let PublishRequest { directory, source, deletes, .. } = self;
         let bytes = source.iter().map(|(path, it)| directory.len() + path.len() + it.data.len());
         check_limits(source.len(), bytes.sum())?;
@@ -143,81 +168,38 @@ impl PublishRequest {
 
         let exclusions = Exclusions::new(&self.exclude)?;
         let is_excluded = &|path: &[u8], it: &Attributes| exclusions.has(path, it.is_directory());
-        let caller = &publisher.caller;
-        let comparison =
-            Comparison { tree, caller, directory, source, deletes: *deletes, is_excluded };
-        let edits = comparison.plan().map_err(|error| refused_at(error, tree))?;
+        let comparison = Comparison {
+            tree,
+            caller,
+            shown: overrides.unwrap_or(&std::convert::identity),
+            directory,
+            source,
+            deletes: *deletes,
+            is_excluded,
+            has_runs: &|ino| !latest_runs(tree, ino, 1).is_empty(),
+        };
+        let plan = comparison.plan().map_err(|error| refused_at(error, tree))?;
 
-        check_limits(edits.iter().filter(|it| it.action() == Some(Action::Remove)).count(), 0)?;
-        Ok(edits)
-    }
-}
-
-impl Proposer<'_> {
-    /// Returns the edit for which the cluster has refused all of them.
-    fn commit(
-        mut self,
-        publisher: &Publisher,
-        top: Ino,
-        mut edits: &[PublishedEdit],
-    ) -> io::Result<Option<RefusedEdit>> {
-        loop {
-            (self.progress)()?;
-            let mut bytes = 0;
-            let last = edits.iter().position(|edit| {
-                bytes += edit.size();
-                bytes >= PART_BYTES
-            });
-            let Some(part) = last.and_then(|last| edits.split_off(..=last)) else { break };
-
-            let stage = WriteCommand::Stage { top, part: PublishedEdit::encode_part(part) };
-            match self.submit(stage.to_command()).map_err(unchanged)? {
-                Reply::Created { ino, .. } => self.parts.push(ino),
-                reply => unreachable!("a part is created, not {reply:?}"),
+        for edit in &plan.edits {
+            if let (Some(shown), Some(action)) = (overrides, edit.action())
+                && let Err(refusal) = caller.check_shown(tree, &edit.path, action, shown)
+            {
+                return Err(refused_at(PlanError { path: edit.path.clone(), refusal }, tree));
             }
         }
 
-        let parts = self.parts.clone();
-        let publication =
-            Publication { publisher: publisher.clone(), parts, edits: edits.to_vec() };
-        match self.submit(publication.to_command()) {
-            Ok(reply) => {
-                self.parts.clear();
-                Ok(RefusedEdit::from_reply(&reply))
-            }
-            Err(failure @ Failure::Refused(_)) => Err(unchanged(failure)),
-            Err(failure) => Err(io::Error::other(format!(
-                "{}; either all or nothing was changed, so run the command again",
-                explain(failure)
-            ))),
-        }
+        let removals = plan.edits.iter().filter(|it| it.action() == Some(Action::Remove));
+        check_limits(removals.count(), 0)?;
+        Ok(plan)
     }
-
-    fn submit(&self, command: Command) -> Result<Reply, Failure> {
-        let command = self.cluster.tree().with_origin(command, self.origin.clone());
-        self.cluster.submit_and_wait(self.session, command)
-    }
-}
-
-impl Drop for Proposer<'_> {
-    fn drop(&mut self) {
-        let closes = Vec::from_iter(self.parts.iter().map(|it| Close::last(*it, Purpose::Part)));
-        if !closes.is_empty() {
-            self.cluster.submit(
-                self.session,
-                WriteCommand::Close(closes).to_command(),
-                Box::new(drop),
-            );
-        }
-    }
-}
-
-fn unchanged(failure: Failure) -> io::Error {
-    io::Error::other(format!("{}; nothing was changed", explain(failure)))
 }
 
 fn refused_at(error: PlanError, tree: &Tree) -> io::Error {
+    let file = tree.at_path(&error.path).filter(|it| tree.content(*it).is_some());
+    let is_locked = file.is_some_and(|it| tree.lock_holder(it).is_some());
+
     let why = match error.refusal {
+        Refusal::Busy if is_locked => "its lock is held, and it cannot be changed in place",
         Refusal::Busy => "keepfs or the role of its directory manages it",
         Refusal::NotEmpty => "it is a directory with entries, which only --delete removes",
         Refusal::NotFound => "the directory above it does not exist",

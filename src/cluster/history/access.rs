@@ -31,6 +31,15 @@ impl Viewer<'_> {
         self.caller.may(access, &(self.effective)(inode))
     }
 
+    /// Returns [`Viewer::effective`] for a walk from the root of the tree. The mount does not show
+    /// the directories above its own root, so they stay as they are.
+    pub fn shown_in<'s>(&'s self, tree: &Tree) -> Box<dyn Fn(Attributes) -> Attributes + 's> {
+        let above = std::iter::successors(tree.place(self.root), |place| tree.place(place.0));
+        let above = Vec::from_iter(above.map(|(parent, _)| parent));
+
+        Box::new(move |it| if above.contains(&it.ino) { it } else { (self.effective)(it) })
+    }
+
     /// Returns whether the user has `access` to a past inode, and may search the directories above.
     ///
     /// Each of them must permit that as it was and as it is now, wherever it has moved, or as it

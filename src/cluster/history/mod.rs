@@ -25,6 +25,7 @@ use super::BackupAdvice;
 use super::activity::Activity;
 use super::disk_stalls::DiskStall;
 use super::following::FollowStatus;
+use super::graft::remarks::Remarks;
 use super::graft::{Step, Summary, current_tree, explain};
 use super::health::Health;
 use super::health::full_tree::FullTree;
@@ -206,6 +207,9 @@ pub(crate) enum Output {
     /// The last message from a mount.
     End {
         error: Option<String>,
+        /// Of a publication. The commands of earlier releases would fail at a variant for them.
+        #[serde(default)]
+        remarks: Box<Remarks>,
     },
 }
 

@@ -8,6 +8,7 @@
 
 use crate::cluster::graft::Caller;
 use crate::cluster::graft::publish::{PublishRequest, Publisher};
+use crate::cluster::graft::remarks::Remarks;
 use crate::cluster::history::{Output, Request, Viewer, normalize};
 use crate::limits::PUBLISHED_BYTES_MAX;
 use crate::mount::MountCore;
@@ -52,11 +53,15 @@ pub(crate) fn send(mount: &Path, request: &Request, emit: Emit<'_>) -> io::Resul
         rustix::io::Errno::INVAL => io::Error::other("the daemon lacks this option: upgrade it"),
         errno => errno.into(),
     })?;
-    receive(file, emit)
+    receive(file, emit).map(drop)
 }
 
 /// Like [`send`], for a publication.
-pub(crate) fn publish(mount: &Path, request: &PublishRequest, emit: Emit<'_>) -> io::Result<()> {
+pub(crate) fn publish(
+    mount: &Path,
+    request: &PublishRequest,
+    emit: Emit<'_>,
+) -> io::Result<Remarks> {
     let encoded = bincode::encode_to_vec(request, bincode::config::standard());
     let mut file = open(mount, true)?;
     file.write_all(&encoded.map_err(io::Error::other)?).map_err(|error| {
@@ -79,12 +84,13 @@ fn open(mount: &Path, writes: bool) -> io::Result<File> {
     })
 }
 
-fn receive(file: File, emit: Emit<'_>) -> io::Result<()> {
+fn receive(file: File, emit: Emit<'_>) -> io::Result<Remarks> {
     for line in
         BufReader::new(file).lines().filter(|line| !line.as_ref().is_ok_and(String::is_empty))
     {
         match serde_json::from_str(&line?)? {
-            Output::End { error } => return error.map(io::Error::other).map_or(Ok(()), Err),
+            Output::End { error: Some(error), .. } => return Err(io::Error::other(error)),
+            Output::End { error: None, remarks } => return Ok(*remarks),
             output => emit(output)?,
         }
     }
@@ -208,19 +214,21 @@ fn run(core: &MountCore, caller: Caller, job: Job, lines: &Sender<Vec<u8>>) {
         lines.send(line).map_err(|_| ErrorKind::BrokenPipe.into())
     };
     let viewer = Viewer { caller, root: core.view.root, effective: &|it| core.view.effective(it) };
-    let error = match job {
-        Job::History(request) => request.run(&*core.cluster, &viewer, &emit).err(),
-        Job::Publish(encoded) => run_publication(core, viewer.caller, encoded, &emit).err(),
+    let outcome = match job {
+        Job::History(it) => it.run(&*core.cluster, &viewer, &emit).map(|()| Remarks::default()),
+        Job::Publish(encoded) => run_publication(core, &viewer, encoded, &emit),
     };
-    let _ = emit(Output::End { error: error.map(|error| error.to_string()) });
+
+    let error = outcome.as_ref().err().map(ToString::to_string);
+    let _ = emit(Output::End { error, remarks: outcome.unwrap_or_default().into() });
 }
 
 fn run_publication(
     core: &MountCore,
-    caller: Caller,
+    viewer: &Viewer<'_>,
     encoded: Vec<u8>,
     emit: Emit<'_>,
-) -> io::Result<()> {
+) -> io::Result<Remarks> {
     let config = bincode::config::standard().with_limit::<UPLOAD_BYTES_MAX>();
     let decoded = bincode::decode_from_slice(&encoded, config).map_err(io::Error::other);
     let mut request: PublishRequest = decoded?.0;
@@ -229,7 +237,13 @@ fn run_publication(
     let directory = core.view.to_tree_path(&normalize(&request.directory)?, &core.cluster.tree());
     request.directory = directory.ok_or(ErrorKind::NotFound)?;
 
+    let caller = viewer.caller.clone();
     let publisher = Publisher { uid: caller.uid, gid: caller.gid, caller };
-    let steps = request.run(&*core.cluster, &publisher, &|| emit(Output::Progress(0)))?;
-    steps.into_iter().try_for_each(|step| emit(Output::Step(step)))
+    let shown = viewer.shown_in(&core.cluster.tree());
+    let overrides = core.view.has_overrides().then_some(&*shown);
+    let published =
+        request.run(&*core.cluster, publisher, overrides, &|| emit(Output::Progress(0)))?;
+
+    published.steps.into_iter().try_for_each(|step| emit(Output::Step(step)))?;
+    Ok(published.remarks)
 }

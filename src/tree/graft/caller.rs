@@ -2,10 +2,23 @@
 
 use crate::tree::{Attributes, Ino, Refusal, Tree};
 use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 pub(super) const READ: u32 = 4;
 pub(super) const WRITE: u32 = 2;
 pub(super) const SEARCH: u32 = 1;
+
+/// A change to one path, as users see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Action {
+    Create,
+    Update,
+    Remove,
+}
+
+/// Applies a mount's overrides of owners and modes.
+pub(crate) type Shown<'a> = &'a dyn Fn(Attributes) -> Attributes;
 
 /// A user with its groups.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -43,13 +56,47 @@ impl Caller {
 
     /// Resolves a path without following links. Returns `None` if it does not exist.
     pub(super) fn find(&self, tree: &Tree, path: &[u8]) -> Result<Option<Attributes>, Refusal> {
+        self.find_shown(tree, path, &std::convert::identity)
+    }
+
+    /// Like [`Caller::find`], with the permissions that a mount shows. The result is as stored.
+    pub(super) fn find_shown(
+        &self,
+        tree: &Tree,
+        path: &[u8],
+        shown: Shown<'_>,
+    ) -> Result<Option<Attributes>, Refusal> {
         let mut found = tree.attributes(Ino::ROOT);
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             let Some(directory) = found.filter(Attributes::is_directory) else { return Ok(None) };
-            require(self.may(SEARCH, &directory))?;
+            require(self.may(SEARCH, &shown(directory)))?;
             found = tree.lookup(directory.ino, name).ok().and_then(|ino| tree.attributes(ino));
         }
         Ok(found)
+    }
+
+    /// Fails unless the permissions that a mount shows allow this change of `path`. The tree knows
+    /// only the stored ones.
+    pub fn check_shown(
+        &self,
+        tree: &Tree,
+        path: &[u8],
+        action: Action,
+        shown: Shown<'_>,
+    ) -> Result<(), Refusal> {
+        let entry = self.find_shown(tree, path, shown)?.map(shown);
+        if action == Action::Update {
+            return require(entry.is_none_or(|it| self.may(WRITE, &it)));
+        }
+
+        // A missing directory is created by another edit, which is checked too.
+        let slash = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        let parent = self.find_shown(tree, &path[..slash], shown)?.filter(Attributes::is_directory);
+        let Some(parent) = parent.map(shown) else { return Ok(()) };
+
+        let is_sticky = parent.mode & libc::S_ISVTX != 0 && !self.owns(&parent);
+        require(!is_sticky || entry.is_none_or(|it| self.owns(&it)))?;
+        require(self.may(WRITE | SEARCH, &parent))
     }
 }
 

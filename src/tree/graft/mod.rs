@@ -10,6 +10,7 @@ mod caller;
 mod command;
 mod extract;
 mod guard;
+mod one_step;
 mod plan;
 mod publication;
 mod publication_plan;
@@ -17,8 +18,9 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use caller::Caller;
+pub(crate) use caller::{Action, Caller, Shown};
 pub(crate) use command::{Edit, EditBatch, RefusedEdit};
-pub(crate) use plan::{Action, Extra, PlanError, PlannedEdit, Planner};
+pub(crate) use one_step::OneStep;
+pub(crate) use plan::{Extra, PlanError, PlannedEdit, Planner};
 pub(crate) use publication::{Publication, PublishedEdit, Publisher};
-pub(crate) use publication_plan::{Comparison, Source, SourceEntry};
+pub(crate) use publication_plan::{Comparison, KeptFor, PublicationPlan, Source, SourceEntry};

@@ -1,6 +1,6 @@
 //! Lists the edits that make a path in one tree equal to a path in another.
 
-use super::caller::{Caller, require};
+use super::caller::{Action, Caller, require};
 use super::command::{Edit, Operation, Put};
 use super::guard::Guard;
 use super::state::{Counters, State};
@@ -16,15 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Extra {
     Keep,
-    Remove,
-}
-
-/// A change to one path, as users see it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Action {
-    Create,
-    Update,
     Remove,
 }
 

@@ -84,11 +84,11 @@ impl Publisher {
     /// Applies edits to a copy of the tree, and returns the first that is refused.
     pub fn try_on(
         &self,
-        mut copy: Tree,
+        copy: &mut Tree,
         session: SessionId,
         edits: &[PublishedEdit],
     ) -> Option<RefusedEdit> {
-        Txn::new(&mut copy, session).apply_published(self, edits)
+        Txn::new(copy, session).apply_published(self, edits)
     }
 }
 

@@ -1,11 +1,12 @@
 //! Lists the edits that give a directory the files of a source.
 
-use super::caller::{Caller, WRITE, require};
+use super::caller::{Action, Caller, Shown, WRITE, require};
 use super::guard::Guard;
-use super::plan::{Action, PlanError};
+use super::plan::PlanError;
 use super::publication::{EditKind, PERMISSIONS, PublishedEdit};
-use crate::tree::{Attributes, Kind, NewNode, Refusal, Role, Tree};
+use crate::tree::{Attributes, Ino, Kind, NewNode, Refusal, Role, Tree};
 use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The entries to publish, by their path below the directory. Each name follows a slash, so the
@@ -23,12 +24,34 @@ pub(crate) struct SourceEntry {
 pub(crate) struct Comparison<'a> {
     pub tree: &'a Tree,
     pub caller: &'a Caller,
+    pub shown: Shown<'a>,
     pub directory: &'a [u8],
     pub source: &'a Source,
     /// Whether the entries that the source lacks are removed.
     pub deletes: bool,
     /// Says which of those stay, by their path below the directory.
     pub is_excluded: &'a dyn Fn(&[u8], &Attributes) -> bool,
+    /// Says whether a file records the runs of a job.
+    pub has_runs: &'a dyn Fn(Ino) -> bool,
+}
+
+#[derive(Default)]
+pub(crate) struct PublicationPlan {
+    /// They expect all that was compared, so two publications never mix.
+    pub edits: Vec<PublishedEdit>,
+    /// The entries that stay, although the source lacks them and no pattern excludes them.
+    pub kept: BTreeMap<Vec<u8>, KeptFor>,
+}
+
+/// Why an entry is not removed.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum KeptFor {
+    Locked,
+    JobRecord,
+    Session,
+    Role,
+    Managed,
 }
 
 impl PublishedEdit {
@@ -41,35 +64,43 @@ impl PublishedEdit {
             EditKind::Remove => Some(Action::Remove),
         }
     }
+
+    /// Returns the permissions that it gives to a file or directory, if it sets any.
+    pub fn new_mode(&self) -> Option<u32> {
+        match self.kind {
+            EditKind::Create { node: NewNode::File, mode, .. }
+            | EditKind::Update { mode: Some(mode), .. } => Some(mode & PERMISSIONS),
+            _ => None,
+        }
+    }
 }
 
 impl Comparison<'_> {
-    /// Returns the edits. They expect all that was compared, so two publications never mix.
-    pub fn plan(&self) -> Result<Vec<PublishedEdit>, PlanError> {
-        let mut edits = Vec::new();
+    pub fn plan(&self) -> Result<PublicationPlan, PlanError> {
+        let mut plan = PublicationPlan::default();
         for (inside, wanted) in self.source {
             let path = [self.directory, inside].concat();
-            let planned = self.plan_entry(&path, wanted, &mut edits);
+            let planned = self.plan_entry(&path, wanted, &mut plan);
             planned.map_err(|refusal| PlanError { path, refusal })?;
         }
 
         // Removals make room in a quota.
-        edits.sort_by_key(|edit| edit.action().map(|action| action != Action::Remove));
-        Ok(edits)
+        plan.edits.sort_by_key(|edit| edit.action().map(|action| action != Action::Remove));
+        Ok(plan)
     }
 
     fn plan_entry(
         &self,
         path: &[u8],
         wanted: &SourceEntry,
-        edits: &mut Vec<PublishedEdit>,
+        plan: &mut PublicationPlan,
     ) -> Result<(), Refusal> {
         let edit = |kind| PublishedEdit { path: path.to_vec(), kind };
         let SourceEntry { node, mode, data } = wanted;
         let create = || EditKind::Create { node: node.clone(), mode: *mode, data: data.clone() };
 
-        let Some(found) = self.caller.find(self.tree, path)? else {
-            edits.push(edit(create()));
+        let Some(found) = self.caller.find_shown(self.tree, path, self.shown)? else {
+            plan.edits.push(edit(create()));
             return Ok(());
         };
         let is_top = path == self.directory;
@@ -79,15 +110,17 @@ impl Comparison<'_> {
 
         let lists = self.deletes && found.is_directory();
         let guard = Guard::of(self.tree, path);
-        edits.push(edit(EditKind::Expect { guard, cversion: lists.then_some(found.cversion) }));
+        plan.edits
+            .push(edit(EditKind::Expect { guard, cversion: lists.then_some(found.cversion) }));
         if lists {
-            self.remove_extra(path, &found, edits)?;
+            self.remove_extra(path, &found, plan)?;
         }
 
         // The mode of a znode is its ACL.
         let is_znode = self.tree.znodes().holding(found.ino).is_some();
         let mode = Some(*mode).filter(|mode| (mode ^ found.mode) & PERMISSIONS != 0 && !is_znode);
-        let is_owner = self.caller.owns(&found);
+        let shown = (self.shown)(found);
+        let is_owner = self.caller.owns(&shown);
 
         let kinds = match (node, found.kind) {
             (NewNode::Directory, Kind::Directory) if mode.is_none() || is_top || !is_owner => {
@@ -100,8 +133,8 @@ impl Comparison<'_> {
                 vec![]
             }
             (NewNode::File, Kind::File) => {
-                let data = (!self.has_data(&found, data)).then(|| data.clone());
-                let may_update = is_owner || mode.is_none() && self.caller.may(WRITE, &found);
+                let data = (!self.has_data(&shown, data)).then(|| data.clone());
+                let may_update = is_owner || mode.is_none() && self.caller.may(WRITE, &shown);
 
                 if mode.is_none() && data.is_none() {
                     vec![]
@@ -116,7 +149,13 @@ impl Comparison<'_> {
             _ if is_znode => return Err(Refusal::IsADirectory),
             _ => vec![EditKind::Remove, create()],
         };
-        edits.extend(kinds.into_iter().map(edit));
+
+        // A new file in its place would be a second lock.
+        if matches!(kinds[..], [EditKind::Remove, ..]) && self.tree.lock_holder(found.ino).is_some()
+        {
+            return Err(Refusal::Busy);
+        }
+        plan.edits.extend(kinds.into_iter().map(edit));
         Ok(())
     }
 
@@ -126,19 +165,34 @@ impl Comparison<'_> {
             && self.tree.read(file.ino, 0, data.len()).is_ok_and(|it| it == data)
     }
 
+    fn reason_to_keep(&self, entry: &Attributes) -> Option<KeptFor> {
+        let ino = entry.ino;
+        if entry.role != Role::Plain {
+            Some(KeptFor::Role)
+        } else if self.tree.ends_with_session(ino) {
+            Some(KeptFor::Session)
+        } else if self.tree.is_znode_root(ino) || !self.tree.is_publishable(ino) {
+            Some(KeptFor::Managed)
+        } else if self.tree.lock_holder(ino).is_some() {
+            Some(KeptFor::Locked)
+        } else {
+            (self.has_runs)(ino).then_some(KeptFor::JobRecord)
+        }
+    }
+
     /// Removes what the source lacks of a directory's entries, with all below them. A directory
     /// stays above an entry that stays.
     fn remove_extra(
         &self,
         path: &[u8],
         top: &Attributes,
-        edits: &mut Vec<PublishedEdit>,
+        plan: &mut PublicationPlan,
     ) -> Result<(), Refusal> {
         let mut doomed = BTreeSet::new();
         let mut pending = vec![(path.to_vec(), *top)];
 
         while let Some((path, directory)) = pending.pop() {
-            require(self.caller.may_read(&directory))?;
+            require(self.caller.may_read(&(self.shown)(directory)))?;
             for name in self.tree.names(directory.ino) {
                 let ino = self.tree.lookup(directory.ino, name)?;
                 let entry = self.tree.attributes(ino).ok_or(Refusal::Stale)?;
@@ -148,11 +202,10 @@ impl Comparison<'_> {
                     continue;
                 }
 
-                let is_special = entry.role != Role::Plain || self.tree.is_znode_root(ino);
-                if is_special
-                    || !self.tree.is_publishable(ino)
-                    || (self.is_excluded)(inside, &entry)
-                {
+                let is_excluded = (self.is_excluded)(inside, &entry);
+                let reason = if is_excluded { None } else { self.reason_to_keep(&entry) };
+                if is_excluded || reason.is_some() {
+                    plan.kept.extend(reason.map(|reason| (path.clone(), reason)));
                     let slashes = (0..path.len()).filter(|end| path[*end] == b'/');
                     slashes.for_each(|end| _ = doomed.remove(&path[..end]));
                     continue;
@@ -164,7 +217,7 @@ impl Comparison<'_> {
         }
 
         let remove = |path| PublishedEdit { path, kind: EditKind::Remove };
-        edits.extend(doomed.into_iter().rev().map(remove));
+        plan.edits.extend(doomed.into_iter().rev().map(remove));
         Ok(())
     }
 }

@@ -63,8 +63,10 @@ fn stage(it: &mut Fixture, directory: &str, names: &[&str]) -> Result<Command, R
         source: &source,
         deletes: true,
         is_excluded: &|_, _| false,
+        has_runs: &|_| false,
+        shown: &|it| it,
     };
-    let mut first = comparison.plan().map_err(|error| error.refusal)?;
+    let mut first = comparison.plan().map_err(|error| error.refusal)?.edits;
     let edits = first.split_off(first.len() / 2);
 
     let top = it.ino(directory)?;

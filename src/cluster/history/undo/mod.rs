@@ -17,7 +17,10 @@ use super::access::Viewer;
 use super::changes::Scope;
 use super::{Output, Rewinder, When, not_found, present, present_after, store};
 use crate::cluster::Cluster;
-use crate::cluster::graft::{self, Commit, Stop, Summary, explain, shown};
+use crate::cluster::graft::{
+    self, Commit, GraftError, Step, Stop, Summary, explain, publish, shown,
+};
+use crate::tree::graft::{PlanError, PlannedEdit};
 use crate::tree::history::Origin;
 use crate::tree::{SessionId, Tree, Zxid};
 use crate::util::escape;
@@ -77,14 +80,15 @@ impl Undo<'_> {
             Some(when) => (search.plan_return(when)?, Report::default()),
             None => search.revert_last_command()?,
         };
-        self.commit(session, plan, report)
+        search.check_shown_permissions(&plan)?;
+        self.commit(&search, plan, report)
     }
 
-    fn commit(&self, session: SessionId, plan: Plan, mut report: Report) -> io::Result<()> {
+    fn commit(&self, search: &Search<'_>, plan: Plan, mut report: Report) -> io::Result<()> {
         let Plan { to, edits, mut sparing } = plan;
         let mut commit = Commit {
             cluster: self.cluster,
-            session,
+            session: search.session,
             caller: &self.viewer.caller,
             origin: self.origin.clone(),
             source: to,
@@ -101,8 +105,16 @@ impl Undo<'_> {
         let planned = commit.pending.iter().filter(|_| checks_owners);
         let planned = Vec::from_iter(planned.map(|planned| planned.edit.clone()));
 
+        let emit_step = &mut |step: &Step| drop((self.emit)(Output::Step(step.clone())));
+        let command = report.reverted.as_ref().and_then(|it| it.author.command.as_deref());
+        if command == Some(publish::COMMAND) {
+            let begun =
+                commit.begin_in_one_step(search.now, &search.tree_path(self.path), emit_step);
+            begun.map_err(|error| io::Error::other(format!("{error} with --to {to}")))?;
+        }
+
         loop {
-            match commit.run(&mut |step| drop((self.emit)(Output::Step(step.clone())))) {
+            match commit.run(emit_step) {
                 Ok(()) => break,
                 Err(Stop::Guard { path, is_locked: true }) => {
                     sparing.spare(&path, Reason::Locked, false);
@@ -153,6 +165,23 @@ fn check_complete(report: &Report, to: Zxid) -> io::Result<()> {
 }
 
 impl Search<'_> {
+    /// Holds a plan to the owners and modes that the viewer's mount shows.
+    fn check_shown_permissions(&self, plan: &Plan) -> io::Result<()> {
+        let viewer = self.undo.viewer;
+        let shown = &viewer.shown_in(self.now);
+
+        for PlannedEdit { edit, action, .. } in &plan.edits {
+            if let Some(action) = action
+                && let Err(refusal) =
+                    viewer.caller.check_shown(self.now, &edit.path, *action, shown)
+            {
+                let error = PlanError { path: edit.path.clone(), refusal };
+                return Err(io::Error::other(GraftError::of_plan(error, self.now)));
+            }
+        }
+        Ok(())
+    }
+
     fn revert_last_command(&self) -> io::Result<(Plan, Report)> {
         let last = self.command_to_undo()?;
         let (plan, changed) = self.plan_revert(&last)?;
