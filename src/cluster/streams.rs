@@ -6,7 +6,6 @@ pub use crate::compat::cluster_streams::*;
 use crate::tree::Tree;
 use bincode::{Decode, Encode};
 use std::io;
-use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 /// The control files in a backup node's directory. Writing to one requests an operation.
@@ -40,10 +39,7 @@ pub struct StoredStream {
 
 /// Describes how a stream's producer failed, for the manifest.
 pub fn describe_failure(status: ExitStatus) -> String {
-    match (status.code(), status.signal()) {
-        (Some(code), _) => format!("failed with exit code {code}"),
-        (_, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
-    }
+    crate::procfs::exit_status::describe_failure(status)
 }
 
 /// The storage behind the file `/backup/node/NAME/backup`.

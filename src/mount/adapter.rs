@@ -335,18 +335,26 @@ impl Filesystem for Adapter {
     }
     fn copy_file_range(
         &self,
-        _: &Request,
+        req: &Request,
+        ino: INodeNo,
+        from: FileHandle,
+        from_offset: u64,
         _: INodeNo,
-        _: FileHandle,
-        _: u64,
-        _: INodeNo,
-        _: FileHandle,
-        _: u64,
-        _: u64,
+        to: FileHandle,
+        to_offset: u64,
+        length: u64,
         _: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        reply.error(Errno::ENOSYS); // the kernel then copies by reading and writing
+        let caller = self.caller(req);
+        let args = ops::CopyArgs { from: from.0, from_offset, to: to.0, to_offset, length };
+        let read =
+            Read { ino: self.admit(ino), thread: req.pid(), scope: Scope::Tree, is_open: true };
+
+        self.0.when_current(read, Needs::Tree, move |mount, admitted| match admitted {
+            Ok(()) => mount.copy_range(caller, &args, reply),
+            Err(errno) => reply.error(errno),
+        });
     }
 
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {

@@ -23,7 +23,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a hold stays that no open file needs. A new draft has its hold before its handle.
 const DRAFT_KEPT_FOR: Duration = Duration::from_secs(30);
 const PART_KEPT_FOR: Duration = Duration::from_secs(1800);
-const SCRATCH_KEPT_FOR: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub(super) struct CloseReports {
@@ -127,7 +126,7 @@ impl MountCore {
             Purpose::Draft(_) if has_draft() => None,
             Purpose::Draft(_) if self.drafts.is_of_predecessor(purpose) => Some(SWEEP_INTERVAL),
             Purpose::Draft(_) => Some(DRAFT_KEPT_FOR),
-            Purpose::Scratch => (!self.handles.is_open(ino)).then_some(SCRATCH_KEPT_FOR),
+            Purpose::Scratch => (!self.handles.is_open(ino)).then(|| self.scratch_life(ino)),
             Purpose::Part => Some(PART_KEPT_FOR),
         }
     }
@@ -140,7 +139,9 @@ impl MountCore {
         for hold in holds {
             let Some(life) = self.remaining_life(hold) else { continue };
             let since = earlier.get(&hold).copied().unwrap_or_else(Instant::now);
-            if since.elapsed() < life {
+            if since.elapsed() < life
+                || hold.purpose == Purpose::Scratch && !self.keep_scratch(session, hold.ino)
+            {
                 unneeded.insert(hold, since);
                 continue;
             }
@@ -151,8 +152,9 @@ impl MountCore {
                 drop(tree);
                 self.report_unsaved(paths, "the daemon has stopped meanwhile");
             }
-            self.close_reports.add(hold);
+            self.report_close(hold.ino, hold.purpose);
         }
+        self.forget_ended_scratch();
     }
 }
 

@@ -162,7 +162,7 @@ impl HostedMount for MountCore {
         health.signaled_processes.extend(actions.filter(is_shown).map(|it| it.describe(path_of)));
 
         self.lock_hazards.report(health);
-        self.drafts.report(health);
+        self.report_drafts(health);
     }
 
     fn examine_locks(&self) {

@@ -3,6 +3,7 @@
 use crate::mount::MountCore;
 use crate::mount::handles::{Handle, orphans};
 use crate::mount::submit::Writer;
+use crate::procfs::copies::OpenFile;
 use crate::tree::{Ino, Purpose};
 use fuser::FopenFlags;
 use std::sync::Arc;
@@ -71,6 +72,12 @@ impl MountCore {
             Some(reader) => self.versions.close(reader.ino, fh),
             None => {}
         }
+    }
+
+    /// Returns what the handle's descriptors look like in `/proc`.
+    pub(super) fn open_file_of(&self, handle: &Handle) -> OpenFile {
+        let device = self.channel.device.get().cloned();
+        OpenFile { device, ino: handle.ino.0, flags: handle.flags }
     }
 
     /// Returns how to submit a change to a file's attributes or size, which may be open here.

@@ -23,17 +23,19 @@ pub fn stdin_pipe(process: u32) -> Option<Pipe> {
     is_pipe(&info).then(|| field(&info, "ino:")?.parse().ok().map(Pipe))?
 }
 
-/// Returns the command before a process in a shell's pipeline: a sibling of the process, or of an
-/// ancestor with the same input. Unlike [`upstream_writers`], it costs only a few reads.
+/// Returns the command whose output a shell has made the input of `reader`, with `|` or `< <(...)`.
+/// Unlike [`upstream_writers`], it costs only a few reads.
 pub(crate) fn previous_command(reader: u32) -> Option<u32> {
     let pipe_at = |process, number| {
         let info = super::descriptor(process, number).ok().filter(|info| is_pipe(info))?;
         field(&info, "ino:")?.parse().ok().map(Pipe)
     };
 
+    // Its parent is the highest process with this input, or the parent of that.
     let pipe = Some(pipe_at(reader, 0)?);
-    let shell = with_ancestors(reader).find(|process| pipe_at(*process, 0) != pipe)?;
-    super::children(shell).into_iter().rev().find(|sibling| pipe_at(*sibling, 1) == pipe)
+    let highest = with_ancestors(reader).take_while(|it| pipe_at(*it, 0) == pipe).last()?;
+    let parents = with_ancestors(highest).take(2);
+    parents.flat_map(|it| super::children(it).into_iter().rev()).find(|it| pipe_at(*it, 1) == pipe)
 }
 
 /// Returns whether a process reads a pipe whose other end cannot be found, as before Linux 5.14.

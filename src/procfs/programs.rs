@@ -4,7 +4,9 @@
 //! those of a service. This table is the only place that tells programs apart. An unknown program
 //! has no trait, and each trait says what follows from that.
 
-use Trait::{Archiver, Copier, FileUtility, OneJob, Regrouper, Replacer, Shell, Spreader, Wrapper};
+use Trait::{
+    Archiver, Copier, Editor, FileUtility, OneJob, Regrouper, Replacer, Shell, Spreader, Wrapper,
+};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Trait {
@@ -30,6 +32,8 @@ pub(crate) enum Trait {
     Copier,
     /// It starts a compressor to write its output.
     Archiver,
+    /// It keeps backup and swap files. In `/zk`, such a file of an unknown program is a znode.
+    Editor,
 }
 
 struct Row {
@@ -45,6 +49,11 @@ const TABLE: &[Row] = &[
     Row { traits: &[Wrapper, Regrouper, FileUtility], names: "timeout" },
     Row { traits: &[Copier], names: "bsdtar cp gtar install mv rsync tar" },
     Row { traits: &[Copier, Replacer], names: "unzip" },
+    Row {
+        traits: &[Editor],
+        names: "editor emacs emacs-gtk emacs-lucid emacs-nox ex gvim joe mcedit micro nano nvim pico \
+                vi view vim vim.basic vim.gtk3 vim.nox vim.tiny vimdiff",
+    },
     Row { traits: &[FileUtility], names: "mkfifo mknod mktemp" },
     Row {
         traits: &[FileUtility, OneJob],

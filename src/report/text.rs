@@ -4,6 +4,7 @@
 //! else is `name: value` lines.
 
 use crate::cluster::health::DiskSpace;
+use crate::cluster::health::unsaved_files::OpenDraft;
 use crate::cluster::history::FullStatus;
 use crate::cluster::problems::{self, Kind, Problem, Verdict};
 use crate::cluster::{MemberStatus, Status};
@@ -138,8 +139,17 @@ fn fields(full: &FullStatus) -> Vec<(&'static str, String)> {
     ];
     lines.extend(history.iter().map(|reach| ("history", escape::line(reach))));
     lines.extend(free_space(&health.disks).map(|space| ("disk free", space)));
+    lines.extend(health.open_drafts.iter().map(|draft| ("open draft", open_draft(draft))));
     lines.extend(following.iter().map(|following| ("following", following.to_string())));
     lines
+}
+
+fn open_draft(OpenDraft { path, pid, command, open_secs }: &OpenDraft) -> String {
+    let holder = match command {
+        Some(command) => format!("{command} (process {pid})"),
+        None => format!("a child of process {pid}"),
+    };
+    escape::line(format!("{path}, by {holder} for {}", age(*open_secs)))
 }
 
 /// Returns the free space of each replica, or `None` if none is known.

@@ -5,7 +5,7 @@ use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
-use crate::procfs::pipeline::Pipeline;
+use crate::procfs::producers::Producers;
 use crate::util::input;
 use std::ffi::OsString;
 use std::io;
@@ -77,11 +77,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
 /// Reads standard input, unless a command that writes it is seen to be killed.
 fn standard_input() -> Result<Vec<u8>, Error> {
-    let mut pipeline = Pipeline::default();
-    pipeline.trace(std::process::id());
+    let mut pipeline = Producers::default();
+    pipeline.trace_commands(std::process::id(), false);
 
     let content = input::read(io::stdin().lock(), FILE_BYTES_MAX);
-    if pipeline.has_killed() {
+    if pipeline.killed_command().is_some() {
         return Err(Error::Other(
             "a command of the pipeline was killed; nothing was changed".into(),
         ));

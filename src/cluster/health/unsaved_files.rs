@@ -1,4 +1,4 @@
-//! Files in atomic directories whose new version was lost after their writer's last `write`.
+//! Files in atomic directories whose new version was dropped, or is still a draft.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -7,6 +7,16 @@ use std::fmt;
 pub(crate) struct UnsavedFile {
     pub path: String,
     pub why: String,
+}
+
+/// A draft that has long been open, so that nobody else sees what is written. It is no problem.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OpenDraft {
+    pub path: String,
+    pub pid: u32,
+    /// `None` if the process has exited, and a child of it has the descriptor.
+    pub command: Option<String>,
+    pub open_secs: u64,
 }
 
 impl fmt::Display for UnsavedFile {

@@ -3,7 +3,7 @@
 //! # Streams
 //!
 //! A filesystem can identify its writers, so keepfs detects a failed producer
-//! (`mount/backup/stream/producers.rs`):
+//! (`procfs/producers/`):
 //!
 //! 1. At the open, and at each process's first write, the mount follows the pipes on standard input
 //!    upstream through `fdinfo`. It opens a pidfd for each process found.

@@ -3,7 +3,7 @@
 use crate::cluster::health::paths::Paths;
 use crate::cluster::issuer::Issuer;
 use crate::mount::handles::{Handle, Truncation};
-use crate::procfs::pipeline::Pipeline;
+use crate::procfs::producers::Producers;
 use crate::procfs::{self, processes};
 use crate::tree::{
     Attributes, Content, Data, FuturePlace, Ino, NewContents, Publish, Purpose, Reserve, SET_ID,
@@ -16,14 +16,12 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// For this long, writes rely on the cluster's last answer. A later one asks again, and so meets a
 /// new fence or the loss of the quorum.
 const TRUSTED_FOR: Duration = Duration::from_millis(100);
-/// Beyond this many, a draft forgets the processes that have exited.
-const PROCESSES_KEPT: usize = 256;
 
 pub(in crate::mount) type OnPublished = Box<dyn FnOnce(Result<(), Errno>) + Send>;
 
@@ -36,7 +34,15 @@ pub(in crate::mount) struct Draft {
     pub issuer: Mutex<Option<Issuer>>,
     /// The number of FLUSH requests so far.
     pub closes: AtomicU64,
-    pub(super) pipeline: Mutex<Pipeline>,
+    /// Whether its script has opened the file again to read it.
+    pub is_read_back: AtomicBool,
+    /// Whether it is the standard error of a writer.
+    pub(super) is_error_output: AtomicBool,
+    /// Whether the opener is known to have the descriptor still, which saves a search.
+    pub(super) opener_holds: AtomicBool,
+    pub(super) producers: Mutex<Producers>,
+    /// The draft that its script has begun by truncating the file again.
+    pub(super) successor: Mutex<Option<Arc<Draft>>>,
     allowance: Mutex<Option<Allowance>>,
 }
 
@@ -80,7 +86,7 @@ pub(in crate::mount) struct Progress {
     pub(super) last_pid: u32,
     /// The wall clock at the start.
     pub(super) began: u64,
-    /// Whether a process was killed that had the descriptor, but is not involved.
+    /// Whether a command was killed that had the descriptor, and had yet to write.
     pub(super) has_killed_heir: bool,
     /// Whether any descriptor was closed. If none was, the `open` itself has failed.
     pub was_closed: bool,
@@ -185,6 +191,18 @@ impl Progress {
         };
     }
 
+    /// Takes over what an earlier draft of the same script was to give the file.
+    pub(super) fn inherit(&mut self, earlier: &Progress) {
+        self.place.clone_from(&earlier.place);
+        self.bound_to = earlier.bound_to;
+        self.set = SetAttributes { mtime: None, ..earlier.set.clone() };
+    }
+
+    /// Returns the time since the file was opened.
+    pub(super) fn age(&self) -> Duration {
+        Duration::from_nanos(wall_clock().abs_diff(self.began))
+    }
+
     /// Returns whether it is nothing but the `O_TRUNC` of a file that exists.
     pub fn only_truncates(&self) -> bool {
         !self.is_held && self.outcome.is_none() && self.set == SetAttributes::default()
@@ -228,34 +246,16 @@ impl Draft {
         Draft {
             issuer: Mutex::new(handle.command.as_ref().map(|it| it.issuer.clone())),
             handle,
+            opener_holds: AtomicBool::new(!progress.was_closed),
             progress: Mutex::new(progress),
             waiters: Mutex::default(),
             closes: AtomicU64::new(0),
-            pipeline: Mutex::default(),
+            is_read_back: false.into(),
+            is_error_output: false.into(),
+            producers: Mutex::default(),
+            successor: Mutex::default(),
             allowance: Mutex::default(),
         }
-    }
-
-    pub fn involves(&self, process: u32) -> bool {
-        self.progress.lock().involved.contains(&process)
-    }
-
-    /// Notes a process that writes, and those that have started it for the opener. May block.
-    pub fn note_writer(&self, process: u32) {
-        let opener = self.progress.lock().opener;
-        let mut between = Vec::new();
-        let descends = process == opener
-            || processes::with_ancestors(process).any(|it| {
-                between.push(it);
-                it == opener
-            });
-        self.pipeline.lock().trace(process);
-
-        let involved = &mut self.progress.lock().involved;
-        if involved.len() >= PROCESSES_KEPT {
-            involved.retain(|it| processes::is_alive(*it));
-        }
-        involved.extend(between.into_iter().filter(|_| descends).chain([process]));
     }
 
     pub fn is_being_published(&self) -> bool {
@@ -267,7 +267,7 @@ impl Draft {
     }
 
     /// Drops the contents. Returns `false` if the draft has ended before.
-    pub(super) fn fail(&self, errno: Errno) -> bool {
+    pub fn fail(&self, errno: Errno) -> bool {
         let mut progress = self.progress.lock();
         if progress.outcome.is_some() {
             return false;

@@ -6,29 +6,24 @@
 pub(super) mod deferred_unlinks;
 mod draft;
 mod last_close;
+mod reports;
+pub(super) mod scratch;
+mod script;
 pub(super) mod versions;
 
 pub(super) use draft::{Draft, Edit, OnPublished, Progress};
 
-use crate::cluster::health::Health;
-use crate::cluster::health::paths::{Paths, full_path};
-use crate::cluster::health::unsaved_files::UnsavedFile;
 use crate::mount::MountCore;
 use crate::mount::handles::Handle;
 use crate::procfs::processes::{process_of, with_ancestors};
-use crate::tree::{Ino, Purpose, SessionId, Tree};
+use crate::tree::{Ino, Purpose, Tree};
 use crate::util::clock::wall_clock;
-use crate::util::escape;
-use fuser::Errno;
 use parking_lot::Mutex;
+use reports::Unsaved;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-/// The status names this many unsaved files, each for this long.
-const UNSAVED_MAX: usize = 16;
-const UNSAVED_SHOWN_FOR: Duration = Duration::from_secs(3600);
 /// SQLite shares these files among processes while it writes them.
 const SQLITE_SUFFIXES: [&[u8]; 3] = [b"-journal", b"-wal", b"-shm"];
 
@@ -41,12 +36,6 @@ pub(super) struct Drafts {
     unsaved: Mutex<VecDeque<Unsaved>>,
     /// Set once the mount cannot wait for a quorum any more.
     pub is_stopping: AtomicBool,
-}
-
-struct Unsaved {
-    file: UnsavedFile,
-    full_path: String,
-    at: Instant,
 }
 
 impl Drafts {
@@ -72,6 +61,36 @@ impl Drafts {
         self.open.lock().insert((draft.handle.ino, draft.handle.fh), Arc::new(draft));
     }
 
+    /// Inserts the draft of a truncation, which takes the place of its script's earlier ones.
+    pub fn insert_truncating(&self, draft: Draft) {
+        let draft = Arc::new(draft);
+        for earlier in self.of_file(draft.handle.ino).iter().filter(|it| it.is_truncated_by(&draft))
+        {
+            draft.progress.lock().inherit(&earlier.progress.lock());
+            *earlier.successor.lock() = Some(Arc::clone(&draft));
+        }
+
+        self.open.lock().insert((draft.handle.ino, draft.handle.fh), draft);
+    }
+
+    /// Returns the draft that a handle reads and writes: its own, or the successor of that.
+    pub fn through(&self, ino: Ino, fh: u64) -> Option<Arc<Draft>> {
+        self.get(ino, fh).map(|own| own.successor().unwrap_or(own))
+    }
+
+    /// Like [`Drafts::through`], also for a handle with which a script reads its own file.
+    pub fn read_through(&self, handle: &Handle) -> Option<Arc<Draft>> {
+        let read_back = || self.through(handle.ino, handle.reads_draft_of?);
+        self.through(handle.ino, handle.fh).or_else(read_back)
+    }
+
+    /// Returns the drafts of a file that the thread's script has begun, oldest first.
+    pub fn of_script(&self, thread: u32, ino: Ino) -> Vec<Arc<Draft>> {
+        let mut drafts = self.of_file(ino);
+        drafts.retain(|draft| process_of(thread).is_some_and(|it| draft.is_of_script(it)));
+        drafts
+    }
+
     pub fn remove(&self, ino: Ino, fh: u64) -> Option<Arc<Draft>> {
         self.open.lock().remove(&(ino, fh))
     }
@@ -89,29 +108,25 @@ impl Drafts {
         self.open.lock().values().cloned().collect()
     }
 
-    /// Returns the draft that a request concerns: that of its handle, or the newest of its process.
+    /// Returns the draft that a request concerns: that of its handle, or the newest of its script.
     pub fn seen_by(&self, thread: u32, ino: Ino, fh: Option<u64>) -> Option<Arc<Draft>> {
         if let Some(fh) = fh {
-            return self.get(ino, fh);
+            return self.through(ino, fh);
         }
 
         self.of_file(ino).into_iter().rfind(|draft| {
-            draft.failure().is_none() && process_of(thread).is_some_and(|it| draft.involves(it))
+            draft.failure().is_none() && process_of(thread).is_some_and(|it| draft.is_seen_by(it))
         })
     }
 
     /// Returns the newest draft of the thread's process, or of one that has started it.
     pub fn of_lineage(&self, thread: u32, ino: Ino) -> Option<Arc<Draft>> {
         self.of_file(ino).into_iter().rfind(|draft| {
-            let mut lineage = process_of(thread).into_iter().flat_map(with_ancestors);
-            draft.failure().is_none() && lineage.any(|it| draft.involves(it))
+            let is_related = |process| {
+                draft.is_of_script(process) || with_ancestors(process).any(|it| draft.involves(it))
+            };
+            draft.failure().is_none() && process_of(thread).is_some_and(is_related)
         })
-    }
-
-    pub fn report(&self, health: &mut Health) {
-        let mut unsaved = self.unsaved.lock();
-        unsaved.retain(|it| it.at.elapsed() < UNSAVED_SHOWN_FOR);
-        health.unsaved_files.extend(unsaved.iter().map(|it| it.file.clone()));
     }
 }
 
@@ -154,56 +169,11 @@ impl MountCore {
         }
     }
 
-    /// Gives up a draft whose writer can know of that. Its further requests fail.
-    pub(super) fn discard(&self, draft: &Draft, errno: Errno, why: &str) {
-        if draft.fail(errno) {
-            let path = draft.paths(&self.cluster.tree()).full;
-            log::info!("{} stays as it was: {why}", escape::line(path));
-        }
-    }
-
-    /// Like [`MountCore::discard`], if only `close` can report it, which a shell ignores.
-    pub(super) fn lose(&self, draft: &Draft, errno: Errno, why: &str) {
-        // A finished file would have been removed with its directory too.
-        let directory = draft.progress.lock().place.as_ref().map(|place| place.parent);
-        if directory.is_some_and(|it| self.cluster.tree().path(it).is_none()) {
-            return self.discard(draft, errno, why);
-        }
-
-        if draft.fail(errno) {
-            let paths = draft.paths(&self.cluster.tree());
-            self.report_unsaved(paths, why);
-        }
-    }
-
-    /// Names a file in the log and in the status.
-    pub(super) fn report_unsaved(&self, Paths { full: full_path, public }: Paths, why: &str) {
-        let file = UnsavedFile { path: public, why: why.into() };
-        log::warn!("{}", escape::line(UnsavedFile { path: full_path.clone(), ..file.clone() }));
-
-        let mut unsaved = self.drafts.unsaved.lock();
-        unsaved.retain(|it| it.full_path != full_path);
-        unsaved.push_front(Unsaved { file, full_path, at: Instant::now() });
-        unsaved.truncate(UNSAVED_MAX);
-    }
-
-    /// Ends the warning about a file that has now been saved.
-    pub(super) fn note_saved(&self, ino: Ino) {
-        if !self.drafts.unsaved.lock().is_empty() {
-            let path = full_path(&self.cluster.tree(), ino);
-            self.drafts.unsaved.lock().retain(|it| it.full_path != path);
-        }
-    }
-
-    pub(super) fn lose_drafts_of(&self, session: SessionId) {
-        for draft in self.drafts.all() {
-            let progress = draft.progress.lock();
-            let is_lost = progress.is_written && progress.session == Some(session);
-            drop(progress);
-
-            if is_lost && !draft.is_being_published() {
-                self.lose(&draft, Errno::EIO, "this host has lost its session");
-            }
-        }
+    /// Ends a draft without publishing it, because its script has truncated the file again. Its
+    /// descriptor then writes in place.
+    pub(super) fn retire(&self, draft: &Draft) {
+        draft.progress.lock().outcome.get_or_insert(Ok(()));
+        draft.handle.writes_in_place.store(true, Ordering::Relaxed);
+        self.drop_draft(&draft.handle);
     }
 }

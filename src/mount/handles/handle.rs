@@ -50,8 +50,10 @@ pub struct Handle {
     pub last_full_read: Mutex<Option<(Vec<u8>, Instant)>>,
     /// Set until the first write has transferred an ephemeral entry to the writer.
     pub takeover: Mutex<Option<Takeover>>,
-    /// The handle whose draft this one reads, because the same process has opened both.
+    /// The handle whose draft this one reads, because the same script has opened both.
     pub(in crate::mount) reads_draft_of: Option<u64>,
+    /// The version of an atomic file whose size the kernel had at the open, if that is certain.
+    pub(in crate::mount) settled_generation: Option<u64>,
     /// Set by its first write, lock or publication. `ftruncate` then starts no draft.
     pub(in crate::mount) writes_in_place: AtomicBool,
     /// The end of its last write, by which `/proc` tells it from other writers.
@@ -130,6 +132,7 @@ impl Handle {
             last_full_read: Mutex::default(),
             takeover: Mutex::default(),
             reads_draft_of: None,
+            settled_generation: None,
             writes_in_place: AtomicBool::new(false),
             position: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),

@@ -233,7 +233,10 @@ fn inotify_input(
         let is_own = Some(applied.origin) == session
             && !is_indeterminate
             && !has_notice(applied, Notice::Unseen);
-        if is_own && input.is_empty() && !mount.inotify.replay.is_busy() {
+        // The kernel has reported a draft's writes while nobody could read them. Only its close,
+        // or its rename, is yet to be reported.
+        let is_draft = has_notice(applied, Notice::Published) && !has_notice(applied, Notice::Open);
+        if is_own && !is_draft && input.is_empty() && !mount.inotify.replay.is_busy() {
             continue;
         }
         // An inode that the kernel does not hold cannot be watched.
@@ -241,8 +244,13 @@ fn inotify_input(
             event.concerns().any(|ino| mount.core.cache.inodes.is_held(ino))
         };
         let within = |at: &inotify::EntryKey| mount.core.view.contained(at.0, &tree);
-        let with_origin =
-            if is_own { inotify::ReplayInput::Own } else { inotify::ReplayInput::Foreign };
+        let with_origin = |event| match event {
+            inotify::Event::Made { .. } | inotify::Event::Written { .. } if is_draft => {
+                inotify::ReplayInput::Foreign(event)
+            }
+            _ if is_own => inotify::ReplayInput::Own(event),
+            _ => inotify::ReplayInput::Foreign(event),
+        };
         inotify::events(applied, &tree, |event| {
             input.extend(event.as_far_as(within).filter(is_held).map(with_origin));
         });

@@ -1,5 +1,6 @@
 //! GETATTR and SETATTR: `stat`, `chmod`, `chown`, `truncate` and `utimensat`.
 
+use super::atomic::Occasion;
 use crate::cluster::{Answer, Failure};
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::handles::{Handle, HandleKind, Truncation};
@@ -174,6 +175,14 @@ impl Mount {
             let (this, set) = (Arc::clone(mount), args.to_set(clear_set_id));
             let proceed = move |taken| match (taken, deferring) {
                 (Ok(()), Some(handle)) => this.reply_deferred_truncation(caller, handle, reply),
+                (Ok(()), None) if set.size.is_some() => {
+                    this.after_own_drafts(caller, Some(ino), Occasion::Urgent, move |this, it| {
+                        match it {
+                            Ok(()) => this.submit_setattr(caller, session, ino, set, reply),
+                            Err(errno) => reply.error(errno),
+                        }
+                    });
+                }
                 (Ok(()), None) => this.submit_setattr(caller, session, ino, set, reply),
                 (Err(failure), handle) => {
                     handle.iter().for_each(|handle| this.cancel_truncation(handle));

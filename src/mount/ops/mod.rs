@@ -61,6 +61,7 @@ mod remove;
 mod statfs;
 mod xattr;
 
+pub(super) use atomic::CopyArgs;
 pub use attributes::SetattrArgs;
 pub(crate) use backup::{BackupControls, Streams};
 pub use data::read::ReadArgs;

@@ -20,26 +20,24 @@ impl Mount {
         }
 
         let dir_lock = self.core.lock_directories([parent, parent]);
-        self.with_unnamed(caller, parent, name.into(), move |mount, name, unnamed| {
-            let tree = mount.core.cluster.tree();
-            let ticket = tree.lookup(parent, &name).ok().filter(|it| tree.ticket(*it).is_some());
-            drop(tree);
+        let tree = self.core.cluster.tree();
+        let ticket = tree.lookup(parent, name).ok().filter(|it| tree.ticket(*it).is_some());
+        drop(tree);
 
-            let command = match unnamed {
-                Some(ino) => WriteCommand::Unlink(ino).to_command(),
-                None if mount.defer_unlink(caller, parent, &name) => return reply.ok(),
-                None => Command::Unlink { parent, name },
-            };
-            let submit = move |mount: &Arc<Mount>| {
-                mount.submit_with_dir_lock(caller, dir_lock, command, None, reply);
-            };
-            match ticket {
-                Some(ino) => {
-                    mount.before_unlock(caller, &Unlock { ino, owner: None, opener: 0 }, submit)
-                }
-                None => submit(mount),
+        let command = match self.unnamed_for(caller, parent, name) {
+            Some(ino) => WriteCommand::Unlink(ino).to_command(),
+            None if self.defer_unlink(caller, parent, name) => return reply.ok(),
+            None => Command::Unlink { parent, name: name.into() },
+        };
+        let submit = move |mount: &Arc<Mount>| {
+            mount.submit_with_dir_lock(caller, dir_lock, command, None, reply);
+        };
+        match ticket {
+            Some(ino) => {
+                self.before_unlock(caller, &Unlock { ino, owner: None, opener: 0 }, submit)
             }
-        });
+            None => submit(self),
+        }
     }
 
     #[doc(hidden)]
@@ -85,26 +83,29 @@ impl Mount {
         let new_name = Name::from(new_name);
         let dir_lock = self.core.lock_directories([from, to]);
 
-        self.with_unnamed(caller, from, name.into(), move |mount, name, unnamed| {
-            if let Some(ino) = unnamed.filter(|ino| mount.is_scratch(*ino)) {
-                let new_name = NewName { name: new_name, replaces: how == RenameMode::Replace };
-                return match from == to {
-                    true => mount.rename_scratch(caller, ino, new_name, reply, dir_lock),
-                    false => reply.error(Errno::EXDEV),
-                };
-            }
+        let unnamed = self.unnamed_for(caller, from, name);
+        let replaced = self.unnamed_for(caller, to, &new_name);
+        replaced.into_iter().for_each(|ino| self.core.note_scratch_replaced(ino));
+        if let Some(ino) = unnamed.filter(|ino| self.is_scratch(*ino)) {
+            let new_name = NewName { name: new_name, replaces: how == RenameMode::Replace };
+            return match from == to {
+                true => self.rename_scratch(caller, ino, new_name, reply, dir_lock),
+                false => reply.error(Errno::EXDEV),
+            };
+        }
 
-            let moved = unnamed.or_else(|| mount.core.cluster.tree().lookup(from, &name).ok());
-            let command = Command::Rename { from, name, to, new_name, how };
-            mount.after_own_drafts(caller, moved, Occasion::Naming, move |mount, published| {
-                match published {
-                    Ok(()) => {
-                        mount.submit_with_dir_lock(caller, dir_lock, command, removed_dir, reply)
-                    }
-                    Err(errno) => reply.error(errno),
-                }
-            });
-        });
+        // A new file that is replaced must not take its name back when it is closed.
+        let moved = unnamed.or_else(|| self.core.cluster.tree().lookup(from, name).ok());
+        let files = replaced.into_iter().chain(moved);
+        let drafts = files.flat_map(|ino| self.core.drafts.of_script(caller.pid, ino)).collect();
+
+        let mount = Arc::clone(self);
+        let command = Command::Rename { from, name: name.into(), to, new_name, how };
+        let submit = move |published| match published {
+            Ok(()) => mount.submit_with_dir_lock(caller, dir_lock, command, removed_dir, reply),
+            Err(errno) => reply.error(errno),
+        };
+        self.publish_drafts(caller, drafts, Occasion::Naming, Box::new(submit));
     }
 
     /// Lets only root and its owner rename a file over a protected znode: a descriptor of that
@@ -165,6 +166,8 @@ impl Mount {
         reply: ReplyEmpty,
     ) {
         removed_dir.into_iter().for_each(|directory| self.core.cache.unlinked.pin(directory));
+        let inside = removed_dir.map_or_else(Vec::new, |it| self.own_unnamed_in(caller, it));
+
         self.core.submit(
             self,
             caller,
@@ -173,6 +176,9 @@ impl Mount {
             move |mount, answer| {
                 if let (Err(_), Some(stays)) = (&answer, removed_dir) {
                     mount.core.cache.unlinked.unpin(stays);
+                }
+                if answer.is_ok() {
+                    mount.unlink_unnamed(&inside);
                 }
                 reply_empty(reply, answer.map_err(errno::of_name_failure));
                 drop(dir_lock);

@@ -6,7 +6,7 @@
 //! Almost every result arrives within milliseconds, so a thread checks the table only four times a
 //! second. It sleeps while the table is empty.
 
-use crate::procfs::processes::{CloseCause, close_cause, is_alive, is_being_killed};
+use crate::procfs::processes::{CloseCause, Ending, close_cause, is_being_killed};
 use crate::util::threads::Spawner;
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
@@ -143,7 +143,7 @@ pub fn is_ending(thread: u32) -> bool {
 
 /// Like [`is_ending`], but returns `false` for a voluntary exit.
 pub fn is_killed(thread: u32) -> bool {
-    is_being_killed(thread) || is_alive(thread) && close_cause(thread) == CloseCause::Killed
+    Ending::of_process(thread).is_killed()
 }
 
 #[cfg(test)]

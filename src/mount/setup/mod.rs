@@ -443,6 +443,7 @@ impl MountHandle {
         let Some(threads) = self.threads.take() else { return };
         self.mount.locks.stop_jobs(self.has_ended(Duration::ZERO));
         self.end_holders();
+        self.mount.core.keep_all_scratch();
         self.mount.core.pending.waiters.close();
         self.mount.end_all_waits();
         self.mount.inotify.replay.close();

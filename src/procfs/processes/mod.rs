@@ -4,6 +4,10 @@
 //! block unless documented. A process that `/proc` hides counts as alive and running, with no
 //! pending signal, until it has exited.
 
+mod ending;
+
+pub(crate) use ending::{Ending, ends_before_exec};
+
 use super::{Process, hidden};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
@@ -13,9 +17,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Maximum length of a command line shown in `.keepfs/locks`.
 const COMMAND_BYTES_MAX: usize = 256;
-/// Flags of `/proc/PID/stat` (`include/linux/sched.h`).
-const PF_EXITING: u64 = 0x4;
-const PF_SIGNALED: u64 = 0x400;
 
 /// Earlier results of [`process_of`], indexed by the low bits of the thread id. They are only
 /// guesses, but confirming one is much cheaper than reading `status`.
@@ -180,6 +181,12 @@ pub(crate) fn handles(process: u32, signal: i32) -> bool {
         .is_some_and(|it| (it.signals("SigIgn:") | it.signals("SigCgt:")) & bit(signal) != 0)
 }
 
+/// Returns whether a process ignores SIGINT and SIGQUIT, as one does that a script starts with `&`.
+pub(crate) fn is_in_background(process: u32) -> bool {
+    let both = bit(libc::SIGINT) | bit(libc::SIGQUIT);
+    Status::read(process).is_some_and(|it| it.signals("SigIgn:") & both == both)
+}
+
 pub(crate) fn is_stopped(process: u32) -> bool {
     Status::read(process).is_some_and(|it| field(&it.0, "State:") == Some("T (stopped)"))
 }
@@ -230,6 +237,8 @@ pub(crate) fn has_alarm(thread: u32) -> bool {
 
 /// Returns whether a signal will kill the thread as soon as its system call returns. Handled
 /// signals and signals that dump core do not count.
+///
+/// A normal exit kills the other threads too, so this says nothing about the process's success.
 pub fn is_being_killed(thread: u32) -> bool {
     // To kill a process, the kernel makes SIGKILL pending for each of its threads.
     Status::read(thread).is_some_and(|status| status.signals("SigPnd:") & bit(libc::SIGKILL) != 0)
@@ -260,28 +269,21 @@ pub enum CloseCause {
 /// Returns whether and how the thread's process is exiting.
 ///
 /// Call it before replying to the thread's FLUSH, so that the thread cannot advance. Thread 0,
-/// which is outside the daemon's pid namespace, counts as not exiting.
-///
-/// An exiting process releases its memory before its descriptors. A process that still has memory
-/// may be in `execve`, so its `stat` must not be read.
+/// which is outside the daemon's pid namespace, counts as not exiting. A process whose wait status
+/// is hidden counts as exiting with 0.
 pub fn close_cause(thread: u32) -> CloseCause {
-    if thread == 0 {
+    if Status::read(thread).is_some_and(|status| status.has_memory()) {
         return CloseCause::NotEnding;
     }
-    match Status::read(thread) {
-        None if hidden::is_alive(thread) => CloseCause::NotEnding,
-        None => CloseCause::Killed,
-        Some(status) if status.has_memory() => CloseCause::NotEnding,
-        Some(_) => match super::stat_of_exiting(thread) {
-            Some(stat) => parse_close_cause(&stat).unwrap_or(CloseCause::NotEnding),
-            None if hidden::is_alive(thread) => CloseCause::NotEnding,
-            None => CloseCause::Killed,
-        },
+
+    match Ending::of(thread) {
+        Ending::Lives => CloseCause::NotEnding,
+        Ending::Exits(code) => CloseCause::Exits(code),
+        Ending::Unknown => CloseCause::Exits(0),
+        Ending::Killed(_) | Ending::Gone => CloseCause::Killed,
     }
 }
 
-/// The [`stat_field`] that holds the task flags.
-const STAT_FLAGS: usize = 6;
 /// The [`stat_field`] that holds the wait status.
 pub(super) const STAT_EXIT_CODE: usize = 49;
 
@@ -291,18 +293,15 @@ pub(super) fn stat_field(stat: &str, number: usize) -> Option<&str> {
     stat[stat.rfind(')')? + 1..].split_ascii_whitespace().nth(number)
 }
 
-fn parse_close_cause(stat: &str) -> Option<CloseCause> {
-    let flags: u64 = stat_field(stat, STAT_FLAGS)?.parse().ok()?;
-    let code: i32 = stat_field(stat, STAT_EXIT_CODE)?.parse().ok()?;
-    if flags & PF_EXITING == 0 {
-        return Some(CloseCause::NotEnding);
+/// Returns whether a process has started after `last_pid`. If the ids have gone full circle since,
+/// that is right only for a young process.
+pub(crate) fn is_newer(process: u32, last_pid: u32) -> bool {
+    let now = super::last_pid();
+    if last_pid <= now {
+        last_pid < process && process <= now
+    } else {
+        last_pid < process || process <= now
     }
-    // `code` is the wait status, whose low seven bits are the signal. It is 0 if the daemon may not
-    // inspect the process, but the flags are always accurate.
-    if flags & PF_SIGNALED != 0 || code & 0x7f != 0 {
-        return Some(CloseCause::Killed);
-    }
-    Some(CloseCause::Exits((code >> 8) as u8))
 }
 
 /// Returns the processes that have started after `last_pid`, and advances that.
@@ -323,6 +322,25 @@ pub(crate) fn started_after(last_pid: &mut u32) -> Vec<u32> {
         Some(_) => all().filter(|id| (before + 1..=now).contains(id)).collect(),
         None => all().filter(|id| *id > before || *id <= now).collect(),
     }
+}
+
+/// Returns the flags of the `open` in which a thread waits for the daemon, with the `O_TRUNC` that
+/// FUSE leaves out. Returns `None` for another call, or if the daemon may not trace it. May block.
+pub(crate) fn flags_of_open(thread: u32) -> Option<i32> {
+    /// The thread may not have gone to sleep yet.
+    const ATTEMPTS_MAX: usize = 100;
+
+    for _ in 0..ATTEMPTS_MAX {
+        let call = super::system_call_may_wait(thread)?;
+        match Vec::from_iter(call.split_ascii_whitespace())[..] {
+            ["running"] => std::thread::sleep(std::time::Duration::from_millis(1)),
+            [number, _, _, flags, ..] if number.parse() == Ok(libc::SYS_openat) => {
+                return i32::from_str_radix(flags.strip_prefix("0x")?, 16).ok();
+            }
+            _ => break,
+        }
+    }
+    None
 }
 
 /// Opens a pidfd, which becomes readable when the process exits.

@@ -85,15 +85,3 @@ fn sigint_is_a_termination_signal_and_sigchld_is_not() {
     assert!(!with(&format!("ShdPnd:\t0000000000010000\n{caught}")));
     assert!(!with("ShdPnd:\t0000000000000002\nSigBlk:\t0\nSigIgn:\t0000000000000002\n"));
 }
-
-#[test]
-fn exit_cause_is_parsed_from_stat() {
-    let stat = |flags: u64, code: i32| {
-        let middle = "0 ".repeat(42);
-        parse_close_cause(&format!("7 (a) b) S 1 7 7 0 -1 {flags} {middle}{code}\n"))
-    };
-    assert_eq!(stat(0x400000, 0), Some(CloseCause::NotEnding));
-    assert_eq!(stat(0x400004, 3 << 8), Some(CloseCause::Exits(3)));
-    assert_eq!(stat(0x400404, 9), Some(CloseCause::Killed));
-    assert_eq!(stat(0x400004, 2), Some(CloseCause::Killed));
-}

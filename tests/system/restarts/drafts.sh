@@ -4,17 +4,22 @@ soon keepfs role o/d --atomic
 keepfs role o/d/plain --no-atomic
 equal "$(for it in d d/plain; do keepfs role --json h/$it | jq .atomic; done | xargs)" 'true false'
 fails_with 'not permitted' keepfs role o/backup --atomic
-both() { equal "$(cat "h/d/$1"),$(cat "o/d/$1")" "$2,$2"; }
+# Runs a command as another script would: this one sees its own drafts.
+mkfifo asked answered
+while :; do bash -c "$(<asked)" >answered 2>&1 || :; done &
+outside() { echo "$*" >asked; cat answered; }
+both() { equal "$(outside cat "h/d/$1"),$(outside cat "o/d/$1")" "$2,$2"; }
 
 # One change, in the same inode. The later close wins.
 echo old >h/d/f
 ln h/d/f h/d/link
 setfattr -n user.note -v kept h/d/f
-exec 3>h/d/f 4>o/d/f 5>h/d/f
-echo first >&3; echo second >&4; echo third >&5; echo more >&3
+exec 3>h/d/f 4>o/d/f
+echo first >&3; echo second >&4; echo more >&3
+equal "$(cat h/d/f | xargs)" 'first more'
 both f old
 exec 4>&-; both f second
-exec 5>&-; both f third
+outside 'echo third >h/d/f'; both f third
 exec 3>&-; both link $'first\nmore'
 equal "$(attribute version o/d/f) $(getfattr --only-values -n user.note o/d/f)" '4 kept'
 : >h/d/f; both f ''
@@ -27,7 +32,7 @@ keepfs undo --to "$(($(attribute czxid o/d/one) - 1))" o/d/one; never test -e h/
 # A new name is reserved, and shared with those who do not insist on creating it.
 exec 3>h/d/new; echo x >&3
 for host in h o; do
-    never cat $host/d/new
+    [[ $(outside cat $host/d/new) == *'No such file'* ]]
     equal "$(ls $host/d | grep -c new)" 0
     fails_with exists mkdir $host/d/new 3>&-
     never bash -Cc "echo y >$host/d/new" 3>&-

@@ -2,9 +2,9 @@
 
 use super::files;
 use crate::cluster::streams::StreamDone;
-use crate::mount::backup::stream::producers::Producers;
 use crate::procfs;
 use crate::procfs::processes::{self, CloseCause};
+use crate::procfs::producers::Producers;
 use crate::procfs::shells::is_shell;
 use crate::tree::Ino;
 use parking_lot::Mutex;
@@ -95,7 +95,7 @@ impl SpooledBackup {
         match process {
             Some(shell) if is_shell(shell) => producers.trace(shell),
             Some(process) if writers.insert(process) => {
-                producers.written_by(process, self.directory);
+                producers.written_by(process, self.directory.0);
 
                 // If this fails, so does the first spooled file.
                 let record = self.spool.join(format!("{WRITER_PREFIX}{process}"));

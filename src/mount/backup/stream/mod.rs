@@ -5,9 +5,7 @@
 //! the processes of the pipeline that produces the data, and marks the snapshot suspect if one
 //! fails.
 
-pub(crate) mod close;
 pub(crate) mod open_writers;
-pub(crate) mod producers;
 pub(crate) mod writer;
 
 use crate::cluster::streams::StreamSource;

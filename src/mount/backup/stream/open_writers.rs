@@ -1,30 +1,14 @@
-//! Finds out whether any process has a stream open for writing.
-//!
-//! Only `/proc` is used, because `stat` on a descriptor would send a request to this daemon or to
-//! another filesystem.
+//! The processes that may still write a stream.
 //!
 //! The candidates are the processes that opened, wrote or closed the stream, and their descendants
 //! started since the open. A descriptor sent over a socket to an older process is missed until that
 //! process writes.
-//!
-//! `/proc/PID/fdinfo` gives a descriptor's inode number and mount id. Inode numbers repeat across
-//! filesystems, so the mount id is mapped to a device number. Bind mounts and other mount
-//! namespaces have their own ids, so that needs the mount table of a process that sees the mount.
 
-use crate::procfs::processes::{self, field};
-use crate::procfs::{self, Process, fd_scan, mountinfo, pipes};
-use crate::tree::Ino;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::procfs::copies::{Found, Lead, OpenFile};
+use crate::procfs::processes::{self, Ending};
+use crate::procfs::{self, Process};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// A file identified by device and inode number.
-#[derive(Clone)]
-pub struct OpenFile {
-    /// The filesystem's `MAJOR:MINOR`. `None` if the mount table did not list it; the inode number
-    /// then matches on any mount.
-    pub device: Option<String>,
-    pub ino: Ino,
-}
 
 /// The processes that may have a stream open.
 #[derive(Clone)]
@@ -87,62 +71,15 @@ impl Candidates {
     fn descends_from_known(&self, process: u32) -> bool {
         processes::with_ancestors(process).any(|ancestor| self.contains(ancestor))
     }
-}
 
-/// Returns whether any process other than the daemon has the file open for writing. A descriptor
-/// that is being closed does not count: it has already left its process's table.
-pub fn has_open_writer(file: OpenFile, candidates: Candidates) -> bool {
-    let all = candidates.clone().all().filter(|&process| process != std::process::id());
-    let mut search = WriterSearch { file, candidates, mount_matches: BTreeMap::new() };
-    fd_scan::any_descriptor(Box::new(all), usize::MAX, Box::new(move |seen| search.is_writer(seen)))
-}
-
-struct WriterSearch {
-    file: OpenFile,
-    candidates: Candidates,
-    /// Whether each mount id belongs to the file's filesystem, from the mount tables read so far.
-    mount_matches: BTreeMap<u32, bool>,
-}
-
-impl WriterSearch {
-    /// Returns whether a scanned descriptor writes the file. A non-root daemon cannot see a set-id
-    /// program's descriptors, so such a process counts if it may have inherited the stream.
-    fn is_writer(&mut self, (process, info): (u32, Option<String>)) -> bool {
-        match info {
-            Some(info) => self.is_writing(process, &info),
-            None => self.candidates.descends_from_known(process),
-        }
-    }
-
-    fn is_writing(&mut self, process: u32, fdinfo: &str) -> bool {
-        // A stream refuses `O_RDWR`, which is the mode of sockets and the console. No table lists
-        // their mounts, nor that of pipes.
-        let is_write_only = |flags| flags & libc::O_ACCMODE == libc::O_WRONLY;
-
-        field(fdinfo, "ino:").is_some_and(|text| text.parse() == Ok(self.file.ino.0))
-            && fd_scan::open_flags(fdinfo).is_some_and(is_write_only)
-            && !pipes::is_pipe(fdinfo)
-            && field(fdinfo, "mnt_id:")
-                .and_then(|text| text.parse().ok())
-                .is_none_or(|mount| self.is_same_filesystem(process, mount))
-    }
-
-    /// Returns whether mount id `mount` belongs to the file's filesystem.
-    ///
-    /// The holder's own mount table usually lists it, but the descriptor may come from another
-    /// namespace or from outside the holder's root. A mount that no table lists was detached
-    /// (`umount -l`), and is assumed to match.
-    fn is_same_filesystem(&mut self, holder: u32, mount: u32) -> bool {
-        let Some(device) = &self.file.device else { return true };
-        let all_pids = procfs::all_processes().map(|process| process.id);
-        let mut tables = [holder, std::process::id()].into_iter().chain(all_pids);
-        while !self.mount_matches.contains_key(&mount)
-            && let Some(process) = tables.next()
-        {
-            let table = mountinfo::seen_by(process).into_iter();
-            self.mount_matches.extend(table.map(|mounted| (mounted.id, mounted.device == *device)));
-        }
-        self.mount_matches.get(&mount).copied().unwrap_or(true)
+    /// Searches them for a copy of the stream's descriptor. Unlike a file, a stream takes no write
+    /// after its end, so it waits for every living process that has inherited it.
+    pub(super) fn search(self, stream: &OpenFile) -> Found {
+        let all = self.clone().all().filter(|&process| process != std::process::id());
+        stream.search(Box::new(all), move |lead| match lead {
+            Lead::Descriptor { process, .. } => !Ending::of(process).is_killed(),
+            Lead::Hidden { process } => self.descends_from_known(process),
+        })
     }
 }
 
@@ -150,13 +87,12 @@ impl WriterSearch {
 mod tests {
     use super::*;
     use std::fs;
-    use std::os::fd::AsRawFd;
     use std::os::unix::fs::MetadataExt;
     use std::process::{Child, Command};
 
     struct Holder {
         child: Child,
-        ino: Ino,
+        ino: u64,
         candidates: Candidates,
         _directory: tempfile::TempDir,
     }
@@ -168,11 +104,15 @@ mod tests {
         }
     }
 
+    fn has_open_writer(file: OpenFile, candidates: Candidates) -> bool {
+        candidates.search(&file) != Found::Nothing
+    }
+
     fn holder() -> Holder {
         let directory = tempfile::tempdir().unwrap();
         let candidates = Candidates::of_opener(None);
         let file = fs::File::create(directory.path().join("backup")).unwrap();
-        let ino = Ino(file.metadata().unwrap().ino());
+        let ino = file.metadata().unwrap().ino();
         let child = Command::new("sleep").arg("60").stdout(file).spawn().unwrap();
         Holder { child, ino, candidates, _directory: directory }
     }
@@ -180,10 +120,10 @@ mod tests {
     #[test]
     fn an_open_writer_is_found_by_inode() {
         let mut holder = holder();
-        let file = OpenFile { device: None, ino: holder.ino };
+        let file = OpenFile { device: None, ino: holder.ino, flags: libc::O_WRONLY };
         let candidates = holder.candidates.clone();
         assert!(has_open_writer(file.clone(), candidates.clone()));
-        assert!(!has_open_writer(OpenFile { ino: Ino(u64::MAX), ..file.clone() }, candidates));
+        assert!(!has_open_writer(OpenFile { ino: u64::MAX, ..file.clone() }, candidates));
 
         // The file stays, so that no other test gets its inode.
         holder.child.kill().unwrap();
@@ -194,7 +134,7 @@ mod tests {
     #[test]
     fn an_older_process_is_scanned_only_once_known() {
         let holder = holder();
-        let file = OpenFile { device: None, ino: holder.ino };
+        let file = OpenFile { device: None, ino: holder.ino, flags: libc::O_WRONLY };
         let mut later = Candidates::of_opener(None);
         assert!(!has_open_writer(file.clone(), later.clone()));
         assert!(!later.descends_from_known(holder.child.id()));
@@ -207,63 +147,11 @@ mod tests {
     #[test]
     fn unrelated_new_processes_are_not_scanned() {
         let holder = holder();
-        let file = OpenFile { device: None, ino: holder.ino };
+        let file = OpenFile { device: None, ino: holder.ino, flags: libc::O_WRONLY };
         let mut candidates = holder.candidates.clone();
         candidates.lineage = Some(processes::with_ancestors(std::process::id()).collect());
         assert!(has_open_writer(file.clone(), candidates.clone()));
         candidates.lineage = Some(BTreeSet::from([1]));
         assert!(!has_open_writer(file, candidates));
-    }
-
-    #[test]
-    fn the_device_must_match() {
-        let holder = holder();
-        let mut descriptors = procfs::descriptors(holder.child.id()).unwrap();
-        let info = descriptors.nth(1).unwrap().info().unwrap();
-        let id: u32 = field(&info, "mnt_id:").unwrap().parse().unwrap();
-        let mounted = mountinfo::all().into_iter().find(|mounted| mounted.id == id).unwrap();
-        let on = |device: &str| OpenFile { device: Some(device.into()), ino: holder.ino };
-        assert!(has_open_writer(on(&mounted.device), holder.candidates.clone()));
-        assert!(!has_open_writer(on("0:0"), holder.candidates.clone()));
-    }
-
-    #[test]
-    fn only_a_descriptor_for_writing_of_this_inode_counts() {
-        let file = OpenFile { device: None, ino: Ino(77) };
-        let candidates = Candidates::of_opener(None);
-        let mut search = WriterSearch { file, candidates, mount_matches: BTreeMap::new() };
-        let mut counts = |flags: &str, ino: u64| {
-            search.is_writing(0, &format!("pos:\t0\nflags:\t{flags}\nmnt_id:\t29\nino:\t{ino}\n"))
-        };
-        assert!(counts("0100001", 77));
-        assert!(!counts("0100002", 77));
-        assert!(!counts("0100000", 77));
-        assert!(!counts("0100001", 78));
-    }
-
-    #[test]
-    fn a_pipe_or_socket_with_the_same_inode_number_is_no_writer() {
-        let (_reader, pipe) = std::io::pipe().unwrap();
-        let socket = std::os::unix::net::UnixDatagram::unbound().unwrap();
-
-        for descriptor in [pipe.as_raw_fd(), socket.as_raw_fd()] {
-            let info = procfs::own_descriptor(descriptor).unwrap();
-            let ino = Ino(field(&info, "ino:").unwrap().parse().unwrap());
-            let file = OpenFile { device: Some("0:0".into()), ino };
-            let candidates = Candidates::of_opener(None);
-
-            let mut search = WriterSearch { file, candidates, mount_matches: BTreeMap::new() };
-            assert!(!search.is_writing(std::process::id(), &info), "{info}");
-        }
-    }
-
-    #[test]
-    fn an_unlisted_mount_is_assumed_to_match() {
-        let file = OpenFile { device: Some("0:7".into()), ino: Ino(1) };
-        let candidates = Candidates::of_opener(None);
-        let mut search = WriterSearch { file, candidates, mount_matches: BTreeMap::new() };
-        assert!(search.is_same_filesystem(0, u32::MAX));
-        let named = mountinfo::all()[0].id;
-        assert!(!search.is_same_filesystem(0, named));
     }
 }

@@ -2,10 +2,12 @@
 //! snapshot.
 
 use super::open_writers::Candidates;
-use super::producers::Producers;
 use crate::cluster::streams::{StoredStream, StreamDone, StreamSink, StreamStore};
 use crate::error::errno_of;
-use crate::procfs::processes;
+use crate::procfs::copies::{Found, OpenFile};
+use crate::procfs::last_close::{Closer, Verdict};
+use crate::procfs::processes::{self, Ending};
+use crate::procfs::producers::Producers;
 use crate::tree::Ino;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -16,6 +18,7 @@ use std::sync::Arc;
 const ZERO_CHUNK_BYTES: u64 = 1 << 20;
 /// Maximum hole per call. The caller cannot be killed while the zeros are stored.
 const HOLE_BYTES_MAX: u64 = 1 << 30;
+const KILLED: &str = "its writer was killed";
 
 /// A callback for the result of a write. It may run before the call returns.
 pub type WriteCallback<T> = Box<dyn FnOnce(io::Result<T>) + Send>;
@@ -145,29 +148,56 @@ impl Writer {
     /// on a thread that serves requests.
     pub fn add_writer(&self, process: u32, stream: Ino) {
         let producers = Arc::clone(&self.0.lock().producers);
-        producers.lock().written_by(process, stream);
+        producers.lock().written_by(process, stream.0);
         let with_ancestors: Vec<u32> = processes::with_ancestors(process).collect();
         let mut state = self.0.lock();
         state.candidates.add(process);
         state.involved.extend(with_ancestors);
     }
 
-    /// Records `closer`, and returns the processes that may have the stream open.
-    pub fn candidates(&self, closer: Option<u32>) -> Candidates {
+    /// Judges a close by `thread` (0 if unknown), and aborts the stream if its writer has failed.
+    /// Call it before replying to the FLUSH. May block.
+    pub(crate) fn judge_close(&self, stream: &OpenFile, thread: u32) -> Verdict {
+        let process = processes::process_of(thread);
+        let ending = Ending::of(thread);
+
         let mut state = self.0.lock();
-        closer.into_iter().for_each(|process| state.candidates.add(process));
-        state.candidates.clone()
+        process.into_iter().for_each(|process| state.candidates.add(process));
+        let candidates = state.candidates.clone();
+        let producers = Arc::clone(&state.producers);
+        let mut others = state.involved.clone();
+        let has_say = process.is_some_and(|it| others.remove(&it))
+            || state.length == 0 && !ending.may_be_killed();
+        drop(state);
+
+        let is_dying = |writer: &u32| Ending::of_process(*writer).may_be_killed();
+        let verdict = Closer { ending, has_say, counts_exit_code: true }.judge(|| {
+            (stream.search_closer(thread, ending, |_| true))
+                .or(|| candidates.search(stream))
+                .or(|| if others.iter().any(is_dying) { Found::Unknown } else { Found::Nothing })
+        });
+
+        match verdict {
+            Verdict::Killed => self.abort(KILLED, libc::EIO),
+            Verdict::Failed(code) => {
+                let reason = format!("its writer exited with status {code} without closing it");
+                self.abort(&reason, libc::EIO);
+            }
+            Verdict::AwaitsStatus => producers.lock().await_status(process.unwrap_or(thread)),
+            Verdict::Open | Verdict::Finished => {}
+        }
+        verdict
+    }
+
+    /// Returns the backup node's name.
+    pub(crate) fn node(&self) -> String {
+        self.0.lock().name.clone()
     }
 
     /// Returns whether this process itself was passed to [`Writer::add_writer`].
     pub fn is_known_writer(&self, process: u32) -> bool {
         let state = self.0.lock();
         state.involved.contains(&process) && state.candidates.contains(process)
-    }
-
-    /// Returns whether this process or one of its descendants has written.
-    pub fn involves(&self, process: u32) -> bool {
-        self.0.lock().involved.contains(&process)
     }
 
     /// Returns the outcome, or `None` if the stream has not ended.
@@ -182,6 +212,10 @@ impl Writer {
     /// `closer` is blocked. May take a second.
     pub fn check_producers(&self, closer: Option<u32>) {
         let producers = Arc::clone(&self.0.lock().producers);
+        if producers.lock().has_killed_closer() {
+            return self.abort(KILLED, libc::EIO);
+        }
+
         let flaw = producers.lock().at_close(closer);
         if let (Some(flaw), Phase::Open(sink)) = (flaw, &mut self.0.lock().phase) {
             sink.doubt(&flaw);

@@ -1,6 +1,7 @@
 //! CREATE in an atomic directory. The file stays unnamed until its first version.
 
 use crate::cluster::Failure;
+use crate::mount::drafts::scratch::is_editor;
 use crate::mount::drafts::{Draft, Progress, is_atomic_name};
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
@@ -50,7 +51,7 @@ impl Mount {
 
         let is_mkstemp = has(libc::O_RDWR | libc::O_EXCL) && create.mode == 0o600;
         let is_patch = || procfs::name(caller.pid).is_some_and(|it| it == "patch");
-        let is_temporary = temporary_names::is_of_editor(&create.name)
+        let is_temporary = temporary_names::is_of_editor(&create.name) && is_editor(caller.pid)
             || temporary_names::is_of_patch(&create.name) && is_patch()
             || is_mkstemp && temporary_names::may_be_random(&create.name);
         let is_scratch = is_temporary
@@ -165,7 +166,9 @@ impl Mount {
             return reply.error(Errno::EACCES);
         };
 
-        if purpose != Purpose::Scratch {
+        if purpose == Purpose::Scratch {
+            self.core.note_scratch_writer(ino, caller.pid, acting_process(caller.pid));
+        } else {
             let zxid = self.core.cluster.tree().zxid();
             let mut progress = Progress::new(&handle, &file, purpose, caller.uid, zxid);
             progress.is_held = true;

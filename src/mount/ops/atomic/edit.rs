@@ -1,4 +1,4 @@
-//! The requests that start, change and read a draft.
+//! The requests that start and change a draft.
 
 use super::publish::Occasion;
 use crate::cluster::graft::explain;
@@ -9,9 +9,7 @@ use crate::mount::kernel::errno;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
 use crate::procfs::processes::process_of;
-use crate::tree::{
-    AllocateMode, Attributes, Command, Content, Ino, Reply, Reserve, SetAttributes, WriteCommand,
-};
+use crate::tree::{AllocateMode, Attributes, Command, Reply, Reserve, SetAttributes, WriteCommand};
 use fuser::{Errno, ReplyAttr, ReplyEmpty};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -39,7 +37,7 @@ impl Mount {
         progress.truncation = truncation;
         progress.session = truncation.session;
 
-        self.core.drafts.insert(Draft::new(Arc::clone(handle), progress));
+        self.core.drafts.insert_truncating(Draft::new(Arc::clone(handle), progress));
         true
     }
 
@@ -56,7 +54,7 @@ impl Mount {
 
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
-            draft.note_writer(new);
+            mount.core.note_writer(&draft, new);
             mount.try_edit(caller, draft, edit, false, done);
         });
     }
@@ -75,7 +73,7 @@ impl Mount {
         let session = self.core.cluster.session();
         let zxid = self.core.cluster.tree().zxid();
         if self.locks.is_unprotected(caller, ino, Some(&draft.handle), session) {
-            self.core.discard(&draft, Errno::EIO, "its writer has lost a lock");
+            self.core.lose(&draft, Errno::EIO, "its writer has lost a lock");
         }
 
         let waiters = draft.waiters.lock();
@@ -109,7 +107,7 @@ impl Mount {
     ) {
         let in_memory: u64 = self.core.drafts.all().iter().map(|it| it.allowed_bytes()).sum();
         if in_memory.saturating_sub(draft.allowed_bytes()) + need.stored > DRAFT_BYTES_MAX {
-            self.core.discard(&draft, Errno::ENOSPC, "this host has too many unfinished files");
+            self.core.lose(&draft, Errno::ENOSPC, "this host has too many unfinished files");
             return done(self, Err(Errno::ENOSPC));
         }
 
@@ -122,7 +120,7 @@ impl Mount {
                 Ok(Reply::Written { offset: headroom, .. }) => draft.allow(&need, headroom),
                 Ok(_) => {}
                 Err(failure) => {
-                    mount.core.discard(&draft, errno::of_failure(failure), &explain(failure));
+                    mount.core.lose(&draft, errno::of_failure(failure), &explain(failure));
                     return done(mount, Err(errno::of_failure(failure)));
                 }
             }
@@ -206,50 +204,5 @@ impl Mount {
         self.publish_draft(caller, &draft, Occasion::Urgent, |mount, published| {
             done(mount, published.map(|()| Some(edit)))
         });
-    }
-
-    /// Returns what a handle reads directly, if that is a draft or the version that it has begun.
-    /// `read` is the offset and length of a READ.
-    pub(in crate::mount) fn private_content(
-        &self,
-        handle: &Handle,
-        read: Option<(u64, u64)>,
-    ) -> Option<Result<Content, Errno>> {
-        let Handle { ino, fh, .. } = *handle;
-        if let Some(draft) = self.core.drafts.get(ino, handle.reads_draft_of.unwrap_or(fh)) {
-            return Some(draft.failure().map_or_else(|| Ok(draft.content()), Err));
-        }
-
-        self.core.versions.has_reader(ino, fh).then(|| match read {
-            Some((offset, length)) => self.core.version_to_read(ino, fh, offset, length),
-            None => self.core.version_of(ino, fh),
-        })
-    }
-
-    /// Returns the attributes for a GETATTR by a writer or a reader, if they differ from `file`.
-    pub(in crate::mount) fn private_attributes(
-        &self,
-        caller: Caller,
-        file: Attributes,
-        fh: Option<u64>,
-    ) -> Option<Attributes> {
-        let seen = match self.core.drafts.seen_by(caller.pid, file.ino, fh) {
-            Some(draft) => draft.progress.lock().overlay(file),
-            None => self.core.as_seen_by_reader(caller.pid, file, fh)?,
-        };
-
-        // The kernel then passes the reply on without caching it. `lseek` needs it cached.
-        if seen != file && fh.is_none() {
-            self.core.invalidate_attributes(file.ino);
-        }
-        Some(seen)
-    }
-
-    /// Returns whether only another process may open the file, because it has no version yet.
-    pub(in crate::mount) fn is_unreadable_yet(&self, caller: Caller, ino: Ino) -> bool {
-        let is_unnamed = self.core.cluster.tree().future_place(ino).is_some();
-        is_unnamed
-            && self.core.is_atomic_file(ino)
-            && self.core.drafts.seen_by(caller.pid, ino, None).is_none()
     }
 }

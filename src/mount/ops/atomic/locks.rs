@@ -90,7 +90,7 @@ impl Mount {
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
             // A process that is killed may close its lock first.
-            drafts.retain(|draft| !draft.has_dying_writer() && draft.doubt().is_none());
+            drafts.retain(|draft| !draft.has_dying_writer(None) && draft.doubt().is_none());
 
             let this = Arc::clone(&mount);
             mount.publish_drafts(caller, drafts, Occasion::Urgent, Box::new(move |_| then(&this)));

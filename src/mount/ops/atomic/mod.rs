@@ -12,7 +12,9 @@ mod edit;
 mod locks;
 mod names;
 mod publish;
+mod read;
 mod znodes;
 
 pub(in crate::mount) use locks::Unlock;
 pub(in crate::mount) use publish::Occasion;
+pub(in crate::mount) use read::CopyArgs;

@@ -2,68 +2,42 @@
 
 use super::publish::Occasion;
 use crate::mount::drafts::deferred_unlinks::DeferredUnlink;
-use crate::mount::drafts::{Draft, is_atomic_name};
+use crate::mount::drafts::is_atomic_name;
 use crate::mount::kernel::attr::TTL_NONE;
 use crate::mount::{Caller, Mount};
 use crate::procfs;
-use crate::procfs::processes::{process_of, with_ancestors};
 use crate::procfs::programs::Trait;
-use crate::tree::{Command, Ino, Name, Purpose, Role};
+use crate::tree::{Command, Ino, Name, Purpose, Role, WriteCommand};
 use fuser::{Errno, ReplyEntry};
 use std::sync::Arc;
 use std::time::Instant;
 
 impl Mount {
-    /// Returns this host's unnamed files that are to get the name. In a `sequential` directory,
-    /// each gets another.
-    fn local_unnamed(&self, parent: Ino, name: &[u8]) -> Vec<Ino> {
+    /// Returns the unnamed file that the caller finds under a name: a draft of its script, or a
+    /// temporary file of this host that hides no znode. In a `sequential` directory, each file
+    /// gets another name.
+    pub(in crate::mount) fn unnamed_for(
+        &self,
+        caller: Caller,
+        parent: Ino,
+        name: &[u8],
+    ) -> Option<Ino> {
         let tree = self.core.cluster.tree();
-        let is_kept =
-            |_: &Ino| tree.attributes(parent).is_some_and(|it| it.role != Role::Sequential);
-        let mut found = Vec::from_iter(tree.unnamed_at(parent, name).filter(is_kept));
+        let unnamed = Vec::from_iter(tree.unnamed_at(parent, name));
+        if unnamed.is_empty() || tree.attributes(parent)?.role == Role::Sequential {
+            return None;
+        }
+        let is_free = tree.lookup(parent, name).is_err();
         drop(tree);
 
-        found.retain(|ino| self.is_scratch(*ino) || !self.core.drafts.of_file(*ino).is_empty());
-        found
+        unnamed.into_iter().find(|ino| {
+            let drafts = self.core.drafts.of_script(caller.pid, *ino);
+            is_free && self.is_scratch(*ino) || drafts.iter().any(|it| it.failure().is_none())
+        })
     }
 
     pub(in crate::mount) fn is_scratch(&self, ino: Ino) -> bool {
         self.core.has_hold(ino, Purpose::Scratch)
-    }
-
-    /// Returns the drafts of a file that the caller writes or has a descriptor of. May block.
-    fn drafts_of_caller(&self, caller: Caller, ino: Ino) -> Vec<Arc<Draft>> {
-        let Some(process) = process_of(caller.pid) else { return Vec::new() };
-        let has_inherited = |draft: &Draft| {
-            with_ancestors(process).any(|it| draft.involves(it))
-                && self.core.is_held_by(draft, Box::new([process].into_iter()))
-        };
-
-        let mut drafts = self.core.drafts.of_file(ino);
-        drafts.retain(|draft| draft.involves(process) || has_inherited(draft));
-        drafts
-    }
-
-    /// Passes on the unnamed file that the caller finds under a name, if any.
-    pub(in crate::mount) fn with_unnamed(
-        self: &Arc<Self>,
-        caller: Caller,
-        parent: Ino,
-        name: Name,
-        then: impl FnOnce(&Arc<Mount>, Name, Option<Ino>) + Send + 'static,
-    ) {
-        let unnamed = self.local_unnamed(parent, &name);
-        if unnamed.is_empty() {
-            return then(self, name, None);
-        }
-
-        let mount = Arc::clone(self);
-        self.core.pending.pool.run(move || {
-            let finds = |ino: &Ino| {
-                mount.is_scratch(*ino) || !mount.drafts_of_caller(caller, *ino).is_empty()
-            };
-            then(&mount, name, unnamed.into_iter().find(finds));
-        });
     }
 
     /// Handles a LOOKUP from any process but the inotify helper.
@@ -78,16 +52,18 @@ impl Mount {
             return reply.error(Errno::ENOENT);
         }
 
-        self.with_unnamed(caller, parent, name, move |mount, name, unnamed| {
-            let file = unnamed.and_then(|ino| mount.core.cluster.tree().attributes(ino));
-            match file {
-                Some(file) => mount.core.reply_entry(reply, &file, TTL_NONE),
-                None => mount.lookup_in_turn(caller, parent, &name, reply),
-            }
-        });
+        let unnamed = self.unnamed_for(caller, parent, &name);
+        let Some(file) = unnamed.and_then(|ino| self.core.cluster.tree().attributes(ino)) else {
+            return self.lookup_in_turn(caller, parent, &name, reply);
+        };
+
+        let draft = self.core.drafts.seen_by(caller.pid, file.ino, None);
+        let seen = draft.map_or(file, |it| it.progress.lock().overlay(file));
+        self.core.handles.note_getattr(file.ino, caller.pid);
+        self.core.reply_entry(reply, &seen, TTL_NONE);
     }
 
-    /// Publishes the caller's drafts of a file that it syncs, renames or links.
+    /// Publishes the drafts of a file that their script syncs, resizes, renames or links.
     pub(in crate::mount) fn after_own_drafts(
         self: &Arc<Self>,
         caller: Caller,
@@ -95,16 +71,32 @@ impl Mount {
         occasion: Occasion,
         then: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
     ) {
-        let Some(ino) = ino.filter(|ino| !self.core.drafts.of_file(*ino).is_empty()) else {
-            return then(self, Ok(()));
-        };
-
+        let drafts = ino.map_or_else(Vec::new, |ino| self.core.drafts.of_script(caller.pid, ino));
         let mount = Arc::clone(self);
-        self.core.pending.pool.run(move || {
-            let drafts = mount.drafts_of_caller(caller, ino);
-            let this = Arc::clone(&mount);
-            mount.publish_drafts(caller, drafts, occasion, Box::new(move |it| then(&this, it)));
+        self.publish_drafts(caller, drafts, occasion, Box::new(move |it| then(&mount, it)));
+    }
+
+    /// Returns the new files that the caller's script is writing in a directory.
+    pub(in crate::mount) fn own_unnamed_in(&self, caller: Caller, directory: Ino) -> Vec<Ino> {
+        let mut files = Vec::from_iter(self.core.drafts.all().iter().map(|it| it.handle.ino));
+        files.retain(|ino| {
+            let parent = self.core.cluster.tree().future_place(*ino).map(|place| place.parent);
+            parent == Some(directory) && !self.core.drafts.of_script(caller.pid, *ino).is_empty()
         });
+        files
+    }
+
+    /// Unlinks such files once their script has removed the directory. It could not list them, and
+    /// may go on to write and close them.
+    pub(in crate::mount) fn unlink_unnamed(&self, files: &[Ino]) {
+        let Some(session) = self.core.last_session() else { return };
+        for ino in files {
+            self.core.cluster.submit(
+                session,
+                WriteCommand::Unlink(*ino).to_command(),
+                Box::new(drop),
+            );
+        }
     }
 
     /// Defers an UNLINK with which a tool begins to replace an atomic file.

@@ -2,7 +2,6 @@
 
 use crate::cluster::graft::explain;
 use crate::cluster::{Answer, Failure};
-use crate::mount::backup::stream::close::CloseOutcome;
 use crate::mount::drafts::{Draft, OnPublished};
 use crate::mount::kernel::errno;
 use crate::mount::pending::replies::is_killed;
@@ -22,7 +21,7 @@ pub(in crate::mount) enum Occasion {
     Close,
     /// The kernel has already raised the event for the close.
     Release,
-    /// The writer syncs or locks, or opens the file again.
+    /// The writer syncs or locks.
     Signal,
     /// Like `Signal`, in a request that cannot wait for the invalidator, because the kernel may
     /// have locked pages or a directory.
@@ -41,6 +40,13 @@ impl Mount {
         occasion: Occasion,
         then: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
     ) {
+        if let Some(successor) = draft.successor().filter(|_| !draft.is_being_published()) {
+            if !matches!(occasion, Occasion::Close | Occasion::Release) {
+                return self.publish_draft(caller, &successor, occasion, then);
+            }
+            self.give_way(draft, &successor);
+        }
+
         let on_result = |mount: &Arc<Mount>, result: Result<_, _>| {
             then(mount, result.unwrap_or(Err(Errno::EINTR)));
         };
@@ -73,6 +79,17 @@ impl Mount {
             self.core.lose(draft, Errno::EIO, "its writer has lost a lock");
         }
         self.propose_draft(Arc::clone(draft), occasion, false);
+    }
+
+    /// Ends a closed draft whose contents its script has truncated. If only its hold keeps a new
+    /// file, it goes on to publish the name.
+    fn give_way(&self, draft: &Draft, successor: &Draft) {
+        let is_unnamed = self.core.cluster.tree().future_place(draft.handle.ino).is_some();
+        if is_unnamed && !successor.progress.lock().is_held {
+            draft.progress.lock().is_written = false;
+        } else {
+            self.core.retire(draft);
+        }
     }
 
     /// Like [`Mount::publish_draft`], one after the other. Passes on the last failure.
@@ -145,6 +162,11 @@ impl Mount {
         draft.handle.writes_in_place.store(true, Ordering::Relaxed);
         self.core.drafts.remove(ino, draft.handle.fh);
         self.core.note_saved(ino);
+        for earlier in self.core.drafts.of_file(ino) {
+            if earlier.successor().is_some_and(|it| Arc::ptr_eq(&it, &draft)) {
+                self.core.retire(&earlier);
+            }
+        }
 
         let mut progress = draft.progress.lock();
         progress.outcome = Some(Ok(()));
@@ -181,15 +203,9 @@ impl Mount {
 
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
-            match mount.core.classify_draft_close(&draft, caller.pid) {
-                CloseOutcome::Abort(why) if !draft.is_being_published() => {
-                    mount.core.discard(&draft, Errno::EIO, &why);
-                }
-                CloseOutcome::Finish if draft.failure().is_none() => {
-                    draft.handle.is_closed.store(true, Ordering::Relaxed);
-                    return mount.publish_draft(caller, &draft, Occasion::Close, then);
-                }
-                _ => {}
+            if mount.core.judge_draft_close(&draft, caller.pid) {
+                draft.handle.is_closed.store(true, Ordering::Relaxed);
+                return mount.publish_draft(caller, &draft, Occasion::Close, then);
             }
 
             match draft.failure() {
@@ -222,9 +238,13 @@ impl Mount {
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
             let was_closed = draft.progress.lock().was_closed;
-            let doubt = if was_closed { draft.doubt() } else { Some("it could not be opened") };
-            if let Some(why) = doubt.filter(|_| !draft.is_being_published()) {
-                mount.core.discard(&draft, Errno::EIO, why);
+            let doubt = draft.doubt();
+            match doubt {
+                _ if draft.is_being_published() => {}
+                // The `open` has failed, so there never was a writer.
+                _ if !was_closed => _ = draft.fail(Errno::EIO),
+                Some(why) => mount.core.lose(&draft, Errno::EIO, &why),
+                None => {}
             }
 
             let this = Arc::clone(&draft);

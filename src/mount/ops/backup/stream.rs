@@ -7,16 +7,16 @@ use super::errno_of_unfinished;
 use crate::cluster::streams::{StreamSource, StreamStore};
 use crate::mount::backup::node_name;
 use crate::mount::backup::stream::OpenStream;
-use crate::mount::backup::stream::close::{self, CloseOutcome};
-use crate::mount::backup::stream::open_writers::{Candidates, OpenFile};
-use crate::mount::backup::stream::producers::Producers;
+use crate::mount::backup::stream::open_writers::Candidates;
 use crate::mount::backup::stream::writer::Writer;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::{errno, features};
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::mount::{Caller, MountCore};
+use crate::procfs::last_close::Verdict;
 use crate::procfs::processes;
+use crate::procfs::producers::Producers;
 use crate::tree::{Attributes, Ino};
 use crate::util::threads;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyData, ReplyEmpty, ReplyWrite};
@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 /// How long a new writer waits for the store to clean up an aborted stream.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
+const READING_BACK: &str = "reading what was written";
 /// The advice for programs that need a seekable file, such as `sqlite3 .backup`.
 const USE_A_FILE: &str = "make `backup` a directory, or `cat` a file that was written elsewhere";
 
@@ -51,8 +52,8 @@ impl Streams {
         }
     }
 
-    /// Handles OPEN or CREATE of a stream. Fails with EOPNOTSUPP for `O_RDWR` and for appending,
-    /// and with EBUSY while another writer has it open.
+    /// Handles OPEN or CREATE of a stream. Fails with EOPNOTSUPP for appending and for `O_RDWR`
+    /// without `O_TRUNC`, and with EBUSY while another writer has it open.
     pub(crate) fn open(
         self: &Arc<Self>,
         caller: Caller,
@@ -64,15 +65,16 @@ impl Streams {
         let Some(name) = node_name(&self.core.cluster.tree(), attributes.ino) else {
             return reply.error(Errno::ESTALE);
         };
-        let writes = flags & libc::O_ACCMODE == libc::O_WRONLY;
-        if flags & libc::O_ACCMODE == libc::O_RDWR {
-            return reply.error(reject_unsupported(&name, "reading what was written", USE_A_FILE));
-        }
+        let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
         if writes && flags & libc::O_APPEND != 0 {
             return reply.error(reject_unsupported(&name, "`>>`", "write all of it with `>`"));
         }
         let this = Arc::clone(self);
         spawn_worker("keepfs-open", move || {
+            if means_to_update(caller, flags) {
+                return reply.error(reject_unsupported(&name, READING_BACK, USE_A_FILE));
+            }
+
             let opened = match writes {
                 true => this.begin(&*store, caller, attributes.ino, name),
                 false => open(&*store, &name),
@@ -158,7 +160,9 @@ impl Streams {
                 self.read_source(thread, &**source, (offset, size), reply);
             }
             OpenStream::Reading(_) => reply.data(&[]),
-            OpenStream::Writing(_) => reply.error(Errno::EBADF),
+            OpenStream::Writing(writer) => {
+                reply.error(reject_unsupported(&writer.node(), READING_BACK, USE_A_FILE));
+            }
         }
     }
 
@@ -233,21 +237,18 @@ impl Streams {
         reply: ReplyEmpty,
     ) {
         let OpenStream::Writing(writer) = stream else { return reply.ok() };
-        let (this, writer, fh, ino) = (Arc::clone(self), writer.clone(), handle.fh, handle.ino);
-        spawn_worker("keepfs-close", move || {
-            let device = this.core.channel.device.get().cloned();
-            let file = OpenFile { device, ino };
-            match close::classify_close(&writer, file, caller.pid) {
-                CloseOutcome::HeldByOthers => reply.ok(),
-                CloseOutcome::Finish => {
-                    writer.check_producers(processes::process_of(caller.pid));
-                    this.finish(fh, writer, caller.pid, reply);
-                }
-                CloseOutcome::Abort(reason) => {
-                    writer.abort(&reason, libc::EIO);
-                    reply.error(Errno::EIO);
-                }
+        let this = Arc::clone(self);
+        let writer = writer.clone();
+        let fh = handle.fh;
+        let file = self.core.open_file_of(handle);
+
+        spawn_worker("keepfs-close", move || match writer.judge_close(&file, caller.pid) {
+            Verdict::Open | Verdict::AwaitsStatus => reply.ok(),
+            Verdict::Finished => {
+                writer.check_producers(processes::process_of(caller.pid));
+                this.finish(fh, writer, caller.pid, reply);
             }
+            Verdict::Killed | Verdict::Failed(_) => reply.error(Errno::EIO),
         });
     }
 
@@ -337,6 +338,14 @@ impl Streams {
         let pending = self.core.register_reply(self, thread, read);
         source.read(offset, size, Box::new(move |read| drop(pending.complete(Ok(read)))));
     }
+}
+
+/// Returns whether a program opens a stream to change it in place. If that is refused, SQLite opens
+/// it for reading. Go's `os.Create` has `O_RDWR` too, but truncates. May block.
+fn means_to_update(caller: Caller, flags: i32) -> bool {
+    flags & libc::O_ACCMODE == libc::O_RDWR
+        && processes::flags_of_open(caller.pid)
+            .is_some_and(|it| it & (libc::O_TRUNC | libc::O_EXCL) == 0)
 }
 
 /// Opens the node's stream for reading. It is empty if there is no snapshot.

@@ -94,6 +94,9 @@ impl Mount {
         if writable && self.ephemerals.may_need_takeover(&attributes) {
             return self.open_ephemeral(caller, attributes, flags, reply);
         }
+        if writable && self.is_scratch(ino) {
+            self.core.note_scratch_writer(ino, caller.pid, None);
+        }
         self.open_file(caller, &attributes, flags, reply);
     }
 
@@ -178,9 +181,11 @@ impl Mount {
             handle.command = self.core.commands.begin_open(caller.pid);
         }
         handle.takeover = takeover.into();
+        if flags & libc::O_ACCMODE != libc::O_WRONLY && self.read_back(caller, &mut handle) {
+            fopen.remove(FopenFlags::FOPEN_KEEP_CACHE);
+        }
         if is_atomic_reader {
-            let own = self.core.drafts.seen_by(caller.pid, ino, None);
-            handle.reads_draft_of = own.map(|draft| draft.handle.fh);
+            handle.settled_generation = self.settled_generation(ino);
             self.core.deferred_unlinks.note_read(caller.pid, ino);
         }
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
@@ -252,6 +257,9 @@ impl Mount {
             return self.flush_draft(caller, draft, move |mount, result| {
                 mount.locks.unlock_at_flush(caller, ino, owner, move || reply_empty(reply, result));
             });
+        }
+        if handle.is_writable() && self.is_scratch(ino) {
+            self.core.note_scratch_close(ino, caller.pid);
         }
         if !self.locks.is_locked(ino) {
             return self.flush_handle(caller, handle, owner, reply);

@@ -30,7 +30,7 @@ impl Mount {
             return self.read_inherited(ino, fh, args, reply);
         };
 
-        if into_cache && let Some(draft) = self.core.drafts.get(ino, fh) {
+        if into_cache && let Some(draft) = self.core.drafts.read_through(&handle) {
             let caller = Caller { pid: thread, ..Caller::KERNEL };
             return self.publish_draft(
                 caller,

@@ -19,10 +19,9 @@
 //! process waits for RELEASE. If the opener's own write fails, nothing applies it.
 //!
 //! A redirecting shell closes a copy of the descriptor before it writes (`dup2(3, 1); close(3)`). A
-//! FLUSH therefore applies the truncation only if the process has no other copy among its lowest
-//! [`DESCRIPTORS_SCANNED`] descriptors. A descriptor may be a copy if it has the same inode and
-//! access flags and is at position 0. One such descriptor is discounted for each other time that
-//! the process has opened the file in the same way.
+//! FLUSH therefore applies the truncation only if the process has no other copy. A descriptor may
+//! be a copy if it has the same inode and access flags and is at position 0. One such descriptor
+//! is discounted for each other time that the process has opened the file in the same way.
 //!
 //! The exit of a process counts as the last close if it opened the file itself and none of its
 //! children has the descriptor. A process that only inherited the descriptor leaves the truncation
@@ -35,15 +34,12 @@ use crate::cluster::Failure;
 use crate::mount::handles::{ACCESS, Handle, Truncation};
 use crate::mount::kernel::Pages;
 use crate::mount::{Caller, Mount};
-use crate::procfs::{self, fd_scan, mountinfo, processes};
+use crate::procfs;
+use crate::procfs::copies::{Found, Lead};
+use crate::procfs::processes::{self, Ending};
 use crate::tree::{Attributes, Command, Ino, SessionId, Write, WritePosition};
 use fuser::{Errno, ReplyAttr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// The number of a closing process's descriptors that are inspected. If a copy is beyond them, the
-/// file is briefly empty while it is being replaced.
-const DESCRIPTORS_SCANNED: usize = 256;
 
 impl Truncation {
     pub(crate) fn of(file: &Attributes, clear_set_id: bool, session: Option<SessionId>) -> Self {
@@ -196,94 +192,60 @@ impl Mount {
         let similar = similar.filter(|other| other.access() == handle.access());
         let process = processes::process_of(thread);
         let own = similar.filter(|other| processes::process_of(other.opener) == process).count();
-        if own == 0 && is_redirected_to(thread, handle) {
+
+        let file = self.core.open_file_of(handle);
+        let ending = Ending::of(thread);
+        if file.search_closer(thread, ending, unused_copies(handle.access(), own)) != Found::Nothing
+        {
             return false;
         }
 
         let opener = processes::process_of(handle.opener);
-        let has_copy = |other| (1..usize::MAX).contains(&count_possible_copies(other, handle));
-        if processes::close_cause(thread) != processes::CloseCause::NotEnding {
-            return opener == process && !procfs::children(thread).into_iter().any(has_copy);
-        }
-        if opener != process && opener.is_some_and(has_copy) {
-            return false;
-        }
-        count_possible_copies(thread, handle) <= own
+        let others = match (ending, opener == process) {
+            (Ending::Lives, true) => return true,
+            (Ending::Lives, false) => Vec::from_iter(opener),
+            (_, true) => procfs::children(thread),
+            (_, false) => return false,
+        };
+        file.search(Box::new(others.into_iter()), unused_copies(handle.access(), 0)) != Found::Copy
     }
 }
 
-/// Returns whether a thread's standard output or error may be an unused copy of `handle`, as during
-/// a shell's redirection. An exiting thread has neither.
-///
-/// Unlike a scan, this needs no worker. The thread is waiting for its FLUSH, and a read can block
-/// only on a file that another of its threads closes or polls through one of these descriptors.
-fn is_redirected_to(thread: u32, handle: &Handle) -> bool {
-    [libc::STDOUT_FILENO, libc::STDERR_FILENO].into_iter().any(|number| {
-        procfs::descriptor(thread, number)
-            .is_ok_and(|info| may_be_copy(thread, &info, handle.ino, handle.access()))
-    })
-}
-
-/// Returns whether a thread's `fdinfo` may describe an unused descriptor of `ino` with these access
-/// flags.
-fn may_be_copy(thread: u32, info: &str, ino: Ino, access: i32) -> bool {
-    let field = |name| processes::field(info, name);
-    // Before Linux 5.14 `fdinfo` has no inode number, so any file on a keepfs mount may match.
-    let is_in_keepfs = || {
-        let id = field("mnt_id:").and_then(|id| id.parse().ok());
-        mountinfo::seen_by(thread)
-            .iter()
-            .any(|mount| Some(mount.id) == id && mount.kind == mountinfo::TYPE)
-    };
-
-    field("pos:") == Some("0")
-        && fd_scan::open_flags(info).is_some_and(|flags| flags & ACCESS == access)
-        && field("ino:").map_or_else(is_in_keepfs, |number| number.parse() == Ok(ino.0))
-}
-
-/// Returns how many descriptors of a process may be unused copies of `handle`, or `usize::MAX` if
-/// the process cannot be inspected.
-///
-/// Overcounting, as for an equal inode number on another filesystem, only leaves the truncation to
-/// RELEASE.
-fn count_possible_copies(thread: u32, handle: &Handle) -> usize {
-    let Ok(descriptors) = procfs::descriptors(thread) else { return usize::MAX };
-    let (ino, access) = (handle.ino, handle.access());
-    let copies = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&copies);
-    let count = move |info: String| {
-        let is_match = may_be_copy(thread, &info, ino, access);
-        counted.fetch_add(usize::from(is_match), Ordering::Relaxed);
-        false
-    };
-    let lowest = Box::new(descriptors.take(DESCRIPTORS_SCANNED));
-    match fd_scan::any(lowest, |descriptor: procfs::Descriptor| descriptor.info(), Box::new(count))
-    {
-        true => usize::MAX,
-        false => copies.load(Ordering::Relaxed),
+/// Returns a test for the unused descriptors with these access flags, beyond the first `discounted`.
+fn unused_copies(access: i32, discounted: usize) -> impl FnMut(Lead) -> bool + Clone + Send {
+    let mut count = 0;
+    move |lead| match lead {
+        Lead::Descriptor { position, flags, .. } => {
+            count += usize::from(position == 0 && flags & ACCESS == access);
+            count > discounted
+        }
+        Lead::Hidden { .. } => true,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mount::handles::HandleKind;
+    use crate::procfs::copies::OpenFile;
     use std::io::Write as _;
     use std::os::unix::fs::MetadataExt;
 
     #[test]
     fn a_descriptor_looks_like_another_until_something_is_written_through_it() {
-        let me = std::process::id();
         let mut file = tempfile::tempfile().unwrap();
-        let ino = Ino(file.metadata().unwrap().ino());
-        let closed = |ino, flags| Handle::new(ino, flags, None, HandleKind::File);
-        let copy = file.try_clone().unwrap();
-        assert_eq!(count_possible_copies(me, &closed(ino, libc::O_RDWR)), 2);
-        assert_eq!(count_possible_copies(me, &closed(ino, libc::O_WRONLY)), 0);
-        assert_eq!(count_possible_copies(me, &closed(ino, libc::O_RDWR | libc::O_APPEND)), 0);
-        assert_eq!(count_possible_copies(me, &closed(Ino(u64::MAX), libc::O_RDWR)), 0);
+        let _copy = file.try_clone().unwrap();
+        let ino = file.metadata().unwrap().ino();
+        let search = |flags, discounted| {
+            let file = OpenFile { device: None, ino, flags };
+            file.search_closer(std::process::id(), Ending::Lives, unused_copies(flags, discounted))
+        };
+
+        assert_eq!(search(libc::O_RDWR, 1), Found::Copy);
+        assert_eq!(search(libc::O_RDWR, 2), Found::Nothing);
+        assert_eq!(search(libc::O_WRONLY, 0), Found::Nothing);
+        assert_eq!(search(libc::O_RDWR | libc::O_APPEND, 0), Found::Nothing);
+
         file.write_all(b"x").unwrap();
-        assert_eq!(count_possible_copies(me, &closed(ino, libc::O_RDWR)), 0);
-        drop(copy);
+        assert_eq!(search(libc::O_RDWR, 0), Found::Nothing);
     }
 }

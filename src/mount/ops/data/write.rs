@@ -48,7 +48,8 @@ impl Mount {
         }
         // A script that writes the file through a second descriptor expects its draft there.
         let drafts = &self.core.drafts;
-        if let Some(draft) = drafts.get(ino, fh).or_else(|| drafts.of_lineage(caller.pid, ino)) {
+        if let Some(draft) = drafts.through(ino, fh).or_else(|| drafts.of_lineage(caller.pid, ino))
+        {
             return self.write_draft(caller, fh, draft, &args, reply);
         }
 
@@ -116,7 +117,8 @@ impl Mount {
         });
     }
 
-    /// Writes to a draft. A write-back, or a write through another handle, publishes it instead.
+    /// Writes to a draft. A write-back, or a write through a handle without one,
+    /// publishes it instead.
     fn write_draft(
         self: &Arc<Self>,
         caller: Caller,
@@ -143,8 +145,8 @@ impl Mount {
             Ok(_) => reply.written(length),
             Err(errno) => reply.error(errno),
         };
-        let is_in_place =
-            draft.handle.fh != fh || write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let is_in_place = self.core.drafts.get(ino, fh).is_none()
+            || write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         self.edit_or_publish(caller, draft, edit, is_in_place, Box::new(done));
     }
 
@@ -269,7 +271,7 @@ impl Mount {
             libc::FALLOC_FL_ZERO_RANGE => AllocateMode::ZeroRange { keep_size },
             _ => return reply.error(Errno::ENOTSUP),
         };
-        if let Some(draft) = self.core.drafts.get(ino, fh) {
+        if let Some(draft) = self.core.drafts.through(ino, fh) {
             let range = offset..offset.saturating_add(length);
             return self.allocate_draft(caller, draft, range, how, reply, move |mount, reply| {
                 mount.fallocate(caller, ino, fh, (offset, length), mode, reply);

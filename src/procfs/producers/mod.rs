@@ -1,5 +1,5 @@
-//! Tracks the exit status of a stream's producers: its writers, and the processes upstream of them
-//! in a pipeline.
+//! Tracks the exit status of the producers of a file or a backup stream: its writers, and the
+//! processes upstream of them. In `generate | sort > f`, `sort` ends well whatever `generate` does.
 //!
 //! A command group in a pipeline (`(a; b) | gzip`) counts as one producer, with the status of its
 //! shell. A process that exited before the stream was opened is not detected. A producer whose
@@ -7,12 +7,12 @@
 //! `trust_producers`.
 
 use crate::procfs::ancestry::Member;
-use crate::procfs::exit_status::{ExitState, TrackedProcess};
+use crate::procfs::exit_status::{ExitState, TrackedProcess, describe_failure};
 use crate::procfs::pipes::{self, Pipe};
+use crate::procfs::processes::Ending;
 use crate::procfs::programs::Trait;
 use crate::procfs::shells::is_shell;
 use crate::procfs::{self, fd_scan, hidden, processes};
-use crate::tree::Ino;
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -40,14 +40,27 @@ pub struct Producers {
     unverified: Option<String>,
     /// Whether `unverified` is ignored.
     is_trusting: bool,
+    /// The writers that have closed the output while their wait status was hidden.
+    closers: Vec<TrackedProcess>,
+    has_killed_closer: bool,
+}
+
+/// How a producer's data reaches the output, and so what counts as its failure.
+#[derive(Clone, Copy, PartialEq)]
+enum Route {
+    /// It writes a stream itself.
+    Direct,
+    /// It feeds another producer of a stream through this pipe.
+    Pipe(Pipe),
+    /// It feeds this writer of a file. Only a kill counts, because `grep` and `diff` exit with 1
+    /// after good output.
+    Through { writer: u32, is_job: bool },
 }
 
 struct Producer {
     process: TrackedProcess,
     name: String,
-    /// The pipe through which it feeds another producer, or `None` if it writes the stream
-    /// directly.
-    pipe: Option<Pipe>,
+    route: Route,
     /// Whether it produces the data on its standard output.
     uses_stdout: bool,
 }
@@ -68,20 +81,20 @@ impl Producers {
     }
 
     /// Tracks a process at its first write to the stream. Call it before replying to that write.
-    pub fn written_by(&mut self, process: u32, stream: Ino) {
+    pub fn written_by(&mut self, process: u32, stream: u64) {
         let uses_stdout = fd_scan::descriptor(process, 1).is_some_and(|info| {
             fd_scan::is_for_writing(&info)
-                && processes::field(&info, "ino:").is_some_and(|ino| ino.parse() == Ok(stream.0))
+                && processes::field(&info, "ino:").is_some_and(|ino| ino.parse() == Ok(stream))
         });
         self.trace(process);
         // Without access to its descriptors, a shell that moves on to other commands cannot be
         // recognized.
         if procfs::descriptors(process).is_ok() || !is_shell(process) {
-            self.track(process, None, uses_stdout);
+            self.track(process, Route::Direct, uses_stdout);
         }
         // With `tar czf`, the writer is a compressor that tar started, possibly through a shell.
         for tar in Member::lineage(process).skip(1).take(3).filter(|it| it.is(Trait::Archiver)) {
-            self.track(tar.id, None, false);
+            self.track(tar.id, Route::Direct, false);
         }
     }
 
@@ -104,16 +117,61 @@ impl Producers {
                 processes::with_ancestors(feeder).skip(1).any(|above| upstream.contains(&above))
             };
             for &feeder in upstream.iter().filter(|&&feeder| !is_part_of_group(feeder)) {
-                self.track(feeder, Some(pipe), pipe.is_output_of(feeder));
+                self.track(feeder, Route::Pipe(pipe), pipe.is_output_of(feeder));
             }
             readers.extend(upstream);
         }
     }
 
-    fn track(&mut self, process: u32, pipe: Option<Pipe>, uses_stdout: bool) {
+    /// Like [`Producers::trace`], for the writer of a file. It follows only what shells connect,
+    /// because every save pays for it. Until it `has_written`, a shell may yet become a program.
+    pub fn trace_commands(&mut self, writer: u32, has_written: bool) {
+        let earlier = std::iter::successors(Some(writer), |it| pipes::previous_command(*it));
+        for process in earlier.skip(1).flat_map(with_wrapped).take(RUNNING_MAX) {
+            let parent = processes::with_ancestors(process).nth(1);
+            let is_job = has_written && parent == Some(writer) && is_shell(writer);
+            self.track(process, Route::Through { writer, is_job }, true);
+        }
+    }
+
+    /// Forgets the living commands before a writer that exits, and so has read all that it wants.
+    pub fn forget_commands_before(&mut self, exiting: u32) {
+        self.running.retain(|it| {
+            !matches!(it.route, Route::Through { writer, .. } if writer == exiting)
+                || Ending::of(it.process.id) != Ending::Lives
+        });
+    }
+
+    /// Describes a command of [`Producers::trace_commands`] that was killed. May block.
+    pub fn killed_command(&mut self) -> Option<String> {
+        for producer in self.running.iter().filter(|it| Ending::of(it.process.id).may_be_killed()) {
+            producer.process.fate_within(CLOSE_WAIT);
+        }
+
+        self.collect_exited();
+        self.failures.first().cloned()
+    }
+
+    /// Tracks a writer that is ending with a hidden status. Call it before replying to its close.
+    pub fn await_status(&mut self, closer: u32) {
+        self.closers.extend(TrackedProcess::with_status(closer).ok());
+    }
+
+    /// Returns whether a process of [`Producers::await_status`] was killed. May block.
+    pub fn has_killed_closer(&mut self) -> bool {
+        for closer in self.closers.drain(..) {
+            if let ExitState::Ended(Some(status)) = closer.fate_within(POST_CLOSE_WAIT) {
+                self.has_killed_closer |= status.signal().is_some();
+            }
+        }
+        self.has_killed_closer
+    }
+
+    fn track(&mut self, process: u32, route: Route, uses_stdout: bool) {
         self.collect_exited();
         if let Some(known) = self.running.iter_mut().find(|it| it.process.id == process) {
-            (known.pipe, known.uses_stdout) = (pipe, uses_stdout);
+            known.route = route;
+            known.uses_stdout = uses_stdout;
             return;
         }
         if self.running.len() >= RUNNING_MAX {
@@ -124,7 +182,7 @@ impl Producers {
         match TrackedProcess::with_status(process) {
             Ok(tracked) => {
                 let name = processes::name(process).unwrap_or_default();
-                self.running.push(Producer { process: tracked, name, pipe, uses_stdout });
+                self.running.push(Producer { process: tracked, name, route, uses_stdout });
                 // If it has already exited, its status may be readable only now.
                 self.collect_exited();
             }
@@ -166,12 +224,12 @@ impl Producers {
             // irrelevant.
             let can_still_write = |pipe| !pipes::writers(pipe, vec![id]).is_empty();
             let is_shell = || producer.uses_stdout && has_other_output(id);
-            !(producer.pipe.is_some_and(can_still_write) || is_shell())
+            !(matches!(producer.route, Route::Pipe(pipe) if can_still_write(pipe)) || is_shell())
         });
         let deadline = Instant::now() + CLOSE_WAIT;
         let waits_for_closer = |it: &Producer| {
             let mut ancestors = closer.into_iter().flat_map(processes::with_ancestors);
-            it.pipe.is_none() && ancestors.any(|id| id == it.process.id)
+            it.route == Route::Direct && ancestors.any(|id| id == it.process.id)
         };
         for producer in
             self.running.iter().filter(|it| Some(it.process.id) != closer && !waits_for_closer(it))
@@ -207,7 +265,7 @@ impl Producers {
     /// Returns the name of a direct writer that is still running.
     pub fn writer(&mut self) -> Option<String> {
         self.collect_exited();
-        self.running.iter().find(|it| it.pipe.is_none()).map(|it| it.name.clone())
+        self.running.iter().find(|it| it.route == Route::Direct).map(|it| it.name.clone())
     }
 
     /// Returns a description of the failures so far, or of why they cannot be ruled out.
@@ -228,12 +286,27 @@ impl Producer {
     fn failure(&self, status: ExitStatus) -> Option<String> {
         let had_no_reader =
             status.signal() == Some(libc::SIGPIPE) || status.code() == Some(SIGPIPE_CODE);
-        if status.success() || had_no_reader && self.pipe.is_some() {
+        let is_harmless = match self.route {
+            Route::Direct => status.success(),
+            Route::Pipe(_) => status.success() || had_no_reader,
+            // A script ends its `< <(tail -f log)` with `kill $!`.
+            Route::Through { is_job: true, .. } if status.signal() == Some(libc::SIGTERM) => true,
+            Route::Through { .. } => status.signal().is_none() || had_no_reader,
+        };
+        if is_harmless {
             return None;
         }
+
         let (name, id) = (&self.name, self.process.id);
-        Some(format!("{name} (process {id}) {}", crate::cluster::streams::describe_failure(status)))
+        Some(format!("{name} (process {id}) {}", describe_failure(status)))
     }
+}
+
+/// Adds the command of a wrapper such as `timeout`, which outlives the signal that it sends.
+fn with_wrapped(process: u32) -> impl Iterator<Item = u32> {
+    let is_wrapper = procfs::name(process).is_some_and(|it| Trait::Wrapper.applies_to(&it));
+    let wrapped = is_wrapper.then(|| procfs::children(process));
+    [process].into_iter().chain(wrapped.into_iter().flatten())
 }
 
 /// Returns whether a process whose standard output led to the stream now has a different one. That
@@ -243,117 +316,4 @@ fn has_other_output(process: u32) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::process::{Command, Stdio};
-
-    /// Runs a pipeline whose last command is the writer. Returns the failure reported at the close,
-    /// and the one reported after it.
-    fn close(pipeline: &str) -> (Option<String>, Option<String>) {
-        let directory = tempfile::tempdir().unwrap();
-        let script = format!("{pipeline}; exit 0");
-        let mut shell = Command::new("bash");
-        shell.current_dir(directory.path()).args(["-c", &script]).stdin(Stdio::null());
-        let mut shell = shell.spawn().unwrap();
-        let here = |name: &str| directory.path().join(name);
-        let read = || std::fs::read_to_string(here("writer")).ok()?.trim().parse::<u32>().ok();
-        let writer = std::iter::from_fn(|| {
-            std::thread::sleep(Duration::from_millis(5));
-            Some(read())
-        });
-        let writer = writer.flatten().next().unwrap();
-        let mut producers = Producers::opened_by(Some(writer));
-        producers.written_by(writer, Ino(1));
-        std::fs::write(here("go"), "").unwrap();
-        while !here("closes").exists() {
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        let at_close = producers.at_close(Some(writer));
-        std::fs::write(here("closed"), "").unwrap();
-        shell.wait().unwrap();
-        (at_close, producers.after_close())
-    }
-
-    const WAIT: &str = "until [ -e go ]; do sleep 0.01; done";
-
-    fn writer(reads: &str, ends: &str) -> String {
-        format!(
-            "bash -c 'echo $$ > writer; {reads}; touch closes
-             until [ -e closed ]; do sleep 0.01; done; {ends}'"
-        )
-    }
-
-    #[test]
-    fn a_producer_beyond_the_limit_leaves_the_stream_unverified() {
-        let start = |_| Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-        let mut writers = Vec::from_iter((0..=RUNNING_MAX).map(start));
-
-        let mut producers = Producers::default();
-        for writer in &writers {
-            assert_eq!(producers.failure_reason(), None);
-            producers.track(writer.id(), None, false);
-        }
-
-        assert!(producers.failure_reason().unwrap().contains("more than 64 processes"));
-        writers.iter_mut().for_each(|writer| drop(writer.wait()));
-    }
-
-    #[test]
-    fn a_failure_in_any_pipeline_stage_is_reported() {
-        // Once a line has arrived, every stage has connected its pipes.
-        let last = format!("{{ read -r _; exec {}; }}", writer("cat > /dev/null", "exit 0"));
-        let (fault, _) = close(&format!("(echo x; {WAIT}; exit 3) | cat | cat | {last}"));
-        let fault = fault.expect("the first stage failed");
-        assert!(fault.ends_with("failed with exit code 3"), "{fault}");
-        let (fault, _) = close(&format!("(echo x; {WAIT}; kill -9 $BASHPID) | {last}"));
-        assert!(fault.unwrap().ends_with("was killed by signal 9"));
-        let (fault, later) = close(&format!("(echo x; false; {WAIT}; (exit 4) || true) | {last}"));
-        assert_eq!((fault, later), (None, None));
-    }
-
-    #[test]
-    fn a_part_that_connects_its_input_late_is_traced_at_the_first_write() {
-        let directory = tempfile::tempdir().unwrap();
-        let script = format!(
-            "mkfifo end closed; (read -r _ < end; exit 3) |
-             {{ exec 9<&0 </dev/null; touch started; {WAIT}; exec <&9; touch connected; cat; }} |
-             bash -c 'echo $$ > pid; mv pid writer; cat; touch closes; read -r _ < closed'"
-        );
-        let mut shell = Command::new("bash");
-        shell.current_dir(&directory).args(["-c", &script]).stdin(Stdio::null());
-        let mut shell = shell.spawn().unwrap();
-        let here = |name: &str| directory.path().join(name);
-        let wait_for = |name: &str| {
-            while !here(name).exists() {
-                std::thread::sleep(Duration::from_millis(5));
-            }
-        };
-        ["started", "writer"].into_iter().for_each(wait_for);
-        let writer = std::fs::read_to_string(here("writer")).unwrap().trim().parse().unwrap();
-        let mut producers = Producers::opened_by(Some(writer));
-        std::fs::write(here("go"), "").unwrap();
-        wait_for("connected");
-        producers.written_by(writer, Ino(1));
-        std::fs::write(here("end"), "\n").unwrap();
-        wait_for("closes");
-        let fault = producers.at_close(Some(writer));
-        std::fs::write(here("closed"), "\n").unwrap();
-        shell.wait().unwrap();
-        assert!(fault.or_else(|| producers.after_close()).unwrap().ends_with("exit code 3"));
-    }
-
-    #[test]
-    fn a_producer_cut_off_by_its_reader_has_not_failed() {
-        let last = writer("head -c 1000 > /dev/null", "exit 0");
-        assert_eq!(close(&format!("yes | {last}")), (None, None));
-        assert_eq!(close(&format!("(yes; exit 1) | {last}")), (None, None));
-    }
-
-    #[test]
-    fn a_writer_may_fail_after_it_has_closed() {
-        let last = writer(WAIT, "exit 2");
-        let (fault, later) = close(&last);
-        assert_eq!(fault, None);
-        assert!(later.unwrap().ends_with("failed with exit code 2"));
-    }
-}
+mod tests;

@@ -1,0 +1,136 @@
+//! Reads of what only one handle or script sees: a draft, or a version that was replaced.
+
+use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::ops::WriteArgs;
+use crate::mount::{Caller, Mount};
+use crate::tree::{Attributes, Content, Ino};
+use fuser::{Errno, ReplyWrite, WriteFlags};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The arguments of COPY_FILE_RANGE.
+pub(in crate::mount) struct CopyArgs {
+    pub from: u64,
+    pub from_offset: u64,
+    pub to: u64,
+    pub to_offset: u64,
+    /// The kernel has cut it at the size that it knows, which may be that of another version.
+    pub length: u64,
+}
+
+impl Mount {
+    /// Returns what a handle reads directly, if that is a draft or the version that it has begun.
+    /// `read` is the offset and length of a READ.
+    pub(in crate::mount) fn private_content(
+        &self,
+        handle: &Handle,
+        read: Option<(u64, u64)>,
+    ) -> Option<Result<Content, Errno>> {
+        let Handle { ino, fh, .. } = *handle;
+        if let Some(draft) = self.core.drafts.read_through(handle) {
+            return Some(draft.failure().map_or_else(|| Ok(draft.content()), Err));
+        }
+
+        self.core.versions.has_reader(ino, fh).then(|| match read {
+            Some((offset, length)) => self.core.version_to_read(ino, fh, offset, length),
+            None => self.core.version_of(ino, fh),
+        })
+    }
+
+    /// Returns the attributes for a GETATTR by a writer or a reader, if they differ from `file`.
+    pub(in crate::mount) fn private_attributes(
+        &self,
+        caller: Caller,
+        file: Attributes,
+        fh: Option<u64>,
+    ) -> Option<Attributes> {
+        let ino = file.ino;
+        let drafts = self.core.drafts.of_file(ino);
+        let is_read_back = drafts.iter().any(|it| it.is_read_back.load(Ordering::Relaxed));
+        let draft = match fh {
+            _ if drafts.is_empty() => None,
+            Some(fh) => self.core.handles.get(fh).and_then(|it| self.core.drafts.read_through(&it)),
+            None => self.core.drafts.seen_by(caller.pid, ino, None),
+        };
+
+        let of_draft = draft.map(|it| it.progress.lock().overlay(file));
+        let seen = of_draft.or_else(|| self.core.as_seen_by_reader(caller.pid, file, fh));
+
+        // The kernel keeps one size for all processes, which `lseek` and `sendfile` trust. While a
+        // script reads its draft, that is the draft's.
+        let is_shared = match of_draft {
+            Some(own) => is_read_back || own.size > file.size && own.mode == file.mode,
+            None => !is_read_back && seen.is_none_or(|it| it == file),
+        };
+        if fh.is_none() && !is_shared {
+            // The kernel then passes the reply on without caching it.
+            self.core.invalidate_attributes(ino);
+        }
+        seen
+    }
+
+    /// Returns the generation of a file, unless the kernel may still have the size of an older one.
+    pub(in crate::mount) fn settled_generation(&self, ino: Ino) -> Option<u64> {
+        let invalidated = self.core.invalidation.watermark.reached();
+        let tree = self.core.cluster.tree();
+        tree.generation(ino)
+            .filter(|_| tree.attributes(ino).is_some_and(|it| it.mzxid <= invalidated))
+    }
+
+    /// Lets a new handle read the draft of the caller's script. Returns `false` if there is none.
+    pub(in crate::mount) fn read_back(&self, caller: Caller, handle: &mut Handle) -> bool {
+        let Some(draft) = self.core.drafts.seen_by(caller.pid, handle.ino, None) else {
+            return false;
+        };
+
+        handle.reads_draft_of = Some(draft.handle.fh);
+        draft.is_read_back.store(true, Ordering::Relaxed);
+        true
+    }
+
+    /// Handles COPY_FILE_RANGE, as from `cp` and `cat`. After EOPNOTSUPP the kernel copies through
+    /// the page cache, which has only the newest version.
+    pub(in crate::mount) fn copy_range(
+        self: &Arc<Self>,
+        caller: Caller,
+        args: &CopyArgs,
+        reply: ReplyWrite,
+    ) {
+        let handles = &self.core.handles;
+        let (Some(from), Some(to)) = (handles.get(args.from), handles.get(args.to)) else {
+            return reply.error(Errno::EOPNOTSUPP);
+        };
+        let content = match self.private_content(&from, Some((args.from_offset, args.length))) {
+            Some(Ok(content)) => content,
+            Some(Err(errno)) => return reply.error(errno),
+            None => return reply.error(Errno::EOPNOTSUPP),
+        };
+
+        // The kernel may have cut the call at another version's size, and would then report the end
+        // of the file itself. After EINVAL, programs read and write instead.
+        let is_partial = args.from_offset + args.length < content.size()
+            && self.core.drafts.read_through(&from).is_none();
+        if is_partial && from.settled_generation != self.core.cluster.tree().generation(from.ino) {
+            return reply.error(Errno::EINVAL);
+        }
+
+        let data = content.read(args.from_offset, args.length);
+        if data.is_empty() {
+            return reply.written(0);
+        }
+
+        let is_unprivileged = caller.uid != 0 && matches!(to.kind, HandleKind::File);
+        let mut write_flags = WriteFlags::empty();
+        write_flags.set(WriteFlags::FUSE_WRITE_KILL_SUIDGID, is_unprivileged);
+        let write = WriteArgs { offset: args.to_offset, data: &data, write_flags, flags: 0 };
+        self.write(caller, to.ino, to.fh, write, reply);
+    }
+
+    /// Returns whether only another process may open the file, because it has no version yet.
+    pub(in crate::mount) fn is_unreadable_yet(&self, caller: Caller, ino: Ino) -> bool {
+        let is_unnamed = self.core.cluster.tree().future_place(ino).is_some();
+        is_unnamed
+            && self.core.is_atomic_file(ino)
+            && self.core.drafts.seen_by(caller.pid, ino, None).is_none()
+    }
+}
