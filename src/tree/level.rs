@@ -12,7 +12,7 @@ pub type Level = u8;
 
 /// The level that every version supports.
 pub const FIRST_LEVEL: Level = 1;
-/// The highest level that this version supports. Levels 1 to 5 are released, and take no additions.
+/// The highest level that this version supports. Levels 1 to 6 are released, and take no additions.
 pub const LEVEL: Level = 6;
 
 /// The level that znodes need.

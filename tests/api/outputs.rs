@@ -40,6 +40,7 @@ fn xattrs(mount: &Path) -> Shape {
     set("services", "bind", "host");
     set("services", "lease", "600");
     set("services", "quota", "bytes=1000000");
+    set("services", "atomic", "1");
     set("queue", "role", "sequential");
     set("fenced", "fence", "/semaphore");
     set("", "root_squash", "0");

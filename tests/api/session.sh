@@ -137,6 +137,7 @@ ln -s conf "$a/app/link"
 setfattr -n user.note -v text "$a/app/conf"
 json rm rm "$a/app/removed"
 json undo undo "$a/app/removed"
+json publish publish files "$a/published"
 json history history --recursive --diff "$a/app"
 daemon 'tree save' tree save --path "$a/app" saved.tree
 json 'tree restore' tree restore saved.tree "$a/copy" --path /app

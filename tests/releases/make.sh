@@ -73,6 +73,14 @@ level5() (
     "$keepfs" token --at "$1" --read /team >/dev/null
     stat -f -c '%b %f %c %d' team >"$work/data/look5"
 )
+# Stores an atomic directory with a publication, and leaves a draft open in it.
+level6() {
+    mkdir "$1/whole"; "$keepfs" role "$1/whole" --atomic
+    seq 5000 >"$1/whole/list"
+    "$keepfs" file publish "$1/team" "$1/whole/published"
+    (echo half; touch "$work/written"; exec sleep 600) >"$1/whole/list" &
+    await test -e "$work/written"
+}
 
 # Three replicas, two of which joined, killed at different times: c lacks the last backup, and a
 # has entries that were never committed.
@@ -87,8 +95,9 @@ files "$work/b/app/first"
 mkdir "$work/a/backup/node/db"
 seq 1000 >"$work/c/backup/node/db/backup"
 [[ $kind != level* ]] || level3 "$work/a"
-[[ $kind != level[45] ]] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
-[ "$kind" != level5 ] || level5 "$work/a"
+[[ $kind != level[456] ]] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
+[[ $kind != level[56] ]] || level5 "$work/a"
+[ "$kind" != level6 ] || level6 "$work/a"
 hold "$work/a" web
 crash c
 files "$work/a/app/second"

@@ -139,6 +139,9 @@ pin!(fn f<AnyImpl: Catalog>() { let _: fn(&AnyImpl, &str, &dyn Fn(&str, u64) -> 
 pin!(fn f<AnyImpl: Catalog>() { let _: fn(&AnyImpl, &str) -> Result<Vec<Pruned>, Error> = <AnyImpl as Catalog>::pruned; });
 pin!(fn f<AnyImpl: Catalog>() { let _: fn(&AnyImpl, &str, &Pruned) -> Result<(), Error> = <AnyImpl as Catalog>::record_pruned; });
 pin!(fn f<AnyImpl: Catalog>() { let _: fn(&AnyImpl, &str, Timestamp) -> Result<(), Error> = <AnyImpl as Catalog>::forget_pruned; });
+pin!(fn f<AnyImpl: Catalog>() { let _: fn(&AnyImpl, &str) -> Result<Arc<[String]>, Error> = <AnyImpl as Catalog>::shared_snapshots; });
+pin!(fn f<AnyImpl: Catalog>() { let _: fn(&AnyImpl, &str) -> bool = <AnyImpl as Catalog>::is_held; });
+pin!(fn f<AnyImpl: Catalog>() { let _: fn(&AnyImpl, &str) -> Option<u64> = <AnyImpl as Catalog>::node_version; });
 pin!(fn f<AnyImpl: Catalog>(it: AnyImpl) -> impl Access + Send + Sync { it });
 pin!(fn f(_: &dyn Catalog) {  });
 impl<T> Catalog for Implementor<T> where Self: Access + Send + Sync {

@@ -345,6 +345,15 @@ fn level_5_opens_intact() {
     assert!(tokens.contains("/team"), "{tokens}");
 }
 
+#[test]
+fn level_6_opens_intact() {
+    let Some(release) = assert_opens_with_znodes_and_history("level6-cluster") else { return };
+
+    release.cluster.sh("cd $c/whole; test $(getfattr --only-values -n user.keepfs.atomic .) = 1
+         seq 5000 | cmp - list; seq 1000 | cmp - published/f
+         echo new > list; grep -x new $a/whole/list");
+}
+
 /// Returns the running cluster, or `None` if the test is skipped.
 fn assert_opens_with_znodes_and_history(archive: &str) -> Option<Archive> {
     if !can_run() || !has_kazoo() || !has_programs(&["faketime", "jq"]) {
