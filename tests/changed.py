@@ -88,7 +88,8 @@ def tests_of(path, old_name, base):
 
 def programs():
     """Builds the test programs. Maps the path of each to the names of its tests."""
-    built = output("cargo", "test", "--locked", "--no-run", "--message-format=json-render-diagnostics")
+    build = ["cargo", "test", "--locked", "--profile=ci", "--no-run"]
+    built = output(*build, "--message-format=json-render-diagnostics")
     messages = map(json.loads, built.splitlines())
     paths = [it["executable"] for it in messages if it.get("executable") and it["profile"]["test"]]
     return {path: re.findall(r"^(.*): test$", output(path, "--list"), re.MULTILINE) for path in paths}

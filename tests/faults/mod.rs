@@ -7,13 +7,14 @@
 //! Each daemon runs in a network namespace and with the default settings. All but one replica have
 //! a persistent mount, all hosts have `offline=fail`, and three have `lost_lock = "stop"`. Each
 //! replica has an ext4 filesystem on a loop device. Clients on all five mounts and ZooKeeper
-//! listeners record a history while faults hit the daemons, about one every five seconds. A run
-//! takes about three minutes, and several runs can share a machine.
+//! listeners record a history while faults hit the daemons, about one every five seconds. A long
+//! run takes about three minutes, and several runs can share a machine.
 //!
 //! Variables, with their defaults:
 //!
-//! - `KEEPFS_SEED=7`: the sequence of faults (from the commit's id). Timing is not reproduced.
-//! - `KEEPFS_TEST_FAULT_SECONDS=7200`: how long faults are injected (160)
+//! - `KEEPFS_SEED=7`: the sequence of faults (1; `--long`: from the commit's id). Timing is not
+//!   reproduced.
+//! - `KEEPFS_TEST_FAULT_SECONDS=7200`: how long faults are injected (40; `--long`: 160)
 //! - `KEEPFS_TEST_FAULTS=1000`: how many faults are injected, in place of a time
 //! - `KEEPFS_TEST_FAULT_KINDS=pause,isolate`: the kinds of fault (all)
 //! - `KEEPFS_TEST_PAUSE_FACTOR=3`: a factor for the pauses of the clients on the mounts, so that

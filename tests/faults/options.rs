@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// With the start and the final checks, a run then takes about three minutes.
-const DEFAULT_DURATION: Duration = Duration::from_secs(160);
+const LONG_DURATION: Duration = Duration::from_secs(160);
+const SHORT_DURATION: Duration = Duration::from_secs(40);
 
 /// When a run stops injecting faults.
 #[derive(Clone, Copy)]
@@ -36,7 +37,9 @@ impl Options {
         let length = match (seeds::variable("KEEPFS_TEST_FAULTS"), seconds) {
             (Some(_), Some(_)) => panic!("set KEEPFS_TEST_FAULTS or ..._FAULT_SECONDS, not both"),
             (Some(count), None) => Length::Faults(count as usize),
-            (None, seconds) => Length::Time(seconds.unwrap_or(DEFAULT_DURATION)),
+            (None, seconds) => {
+                Length::Time(seconds.unwrap_or(seeds::sized(SHORT_DURATION, LONG_DURATION)))
+            }
         };
         let program = env::var("KEEPFS_TEST_PROGRAM").unwrap_or_else(|_| KEEPFS.to_owned());
         let program = std::fs::canonicalize(&program)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 use std::{env, fs};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Holds the name of the test that a process belongs to.
 pub const TEST_VARIABLE: &str = "ISOLATED_TEST";
@@ -15,12 +16,46 @@ pub const SCOPED_VARIABLE: &str = "TEST_SCOPED";
 const SCOPED_PREFIX: &str = "scoped::";
 
 const TIME_LIMIT_SECONDS: u64 = 300;
-const LONG_TIME_LIMIT_SECONDS: u64 = 900;
+const SLOW_TIME_LIMIT_SECONDS: u64 = 900;
 
 pub static PLAN: LazyLock<Plan> = LazyLock::new(|| {
     let text = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plan.toml")).unwrap();
     toml::from_str(&text).unwrap()
 });
+
+/// The tests that a run includes, as `tests/run` names them.
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Tier {
+    Quick,
+    /// Those of CI.
+    All,
+    /// Those of CI outside the quick tier.
+    Rest,
+    Long,
+    /// Any test, at the size that it has in CI.
+    Named,
+}
+
+impl Tier {
+    pub fn from_environment() -> Option<Tier> {
+        let name = env::var("TEST_TIER").ok()?;
+        Some(
+            serde_json::from_value(name.into())
+                .unwrap_or_else(|error| panic!("TEST_TIER: {error}")),
+        )
+    }
+}
+
+/// Returns the kinds of host on which a test runs. In CI that is one, which its `name` picks.
+pub fn spread<'a, T>(name: &str, kinds: &'a [T]) -> &'a [T] {
+    match Tier::from_environment() {
+        Some(Tier::All | Tier::Rest) => {
+            std::slice::from_ref(&kinds[xxh3_64(name.as_bytes()) as usize % kinds.len()])
+        }
+        _ => kinds,
+    }
+}
 
 /// The path of a test within its program.
 #[derive(Clone, PartialEq)]
@@ -38,6 +73,11 @@ impl TestName {
     /// Returns the test that this one repeats on scoped observers, if it does.
     pub fn unscoped(&self) -> Option<&str> {
         self.0.strip_prefix(SCOPED_PREFIX)
+    }
+
+    /// Returns the name that it shares with its repetitions on other kinds of host.
+    fn on_any_host(&self) -> String {
+        self.unscoped().unwrap_or(&self.0).replace("::on_observers::", "::on_replicas::")
     }
 }
 
@@ -62,10 +102,13 @@ pub struct Plan {
     any_user: Vec<Filter>,
     short_timeouts: Vec<Filter>,
     on_disk: Vec<Filter>,
+    slow: Vec<Filter>,
     long: Vec<Filter>,
     process_events: Vec<Filter>,
     scoped: Vec<Filter>,
     slots: BTreeMap<Filter, usize>,
+    /// With the reason for each.
+    costly: BTreeMap<Filter, String>,
 }
 
 impl Plan {
@@ -76,11 +119,13 @@ impl Plan {
             &self.any_user,
             &self.short_timeouts,
             &self.on_disk,
+            &self.slow,
             &self.long,
             &self.process_events,
             &self.scoped,
         ];
-        for filter in lists.into_iter().flatten().chain(self.slots.keys()) {
+        for filter in lists.into_iter().flatten().chain(self.slots.keys()).chain(self.costly.keys())
+        {
             let is_used = tests.iter().any(|test| filter.matches(test));
             assert!(is_used, "tests/plan.toml: no test matches {:?}", filter.0);
         }
@@ -100,21 +145,39 @@ impl Plan {
         !self.is_quick(test) && !any_matches(&self.any_user, test)
     }
 
-    pub fn is_in_selected_tier(&self, test: &TestName) -> bool {
-        match env::var("TEST_TIER").as_deref() {
-            Ok("quick") => self.is_quick(test),
-            Ok("rest") => !self.is_quick(test),
-            Ok("all") | Err(_) => true,
-            Ok(other) => panic!("TEST_TIER must be quick, rest or all, not {other:?}"),
+    /// Returns those of `tests` that a tier runs.
+    pub fn select(&self, tier: Tier, mut tests: Vec<TestName>) -> Vec<TestName> {
+        match tier {
+            Tier::Long | Tier::Named => {}
+            Tier::Quick => tests.retain(|test| self.is_quick(test)),
+            Tier::All | Tier::Rest => {
+                let mut repetitions: BTreeMap<String, Vec<TestName>> = BTreeMap::new();
+                for test in tests.drain(..).filter(|test| !any_matches(&self.long, test)) {
+                    repetitions.entry(test.on_any_host()).or_default().push(test);
+                }
+
+                for (name, kinds) in repetitions {
+                    match kinds.iter().find(|test| self.is_quick(test)) {
+                        Some(quick) if tier == Tier::All => tests.push(quick.clone()),
+                        Some(_) => {}
+                        None => tests.extend_from_slice(spread(&name, &kinds)),
+                    }
+                }
+            }
         }
+        tests
     }
 
     pub fn needs_disk(&self, test: &TestName) -> bool {
         any_matches(&self.on_disk, test)
     }
 
-    pub fn is_long(&self, test: &TestName) -> bool {
-        any_matches(&self.long, test)
+    pub fn is_slow(&self, test: &TestName) -> bool {
+        any_matches(&self.slow, test)
+    }
+
+    pub fn may_be_costly(&self, test: &TestName) -> bool {
+        any_matches(&self.long, test) || self.costly.keys().any(|filter| filter.matches(test))
     }
 
     pub fn needs_process_events(&self, test: &TestName) -> bool {
@@ -122,7 +185,7 @@ impl Plan {
     }
 
     pub fn time_limit(&self, test: &TestName) -> Duration {
-        let default = if self.is_long(test) { LONG_TIME_LIMIT_SECONDS } else { TIME_LIMIT_SECONDS };
+        let default = if self.is_slow(test) { SLOW_TIME_LIMIT_SECONDS } else { TIME_LIMIT_SECONDS };
         Duration::from_secs(super::seeds::variable("TEST_SECONDS").unwrap_or(default))
     }
 

@@ -1,6 +1,6 @@
-//! Seeds for property tests: fixed ones, plus one derived from the commit.
+//! Seeds for property tests: fixed ones, and in `tests/run --long` one derived from the commit.
 //!
-//! A commit always runs the same cases, and each new commit tries new ones. `KEEPFS_SEED=N`
+//! So CI runs the cases that the developer ran, and each long run tries new ones. `KEEPFS_SEED=N`
 //! replaces the commit's seed. The library's unit tests include this file, so it stands alone.
 
 use proptest::test_runner::{Config, RngSeed};
@@ -9,17 +9,27 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 const OVERRIDE: &str = "KEEPFS_SEED";
-/// Stands in for the commit's seed outside a git checkout.
-const FALLBACK: u64 = 1_000_003;
+/// Stands in for the commit's seed in the shorter tiers, and outside a git checkout.
+const FALLBACK: u64 = 1;
+
+/// Returns whether this is `tests/run --long`.
+pub fn is_long() -> bool {
+    std::env::var("TEST_TIER").is_ok_and(|tier| tier == "long")
+}
+
+/// Returns the size of a test: `long` for `tests/run --long`, and otherwise `short`.
+pub fn sized<T>(short: T, long: T) -> T {
+    if is_long() { long } else { short }
+}
 
 /// Returns the first 32 bits of the commit's id, or the override. The first call prints it.
 pub fn of_commit() -> u64 {
     static SEED: OnceLock<u64> = OnceLock::new();
     *SEED.get_or_init(|| {
-        let (seed, source) = match (variable(OVERRIDE), head()) {
+        let (seed, source) = match (variable(OVERRIDE), is_long().then(head).flatten()) {
             (Some(seed), _) => (seed, "the environment"),
             (None, Some(seed)) => (seed, "the commit"),
-            (None, None) => (FALLBACK, "the fallback, as git names no commit"),
+            (None, None) => (FALLBACK, "the fixed ones"),
         };
         // The harness would capture `eprintln!`, and hide it if the test passes.
         let line = format!("{OVERRIDE}={seed} (from {source})\n");

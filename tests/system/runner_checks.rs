@@ -4,7 +4,7 @@ use crate::support::cluster::{Cluster, quoted};
 use crate::support::needs::skip;
 use crate::support::plan::TEST_VARIABLE;
 use crate::support::shell::{ScriptResult, try_sh};
-use crate::support::{can_mount, test_name};
+use crate::support::{can_mount, is_root, test_name};
 use std::time::Duration;
 use std::{env, fs};
 
@@ -41,6 +41,25 @@ fn a_test_that_hangs_in_a_mount_fails_and_leaves_nothing() {
     let daemons = try_sh(&search, Duration::from_secs(60));
     assert_eq!(daemons.code, Some(1), "{daemons:?}");
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+}
+
+#[test]
+fn a_test_that_cannot_be_killed_is_abandoned() {
+    if is_inner() {
+        // A supervisor that is traced and stopped ends nothing, even as the init of a namespace.
+        // SAFETY: this request takes no pointer.
+        let attached =
+            unsafe { libc::ptrace(libc::PTRACE_ATTACH, libc::getppid(), 0usize, 0usize) };
+        assert_eq!(attached, 0);
+        return std::thread::sleep(Duration::from_secs(100));
+    }
+    if !is_root() {
+        return;
+    }
+
+    let ran = run_inner("TEST_SECONDS=5");
+    let report = format!("FAILED {} (abandoned", test_name());
+    assert!(ran.code == Some(101) && ran.err.contains(&report), "{ran:?}");
 }
 
 #[test]

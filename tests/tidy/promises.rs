@@ -1,4 +1,4 @@
-//! Every numbered promise of docs/reference/semantics.md has its own id, which a test quotes.
+//! Every numbered promise of docs/reference/semantics.md has its own id, which a test of CI quotes.
 //!
 //! An id counts in the doc comment of a `#[test]` function, or as the first word of its name.
 
@@ -26,9 +26,19 @@ fn no_two_promises_have_one_id() {
 #[test]
 fn every_promise_is_quoted_by_a_test() {
     let sources = ["src", "tests"].into_iter().flat_map(sources);
-    let quoted: BTreeSet<String> = sources.flat_map(|source| quoted_ids(&source.text)).collect();
+    let plan: toml::Table = include_str!("../plan.toml").parse().expect("the plan is TOML");
+    let long: Vec<String> = plan["long"].clone().try_into().expect("a list of filters");
+
+    let mut quoted = BTreeSet::new();
+    for source in sources {
+        let module =
+            source.name().trim_end_matches(".rs").trim_end_matches("/mod").replace('/', "::");
+        let is_in_ci = |name: &str| !long.iter().any(|it| format!("{module}::{name}").contains(it));
+        quoted.extend(quoted_ids(&source.text, &is_in_ci));
+    }
+
     let missing = documented_promises().into_iter().filter(|id| !quoted.contains(id));
-    report(missing.map(|id| format!("no test quotes promise {id}")).collect());
+    report(missing.map(|id| format!("no test of CI quotes promise {id}")).collect());
 }
 
 /// Returns the ids in bold at the start of a line or a list item: `**F3**` or `- **L12.** ...`.
@@ -48,14 +58,14 @@ fn is_id(word: &str) -> bool {
 }
 
 /// Returns the ids that the tests of a Rust source quote.
-fn quoted_ids(source: &str) -> Vec<String> {
-    let labels = test_labels(source.parse().expect("the source is valid Rust"));
+fn quoted_ids(source: &str, is_in_ci: &dyn Fn(&str) -> bool) -> Vec<String> {
+    let labels = test_labels(source.parse().expect("the source is valid Rust"), is_in_ci);
     let words = labels.iter().flat_map(|label| label.split(|c: char| !c.is_ascii_alphanumeric()));
     words.filter(|word| is_id(word)).map(str::to_owned).collect()
 }
 
-/// Returns, for each test that is not ignored, its doc lines and its name's first word in capitals.
-fn test_labels(tokens: TokenStream) -> Vec<String> {
+/// Returns, for each test that CI runs, its doc lines and its name's first word in capitals.
+fn test_labels(tokens: TokenStream, is_in_ci: &dyn Fn(&str) -> bool) -> Vec<String> {
     let mut labels = Vec::new();
     // The attributes of the next item. A doc comment is the attribute `doc = "..."`.
     let mut attributes: Vec<String> = Vec::new();
@@ -71,11 +81,13 @@ fn test_labels(tokens: TokenStream) -> Vec<String> {
             }
             TokenTree::Ident(word) if word == "fn" && is_run(&attributes) => {
                 let name = tokens.next().expect("a function has a name").to_string();
-                labels.extend(name.split('_').next().map(str::to_uppercase));
-                labels.extend(attributes.iter().filter(|it| it.starts_with("doc")).cloned());
+                if is_in_ci(&name) {
+                    labels.extend(name.split('_').next().map(str::to_uppercase));
+                    labels.extend(attributes.iter().filter(|it| it.starts_with("doc")).cloned());
+                }
             }
             TokenTree::Group(body) if body.delimiter() == Delimiter::Brace => {
-                labels.extend(test_labels(body.stream()));
+                labels.extend(test_labels(body.stream(), is_in_ci));
             }
             _ => {}
         }
@@ -111,8 +123,10 @@ fn only_the_name_and_the_doc_comment_of_a_test_quote_a_promise() {
         #[test]
         #[ignore = "slow"]
         fn a9_ignored() {}
+        #[test]
+        fn a11_long() {}
         /// A10
         mod tests { #[test] fn q4_nested() {} }
     "#;
-    assert_eq!(quoted_ids(source), ["Q1", "Q2", "Q3", "Q4"]);
+    assert_eq!(quoted_ids(source, &|name| name != "a11_long"), ["Q1", "Q2", "Q3", "Q4"]);
 }

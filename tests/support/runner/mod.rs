@@ -10,7 +10,7 @@ mod supervisor;
 mod times;
 
 use crate::support::needs::{NOTES_VARIABLE, SKIPPED, skip_test};
-use crate::support::plan::{PLAN, SCOPED_VARIABLE, TEST_VARIABLE, TestName};
+use crate::support::plan::{PLAN, SCOPED_VARIABLE, TEST_VARIABLE, TestName, Tier};
 use libtest_mimic::{Arguments, Completion, Conclusion, Failed, Trial};
 use namespaces::{Namespaces, Storage};
 use slots::Slots;
@@ -19,6 +19,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{env, process};
 use tempfile::TempDir;
 use times::Times;
@@ -52,6 +53,7 @@ struct Run {
     slots: Slots,
     captures_output: bool,
     times: Times,
+    has_abandoned: AtomicBool,
 }
 
 fn run_all() -> Conclusion {
@@ -63,7 +65,10 @@ fn run_all() -> Conclusion {
     let ignored = list(&["--ignored"]);
     PLAN.assert_matches(&tests);
     tests.extend(PLAN.scoped_twins(&tests));
-    tests.retain(|test| PLAN.is_in_selected_tier(test));
+
+    let is_named = arguments.filter.is_some() || env::var_os(LIST_VARIABLE).is_some();
+    let tier = Tier::from_environment().unwrap_or(if is_named { Tier::Named } else { Tier::Quick });
+    let mut tests = PLAN.select(tier, tests);
     if let Some(file) = env::var_os(LIST_VARIABLE) {
         let listed = Vec::from_iter(fs::read_to_string(file).unwrap().lines().map(TestName::new));
         assert!(listed.iter().all(|it| tests.contains(it)), "{LIST_VARIABLE} has an unknown test");
@@ -73,7 +78,7 @@ fn run_all() -> Conclusion {
     // A test that needs the whole machine would drain it, so those go first. The hash mixes the
     // modules that compute with those that wait.
     tests.sort_by_key(|test| {
-        (PLAN.slots(test) < slots::COUNT, !PLAN.is_long(test), xxh3_64(test.as_str().as_bytes()))
+        (PLAN.slots(test) < slots::COUNT, !PLAN.is_slow(test), xxh3_64(test.as_str().as_bytes()))
     });
 
     let run = Arc::new(Run {
@@ -82,6 +87,7 @@ fn run_all() -> Conclusion {
         slots: Slots::new(),
         captures_output: !arguments.nocapture,
         times: Times::default(),
+        has_abandoned: false.into(),
     });
 
     let trial = |test: TestName| {
@@ -92,7 +98,15 @@ fn run_all() -> Conclusion {
     };
     let conclusion = libtest_mimic::run(&arguments, tests.into_iter().map(trial).collect());
 
-    run.times.print_slowest();
+    run.times.print_summary();
+    if tier == Tier::Named && conclusion.num_ignored > 0 {
+        eprintln!(
+            "`tests/run --setup` installs what most tests lack, and `--setup --long` the rest."
+        );
+    }
+    if run.has_abandoned.load(Ordering::Relaxed) {
+        std::mem::forget(run);
+    }
     conclusion
 }
 
@@ -112,6 +126,17 @@ fn public_directory(parent: &Path) -> TempDir {
     let directory = tempfile::Builder::new().prefix("k").rand_bytes(4).tempdir_in(parent).unwrap();
     fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
     directory
+}
+
+/// Prints the start of a failure at once. The harness prints all of it when every test has ended.
+fn print_failure(test: &TestName, output: &str, end: &str) {
+    const LINES_MAX: usize = 20;
+
+    let lines = Vec::from_iter(output.lines());
+    let panic = lines.iter().position(|line| line.contains(" panicked at "));
+    let first = panic.unwrap_or(lines.len().saturating_sub(LINES_MAX));
+    let shown = lines[first..].iter().take(LINES_MAX).map(|line| format!("    {line:.300}\n"));
+    eprint!("FAILED {} ({end})\n{}", test.as_str(), String::from_iter(shown));
 }
 
 impl Run {
@@ -145,10 +170,21 @@ impl Run {
 
         let notes = fs::read_to_string(notes).unwrap_or_default();
         eprint!("{notes}");
-        if !status.success() {
+        if !status.is_some_and(|status| status.success()) {
             let output = fs::read(output).unwrap_or_default();
-            return Err(format!("{}({status})", String::from_utf8_lossy(&output)).into());
+            let output = String::from_utf8_lossy(&output);
+            let end =
+                status.map_or("abandoned: it outlives its time limit".into(), |it| it.to_string());
+            if status.is_none() {
+                // Its mounts may hang.
+                self.has_abandoned.store(true, Ordering::Relaxed);
+                std::mem::forget(directory);
+            }
+
+            print_failure(test, &output, &end);
+            return Err(format!("{output}({end})").into());
         }
+
         match notes.lines().any(|line| line.starts_with(SKIPPED)) {
             true => Ok(Completion::ignored()),
             false => Ok(Completion::Completed),

@@ -15,7 +15,7 @@ use std::{env, fs};
 pub const FLAG: &str = "--supervise";
 
 const FAILED: i32 = 101;
-const EXIT_WAIT: Duration = Duration::from_secs(30);
+pub const EXIT_WAIT: Duration = Duration::from_secs(30);
 
 /// Runs `test`, and returns its exit code.
 pub fn run(test: &TestName) -> i32 {

@@ -98,7 +98,7 @@ fn every_alert_is_documented_and_passes_its_unit_test() {
 }
 
 #[test]
-fn a_replica_of_the_last_release_raises_the_alert_for_mixed_versions() {
+fn a_replica_of_0_1_3_raises_the_alert_for_mixed_versions() {
     if !can_mount() || !has_programs(&["curl", "prometheus"]) || !Release::V0_1_3.is_built() {
         return;
     }

@@ -20,15 +20,17 @@ impl Release {
     pub const V0_1_3: Release = Release { commit: "22364b9", reported_version: "0.1.0", level: 3 };
     pub const V0_1_4: Release = Release { commit: "1101a77", reported_version: "0.1.4", level: 4 };
     pub const V0_1_5: Release = Release { commit: "e9dd430", reported_version: "0.1.5", level: 5 };
+    pub const V0_1_6: Release = Release { commit: "dc5da5c", reported_version: "0.1.6", level: 6 };
 
     pub fn program(self) -> PathBuf {
-        Path::new(KEEPFS).with_file_name(format!("keepfs-{}", self.commit))
+        let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("releases");
+        releases.join(format!("keepfs-{}", self.commit))
     }
 
     /// Returns whether the binary exists, and skips the test if it does not.
     pub fn is_built(self) -> bool {
         let program = self.program();
-        needs(&format!("{}, which `tests/run --all` builds", program.display()), program.exists())
+        needs(&format!("{}, which `tests/run --long` builds", program.display()), program.exists())
     }
 
     /// Starts three replicas, and waits until they have proved to be this release.

@@ -6,9 +6,9 @@ mod scoped_hosts;
 mod whole_files;
 
 use crate::support::cluster::quoted;
-use crate::support::plan::SCOPED_VARIABLE;
+use crate::support::plan::{SCOPED_VARIABLE, spread};
 use crate::support::{
-    KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,
+    KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, seeds, shell,
 };
 use crate::system::releases::Release;
 use crate::system::systemd::{boot, can_boot};
@@ -21,7 +21,7 @@ fn script(name: &str) -> String {
     quoted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/restarts").join(name))
 }
 
-/// Runs a scenario on a replica, and then on an observer.
+/// Runs a scenario on a replica, and then on an observer. CI runs it on one of them.
 fn run(scenario: &str) {
     run_from(None, scenario);
 }
@@ -45,12 +45,14 @@ pub fn run_on(kinds: &[&str], scenario: &str, variables: &dyn Fn() -> String) {
         return;
     }
 
+    let timeout = seeds::variable("TEST_SECONDS").map_or(TIMEOUT, Duration::from_secs);
     let host = script("host.sh");
     let variables = variables();
     let is_scoped = std::env::var_os(SCOPED_VARIABLE).is_some();
+    let kinds = if is_scoped { kinds } else { spread(scenario, kinds) };
     for kind in kinds.iter().filter(|kind| !is_scoped || **kind == "observer") {
         let command = format!("{variables} bash {host} {KEEPFS} {kind} {scenario}");
-        let result = shell::try_sh(&command, TIMEOUT);
+        let result = shell::try_sh(&command, timeout);
         assert_eq!(result.code, Some(0), "on a {kind}:\n{}{}", result.out, result.err);
     }
 }
@@ -102,6 +104,16 @@ fn a_mount_of_0_1_5_is_upgraded_with_its_files_and_locks() {
     if Release::V0_1_5.is_built() {
         run_from(Some(Release::V0_1_5), "files");
         run_from(Some(Release::V0_1_5), "locks");
+    }
+}
+
+/// K1, K2, U4.
+#[test]
+fn a_mount_of_0_1_6_is_upgraded_with_its_files_locks_and_drafts() {
+    if Release::V0_1_6.is_built() {
+        for scenario in ["files", "locks", "draft_upgrade"] {
+            run_from(Some(Release::V0_1_6), scenario);
+        }
     }
 }
 

@@ -21,6 +21,7 @@ fn every_writer_shows_only_whole_versions_on_a_replica() {
     run_one("replica", "writers");
 }
 
+/// F12, F13, F16.
 #[test]
 fn every_writer_shows_only_whole_versions_on_a_scoped_observer() {
     run_one("observer", "writers");

@@ -270,8 +270,10 @@ fn each_task_runs_once_in_each_period_and_the_disk_use_levels_off() {
         &[Restarts, FullDisks, ClockChanges],
     ];
 
+    let seeds = crate::seeds::sized(1, 4);
     for faults in years {
-        for (period, seed) in PERIODS.into_iter().flat_map(|it| (0..4).map(move |seed| (it, seed)))
+        for (period, seed) in
+            PERIODS.into_iter().flat_map(|it| (0..seeds).map(move |seed| (it, seed)))
         {
             let case = format!("{period:?}, {faults:?}, seed {seed}");
             let host = Host::play(period, faults, seed);
