@@ -9,6 +9,7 @@ mod hosts;
 mod jobs;
 mod monitoring;
 mod package;
+mod programs;
 mod releases;
 mod restarts;
 mod runner_checks;

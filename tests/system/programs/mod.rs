@@ -1,0 +1,119 @@
+//! Tests that the protections leave healthy programs alone, and still catch broken ones. Each
+//! scenario is a script beside this file.
+
+use crate::support::cluster::{Cluster, quoted};
+use crate::support::needs::needs;
+use crate::support::zookeeper::has_kazoo;
+use crate::support::{KEEPFS, can_mount, has_linux, has_programs, seeds};
+use crate::system::releases::Release;
+use crate::system::restarts::run_on;
+use std::path::Path;
+
+const RUNTIMES: &[&str] =
+    &["busybox", "dash", "go", "javac", "ksh", "node", "perl", "php", "ruby", "zsh"];
+
+fn run(scenario: &str, variables: &str) {
+    let kinds = seeds::sized(&["observer"][..], &["observer", "replica"]);
+    run_on(kinds, &format!("../programs/{scenario}"), &|| variables.to_owned());
+}
+
+/// F12, B1.
+#[test]
+fn a_program_with_threads_is_judged_by_its_wait_status() {
+    if !can_mount() || !has_linux([6, 6]) {
+        return;
+    }
+    let act =
+        quoted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/programs/acts/act.py"));
+
+    Cluster::start(1).sh(&format!(
+        "cd $a; mkdir d backup/node/n; {KEEPFS} role d --atomic
+         for file in d/f backup/node/n/backup; do
+             for round in 1 2 3; do
+                 TEXT=$round python3 {act} print - >$file; test $(cat $file) = $round
+             done
+             TEXT=half python3 {act} die - >$file || test $? = 137
+             test $(cat $file) = 3
+         done"
+    ));
+}
+
+/// F12, B1.
+#[test]
+fn every_runtime_does_every_act() {
+    if has_programs(RUNTIMES) {
+        run("runtimes", "DAEMON=root");
+    }
+}
+
+#[test]
+fn every_runtime_saves_through_a_daemon_that_is_not_root() {
+    if has_programs(RUNTIMES) && has_linux([6, 15]) {
+        run("runtimes", "DAEMON=user");
+    }
+}
+
+/// F12, F15.
+#[test]
+fn a_file_a_draft_and_a_stream_end_with_their_writers() {
+    run("endings", "");
+}
+
+/// F18.
+#[test]
+fn generated_scripts_do_what_they_do_on_a_local_disk() {
+    let count = seeds::variable("SCRIPTS").unwrap_or(seeds::sized(60, 400));
+    if has_programs(&["cc", "dash"]) {
+        run("generated", &format!("FIRST={} SCRIPTS={count}", seeds::of_commit()));
+    }
+}
+
+/// F18.
+#[test]
+fn the_file_tests_of_python_pass_in_an_atomic_directory() {
+    let is_installed = Path::new("/usr/lib/python3.11/test/test_fileio.py").exists();
+    if needs("libpython3.11-testsuite", is_installed) {
+        run_on(&["observer"], "../programs/python_suite", &String::new);
+    }
+}
+
+/// F14, F18, W1.
+#[test]
+fn readers_and_watchers_get_the_right_version() {
+    if has_programs(&["node"]) {
+        run("readers", "");
+    }
+}
+
+/// F15.
+#[test]
+fn the_status_lists_a_draft_that_stays_open() {
+    run("open_draft", "");
+}
+
+/// F16.
+#[test]
+fn a_file_that_is_left_in_zk_becomes_a_znode() {
+    if has_programs(&["vim"]) && has_kazoo() {
+        run("leftovers", "");
+    }
+}
+
+/// F17, P2.
+#[test]
+fn a_publication_spares_and_names_what_it_would_harm() {
+    run("publication", "");
+}
+
+#[test]
+fn put_replaces_what_it_cannot_write() {
+    run("put", "PUT=keepfs");
+}
+
+/// The same table shows what that release did.
+#[test]
+fn put_of_0_1_5_did_no_more() {
+    if Release::V0_1_5.is_built() {
+        run("put", &format!("PUT={}", quoted(&Release::V0_1_5.program())));
+    }
+}
