@@ -39,7 +39,7 @@ pub struct StoredStream {
 
 /// Describes how a stream's producer failed, for the manifest.
 pub fn describe_failure(status: ExitStatus) -> String {
-    crate::procfs::exit_status::describe_failure(status)
+    crate::util::wait_status::describe_failure(status)
 }
 
 /// The storage behind the file `/backup/node/NAME/backup`.

@@ -77,7 +77,7 @@ impl MountCore {
     /// Returns what the handle's descriptors look like in `/proc`.
     pub(super) fn open_file_of(&self, handle: &Handle) -> OpenFile {
         let device = self.channel.device.get().cloned();
-        OpenFile { device, ino: handle.ino.0, flags: handle.flags }
+        OpenFile::new(device, handle.ino.0, handle.flags)
     }
 
     /// Returns how to submit a change to a file's attributes or size, which may be open here.

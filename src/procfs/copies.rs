@@ -37,6 +37,8 @@ pub(crate) struct OpenFile {
     pub ino: u64,
     /// Those of `open`. Only the access mode is compared.
     pub flags: i32,
+    /// How many of a process's lowest descriptors are inspected.
+    pub depth: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +71,10 @@ impl Found {
 }
 
 impl OpenFile {
+    pub fn new(device: Option<String>, ino: u64, flags: i32) -> OpenFile {
+        OpenFile { device, ino, flags, depth: usize::MAX }
+    }
+
     /// Searches `processes` for a lead that `counts`. May block.
     pub fn search(
         &self,
@@ -87,7 +93,7 @@ impl OpenFile {
             }
         };
 
-        match fd_scan::any_descriptor(processes, usize::MAX, Box::new(is_match)) {
+        match fd_scan::any_descriptor(processes, self.depth, Box::new(is_match)) {
             false => Found::Nothing,
             true if is_certain.load(Ordering::Relaxed) => Found::Copy,
             true => Found::Unknown,
@@ -171,7 +177,7 @@ mod tests {
         let id = crate::procfs::mount_id(held.as_fd());
         let device = mountinfo::all().into_iter().find(|it| Some(it.id) == id).unwrap().device;
         let ino = held.metadata().unwrap().ino();
-        let file = OpenFile { device: Some(device), ino, flags: libc::O_RDWR };
+        let file = OpenFile::new(Some(device), ino, libc::O_RDWR);
 
         assert_eq!(search(&file), Found::Copy);
         assert_eq!(search(&OpenFile { ino: u64::MAX, ..file.clone() }), Found::Nothing);
@@ -189,14 +195,14 @@ mod tests {
             let ino = field(&info, "ino:").unwrap().parse().unwrap();
             let flags = fd_scan::open_flags(&info).unwrap();
 
-            let file = OpenFile { device: Some("0:0".into()), ino, flags };
+            let file = OpenFile::new(Some("0:0".into()), ino, flags);
             assert!(file.lead(std::process::id(), &info).is_none(), "{info}");
         }
     }
 
     #[test]
     fn an_unlisted_mount_is_assumed_to_match() {
-        let file = OpenFile { device: Some("0:0".into()), ino: 1, flags: libc::O_WRONLY };
+        let file = OpenFile::new(Some("0:0".into()), 1, libc::O_WRONLY);
         let on = |mount| file.lead(0, &format!("pos:\t0\nflags:\t01\nmnt_id:\t{mount}\nino:\t1"));
 
         assert!(on(u32::MAX).is_some());

@@ -95,13 +95,6 @@ fn pidfd_exit_status(pidfd: &OwnedFd) -> io::Result<Option<ExitStatus>> {
     Ok((info.mask & INFO_EXIT != 0).then(|| ExitStatus::from_raw(info.exit_code)))
 }
 
-pub(crate) fn describe_failure(status: ExitStatus) -> String {
-    match (status.code(), status.signal()) {
-        (Some(code), _) => format!("failed with exit code {code}"),
-        (_, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
-    }
-}
-
 /// Whether a process has exited, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitState {

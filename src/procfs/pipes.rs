@@ -34,8 +34,18 @@ pub(crate) fn previous_command(reader: u32) -> Option<u32> {
     // Its parent is the highest process with this input, or the parent of that.
     let pipe = Some(pipe_at(reader, 0)?);
     let highest = with_ancestors(reader).take_while(|it| pipe_at(*it, 0) == pipe).last()?;
-    let parents = with_ancestors(highest).take(2);
-    parents.flat_map(|it| super::children(it).into_iter().rev()).find(|it| pipe_at(*it, 1) == pipe)
+    let mut commands = Vec::from_iter(with_ancestors(highest).take(2).flat_map(super::children));
+    commands.retain(|it| *it != highest && *it != reader);
+    commands.sort_by_key(|it| it.abs_diff(highest));
+
+    let is_connected = |it: &u32| pipe_at(*it, 1) == pipe;
+    if let Some(found) = commands.iter().copied().find(is_connected) {
+        return Some(found);
+    }
+
+    // The one that was forked with it may not have moved the pipe to its standard output yet.
+    let nearest = *commands.first()?;
+    (!writers(pipe?, vec![nearest]).is_empty() || is_connected(&nearest)).then_some(nearest)
 }
 
 /// Returns whether a process reads a pipe whose other end cannot be found, as before Linux 5.14.

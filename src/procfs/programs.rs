@@ -5,7 +5,8 @@
 //! has no trait, and each trait says what follows from that.
 
 use Trait::{
-    Archiver, Copier, Editor, FileUtility, OneJob, Regrouper, Replacer, Shell, Spreader, Wrapper,
+    Archiver, Copier, Editor, FileUtility, OneJob, Pruner, Regrouper, Replacer, Shell, Spreader,
+    Wrapper,
 };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -34,6 +35,9 @@ pub(crate) enum Trait {
     Archiver,
     /// It keeps backup and swap files. In `/zk`, such a file of an unknown program is a znode.
     Editor,
+    /// It relies on the failure to remove a directory that has files. An unknown program may be
+    /// removing a whole tree, in which it cannot list the new files that are still being written.
+    Pruner,
 }
 
 struct Row {
@@ -51,9 +55,10 @@ const TABLE: &[Row] = &[
     Row { traits: &[Copier, Replacer], names: "unzip" },
     Row {
         traits: &[Editor],
-        names: "editor emacs emacs-gtk emacs-lucid emacs-nox ex gvim joe mcedit micro nano nvim pico \
-                vi view vim vim.basic vim.gtk3 vim.nox vim.tiny vimdiff",
+        names: "editor emacs emacs-gtk emacs-lucid emacs-nox ex gvim joe mcedit micro nano nvim \
+                pico vi view vim vim.basic vim.gtk3 vim.nox vim.tiny vimdiff",
     },
+    Row { traits: &[Pruner], names: "find rmdir" },
     Row { traits: &[FileUtility], names: "mkfifo mknod mktemp" },
     Row {
         traits: &[FileUtility, OneJob],

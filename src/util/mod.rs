@@ -25,5 +25,6 @@ pub(crate) mod terminal;
 pub(crate) mod test_points;
 pub(crate) mod threads;
 pub(crate) mod units;
+pub(crate) mod wait_status;
 pub(crate) mod wake_batch;
 pub(crate) mod waker;

@@ -82,7 +82,7 @@ pub(crate) struct Published {
 impl PublishRequest {
     /// Publishes, unless it is a dry run. A failure of `progress` cancels.
     ///
-    /// With the `overrides` of a mount, the plan is held to those instead of the stored permissions.
+    /// With the `overrides` of a mount, the plan is held to those, not to the stored permissions.
     pub fn run(
         &self,
         cluster: &dyn Cluster,

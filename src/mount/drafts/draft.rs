@@ -36,10 +36,12 @@ pub(in crate::mount) struct Draft {
     pub closes: AtomicU64,
     /// Whether its script has opened the file again to read it.
     pub is_read_back: AtomicBool,
-    /// Whether it is the standard error of a writer.
+    /// Whether it is the standard error of a writer, and not its standard output.
     pub(super) is_error_output: AtomicBool,
     /// Whether the opener is known to have the descriptor still, which saves a search.
     pub(super) opener_holds: AtomicBool,
+    /// The exit code by which a shell would report the last background job that was killed.
+    pub(super) killed_job_code: Mutex<Option<u8>>,
     pub(super) producers: Mutex<Producers>,
     /// The draft that its script has begun by truncating the file again.
     pub(super) successor: Mutex<Option<Arc<Draft>>>,
@@ -252,6 +254,7 @@ impl Draft {
             closes: AtomicU64::new(0),
             is_read_back: false.into(),
             is_error_output: false.into(),
+            killed_job_code: Mutex::default(),
             producers: Mutex::default(),
             successor: Mutex::default(),
             allowance: Mutex::default(),

@@ -1,16 +1,16 @@
 //! Says who must close a draft before it is finished, and whose death drops it.
 //!
 //! Those are its opener and its writers. A process that has only inherited the descriptor counts
-//! only while nothing is written, because it may be the command that is going to write. A script's
-//! background job never counts before it writes. If it writes after the end, it writes in place.
+//! only while nothing is written, because it may be the command that is going to write. A
+//! background job that the command has left behind does not, and later writes in place.
 
 use super::draft::Draft;
+use super::reports::KILLED;
 use crate::mount::MountCore;
 use crate::mount::handles::Handle;
 use crate::procfs::copies::{Found, Lead};
 use crate::procfs::last_close::{Closer, Verdict};
 use crate::procfs::processes::{self, Ending, ThreadState, is_in_background, with_ancestors};
-use crate::procfs::shells::is_shell;
 use crate::procfs::{self, hidden};
 use fuser::Errno;
 use std::collections::BTreeSet;
@@ -24,7 +24,6 @@ const ROUNDS_MAX: usize = 3;
 const PID_CYCLE_MIN: Duration = Duration::from_millis(500);
 /// The longest wait for a forked shell to show whether it is a background job.
 const JOB_START_MAX: Duration = Duration::from_millis(100);
-const KILLED: &str = "its writer was killed";
 
 /// Tells the copies of one handle's descriptor from those of the file's other writers.
 #[derive(Clone)]
@@ -59,16 +58,42 @@ impl Draft {
         is_spoiled.then(|| "its command was killed before it wrote anything".into())
     }
 
+    /// Notes how a closing process ends, and returns what that counts as.
+    fn note_ending(&self, process: u32, ending: Ending) -> Ending {
+        // A shell passes on the death of a job for which it has waited.
+        let job_code = *self.killed_job_code.lock();
+        match ending {
+            Ending::Killed(signal) if self.is_ordinary_end(process, signal) => {
+                if signal != libc::SIGPIPE {
+                    *self.killed_job_code.lock() = Some(128 + signal as u8);
+                }
+                return Ending::Exits(0);
+            }
+            Ending::Killed(_) => self.progress.lock().has_killed_heir = true,
+            Ending::Exits(code) if Some(code) == job_code => {
+                self.progress.lock().has_killed_heir = true
+            }
+            Ending::Exits(_) => self.producers.lock().forget_commands_before(process),
+            Ending::Unknown if !self.involves(process) => {
+                self.producers.lock().await_status(process)
+            }
+            _ => {}
+        }
+        ending
+    }
+
     /// Returns whether a signal is the ordinary end of a process: the reader of its other output
-    /// has had enough, or the script ends its background job.
+    /// has had enough, or the script ends its background job. An empty log of errors is whole too.
     fn is_ordinary_end(&self, process: u32, signal: i32) -> bool {
+        let is_error_output = self.is_error_output.load(Ordering::Relaxed);
         if self.involves(process) {
-            return signal == libc::SIGPIPE && self.is_error_output.load(Ordering::Relaxed);
+            return signal == libc::SIGPIPE && is_error_output;
         }
 
         // If the whole script runs in the background, all its commands look like jobs. A job that
         // is ended at once does not look like one yet.
         match signal {
+            _ if is_error_output => true,
             libc::SIGPIPE => true,
             libc::SIGTERM => is_in_background(process) || processes::ends_before_exec(process),
             _ => is_in_background(process) && !is_in_background(self.opener()),
@@ -80,14 +105,18 @@ impl MountCore {
     /// Notes a process at its first write. May block.
     pub(in crate::mount) fn note_writer(&self, draft: &Draft, process: u32) {
         draft.involve(process);
-        self.note_redirections(draft, process, true);
+        draft.producers.lock().trace_commands(process, true);
+        self.note_error_output(draft, process);
     }
 
-    fn note_redirections(&self, draft: &Draft, process: u32, has_written: bool) {
-        draft.producers.lock().trace_commands(process, has_written);
-
-        let error_output = self.open_file_of(&draft.handle).at(process, libc::STDERR_FILENO);
-        draft.is_error_output.fetch_or(error_output.is_some(), Ordering::Relaxed);
+    /// Notes if a process has the draft as its standard error, and another standard output.
+    fn note_error_output(&self, draft: &Draft, process: u32) {
+        let file = self.open_file_of(&draft.handle);
+        if file.at(process, libc::STDERR_FILENO).is_some()
+            && file.at(process, libc::STDOUT_FILENO).is_none()
+        {
+            draft.is_error_output.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Returns whether the pending FLUSH of `thread` finishes the draft. Drops the draft if its
@@ -100,17 +129,13 @@ impl MountCore {
             return false;
         }
 
-        let ending = match Ending::of(thread) {
-            Ending::Killed(signal) if draft.is_ordinary_end(process, signal) => Ending::Exits(0),
-            ending => ending,
-        };
-        match ending {
+        let ending = draft.note_ending(process, Ending::of(thread));
+        if ending == Ending::Lives && has_say {
+            self.note_error_output(draft, process);
+        }
+        if ending == Ending::Lives && !is_written {
             // A shell that redirects closes a copy before the command starts.
-            Ending::Lives if !is_written => self.note_redirections(draft, process, false),
-            Ending::Exits(_) if has_say => draft.producers.lock().forget_commands_before(process),
-            Ending::Killed(_) => draft.progress.lock().has_killed_heir = true,
-            Ending::Unknown if !has_say => draft.producers.lock().await_status(process),
-            _ => {}
+            draft.producers.lock().trace_commands(process, false);
         }
 
         let search = || {
@@ -121,10 +146,7 @@ impl MountCore {
             Verdict::Open => {}
             Verdict::AwaitsStatus => draft.producers.lock().await_status(process),
             _ if draft.is_being_published() => return !ending.is_killed(),
-            Verdict::Killed | Verdict::Failed(_) if process == draft.opener() => {
-                self.drop_with_opener(draft, KILLED);
-            }
-            Verdict::Killed | Verdict::Failed(_) => self.lose(draft, Errno::EIO, KILLED),
+            Verdict::Killed | Verdict::Failed(_) => self.drop_for_killed(draft, process),
             Verdict::Finished => match draft.doubt() {
                 Some(why) => self.lose(draft, Errno::EIO, &why),
                 None => return draft.failure().is_none(),
@@ -170,7 +192,7 @@ impl MountCore {
                         (process, with_ancestors(process).any(|it| involved.contains(&it)))
                     }
                 };
-                is_copy && (involved.contains(&process) || !is_job(process, search.opener))
+                is_copy && (involved.contains(&process) || !is_left_job(process, search.opener))
             };
 
             match self.open_file_of(&draft.handle).search(Box::new(candidates), counts) {
@@ -204,8 +226,14 @@ fn candidates(draft: &Draft, closer: u32) -> impl Iterator<Item = u32> + Send + 
     progress.involved.clone().into_iter().chain(heirs).filter(move |it| visited.insert(*it))
 }
 
-/// Returns whether a script has started a process with `&`, or an ancestor of it. May block.
-fn is_job(process: u32, opener: u32) -> bool {
+/// Returns whether a process is a background job that a finished command has left behind. One that
+/// a living opener has started itself may be what the file was opened for. May block.
+fn is_left_job(process: u32, opener: u32) -> bool {
+    let lives = |it| Ending::of(it) == Ending::Lives;
+    if with_ancestors(process).nth(1) == Some(opener) && lives(opener) && lives(process) {
+        return false;
+    }
+
     // A new child of a shell has yet to set up its signals.
     let deadline = Instant::now() + JOB_START_MAX;
     while procfs::name(process) == procfs::name(opener)
@@ -215,11 +243,7 @@ fn is_job(process: u32, opener: u32) -> bool {
     {
         std::thread::sleep(Duration::from_millis(1));
     }
-
-    // A program in the background passes that on to the command for which it has opened the file.
-    let is_inherited =
-        || is_in_background(opener) && Ending::of(opener) == Ending::Lives && !is_shell(opener);
-    is_in_background(process) && !is_inherited()
+    is_in_background(process)
 }
 
 impl Search {

@@ -18,6 +18,8 @@ const UNSAVED_SHOWN_FOR: Duration = Duration::from_secs(3600);
 const OPEN_MAX: usize = 16;
 const OPEN_SHOWN_AFTER: Duration = Duration::from_secs(60);
 
+pub(super) const KILLED: &str = "its writer was killed";
+
 pub(super) struct Unsaved {
     file: UnsavedFile,
     full_path: String,
@@ -46,14 +48,24 @@ impl MountCore {
         }
     }
 
-    /// Drops a draft whose opener is killed. Its caller sees that, so only the log names it.
-    pub(super) fn drop_with_opener(&self, draft: &Draft, why: &str) {
+    /// Drops a draft whose writer is killed. The caller of its opener sees that one's death, so
+    /// only the log names it.
+    pub(super) fn drop_for_killed(&self, draft: &Draft, writer: u32) {
+        let why =
+            format!("{KILLED} ({}, process {writer})", procfs::name(writer).unwrap_or_default());
+        if writer != draft.opener() {
+            return self.lose(draft, Errno::EIO, &why);
+        }
+
         let path = draft.paths(&self.cluster.tree()).full;
         if draft.fail(Errno::EIO) {
-            log::warn!("{}", escape::line(UnsavedFile { path, why: why.into() }));
+            log::warn!("{}", escape::line(UnsavedFile { path, why }));
         } else {
             // Ctrl-C may have ended a writer first.
-            self.drafts.unsaved.lock().retain(|it| it.full_path != path || it.file.why != why);
+            self.drafts
+                .unsaved
+                .lock()
+                .retain(|it| it.full_path != path || !it.file.why.starts_with(KILLED));
         }
     }
 

@@ -1,7 +1,7 @@
 //! What becomes of the temporary files in `/zk`, which only their own host sees.
 //!
-//! An editor's backup and swap files stay hidden. A file from `mkstemp` is hidden so that its rename
-//! is one change of a znode. If it is left behind instead, it becomes a znode itself.
+//! An editor's backup and swap files stay hidden. A file from `mkstemp` is hidden so that its
+//! rename is one change of a znode. If it is left behind instead, it becomes a znode itself.
 
 use crate::cluster::Failure;
 use crate::cluster::graft::explain;
@@ -52,12 +52,16 @@ impl MountCore {
     }
 
     pub(in crate::mount) fn note_scratch_close(&self, ino: Ino, thread: u32) {
+        if !Ending::of(thread).is_killed() || self.fate_of(ino) == Fate::OfEditor {
+            return;
+        }
+
         let process = procfs::processes::process_of(thread);
         let is_opener = self
             .handles
             .any(|it| it.ino == ino && (it.opener == thread || Some(it.opener) == process));
 
-        if is_opener && Ending::of(thread).is_killed() && self.fate_of(ino) != Fate::OfEditor {
+        if is_opener {
             let path = escape::line(self.scratch_paths(ino).full);
             log::warn!("the temporary file {path} is dropped: its writer was killed");
             self.scratch_files.0.lock().insert(ino, Fate::Dropped);
@@ -70,6 +74,10 @@ impl MountCore {
         }
     }
 
+    pub(in crate::mount) fn is_lasting_scratch(&self, ino: Ino) -> bool {
+        matches!(self.fate_of(ino), Fate::Lasts { .. })
+    }
+
     /// Returns how long a closed file stays hidden.
     pub(in crate::mount) fn scratch_life(&self, ino: Ino) -> Duration {
         match self.fate_of(ino) {
@@ -79,7 +87,7 @@ impl MountCore {
         }
     }
 
-    /// Makes a znode of a file that is to last. Returns `false` if that must be tried again. Blocks.
+    /// Makes a znode of a file that is to last. Returns `false` if that must be repeated. Blocks.
     pub(in crate::mount) fn keep_scratch(&self, session: SessionId, ino: Ino) -> bool {
         let place = self.cluster.tree().future_place(ino).cloned();
         let (Fate::Lasts { .. }, Some(place)) = (self.fate_of(ino), place) else { return true };

@@ -84,6 +84,14 @@ impl Versions {
         }
     }
 
+    /// Lets a process that has saved the file read that through the descriptors that it has not
+    /// begun to read. The `open` for the save has fixed their version.
+    pub fn refresh_for_writer(&self, ino: Ino, process: u32) {
+        for (_, reader) in self.0.lock().readers.range_mut(of_file(ino)) {
+            reader.pin.take_if(|pin| pin.stage == Stage::Unread && reader.process == Some(process));
+        }
+    }
+
     pub fn save(&self) -> Table {
         self.0.lock().clone()
     }

@@ -61,8 +61,8 @@ mod remove;
 mod statfs;
 mod xattr;
 
-pub(super) use atomic::CopyArgs;
 pub use attributes::SetattrArgs;
 pub(crate) use backup::{BackupControls, Streams};
+pub(super) use data::copy::CopyArgs;
 pub use data::read::ReadArgs;
 pub use data::write::WriteArgs;

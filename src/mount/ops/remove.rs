@@ -46,6 +46,10 @@ impl Mount {
             return reply.error(Errno::EPERM);
         }
         let removed_dir = self.directory_at(parent, name);
+        if removed_dir.is_some_and(|it| self.would_prune_unnamed(caller, it)) {
+            return reply.error(Errno::ENOTEMPTY);
+        }
+
         let command = Command::RemoveDirectory { parent, name: name.into() };
         let dir_lock = self.core.lock_directories([parent, parent]);
         self.submit_with_dir_lock(caller, dir_lock, command, removed_dir, reply);

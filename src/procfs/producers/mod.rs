@@ -7,12 +7,13 @@
 //! `trust_producers`.
 
 use crate::procfs::ancestry::Member;
-use crate::procfs::exit_status::{ExitState, TrackedProcess, describe_failure};
+use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::pipes::{self, Pipe};
 use crate::procfs::processes::Ending;
 use crate::procfs::programs::Trait;
 use crate::procfs::shells::is_shell;
 use crate::procfs::{self, fd_scan, hidden, processes};
+use crate::util::wait_status::describe_failure;
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;

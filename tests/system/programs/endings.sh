@@ -61,12 +61,15 @@ y          y          y          none   yes | head -n 1 >$F
 1,y        1,y        ?          none   { sh -c 'echo 1 >&2; exec yes' | head -n 1; } >$F 2>&1
 1          1          ?          none   { head -n 1 < <(echo $BASHPID >job; echo 1; exec sleep 99); kill $(<job); } >$F
 half,whole half,whole half,whole none   busy $F
+-          -          ?          none   { timeout 0.1 sleep 9; true; } 2>$F
 1,2        1,2        1,2        none   delegate $F '/bin/echo 1; /bin/echo 2'
 half       old        old        log    sh -c 'echo half; kill -9 $$' >$F
-half       old        old        log    sh -c 'echo half; kill -PIPE $$' >$F
+half       old        old        log    sh -c 'echo half; kill -PIPE $$' >$F 2>&1
 half       old        old        log    busy $F killed
 half,2     old        old        status { sh -c 'echo half; kill -9 $$'; echo 2; } >$F
 -          old        old        status dash -c 'sh -c "kill -9 \$\$" >$F 2>&-; :'
+-          old        old        status sh -c 'sleep 9 & sleep 0.1; kill -9 $!; wait $!' >$F
+half       old        old        status { sh -c 'read go <passed; echo half; kill -9 $$' & } >$F; echo >passed; wait
 half       old        old        status delegate $F '/bin/echo half; kill -9 $$'
 half       old        old        status broken | relay >$F
 half       old        old        status relay < <(broken) >$F

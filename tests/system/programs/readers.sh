@@ -74,6 +74,11 @@ touch copied; wait $replacer
 printf 'b\na\n' >h/d/f
 dash -c 'sort h/d/f >h/d/f; :'; holds o/d/f $'a\nb'
 
+exec 4<h/d/f; echo new >h/d/f; equal "$(cat <&4)" new
+mkdir h/d/sub; exec 4>h/d/sub/f
+fails_with 'not empty' rmdir h/d/sub
+exec 4>&-
+
 # A watcher on the writer's host ends with the new version, and hears of one close for each.
 node -e 'const load = () => fs.readFile("h/d/w", (error, it) => error || fs.writeFileSync("loaded", it));
     fs.watch("h/d", load); console.log("watching")' >said &

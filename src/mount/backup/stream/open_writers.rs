@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn an_open_writer_is_found_by_inode() {
         let mut holder = holder();
-        let file = OpenFile { device: None, ino: holder.ino, flags: libc::O_WRONLY };
+        let file = OpenFile::new(None, holder.ino, libc::O_WRONLY);
         let candidates = holder.candidates.clone();
         assert!(has_open_writer(file.clone(), candidates.clone()));
         assert!(!has_open_writer(OpenFile { ino: u64::MAX, ..file.clone() }, candidates));
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn an_older_process_is_scanned_only_once_known() {
         let holder = holder();
-        let file = OpenFile { device: None, ino: holder.ino, flags: libc::O_WRONLY };
+        let file = OpenFile::new(None, holder.ino, libc::O_WRONLY);
         let mut later = Candidates::of_opener(None);
         assert!(!has_open_writer(file.clone(), later.clone()));
         assert!(!later.descends_from_known(holder.child.id()));
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn unrelated_new_processes_are_not_scanned() {
         let holder = holder();
-        let file = OpenFile { device: None, ino: holder.ino, flags: libc::O_WRONLY };
+        let file = OpenFile::new(None, holder.ino, libc::O_WRONLY);
         let mut candidates = holder.candidates.clone();
         candidates.lineage = Some(processes::with_ancestors(std::process::id()).collect());
         assert!(has_open_writer(file.clone(), candidates.clone()));

@@ -17,4 +17,3 @@ mod znodes;
 
 pub(in crate::mount) use locks::Unlock;
 pub(in crate::mount) use publish::Occasion;
-pub(in crate::mount) use read::CopyArgs;

@@ -76,13 +76,26 @@ impl Mount {
         self.publish_drafts(caller, drafts, occasion, Box::new(move |it| then(&mount, it)));
     }
 
+    /// Returns this host's unnamed files that are to appear in a directory.
+    fn unnamed_in(&self, directory: Ino) -> Vec<Ino> {
+        let Some(session) = self.core.last_session() else { return Vec::new() };
+        let tree = self.core.cluster.tree();
+
+        let held = tree.holds_of(session).map(|hold| hold.ino);
+        held.filter(|it| tree.future_place(*it).is_some_and(|at| at.parent == directory)).collect()
+    }
+
+    /// Returns whether the caller removes a directory only because it looks empty.
+    pub(in crate::mount) fn would_prune_unnamed(&self, caller: Caller, directory: Ino) -> bool {
+        let lasts = |ino| !self.is_scratch(ino) || self.core.is_lasting_scratch(ino);
+        self.unnamed_in(directory).into_iter().any(lasts)
+            && procfs::name(caller.pid).is_some_and(|it| Trait::Pruner.applies_to(&it))
+    }
+
     /// Returns the new files that the caller's script is writing in a directory.
     pub(in crate::mount) fn own_unnamed_in(&self, caller: Caller, directory: Ino) -> Vec<Ino> {
-        let mut files = Vec::from_iter(self.core.drafts.all().iter().map(|it| it.handle.ino));
-        files.retain(|ino| {
-            let parent = self.core.cluster.tree().future_place(*ino).map(|place| place.parent);
-            parent == Some(directory) && !self.core.drafts.of_script(caller.pid, *ino).is_empty()
-        });
+        let mut files = self.unnamed_in(directory);
+        files.retain(|ino| !self.core.drafts.of_script(caller.pid, *ino).is_empty());
         files
     }
 
@@ -91,6 +104,7 @@ impl Mount {
     pub(in crate::mount) fn unlink_unnamed(&self, files: &[Ino]) {
         let Some(session) = self.core.last_session() else { return };
         for ino in files {
+            log::warn!("the new file with inode {ino} was removed with its directory while open");
             self.core.cluster.submit(
                 session,
                 WriteCommand::Unlink(*ino).to_command(),

@@ -162,6 +162,8 @@ impl Mount {
         draft.handle.writes_in_place.store(true, Ordering::Relaxed);
         self.core.drafts.remove(ino, draft.handle.fh);
         self.core.note_saved(ino);
+        // Only a main thread matches. Another one may save while a reader relies on its `fstat`.
+        self.core.versions.refresh_for_writer(ino, draft.handle.opener);
         for earlier in self.core.drafts.of_file(ino) {
             if earlier.successor().is_some_and(|it| Arc::ptr_eq(&it, &draft)) {
                 self.core.retire(&earlier);

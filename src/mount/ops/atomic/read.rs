@@ -1,22 +1,10 @@
 //! Reads of what only one handle or script sees: a draft, or a version that was replaced.
 
-use crate::mount::handles::{Handle, HandleKind};
-use crate::mount::ops::WriteArgs;
+use crate::mount::handles::Handle;
 use crate::mount::{Caller, Mount};
 use crate::tree::{Attributes, Content, Ino};
-use fuser::{Errno, ReplyWrite, WriteFlags};
-use std::sync::Arc;
+use fuser::Errno;
 use std::sync::atomic::Ordering;
-
-/// The arguments of COPY_FILE_RANGE.
-pub(in crate::mount) struct CopyArgs {
-    pub from: u64,
-    pub from_offset: u64,
-    pub to: u64,
-    pub to_offset: u64,
-    /// The kernel has cut it at the size that it knows, which may be that of another version.
-    pub length: u64,
-}
 
 impl Mount {
     /// Returns what a handle reads directly, if that is a draft or the version that it has begun.
@@ -69,14 +57,6 @@ impl Mount {
         seen
     }
 
-    /// Returns the generation of a file, unless the kernel may still have the size of an older one.
-    pub(in crate::mount) fn settled_generation(&self, ino: Ino) -> Option<u64> {
-        let invalidated = self.core.invalidation.watermark.reached();
-        let tree = self.core.cluster.tree();
-        tree.generation(ino)
-            .filter(|_| tree.attributes(ino).is_some_and(|it| it.mzxid <= invalidated))
-    }
-
     /// Lets a new handle read the draft of the caller's script. Returns `false` if there is none.
     pub(in crate::mount) fn read_back(&self, caller: Caller, handle: &mut Handle) -> bool {
         let Some(draft) = self.core.drafts.seen_by(caller.pid, handle.ino, None) else {
@@ -86,44 +66,6 @@ impl Mount {
         handle.reads_draft_of = Some(draft.handle.fh);
         draft.is_read_back.store(true, Ordering::Relaxed);
         true
-    }
-
-    /// Handles COPY_FILE_RANGE, as from `cp` and `cat`. After EOPNOTSUPP the kernel copies through
-    /// the page cache, which has only the newest version.
-    pub(in crate::mount) fn copy_range(
-        self: &Arc<Self>,
-        caller: Caller,
-        args: &CopyArgs,
-        reply: ReplyWrite,
-    ) {
-        let handles = &self.core.handles;
-        let (Some(from), Some(to)) = (handles.get(args.from), handles.get(args.to)) else {
-            return reply.error(Errno::EOPNOTSUPP);
-        };
-        let content = match self.private_content(&from, Some((args.from_offset, args.length))) {
-            Some(Ok(content)) => content,
-            Some(Err(errno)) => return reply.error(errno),
-            None => return reply.error(Errno::EOPNOTSUPP),
-        };
-
-        // The kernel may have cut the call at another version's size, and would then report the end
-        // of the file itself. After EINVAL, programs read and write instead.
-        let is_partial = args.from_offset + args.length < content.size()
-            && self.core.drafts.read_through(&from).is_none();
-        if is_partial && from.settled_generation != self.core.cluster.tree().generation(from.ino) {
-            return reply.error(Errno::EINVAL);
-        }
-
-        let data = content.read(args.from_offset, args.length);
-        if data.is_empty() {
-            return reply.written(0);
-        }
-
-        let is_unprivileged = caller.uid != 0 && matches!(to.kind, HandleKind::File);
-        let mut write_flags = WriteFlags::empty();
-        write_flags.set(WriteFlags::FUSE_WRITE_KILL_SUIDGID, is_unprivileged);
-        let write = WriteArgs { offset: args.to_offset, data: &data, write_flags, flags: 0 };
-        self.write(caller, to.ino, to.fh, write, reply);
     }
 
     /// Returns whether only another process may open the file, because it has no version yet.

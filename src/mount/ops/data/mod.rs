@@ -1,6 +1,7 @@
 //! FUSE operations on the data of files.
 
 mod claim;
+pub(super) mod copy;
 mod fsync;
 mod hot_files;
 mod mmap_writeback;

@@ -35,11 +35,15 @@ use crate::mount::handles::{ACCESS, Handle, Truncation};
 use crate::mount::kernel::Pages;
 use crate::mount::{Caller, Mount};
 use crate::procfs;
-use crate::procfs::copies::{Found, Lead};
+use crate::procfs::copies::{Found, Lead, OpenFile};
 use crate::procfs::processes::{self, Ending};
 use crate::tree::{Attributes, Command, Ino, SessionId, Write, WritePosition};
 use fuser::{Errno, ReplyAttr};
 use std::sync::Arc;
+
+/// The number of a closing process's descriptors that are inspected. If a copy is beyond them, the
+/// file is briefly empty while it is being replaced.
+const DESCRIPTORS_SCANNED: usize = 256;
 
 impl Truncation {
     pub(crate) fn of(file: &Attributes, clear_set_id: bool, session: Option<SessionId>) -> Self {
@@ -193,7 +197,7 @@ impl Mount {
         let process = processes::process_of(thread);
         let own = similar.filter(|other| processes::process_of(other.opener) == process).count();
 
-        let file = self.core.open_file_of(handle);
+        let file = OpenFile { depth: DESCRIPTORS_SCANNED, ..self.core.open_file_of(handle) };
         let ending = Ending::of(thread);
         if file.search_closer(thread, ending, unused_copies(handle.access(), own)) != Found::Nothing
         {
@@ -211,7 +215,7 @@ impl Mount {
     }
 }
 
-/// Returns a test for the unused descriptors with these access flags, beyond the first `discounted`.
+/// Returns a test for unused descriptors with these access flags, beyond the first `discounted`.
 fn unused_copies(access: i32, discounted: usize) -> impl FnMut(Lead) -> bool + Clone + Send {
     let mut count = 0;
     move |lead| match lead {
@@ -226,7 +230,6 @@ fn unused_copies(access: i32, discounted: usize) -> impl FnMut(Lead) -> bool + C
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::procfs::copies::OpenFile;
     use std::io::Write as _;
     use std::os::unix::fs::MetadataExt;
 
@@ -236,7 +239,7 @@ mod tests {
         let _copy = file.try_clone().unwrap();
         let ino = file.metadata().unwrap().ino();
         let search = |flags, discounted| {
-            let file = OpenFile { device: None, ino, flags };
+            let file = OpenFile::new(None, ino, flags);
             file.search_closer(std::process::id(), Ending::Lives, unused_copies(flags, discounted))
         };
 
