@@ -42,7 +42,8 @@ impl World {
     /// Compares an observer's tree with the projection of a replica's, if it is at that index.
     pub(super) fn check_projection(&mut self, observer: usize, zxid: Zxid, digest: u64) {
         let tree = self.observers.hosts[observer].daemon.shared.tree.read();
-        let differs = tree.zxid() == zxid && tree.projection_digest() != digest;
+        // At index 0 the observer has its initial tree, which no image has replaced yet.
+        let differs = zxid > 0 && tree.zxid() == zxid && tree.projection_digest() != digest;
         drop(tree);
 
         if differs {

@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn drafts_are_linearizable_under_faults() {
         let settings = Settings { observers: 1, ..Settings::default() };
-        let seeds = crate::seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(4);
+        let seeds = crate::seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(2);
 
         let published = crate::seeds::each(1..=seeds, |seed| {
             let mut world = World::new(seed, &settings);

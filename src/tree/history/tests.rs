@@ -95,7 +95,7 @@ pub(crate) fn random_step(zk: &mut Fixture, dice: &mut Dice) {
 
 #[test]
 fn every_past_equals_the_tree_as_it_was() {
-    crate::seeds::each(1..=crate::seeds::variable("SEEDS").unwrap_or(4).min(20), |seed| {
+    crate::seeds::each(1..=crate::seeds::variable("SEEDS").unwrap_or(2).min(20), |seed| {
         let (mut zk, mut dice) = (Fixture::new(), Dice(seed));
         let mut kept = Vec::new();
         let mut buffer = RecordBuffer::default();

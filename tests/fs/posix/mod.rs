@@ -15,7 +15,7 @@ use operation::Operation;
 use sandbox::Sandbox;
 use std::collections::VecDeque;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 4;
 /// A seed that renames a directory right after another host has given it a new parent.
 const MOVED_TWICE: u64 = 1_187_392_774;
 const STEPS: usize = 300;

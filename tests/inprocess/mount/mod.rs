@@ -159,14 +159,20 @@ impl Cluster for FakeCluster {
         if self.time_limit().is_some() {
             return;
         }
-        let injected = self.next_failure.lock().take();
-        if let Some((failure, false)) = injected {
+        let injected = self.next_failure.lock().take_if(|(_, is_applied)| !*is_applied);
+        if let Some((failure, _)) = injected {
             return done(Err(failure));
         }
         let mut submitted = self.submitted.lock();
         *submitted += 1;
         let reply = self.apply(session, *submitted, command);
         drop(submitted);
+
+        // A mount reports a close after that has returned. This must not use up a lost reply.
+        let injected = self
+            .next_failure
+            .lock()
+            .take_if(|(_, is_applied)| *is_applied && !matches!(reply, Ok(Reply::Done)));
         done(injected.map_or(reply.map_err(Failure::Refused), |(failure, _)| Err(failure)));
     }
 

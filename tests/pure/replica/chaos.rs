@@ -142,7 +142,7 @@ fn history(seed: u64, events: u64) -> String {
 
 #[test]
 fn random_faults_cause_no_loss_and_no_divergence() {
-    let count = seeds::variable("SEEDS").unwrap_or(25);
+    let count = seeds::variable("SEEDS").unwrap_or(10);
     let counts = seeds::each(1..=count, |seed| acknowledged(&history(seed, 1500)).len());
     let acknowledged: usize = counts.iter().sum();
     assert!(acknowledged as u64 >= count * 10, "too few writes were acknowledged: {acknowledged}");

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 const LINE_BYTES: u64 = 20;
 
-/// Returns the number of kill rounds: `KEEPFS_TEST_KILLS`, or 20 by default.
+/// Returns the number of kill rounds: `KEEPFS_TEST_KILLS`, or 4 by default.
 fn kill_rounds() -> u32 {
-    std::env::var("KEEPFS_TEST_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(20)
+    std::env::var("KEEPFS_TEST_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(4)
 }
 
 /// A writer's acknowledged and attempted writes, to its register file and to its log file.

@@ -11,6 +11,7 @@ import itertools
 import json
 import os
 import pty
+import random
 import re
 import subprocess
 import sys
@@ -204,7 +205,14 @@ def main():
     for name, text in PROGRAMS.items():
         (HERE / name).write_text(text)
 
-    cells = [Cell(*names) for names in itertools.product(HOW, PLACES, ["holder", "waiter"])]
+    rows = list(itertools.product(HOW, PLACES, ["holder", "waiter"]))
+    if os.environ.get("TEST_TIER") != "long":
+        # Each cell meets one of the faults.
+        faults = os.environ["FAULTS"].split()
+        random.Random(0).shuffle(rows)
+        rows = rows[faults.index(FAULT) :: len(faults)]
+
+    cells = [Cell(*names) for names in rows]
     for turn, find_missing in [("first", without_holder), ("second", without_waiter)]:
         for cell in cells:
             cell.start(turn)

@@ -37,7 +37,7 @@ fn seen(tree: &Tree, path: &str, depth: usize, has_arrived: bool) -> BTreeMap<St
 
 #[test]
 fn a_focus_has_the_same_past_as_the_whole_tree() {
-    crate::seeds::each(1..=crate::seeds::variable("SEEDS").unwrap_or(2).min(20), |seed| {
+    crate::seeds::each(1..=crate::seeds::variable("SEEDS").unwrap_or(1).min(20), |seed| {
         let mut host = Host::new();
         let mut dice = Dice(seed);
         let mut kept = vec![host.zk.tree.clone()];

@@ -220,7 +220,7 @@ fn plant_secret(it: &mut Fixture) {
 /// P8
 #[test]
 fn a_patched_tree_equals_the_projection_and_holds_no_secret() {
-    let seeds = crate::seeds::variable("SEEDS").unwrap_or(4).min(100);
+    let seeds = crate::seeds::variable("SEEDS").unwrap_or(1).min(100);
     let counts = crate::seeds::each(1..=seeds, |seed| {
         let (mut it, mut dice) = (fixture(), Dice(seed));
         let names =

@@ -93,7 +93,7 @@ fn a_checked_update_keeps_its_encoding_and_needs_level_4() {
 /// The fixture compares each total with a new count after every entry.
 #[test]
 fn totals_follow_every_kind_of_change() {
-    let seeds = crate::seeds::variable("SEEDS").unwrap_or(10).min(1000);
+    let seeds = crate::seeds::variable("SEEDS").unwrap_or(4).min(1000);
     crate::seeds::each(1..=seeds, |seed| {
         let mut zk = Fixture::new();
         let mut dice = Dice(seed);

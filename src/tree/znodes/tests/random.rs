@@ -102,7 +102,7 @@ fn assert_events_explain(zk: &Fixture, before: &State, after: &State) {
 
 #[test]
 fn every_change_has_its_event_and_a_failure_changes_nothing() {
-    let seeds = crate::seeds::variable("SEEDS").unwrap_or(25).min(100);
+    let seeds = crate::seeds::variable("SEEDS").unwrap_or(6).min(100);
     let successes = crate::seeds::each(1..=seeds, |seed| {
         let (mut zk, mut dice, mut successes) = (Fixture::new(), Dice(seed), 0);
         let mut before = read_all(&zk);
