@@ -6,7 +6,11 @@
 //! moment later.
 
 use super::copies::Found;
-use super::processes::Ending;
+use super::processes::{self, Ending, ThreadState, is_in_background, with_ancestors};
+use std::time::{Duration, Instant};
+
+/// The longest wait for a forked shell to show whether it is a background job.
+const JOB_START_MAX: Duration = Duration::from_millis(100);
 
 /// One pending FLUSH.
 #[derive(Clone, Copy)]
@@ -44,6 +48,26 @@ impl Closer {
             Ending::Exits(_) | Ending::Lives => Verdict::Finished,
         }
     }
+}
+
+/// Returns whether a process is a background job that a finished command has left behind. One that
+/// a living opener has started itself may be what the file was opened for. May block.
+pub(crate) fn is_left_job(process: u32, opener: u32) -> bool {
+    let lives = |it| Ending::of(it) == Ending::Lives;
+    if with_ancestors(process).nth(1) == Some(opener) && lives(opener) && lives(process) {
+        return false;
+    }
+
+    // A new child of a shell has yet to set up its signals.
+    let deadline = Instant::now() + JOB_START_MAX;
+    while super::name(process) == super::name(opener)
+        && processes::thread_state(process) != ThreadState::Asleep
+        && !is_in_background(process)
+        && Instant::now() < deadline
+    {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    is_in_background(process)
 }
 
 #[cfg(test)]

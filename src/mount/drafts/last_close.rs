@@ -7,23 +7,21 @@
 use super::draft::Draft;
 use super::reports::KILLED;
 use crate::mount::MountCore;
-use crate::mount::handles::Handle;
+use crate::mount::handles::{ACCESS, Handle};
 use crate::procfs::copies::{Found, Lead};
-use crate::procfs::last_close::{Closer, Verdict};
-use crate::procfs::processes::{self, Ending, ThreadState, is_in_background, with_ancestors};
+use crate::procfs::last_close::{Closer, Verdict, is_left_job};
+use crate::procfs::processes::{self, Ending, is_in_background, with_ancestors};
 use crate::procfs::{self, hidden};
 use fuser::Errno;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How often a search goes on because processes have started, or descriptors have moved, meanwhile.
 const ROUNDS_MAX: usize = 3;
 /// After this long, process ids may have gone round, so that a new process has an old one's id.
 const PID_CYCLE_MIN: Duration = Duration::from_millis(500);
-/// The longest wait for a forked shell to show whether it is a background job.
-const JOB_START_MAX: Duration = Duration::from_millis(100);
 
 /// Tells the copies of one handle's descriptor from those of the file's other writers.
 #[derive(Clone)]
@@ -33,6 +31,7 @@ struct Search {
     rivals: Vec<Arc<Handle>>,
     /// The rivals whose descriptor has been seen in the process that opened them.
     seen: BTreeSet<u64>,
+    lookalikes_seen: usize,
 }
 
 impl Draft {
@@ -158,7 +157,9 @@ impl MountCore {
     fn search_closer(&self, draft: &Draft, thread: u32, process: u32, ending: Ending) -> Found {
         let mut search = self.search_for(draft);
         let counts = move |lead| match lead {
-            Lead::Descriptor { position, .. } => !search.is_of_rival(process, position),
+            Lead::Descriptor { position, flags, .. } => {
+                !search.is_of_rival(process, position, flags)
+            }
             Lead::Hidden { .. } => true,
         };
         let found = self.open_file_of(&draft.handle).search_closer(thread, ending, counts);
@@ -185,8 +186,8 @@ impl MountCore {
             let involved = draft.progress.lock().involved.clone();
             let counts = move |lead| {
                 let (process, is_copy) = match lead {
-                    Lead::Descriptor { process, position, .. } => {
-                        (process, !search.is_of_rival(process, position))
+                    Lead::Descriptor { process, position, flags } => {
+                        (process, !search.is_of_rival(process, position, flags))
                     }
                     Lead::Hidden { process } => {
                         (process, with_ancestors(process).any(|it| involved.contains(&it)))
@@ -209,7 +210,7 @@ impl MountCore {
         rivals.retain(|rival| !rival.is_closed.load(Ordering::Relaxed));
 
         let own = Arc::clone(&draft.handle);
-        Search { own, opener: draft.opener(), rivals, seen: BTreeSet::new() }
+        Search { own, opener: draft.opener(), rivals, seen: BTreeSet::new(), lookalikes_seen: 0 }
     }
 }
 
@@ -226,30 +227,15 @@ fn candidates(draft: &Draft, closer: u32) -> impl Iterator<Item = u32> + Send + 
     progress.involved.clone().into_iter().chain(heirs).filter(move |it| visited.insert(*it))
 }
 
-/// Returns whether a process is a background job that a finished command has left behind. One that
-/// a living opener has started itself may be what the file was opened for. May block.
-fn is_left_job(process: u32, opener: u32) -> bool {
-    let lives = |it| Ending::of(it) == Ending::Lives;
-    if with_ancestors(process).nth(1) == Some(opener) && lives(opener) && lives(process) {
-        return false;
-    }
-
-    // A new child of a shell has yet to set up its signals.
-    let deadline = Instant::now() + JOB_START_MAX;
-    while procfs::name(process) == procfs::name(opener)
-        && processes::thread_state(process) != ThreadState::Asleep
-        && !is_in_background(process)
-        && Instant::now() < deadline
-    {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    is_in_background(process)
-}
-
 impl Search {
-    fn is_of_rival(&mut self, process: u32, position: u64) -> bool {
+    fn is_of_rival(&mut self, process: u32, position: u64, flags: i32) -> bool {
         if self.rivals.is_empty() {
             return false;
+        }
+
+        let has_access = |handle: &Handle| handle.access() == flags & ACCESS;
+        if !has_access(&self.own) && self.rivals.iter().any(|it| has_access(it)) {
+            return true;
         }
 
         let lineage = Vec::from_iter(with_ancestors(process));
@@ -262,9 +248,15 @@ impl Search {
             return self.rivals.iter().any(|it| is_heir(it) || is_at(it) && !is_at(&self.own));
         }
 
-        let mut at_position = self.rivals.iter().filter(|rival| is_at(rival));
+        let mut at_position = self.rivals.iter().filter(|it| is_at(it) && has_access(it));
         match is_at(&self.own) {
             false => at_position.next().is_some(),
+            // A script's own rival that has got as far is no reason to keep the draft open.
+            true if position > 0 => at_position.any(|rival| lineage.contains(&opener(rival))),
+            true if process == self.opener && self.own.lookalikes > 0 => {
+                self.lookalikes_seen += 1;
+                self.lookalikes_seen <= self.own.lookalikes
+            }
             true => at_position.any(|rival| opener(rival) == process && self.seen.insert(rival.fh)),
         }
     }

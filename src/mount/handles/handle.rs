@@ -58,6 +58,8 @@ pub struct Handle {
     pub(in crate::mount) writes_in_place: AtomicBool,
     /// The end of its last write, by which `/proc` tells it from other writers.
     pub(in crate::mount) position: AtomicU64,
+    /// How many unused descriptors of the file its opener had before. They look like its copies.
+    pub(in crate::mount) lookalikes: usize,
     /// Whether its last descriptor is known to be closed, although RELEASE has not come yet.
     pub(in crate::mount) is_closed: AtomicBool,
     /// Whether any request has used the handle since it was opened.
@@ -132,6 +134,7 @@ impl Handle {
             last_full_read: Mutex::default(),
             takeover: Mutex::default(),
             reads_draft_of: None,
+            lookalikes: 0,
             settled_generation: None,
             writes_in_place: AtomicBool::new(false),
             position: AtomicU64::new(0),

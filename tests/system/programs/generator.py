@@ -20,6 +20,8 @@ from pathlib import Path
 
 OLD_FILES = "ab"
 FILES = "abcd"
+# These have found faults with nested redirections of one file, and with jobs that are left behind.
+TELLING_SEEDS = {55, 1811, 2579, 2736, 3253, 4138, 5119, 7454, 8003, 8430, 8892, 9491}
 Outcome = namedtuple("Outcome", "code output files")
 
 
@@ -125,7 +127,8 @@ def differs(seed):
 
 
 first, count = map(int, sys.argv[1:])
+seeds = sorted(TELLING_SEEDS.union(range(first, first + count)))
 with ThreadPoolExecutor(3) as pool:
-    failures = sum(pool.map(differs, range(first, first + count)))
-print(f"{failures} of {count} scripts differ")
+    failures = sum(pool.map(differs, seeds))
+print(f"{failures} of {len(seeds)} scripts differ")
 sys.exit(failures != 0)

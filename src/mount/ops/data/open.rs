@@ -91,13 +91,34 @@ impl Mount {
         if !writes_only && self.core.handles.is_truncation_deferred_by(ino, caller.pid) {
             return self.open_after_truncation(caller, attributes, flags, reply);
         }
-        if writable && self.ephemerals.may_need_takeover(&attributes) {
-            return self.open_ephemeral(caller, attributes, flags, reply);
+        match writable {
+            true => self.open_for_writing(caller, attributes, flags, reply),
+            false => self.open_file(caller, &attributes, flags, reply),
         }
-        if writable && self.is_scratch(ino) {
-            self.core.note_scratch_writer(ino, caller.pid, None);
+    }
+
+    fn open_for_writing(
+        self: &Arc<Self>,
+        caller: Caller,
+        file: Attributes,
+        flags: i32,
+        reply: ReplyOpen,
+    ) {
+        if self.is_scratch(file.ino) {
+            self.core.note_scratch_writer(file.ino, caller.pid, None);
         }
-        self.open_file(caller, &attributes, flags, reply);
+        if self.ephemerals.may_need_takeover(&file) {
+            return self.open_ephemeral(caller, file, flags, reply);
+        }
+        if !self.may_have_lookalikes(caller.pid, file.ino, flags) {
+            return self.open_file(caller, &file, flags, reply);
+        }
+
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            let lookalikes = mount.count_lookalikes(caller.pid, file.ino, flags);
+            mount.open_handle(caller, &file, flags, None, lookalikes, reply);
+        });
     }
 
     /// Opens an ephemeral entry for writing. Determines the acting process now, before the opener
@@ -112,7 +133,7 @@ impl Mount {
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
             let takeover = Takeover { process: acting_process(caller.pid) };
-            mount.open_handle(caller, &file, flags, Some(takeover), reply);
+            mount.open_handle(caller, &file, flags, Some(takeover), 0, reply);
         });
     }
 
@@ -151,7 +172,7 @@ impl Mount {
         flags: i32,
         reply: ReplyOpen,
     ) {
-        self.open_handle(caller, file, flags, None, reply);
+        self.open_handle(caller, file, flags, None, 0, reply);
     }
 
     fn open_handle(
@@ -160,6 +181,7 @@ impl Mount {
         file: &Attributes,
         flags: i32,
         takeover: Option<Takeover>,
+        lookalikes: usize,
         reply: ReplyOpen,
     ) {
         let (ino, mut fopen) = (file.ino, self.core.fopen_flags(file.ino, flags));
@@ -180,6 +202,7 @@ impl Mount {
         if handle.is_writable() && self.core.records_origins() {
             handle.command = self.core.commands.begin_open(caller.pid);
         }
+        handle.lookalikes = lookalikes;
         handle.takeover = takeover.into();
         if flags & libc::O_ACCMODE != libc::O_WRONLY && self.read_back(caller, &mut handle) {
             fopen.remove(FopenFlags::FOPEN_KEEP_CACHE);

@@ -24,8 +24,8 @@
 //! is discounted for each other time that the process has opened the file in the same way.
 //!
 //! The exit of a process counts as the last close if it opened the file itself and none of its
-//! children has the descriptor. A process that only inherited the descriptor leaves the truncation
-//! to the opener, as long as the opener has it. RELEASE applies whatever is left.
+//! children, other than a background job, has the descriptor. A process that only inherited it
+//! leaves the truncation to the opener, as long as that has it. RELEASE applies whatever is left.
 //!
 //! Other hosts know nothing of the deferred truncation and keep writing. The log entry therefore
 //! carries the version and size seen at `open` ([`WritePosition::Truncated`]).
@@ -36,10 +36,12 @@ use crate::mount::kernel::Pages;
 use crate::mount::{Caller, Mount};
 use crate::procfs;
 use crate::procfs::copies::{Found, Lead, OpenFile};
+use crate::procfs::last_close::is_left_job;
 use crate::procfs::processes::{self, Ending};
 use crate::tree::{Attributes, Command, Ino, SessionId, Write, WritePosition};
 use fuser::{Errno, ReplyAttr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The number of a closing process's descriptors that are inspected. If a copy is beyond them, the
 /// file is briefly empty while it is being replaced.
@@ -184,6 +186,37 @@ impl Mount {
         });
     }
 
+    /// Returns whether a thread opens a file that it has already opened alike, and not written.
+    pub(super) fn may_have_lookalikes(&self, thread: u32, ino: Ino, flags: i32) -> bool {
+        let is_unused = |it: &Handle| {
+            it.position.load(Ordering::Relaxed) == 0 && !it.is_closed.load(Ordering::Relaxed)
+        };
+
+        self.core.handles.has_writers(ino)
+            && self.core.handles.any(|it| {
+                it.ino == ino
+                    && it.opener == thread
+                    && it.access() == flags & ACCESS
+                    && is_unused(it)
+            })
+    }
+
+    /// Counts those descriptors while the thread waits in its OPEN. May block.
+    pub(super) fn count_lookalikes(&self, thread: u32, ino: Ino, flags: i32) -> usize {
+        let file = OpenFile::new(self.core.channel.device.get().cloned(), ino.0, flags);
+        let count = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&count);
+
+        OpenFile { depth: DESCRIPTORS_SCANNED, ..file }.search(
+            Box::new([thread].into_iter()),
+            move |lead| {
+                counted.fetch_add(unused_copies(flags & ACCESS, 0)(lead).into(), Ordering::Relaxed);
+                false
+            },
+        );
+        count.load(Ordering::Relaxed)
+    }
+
     /// Returns whether a FLUSH of this handle may be the `close` that applies its truncation.
     pub(super) fn may_close_truncated(&self, caller: Caller, handle: &Handle) -> bool {
         self.core.handles.is_truncation_deferred_for(handle) && caller.pid != 0
@@ -196,6 +229,7 @@ impl Mount {
         let similar = similar.filter(|other| other.access() == handle.access());
         let process = processes::process_of(thread);
         let own = similar.filter(|other| processes::process_of(other.opener) == process).count();
+        let own = if thread == handle.opener { own.max(handle.lookalikes) } else { own };
 
         let file = OpenFile { depth: DESCRIPTORS_SCANNED, ..self.core.open_file_of(handle) };
         let ending = Ending::of(thread);
@@ -208,7 +242,10 @@ impl Mount {
         let others = match (ending, opener == process) {
             (Ending::Lives, true) => return true,
             (Ending::Lives, false) => Vec::from_iter(opener),
-            (_, true) => procfs::children(thread),
+            (_, true) => procfs::children(thread)
+                .into_iter()
+                .filter(|it| !is_left_job(*it, thread))
+                .collect(),
             (_, false) => return false,
         };
         file.search(Box::new(others.into_iter()), unused_copies(handle.access(), 0)) != Found::Copy
