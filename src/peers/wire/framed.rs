@@ -18,7 +18,9 @@ pub const RECEIPT_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum size of an observer's request, in bytes: the largest write plus the proposals batched
 /// with it.
-pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+///
+/// One proposal can have all of the largest file, as a draft does.
+pub const REQUEST_BYTES_MAX: usize = crate::limits::FILE_BYTES_MAX as usize + (4 << 20);
 
 /// Frame kinds, as numbered on the wire.
 pub mod kind {

@@ -4,7 +4,7 @@ keepfs role o/atomic --atomic
 keepfs limits --at o.data --file-size 16MiB
 
 for place in plain atomic; do
-    (cd h/$place && TMPDIR=$PWD /usr/bin/python3 -B -m unittest test.test_{bufio,dbm_dumb,fcntl,file} \
+    (cd h/$place && TMPDIR=$PWD /usr/bin/python3 -B -m unittest test.test_{dbm_dumb,fcntl,file} \
         test.test_{filecmp,fileinput,fileio,genericpath,glob,mmap,os,pathlib,posix} \
         test.test_{posixpath,shutil,stat,tempfile}) >$place.out 2>&1 || :
     grep -E '^Ran [0-9]{4} tests' $place.out

@@ -79,6 +79,12 @@ mkdir h/d/sub; exec 4>h/d/sub/f
 fails_with 'not empty' rmdir h/d/sub
 exec 4>&-
 
+# The largest files are each published in one entry.
+keepfs limits --at o.data --file-size 16MiB
+head -c 16M /dev/urandom >largest
+cp largest h/d/one & cp largest h/d/two; wait $!
+cmp largest o/d/one; cmp largest o/d/two
+
 # A watcher on the writer's host ends with the new version, and hears of one close for each.
 node -e 'const load = () => fs.readFile("h/d/w", (error, it) => error || fs.writeFileSync("loaded", it));
     fs.watch("h/d", load); console.log("watching")' >said &
