@@ -60,6 +60,8 @@ pub struct Handle {
     pub(in crate::mount) position: AtomicU64,
     /// How many unused descriptors of the file its opener had before. They look like its copies.
     pub(in crate::mount) lookalikes: usize,
+    /// Whether any of its descriptors has been closed.
+    pub(in crate::mount) was_flushed: AtomicBool,
     /// Whether its last descriptor is known to be closed, although RELEASE has not come yet.
     pub(in crate::mount) is_closed: AtomicBool,
     /// Whether any request has used the handle since it was opened.
@@ -135,6 +137,7 @@ impl Handle {
             takeover: Mutex::default(),
             reads_draft_of: None,
             lookalikes: 0,
+            was_flushed: false.into(),
             settled_generation: None,
             writes_in_place: AtomicBool::new(false),
             position: AtomicU64::new(0),

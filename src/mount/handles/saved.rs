@@ -257,6 +257,7 @@ impl Table {
             takeover: saved.takeover.into(),
             reads_draft_of: None,
             lookalikes: 0,
+            was_flushed: false.into(),
             settled_generation: None,
             writes_in_place: (!saved.is_fresh).into(),
             position: 0.into(),

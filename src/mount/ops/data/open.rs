@@ -275,8 +275,50 @@ impl Mount {
     #[doc(hidden)]
     pub fn flush(self: &Arc<Self>, caller: Caller, fh: u64, owner: LockOwner, reply: ReplyEmpty) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
+        handle.was_flushed.store(true, Ordering::Relaxed);
+
+        // At the end of a nested redirection of one file, a shell still has a spare copy of the
+        // outer descriptor. Only the close of that shows that the inner one is closed.
+        let is_inner = |it: &Arc<Handle>| {
+            it.lookalikes > 0
+                && it.was_flushed.load(Ordering::Relaxed)
+                && it.fh > fh
+                && it.opener == caller.pid
+        };
+        let is_unused = handle.is_writable() && handle.position.load(Ordering::Relaxed) == 0;
+        let similar = if is_unused { self.core.handles.similar(&handle) } else { Vec::new() };
+        let Some(inner) = similar.into_iter().rfind(is_inner) else {
+            return self.flush_own(caller, handle, owner, reply);
+        };
+
+        let then = move |mount: &Arc<Mount>| mount.flush_own(caller, handle, owner, reply);
+        if let Some(draft) = self.core.drafts.get(inner.ino, inner.fh) {
+            return self.flush_draft(caller, draft, |mount, _| then(mount));
+        }
+
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            let session = mount.core.last_session();
+            let is_due = mount.may_close_truncated(caller, &inner)
+                && mount.is_last_close(caller.pid, &inner)
+                && !mount.locks.is_unprotected(caller, inner.ino, Some(&inner), session);
+
+            match is_due {
+                true => mount.apply_truncation(caller, inner.ino, session, |mount, _| then(mount)),
+                false => then(&mount),
+            }
+        });
+    }
+
+    fn flush_own(
+        self: &Arc<Self>,
+        caller: Caller,
+        handle: Arc<Handle>,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
         let ino = handle.ino;
-        if let Some(draft) = self.core.drafts.get(ino, fh) {
+        if let Some(draft) = self.core.drafts.get(ino, handle.fh) {
             return self.flush_draft(caller, draft, move |mount, result| {
                 mount.locks.unlock_at_flush(caller, ino, owner, move || reply_empty(reply, result));
             });
