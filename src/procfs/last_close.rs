@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 /// The longest wait for a forked shell to show whether it is a background job.
 const JOB_START_MAX: Duration = Duration::from_millis(100);
 
+/// The reason that is reported for [`Verdict::Killed`].
+pub(crate) const KILLED: &str = "its writer was killed";
+
 /// One pending FLUSH.
 #[derive(Clone, Copy)]
 pub(crate) struct Closer {

@@ -83,4 +83,9 @@ impl Trait {
         let rows = TABLE.iter().filter(|row| row.traits.contains(&self));
         rows.flat_map(|row| row.names.split(' ')).any(|known| known == name)
     }
+
+    /// Like [`Trait::applies_to`], for the name of a thread or process. One that is gone has none.
+    pub fn applies_to_thread(self, thread: u32) -> bool {
+        super::name(thread).is_some_and(|name| self.applies_to(&name))
+    }
 }

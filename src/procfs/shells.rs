@@ -46,7 +46,7 @@ pub(crate) fn terminal(process: u32) -> Option<File> {
 
 /// Returns whether a process is a shell that protects itself from the signals of job control.
 pub(crate) fn may_be_interactive(process: u32) -> bool {
-    super::name(process).is_some_and(|name| Trait::Shell.applies_to(&name))
+    Trait::Shell.applies_to_thread(process)
         && [libc::SIGTSTP, libc::SIGTTOU].into_iter().all(|it| processes::handles(process, it))
 }
 

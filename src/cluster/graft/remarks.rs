@@ -7,6 +7,11 @@ use crate::util::escape;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// Why a publication or an undo leaves a file alone.
+pub(crate) const WHY_LOCKED: &str = "its lock is held";
+pub(crate) const WHY_JOB_RECORD: &str =
+    "without its last run, the job of `keepfs once` would run again";
+
 /// The most symbolic links that Linux follows in one path.
 const LINKS_MAX: usize = 40;
 
@@ -123,8 +128,8 @@ impl fmt::Display for ModeChange {
 impl fmt::Display for Kept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self.reason {
-            KeptFor::Locked => "its lock is held",
-            KeptFor::JobRecord => "without its last run, the job of `keepfs once` would run again",
+            KeptFor::Locked => WHY_LOCKED,
+            KeptFor::JobRecord => WHY_JOB_RECORD,
             KeptFor::Session => "it belongs to a session",
             KeptFor::Role => "it has a role",
             KeptFor::Managed => "keepfs manages it",

@@ -34,8 +34,7 @@ impl Viewer<'_> {
     /// Returns [`Viewer::effective`] for a walk from the root of the tree. The mount does not show
     /// the directories above its own root, so they stay as they are.
     pub fn shown_in<'s>(&'s self, tree: &Tree) -> Box<dyn Fn(Attributes) -> Attributes + 's> {
-        let above = std::iter::successors(tree.place(self.root), |place| tree.place(place.0));
-        let above = Vec::from_iter(above.map(|(parent, _)| parent));
+        let above = Vec::from_iter(tree.above(self.root));
 
         Box::new(move |it| if above.contains(&it.ino) { it } else { (self.effective)(it) })
     }

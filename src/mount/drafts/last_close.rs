@@ -5,11 +5,10 @@
 //! background job that the command has left behind does not, and later writes in place.
 
 use super::draft::Draft;
-use super::reports::KILLED;
 use crate::mount::MountCore;
 use crate::mount::handles::{ACCESS, Handle};
 use crate::procfs::copies::{Found, Lead};
-use crate::procfs::last_close::{Closer, Verdict, is_left_job};
+use crate::procfs::last_close::{Closer, KILLED, Verdict, is_left_job};
 use crate::procfs::processes::{self, Ending, is_in_background, with_ancestors};
 use crate::procfs::{self, hidden};
 use fuser::Errno;

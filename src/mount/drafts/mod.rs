@@ -122,10 +122,8 @@ impl Drafts {
     /// Returns the newest draft of the thread's process, or of one that has started it.
     pub fn of_lineage(&self, thread: u32, ino: Ino) -> Option<Arc<Draft>> {
         self.of_file(ino).into_iter().rfind(|draft| {
-            let is_related = |process| {
-                draft.is_of_script(process) || with_ancestors(process).any(|it| draft.involves(it))
-            };
-            draft.failure().is_none() && process_of(thread).is_some_and(is_related)
+            let mut lineage = process_of(thread).into_iter().flat_map(with_ancestors);
+            draft.failure().is_none() && lineage.any(|it| draft.involves(it))
         })
     }
 }

@@ -6,6 +6,7 @@ use crate::cluster::health::paths::{Paths, full_path};
 use crate::cluster::health::unsaved_files::{OpenDraft, UnsavedFile};
 use crate::mount::MountCore;
 use crate::procfs;
+use crate::procfs::last_close::KILLED;
 use crate::tree::{Ino, SessionId};
 use crate::util::escape;
 use fuser::Errno;
@@ -17,8 +18,6 @@ const UNSAVED_SHOWN_FOR: Duration = Duration::from_secs(3600);
 /// It also lists this many drafts that have been open for this long.
 const OPEN_MAX: usize = 16;
 const OPEN_SHOWN_AFTER: Duration = Duration::from_secs(60);
-
-pub(super) const KILLED: &str = "its writer was killed";
 
 pub(super) struct Unsaved {
     file: UnsavedFile,

@@ -7,6 +7,7 @@ use crate::cluster::Failure;
 use crate::cluster::graft::explain;
 use crate::cluster::health::paths::Paths;
 use crate::mount::MountCore;
+use crate::procfs::last_close::KILLED;
 use crate::procfs::processes::Ending;
 use crate::procfs::programs::Trait;
 use crate::procfs::{self, hidden};
@@ -37,7 +38,7 @@ enum Fate {
 }
 
 pub(in crate::mount) fn is_editor(thread: u32) -> bool {
-    procfs::name(thread).is_some_and(|it| Trait::Editor.applies_to(&it))
+    Trait::Editor.applies_to_thread(thread)
 }
 
 impl MountCore {
@@ -63,7 +64,7 @@ impl MountCore {
 
         if is_opener {
             let path = escape::line(self.scratch_paths(ino).full);
-            log::warn!("the temporary file {path} is dropped: its writer was killed");
+            log::warn!("the temporary file {path} is dropped: {KILLED}");
             self.scratch_files.0.lock().insert(ino, Fate::Dropped);
         }
     }

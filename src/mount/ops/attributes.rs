@@ -173,22 +173,23 @@ impl Mount {
             let is_deferred = deferring.is_some();
             let takes_over = mount.takes_over(caller, &current, &args, is_deferred);
             let (this, set) = (Arc::clone(mount), args.to_set(clear_set_id));
-            let proceed = move |taken| match (taken, deferring) {
-                (Ok(()), Some(handle)) => this.reply_deferred_truncation(caller, handle, reply),
-                (Ok(()), None) if set.size.is_some() => {
-                    this.after_own_drafts(caller, Some(ino), Occasion::Urgent, move |this, it| {
-                        match it {
-                            Ok(()) => this.submit_setattr(caller, session, ino, set, reply),
-                            Err(errno) => reply.error(errno),
-                        }
-                    });
-                }
-                (Ok(()), None) => this.submit_setattr(caller, session, ino, set, reply),
-                (Err(failure), handle) => {
-                    handle.iter().for_each(|handle| this.cancel_truncation(handle));
-                    reply.error(errno::of_failure(failure));
-                }
-            };
+            let proceed =
+                move |taken| match (taken, deferring) {
+                    (Ok(()), Some(handle)) => this.reply_deferred_truncation(caller, handle, reply),
+                    (Ok(()), None) if set.size.is_some() => {
+                        this.after_own_drafts(caller, ino, Occasion::Urgent, move |this, it| {
+                            match it {
+                                Ok(()) => this.submit_setattr(caller, session, ino, set, reply),
+                                Err(errno) => reply.error(errno),
+                            }
+                        });
+                    }
+                    (Ok(()), None) => this.submit_setattr(caller, session, ino, set, reply),
+                    (Err(failure), handle) => {
+                        handle.iter().for_each(|handle| this.cancel_truncation(handle));
+                        reply.error(errno::of_failure(failure));
+                    }
+                };
             if takes_over {
                 let takeover = Default::default();
                 return mount.ephemerals.take_over(caller, ino, takeover, Box::new(proceed));

@@ -77,7 +77,7 @@ impl Mount {
         let name = Name::from(name);
         let command = Command::Link { ino, parent, name: name.clone() };
 
-        self.after_own_drafts(caller, Some(ino), Occasion::Naming, move |mount, published| {
+        self.after_own_drafts(caller, ino, Occasion::Naming, move |mount, published| {
             if let Err(errno) = published {
                 return reply.error(errno);
             }

@@ -189,7 +189,7 @@ impl Mount {
         }
         // A file gets its number with its first version.
         if name == CREATED_XATTR {
-            return self.after_own_drafts(caller, Some(ino), Occasion::Signal, move |mount, it| {
+            return self.after_own_drafts(caller, ino, Occasion::Signal, move |mount, it| {
                 reply_xattr(it.and_then(|()| mount.xattr_value(ino, CREATED_XATTR)), size, reply);
             });
         }

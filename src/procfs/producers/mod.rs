@@ -305,7 +305,7 @@ impl Producer {
 
 /// Adds the command of a wrapper such as `timeout`, which outlives the signal that it sends.
 fn with_wrapped(process: u32) -> impl Iterator<Item = u32> {
-    let is_wrapper = procfs::name(process).is_some_and(|it| Trait::Wrapper.applies_to(&it));
+    let is_wrapper = Trait::Wrapper.applies_to_thread(process);
     let wrapped = is_wrapper.then(|| procfs::children(process));
     [process].into_iter().chain(wrapped.into_iter().flatten())
 }

@@ -3,7 +3,7 @@
 //! An edit runs as ordinary commands, so fences, limits and the rules for observers hold for it.
 //! The checks here take the place of the kernel's.
 
-use super::caller::{Caller, SEARCH, WRITE, require};
+use super::caller::{Caller, SEARCH, WRITE, is_sticky, require};
 use super::command::{Edit, EditBatch, Operation, Put, RefusedEdit};
 use super::state::{Access, State};
 use crate::limits::{WORK_IN_ONE_ENTRY_MAX, XATTR_VALUE_BYTES_MAX};
@@ -90,7 +90,7 @@ impl Txn<'_> {
         found: &Attributes,
     ) -> Result<(), Refusal> {
         let (parent, name) = self.writable_parent(caller, path)?;
-        require(!is_sticky(&parent) || caller.owns(&parent) || caller.owns(found))?;
+        require(caller.passes_sticky_bit(&parent, found))?;
 
         let command = match found.is_directory() {
             true => Op::RemoveDirectory { parent: parent.ino, name: &name },
@@ -217,10 +217,6 @@ impl Txn<'_> {
         let set = SetAttributes { mtime: mtime.map(TimeOrStamp::Time), ..SetAttributes::default() };
         self.execute(&Op::SetAttributes { ino, set: &set }).map(drop)
     }
-}
-
-fn is_sticky(inode: &Attributes) -> bool {
-    inode.is_directory() && inode.mode & libc::S_ISVTX != 0
 }
 
 fn may_set_xattrs(caller: &Caller, inode: &Attributes) -> bool {

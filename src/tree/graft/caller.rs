@@ -44,6 +44,11 @@ impl Caller {
         self.is_root() || self.uid == inode.uid
     }
 
+    /// In a sticky directory, only its owner and that of an entry may remove the entry.
+    pub(super) fn passes_sticky_bit(&self, parent: &Attributes, entry: &Attributes) -> bool {
+        !is_sticky(parent) || self.owns(parent) || self.owns(entry)
+    }
+
     /// Returns whether the caller has the `access` bits. An owner has: it could change the mode.
     pub fn may(&self, access: u32, inode: &Attributes) -> bool {
         let bits = if self.is_in(inode.gid) { inode.mode >> 3 } else { inode.mode };
@@ -94,12 +99,15 @@ impl Caller {
         let parent = self.find_shown(tree, &path[..slash], shown)?.filter(Attributes::is_directory);
         let Some(parent) = parent.map(shown) else { return Ok(()) };
 
-        let is_sticky = parent.mode & libc::S_ISVTX != 0 && !self.owns(&parent);
-        require(!is_sticky || entry.is_none_or(|it| self.owns(&it)))?;
+        require(entry.is_none_or(|it| self.passes_sticky_bit(&parent, &it)))?;
         require(self.may(WRITE | SEARCH, &parent))
     }
 }
 
 pub(super) fn require(is_permitted: bool) -> Result<(), Refusal> {
     if is_permitted { Ok(()) } else { Err(Refusal::NotPermitted) }
+}
+
+pub(super) fn is_sticky(inode: &Attributes) -> bool {
+    inode.is_directory() && inode.mode & libc::S_ISVTX != 0
 }

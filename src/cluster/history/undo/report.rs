@@ -1,6 +1,7 @@
 //! What an undo tells its user, beside its steps.
 
 use super::grouping::Group;
+use crate::cluster::graft::remarks::{WHY_JOB_RECORD, WHY_LOCKED};
 use crate::cluster::history::{AuthorRow, When};
 use crate::tree::Zxid;
 use crate::util::escape;
@@ -88,8 +89,8 @@ impl fmt::Display for Left {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self.reason {
             Reason::Changed => "another command has changed it",
-            Reason::Locked => "its lock is held",
-            Reason::JobRecord => "without its last run, the job of `keepfs once` would run again",
+            Reason::Locked => WHY_LOCKED,
+            Reason::JobRecord => WHY_JOB_RECORD,
             Reason::Moved => "it cannot move back to its old name",
             Reason::Owner => "only root can give it back its owner or group",
             Reason::Linked => "it is a hard link to a file that was left",

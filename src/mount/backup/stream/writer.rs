@@ -5,7 +5,7 @@ use super::open_writers::Candidates;
 use crate::cluster::streams::{StoredStream, StreamDone, StreamSink, StreamStore};
 use crate::error::errno_of;
 use crate::procfs::copies::{Found, OpenFile};
-use crate::procfs::last_close::{Closer, Verdict};
+use crate::procfs::last_close::{Closer, KILLED, Verdict};
 use crate::procfs::processes::{self, Ending};
 use crate::procfs::producers::Producers;
 use crate::tree::Ino;
@@ -18,7 +18,6 @@ use std::sync::Arc;
 const ZERO_CHUNK_BYTES: u64 = 1 << 20;
 /// Maximum hole per call. The caller cannot be killed while the zeros are stored.
 const HOLE_BYTES_MAX: u64 = 1 << 30;
-const KILLED: &str = "its writer was killed";
 
 /// A callback for the result of a write. It may run before the call returns.
 pub type WriteCallback<T> = Box<dyn FnOnce(io::Result<T>) + Send>;

@@ -4,7 +4,6 @@ use super::publish::Occasion;
 use crate::mount::drafts::Draft;
 use crate::mount::locks::Range;
 use crate::mount::{Caller, Mount};
-use crate::procfs;
 use crate::procfs::processes::{process_of, with_ancestors};
 use crate::procfs::programs::Trait;
 use crate::tree::{Ino, LockOwner};
@@ -116,7 +115,7 @@ impl Mount {
 
         // The opener may have exited. `flock -u` acts for its shell.
         let mut holders = vec![process_of(unlock.opener).unwrap_or(unlock.opener)];
-        let is_wrapper = procfs::name(caller.pid).is_some_and(|it| Trait::Wrapper.applies_to(&it));
+        let is_wrapper = Trait::Wrapper.applies_to_thread(caller.pid);
         let callers = process_of(caller.pid).into_iter().flat_map(with_ancestors);
         holders.extend(callers.take(1 + usize::from(is_wrapper)));
         holders.extend(locks.iter().filter(|it| it.ticket.is_some()).map(|lock| lock.pid));

@@ -63,15 +63,15 @@ impl Mount {
         self.core.reply_entry(reply, &seen, TTL_NONE);
     }
 
-    /// Publishes the drafts of a file that their script syncs, resizes, renames or links.
+    /// Publishes the drafts of a file that their script syncs, resizes or links.
     pub(in crate::mount) fn after_own_drafts(
         self: &Arc<Self>,
         caller: Caller,
-        ino: Option<Ino>,
+        ino: Ino,
         occasion: Occasion,
         then: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
     ) {
-        let drafts = ino.map_or_else(Vec::new, |ino| self.core.drafts.of_script(caller.pid, ino));
+        let drafts = self.core.drafts.of_script(caller.pid, ino);
         let mount = Arc::clone(self);
         self.publish_drafts(caller, drafts, occasion, Box::new(move |it| then(&mount, it)));
     }
@@ -89,7 +89,7 @@ impl Mount {
     pub(in crate::mount) fn would_prune_unnamed(&self, caller: Caller, directory: Ino) -> bool {
         let lasts = |ino| !self.is_scratch(ino) || self.core.is_lasting_scratch(ino);
         self.unnamed_in(directory).into_iter().any(lasts)
-            && procfs::name(caller.pid).is_some_and(|it| Trait::Pruner.applies_to(&it))
+            && Trait::Pruner.applies_to_thread(caller.pid)
     }
 
     /// Returns the new files that the caller's script is writing in a directory.

@@ -2,7 +2,6 @@
 
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
-use crate::procfs;
 use crate::procfs::acting_process::acting_process;
 use crate::procfs::programs::Trait;
 use crate::tree::{Create, Ino, NewName, Publish, Purpose, Tree, WriteCommand};
@@ -27,7 +26,7 @@ impl Mount {
 
         is_kept
             && (self.core.drafts.seen_by(caller.pid, ino, None).is_some()
-                || procfs::name(caller.pid).is_some_and(|it| Trait::Copier.applies_to(&it)))
+                || Trait::Copier.applies_to_thread(caller.pid))
     }
 
     /// Gives a file that is to replace a client's znode the mode and, for root, the owner of that.

@@ -28,7 +28,7 @@ impl Mount {
         };
         match self.core.drafts.get(ino, fh) {
             Some(draft) => self.publish_draft(caller, &draft, Occasion::Signal, sync),
-            None => self.after_own_drafts(caller, Some(ino), Occasion::Signal, sync),
+            None => self.after_own_drafts(caller, ino, Occasion::Signal, sync),
         }
     }
 
