@@ -13,6 +13,7 @@ pub(crate) use running::RunningGuard;
 
 use crate::mount::JobRegistry;
 use crate::mount::holdings::HoldingsFile;
+use crate::procfs::processes;
 use clap::ValueEnum;
 use protection::Protection;
 use std::os::unix::process::CommandExt;
@@ -31,6 +32,7 @@ const POINT_VARIABLE: &str = "MOUNT_POINT";
 const UNLOGGED_VARIABLE: &str = "UNLOGGED";
 /// It includes the time that holders get after SIGTERM.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(7);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The arguments of a guard.
@@ -79,7 +81,23 @@ impl Guard {
 
         let process = spawn(&assignment, &holdings, &registry)?;
         log::info!("{}: {}", point.display(), assignment.protection);
-        Ok(Guard { process, assignment, holdings, registry })
+
+        let mut guard = Guard { process, assignment, holdings, registry };
+        guard.await_name();
+        Ok(guard)
+    }
+
+    /// Waits until the guard has left the daemon's session and has its name, by which `doctor` and
+    /// `stop` find it.
+    fn await_name(&mut self) {
+        let deadline = Instant::now() + START_TIMEOUT;
+
+        while processes::name(self.process.id()).as_deref() != Some(NAME)
+            && !self.has_exited()
+            && Instant::now() < deadline
+        {
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Replaces a guard that was killed.

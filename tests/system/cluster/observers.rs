@@ -195,8 +195,13 @@ fn the_mount_helper_starts_an_observer() {
     fs::create_dir(cluster.path(0, "app")).unwrap();
     fs::write(cluster.path(0, "app/f"), "v1\n").unwrap();
 
-    sh("$mount $token $m -o relaxed,nofail,name=web8,state=$state,lost-lock=stop");
-    sh(&format!("({KEEPFS} doctor --at $m || :) | grep 'ok  *lost locks'; umount $m"));
+    let findings = sh(&format!(
+        "$mount $token $m -o relaxed,nofail,name=web8,state=$state,lost-lock=stop
+         grep -qsx lock-guard /proc/[0-9]*/comm
+         {KEEPFS} doctor --at $m || :; umount $m"
+    ));
+    assert!(findings.contains("ok       lost locks"), "{findings}");
+
     let source = "$replica,$replica:/app";
     let again = format!("$mount {source} $m -o ro,name=web8,state=$state; cat $m/f");
     assert_eq!(sh(&again), "v1");
