@@ -50,6 +50,8 @@ struct Table {
     /// The versions that the readers of atomic files have begun, for the journal.
     generations: HashMap<u64, u64>,
     holdings: Holdings,
+    /// What waits for the removal of each handle.
+    after_removal: HashMap<u64, Vec<Box<dyn FnOnce() + Send>>>,
 }
 
 #[derive(Default)]
@@ -142,21 +144,23 @@ impl Handles {
     /// passed to [`Handles::try_release`] again.
     pub fn close(&self, fh: u64) -> Option<Ino> {
         let mut table = self.table.lock();
-        table.holdings.close(fh);
-        let handle = table.handles.remove(&fh)?;
-        table.record(&handle);
+        let orphan = table.remove(fh);
+        let waiting = table.after_removal.remove(&fh);
+        drop(table);
 
-        let ino = handle.ino;
-        let open = table.open.get_mut(&ino)?;
-        open.writers -= usize::from(handle.is_writable());
-        open.locks.retain(|lock| lock.fh != fh);
-        open.handles -= 1;
-        if open.handles > 0 {
-            return None;
+        waiting.into_iter().flatten().for_each(|then| then());
+        orphan
+    }
+
+    /// Runs `then` once the handle is removed, which may be at once.
+    pub(crate) fn after_removal(&self, fh: u64, then: impl FnOnce() + Send + 'static) {
+        let mut table = self.table.lock();
+        if table.handles.contains_key(&fh) {
+            return table.after_removal.entry(fh).or_default().push(Box::new(then));
         }
-        let orphan = open.orphan;
-        table.open.remove(&ino);
-        orphan.then_some(ino)
+
+        drop(table);
+        then();
     }
 
     /// Records that an OPEN (not a CREATE) made this handle, so a SETATTR for `O_TRUNC` may follow.
@@ -333,6 +337,23 @@ impl Table {
             self.record_open_file(&handle);
         }
         handle
+    }
+
+    fn remove(&mut self, fh: u64) -> Option<Ino> {
+        self.holdings.close(fh);
+        let handle = self.handles.remove(&fh)?;
+        self.record(&handle);
+
+        let ino = handle.ino;
+        let open = self.open.get_mut(&ino)?;
+        open.writers -= usize::from(handle.is_writable());
+        open.locks.retain(|lock| lock.fh != fh);
+        open.handles -= 1;
+        if open.handles > 0 {
+            return None;
+        }
+
+        self.open.remove(&ino)?.orphan.then_some(ino)
     }
 
     fn defer_truncation(&mut self, handle: &Handle, truncation: Truncation) {

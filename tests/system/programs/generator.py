@@ -21,10 +21,7 @@ from pathlib import Path
 OLD_FILES = "ab"
 FILES = "abcd"
 # These have found faults with nested redirections of one file, and with jobs that are left behind.
-TELLING_SEEDS = {55, 1811, 2579, 2736, 3253, 4138, 5119, 8003, 8430, 8892}
-# A known fault: in a plain directory, the inner truncation of `{ : 2>f; } 2>f` can be late.
-if os.environ.get("TEST_TIER") == "long":
-    TELLING_SEEDS |= {7454, 9491}
+TELLING_SEEDS = {55, 1811, 2579, 2736, 3253, 4138, 5119, 7454, 8003, 8430, 8892, 9491}
 Outcome = namedtuple("Outcome", "code output files")
 
 

@@ -291,7 +291,12 @@ impl Mount {
             return self.flush_own(caller, handle, owner, reply);
         };
 
-        let then = move |mount: &Arc<Mount>| mount.flush_own(caller, handle, owner, reply);
+        let nested = Arc::clone(&inner);
+        let then = move |mount: &Arc<Mount>| {
+            mount.after_release(caller, &nested, move |it| {
+                it.flush_own(caller, handle, owner, reply)
+            })
+        };
         if let Some(draft) = self.core.drafts.get(inner.ino, inner.fh) {
             return self.flush_draft(caller, draft, |mount, _| then(mount));
         }
@@ -308,6 +313,21 @@ impl Mount {
                 false => then(&mount),
             }
         });
+    }
+
+    /// Waits for the RELEASE of `handle`, if one has arrived: it may be applying a truncation.
+    fn after_release(
+        self: &Arc<Self>,
+        caller: Caller,
+        handle: &Handle,
+        then: impl FnOnce(&Arc<Mount>) + Send + 'static,
+    ) {
+        if !handle.is_closed.load(Ordering::Relaxed) {
+            return then(self);
+        }
+
+        let pending = self.core.register_reply(self, caller.pid, |mount, _| then(mount));
+        self.core.handles.after_removal(handle.fh, move || _ = pending.complete(Ok(())));
     }
 
     fn flush_own(

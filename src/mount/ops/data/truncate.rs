@@ -248,7 +248,9 @@ impl Mount {
                 .collect(),
             (_, false) => return false,
         };
-        file.search(Box::new(others.into_iter()), unused_copies(handle.access(), 0)) != Found::Copy
+
+        let is_copy = unused_copies(handle.access(), 0);
+        others.is_empty() || file.search(Box::new(others.into_iter()), is_copy) != Found::Copy
     }
 }
 
