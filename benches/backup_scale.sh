@@ -59,16 +59,20 @@ nodes() {
 }
 
 snapshots() {
-    local count=0 base_cost= size one
+    local count=0 base_cost= base_idle= size one idle
     store() { date +%s%N >$nodes/n1/backup; }
     mkdir $nodes/n1
 
-    for size in ${SNAPSHOTS:-200 2000}; do
+    for size in ${SNAPSHOTS:-30 1000}; do
         for (( ; count < size; count++)); do store; done
+        sleep 15
+
+        idle=$(cost "${IDLE_SECONDS:-600}" sleep 1)
         one=$(cost 50 store)
         count=$((count + 50))
-        [ -n "$base_cost" ] || { base_cost=$one base=$size; continue; }
+        [ -n "$base_cost" ] || { base_cost=$one base_idle=$idle base=$size; continue; }
         row "One more backup after $size snapshots, against $base" $one $base_cost
+        row "An idle second with $size snapshots, against $base" $idle $base_idle
     done
 }
 

@@ -5,7 +5,7 @@
 
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::walk_notes::Notes;
-use crate::backup::strategy::path_pattern;
+use crate::backup::strategy::{ExcludeFile, path_pattern};
 use crate::error::Error;
 use crate::util::panics::contained;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 /// A strategy's patterns, compiled for the entries below one root.
 pub(crate) struct Excludes {
     all: Gitignore,
+    /// The same, if a leading `/` stood only for the root directory. `None` if it does.
+    absolute: Option<Gitignore>,
     each: Vec<(String, Gitignore)>,
 }
 
@@ -42,18 +44,36 @@ impl Excludes {
         named: &[PathBuf],
     ) -> Result<Excludes, Error> {
         let (mut all, mut each) = (Vec::new(), Vec::new());
+        let mut absolute = Vec::new();
         for (index, pattern) in from_files.iter().chain(patterns).enumerate() {
             path_pattern::check(pattern).map_err(Error::Backup)?;
 
             let (sign, body) =
                 pattern.strip_prefix('!').map_or(("", &**pattern), |rest| ("!", rest));
-            let rules = rules(&normalized(body), root, named)?;
+            let normal = normalized(body);
+            let rules = match body.starts_with(ExcludeFile::ABSOLUTE) {
+                true => vec![normal.clone()],
+                false => rules(&normal, root, named)?,
+            };
+
+            let strict = match normal.starts_with('/') {
+                true => through_link(&normal, root).into_iter().chain([normal]).collect(),
+                false => rules.clone(),
+            };
+            absolute.extend(strict.iter().map(|rule| format!("{sign}{rule}")));
             if index >= from_files.len() {
                 each.push((pattern.clone(), compile(&rules)?));
             }
             all.extend(rules.iter().map(|rule| format!("{sign}{rule}")));
         }
-        Ok(Excludes { all: compile(&all)?, each })
+
+        let absolute = (absolute != all).then(|| compile(&absolute)).transpose()?;
+        Ok(Excludes { all: compile(&all)?, absolute, each })
+    }
+
+    /// Returns whether an excluded entry would stay if a leading `/` meant only the root directory.
+    pub fn is_reanchored(&self, path: &Path, is_directory: bool) -> bool {
+        self.absolute.as_ref().is_some_and(|it| !it.matched(path, is_directory).is_ignore())
     }
 
     /// Returns whether the entry is left out, and passes each matching pattern to `matched`.
@@ -83,7 +103,7 @@ fn normalized(pattern: &str) -> String {
 
 /// Expands a pattern to `.gitignore` lines that are relative to `/`.
 fn rules(pattern: &str, root: &Root, named: &[PathBuf]) -> Result<Vec<String>, Error> {
-    let real = root.real.as_ref();
+    let linked = through_link(pattern, root);
     let root = root.path.as_path();
     let top = escaped(root);
     let nested = named.iter().filter(|path| path.starts_with(root) && *path != root);
@@ -102,8 +122,7 @@ fn rules(pattern: &str, root: &Root, named: &[PathBuf]) -> Result<Vec<String>, E
         if compile(&absolute)?.matched(root, true).is_none() {
             rules.extend(absolute);
         }
-        let rest = real.and_then(|real| pattern.strip_prefix(&format!("{}/", real.display())));
-        rules.extend(rest.map(|rest| format!("{top}/{rest}")));
+        rules.extend(linked);
         return Ok(rules);
     }
     if !pattern.trim_end_matches('/').contains('/') {
@@ -122,6 +141,12 @@ fn rules(pattern: &str, root: &Root, named: &[PathBuf]) -> Result<Vec<String>, E
         }
     }
     Ok(rules)
+}
+
+/// Returns the rule for a pattern that names an entry by the target of the root's link.
+fn through_link(pattern: &str, root: &Root) -> Option<String> {
+    let rest = pattern.strip_prefix(&format!("{}/", root.real.as_ref()?.display()))?;
+    Some(format!("{}/{rest}", escaped(&root.path)))
 }
 
 /// Returns a glob that matches exactly this directory, without a trailing slash.
@@ -165,7 +190,26 @@ pub(crate) fn warnings(patterns: &[String], notes: &Notes) -> Vec<String> {
         .iter()
         .filter(|unmatched| !notes.matches.contains_key(*unmatched))
         .filter_map(warning)
+        .chain(anchor_warning(notes))
         .collect()
+}
+
+/// Names what an exclude file has removed, although restic and borg would have saved it.
+pub(crate) fn anchor_warning(notes: &Notes) -> Option<String> {
+    const NAMED_MAX: usize = 5;
+    let is_inline = |path| notes.matches.values().any(|list| list.first.contains(path));
+    let paths = notes.reanchored.first.iter().filter(|path| !is_inline(*path));
+    let paths = Vec::from_iter(paths.map(|path| path.to_string_lossy()));
+    if paths.is_empty() {
+        return None;
+    }
+
+    let named = paths[..paths.len().min(NAMED_MAX)].join(", ");
+    let more = if paths.len() > NAMED_MAX { " and more" } else { "" };
+    Some(format!(
+        "an exclude_file leaves out {named}{more}, because its `/NAME` applies in each path: write \
+         `./NAME` if that is meant, or else set exclude_syntax=restic"
+    ))
 }
 
 #[cfg(test)]

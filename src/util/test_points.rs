@@ -29,6 +29,10 @@ pub(crate) enum Point {
     SnapshotRecorded,
     /// The snapshot is complete, and the run's result is not recorded.
     RunStored,
+    /// The next object is about to be copied to the bucket, or deleted from it.
+    BucketStep,
+    /// A recovery knows what its sources have, and has copied nothing.
+    SourcesListed,
 }
 
 impl Point {

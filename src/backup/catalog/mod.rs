@@ -449,7 +449,15 @@ impl Catalog for TreeCatalog {
             Some(found.mzxid.max(found.pzxid))
         };
 
-        let last = [SNAPSHOTS, "host", "strategy"].into_iter().filter_map(changed).max();
+        let mut last = [SNAPSHOTS, "host", "strategy"].into_iter().filter_map(changed).max();
+
+        // A hold or a verification changes only a manifest.
+        if let Ok(snapshots) = tree.lookup(node, SNAPSHOTS.as_bytes()) {
+            let _ = tree.list(snapshots, 0, &mut |manifest| {
+                last = last.max(tree.attributes(manifest.ino).map(|it| it.mzxid));
+                true
+            });
+        }
         Some(xxh3_64(tree.sealed(node).unwrap_or_default()) ^ last.unwrap_or_default())
     }
 }

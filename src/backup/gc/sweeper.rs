@@ -28,6 +28,7 @@ use crate::backup::model::writer::shown_stream;
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::write_lock::WriteLocks;
+use crate::backup::restic::uncache_indexes;
 use crate::backup::store::Residency;
 use crate::backup::store::ledger::FileKey;
 use crate::error::Error;
@@ -171,6 +172,8 @@ impl Sweeper {
     fn sweep(&mut self, host: &str) -> Result<(), Error> {
         let (catalog, repositories) = (&self.catalog, &self.repositories);
         let Some(repository) = repositories.of_host(host, &**catalog)? else { return Ok(()) };
+        repository.store.ledger().shrink();
+
         let needs = self.references.entry(repository.id()).or_default();
         needs.refresh(&repository.store, &catalog.snapshots(host)?)?;
         let needs = &self.references[&repository.id()];
@@ -304,6 +307,7 @@ impl Sweeper {
         }
         // Delete indexes before packs, so that no index lists a missing pack.
         indexes.iter().try_for_each(|index| store.remove(FileKind::Index, *index))?;
+        uncache_indexes(indexes);
         packs.iter().try_for_each(|pack| store.remove(FileKind::Pack, *pack))?;
         Ok(true)
     }

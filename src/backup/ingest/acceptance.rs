@@ -2,8 +2,8 @@
 
 use super::gate;
 use crate::backup::catalog::Catalog;
-use crate::backup::model::manifest::{Manifest, State, timestamp};
-use crate::backup::model::stored_text::Marker;
+use crate::backup::model::manifest::{Manifest, Run, State, timestamp};
+use crate::backup::model::stored_text::{ACCEPTED, Marker};
 use crate::backup::restore::Target;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
@@ -29,13 +29,14 @@ pub fn accept(
     peers: &dyn Peers,
     target: &Target,
 ) -> Result<Vec<String>, Error> {
-    let note = format!("accepted at {}, {}", peers.me().name, timestamp(catalog.now()?));
+    let note = format!("{ACCEPTED}{}, {}", peers.me().name, timestamp(catalog.now()?));
     let change = |manifest: &mut Manifest| {
         let Some(loss) = loss(manifest) else { return };
         manifest.warning = Some(format!("{note}: {loss}"));
         manifest.going = None;
 
         if manifest.state == State::Suspect {
+            manifest.run.iter_mut().for_each(Run::accept_losses);
             manifest.reason = gate::reason(manifest.run.as_ref(), None, None);
             manifest.state = manifest.reason.as_ref().map_or(State::Complete, |_| State::Suspect);
         }
@@ -49,7 +50,7 @@ pub fn accept(
     let mut accepted = Vec::new();
     for (name, _) in selected.into_iter().filter(|(_, it)| is_acceptable(it)) {
         let amended = catalog.amend(&target.node, &name, &change)?;
-        accepted.extend(amended.is_baseline().then_some(name));
+        accepted.extend((!is_acceptable(&amended) && amended.is_usable()).then_some(name));
     }
     Ok(accepted)
 }

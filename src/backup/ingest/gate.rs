@@ -5,8 +5,9 @@
 //! nothing. After a loss, later snapshots therefore stay suspect until one is accepted.
 
 use crate::backup::catalog::{Catalog, newest_first};
-use crate::backup::model::manifest::{Manifest, Run, State, timestamp};
-use crate::backup::model::stored_text::Marker;
+use crate::backup::model::manifest::{Kind, Manifest, Missed, Run, State, timestamp};
+use crate::backup::model::stored_text::{ACCEPTED, Marker};
+use crate::backup::model::walk_notes::Extent;
 use crate::backup::truncation::Content;
 use crate::error::Error;
 use crate::tree::is_tree_node_name;
@@ -31,8 +32,12 @@ const HELD: &str = "the node is held until `keepfs backup resume`: its source ma
 pub struct Findings {
     /// Why the snapshot may lack data that its source has.
     pub flaw: Option<String>,
-    /// Why the source seems to have lost data.
-    pub loss: Option<String>,
+    /// The paths and mount points that seem to have lost their data.
+    pub losses: Vec<Missed>,
+    /// Whether the snapshot has its paths elsewhere than the manifest says.
+    pub has_relative_paths: bool,
+    /// Whether a part of the source was removed, and the baseline is held for that.
+    pub is_reduced: bool,
     /// What a parser has found in a stream.
     pub content: Content,
     pub warnings: Vec<String>,
@@ -45,42 +50,65 @@ pub struct Findings {
 /// Sets the time, state, reason and warning of a new snapshot.
 pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Result<(), Error> {
     assert!(new.is_complete() && new.reason.is_none(), "only the gate judges a new snapshot");
-    let Findings { flaw, mut loss, content, mut warnings, claimed, may_shrink } = found;
-    if let Some(claimed) = claimed {
+    if let Some(claimed) = found.claimed {
         set_time(catalog, new, claimed)?;
     }
 
     // An outsider displaces nothing of the node, and the tree may shrink, as when a queue drains.
     let is_compared = !new.is_outsider() && !is_tree_node_name(new.host.as_bytes());
     let series = new.series();
-    let before = baseline(catalog, new, |it| it.series() == series)?.filter(|_| is_compared);
-    let shrinkage = before.as_ref().and_then(|before| shrinkage(new, before));
+    let mut before = None;
+    if is_compared && !found.is_reduced {
+        before = baseline(catalog, new, |it| it.series() == series)?;
+    }
 
-    if let Content::Empty(what) = &content {
-        // A restic client in a container may have another host name each time.
-        let of_any_host = newest_baseline(catalog, &new.host, |it| it.series() == series)?;
-        let before =
-            before.as_ref().or(of_any_host.as_ref().filter(|_| is_compared && !new.rebuilt));
-        match before.filter(|before| has_content(before, new)) {
-            Some(_) => loss = loss.or(Some(what.clone())),
-            None => warnings.push(what.clone()),
+    // A full archive names its excluded files in the same way, so the size must agree.
+    let may_be_increment = found.content == Content::Increment && new.is_one_file();
+    if before.take_if(|full| may_be_increment && halved(new, full).is_some()).is_some() {
+        new.kind = Kind::Increment;
+    }
+
+    let mut warnings = found.warnings;
+    let mut total_loss = None;
+    if let Content::Empty(what) = &found.content {
+        match before.as_ref().is_some_and(|before| has_content(before, new)) {
+            true => total_loss = Some(what.clone()),
+            false => warnings.push(what.clone()),
         }
     }
-    let is_held = is_compared && !new.rebuilt && catalog.is_held(&new.host);
-    let loss = loss.or(emptied_path(catalog, new)?).or(is_held.then(|| HELD.to_owned()));
-    let loss = loss.or(shrinkage.clone().filter(|_| !may_shrink));
+    if is_compared && !new.rebuilt && catalog.is_held(&new.host) {
+        total_loss.get_or_insert(HELD.to_owned());
+    }
 
-    new.reason = reason(new.run.as_ref(), join(flaw.into_iter().chain(content.defect())), loss);
+    let mut losses = found.losses;
+    losses.extend(emptied_paths(catalog, new)?);
+    if let Some(run) = &mut new.run {
+        losses.retain(|loss| !run.lacks(&loss.path));
+        if total_loss.is_none() && !found.has_relative_paths {
+            run.add_losses(&losses);
+        }
+        // The gap explains the size.
+        before.take_if(|_| run.has_lost_a_path());
+    }
+
+    let mut loss = losses.into_iter().next().map(|it| it.why).or(total_loss);
+    let mut size_warning = None;
+    if let Some(before) = &before {
+        match shrunk_since(new, before) {
+            None => size_warning = halved(new, before),
+            Some(change) if !found.may_shrink => loss = loss.or(Some(change)),
+            Some(_) if is_accepted_size(catalog, new)? => {}
+            Some(change) => size_warning = Some(Marker::SOURCE_LOSS.set(&change)),
+        }
+    }
+
+    let flaw = join(found.flaw.into_iter().chain(found.content.defect()));
+    new.reason = reason(new.run.as_ref(), flaw, loss);
     if new.reason.is_some() {
         new.state = State::Suspect;
+        size_warning = None;
     }
-
-    let mut warnings = Vec::from_iter(warnings.iter().map(|it| Marker::SOURCE_LOSS.unset(it)));
-    if let Some(before) = before.filter(|_| new.is_complete()) {
-        let unaccepted = shrinkage.map(|it| Marker::SOURCE_LOSS.set(&it));
-        warnings.extend(unaccepted.or_else(|| halved(new, &before)));
-    }
-    new.warning = join(warnings);
+    new.warning = join(warnings.iter().map(|it| Marker::SOURCE_LOSS.unset(it)).chain(size_warning));
     Ok(())
 }
 
@@ -118,15 +146,23 @@ pub fn newest_baseline(
     Ok(all.find(|manifest| manifest.is_baseline() && is_wanted(manifest)))
 }
 
-/// Like [`newest_baseline`], among the snapshots that precede `new` on its host.
+/// Like [`newest_baseline`], among the snapshots that precede `new` on its host. A restic client
+/// in a container has another host name each time, so a new name is compared with any other.
 fn baseline(
     catalog: &dyn Catalog,
     new: &Manifest,
     is_wanted: impl Fn(&Manifest) -> bool,
 ) -> Result<Option<Manifest>, Error> {
     let precedes = |it: &Manifest| !new.rebuilt || it.finished <= new.finished;
-    newest_baseline(catalog, &new.host, |it| {
+    let own = newest_baseline(catalog, &new.host, |it| {
         precedes(it) && it.restic_host() == new.restic_host() && is_wanted(it)
+    })?;
+    if own.is_some() || new.restic_host().is_none() {
+        return Ok(own);
+    }
+
+    newest_baseline(catalog, &new.host, |it| {
+        precedes(it) && it.restic_host().is_some() && is_wanted(it)
     })
 }
 
@@ -136,34 +172,54 @@ fn has_content(before: &Manifest, empty: &Manifest) -> bool {
     !is_marked && before.bytes > 0 && before.sha256 != empty.sha256
 }
 
-/// Describes the loss if one of the paths is an empty directory, and was not in its baseline.
-fn emptied_path(catalog: &dyn Catalog, new: &Manifest) -> Result<Option<String>, Error> {
+/// Returns the paths that are empty directories, and were not in their baseline.
+fn emptied_paths(catalog: &dyn Catalog, new: &Manifest) -> Result<Vec<Missed>, Error> {
+    let mut losses = Vec::new();
     for path in new.run.iter().flat_map(|run| &run.empty) {
         let has_path = |it: &Manifest| it.run.as_ref().is_some_and(|run| run.paths.contains(path));
         let before = baseline(catalog, new, has_path)?.and_then(|it| it.run);
 
         if before.is_some_and(|before| !before.empty.contains(path)) {
-            return Ok(Some(format!("nothing is left in {path}; its disk may not be mounted")));
+            let why = format!("nothing is left in {path}; its disk may not be mounted");
+            losses.push(Missed { path: path.clone(), why });
         }
     }
-    Ok(None)
+    Ok(losses)
 }
 
-/// Describes the loss if the source is drastically smaller than `before`.
-fn shrinkage(new: &Manifest, before: &Manifest) -> Option<String> {
-    let entries = |of: &Manifest| of.run.as_ref().map_or(0, |run| run.entries);
-
-    let change = if before.bytes >= BYTES_MIN && new.bytes < before.bytes / BYTES_FACTOR {
-        format!("{} to {}", bytes(before.bytes), bytes(new.bytes))
-    } else if entries(before) >= ENTRIES_MIN
-        && entries(new) < entries(before) / SHRINK_FACTOR
-        && new.bytes < before.bytes / 2
+/// Describes the change if a source has become drastically smaller.
+pub(crate) fn shrinkage(before: Extent, now: Extent) -> Option<String> {
+    if before.bytes >= BYTES_MIN && now.bytes < before.bytes / BYTES_FACTOR {
+        Some(format!("{} to {}", bytes(before.bytes), bytes(now.bytes)))
+    } else if before.entries >= ENTRIES_MIN
+        && now.entries < before.entries / SHRINK_FACTOR
+        && now.bytes < before.bytes / 2
     {
-        format!("{} entries to {}", entries(before), entries(new))
+        Some(format!("{} entries to {}", before.entries, now.entries))
     } else {
-        return None;
+        None
+    }
+}
+
+fn shrunk_since(new: &Manifest, before: &Manifest) -> Option<String> {
+    let extent = |of: &Manifest| Extent {
+        entries: of.run.as_ref().map_or(0, |run| run.entries),
+        bytes: of.bytes,
     };
+
+    let change = shrinkage(extent(before), extent(new))?;
     Some(format!("the source has shrunk from {change} since {}", before.name()))
+}
+
+/// Returns whether an operator has accepted about as small a stream before. Full and incremental
+/// backups take turns, also in formats that keepfs cannot read.
+fn is_accepted_size(catalog: &dyn Catalog, new: &Manifest) -> Result<bool, Error> {
+    let accepted = baseline(catalog, new, |it| {
+        it.warning.as_deref().is_some_and(|warning| warning.starts_with(ACCEPTED))
+            && it.series() == new.series()
+            && shrunk_since(new, it).is_none()
+    });
+    Ok(accepted?.is_some())
 }
 
 fn halved(new: &Manifest, before: &Manifest) -> Option<String> {

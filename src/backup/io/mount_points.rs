@@ -1,6 +1,6 @@
 //! Recognizes mount points without reading the mount table.
 
-use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, makedev, statx};
+use rustix::fs::{AtFlags, CWD, Statx, StatxAttributes, StatxFlags, makedev, statx};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -53,6 +53,12 @@ impl Directory {
         let is_mount_point = parent.is_ok_and(|parent| parent.dev() != found.dev());
         Some(Directory { device: found.dev(), inode: found.ino(), is_mount_point })
     }
+}
+
+/// Returns what the kernel knows of an entry, without asking a server that may hang.
+pub(crate) fn cached_status(path: &Path) -> io::Result<Statx> {
+    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC;
+    Ok(statx(CWD, path, flags, StatxFlags::BASIC_STATS)?)
 }
 
 pub(crate) fn is_mount_point(path: &Path) -> bool {

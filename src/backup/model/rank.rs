@@ -1,8 +1,9 @@
 //! Which snapshots a snapshot may displace: those of its [`Group`] that have no better [`Rank`].
 
-use super::manifest::{Manifest, Run, State};
+use super::manifest::{Kind, Manifest, Missed, Run, State};
 use super::stored_text::Marker;
 use crate::backup::strategy::RESTIC;
+use crate::backup::strategy::path_pattern::{overlaps, wildcard};
 use std::path::Path;
 
 /// How far a snapshot can stand in for others, from best to worst.
@@ -55,9 +56,31 @@ impl Manifest {
     }
 
     pub(crate) fn is_partial(&self) -> bool {
+        let Some((run, reason)) = self.run.as_ref().zip(self.reason.as_deref()) else {
+            return false;
+        };
+
+        let names_its_loss =
+            Marker::SOURCE_LOSS.is_set(reason) && run.missed.iter().any(Missed::is_loss);
         self.state == State::Suspect
-            && self.run.as_ref().is_some_and(Run::has_only_gaps)
-            && self.reason.as_deref().is_some_and(|reason| Marker::PARTIAL.is_set(reason))
+            && run.has_only_gaps()
+            && (Marker::PARTIAL.is_set(reason) || names_its_loss)
+    }
+
+    /// Returns whether a restore reads it by default, at least beside its gaps.
+    pub(crate) fn is_usable(&self) -> bool {
+        self.is_whole() || self.is_partial()
+    }
+
+    /// Returns whether it lacks `path`, or something in it.
+    pub(crate) fn has_gap_around(&self, path: &Path) -> bool {
+        let mut gaps = self.run.iter().flat_map(|run| &run.missed).map(|it| Path::new(&it.path));
+        gaps.any(|gap| path.starts_with(gap) || gap.starts_with(path))
+    }
+
+    /// Returns whether it is an archive of only what has changed since the one before.
+    pub(crate) fn is_incremental_stream(&self) -> bool {
+        self.is_stream() && self.kind == Kind::Increment
     }
 
     /// Describes how a whole stream has shrunk, until that is accepted. The last word is the name
@@ -69,18 +92,62 @@ impl Manifest {
 
     /// Returns whether later snapshots of its source are compared with it.
     pub(crate) fn is_baseline(&self) -> bool {
-        self.is_partial() || self.is_whole() && self.unaccepted_shrinkage().is_none()
+        self.is_usable()
+            && self.unaccepted_shrinkage().is_none()
+            && !self.is_incremental_stream()
+            && !self.run.as_ref().is_some_and(Run::has_lost_a_path)
+    }
+}
+
+impl Missed {
+    pub(crate) fn is_loss(&self) -> bool {
+        Marker::LOST.is_set(&self.why)
     }
 }
 
 impl Run {
-    /// Returns whether entries are missing, all of them are named, and none is one of the paths.
+    /// Returns whether entries are missing, all of them are named, and one of the paths is left.
     pub(crate) fn has_only_gaps(&self) -> bool {
-        let is_gap = |path: &str| {
-            path.starts_with('/') && !self.paths.iter().any(|it| Path::new(it).starts_with(path))
+        let is_pattern = |path: &String| {
+            self.paths.contains(path) && Path::new(path).iter().any(|it| wildcard(it).is_some())
         };
+
         self.missing > 0
             && self.missing == self.missed.len() as u64
-            && self.missed.iter().all(|missed| is_gap(&missed.path))
+            && self.missed.iter().all(|it| it.path.starts_with('/') && !is_pattern(&it.path))
+            && !self.paths.iter().all(|path| self.lacks(path))
+    }
+
+    /// Returns whether `path` is, or is in, a missed entry.
+    pub(crate) fn lacks(&self, path: &str) -> bool {
+        self.missed.iter().any(|gap| Path::new(path).starts_with(&gap.path))
+    }
+
+    pub(crate) fn has_lost_a_path(&self) -> bool {
+        self.missed.iter().any(Missed::is_loss) || self.paths.iter().any(|path| self.lacks(path))
+    }
+
+    /// Records losses as gaps, if the rest of the snapshot is usable then.
+    pub(crate) fn add_losses(&mut self, losses: &[Missed]) {
+        let mut with_gaps = self.clone();
+        for Missed { path, why } in losses {
+            // A link may lead to the disk, which the snapshot then has at an unknown place.
+            if !self.paths.iter().any(|it| overlaps(Path::new(it), Path::new(path))) {
+                return;
+            }
+            if !with_gaps.lacks(path) {
+                with_gaps.missed.push(Missed { path: path.clone(), why: Marker::LOST.set(why) });
+                with_gaps.missing += 1;
+            }
+        }
+
+        if with_gaps.has_only_gaps() {
+            *self = with_gaps;
+        }
+    }
+
+    /// Undoes [`Run::add_losses`].
+    pub(crate) fn accept_losses(&mut self) {
+        self.missing -= self.missed.extract_if(.., |it| it.is_loss()).count() as u64;
     }
 }

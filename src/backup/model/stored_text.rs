@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
+/// Starts the `warning` of a snapshot that an operator has accepted.
+pub(crate) const ACCEPTED: &str = "accepted at ";
+
 /// A suffix that gives a stored text a meaning.
 #[derive(Clone, Copy)]
 pub(crate) struct Marker(&'static str);
@@ -24,6 +27,8 @@ impl Marker {
         Marker(". If that is intended, run `keepfs backup accept` for this node");
     /// On a manifest's `reason`: nothing is wrong but the entries that the manifest names.
     pub const PARTIAL: Marker = Marker(". Restores use it for its other files");
+    /// On the `why` of a missed entry: it is a path or a disk that has lost its data.
+    pub const LOST: Marker = Marker(" (lost)");
     /// In a manifest's `warning`: the stream is empty inside its wrapping.
     pub const EMPTY: Marker = Marker(" holds no data");
     /// On a line of `.errors`: the rejected write was an append.

@@ -21,12 +21,18 @@ pub(crate) struct Notes {
     pub tagged: PathList,
     /// The entries that each exclude pattern matched.
     pub matches: BTreeMap<String, PathList>,
+    /// The entries that were left out only because a pattern's `/` also stands for each path.
+    #[serde(default)]
+    pub reanchored: PathList,
     /// Whether a znode was stored without its ACL.
     #[serde(skip)]
     pub has_znode_acls: bool,
     /// The mount points that the walk entered.
     #[serde(skip)]
     pub mount_points: Vec<PathBuf>,
+    /// Those among them in which it has found only directories.
+    #[serde(skip)]
+    pub mounts_without_files: Vec<PathBuf>,
     /// All that was left out with its contents for another reason than a pattern.
     #[serde(skip)]
     pub left_out: Vec<PathBuf>,
@@ -39,6 +45,15 @@ pub(crate) struct Notes {
 pub(crate) struct Extent {
     pub entries: u64,
     pub bytes: u64,
+}
+
+impl std::iter::Sum for Extent {
+    fn sum<I: Iterator<Item = Extent>>(all: I) -> Extent {
+        all.fold(Extent::default(), |sum, one| Extent {
+            entries: sum.entries + one.entries,
+            bytes: sum.bytes + one.bytes,
+        })
+    }
 }
 
 impl Notes {

@@ -106,6 +106,29 @@ impl<'a> Inventory<'a> {
             .fold(0, u64::saturating_add)
     }
 
+    /// Deletes the copies of its files that `later` lacks. Returns whether it lacks any.
+    pub fn delete_all_but(
+        &self,
+        later: &Inventory<'_>,
+        stores: &StoreRegistry,
+    ) -> Result<bool, Error> {
+        let mut lacks_any = false;
+        for (repository, files) in &self.0 {
+            let store = stores.get(*repository)?;
+            let kept = later.0.get(repository);
+
+            for item in files.keys().filter(|item| kept.is_none_or(|it| !it.contains_key(item))) {
+                lacks_any = true;
+                match item {
+                    Item::Hashed((FileKind::Snapshot, id)) => store.forget_pending(*id)?,
+                    Item::Hashed((kind, id)) => store.remove(*kind, *id)?,
+                    Item::Record(path) => drop(std::fs::remove_file(store.root().join(path))),
+                }
+            }
+        }
+        Ok(lacks_any)
+    }
+
     /// Copies the records of all repositories. Returns the files that no source could supply.
     pub fn copy_records(
         &self,

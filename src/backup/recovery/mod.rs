@@ -35,6 +35,7 @@ use crate::peers::identity::Keyring;
 use crate::tree::{BackupOrigin, Binding, Command, Ino, NameKey, TREE_NODE, Tree};
 use crate::util::clock::wall_clock;
 use crate::util::random;
+use crate::util::test_points::Point;
 use catalog::CatalogUpdate;
 use download::{Inventory, Unreadable};
 use jiff::Timestamp;
@@ -44,6 +45,9 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
+
+/// How often a rehearsal follows the deletions in its sources.
+const RELISTINGS_MAX: usize = 20;
 
 /// Follows a recovery. Several threads call it.
 pub(crate) trait Progress: Sync {
@@ -119,22 +123,23 @@ impl<'a> Recovery<'a> {
             peers: Arc::new(NoPeers),
             repositories: Arc::new(repositories),
         };
-        let stores = &*rebuilder.repositories.stores;
 
-        progress.begin("copying the manifests");
-        let mut unreadable = self.inventory.copy_records(stores, progress)?;
-        self.copy_host_keys(root)?;
+        Point::SourcesListed.reach();
 
-        progress.begin("reading the tree");
-        let trees = self.find_trees(&rebuilder)?;
-        let tree_ids = BTreeSet::from_iter(trees.iter().map(|it| it.repository.id()));
-        unreadable.extend(self.inventory.copy_data(&tree_ids, stores, progress)?);
-        let lost = self.read_tree(&rebuilder, trees, choice)?;
+        // The cluster of a rehearsal is running, and may prune what was listed.
+        let mut rounds_left = if is_rehearsal { RELISTINGS_MAX } else { 0 };
+        let missing = self.report.missing.len();
+        let lost = loop {
+            let copied = self.copy(&rebuilder, root, choice, progress);
+            let is_whole = copied.is_ok() && self.report.missing.len() == missing;
+            if is_whole || rounds_left == 0 || !self.list_again(&rebuilder)? {
+                break copied?;
+            }
 
-        progress.begin("copying the backups");
-        let others = &BTreeSet::from_iter(self.inventory.repositories()) - &tree_ids;
-        unreadable.extend(self.inventory.copy_data(&others, stores, progress)?);
-        self.report_unreadable(&unreadable);
+            rounds_left -= 1;
+            self.report.missing.truncate(missing);
+            self.report.notes.clear();
+        };
 
         progress.begin("checking the snapshots");
         let mut tree = self.build_tree(&rebuilder, lost)?;
@@ -145,6 +150,45 @@ impl<'a> Recovery<'a> {
         self.report.rehearsal = is_rehearsal;
         self.report.zxid = tree.zxid();
         Ok((tree, self.report))
+    }
+
+    /// Copies what the inventory lists and `root` lacks, and reads the tree.
+    fn copy(
+        &mut self,
+        rebuilder: &Rebuilder,
+        root: &Path,
+        choice: &TreeChoice,
+        progress: &dyn Progress,
+    ) -> Result<Option<LostTree>, Error> {
+        let stores = &*rebuilder.repositories.stores;
+
+        progress.begin("copying the manifests");
+        let mut unreadable = self.inventory.copy_records(stores, progress)?;
+        self.copy_host_keys(root)?;
+
+        progress.begin("reading the tree");
+        let trees = self.find_trees(rebuilder)?;
+        let tree_ids = BTreeSet::from_iter(trees.iter().map(|it| it.repository.id()));
+        unreadable.extend(self.inventory.copy_data(&tree_ids, stores, progress)?);
+        let lost = self.read_tree(rebuilder, trees, choice)?;
+
+        progress.begin("copying the backups");
+        let others = &BTreeSet::from_iter(self.inventory.repositories()) - &tree_ids;
+        unreadable.extend(self.inventory.copy_data(&others, stores, progress)?);
+        self.report_unreadable(&unreadable);
+        Ok(lost)
+    }
+
+    /// Renews the inventory, and returns whether the sources have deleted files since.
+    fn list_again(&mut self, rebuilder: &Rebuilder) -> Result<bool, Error> {
+        let Recovery { inventory, .. } = Recovery::open(self.sources, self.keyring)?;
+        let has_shrunk =
+            self.inventory.delete_all_but(&inventory, &rebuilder.repositories.stores)?;
+
+        if has_shrunk {
+            self.inventory = inventory;
+        }
+        Ok(has_shrunk)
     }
 
     fn catalog(&self, tree: Tree) -> TreeCatalog {

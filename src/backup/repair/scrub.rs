@@ -72,7 +72,9 @@ impl Scrubber {
         let stores = self.stores.all()?;
         rotation.advance(stores.len());
 
-        for (_, store) in stores.iter().enumerate().filter(|(at, _)| rotation.includes(*at)) {
+        for (_, store) in
+            stores.iter().enumerate().filter(|(at, it)| rotation.includes(*at, it.ledger().count()))
+        {
             for kind in FileKind::ALL {
                 let held = store.survey(kind)?.into_iter();
                 let due = held.filter(|held| held.proven.is_none_or(|at| at < old));

@@ -198,8 +198,9 @@ fn commit_snapshot(
     let ExternalSnapshot { files, started, paths, by, parent, entries } = foreign;
     let paths = summarize_paths(paths);
     let reader = engine.browse(&recording.repository, files.archived.id)?;
-    let content = contents::check(&*reader, entries, files.archived.bytes)?;
+    let content = contents::check(&*reader, &paths, files.archived.bytes)?;
     let empty = contents::empty_directories(&*reader, &paths)?;
+    let has_relative_paths = contents::has_relative_paths(&*reader, &paths);
     drop(reader);
 
     let run = Run {
@@ -217,7 +218,7 @@ fn commit_snapshot(
     let describe = |it: &mut Manifest| {
         it.kind = kind;
         it.run = Some(run);
-        Findings { content, claimed: Some(started), ..Findings::default() }
+        Findings { content, has_relative_paths, claimed: Some(started), ..Findings::default() }
     };
 
     let manifest = recording.finish(&files.archived, files.tree, None, describe)?;

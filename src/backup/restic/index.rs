@@ -8,7 +8,7 @@ use crate::error::Error;
 use parking_lot::Mutex;
 use rustic_core::repofile::{BlobType, IndexBlob, IndexFile};
 use serde::de::DeserializeOwned;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -99,6 +99,13 @@ pub fn read_cached(repository: &Repository, id: FileId) -> Result<Arc<IndexFile>
     Ok(index)
 }
 
+/// Drops deleted indexes from the cache.
+pub(crate) fn uncache_indexes(deleted: &BTreeSet<FileId>) {
+    let mut cache = CACHE.lock();
+    cache.order.retain(|id| !deleted.contains(id));
+    deleted.iter().for_each(|id| cache.remove(id));
+}
+
 /// Capacity of the index cache, in blobs: about 5 MB, or 50 MB if each index has only two blobs.
 const CACHE_BLOBS: usize = 100_000;
 
@@ -115,8 +122,6 @@ struct IndexCache {
 
 impl IndexCache {
     fn insert(&mut self, id: FileId, index: Arc<IndexFile>) {
-        let blobs =
-            |index: &IndexFile| index.packs.iter().map(|pack| pack.blobs.len()).sum::<usize>();
         if self.indexes.contains_key(&id) {
             return;
         }
@@ -126,9 +131,17 @@ impl IndexCache {
         while self.blobs > CACHE_BLOBS
             && let Some(oldest) = self.order.pop_front()
         {
-            self.blobs -= self.indexes.remove(&oldest).map_or(0, |index| blobs(&index));
+            self.remove(&oldest);
         }
     }
+
+    fn remove(&mut self, id: &FileId) {
+        self.blobs -= self.indexes.remove(id).map_or(0, |index| blobs(&index));
+    }
+}
+
+fn blobs(index: &IndexFile) -> usize {
+    index.packs.iter().map(|pack| pack.blobs.len()).sum()
 }
 
 /// Records in the ledger which packs an index lists.

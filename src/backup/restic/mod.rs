@@ -57,6 +57,8 @@ mod tree;
 mod verify_index;
 pub(crate) mod write;
 
+pub(crate) use index::uncache_indexes;
+
 use super::engine::{
     Archived, ArchivedFiles, Engine, ExternalSnapshot, Label, PrunePlan, Selection, SnapshotReader,
     StreamReader, WriteObserver,

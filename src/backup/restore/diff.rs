@@ -42,7 +42,7 @@ impl Backup {
             None => {
                 let series = old_side.manifest.series();
                 let newest = newest_first(&*self.catalog, &old.node)?
-                    .find(|(_, it)| (it.is_whole() || it.is_partial()) && it.series() == series);
+                    .find(|(_, it)| it.is_usable() && it.series() == series);
                 Target { snapshot: newest.map(|(name, _)| name), ..old }
             }
         };

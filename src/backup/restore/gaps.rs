@@ -9,7 +9,7 @@ use super::target::{Target, descend};
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::SnapshotReader;
 use crate::backup::model::entry::StoredEntry;
-use crate::backup::model::manifest::{Manifest, Missed};
+use crate::backup::model::manifest::Missed;
 use crate::error::Error;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -24,15 +24,20 @@ pub(super) fn fill(
     let top = target.file_path().unwrap_or(Path::new("/"));
     let all = newest_first(catalog, &target.node)?;
     let mut earlier = Vec::from_iter(all.skip_while(|(name, _)| *name != source.name));
-    earlier.retain(|(_, it)| it.is_baseline() && it.series() == source.manifest.series());
+    earlier.retain(|(_, it)| it.is_usable() && it.series() == source.manifest.series());
 
     let mut reports = Vec::new();
     for Missed { path, why } in source.manifest.run.iter().flat_map(|run| &run.missed) {
         let Ok(below) = Path::new(path).strip_prefix(top) else { continue };
-        let intact = earlier.iter().find(|(_, it)| !has_gap_around(it, Path::new(path)));
+
+        // A lost path may have taken the directories above it along.
+        let is_absent = |it: &&Path| matches!(descend(reader, source.found.clone(), it), Ok(None));
+        let below = below.ancestors().take_while(is_absent).last().unwrap_or(below);
+
+        let intact = earlier.iter().find(|(_, it)| !it.has_gap_around(Path::new(path)));
         let found = intact.and_then(|(name, manifest)| {
             let root = reader.root_of(manifest.snapshot).ok()?;
-            Some((name, descend(reader, root, Path::new(path)).ok()??))
+            Some((name, descend(reader, root, &top.join(below)).ok()??))
         });
 
         let outcome = match found {
@@ -51,11 +56,6 @@ pub(super) fn fill(
         });
     }
     Ok(reports)
-}
-
-fn has_gap_around(manifest: &Manifest, path: &Path) -> bool {
-    let mut gaps = manifest.run.iter().flat_map(|run| &run.missed).map(|it| Path::new(&it.path));
-    gaps.any(|gap| path.starts_with(gap) || gap.starts_with(path))
 }
 
 /// Returns the directory `top` with `entry` at the relative `path`.

@@ -179,9 +179,8 @@ impl TargetOpener {
             // A restore reads a partial snapshot too, if no whole one follows it.
             let mut series = BTreeSet::new();
             let mut chosen = target.selected(&*self.catalog);
-            chosen.retain(|(_, it)| {
-                it.is_baseline() && series.insert(it.series()) && it.is_partial()
-            });
+            chosen
+                .retain(|(_, it)| it.is_usable() && series.insert(it.series()) && it.is_partial());
 
             match target.choose_each(&*self.catalog) {
                 Err(error) if chosen.is_empty() => return Err(error),

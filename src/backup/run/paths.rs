@@ -15,7 +15,7 @@ use crate::backup::ingest::commit::{Committer, SnapshotCommit};
 use crate::backup::ingest::gate::{Findings, newest_baseline};
 use crate::backup::io::mount_points::is_empty;
 use crate::backup::io::priority;
-use crate::backup::model::manifest::{Manifest, Missed, Run};
+use crate::backup::model::manifest::{Manifest, Missed, Note, Run, timestamp};
 use crate::backup::model::origin::Scope;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::model::walk_notes::{Extent, Notes};
@@ -116,20 +116,27 @@ impl PathBackup {
         let parent = plan.parent.filter(is_available);
         let (files, scan) = priority::in_background(|| archive(&recording, parent, pass))
             .inspect_err(|error| recording.roll_back(error))?;
-        let Scan { mut run, notes, disks, absent_disk, found, warnings, .. } = scan;
+        let Scan { mut run, notes, disks, absent_disk, found, mut warnings, .. } = scan;
         // The name and the paths select the series, so an observer's claims do not count.
         (run.strategy, run.paths) = (task.name.clone(), paths.clone());
         (run.reason, run.parent, run.read) = (plan.reason, plan.parent, tally.read());
         let mut extents = base.extents.get(&task.name).cloned().unwrap_or_default();
-        let loss_of_path = extents.update(&paths, found.into_iter(), last_of_task.as_ref());
-        let loss = absent_disk.or(loss_of_path);
+        disks.absent().chain(&disks.removed).for_each(|it| extents.forget_above(Path::new(it)));
+
+        let why = absent_disk.unwrap_or_default();
+        let mut losses =
+            Vec::from_iter(disks.absent().map(|it| Missed { path: it.clone(), why: why.clone() }));
+        losses.extend(extents.update(&paths, &found, last_of_task.as_ref()));
+        let held = self.hold_for_removed(&disks, last_of_task.as_ref())?;
+        let is_reduced = held.is_some();
+        warnings.extend(held);
 
         progress.set_activity("copying to the other replicas".into());
         let manifest = recording.finish(&files.archived, files.tree, strategy.copies, |it| {
             it.kind = plan.kind;
             it.writer = host.to_owned();
             it.run = Some(run);
-            Findings { loss, warnings, ..Findings::default() }
+            Findings { losses, is_reduced, warnings, ..Findings::default() }
         })?;
         let missing_copies =
             strategy.copies.unwrap_or_default().saturating_sub(manifest.holders.len());
@@ -141,6 +148,23 @@ impl PathBackup {
             post_error: None,
             findings,
         })
+    }
+
+    /// Holds the `last` snapshot if a disk has been removed since, and returns a warning then.
+    fn hold_for_removed(
+        &self,
+        disks: &ExpectedMounts,
+        last: Option<&Manifest>,
+    ) -> Result<Option<String>, Error> {
+        let Some((mount, last)) = disks.removed.first().zip(last) else { return Ok(None) };
+        let name = last.name();
+        let note = Note { at: timestamp(self.catalog.now()?), by: self.committer.peers.me().name };
+
+        self.catalog.amend(&last.host, &name, &|manifest| {
+            manifest.held.get_or_insert_with(|| note.clone());
+            manifest.going = None;
+        })?;
+        Ok(Some(format!("the mount point {mount} is gone, so {name} is held until you release it")))
     }
 }
 
@@ -193,14 +217,12 @@ pub fn scan<T>(
     let stored = store(&selection)?;
     let mut notes = tally.notes().clone();
     sources.add_matches_to(&mut notes);
-    disks.after_walk(&selection, &notes.mount_points);
+    disks.after_walk(&selection, &notes);
     let mut extents = selection.named.iter().map(|it| notes.extents.get(it));
-    let found = sources.matches.iter().map(|matches| {
-        extents.by_ref().take(matches.len()).flatten().fold(Extent::default(), |sum, one| Extent {
-            entries: sum.entries + one.entries,
-            bytes: sum.bytes + one.bytes,
-        })
-    });
+    let found = sources
+        .matches
+        .iter()
+        .map(|matches| extents.by_ref().take(matches.len()).flatten().copied().sum::<Extent>());
     let mut warnings = excludes::warnings(&strategy.exclude, &notes);
     warnings.extend(strategy.paths.iter().filter_map(|path| without_contents(path)));
     warnings.extend(sources.warnings);

@@ -8,6 +8,7 @@ use super::status::history::{History, TaskRecord};
 use crate::backup::excludes;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::model::walk_notes::Notes;
+use crate::backup::restic::write::disk_walk::DiskWalk;
 use crate::backup::restic::write::filter;
 use crate::backup::strategy::path_pattern::wildcard;
 use crate::backup::strategy::task::Task;
@@ -125,10 +126,10 @@ impl TaskPreview {
             shared.set_walk_rules(sources.rules);
             for root in &selection.roots {
                 root.metadata().map_err(Error::file("read", root))?;
-                if strategy.exclude.is_empty() {
+                if strategy.exclude.is_empty() && settings.exclude_file.is_empty() {
                     continue;
                 }
-                for _ in filter::walker(&selection, root, None, &shared)?.build() {
+                for _ in DiskWalk::new(root, filter::for_root(&selection, root, None, &shared)?) {
                     shared.go_on()?;
                 }
             }
@@ -143,6 +144,8 @@ impl TaskPreview {
             exclude.examples = examples.map(|path| path.to_string_lossy().into_owned()).collect();
             exclude.matches = Some(list.count);
         }
+
+        self.warnings.extend(excludes::anchor_warning(&notes));
         match searched {
             Ok(warnings) => {
                 self.warnings =

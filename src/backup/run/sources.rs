@@ -3,6 +3,7 @@
 
 use super::requests::restore::is_in_keepfs;
 use crate::backup::excludes::Excludes;
+use crate::backup::io::mount_points::cached_status;
 use crate::backup::model::walk_notes::{Notes, PathList};
 use crate::backup::model::walk_rules::WalkRules;
 use crate::backup::restic::write::filter::is_virtual;
@@ -43,7 +44,8 @@ impl Sources {
         sources.rules.settings = settings.clone();
         for path in &settings.exclude_file {
             let in_file = |why: String| format!("exclude_file {}: {why}", path.display());
-            let file = read_exclude_file(path).map_err(|why| Error::Backup(in_file(why)))?;
+            let file =
+                read_exclude_file(path, settings).map_err(|why| Error::Backup(in_file(why)))?;
             sources.rules.patterns.extend(file.patterns);
             sources.warnings.extend(file.warning.map(|fault| in_file(fault.to_string())));
         }
@@ -103,7 +105,7 @@ impl Sources {
         let excludes = Excludes::new(&rules.patterns, exclude, Path::new("/"), &[])?;
         let found = search(pattern, &base, &mut |path| {
             let used = |pattern: &str| excluded.entry(pattern.to_owned()).or_default().add(path);
-            !(excludes.excludes(path, path.is_dir(), used)
+            !(excludes.excludes(path, is_directory(path), used)
                 || is_virtual(path)
                 || rules.is_tagged(path))
         })?;
@@ -120,6 +122,12 @@ impl Sources {
 
         Ok(if found.is_empty() { literal } else { found })
     }
+}
+
+/// Does not ask the server of a share, which may hang.
+fn is_directory(path: &Path) -> bool {
+    let kind = cached_status(path).map(|it| u32::from(it.stx_mode) & libc::S_IFMT);
+    kind.is_ok_and(|it| it == libc::S_IFDIR) || path.is_dir()
 }
 
 /// Returns whether `path` is a symbolic link whose owner has not chosen the backup's paths, and
@@ -147,8 +155,9 @@ fn search(
         let (matcher, directories) = (wildcard(part), std::mem::take(&mut found));
         let mut add = |path: PathBuf| {
             // Other errors are left for the walk to report.
-            let is_absent = path.metadata().is_err_and(|it| it.kind() == ErrorKind::NotFound);
-            found.extend((!is_absent && is_wanted(&path)).then_some(path));
+            let is_absent = || path.metadata().is_err_and(|it| it.kind() == ErrorKind::NotFound);
+            let is_match = is_wanted(&path) && !is_absent();
+            found.extend(is_match.then_some(path));
             let why = || format!("it has more than {MATCHES_MAX} matches: name their directory");
             if found.len() > MATCHES_MAX { Err(refuse(&why())) } else { Ok(()) }
         };
@@ -174,7 +183,7 @@ fn search(
     Ok(found)
 }
 
-fn read_exclude_file(path: &Path) -> Result<ExcludeFile, String> {
+fn read_exclude_file(path: &Path, settings: &WalkSettings) -> Result<ExcludeFile, String> {
     let real = path.canonicalize().map_err(|error| error.to_string())?;
     if is_in_keepfs(&real) {
         return Err("it is in keepfs: share patterns as `exclude` lines of a strategy".into());
@@ -183,5 +192,7 @@ fn read_exclude_file(path: &Path) -> Result<ExcludeFile, String> {
         return Err("it is not a regular file".into());
     }
     let text = File::open(real).and_then(|file| input::read(file, STRATEGY_BYTES_MAX as u64));
-    ExcludeFile::parse(&text.map_err(|error| error.to_string())?).map_err(|it| it.to_string())
+    let parse =
+        if settings.has_restic_syntax { ExcludeFile::parse_restic } else { ExcludeFile::parse };
+    parse(&text.map_err(|error| error.to_string())?).map_err(|it| it.to_string())
 }

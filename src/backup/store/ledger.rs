@@ -19,6 +19,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The kind and id that identify a file within its repository.
@@ -29,6 +30,8 @@ const MAX_CLOCK_SKEW_SECONDS: u64 = 24 * 3600;
 /// How long a deletion is remembered. A peer that was down for longer brings the file back, until
 /// it is deleted again.
 const REMOVAL_RETENTION_SECONDS: u64 = 400 * 24 * 3600;
+/// So few lines are not worth a compaction.
+const SPARE_LINES: usize = 1000;
 
 /// The metadata that reveals a change to a file without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +81,8 @@ pub struct Ledger {
     lost: Mutex<BTreeSet<FileKey>>,
     /// The packs of each index that the engine has read.
     packs_by_index: Mutex<BTreeMap<FileId, Arc<[FileId]>>>,
+    /// The number of lines in the file.
+    lines: AtomicUsize,
 }
 
 impl Ledger {
@@ -104,16 +109,34 @@ impl Ledger {
                 Entry::Forgotten => {}
             }
         }
-        let oldest = now().saturating_sub(REMOVAL_RETENTION_SECONDS);
-        removed.retain(|_, at| *at > oldest);
-        let is_long = lines > 1000 + 2 * (expected.len() + removed.len());
-        let (expected, removed) = (Mutex::new(expected), Mutex::new(removed));
-        let (lost, packs_by_index) = (Mutex::default(), Mutex::default());
-        let ledger = Ledger { path, validity, expected, removed, lost, packs_by_index };
-        if is_long {
-            ledger.compact();
-        }
+
+        let ledger = Ledger {
+            path,
+            validity,
+            expected: Mutex::new(expected),
+            removed: Mutex::new(removed),
+            lost: Mutex::default(),
+            packs_by_index: Mutex::default(),
+            lines: AtomicUsize::new(lines),
+        };
+        ledger.shrink();
         ledger
+    }
+
+    /// Forgets the deletions that have expired, and compacts the file if most of it is superseded.
+    pub(crate) fn shrink(&self) {
+        let oldest = now().saturating_sub(REMOVAL_RETENTION_SECONDS);
+        self.removed.lock().retain(|_, at| *at > oldest);
+
+        let needed = self.count() + self.removed.lock().len();
+        if self.lines.load(Ordering::Relaxed) > SPARE_LINES + 2 * needed {
+            self.compact();
+        }
+    }
+
+    /// Returns the number of expected files.
+    pub(crate) fn count(&self) -> usize {
+        self.expected.lock().len()
     }
 
     /// Records that the file, with this metadata, was read back and matches its id.
@@ -247,6 +270,8 @@ impl Ledger {
 
     /// Appends a line. If that fails, the state is kept in memory only.
     fn append(&self, line: &str) {
+        self.lines.fetch_add(1, Ordering::Relaxed);
+
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path);
         if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
             log::debug!("backup: cannot append to {}: {error}", self.path.display());
@@ -259,6 +284,7 @@ impl Ledger {
         let known = known.iter().map(|(key, proof)| format_line(*key, Entry::Known(*proof)));
         let removed = removed.iter().map(|(key, at)| format_line(*key, Entry::Removed(*at)));
         let text: String = known.chain(removed).collect();
+        self.lines.store(text.lines().count(), Ordering::Relaxed);
 
         if let Err(error) = atomic_file::replace(&self.path, text.as_bytes()) {
             log::debug!("backup: cannot compact {}: {error}", self.path.display());
@@ -386,6 +412,19 @@ mod tests {
         let open = || Ledger::open(path(directory.path()), MONTH);
         open().remember(&[key(b"one"), key(b"here")].into(), MONTH);
         assert_eq!(open().removed_within(MONTH), [key(b"one")].into());
+    }
+
+    #[test]
+    fn an_open_ledger_forgets_expired_removals() {
+        let directory = tempfile::tempdir().unwrap();
+        let ledger = Ledger::open(path(directory.path()), MONTH);
+        (0..2000u32).for_each(|number| ledger.remove(key(&number.to_le_bytes())));
+        ledger.removed.lock().values_mut().for_each(|at| *at -= REMOVAL_RETENTION_SECONDS);
+        ledger.remove(key(b"recent"));
+
+        ledger.shrink();
+        assert_eq!(ledger.removed_within(Duration::MAX), [key(b"recent")].into());
+        assert_eq!(fs::read_to_string(&ledger.path).unwrap().lines().count(), 1);
     }
 
     #[test]

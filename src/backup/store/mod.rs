@@ -358,6 +358,9 @@ impl Store {
 
     /// Deletes an unneeded file, and records the deletion so that the file is not fetched again.
     pub fn remove(&self, kind: FileKind, id: FileId) -> Result<(), Error> {
+        // Loading them again leaves out the deleted packs.
+        self.verified_entries.lock().take_if(|_| kind == FileKind::Pack);
+
         // The lock keeps a concurrent verification from marking the file as expected again.
         let _guard = self.writer.lock_renames();
         self.ledger.remove((kind, id));

@@ -14,22 +14,55 @@ pub(crate) struct ExcludeFile {
 }
 
 impl ExcludeFile {
+    /// Starts a pattern that is anchored only at the root directory. Snapshots record their
+    /// patterns, and earlier releases read this as `/`: their restores then delete less, not more.
+    pub const ABSOLUTE: &str = "//.//";
+
+    /// Like [`ExcludeFile::parse`], for a file that was written for restic.
+    pub fn parse_restic(text: &[u8]) -> Result<ExcludeFile, Fault> {
+        ExcludeFile::parse_with(text, from_restic)
+    }
+
     /// Parses a file. Skips empty lines and comments, and trims the other lines.
     pub fn parse(text: &[u8]) -> Result<ExcludeFile, Fault> {
+        ExcludeFile::parse_with(text, |pattern| vec![pattern.to_owned()])
+    }
+
+    fn parse_with(text: &[u8], translate: fn(&str) -> Vec<String>) -> Result<ExcludeFile, Fault> {
         let mut file = ExcludeFile::default();
         for line in syntax::lines(text)? {
             // borg's shell style is the syntax that applies anyway.
             let pattern = line.text.strip_prefix("sh:").unwrap_or(line.text);
             path_pattern::check(pattern).map_err(|why| Fault::new(line.number, why))?;
-            if GitignoreBuilder::new("/").add_line(None, pattern).is_err() {
+
+            let translated = translate(pattern);
+            if translated.iter().any(|it| GitignoreBuilder::new("/").add_line(None, it).is_err()) {
                 return Err(Fault::new(line.number, "this is not a valid .gitignore pattern"));
             }
             let warning = || likely_mistake(pattern).map(|why| Fault::new(line.number, why));
             file.warning = file.warning.or_else(warning);
-            file.patterns.push(pattern.to_owned());
+            file.patterns.extend(translated);
         }
         Ok(file)
     }
+}
+
+/// Translates a pattern of restic. It ignores a trailing slash, knows no braces, and lets a
+/// negation apply to all that is below its match.
+fn from_restic(pattern: &str) -> Vec<String> {
+    let negated = pattern.strip_prefix('!');
+    let body = negated.unwrap_or(pattern);
+    let anywhere = (!body.starts_with('/')).then_some("**");
+
+    let names = Vec::from_iter(body.split('/').filter(|name| !["", "."].contains(name)));
+    if names.is_empty() {
+        return Vec::new();
+    }
+
+    let glob = Vec::from_iter(anywhere.into_iter().chain(names)).join("/");
+    let glob = glob.replace("$$", "$").replace('{', "[{]").replace('}', "[}]");
+    let glob = format!("{}{glob}", ExcludeFile::ABSOLUTE);
+    if negated.is_some() { vec![format!("!{glob}"), format!("!{glob}/**")] } else { vec![glob] }
 }
 
 /// Returns a hint if the pattern is written in the syntax of another program.

@@ -57,6 +57,12 @@ pub const KEYS: &[Key] = &[
         repeats: true,
     },
     Key {
+        name: "exclude_syntax",
+        example: "restic",
+        meaning: "restic: read each exclude_file as restic does [default: keepfs]",
+        repeats: false,
+    },
+    Key {
         name: "exclude_caches",
         example: "yes",
         meaning: "yes: leave out the contents of directories with a CACHEDIR.TAG [default: no]",

@@ -12,11 +12,18 @@ pub(crate) struct WalkSettings {
     pub exclude_caches: bool,
     pub exclude_if_present: Vec<String>,
     pub exclude_file: Vec<PathBuf>,
+    /// Whether `exclude_syntax` is `restic`.
+    pub has_restic_syntax: bool,
 }
 
 impl WalkSettings {
-    pub(super) const KEYS: [&str; 4] =
-        ["one_file_system", "exclude_caches", "exclude_if_present", "exclude_file"];
+    pub(super) const KEYS: [&str; 5] = [
+        "one_file_system",
+        "exclude_caches",
+        "exclude_if_present",
+        "exclude_file",
+        "exclude_syntax",
+    ];
 
     /// Applies one setting, and ignores keys that are not in [`Self::KEYS`].
     pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
@@ -35,6 +42,11 @@ impl WalkSettings {
             "exclude_if_present" => self.exclude_if_present.push(value.to_owned()),
             "exclude_file" if value.starts_with('/') => self.exclude_file.push(value.into()),
             "exclude_file" => return Err(invalid("an absolute path on the node's host")),
+            "exclude_syntax" => match value.to_lowercase().as_str() {
+                "keepfs" => self.has_restic_syntax = false,
+                "restic" => self.has_restic_syntax = true,
+                _ => return Err(invalid("keepfs or restic")),
+            },
             _ => {}
         }
         match self.exclude_file.len().max(self.exclude_if_present.len()) > VALUES_MAX {

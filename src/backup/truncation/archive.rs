@@ -1,7 +1,7 @@
 //! Checks a tar archive by following its headers up to the end-of-archive block.
 
-use super::StreamDefect;
 use super::input::Input;
+use super::{Content, StreamDefect};
 use crate::backup::tar::header::{BLOCK, Header};
 use crate::backup::tar::is_zero;
 use crate::backup::tar::pax::Records;
@@ -21,9 +21,10 @@ pub fn detect(start: &[u8]) -> bool {
 
 /// Checks that the archive is complete. Concatenated archives, as for `tar --ignore-zeros`, must
 /// all be complete. One of only directories holds no data.
-pub fn check(input: &mut Input<'_>) -> io::Result<()> {
+pub fn check(input: &mut Input<'_>) -> io::Result<Content> {
     let (mut files, mut pax_size) = (0, None);
     let mut has_data = false;
+    let mut is_increment = false;
     loop {
         let block = next_block(input)?;
         if is_zero(&block) {
@@ -38,7 +39,8 @@ pub fn check(input: &mut Input<'_>) -> io::Result<()> {
                     return Err(StreamDefect::TarHeader(files).into());
                 }
                 rest if detect(rest) => continue,
-                _ if has_data => return Ok(()),
+                _ if is_increment => return Ok(Content::Increment),
+                _ if has_data => return Ok(Content::Plausible),
                 _ => return Err(StreamDefect::Hollow("tar").into()),
             }
         }
@@ -48,7 +50,16 @@ pub fn check(input: &mut Input<'_>) -> io::Result<()> {
             b'x' | b'X' if header.size <= RECORDS_MAX => {
                 let mut text = Vec::new();
                 unread -= input.take(header.size).read_to_end(&mut text)? as u64;
-                pax_size = Records::parse(&text).and_then(|records| records.number("size"));
+                let records = Records::parse(&text).unwrap_or_default();
+                pax_size = records.number("size");
+                is_increment |= records.get("GNU.dumpdir").is_some_and(names_unchanged_file);
+            }
+            b'D' => {
+                let mut listing = Vec::new();
+                unread -=
+                    input.take(header.size.min(RECORDS_MAX)).read_to_end(&mut listing)? as u64;
+                is_increment |= names_unchanged_file(&listing);
+                files += 1;
             }
             b'x' | b'X' | b'g' | b'L' | b'K' => {}
             kind => {
@@ -67,6 +78,11 @@ pub fn check(input: &mut Input<'_>) -> io::Result<()> {
             return Err(StreamDefect::Truncated("tar").into());
         }
     }
+}
+
+/// GNU tar lists each directory of an incremental archive. `N` marks a file that it has left out.
+fn names_unchanged_file(listing: &[u8]) -> bool {
+    listing.split(|byte| *byte == 0).any(|entry| entry.starts_with(b"N"))
 }
 
 fn next_block(input: &mut Input<'_>) -> io::Result<[u8; BLOCK]> {

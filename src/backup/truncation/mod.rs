@@ -52,6 +52,8 @@ pub enum StreamDefect {
 pub enum Content {
     #[default]
     Plausible,
+    /// An archive that names files which it leaves out, as an incremental one does.
+    Increment,
     /// Nothing inside an intact wrapping. The text has the marker of that.
     Empty(String),
     Defective(String),
@@ -62,8 +64,12 @@ impl Content {
         if let Content::Defective(why) = self { Some(why.clone()) } else { None }
     }
 
-    fn of(parsed: io::Result<()>) -> Content {
-        let Err(error) = parsed else { return Content::Plausible };
+    fn of(parsed: io::Result<Content>) -> Content {
+        let error = match parsed {
+            Ok(content) => return content,
+            Err(error) => error,
+        };
+
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(StreamDefect::Hollow(format)) => {
                 Content::Empty(Marker::EMPTY.set(&format!("the {format} stream")))
@@ -148,7 +154,7 @@ pub fn compression(start: &[u8]) -> Option<&'static str> {
 
 /// Parses a stream that lies inside `layers` layers of compression. Each error holds a
 /// [`StreamDefect`].
-fn check(stream: &mut dyn Read, layers: usize) -> io::Result<()> {
+fn check(stream: &mut dyn Read, layers: usize) -> io::Result<Content> {
     let mut input = Input::new(stream);
     let start = input.peek(DETECT_BYTES)?.to_vec();
     if archive::detect(&start) {
@@ -159,7 +165,7 @@ fn check(stream: &mut dyn Read, layers: usize) -> io::Result<()> {
         let mut content = Zstd::new(input)?;
         let verdict = check_content(Zstd::NAME, &mut content, layers);
         // If frames were skipped, only the compression layer can be checked.
-        if content.is_complete_with_skipped_frames() { Ok(()) } else { verdict }
+        if content.is_complete_with_skipped_frames() { Ok(Content::Plausible) } else { verdict }
     } else if let Some(format) = empty::archive_without_members(&mut input)? {
         Err(StreamDefect::Hollow(format).into())
     } else if layers < LAYERS_MAX
@@ -169,7 +175,14 @@ fn check(stream: &mut dyn Read, layers: usize) -> io::Result<()> {
             true => Err(StreamDefect::Hollow(short.format).into()),
             false => check(&mut &*short.content, layers + 1),
         }
-    } else if let Some(program) = sql::failed_program(&start) {
+    } else {
+        check_dump(&start, input).map(|()| Content::Plausible)
+    }
+}
+
+/// Parses the formats that hold no further stream.
+fn check_dump(start: &[u8], mut input: Input<'_>) -> io::Result<()> {
+    if let Some(program) = sql::failed_program(start) {
         Err(StreamDefect::Failed(program).into())
     } else if start.starts_with(trailer::ZIP) {
         trailer::check_zip(&mut input)
@@ -177,7 +190,7 @@ fn check(stream: &mut dyn Read, layers: usize) -> io::Result<()> {
         trailer::check_xz(&mut input)
     } else if start.starts_with(pg_custom::MAGIC) {
         pg_custom::check(&mut input)
-    } else if let Some((dialect, offset)) = sql::find(&start) {
+    } else if let Some((dialect, offset)) = sql::find(start) {
         input.skip(offset as u64)?;
         sql::check(dialect, &mut input)
     } else {
@@ -186,7 +199,11 @@ fn check(stream: &mut dyn Read, layers: usize) -> io::Result<()> {
 }
 
 /// Checks decompressed data. A defect of the compression layer takes precedence.
-fn check_content(format: &'static str, content: &mut dyn Read, layers: usize) -> io::Result<()> {
+fn check_content(
+    format: &'static str,
+    content: &mut dyn Read,
+    layers: usize,
+) -> io::Result<Content> {
     let mut content = Input::new(content);
     if content.peek(1)?.is_empty() {
         return Err(StreamDefect::Empty(format).into());

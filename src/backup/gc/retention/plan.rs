@@ -2,7 +2,7 @@
 
 use super::rule::{Candidate, Decision, decide};
 use crate::backup::catalog::Catalog;
-use crate::backup::model::manifest::Manifest;
+use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::rank::Group;
 use crate::backup::model::writer::is_outsider_series;
 use crate::backup::strategy::task::Task;
@@ -40,7 +40,9 @@ pub fn candidates(
 ) -> Result<Vec<Candidate>, Error> {
     let latest = catalog.latest(node)?;
     let mut found = Vec::new();
-    for name in catalog.snapshots(node)? {
+    let mut gaps = OpenGaps::default();
+
+    for name in catalog.snapshots(node)?.into_iter().rev() {
         let manifest = catalog.manifest(node, &name).and_then(|json| Manifest::from_json(&json));
         let manifest = match manifest {
             Ok(manifest) => manifest,
@@ -66,10 +68,28 @@ pub fn candidates(
             group,
             rank: manifest.rank(),
             is_forgotten: manifest.is_forgotten() && held.is_none(),
-            held,
+            held: held.or(gaps.close(&manifest).then_some("last with a missing path")),
+            needs_previous: manifest.is_incremental_stream(),
         });
     }
+
+    found.reverse();
     Ok(found)
+}
+
+/// The gaps of each group's newest usable snapshot, until an earlier one has their paths.
+#[derive(Default)]
+struct OpenGaps(BTreeMap<Group, Vec<Missed>>);
+
+impl OpenGaps {
+    /// Takes the next older snapshot, and returns whether a restore fills a gap from it.
+    fn close(&mut self, manifest: &Manifest) -> bool {
+        let is_read = manifest.is_usable() && !manifest.is_forgotten();
+        let Some(run) = manifest.run.as_ref().filter(|_| is_read) else { return false };
+
+        let open = self.0.entry(manifest.group()).or_insert_with(|| run.missed.clone());
+        open.extract_if(.., |gap| !manifest.has_gap_around(gap.path.as_ref())).count() > 0
+    }
 }
 
 impl RetentionPlan {

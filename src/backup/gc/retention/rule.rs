@@ -8,6 +8,7 @@
 //! - A snapshot never displaces one of a better rank. It is kept as long as it would be if it were
 //!   complete.
 //! - The newest snapshot and the newest complete snapshot are always kept.
+//! - An incremental archive keeps the ones before it, back to a complete full one.
 
 use crate::backup::model::rank::{Group, Rank};
 use crate::backup::strategy::{Keep, Per};
@@ -28,6 +29,8 @@ pub struct Candidate {
     pub is_forgotten: bool,
     /// The reason why it is kept regardless of the policy.
     pub held: Option<&'static str>,
+    /// Whether it holds only what has changed since the one before.
+    pub needs_previous: bool,
 }
 
 /// A snapshot and the reasons to keep it. Without a reason, it is removed.
@@ -69,6 +72,15 @@ pub fn decide(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Decisi
             }
         }
     }
+
+    let mut is_needed = false;
+    for index in all {
+        let candidate = &candidates[index];
+        reasons[index].extend(is_needed.then_some("base of an increment"));
+        is_needed = candidate.needs_previous && !reasons[index].is_empty()
+            || is_needed && candidate.rank == Rank::Doubtful;
+    }
+
     let named = candidates.into_iter().zip(reasons);
     named.map(|(candidate, reasons)| Decision { name: candidate.name, reasons }).collect()
 }
@@ -125,6 +137,7 @@ mod tests {
     fn candidate(text: &str) -> Candidate {
         let time = text.trim_start_matches(['~', '-', '<', '!']);
         Candidate {
+            needs_previous: false,
             name: text.to_owned(),
             group: Group { series: "x".to_owned(), writer: None },
             at: format!("{time}:00:00Z").parse().unwrap(),

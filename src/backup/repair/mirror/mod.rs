@@ -66,6 +66,7 @@ pub struct Mirror {
 
 /// The last sync of one node.
 pub struct LastSync {
+    repository: FileId,
     state: SyncState,
     /// When the next sync is due regardless of changes.
     due: Instant,
@@ -105,6 +106,7 @@ impl Mirror {
                     self.last.lock().clear();
                 }
 
+                self.last.lock().retain(|node, _| self.catalog.is_registered(node));
                 self.probe();
                 self.queue_nodes(&mut rotation, &queue);
             }
@@ -122,6 +124,7 @@ impl Mirror {
             let is_current =
                 |it: &LastSync| it.state.0 == local.snapshot && Instant::now() < it.due;
             let is_current = self.last.lock().get(&node).is_some_and(is_current);
+            let files = self.last.lock().get(&node).map_or(0, |it| it.objects.len());
 
             if is_passive || local.elsewhere || replicas.iter().any(|it| self.yields_to(it, &node))
             {
@@ -130,7 +133,7 @@ impl Mirror {
             } else if local.bucket.is_none() {
                 // Announce one round before starting, so that other replicas can yield.
                 self.overview.set_bucket(&node, Some(self.empty_status()));
-            } else if (!is_current || rotation.includes(position))
+            } else if (!is_current || rotation.includes(position, files))
                 && self.queued.lock().insert(node.clone())
             {
                 let _ = queue.send(node);
@@ -153,6 +156,10 @@ impl Mirror {
 
     /// Publishes a node's problem, which lasts until a sync succeeds.
     fn report(&self, node: &str, error: &Error) {
+        if !self.catalog.is_registered(node) {
+            return;
+        }
+
         let before = self.overview.local_copy(node).and_then(|local| local.bucket);
         let before = before.unwrap_or_else(|| self.empty_status());
 
@@ -176,9 +183,16 @@ impl Mirror {
             let node = node.clone();
             drop(last);
 
-            // A sync may delete the object meanwhile.
-            let is_kept =
-                || self.last.lock().get(&node).is_some_and(|it| it.objects.contains(&sample));
+            // A sync may delete the object meanwhile, and so may the deletion of its node.
+            let is_kept = || {
+                let repository = self.repositories.existing(&node, &*self.catalog);
+                let is_same = |it: &LastSync| repository.is_ok_and(|now| now.id() == it.repository);
+                self.last
+                    .lock()
+                    .get(&node)
+                    .filter(|it| it.objects.contains(&sample))
+                    .is_some_and(is_same)
+            };
             let gone = || format!("{sample} has disappeared from {}", self.bucket.url());
             self.bucket
                 .has(&sample)
@@ -229,7 +243,13 @@ impl Mirror {
         }
 
         let locks = self.last.lock().remove(node).map(|last| last.locks).unwrap_or_default();
-        let mut last = LastSync { state, due: Instant::now(), objects: Vec::new(), locks };
+        let mut last = LastSync {
+            repository: repository.id(),
+            state,
+            due: Instant::now(),
+            objects: Vec::new(),
+            locks,
+        };
         let result = self.sync(node, &repository, local, &mut last);
 
         let pause = result.as_ref().map_or(self.interval * ROUNDS_AFTER_FAILURE, |pause| *pause);

@@ -8,6 +8,7 @@
 //!    that an unreadable object does not delay them.
 //! 3. An object is deleted only after this replica's grace period, when it has deleted the file or
 //!    moved it to `spared/`. A file that is merely missing locally never causes a deletion.
+//! 4. It was obsolete before the local files were listed, so whatever replaces it is uploaded.
 
 use super::Mirror;
 use crate::backup::catalog::sidecar;
@@ -21,6 +22,7 @@ use crate::backup::store::Store;
 use crate::backup::store::ledger::now;
 use crate::backup::transfer::s3::{Bucket, Fetched, Tag, file_named, object, size_in};
 use crate::error::Error;
+use crate::util::test_points::Point;
 use crate::util::threads::Shutdown;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -97,13 +99,15 @@ impl<'a> BucketSync<'a> {
         })
     }
 
-    /// Returns `None` if it has stopped after its turn because `others_wait`.
+    /// Returns `None` if it must begin again: it has stopped after its turn because `others_wait`,
+    /// or a prune has overtaken it.
     pub fn run(
         mut self,
         node: &str,
         others_wait: &dyn Fn() -> bool,
     ) -> Result<Option<Synced>, Error> {
         let store = &self.repository.store;
+        let obsolete = self.obsolete(&metadata_files(store)?);
         let names = self.upload_order()?;
         let (link, id) = (format!("node/{node}"), format!("{}\n", self.repository.id()));
         let linked = self.bucket.get_current(&link);
@@ -111,7 +115,7 @@ impl<'a> BucketSync<'a> {
             self.bucket.put(&link, id.into_bytes())?;
         }
 
-        self.make_room(&names)?;
+        self.make_room(&names, &obsolete)?;
         let copied = self.copy_all(&names, others_wait);
         let json = serde_json::to_vec(&self.verified).expect("it is plain data");
         store
@@ -129,7 +133,7 @@ impl<'a> BucketSync<'a> {
             return Err(Error::Backup(message));
         }
         // Append-only credentials are valid, so a failed deletion is only a warning.
-        if let Err(error) = self.delete_obsolete(&names) {
+        if let Err(error) = self.delete(&obsolete) {
             log::warn!("backup of {node}: {error}");
         }
         let verified: Vec<_> = names.iter().filter_map(|name| self.verified.get(name)).collect();
@@ -176,7 +180,12 @@ impl<'a> BucketSync<'a> {
             if must_yield() {
                 return Ok(false);
             }
+
+            // If the file was deleted meanwhile, those that follow may need its replacement.
             self.sync_file(name)?;
+            if !self.verified.contains_key(name) {
+                return Ok(false);
+            }
         }
 
         let mut due =
@@ -195,6 +204,8 @@ impl<'a> BucketSync<'a> {
         if self.shutdown.is_stopping() {
             return Err(Error::Backup("keepfs is stopping".into()));
         }
+
+        Point::BucketStep.reach();
         let Some((content, hash)) = self.read(name)? else { return Ok(()) };
         let url = self.bucket.url();
         if self.listing.contains_key(name) {
@@ -251,25 +262,38 @@ impl<'a> BucketSync<'a> {
 
     /// Deletes before the upload if that alone lets the upload fit. Otherwise the obsolete objects
     /// stay until then, because they may be the only complete copy in the bucket.
-    fn make_room(&self, local: &[String]) -> Result<(), Error> {
+    fn make_room(&self, local: &[String], obsolete: &[String]) -> Result<(), Error> {
         let Some(room) = self.bucket.room() else { return Ok(()) };
         let new = local.iter().filter(|name| !self.listing.contains_key(*name));
         let files = new.flat_map(|name| self.repository.store.root().join(name).metadata());
         let needed: u64 = files.map(|file| file.len()).sum();
 
-        let freed =
-            || self.obsolete(local).iter().map(|it| size_in(&self.listing[*it])).sum::<u64>();
-        if needed > room && needed <= room + freed() { self.delete_obsolete(local) } else { Ok(()) }
+        let freed: u64 = obsolete.iter().map(|name| size_in(&self.listing[name])).sum();
+        if needed <= room || needed > room + freed {
+            return Ok(());
+        }
+
+        log::warn!(
+            "backup: {} is full, so pruned data is deleted before the upload; it may have no \
+             whole backup until that ends",
+            self.bucket.url()
+        );
+        self.delete(obsolete)
     }
 
-    fn delete_obsolete(&self, local: &[String]) -> Result<(), Error> {
-        let remove = |name: &String| self.bucket.remove(&object(self.repository.id(), name));
-        self.obsolete(local).into_iter().try_for_each(remove)
+    /// Spares an object whose local file has come back.
+    fn delete(&self, obsolete: &[String]) -> Result<(), Error> {
+        let root = self.repository.store.root();
+        for name in obsolete.iter().filter(|name| !root.join(name).exists()) {
+            Point::BucketStep.reach();
+            self.bucket.remove(&object(self.repository.id(), name))?;
+        }
+        Ok(())
     }
 
     /// Returns the objects whose local files were deleted, and revoked keys and outdated manifests.
     /// Snapshots come first, packs last.
-    fn obsolete(&self, local: &[String]) -> Vec<&String> {
+    fn obsolete(&self, local: &[String]) -> Vec<String> {
         let Repository { store, credentials, .. } = self.repository;
         let is_deleted =
             |(kind, id)| store.ledger().is_removed(&(kind, id)) || store.is_spared(kind, id);
@@ -294,6 +318,6 @@ impl<'a> BucketSync<'a> {
                 || revoked.contains(name)
                 || sidecar::parse(name).is_some_and(is_outdated)
         };
-        gone.filter(is_obsolete).collect()
+        gone.filter(is_obsolete).cloned().collect()
     }
 }

@@ -78,6 +78,8 @@ pub struct ReconcilerState {
     hosts: Vec<String>,
     /// The catalog's version of each node whose last visit has left nothing to do.
     settled: BTreeMap<String, u64>,
+    /// The number of files that each node had at its last visit.
+    sizes: BTreeMap<String, usize>,
     rotation: Rotation,
     /// When the current repository began to fetch.
     fetching_since: Cell<Option<Instant>>,
@@ -119,6 +121,7 @@ impl ReconcilerState {
             present: BTreeMap::new(),
             hosts: Vec::new(),
             settled: BTreeMap::new(),
+            sizes: BTreeMap::new(),
             rotation: Rotation::default(),
             fetching_since: Cell::default(),
             is_behind: false,
@@ -130,6 +133,17 @@ impl ReconcilerState {
             evicting: timers.waiting(),
             timers,
             expired: BTreeSet::new(),
+        }
+    }
+
+    /// Forgets the snapshots of a node that have left the catalog.
+    fn forget_all_but(&mut self, host: &str, names: &[String]) {
+        let names = BTreeSet::from_iter(names);
+        let of_host = (host.to_owned(), String::new())..(format!("{host}\0"), String::new());
+        let known = self.present.range(of_host).map(|(key, _)| key);
+
+        for gone in Vec::from_iter(known.filter(|(_, name)| !names.contains(name)).cloned()) {
+            self.present.remove(&gone);
         }
     }
 }
@@ -188,6 +202,7 @@ impl Reconciler {
             let registered = BTreeSet::from_iter(hosts);
             state.present.retain(|(host, _), _| registered.contains(host));
             state.settled.retain(|host, _| registered.contains(host));
+            state.sizes.retain(|host, _| registered.contains(host));
             state.hosts = hosts.to_vec();
         }
         self.overview.retain_nodes(hosts);
@@ -197,8 +212,9 @@ impl Reconciler {
         for (position, host) in hosts.iter().enumerate() {
             let version = self.catalog.node_version(host);
             let is_settled = version.is_some() && self.state.settled.get(host) == version.as_ref();
-            if self.shutdown.is_stopping() || is_settled && !self.state.rotation.includes(position)
-            {
+            let files = self.state.sizes.get(host).copied().unwrap_or_default();
+            let is_due = !is_settled || self.state.rotation.includes(position, files);
+            if self.shutdown.is_stopping() || !is_due {
                 continue;
             }
 
@@ -254,6 +270,8 @@ impl Reconciler {
         let Some(repository) = self.repositories.of_host(host, &*self.catalog)? else {
             return Ok(());
         };
+        self.state.sizes.insert(host.to_owned(), repository.store.ledger().count());
+
         let id = repository.id();
         let places = self.state.replicas.iter().map(|place| place.for_node(host)).collect();
         let placement = self.placer.placement(host, id, None, places)?;
@@ -305,6 +323,7 @@ impl Reconciler {
         // Fetch the reference lists first: the rest may be slow, and a manifest may be amended in
         // that time.
         let names = self.catalog.snapshots(host)?;
+        self.state.forget_all_but(host, &names);
         let references =
             references::fetch_missing_lists(&*self.catalog, &*self.peers, host, repository, &names);
         let fetched = fetch_missing(repository, &*self.engine, &|| self.must_yield());

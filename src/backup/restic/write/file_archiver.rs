@@ -136,6 +136,11 @@ impl FileArchiver<'_> {
         }
         self.node.meta.ctime = Some(Timestamp::UNIX_EPOCH);
         let is_same_file = is_whole && now.inode == listed.inode;
+        if is_same_file && is_journal(&file) {
+            self.tally.notes().appended.add(self.path);
+            return Ok(());
+        }
+
         // Renaming, linking and deleting a file change only its ctime; so does an overwrite that
         // restores the mtime. A second read is right for all of them.
         let may_be_intact =
@@ -194,6 +199,13 @@ impl FileArchiver<'_> {
         self.node.meta.size = prefix.offset;
         Ok(prefix.offset == prefix.length)
     }
+}
+
+/// Returns whether a file is one of systemd's journals. That is a log which grows inside its
+/// allocated size, and whose readers cope with an unfinished end.
+fn is_journal(file: &File) -> bool {
+    let mut signature = [0; 8];
+    file.read_exact_at(&mut signature, 0).is_ok() && signature == *b"LPKSHHRH"
 }
 
 /// Opens a file for reading without following a symlink, blocking, or (if permitted) updating its

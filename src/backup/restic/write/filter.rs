@@ -3,17 +3,16 @@
 use crate::backup::engine::Selection;
 use crate::backup::excludes::{Excludes, real_path};
 use crate::backup::io::mount_points::{
-    Directory, closed_mount, is_empty, is_transient, is_volume, mount_point_of,
+    Directory, cached_status, closed_mount, is_empty, is_transient, is_volume, mount_point_of,
 };
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::model::walk_rules::WalkRules;
 use crate::backup::transfer::s3::is_directory_bucket;
 use crate::error::Error;
-use ignore::WalkBuilder;
 use parking_lot::Mutex;
+use rustix::fs::makedev;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -40,34 +39,14 @@ const VIRTUAL_FILESYSTEMS: [libc::c_long; 13] = [
     libc::TRACEFS_MAGIC,
 ];
 
-/// Returns a sorted walk of one of the selection's roots. It skips excluded entries, virtual
+/// Returns the filter for one of the selection's roots. It skips excluded entries, virtual
 /// filesystems and `backup_dir`, and records matches and mount points in `progress`.
-pub(crate) fn walker(
+pub(crate) fn for_root(
     selection: &Selection,
     root: &Path,
     backup_dir: Option<&Path>,
     progress: &Arc<ProgressTracker>,
-) -> Result<WalkBuilder, Error> {
-    let skips = skip_test(selection, root, backup_dir, progress)?;
-    // A trailing slash makes the kernel follow a link to a directory.
-    let is_link = root.is_symlink() && root.is_dir();
-    let mut walker = WalkBuilder::new(if is_link { root.join("") } else { root.to_owned() });
-    walker.standard_filters(false).follow_links(false).sort_by_file_name(OsStr::cmp);
-    walker.filter_entry(move |entry| {
-        let is_directory = entry.file_type().is_some_and(|kind| kind.is_dir());
-        entry.depth() == 0 || !skips(entry.path(), is_directory)
-    });
-    Ok(walker)
-}
-
-/// Returns the test by which [`walker`] skips an entry, given its path and whether it is a
-/// directory.
-pub(crate) fn skip_test(
-    selection: &Selection,
-    root: &Path,
-    backup_dir: Option<&Path>,
-    progress: &Arc<ProgressTracker>,
-) -> Result<impl Fn(&Path, bool) -> bool + use<>, Error> {
+) -> Result<Filter, Error> {
     let rules = progress.walk_rules();
     let filter = Filter {
         excludes: Excludes::new(&rules.patterns, &selection.exclude, root, &selection.named)?,
@@ -91,7 +70,7 @@ pub(crate) fn skip_test(
             .into_iter()
             .for_each(|why| progress.missed(path, why));
     }
-    Ok(move |path: &Path, is_directory| filter.skips(path, is_directory))
+    Ok(filter)
 }
 
 /// Returns the scope of the walk that has just ended, or `None` if it is too large to record.
@@ -133,7 +112,15 @@ enum Boundary {
     Tagged,
 }
 
-struct Filter {
+#[derive(PartialEq)]
+pub(crate) enum Treatment {
+    Stored,
+    /// A mount point that is stored as an empty directory, without a call to its filesystem.
+    Untouched,
+    Skipped,
+}
+
+pub(crate) struct Filter {
     excludes: Excludes,
     rules: Arc<WalkRules>,
     /// The device of each path that the strategy names in this root.
@@ -167,22 +154,51 @@ impl Filter {
         })
     }
 
-    fn skips(&self, path: &Path, is_directory: bool) -> bool {
+    pub fn skips(&self, path: &Path, is_directory: bool) -> bool {
+        self.judge(path, is_directory) == Treatment::Skipped
+    }
+
+    pub fn judge(&self, path: &Path, is_directory: bool) -> Treatment {
         let matched = |pattern: &str| {
             self.progress.notes().matches.entry(pattern.to_owned()).or_default().add(path)
         };
         if self.excludes.excludes(path, is_directory, matched) {
-            return true;
+            if self.excludes.is_reanchored(path, is_directory) {
+                self.progress.notes().reanchored.add(path);
+            }
+            return Treatment::Skipped;
         }
+
         let inherited = path.parent().and_then(|it| self.boundaries.lock().get(it).copied());
         let leads_to_named = || self.named.keys().any(|named| named.starts_with(path));
         if inherited.is_some() && !leads_to_named() {
             let is_tag = !is_directory && path.file_name().is_some_and(|it| self.rules.is_tag(it));
-            return !(is_tag && inherited == Some(Boundary::Tagged));
+            let is_stored = is_tag && inherited == Some(Boundary::Tagged);
+            return if is_stored { Treatment::Stored } else { Treatment::Skipped };
         }
-        let Some(found) = is_directory.then(|| Directory::at(path)).flatten() else {
-            return is_directory && !leads_to_named() && self.skips_closed_mount(path);
+        if !is_directory {
+            self.progress.notes().mounts_without_files.retain(|mount| !path.starts_with(mount));
+            return Treatment::Stored;
+        }
+
+        if self.rules.settings.one_file_system
+            && !leads_to_named()
+            && let Ok(found) = cached_status(path)
+            && self.is_other_filesystem(path, makedev(found.stx_dev_major, found.stx_dev_minor))
+        {
+            self.progress.notes().other_filesystems.add(path);
+            self.progress.notes().left_out.push(path.to_owned());
+            return Treatment::Untouched;
+        }
+        if self.skips_directory(path, inherited) { Treatment::Skipped } else { Treatment::Stored }
+    }
+
+    fn skips_directory(&self, path: &Path, inherited: Option<Boundary>) -> bool {
+        let leads_to_named = || self.named.keys().any(|named| named.starts_with(path));
+        let Some(found) = Directory::at(path) else {
+            return !leads_to_named() && self.skips_closed_mount(path);
         };
+
         let is_skipped = self.backup_dir == Some((found.device, found.inode))
             || is_directory_bucket(path)
             || *self.devices.lock().entry(found.device).or_insert_with(|| is_virtual(path));
@@ -201,6 +217,7 @@ impl Filter {
             self.progress.notes().left_out.push(path.to_owned());
         } else if found.is_mount_point {
             self.progress.notes().mount_points.push(path.to_owned());
+            self.progress.notes().mounts_without_files.push(path.to_owned());
         }
         is_skipped
     }
@@ -218,10 +235,14 @@ impl Filter {
         is_skipped
     }
 
+    fn is_other_filesystem(&self, directory: &Path, device: u64) -> bool {
+        let expected = directory.ancestors().find_map(|above| self.named.get(above));
+        expected.is_some_and(|it| *it != device)
+    }
+
     /// Returns why the contents of a directory are left out, if they are, and notes it.
     fn find_boundary(&self, directory: &Path, device: u64) -> Option<Boundary> {
-        let expected = || directory.ancestors().find_map(|above| self.named.get(above));
-        if self.rules.settings.one_file_system && expected().is_some_and(|it| *it != device) {
+        if self.rules.settings.one_file_system && self.is_other_filesystem(directory, device) {
             self.progress.notes().other_filesystems.add(directory);
             return Some(Boundary::OtherFilesystem);
         }

@@ -3,6 +3,8 @@
 mod chunk_ids;
 mod chunker;
 mod dedup_index;
+mod disk_node;
+pub(crate) mod disk_walk;
 pub(crate) mod file_archiver;
 pub(crate) mod file_snapshot;
 pub(crate) mod filter;

@@ -1,7 +1,4 @@
 //! Looks up the names of the owners that one walk meets.
-//!
-//! `rustic_core` keeps the names that it finds for the life of the process, which is too long for a
-//! daemon.
 
 use nix::unistd::{Group, User};
 use rustic_core::repofile::Metadata;

@@ -1,5 +1,6 @@
 //! Converts a member of a tar archive to a node of a restic tree.
 
+use crate::backup::restic::read::browse::MODE_BITS;
 use crate::backup::tar::{Member, MemberKind};
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use std::ffi::OsStr;
@@ -13,29 +14,20 @@ pub fn node(name: &[u8], member: Option<&Member>, inode: u64, links: u64) -> Nod
         return Node::new_node(name, NodeType::Dir, Metadata::default());
     };
     let device = |major: &u32, minor: &u32| libc::makedev(*major, *minor);
-    let (node_type, type_bits) = match &member.kind {
+    let node_type = match &member.kind {
         MemberKind::File | MemberKind::Link(_) | MemberKind::Label | MemberKind::Continued => {
-            (NodeType::File, 0)
+            NodeType::File
         }
-        MemberKind::Directory => (NodeType::Dir, 1 << 31),
-        MemberKind::Symlink(target) => {
-            (NodeType::from_link(std::path::Path::new(OsStr::from_bytes(target))), 1 << 27)
-        }
-        MemberKind::Pipe => (NodeType::Fifo, 1 << 25),
-        MemberKind::Block(major, minor) => {
-            (NodeType::Dev { device: device(major, minor) }, 1 << 26)
-        }
-        MemberKind::Character(major, minor) => {
-            (NodeType::Chardev { device: device(major, minor) }, 1 << 26 | 1 << 21)
-        }
+        MemberKind::Directory => NodeType::Dir,
+        MemberKind::Symlink(target) => NodeType::from_link(OsStr::from_bytes(target).as_ref()),
+        MemberKind::Pipe => NodeType::Fifo,
+        MemberKind::Block(major, minor) => NodeType::Dev { device: device(major, minor) },
+        MemberKind::Character(major, minor) => NodeType::Chardev { device: device(major, minor) },
     };
-    let special = crate::backup::restic::read::browse::MODE_BITS
-        .iter()
-        .filter(|(_, ours)| member.mode & ours != 0);
-    let special: u32 = special.map(|(go, _)| go).sum();
+
     let (seconds, nanos) = member.modified;
     let mut meta = Metadata {
-        mode: Some(member.mode & 0o777 | special | type_bits),
+        mode: Some(go_mode(&node_type, member.mode)),
         mtime: jiff::Timestamp::new(seconds, nanos as i32).ok(),
         uid: Some(member.uid),
         gid: Some(member.gid),
@@ -48,11 +40,33 @@ pub fn node(name: &[u8], member: Option<&Member>, inode: u64, links: u64) -> Nod
         ..Metadata::default()
     };
     for (name, value) in &member.attributes {
-        // `rustic_core` does not export the attribute type, so create a value by deserializing.
-        let empty = serde_json::from_str(r#"{"name":"","value":null}"#);
-        meta.extended_attributes.push(empty.expect("the template is a valid attribute"));
-        let attribute = meta.extended_attributes.last_mut().expect("an attribute was just pushed");
-        (attribute.name, attribute.value) = (name.clone(), Some(value.clone()));
+        add_attribute(&mut meta, name.clone(), value.clone());
     }
     Node::new_node(name, node_type, meta)
+}
+
+/// Returns a type and permissions as Go's `FileMode`, which restic stores.
+pub fn go_mode(node_type: &NodeType, mode: u32) -> u32 {
+    let type_bits = match node_type {
+        NodeType::File => 0,
+        NodeType::Dir => 1 << 31,
+        NodeType::Symlink { .. } => 1 << 27,
+        NodeType::Dev { .. } => 1 << 26,
+        NodeType::Chardev { .. } => 1 << 26 | 1 << 21,
+        NodeType::Fifo => 1 << 25,
+        NodeType::Socket => 1 << 24,
+    };
+
+    let special = MODE_BITS.iter().filter(|(_, ours)| mode & ours != 0);
+    mode & 0o777 | special.map(|(go, _)| go).sum::<u32>() | type_bits
+}
+
+pub fn add_attribute(meta: &mut Metadata, name: String, value: Vec<u8>) {
+    // `rustic_core` does not export the attribute type, so create a value by deserializing.
+    let empty = serde_json::from_str(r#"{"name":"","value":null}"#);
+    meta.extended_attributes.push(empty.expect("the template is a valid attribute"));
+
+    let attribute = meta.extended_attributes.last_mut().expect("an attribute was just pushed");
+    attribute.name = name;
+    attribute.value = Some(value);
 }

@@ -1,16 +1,15 @@
 //! Walks the selected files of a host and converts them to restic tree nodes.
 
+use super::disk_node;
+use super::disk_walk::{DiskWalk, Visited};
 use super::file_archiver::{ContentSource, FileStamp, is_absent, open};
 use super::tree_walk::{TreeCopy, TreeEntry};
 use crate::backup::engine::Selection;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::restic::write::filter::{self, is_block_device};
 use crate::error::Error;
-use ignore::{DirEntry, WalkBuilder};
 use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
-use rustic_core::{LocalSourceSaveOptions, XattrOption};
-use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
@@ -42,8 +41,8 @@ type Walker = Box<dyn Iterator<Item = Found> + Send>;
 
 enum Found {
     /// An ancestor of a selected path. It is stored so that a restore recreates its metadata.
-    Ancestor(DirEntry),
-    OnDisk(Result<DirEntry, ignore::Error>),
+    Ancestor(PathBuf),
+    OnDisk(Visited),
     InTree(TreeEntry),
 }
 
@@ -63,14 +62,15 @@ impl Walk {
             ancestors.reverse();
             let new =
                 ancestors.into_iter().filter(|directory| visited.insert(directory.to_path_buf()));
-            walkers.extend(new.map(ancestor_walker));
+            walkers.extend(new.map(|it| only(Found::Ancestor(it.join("")))));
             if root.is_symlink() && root.is_file() && !selection.named.contains(root) {
-                walkers.push(link_walker(root));
+                walkers.push(only(Found::OnDisk(Visited::Entry(root.clone()))));
                 continue;
             }
             walkers.push(match tree.find(root, &tally) {
                 Some(top) => {
-                    let skips = filter::skip_test(selection, root, own_data, &tally)?;
+                    let filter = filter::for_root(selection, root, own_data, &tally)?;
+                    let skips = move |path: &Path, is_directory| filter.skips(path, is_directory);
                     Box::new(top.walk(skips).map(Found::InTree))
                 }
                 None => disk_walker(shared.clone(), root, own_data, tally.clone()),
@@ -92,7 +92,9 @@ impl Walk {
         let entries = walkers.into_iter().flatten().take_while(move |_| !tally.is_stopped());
         entries.filter_map(move |found| match found {
             // `/` has no name, and therefore no node.
-            Found::Ancestor(it) | Found::OnDisk(Ok(it)) if it.path().file_name().is_none() => None,
+            Found::Ancestor(it) | Found::OnDisk(Visited::Entry(it)) if it.file_name().is_none() => {
+                None
+            }
             // A failure above a root is reported for the root.
             Found::Ancestor(entry) => describer.describe(entry).ok(),
             Found::InTree(it) => {
@@ -101,9 +103,13 @@ impl Walk {
                 }
                 describer.admit(Entry { node: it.node(), open: it.content(), path: it.path })
             }
-            Found::OnDisk(Ok(entry)) => describer.entry(entry),
-            Found::OnDisk(Err(error)) => {
-                describer.report_failure(path_of(&error), &error, os_error_message(&error));
+            Found::OnDisk(Visited::Entry(path)) => describer.entry(path),
+            Found::OnDisk(Visited::MountPoint(path)) => {
+                let node = disk_node::mount_point(&path).ok()?;
+                describer.admit(Entry { path, node, open: None })
+            }
+            Found::OnDisk(Visited::Unlisted(path, error)) => {
+                describer.report_failure(&path, &error);
                 None
             }
         })
@@ -119,27 +125,15 @@ fn disk_walker(
     tally: Arc<ProgressTracker>,
 ) -> Walker {
     let (root, own_data) = (root.to_owned(), own_data.map(Path::to_owned));
-    let builder = std::iter::once_with(move || {
-        let builder = filter::walker(&selection, &root, own_data.as_deref(), &tally);
-        builder.map_err(|error| tally.missed(&root, error))
+    let walk = std::iter::once_with(move || {
+        let filter = filter::for_root(&selection, &root, own_data.as_deref(), &tally);
+        filter.map(|it| DiskWalk::new(&root, it)).map_err(|error| tally.missed(&root, error))
     });
-    Box::new(builder.flatten().flat_map(|builder| builder.build()).map(Found::OnDisk))
+    Box::new(walk.flatten().flatten().map(Found::OnDisk))
 }
 
-/// Returns a walker that yields only `directory` itself, following it if it is a symlink.
-fn ancestor_walker(directory: &Path) -> Walker {
-    let mut builder = WalkBuilder::new(directory.join("."));
-    builder.standard_filters(false).max_depth(Some(0));
-    Box::new(builder.build().flatten().map(Found::Ancestor))
-}
-
-/// Returns a walker that yields only the symlink `path`. One that started there would follow it.
-fn link_walker(path: &Path) -> Walker {
-    let mut builder = WalkBuilder::new(path.parent().unwrap_or(path).join(""));
-    builder.standard_filters(false).max_depth(Some(1));
-
-    let link = builder.build().flatten().find(|entry| entry.path() == path);
-    Box::new(link.into_iter().map(|entry| Found::OnDisk(Ok(entry))))
+fn only(found: Found) -> Walker {
+    Box::new(std::iter::once(found))
 }
 
 /// Turns directory entries into nodes, and reports those that cannot be stored.
@@ -153,19 +147,14 @@ struct NodeBuilder {
     tally: Arc<ProgressTracker>,
 }
 
-type Failure = Box<dyn std::error::Error>;
-
 impl NodeBuilder {
     /// Returns `None` if the entry is not stored; the tally then has the reason.
-    fn entry(&self, entry: DirEntry) -> Option<Entry> {
-        let path = entry.path().to_owned();
+    fn entry(&self, path: PathBuf) -> Option<Entry> {
         let described = match self.devices.contains(&path) {
             true => self.describe_device(&path),
-            false => self.describe(entry),
+            false => self.describe(path.clone()),
         };
-        let entry = described
-            .inspect_err(|error| self.report_failure(&path, &**error, error.to_string()))
-            .ok()?;
+        let entry = described.inspect_err(|error| self.report_failure(&path, error)).ok()?;
         self.admit(entry)
     }
 
@@ -196,43 +185,23 @@ impl NodeBuilder {
 
     /// Reports an entry as vanished if it no longer exists and the strategy does not name it, and
     /// otherwise as missed.
-    fn report_failure(
-        &self,
-        path: &Path,
-        error: &(dyn std::error::Error + 'static),
-        reason: String,
-    ) {
-        let mut causes = std::iter::successors(Some(error), |error| error.source());
-        let is_gone = causes.any(|cause| {
-            let wrapped = cause.downcast_ref().and_then(ignore::Error::io_error);
-            wrapped.or(cause.downcast_ref()).is_some_and(is_absent)
-        });
-        match is_gone && !self.named.iter().any(|named| named == path) {
+    fn report_failure(&self, path: &Path, error: &io::Error) {
+        match is_absent(error) && !self.named.iter().any(|named| named == path) {
             true => self.tally.notes().vanished.add(path),
-            false => self.tally.missed(path, reason),
+            false => self.tally.missed(path, error),
         }
     }
 
-    fn describe(&self, entry: DirEntry) -> Result<Entry, Failure> {
-        let xattr_count = count_attributes(entry.path());
-        let mut options = LocalSourceSaveOptions::default();
-        options.set_xattrs = matches!(xattr_count, Ok(0)).then_some(XattrOption::No);
-
-        let described = options.map_entry(entry)?;
-        let (path, mut node) = (described.path, described.node);
-        let xattr_error = match xattr_count {
-            Ok(count) if count == node.meta.extended_attributes.len() => None,
-            Ok(_) => {
-                // The entry may have vanished since its attributes were counted.
-                fs::symlink_metadata(&path)?;
-                Some(io::Error::other("some could not be read"))
+    fn describe(&self, path: PathBuf) -> io::Result<Entry> {
+        let mut node = disk_node::node(&path)?;
+        match disk_node::add_attributes(&path, &mut node.meta) {
+            Ok(()) => {}
+            Err(error) if is_absent(&error) => return Err(error),
+            Err(why) => {
+                self.tally.missed(&path, format!("cannot read its extended attributes: {why}"))
             }
-            Err(error) if is_absent(&error) => return Err(error.into()),
-            Err(error) => Some(error),
-        };
-        if let Some(why) = xattr_error {
-            self.tally.missed(&path, format!("cannot read its extended attributes: {why}"));
         }
+
         let Metadata { inode, size, mtime: modified, ctime: changed, .. } = node.meta;
         let source = node.is_file().then(|| {
             let stamp = FileStamp { inode, size, modified, changed };
@@ -250,7 +219,7 @@ impl NodeBuilder {
 
     /// Describes a block device as a regular file. Its times say nothing about its contents, so it
     /// gets the change time that makes every run read it.
-    fn describe_device(&self, path: &Path) -> Result<Entry, Failure> {
+    fn describe_device(&self, path: &Path) -> io::Result<Entry> {
         let metadata = fs::metadata(path)?;
         let meta = Metadata {
             mode: Some(metadata.mode() & 0o777),
@@ -264,36 +233,4 @@ impl NodeBuilder {
         let node = Node::new_node(path.file_name().unwrap_or_default(), NodeType::File, meta);
         Ok(Entry { path: path.to_owned(), node, open: Some(ContentSource::Device) })
     }
-}
-
-/// Returns the number of extended attributes, including ACLs, capabilities and security labels.
-/// Does not follow symlinks.
-fn count_attributes(path: &Path) -> io::Result<usize> {
-    let mut names = vec![0; 1024];
-    loop {
-        match rustix::fs::llistxattr(path, &mut names) {
-            Ok(length) => return Ok(names[..length].iter().filter(|byte| **byte == 0).count()),
-            Err(Errno::RANGE) if names.len() < 1 << 20 => names.resize(names.len() * 4, 0),
-            Err(Errno::OPNOTSUPP) => return Ok(0),
-            Err(error) => return Err(error.into()),
-        }
-    }
-}
-
-fn path_of(error: &ignore::Error) -> &Path {
-    match error {
-        ignore::Error::WithPath { path, .. } => path,
-        ignore::Error::WithDepth { err, .. } | ignore::Error::WithLineNumber { err, .. } => {
-            path_of(err)
-        }
-        _ => Path::new("?"),
-    }
-}
-
-/// Returns the OS error message for a failed entry. Repeats the system call, because the `ignore`
-/// crate wraps the message in its own text.
-fn os_error_message(error: &ignore::Error) -> String {
-    let path = path_of(error);
-    let again = fs::symlink_metadata(path).and_then(|_| fs::read_dir(path).map(drop));
-    again.map_or_else(|again| again.to_string(), |()| error.to_string())
 }

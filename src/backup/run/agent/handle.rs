@@ -11,6 +11,8 @@ use crate::error::Error;
 use crate::peers::rpc::call::Call;
 use crossbeam_channel::{Receiver, Sender};
 use jiff::tz::TimeZone;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// How long an agent may take to end a step. Longer than it takes to kill a command.
@@ -34,6 +36,7 @@ pub struct AgentHandle {
     /// The id of the token with which the observer enrolled.
     pub(crate) token: u64,
     pub(super) idle: Receiver<Loan>,
+    pub(super) is_dismissed: Arc<AtomicBool>,
 }
 
 /// The destination of the data that a step sends.
@@ -44,6 +47,11 @@ enum Sink<'a> {
 }
 
 impl AgentHandle {
+    /// Makes the agent move on to the next replica, once it has no step in progress.
+    pub(crate) fn dismiss(&self) {
+        self.is_dismissed.store(true, Ordering::Relaxed);
+    }
+
     pub fn hook(&self, node: &str, hook: Hook, tally: &ProgressTracker) -> Result<(), Error> {
         self.run(node, Step::Hook(hook), tally, Sink::None).map(drop)
     }

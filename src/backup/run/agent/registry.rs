@@ -12,6 +12,7 @@ use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The interval between keep-alives on an idle connection.
@@ -131,6 +132,7 @@ impl Agents {
         let (_returned, in_use) = bounded(0);
         let (mut loan, backup_dir) = (Loan { call, _returned }, &self.backup_dir);
         while backup_dir.0.session().is_some()
+            && !self.is_dismissed(caller)
             && backup_dir.binding(&caller.name).is_some_and(|bound| bound.key == caller.key)
         {
             loan.call.send(&Instruction::Wait)?;
@@ -145,12 +147,24 @@ impl Agents {
         Ok(())
     }
 
+    fn is_dismissed(&self, caller: &Identity) -> bool {
+        let connected = self.connected.lock();
+        let idle = connected.get(caller).filter(|agent| agent.connections == 1);
+        idle.is_some_and(|agent| agent.handle.is_dismissed.load(Ordering::Relaxed))
+    }
+
     fn add(&self, caller: &Identity, token: u64, zone: TimeZone) -> Sender<Loan> {
         let mut connected = self.connected.lock();
         let agent = connected.entry(caller.clone()).or_insert_with(|| {
             (self.on_change)();
             let (lend, idle) = bounded(0);
-            let handle = AgentHandle { name: caller.name.clone(), zone: zone.clone(), token, idle };
+            let handle = AgentHandle {
+                name: caller.name.clone(),
+                zone: zone.clone(),
+                token,
+                idle,
+                is_dismissed: Default::default(),
+            };
             Connected { handle, lend, connections: 0 }
         });
         agent.handle.zone = zone;

@@ -6,11 +6,14 @@ use crate::backup::io::mount_points::{
     is_mount_point, is_mounted_with_data, is_transient, is_volume, mount_point_of,
 };
 use crate::backup::model::manifest::Manifest;
+use crate::backup::model::walk_notes::Notes;
 use crate::backup::model::walk_rules::WalkRules;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+
+const TINY_BYTES_MAX: u64 = 32 << 10;
 
 /// The mount points in and above a task's paths, as its last run found them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -19,6 +22,12 @@ pub struct ExpectedMounts {
     mounted: BTreeSet<String>,
     /// Expected and absent, each with the time (RFC 3339) of the first run that lacked it.
     absent: BTreeMap<String, String>,
+    /// Those of `mounted` whose filesystem holds next to nothing, like a container's token.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    tiny: BTreeSet<String>,
+    /// The disks that the last run no longer found, nor their mount points.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) removed: Vec<String>,
 }
 
 impl ExpectedMounts {
@@ -31,28 +40,52 @@ impl ExpectedMounts {
         last: Option<&Manifest>,
     ) -> ExpectedMounts {
         let finished = last.and_then(Manifest::finished_at);
-        let mut disks = self.clone();
+        let mut disks = ExpectedMounts { removed: Vec::new(), ..self.clone() };
+        disks.mounted.retain(|path| !is_optional(Path::new(path), selection, rules));
+        disks.absent.retain(|path, _| !is_optional(Path::new(path), selection, rules));
+
         disks.absent.retain(|path, since| {
             let is_back = is_mounted_with_data(Path::new(path));
             disks.mounted.extend(is_back.then(|| path.clone()));
             !is_back && finished <= since.parse().ok()
         });
-        disks.mounted.retain(|path| !is_optional(Path::new(path), selection, rules));
-        disks.absent.retain(|path, _| !is_optional(Path::new(path), selection, rules));
         disks.refresh();
         disks
     }
 
-    /// Adds the mount points that hold the roots and those that the walk `entered`. A disk that
-    /// was unmounted during the walk counts as absent.
-    pub fn after_walk(&mut self, selection: &Selection, entered: &[PathBuf]) {
+    /// Adds the mount points that hold the roots and those in which the walk has found files. A
+    /// disk that was unmounted during the walk counts as absent.
+    pub(crate) fn after_walk(&mut self, selection: &Selection, notes: &Notes) {
         let above = selection.roots.iter().filter_map(|root| mount_point_of(root));
-        for path in above.chain(entered.iter().cloned()) {
+        for path in above.chain(notes.mount_points.iter().cloned()) {
             let is_new = is_volume(&path);
             let text = path.to_str().filter(|it| is_new && !self.absent.contains_key(*it));
             self.mounted.extend(text.map(str::to_owned));
         }
         self.refresh();
+        self.mounted
+            .retain(|path| !notes.mounts_without_files.iter().any(|it| it == Path::new(path)));
+
+        self.forget_removed(selection);
+        self.tiny = self.mounted.iter().filter(|path| is_tiny(path)).cloned().collect();
+    }
+
+    /// Stops expecting the mounts whose directory is gone too. A disk that fails leaves it behind.
+    fn forget_removed(&mut self, selection: &Selection) {
+        self.absent.retain(|path, _| {
+            let is_below = |root: &PathBuf| Path::new(path).starts_with(root) && root.exists();
+            let is_removed = selection.roots.iter().any(is_below)
+                && Path::new(path).try_exists().is_ok_and(|exists| !exists);
+
+            if is_removed && !self.tiny.contains(path) {
+                self.removed.push(path.clone());
+            }
+            !is_removed
+        });
+    }
+
+    pub(crate) fn absent(&self) -> impl Iterator<Item = &String> {
+        self.absent.keys()
     }
 
     /// Moves mount points that are no longer mounted to `absent`. One that is mounted but empty is
@@ -88,17 +121,27 @@ impl ExpectedMounts {
     }
 }
 
+/// Some FUSE filesystems report no size at all.
+fn is_tiny(mount: &str) -> bool {
+    let used = rustix::fs::statvfs(mount)
+        .map(|it| it.f_blocks.saturating_sub(it.f_bfree).saturating_mul(it.f_frsize));
+    used.is_ok_and(|bytes| (1..=TINY_BYTES_MAX).contains(&bytes))
+}
+
 /// Returns whether the mount point `path` may be absent: it is transient, or the walk leaves it out
 /// as its strategy asks.
 fn is_optional(path: &Path, selection: &Selection, rules: &WalkRules) -> bool {
     let holds_named = selection.named.iter().any(|named| named.starts_with(path));
     selection.roots.iter().filter(|root| path.starts_with(root)).any(|root| {
-        let mut steps = path.ancestors().take_while(|step| step != root);
-        let is_tagged = || steps.clone().any(|step| rules.is_tagged(step));
-        if !holds_named && (is_transient(path) || rules.settings.one_file_system || is_tagged()) {
-            return true;
-        }
-        Excludes::new(&rules.patterns, &selection.exclude, root, &selection.named)
-            .is_ok_and(|excludes| steps.any(|step| excludes.excludes(step, true, |_| ())))
+        let steps = Vec::from_iter(path.ancestors().take_while(|step| step != root));
+        let is_excluded =
+            Excludes::new(&rules.patterns, &selection.exclude, root, &selection.named).is_ok_and(
+                |excludes| steps.iter().any(|step| excludes.excludes(step, true, |_| ())),
+            );
+
+        // Only the search for a tag touches the mount, so it comes last.
+        let is_tagged = || steps.iter().rev().any(|step| rules.is_tagged(step));
+        is_excluded
+            || !holds_named && (is_transient(path) || rules.settings.one_file_system || is_tagged())
     })
 }

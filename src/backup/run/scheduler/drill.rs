@@ -102,7 +102,7 @@ impl Driller {
             all.find(|(_, manifest)| predicate(manifest) && manifest.is_made_by(task))
                 .map(|(name, _)| name)
         };
-        find(|it| it.is_whole() || it.is_partial()).or_else(|| find(|it| it.state == State::Bad))
+        find(Manifest::is_usable).or_else(|| find(|it| it.state == State::Bad))
     }
 }
 

@@ -434,6 +434,12 @@ impl Scheduler {
             None if done.is_empty() => (libc::EAGAIN, "no thread could be started".to_owned()),
             None => (0, String::new()),
         };
+
+        // An observer's data passes through this replica's disk, and another may have room.
+        if errno == libc::ENOSPC && self.backup_dir.0.tree().members().len() > 1 {
+            owned.agent().inspect(|agent| agent.dismiss());
+        }
+
         if let Some(node) = self.backup_dir.node(name) {
             owned.flush(&self.backup_dir, &node);
             if self.is_mine(&node) {

@@ -207,6 +207,7 @@ impl Host<'_> {
     fn store(&mut self, read: &Zoned) -> TaskOutcome {
         let name = self.now.to_string();
         self.snapshots.push(Candidate {
+            needs_previous: false,
             name: name.clone(),
             group: Group { series: self.tasks[0].id(), writer: None },
             at: self.clock().timestamp(),

@@ -63,13 +63,14 @@ pub fn run_report(trigger: &str, results: &[TaskResult]) -> String {
 }
 
 fn list_notes(text: &mut String, notes: &Notes) {
-    let Notes { appended, vanished, keys, other_filesystems, tagged, .. } = notes;
+    let Notes { appended, vanished, keys, other_filesystems, tagged, reanchored, .. } = notes;
     for (key, list) in [
         ("appended", appended),
         ("vanished", vanished),
         ("skipped key", keys),
         ("skipped mount", other_filesystems),
         ("skipped tagged", tagged),
+        ("skipped anchored", reanchored),
     ] {
         list.first.iter().for_each(|path| line(text, key, path.display()));
         if list.count > list.first.len() as u64 {

@@ -14,7 +14,10 @@ use crate::backup::strategy::{RESTIC, STREAM};
 use crate::error::Error;
 use crate::tree::Ino;
 use jiff::Timestamp;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// After this many host names that a restic client has used only once, it seems to have none.
+const PASSING_NAMES_MIN: usize = 3;
 
 /// The file in a node's directory that records the last aborted stream: the time, a space and the
 /// reason.
@@ -100,12 +103,7 @@ impl TaskStatuses<'_> {
     fn external_status(&self, task: &Task) -> Result<TaskRecord, Error> {
         let all = newest_first(self.catalog, &self.node.name)?;
         if task.name == RESTIC {
-            // One good source must not hide the failure of another, so failures come first.
-            let mut groups = BTreeSet::new();
-            let (failed, others): (Vec<_>, Vec<_>) = all.partition(|(_, it)| {
-                !it.is_forgotten() && groups.insert(it.group()) && !it.is_whole()
-            });
-            return Ok(from_manifests(task, failed.into_iter().chain(others)));
+            return Ok(restic_status(task, all.filter(|(_, it)| it.is_made_by(task)).collect()));
         }
         let mut record = match self.catalog.latest(&self.node.name)? {
             None => TaskRecord::default(),
@@ -130,6 +128,36 @@ impl TaskStatuses<'_> {
     fn manifest(&self, snapshot: &str) -> Result<Manifest, Error> {
         Manifest::from_json(&self.catalog.manifest(&self.node.name, snapshot)?)
     }
+}
+
+/// Derives the status of restic clients from their `snapshots`, which are ordered newest first.
+fn restic_status(task: &Task, snapshots: Vec<(String, Manifest)>) -> TaskRecord {
+    let mut uses = BTreeMap::new();
+    snapshots.iter().for_each(|(_, it)| *uses.entry(it.group()).or_insert(0) += 1);
+
+    // One good source must not hide the failure of another, so failures come first. The host names
+    // that were used once, as by a container, count as one source.
+    let mut sources = BTreeSet::new();
+    let (failed, others): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|(_, it)| {
+        let mut source = it.group();
+        source.writer.take_if(|_| uses[&it.group()] == 1);
+        let is_newest = !it.is_forgotten() && sources.insert(source);
+        is_newest && !it.is_whole()
+    });
+
+    let series = others.first().map(|(_, it)| it.series());
+    let newest =
+        others.iter().map(|(_, it)| it.group()).filter(|it| Some(&it.series) == series.as_ref());
+    let passing = newest.take_while(|group| uses[group] == 1).count();
+
+    let mut record = from_manifests(task, failed.into_iter().chain(others));
+    if passing >= PASSING_NAMES_MIN && task.strategy.keep.is_some() {
+        record.warning = Some(format!(
+            "`keep` applies to each host name, and the last {passing} snapshots all have different \
+             ones: if they are of one source, give restic a fixed --host"
+        ));
+    }
+    record
 }
 
 /// Derives a task's status from `snapshots`, which are ordered newest first.

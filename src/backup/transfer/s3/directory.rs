@@ -40,9 +40,10 @@ pub(super) struct DirectoryBucket {
     calls: Mutex<Vec<Weak<Instant>>>,
 }
 
-/// Returns whether `directory` has the repositories of such a bucket.
+/// Returns whether `directory` has the repositories of such a bucket, or their names.
 pub(crate) fn is_directory_bucket(directory: &Path) -> bool {
-    directory.ends_with(REPOSITORIES) && directory.join(INCOMING).is_dir()
+    (directory.ends_with(REPOSITORIES) || directory.ends_with("node"))
+        && directory.with_file_name(REPOSITORIES).join(INCOMING).is_dir()
 }
 
 impl DirectoryBucket {
