@@ -4,6 +4,7 @@
 //! kernel will cache before it replies. The invalidator relies on both.
 
 use crate::mount::MountCore;
+use crate::mount::backup::is_loose_name;
 use crate::mount::kernel::Pages;
 use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_NONE};
 use crate::procfs::mountinfo;
@@ -60,7 +61,11 @@ impl MountCore {
 
         let differs_by_process = tree.unnamed_at(directory, name).next().is_some()
             || !self.deferred_unlinks.removers(directory, name).is_empty();
-        if differs_by_process || tree.claims_of(directory).is_some() { TTL_NONE } else { TTL }
+        // After a rename onto `backup`, the kernel must ask which inode has that name.
+        let may_change_inode = is_loose_name(tree, directory, name);
+        let is_queue = tree.claims_of(directory).is_some();
+
+        if differs_by_process || may_change_inode || is_queue { TTL_NONE } else { TTL }
     }
 
     /// Counts a lookup of the inode and replies with its entry.

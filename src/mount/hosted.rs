@@ -163,6 +163,7 @@ impl HostedMount for MountCore {
 
         self.lock_hazards.report(health);
         self.report_drafts(health);
+        self.report_spilled(health);
     }
 
     fn examine_locks(&self) {

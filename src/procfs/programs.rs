@@ -5,8 +5,8 @@
 //! has no trait, and each trait says what follows from that.
 
 use Trait::{
-    Archiver, Copier, Editor, FileUtility, OneJob, Pruner, Regrouper, Replacer, Shell, Spreader,
-    Wrapper,
+    Archiver, Copier, Editor, FileUtility, OneJob, Pruner, Regrouper, Replacer, Seeker, Shell,
+    Spreader, Wrapper,
 };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -31,6 +31,9 @@ pub(crate) enum Trait {
     Replacer,
     /// It gives a copy the mode of its source. The `chmod` of an unknown program changes an ACL.
     Copier,
+    /// It writes from start to end, but fails if it cannot seek. To an unknown program, a backup
+    /// stream is like a pipe.
+    Seeker,
     /// It starts a compressor to write its output.
     Archiver,
     /// It keeps backup and swap files. In `/zk`, such a file of an unknown program is a znode.
@@ -58,6 +61,7 @@ const TABLE: &[Row] = &[
         names: "editor emacs emacs-gtk emacs-lucid emacs-nox ex gvim joe mcedit micro nano nvim \
                 pico vi view vim vim.basic vim.gtk3 vim.nox vim.tiny vimdiff",
     },
+    Row { traits: &[Seeker], names: "cp install mv scp sftp sftp-server sshd sshd-session" },
     Row { traits: &[Pruner], names: "find rmdir" },
     Row { traits: &[FileUtility], names: "mkfifo mknod mktemp" },
     Row {

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use unsafe_locks::UnsafeLock;
-use unsaved_files::{OpenDraft, UnsavedFile};
+use unsaved_files::{OpenDraft, UnsavedFile, UnstoredFile};
 
 /// A disk is filling up if less than this share is free, and also less than [`AMPLE_BYTES`].
 const FREE_PERCENT_MIN: u64 = 10;
@@ -56,6 +56,8 @@ pub(crate) struct Health {
     pub unsafe_locks: Vec<UnsafeLock>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsaved_files: Vec<UnsavedFile>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unstored_files: Vec<UnstoredFile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub open_drafts: Vec<OpenDraft>,
     pub wrong_key_files: Vec<WrongKeyFile>,

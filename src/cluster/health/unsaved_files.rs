@@ -1,4 +1,4 @@
-//! Files in atomic directories whose new version was dropped, or is still a draft.
+//! Files whose new version was dropped, or is still only on this host.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -22,5 +22,17 @@ pub(crate) struct OpenDraft {
 impl fmt::Display for UnsavedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a new version of {} was not saved: {}", self.path, self.why)
+    }
+}
+
+/// A large file in a backup node's directory that was not renamed onto `backup`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct UnstoredFile {
+    pub path: String,
+}
+
+impl fmt::Display for UnstoredFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} is in no snapshot, and only this host has its data", self.path)
     }
 }

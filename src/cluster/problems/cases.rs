@@ -31,6 +31,7 @@ tree_filling     - tree_percent/bytes 90
 limit_reached    - reached [{"limit":"inodes","secs_ago":5,"says":"limited"}]
 lock_holder      - signaled_processes [{"pid":7,"name":"sh","effect":"killed"}]
 unsaved_file     - unsaved_files [{"path":"/d\n","why":"x"}]
+unsaved_file     - unstored_files [{"path":"/d\n"}]
 unsafe_lock      - unsafe_locks [{"path":"/d\n","hazard":"directory","pid":7}]
 job              - overdue_jobs [{"running":true}]
 job              - failed_jobs [{}]

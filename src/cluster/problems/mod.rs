@@ -409,6 +409,10 @@ fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
         let remedy = "write it again on this host; otherwise this warning ends after an hour";
         found.push(Kind::UnsavedFile.problem(file, remedy));
     }
+    for file in &full.health.unstored_files {
+        let remedy = "if it is a whole backup, rename it to `backup` on this host; or remove it";
+        found.push(Kind::UnsavedFile.problem(file, remedy));
+    }
 
     for job in &full.health.overdue_jobs {
         found.push(Kind::Job.problem(job, job.remedy()));

@@ -2,6 +2,7 @@
 
 use super::mount_table::MountTable;
 use super::tree_scan::TreeScan;
+use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
 use crate::cluster::health::{
     ClosedListener, DifferingSetting, DiskSpace, Health, HealthSource, ListenerOffer, LostMount,
@@ -156,7 +157,7 @@ impl HealthSource for Findings {
             }
 
             for (setting, value) in &report.settings {
-                if own(setting).is_some_and(|own| own != value) {
+                if own(setting).is_some_and(|own| conflict(setting, own, value)) {
                     let found = DifferingSetting { host: member.clone(), setting: setting.clone() };
                     health.differing_settings.push(found);
                 }
@@ -164,6 +165,13 @@ impl HealthSource for Findings {
         }
         health
     }
+}
+
+/// Returns whether two replicas' values of a setting conflict. A bucket that is a directory may be
+/// a disk that only one replica has.
+fn conflict(setting: &str, one: &str, other: &str) -> bool {
+    let has_directory = directory_in(one).or(directory_in(other)).is_some();
+    one != other && !(setting == "bucket" && has_directory)
 }
 
 impl MetricSource for Findings {

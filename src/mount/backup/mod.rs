@@ -41,11 +41,33 @@ pub(crate) mod snapshots;
 pub(crate) mod spool;
 pub(crate) mod stream;
 
-use crate::tree::{Ino, Tree};
+use crate::cluster::streams::ORDERS;
+use crate::tree::{Ino, Kind, Tree};
 
 /// Returns NAME for the stream or directory `/backup/node/NAME/backup`.
 pub(super) fn node_name(tree: &Tree, ino: Ino) -> Option<String> {
     let path = tree.path(ino)?;
     let mut parts = path.rsplit(|&byte| byte == b'/').skip(1);
     String::from_utf8(parts.next()?.to_vec()).ok()
+}
+
+/// Returns whether an entry is a node's `backup`.
+pub(super) fn is_backup_name(tree: &Tree, parent: Ino, name: &[u8]) -> bool {
+    name == b"backup" && tree.parent(parent) == Some(Ino::BACKUP_NODE)
+}
+
+/// Returns whether an entry is *loose*: it is in a node's directory, and means nothing to keepfs.
+/// Such a file can have any size, and can be renamed onto `backup`.
+pub(super) fn is_loose_name(tree: &Tree, parent: Ino, name: &[u8]) -> bool {
+    const OWN: [&str; 6] = ["backup", "host", "paused", "snapshots", "status", "strategy"];
+
+    tree.parent(parent) == Some(Ino::BACKUP_NODE)
+        && !OWN.iter().chain(&ORDERS).any(|own| own.as_bytes() == name)
+}
+
+/// Returns whether a regular file has one name, which is loose.
+pub(super) fn is_loose_file(tree: &Tree, ino: Ino) -> bool {
+    tree.attributes(ino).is_some_and(|it| it.kind == Kind::File && it.links == 1)
+        && tree.directory_of(ino).and_then(|it| tree.parent(it)) == Some(Ino::BACKUP_NODE)
+        && tree.place(ino).is_some_and(|(parent, name)| is_loose_name(tree, parent, name))
 }

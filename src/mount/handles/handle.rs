@@ -2,6 +2,7 @@
 
 use super::Truncation;
 use super::strategy_save::StrategySave;
+use crate::cluster::snapshots::Snapshot;
 use crate::cluster::streams::StreamSource;
 use crate::mount::backup::spool::files::SpoolFile;
 use crate::mount::backup::spool::state::BusyGuard;
@@ -64,6 +65,8 @@ pub struct Handle {
     pub(in crate::mount) was_flushed: AtomicBool,
     /// Whether its last descriptor is known to be closed, although RELEASE has not come yet.
     pub(in crate::mount) is_closed: AtomicBool,
+    /// The snapshot that a rename onto `backup` has made of the open file.
+    pub(in crate::mount) stored_as: OnceLock<Snapshot>,
     /// Whether any request has used the handle since it was opened.
     pub(super) used: AtomicBool,
     /// Whether the `O_TRUNC` of this handle was deferred. Cleared when another handle defers one
@@ -142,6 +145,7 @@ impl Handle {
             writes_in_place: AtomicBool::new(false),
             position: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
+            stored_as: OnceLock::new(),
             used: AtomicBool::new(false),
             truncates: AtomicBool::new(false),
             lock_session: AtomicU64::new(0),

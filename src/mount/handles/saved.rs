@@ -262,6 +262,7 @@ impl Table {
             writes_in_place: (!saved.is_fresh).into(),
             position: 0.into(),
             is_closed: false.into(),
+            stored_as: Default::default(),
             used: (!saved.is_fresh).into(),
             truncates: saved.truncates.into(),
             lock_session: saved.lock_session.into(),

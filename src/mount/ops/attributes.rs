@@ -9,6 +9,7 @@ use crate::mount::is_virtual;
 use crate::mount::kernel::attr::{self, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, control};
+use crate::procfs::programs::Trait;
 use crate::tree::{Attributes, Command, Ino, Kind, Refusal, SET_ID, SessionId, SetAttributes};
 use fuser::{Errno, ReplyAttr, TimeOrNow};
 use std::sync::Arc;
@@ -98,14 +99,23 @@ impl Mount {
         if current.kind == Kind::Stream && args.size.is_some() {
             return self.resize_stream(ino, args.size.unwrap_or(0), fh, reply);
         }
-        if current.kind == Kind::Stream && self.is_open_for_writing_by(caller, ino) {
-            // `cp -p` applies its source's mode and owner, which would expose all earlier
-            // snapshots.
+        if current.kind == Kind::Stream
+            && (self.is_open_for_writing_by(caller, ino)
+                || Trait::Replacer.applies_to_thread(caller.pid))
+        {
+            // `cp -p` and `install` set a mode and owner, which would expose all earlier snapshots.
             args.mode = args.mode.map(|mode| mode & current.mode);
             (args.uid, args.gid) = (None, None);
         }
-        if let Some(size) = args.size.filter(|_| self.spool.is_spooled(&current)) {
-            return self.spool.resize(caller, current, size, reply);
+        if let Some(size) = args.size
+            && (self.spool.is_spooled(&current) || self.spool.takes(ino, size))
+        {
+            let emptied = Attributes { size: 0, ..current };
+            let session = self.core.cluster.session();
+            return self.apply_truncation(caller, ino, session, move |mount, it| match it {
+                Ok(_) => mount.spool.resize(caller, emptied, size, reply),
+                Err(failure) => reply.error(errno::of_failure(failure)),
+            });
         }
 
         if args.mode.or(args.uid).or(args.gid).is_some() && self.keeps_access(caller, ino) {

@@ -103,7 +103,9 @@ impl Mount {
         mode: u32,
         reply: ReplyEntry,
     ) {
-        if self.is_protected_name(parent, name) {
+        if self.is_protected_name(parent, name)
+            || self.take_removed_stream(caller, parent, name).is_some()
+        {
             return reply.error(Errno::EPERM);
         }
         let dir_lock = self.core.lock_directories([parent, parent]);
@@ -140,8 +142,8 @@ impl Mount {
         if self.is_protected_name(parent, name) {
             return reply.error(Errno::EPERM);
         }
-        if self.streams.is_rsync_temp(parent, name) {
-            return reply.error(Errno::EOPNOTSUPP);
+        if let Some(stream) = self.take_removed_stream(caller, parent, name) {
+            return self.streams.open(caller, stream, flags, OpenReply::Create(reply));
         }
         let role = self.core.cluster.tree().attributes(parent).map(|directory| directory.role);
         if role.is_some_and(Role::has_tickets) {

@@ -1,7 +1,9 @@
 //! UNLINK, RMDIR and RENAME.
 
 use super::atomic::{Occasion, Unlock};
+use super::backup::Renamed;
 use crate::cluster::health::paths::full_path;
+use crate::mount::backup::is_backup_name;
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::{Command, Ino, Kind, Name, NewName, RenameMode, Role, WriteCommand};
@@ -45,7 +47,7 @@ impl Mount {
         if self.is_protected_name(parent, name) {
             return reply.error(Errno::EPERM);
         }
-        let removed_dir = self.directory_at(parent, name);
+        let removed_dir = self.inode_at(parent, name, Kind::Directory);
         if removed_dir.is_some_and(|it| self.would_prune_unnamed(caller, it)) {
             return reply.error(Errno::ENOTEMPTY);
         }
@@ -80,8 +82,17 @@ impl Mount {
             return reply.error(errno);
         }
 
+        let is_onto_stream = is_backup_name(&self.core.cluster.tree(), to, new_name);
+        if is_onto_stream
+            && how != RenameMode::Exchange
+            && let Some(ino) = self.inode_at(from, name, Kind::File)
+        {
+            let file = Renamed { node: to, parent: from, name: name.into(), ino };
+            return self.rename_onto_stream(caller, file, reply);
+        }
+
         let removed_dir = match how {
-            RenameMode::Replace => self.directory_at(to, new_name),
+            RenameMode::Replace => self.inode_at(to, new_name, Kind::Directory),
             RenameMode::NoReplace | RenameMode::Exchange | RenameMode::Claim(_) => None,
         };
         let new_name = Name::from(new_name);
@@ -152,11 +163,11 @@ impl Mount {
         Ok(())
     }
 
-    /// Returns the inode of this entry if it is a directory.
-    fn directory_at(&self, parent: Ino, name: &[u8]) -> Option<Ino> {
+    /// Returns the inode of this entry if it is of this kind.
+    fn inode_at(&self, parent: Ino, name: &[u8], kind: Kind) -> Option<Ino> {
         let tree = self.core.cluster.tree();
         let found = tree.lookup(parent, name).ok()?;
-        (tree.attributes(found)?.kind == Kind::Directory).then_some(found)
+        (tree.attributes(found)?.kind == kind).then_some(found)
     }
 
     /// Submits a command for which the kernel holds the locks of directories. `removed_dir` is

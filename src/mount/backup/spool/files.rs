@@ -9,7 +9,10 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// The spool's directory for spilled files.
+pub(super) const SPILLED: &str = "spilled";
 
 /// The spooled files of one mount.
 #[derive(Default)]
@@ -24,14 +27,37 @@ pub struct SpoolFile {
     pub path: PathBuf,
     /// The size in bytes, cached to avoid disk access.
     pub size: AtomicU64,
+    /// Whether it lacks a write since it was last emptied.
+    pub(crate) is_flawed: AtomicBool,
+    /// Whether it is spilled, and nobody seems to be working on it.
+    pub(super) is_left: AtomicBool,
 }
 
 impl Spool {
     /// Registers `ino` as spooled in `directory`. The local file is created when it is first
     /// opened.
     pub fn add(&self, ino: Ino, directory: &Path) -> Arc<SpoolFile> {
-        let new = SpoolFile { path: directory.join(ino.0.to_string()), size: AtomicU64::new(0) };
+        self.insert(ino, SpoolFile::new(ino, directory))
+    }
+
+    pub(super) fn insert(&self, ino: Ino, new: SpoolFile) -> Arc<SpoolFile> {
         self.files.write().entry(ino).or_insert(Arc::new(new)).clone()
+    }
+
+    /// Blocks on the disk.
+    pub(super) fn delete(&self, ino: Ino) {
+        let file = self.files.write().remove(&ino);
+        file.inspect(|file| drop(fs::remove_file(&file.path)));
+    }
+
+    pub(crate) fn spilled(&self, ino: Ino) -> Option<Arc<SpoolFile>> {
+        self.get(ino).filter(|file| file.is_spilled())
+    }
+
+    pub(super) fn left(&self) -> Vec<Ino> {
+        let files = self.files.read();
+        let left = files.iter().filter(|(_, file)| file.is_left.load(Ordering::Relaxed));
+        left.map(|(ino, _)| *ino).collect()
     }
 
     pub fn get(&self, ino: Ino) -> Option<Arc<SpoolFile>> {
@@ -67,9 +93,22 @@ impl Spool {
 }
 
 impl SpoolFile {
+    pub(super) fn new(ino: Ino, directory: &Path) -> SpoolFile {
+        let path = directory.join(ino.0.to_string());
+        SpoolFile { path, size: 0.into(), is_flawed: false.into(), is_left: false.into() }
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.path.parent().expect("a spool file has a parent directory")
+    }
+
+    pub(crate) fn is_spilled(&self) -> bool {
+        self.directory().ends_with(SPILLED)
+    }
+
     /// Opens the file for reading and writing, creating it if its size is zero. Blocks on the disk.
     pub fn open(&self) -> io::Result<File> {
-        make_directory(self.path.parent().expect("a spool file has a parent directory"))?;
+        make_directory(self.directory())?;
         let mut options = File::options();
         options.read(true).write(true).create(self.size() == 0).mode(0o600).open(&self.path)
     }

@@ -8,10 +8,12 @@
 
 mod archive;
 pub(crate) mod files;
+pub(in crate::mount) mod spill;
 pub(crate) mod state;
 mod worker;
 
 use crate::cluster::streams::{StreamDone, StreamStore};
+use crate::mount::backup::{is_backup_name, is_loose_name};
 use crate::mount::{Caller, MountConfig, MountCore};
 use crate::tree::{Command, Ino, NewNode, Refusal, Reply, Tree};
 use files::SpoolFile;
@@ -34,6 +36,7 @@ pub(crate) struct SpooledBackups {
     active: Mutex<BTreeMap<Ino, Arc<SpooledBackup>>>,
     /// Whether all snapshots stored since the last `commit` are complete, per directory.
     all_complete: Mutex<BTreeMap<Ino, bool>>,
+    spilling: Mutex<()>,
 }
 
 impl SpooledBackups {
@@ -48,6 +51,7 @@ impl SpooledBackups {
             spool,
             active: Mutex::default(),
             all_complete: Mutex::default(),
+            spilling: Mutex::default(),
         })
     }
 
@@ -106,16 +110,20 @@ fn is_empty(tree: &Tree, directory: Ino) -> bool {
     tree.attributes(directory).is_none_or(|it| it.size == 0)
 }
 
-/// Returns whether a rename would move files into or out of a `backup` directory, which would
-/// separate them from their data.
+/// Returns whether a rename would move files into or out of a `backup` directory, or a spilled
+/// file out of the nodes. Either would separate files from their data.
 fn crosses_spool_boundary(tree: &Tree, ends: [(Ino, &[u8]); 2]) -> bool {
-    let is_backup = |(parent, name): &(Ino, &[u8])| {
-        *name == b"backup" && tree.parent(*parent) == Some(Ino::BACKUP_NODE)
-    };
+    let is_backup = |(parent, name): &(Ino, &[u8])| is_backup_name(tree, *parent, name);
     let has_files = |(parent, name): &(Ino, &[u8])| {
         tree.lookup(*parent, name).is_ok_and(|it| tree.parent(it).is_some() && !is_empty(tree, it))
     };
-    backup_directory_of(tree, ends[0].0) != backup_directory_of(tree, ends[1].0)
+    let is_spilled = |(parent, name): &(Ino, &[u8])| {
+        tree.lookup(*parent, name).is_ok_and(|it| spill::is_marked(tree, it))
+    };
+    let is_loose = |(parent, name): &(Ino, &[u8])| is_loose_name(tree, *parent, name);
+
+    ends.iter().any(is_spilled) && !ends.iter().all(is_loose)
+        || backup_directory_of(tree, ends[0].0) != backup_directory_of(tree, ends[1].0)
         || ends.iter().any(is_backup) && ends.iter().any(has_files)
 }
 
@@ -143,7 +151,9 @@ impl SpooledBackups {
         let tree = self.core.cluster.tree();
         let directory = backup_directory_of(&tree, target);
         let crosses_boundary = match command {
-            Command::Link { ino, .. } => backup_directory_of(&tree, *ino) != directory,
+            Command::Link { ino, .. } => {
+                backup_directory_of(&tree, *ino) != directory || spill::is_marked(&tree, *ino)
+            }
             Command::Rename { from, name, to, new_name, .. } => {
                 crosses_spool_boundary(&tree, [(*from, name), (*to, new_name)])
             }

@@ -90,7 +90,7 @@ impl SpooledBackups {
             self.active.lock().insert(directory, Arc::clone(&backup));
             start(self, &backup)?;
         }
-        Ok(())
+        self.resume_spilled()
     }
 
     /// Stores the backup as of change count `changes`, then deletes its files. Fails with EAGAIN if

@@ -8,6 +8,7 @@ use crate::procfs::copies::{Found, OpenFile};
 use crate::procfs::last_close::{Closer, KILLED, Verdict};
 use crate::procfs::processes::{self, Ending};
 use crate::procfs::producers::Producers;
+use crate::procfs::programs::Trait;
 use crate::tree::Ino;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -18,6 +19,32 @@ use std::sync::Arc;
 const ZERO_CHUNK_BYTES: u64 = 1 << 20;
 /// Maximum hole per call. The caller cannot be killed while the zeros are stored.
 const HOLE_BYTES_MAX: u64 = 1 << 30;
+
+/// The advice for programs that need a seekable file, such as `sqlite3 .backup`.
+pub(crate) const USE_A_FILE: &str =
+    "make `backup` a directory, or write a file beside it and rename that to `backup`";
+
+/// What `lseek` and `pwrite` do. The kernel answers them itself, so that is settled at the open.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Seeking {
+    /// As in a pipe, so that `pg_dump -Fc` and `zip` do not rewrite their header at the end.
+    Refused,
+    /// Only to the end. A gap would be a transfer that resumes an older file.
+    InOrder,
+    /// Also over the holes of a sparse file.
+    Forward,
+}
+
+impl Seeking {
+    pub fn of(opener: u32) -> Seeking {
+        let program = processes::name(opener).unwrap_or_default();
+        match Trait::Seeker.applies_to(&program) {
+            true if Trait::Copier.applies_to(&program) => Seeking::Forward,
+            true => Seeking::InOrder,
+            false => Seeking::Refused,
+        }
+    }
+}
 
 /// A callback for the result of a write. It may run before the call returns.
 pub type WriteCallback<T> = Box<dyn FnOnce(io::Result<T>) + Send>;
@@ -33,6 +60,7 @@ struct State {
     /// The backup node's name.
     name: String,
     phase: Phase,
+    seeking: Seeking,
     /// Number of bytes passed to the store. The next write must start at or after this offset.
     length: u64,
     /// The processes that wrote, and their ancestors.
@@ -64,6 +92,7 @@ impl Writer {
         Writer(Arc::new(Mutex::new(State {
             name,
             phase: Phase::Open(sink),
+            seeking: Seeking::Refused,
             length: 0,
             involved: BTreeSet::new(),
             candidates,
@@ -73,11 +102,23 @@ impl Writer {
         })))
     }
 
+    pub(crate) fn seeking(&self) -> Seeking {
+        self.0.lock().seeking
+    }
+
+    pub(crate) fn set_seeking(&self, seeking: Seeking) {
+        self.0.lock().seeking = seeking;
+    }
+
     /// Writes at `offset`, filling any hole before it with zeros.
     ///
     /// Fails with ESPIPE for an offset that is already written. After the stream has ended, fails
     /// with its error, or with EIO.
     pub fn write(&self, offset: u64, data: Vec<u8>, on_done: WriteCallback<u32>) {
+        if self.seeking() == Seeking::InOrder && offset > self.0.lock().length {
+            self.abort("a write beyond its end", libc::ESPIPE);
+        }
+
         let writer = self.clone();
         self.grow(
             offset,
@@ -181,6 +222,11 @@ impl Writer {
             Verdict::Failed(code) => {
                 let reason = format!("its writer exited with status {code} without closing it");
                 self.abort(&reason, libc::EIO);
+                advise_on_seeking(&self.node());
+            }
+            // An SFTP server exits with 0 when its connection breaks.
+            Verdict::Finished if ending != Ending::Lives && self.seeking() == Seeking::InOrder => {
+                self.abort("its transfer has ended without closing it", libc::EIO);
             }
             Verdict::AwaitsStatus => producers.lock().await_status(process.unwrap_or(thread)),
             Verdict::Open | Verdict::Finished => {}
@@ -231,6 +277,7 @@ impl Writer {
         let flaw = producers.lock().after_close();
         if let (Some(snapshot), Some(flaw)) = (kept, flaw) {
             store.doubt(&name, &snapshot, &flaw);
+            advise_on_seeking(&name);
         }
     }
 
@@ -250,6 +297,7 @@ impl Writer {
             drop(state);
             if empty {
                 sink.abort("nothing was written");
+                advise_on_seeking(&name);
                 return writer.complete(Ok(()));
             }
             sink.finish(Box::new(move |result| {
@@ -277,6 +325,9 @@ impl Writer {
         }
         let phase = std::mem::replace(&mut state.phase, Phase::Ended(Err(errno)));
         log::warn!("backup of {}: no snapshot: {reason}", state.name);
+        if errno == libc::ESPIPE {
+            advise_on_seeking(&state.name);
+        }
         drop(state);
         if let Phase::Open(sink) = phase {
             sink.abort(reason);
@@ -290,6 +341,11 @@ impl Writer {
         drop(state);
         callbacks.into_iter().for_each(|callback| callback(outcome));
     }
+}
+
+/// The daemon does not see a refused `lseek`, only that the writer then gives up.
+fn advise_on_seeking(node: &str) {
+    log::warn!("backup of {node}: if its writer must seek, {USE_A_FILE}");
 }
 
 #[cfg(test)]

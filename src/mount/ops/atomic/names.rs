@@ -113,14 +113,19 @@ impl Mount {
         }
     }
 
-    /// Defers an UNLINK with which a tool begins to replace an atomic file.
+    /// Defers an UNLINK with which a tool begins to replace an atomic file or a node's `backup`.
     pub(in crate::mount) fn defer_unlink(&self, caller: Caller, parent: Ino, name: &[u8]) -> bool {
         let tree = self.core.cluster.tree();
         let found = tree.lookup(parent, name).ok().and_then(|ino| tree.attributes(ino));
         let is_numbered = tree.attributes(parent).is_some_and(|it| it.role == Role::Sequential);
-        let file = found.filter(|it| it.is_file() && is_atomic_name(&tree, parent, name));
-        let Some(file) = file.filter(|_| !is_numbered) else { return false };
+        let Some(file) = found.filter(|_| !is_numbered) else { return false };
+        let is_atomic = file.is_file() && is_atomic_name(&tree, parent, name);
+        let has_snapshot = tree.stream_latest(file.ino).is_some();
         drop(tree);
+
+        if !(is_atomic || has_snapshot && self.may_replace_stream(caller, &file)) {
+            return false;
+        }
 
         // `tar --remove-files` does not open an empty file.
         let program = procfs::name(caller.pid).unwrap_or_default();

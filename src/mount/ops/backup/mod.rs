@@ -1,6 +1,7 @@
 //! FUSE operations on the files under `/backup`.
 
 mod control_files;
+mod replace;
 mod snapshot_dirs;
 mod snapshot_files;
 mod spool;
@@ -8,6 +9,7 @@ mod strategy;
 mod stream;
 
 pub(crate) use control_files::BackupControls;
+pub(super) use replace::Renamed;
 pub(crate) use stream::Streams;
 
 use crate::mount::pending::waiters::WaitOutcome;

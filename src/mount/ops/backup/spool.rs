@@ -2,7 +2,7 @@
 //! the blocking pool.
 
 use crate::mount::backup::spool::files::SpoolFile;
-use crate::mount::backup::spool::{SpooledBackups, backup_directory_of};
+use crate::mount::backup::spool::{SpooledBackups, backup_directory_of, spill};
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind, OpenSpooled};
 use crate::mount::kernel::errno;
@@ -19,11 +19,13 @@ use std::time::Duration;
 impl SpooledBackups {
     /// Returns whether the file's data is in the spool of this or another mount. Reads the tree.
     pub(crate) fn is_spooled(&self, file: &Attributes) -> bool {
-        let is_in_backup_dir =
-            || backup_directory_of(&self.core.cluster.tree(), file.ino).is_some();
+        let is_elsewhere = || {
+            let tree = self.core.cluster.tree();
+            backup_directory_of(&tree, file.ino).is_some() || spill::is_marked(&tree, file.ino)
+        };
         file.kind == Kind::File
             && file.size == 0
-            && (self.core.view.spooled.get(file.ino).is_some() || is_in_backup_dir())
+            && (self.core.view.spooled.get(file.ino).is_some() || is_elsewhere())
     }
 
     /// Opens the local file of a spooled inode. Fails with EBUSY if another mount has the data, and
@@ -38,10 +40,23 @@ impl SpooledBackups {
         let work = || {
             self.for_file(&spooled).and_then(|backup| backup.begin_change()).ok_or(Errno::ESTALE)
         };
-        let busy = writes.then(work).transpose()?;
+        let busy = (writes && !spooled.is_spilled()).then(work).transpose()?;
         busy.iter().for_each(|at_work| at_work.0.add_writer(caller.pid));
         let file = spooled.open().map_err(|error| errno::of_error(&error))?;
         Ok(OpenSpooled { file, spooled, busy })
+    }
+
+    /// Opens the local file for a change after which it has at least `size` bytes.
+    fn open_or_spill(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        size: u64,
+    ) -> Result<OpenSpooled, Errno> {
+        if self.core.view.spooled.get(ino).is_none() && self.takes(ino, size) {
+            self.spill(ino)?;
+        }
+        self.open_spool_file(caller, ino, true)
     }
 
     pub(crate) fn open(
@@ -85,6 +100,41 @@ impl SpooledBackups {
         });
     }
 
+    /// Reads through a handle that was opened before its file was spilled.
+    pub(crate) fn read_spilled(
+        self: &Arc<Self>,
+        ino: Ino,
+        offset: u64,
+        size: u32,
+        reply: ReplyData,
+    ) {
+        let this = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            match this.open_spool_file(Caller::KERNEL, ino, false) {
+                Ok(open) => this.read(Arc::new(open), offset, size, reply),
+                Err(errno) => reply.error(errno),
+            }
+        });
+    }
+
+    /// Writes through such a handle, and spills the file first if need be.
+    pub(crate) fn write_spilled(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        offset: u64,
+        data: Vec<u8>,
+        reply: ReplyWrite,
+    ) {
+        let this = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            match this.open_or_spill(caller, ino, offset + data.len() as u64) {
+                Ok(open) => open.write(caller, offset, &data, reply),
+                Err(errno) => reply.error(errno),
+            }
+        });
+    }
+
     /// Writes to a spooled file. A failed write marks the snapshot as suspect, even if the writer
     /// ignores the error.
     pub(crate) fn write(
@@ -94,18 +144,7 @@ impl SpooledBackups {
         (offset, data): (u64, Vec<u8>),
         reply: ReplyWrite,
     ) {
-        self.core.pending.pool.run(move || {
-            let Some(busy) = &open.busy else { return reply.error(Errno::EBADF) };
-            busy.0.add_writer(caller.pid);
-            let room = disk_reserve::check(busy.spool(), data.len() as u64);
-            let room = room.map_err(|error| io::Error::from_raw_os_error(error.errno()));
-            if let Err(error) = room.and_then(|()| open.file.write_all_at(&data, offset)) {
-                busy.0.state.lock().flaw.get_or_insert(format!("a write failed: {error}"));
-                return reply.error(errno::of_error(&error));
-            }
-            open.spooled.size.fetch_max(offset + data.len() as u64, Ordering::AcqRel);
-            reply.written(data.len() as u32);
-        });
+        self.core.pending.pool.run(move || open.write(caller, offset, &data, reply));
     }
 
     pub(crate) fn resize(
@@ -117,7 +156,8 @@ impl SpooledBackups {
     ) {
         let this = Arc::clone(self);
         self.core.pending.pool.run(move || {
-            let resized = this.open_spool_file(caller, file.ino, true).and_then(|open| {
+            let resized = this.open_or_spill(caller, file.ino, size).and_then(|open| {
+                open.spooled.is_flawed.fetch_and(size > 0, Ordering::Relaxed);
                 open.file.set_len(size).map_err(|error| errno::of_error(&error))?;
                 open.spooled.size.store(size, Ordering::Release);
                 Ok(())
@@ -135,5 +175,24 @@ impl SpooledBackups {
             let synced = spooled.open().and_then(|file| file.sync_data());
             reply_empty(reply, synced.map_err(|error| errno::of_error(&error)));
         });
+    }
+}
+
+impl OpenSpooled {
+    fn write(&self, caller: Caller, offset: u64, data: &[u8], reply: ReplyWrite) {
+        self.busy.iter().for_each(|busy| busy.0.add_writer(caller.pid));
+
+        let room = disk_reserve::check(self.spooled.directory(), data.len() as u64);
+        let room = room.map_err(|error| io::Error::from_raw_os_error(error.errno()));
+        if let Err(error) = room.and_then(|()| self.file.write_all_at(data, offset)) {
+            self.spooled.is_flawed.store(true, Ordering::Relaxed);
+            if let Some(busy) = &self.busy {
+                busy.0.state.lock().flaw.get_or_insert(format!("a write failed: {error}"));
+            }
+            return reply.error(errno::of_error(&error));
+        }
+
+        self.spooled.size.fetch_max(offset + data.len() as u64, Ordering::AcqRel);
+        reply.written(data.len() as u32);
     }
 }

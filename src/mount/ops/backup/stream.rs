@@ -4,11 +4,11 @@
 //! writers, gets its own thread.
 
 use super::errno_of_unfinished;
-use crate::cluster::streams::{StreamSource, StreamStore};
+use crate::cluster::streams::{StreamSink, StreamSource, StreamStore};
 use crate::mount::backup::node_name;
 use crate::mount::backup::stream::OpenStream;
 use crate::mount::backup::stream::open_writers::Candidates;
-use crate::mount::backup::stream::writer::Writer;
+use crate::mount::backup::stream::writer::{Seeking, USE_A_FILE, Writer};
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::{errno, features};
@@ -28,13 +28,11 @@ use std::time::{Duration, Instant};
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const READING_BACK: &str = "reading what was written";
-/// The advice for programs that need a seekable file, such as `sqlite3 .backup`.
-const USE_A_FILE: &str = "make `backup` a directory, or `cat` a file that was written elsewhere";
 
 /// The part of a mount that serves backup streams. The state of each stream is in its handle.
 pub(crate) struct Streams {
     core: Arc<MountCore>,
-    store: Option<Arc<dyn StreamStore>>,
+    pub(super) store: Option<Arc<dyn StreamStore>>,
 }
 
 impl Streams {
@@ -69,6 +67,10 @@ impl Streams {
         if writes && flags & libc::O_APPEND != 0 {
             return reply.error(reject_unsupported(&name, "`>>`", "write all of it with `>`"));
         }
+        if !writes {
+            self.core.deferred_unlinks.note_read(caller.pid, attributes.ino);
+        }
+
         let this = Arc::clone(self);
         spawn_worker("keepfs-open", move || {
             if means_to_update(caller, flags) {
@@ -76,7 +78,7 @@ impl Streams {
             }
 
             let opened = match writes {
-                true => this.begin(&*store, caller, attributes.ino, name),
+                true => this.begin(caller, attributes.ino, name),
                 false => open(&*store, &name),
             };
             match opened {
@@ -86,30 +88,8 @@ impl Streams {
         });
     }
 
-    /// Returns whether `name` is the temporary file that `rsync` would rename to `backup`, and logs
-    /// a warning if so. A stream cannot be written that way, and failing now saves the transfer.
-    pub(crate) fn is_rsync_temp(&self, parent: Ino, name: &[u8]) -> bool {
-        let tree = self.core.cluster.tree();
-        if !name.starts_with(b".backup.") || tree.parent(parent) != Some(Ino::BACKUP_NODE) {
-            return false;
-        }
-        let path = tree.path(parent).unwrap_or_default();
-        drop(tree);
-        let host = path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
-        let host = String::from_utf8_lossy(host);
-        reject_unsupported(&host, "renaming a file", "use `rsync --inplace`, `cp` or `cat`");
-        true
-    }
-
-    /// Starts a new stream. Waits while the store cleans up an aborted one, but fails with EBUSY at
-    /// once if another writer is active.
-    fn begin(
-        &self,
-        store: &dyn StreamStore,
-        caller: Caller,
-        ino: Ino,
-        name: String,
-    ) -> io::Result<OpenStream> {
+    /// Starts a new stream for the process that opens it.
+    fn begin(&self, caller: Caller, ino: Ino, name: String) -> io::Result<OpenStream> {
         let opener = processes::process_of(caller.pid);
         // Find the producers first, because one of them may be about to exit.
         let mut producers = Producers::opened_by(opener);
@@ -119,13 +99,21 @@ impl Streams {
             return Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP));
         }
         let candidates = Candidates::of_opener(opener);
+
+        let sink = self.begin_sink(ino, &name)?;
+        let writer = Writer::new(name, sink, candidates, producers);
+        writer.set_seeking(opener.map_or(Seeking::Refused, Seeking::of));
+        Ok(OpenStream::Writing(writer))
+    }
+
+    /// Waits while the store cleans up an aborted stream, but fails with EBUSY at once if another
+    /// writer is active.
+    pub(super) fn begin_sink(&self, ino: Ino, name: &str) -> io::Result<Box<dyn StreamSink>> {
+        let store = self.store.as_ref().ok_or(rustix::io::Errno::NOTSUP)?;
         let deadline = Instant::now() + CLEANUP_TIMEOUT;
+
         loop {
-            match store.begin(&name) {
-                Ok(sink) => {
-                    let writer = Writer::new(name, sink, candidates, producers);
-                    return Ok(OpenStream::Writing(writer));
-                }
+            match store.begin(name) {
                 Err(error)
                     if error.raw_os_error() == Some(libc::EBUSY)
                         && Instant::now() < deadline
@@ -133,7 +121,7 @@ impl Streams {
                 {
                     std::thread::sleep(Duration::from_millis(20));
                 }
-                Err(error) => return Err(error),
+                result => return result,
             }
         }
     }
@@ -301,6 +289,8 @@ impl Streams {
         flags: i32,
         reply: OpenReply,
     ) {
+        let is_like_pipe =
+            matches!(&stream, OpenStream::Writing(it) if it.seeking() == Seeking::Refused);
         let kind = HandleKind::Stream(stream);
         let mut handle = Handle::new(attributes.ino, flags, self.core.cluster.session(), kind);
         handle.opener = caller.pid;
@@ -311,9 +301,8 @@ impl Streams {
             self.core.cache.inodes.count_lookup(attributes.ino);
         }
         // Bypass the page cache: it could hold another snapshot, and pages waiting for a slow store
-        // would block the invalidator. Writers cannot seek, so that `pg_dump -Fc` and `zip` write
-        // as into a pipe instead of rewriting their header at the end.
-        let fopen = match handle.is_writable() {
+        // would block the invalidator.
+        let fopen = match is_like_pipe {
             true => FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_NONSEEKABLE,
             false => FopenFlags::FOPEN_DIRECT_IO,
         };
@@ -365,7 +354,7 @@ fn reject_unsupported(host: &str, operation: &str, instead: &str) -> Errno {
 
 /// Runs `work` on a new thread. If none can be started, the reply owned by `work` is dropped, which
 /// answers EIO.
-fn spawn_worker(name: &str, work: impl FnOnce() + Send + 'static) {
+pub(super) fn spawn_worker(name: &str, work: impl FnOnce() + Send + 'static) {
     if let Err(error) = threads::spawn_child(name, work) {
         log::error!("cannot serve a backup stream: {error}");
     }

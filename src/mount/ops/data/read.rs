@@ -63,6 +63,9 @@ impl Mount {
                 }
                 _ => reply.data(&[]),
             },
+            HandleKind::File if self.core.view.spooled.spilled(ino).is_some() => {
+                self.spool.read_spilled(ino, offset, size, reply);
+            }
             HandleKind::File if handle.direct && !handle.is_writable() && !into_cache => {
                 match self.read_hot_file(&handle, offset, size as usize) {
                     Ok(data) => reply.data(&data),

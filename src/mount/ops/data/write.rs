@@ -53,7 +53,14 @@ impl Mount {
             return self.write_draft(caller, fh, draft, &args, reply);
         }
 
+        if let Some(snapshot) = handle.stored_as.get() {
+            return self.streams.refuse_late_write(snapshot.clone(), reply);
+        }
+
         match &handle.kind {
+            HandleKind::File if self.spool.takes(ino, args.offset + args.data.len() as u64) => {
+                self.write_spilled(caller, &handle, &args, reply);
+            }
             HandleKind::Control(_) if ino == REQUEST_FILE => {
                 self.history_requests.upload(caller.uid, fh, args.data, reply);
             }
@@ -95,6 +102,27 @@ impl Mount {
                 self.write_file(caller, ino, handle, args, reply);
             }
         }
+    }
+
+    fn write_spilled(
+        self: &Arc<Self>,
+        caller: Caller,
+        handle: &Handle,
+        args: &WriteArgs<'_>,
+        reply: ReplyWrite,
+    ) {
+        let ino = handle.ino;
+        let session = self.core.cluster.session();
+        if self.locks.is_unprotected(caller, ino, Some(handle), session) {
+            return self.fail_write(handle, Errno::EIO, reply);
+        }
+
+        let offset = args.offset;
+        let data = args.data.to_vec();
+        self.apply_truncation(caller, ino, session, move |mount, applied| match applied {
+            Ok(_) => mount.spool.write_spilled(caller, ino, offset, data, reply),
+            Err(failure) => reply.error(errno::of_failure(failure)),
+        });
     }
 
     fn write_after_pages(
@@ -256,7 +284,9 @@ impl Mount {
         reply: ReplyEmpty,
     ) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
-        if !matches!(handle.kind, HandleKind::File | HandleKind::Ticket) {
+        if !matches!(handle.kind, HandleKind::File | HandleKind::Ticket)
+            || self.spool.takes(ino, offset.saturating_add(length))
+        {
             return reply.error(Errno::ENOTSUP);
         }
         let session = self.core.cluster.session();

@@ -1,0 +1,190 @@
+//! The two ways to replace a node's `backup` file: a rename onto it, and a removal that a creation
+//! follows. Each stores a stream. The file itself stays, and so do its snapshots.
+
+use super::Streams;
+use super::stream::spawn_worker;
+use crate::cluster::snapshots::Snapshot;
+use crate::cluster::streams::{StreamSink, wait};
+use crate::mount::backup::spool::spill;
+use crate::mount::backup::{is_backup_name, is_loose_name, node_name};
+use crate::mount::kernel::errno;
+use crate::mount::{Caller, Mount, reply_empty};
+use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode};
+use fuser::{Errno, ReplyEmpty, ReplyWrite};
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// A regular file that is being renamed onto the `backup` of `node`.
+pub(in crate::mount) struct Renamed {
+    pub node: Ino,
+    pub parent: Ino,
+    pub name: Name,
+    pub ino: Ino,
+}
+
+impl Mount {
+    fn stream_in(&self, node: Ino) -> Option<Attributes> {
+        let tree = self.core.cluster.tree();
+        tree.attributes(tree.lookup(node, b"backup").ok()?).filter(|it| it.kind == Kind::Stream)
+    }
+
+    /// The kernel checks only the directory for a replacement, but the stream's mode counts too.
+    pub(in crate::mount) fn may_replace_stream(&self, caller: Caller, stream: &Attributes) -> bool {
+        if self.core.cluster.squashes(caller.uid) {
+            return self.core.cluster.tree().opens_for_nobody(stream.ino, false, true);
+        }
+
+        let shown = self.core.view.effective(*stream);
+        caller.may_surely_open(&shown, libc::O_WRONLY)
+            || self.owns(caller, stream)
+            || shown.mode & 0o020 != 0 && self.core.credentials(caller).groups.contains(&shown.gid)
+    }
+
+    /// Returns the stream at this name if the caller has just removed it, and cancels that removal.
+    pub(in crate::mount) fn take_removed_stream(
+        &self,
+        caller: Caller,
+        parent: Ino,
+        name: &[u8],
+    ) -> Option<Attributes> {
+        let unlinks = &self.core.deferred_unlinks;
+        let is_backup = is_backup_name(&self.core.cluster.tree(), parent, name);
+        if !is_backup || !unlinks.removers(parent, name).contains(&caller.pid) {
+            return None;
+        }
+
+        unlinks.take(caller.pid);
+        self.stream_in(parent)
+    }
+
+    /// Stores a file, and removes it if its snapshot is good. The kernel keeps the node's directory
+    /// locked meanwhile. From another directory it would lock more, so `mv` is made to copy.
+    pub(in crate::mount) fn rename_onto_stream(
+        self: &Arc<Self>,
+        caller: Caller,
+        file: Renamed,
+        reply: ReplyEmpty,
+    ) {
+        if let Err(errno) = self.check_renamed(caller, &file) {
+            return reply.error(errno);
+        }
+
+        let dir_lock = self.core.lock_directories([file.node, file.node]);
+        let pending = self.core.register_reply(self, caller.pid, move |_, stored| {
+            reply_empty(reply, stored.unwrap_or(Err(Errno::EINTR)));
+            drop(dir_lock);
+        });
+
+        let session = self.core.cluster.session();
+        self.apply_truncation(caller, file.ino, session, move |mount, applied| {
+            let mount = Arc::clone(mount);
+            spawn_worker("keepfs-rename", move || {
+                let applied = applied.map_err(errno::of_failure);
+                let stored = applied.and_then(|_| mount.store_renamed(caller, &file));
+                let _ = pending.complete(Ok(stored));
+
+                // An entry that came from another directory may still be cached.
+                if let Some(kernel) = mount.core.channel.kernel.get() {
+                    let _ = kernel.invalidate_entry(file.node, b"backup");
+                }
+            });
+        });
+    }
+
+    fn check_renamed(&self, caller: Caller, file: &Renamed) -> Result<(), Errno> {
+        if file.parent != file.node {
+            return Err(Errno::EXDEV);
+        }
+        if !is_loose_name(&self.core.cluster.tree(), file.node, &file.name) {
+            return Err(Errno::EPERM);
+        }
+        if self.stream_in(file.node).is_some_and(|it| !self.may_replace_stream(caller, &it)) {
+            return Err(Errno::EACCES);
+        }
+        if self.locks.is_unprotected(caller, file.ino, None, self.core.cluster.session()) {
+            return Err(Errno::EIO);
+        }
+
+        let is_here = self.core.view.spooled.get(file.ino).is_some();
+        if !is_here && spill::is_marked(&self.core.cluster.tree(), file.ino) {
+            return Err(Errno::EBUSY);
+        }
+        Ok(())
+    }
+
+    /// Blocks until the snapshot is recorded and the file is removed.
+    fn store_renamed(&self, caller: Caller, file: &Renamed) -> Result<(), Errno> {
+        let as_caller = |command| self.core.squashed(caller, command).map_err(errno::of_refusal);
+        let unlink = as_caller(Command::Unlink { parent: file.node, name: file.name.clone() })?;
+
+        if self.stream_in(file.node).is_none() {
+            let create = caller.new_entry(file.node, b"backup"[..].into(), NewNode::File, 0o600);
+            self.core.submit_unrequested(as_caller(Command::Create(create))?)?;
+        }
+        let stream = self.stream_in(file.node).ok_or(Errno::ESTALE)?.ino;
+        let node = node_name(&self.core.cluster.tree(), stream).ok_or(Errno::ESTALE)?;
+
+        let stored = self.streams.begin_sink(stream, &node).and_then(|mut sink| {
+            self.send_file(file.ino, &mut *sink)?;
+            wait(|done| sink.finish(done))
+        });
+        let stored = stored.map_err(|error| errno::of_error(&error))?;
+        if stored.flaw.is_some() {
+            return Err(Errno::EIO);
+        }
+
+        let snapshot = Snapshot { node, manifest: stored.snapshot };
+        for handle in self.core.handles.all().iter().filter(|it| it.ino == file.ino) {
+            handle.stored_as.get_or_init(|| snapshot.clone());
+        }
+
+        // Another host may have begun the next file under this name.
+        let is_same = self.core.cluster.tree().lookup(file.node, &file.name) == Ok(file.ino);
+        if is_same { self.core.submit_unrequested(unlink) } else { Ok(()) }
+    }
+
+    fn send_file(&self, ino: Ino, sink: &mut dyn StreamSink) -> io::Result<()> {
+        let Some(spilled) = self.core.view.spooled.get(ino) else {
+            let content = self.core.cluster.tree().read(ino, 0, usize::MAX);
+            let content = content.map_err(|_| io::Error::from_raw_os_error(libc::ESTALE))?;
+            return send(&mut &*content, sink).map(drop);
+        };
+
+        let length = send(&mut spilled.open()?, sink)?;
+        if length != spilled.size() || spilled.is_flawed.load(Ordering::Relaxed) {
+            sink.doubt("a write to the renamed file has failed");
+        }
+        Ok(())
+    }
+}
+
+/// Returns the number of bytes that it has sent.
+fn send(content: &mut dyn Read, sink: &mut dyn StreamSink) -> io::Result<u64> {
+    let mut offset = 0;
+    loop {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
+        let length = content.take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+        if length == 0 {
+            return Ok(offset);
+        }
+
+        wait(|done| sink.write(offset, chunk, done))?;
+        offset += length as u64;
+    }
+}
+
+impl Streams {
+    /// Fails a write to a file that a rename has stored, and marks its snapshot as suspect.
+    pub(in crate::mount) fn refuse_late_write(&self, snapshot: Snapshot, reply: ReplyWrite) {
+        reply.error(Errno::EIO);
+
+        let Some(store) = self.store.clone() else { return };
+        spawn_worker("keepfs-watch", move || {
+            let why = "its file was renamed before all of it was written";
+            store.doubt(&snapshot.node, &snapshot.manifest, why);
+        });
+    }
+}
