@@ -16,3 +16,5 @@ health() { backup status "$1" --verbose | sed -n 's/^health = //p' || :; }
 going() { backup prune "$1" >/dev/null; grep -c ^goes "$nodes/$1/prune" || :; }
 # Runs restic as a client of node $1.
 as_client() { (eval "$(backup restic "$1")"; restic --no-cache -q "${@:2}"); }
+# Has `o` do its background work now.
+catch_up() { echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU o.data/control | grep -q '"ok"'; }

@@ -24,6 +24,8 @@ by_stream() { cp $cell.d/data $nodes/$cell/backup; }
 by_observer() { cp $cell.d/data h/backup/node/$cell/backup; }
 by_store() { backup store $cell -- cat $cell.d/data; }
 by_stdin() { as_client $cell backup --stdin <$cell.d/data; }
+by_rename() { cp $cell.d/data $nodes/$cell/new; mv $nodes/$cell/{new,backup}; }
+by_container() { as_client $cell backup --host pod-$SRANDOM "$work/$cell.d/data"; }
 by_zookeeper() {
     /usr/bin/python3 -c 'import sys, kazoo.client
 zk = kazoo.client.KazooClient("127.0.0.1:2181", auth_data=[("digest", sys.argv[1])])
@@ -42,7 +44,7 @@ check() {
     command) line="full command='cat $work/$cell.d/data'" ;;
     stdin) line=restic target+=:/stdin ;;
     run) line="full path=$work/$cell.d" target+=:$work/$cell.d/data ;;
-    restic) line=restic target+=:$work/$cell.d/data ;;
+    restic | container) line=restic target+=:$work/$cell.d/data ;;
     spool) target+=:/$cell.d/data ;;
     esac
     [ $fault != shrunk ] || good=large
@@ -63,12 +65,19 @@ check() {
     equal "$cell $(jq .going $nodes/$cell/snapshots/latest/manifest)" "$cell null"
 }
 
-for way in command stream observer store zookeeper stdin; do
+for way in command stream rename observer store zookeeper stdin; do
     for fault in no-members no-files no-tables nothing truncated failed shrunk blank; do check $way $fault; done
 done
 for way in run restic spool; do
     for fault in emptied shrunk blank; do check $way $fault; done
 done
+for fault in truncated shrunk; do check container $fault; done
+
+# The next good snapshot ends the failure, although it has yet another host name.
+cell=container-shrunk
+cp from/large $cell.d/data
+by_container
+backup status $cell
 
 # An empty source can be accepted, and is then the baseline. A failed one cannot.
 for way in store stdin; do
@@ -92,3 +101,16 @@ grep -q "^stays = $former" $nodes/plain/prune
 backup accept plain
 backup status plain
 equal "$(going plain)" 2
+
+# One confirmation covers a cycle of large and small streams.
+mkdir $nodes/cycle
+for size in large shrunk; do backup store cycle <from/$size; done
+backup accept cycle
+for size in large shrunk; do backup store cycle <from/$size; done
+backup status cycle
+
+# An incremental archive of a source that has lost its files is no increment.
+mkdir $nodes/tar
+tar -g state -cf $nodes/tar/backup from
+rm from/*
+never tar -g state -cf $nodes/tar/backup from

@@ -108,3 +108,54 @@ fn a_replica_that_is_full_of_backups_catches_up() {
 fn a_full_directory_makes_room() {
     run("observer", "full_bucket");
 }
+
+/// B7, B56
+#[test]
+fn every_tool_stores_one_snapshot() {
+    if has_programs(&["go", "javac", "node", "rsync", "scp", "sponge"]) {
+        run_on(&["observer", "replica"], "../backup/scenarios/tools", &String::new);
+    }
+}
+
+/// B27
+#[test]
+fn the_dumps_of_one_script_make_one_snapshot() {
+    run("observer", "several_dumps");
+}
+
+/// B15, B34
+#[test]
+fn a_lost_path_leaves_the_others_current() {
+    run("observer", "lost_paths");
+}
+
+/// B37, B43
+#[test]
+fn a_run_leaves_out_what_restic_does_and_touches_none_of_it() {
+    if has_programs(&["restic"]) {
+        run("observer", "left_out");
+    }
+}
+
+/// B19, B33
+#[test]
+fn a_quiet_month_raises_no_alarm() {
+    let nights = || format!("NIGHTS={}", seeds::sized(7, 30));
+    if has_programs(&["journalctl", "logrotate", "nc", "restic"]) {
+        run_on(&["replica"], "../backup/scenarios/quiet_month", &nights);
+    }
+}
+
+/// B32, S5
+#[test]
+fn a_bucket_has_a_whole_backup_at_each_step() {
+    if has_programs(&["nc"]) {
+        run("observer", "slow_bucket");
+    }
+}
+
+/// B50
+#[test]
+fn an_observer_leaves_a_full_replica() {
+    run("replica", "full_scheduler");
+}

@@ -297,11 +297,9 @@ fn a_full_disk_fails_the_write_and_leaves_no_snapshot() {
 fn a_stream_rejects_ordinary_file_operations() {
     let Some(streams) = Streams::start() else { return };
     streams.expect_snapshot("cat $f > $B");
-    for (attempt, hint) in [
-        ("echo x >> $B", "write all of it with `>`"),
-        ("exec 3<> $B", "make `backup` a directory"),
-        (": > ${B%/*}/.backup.a1B2c3", "use `rsync --inplace`"),
-    ] {
+    for (attempt, hint) in
+        [("echo x >> $B", "write all of it with `>`"), ("exec 3<> $B", "make `backup` a directory")]
+    {
         let ran = streams.expect_no_snapshot(attempt);
         assert!(ran.err.contains("Operation not supported"), "{ran:?}");
         streams.cluster.replicas[0].wait_for_log("a stream does not support");

@@ -1,0 +1,79 @@
+# Each tool names `backup` as its output, on three nights: small, and twice too large for the tree.
+. "$here/../backup/scenarios/common.sh"
+export HOME=$work
+cp "$scenarios"/copiers/* .
+GOCACHE=$work/go.cache go build -o copy copy.go
+javac -J-XX:TieredStopAtLevel=1 Copy.java
+git init -q repo
+sftp='-q -D /usr/lib/openssh/sftp-server'
+
+# Each copies `data` to $f.
+declare -A tools=(
+    [cp]='cp -p data $f' [sparse]='cp --sparse=always data $f' [dd]='dd if=data of=$f conv=fsync bs=64k'
+    [cp-anew]='cp --remove-destination data $f' [install]='install data $f' [mv]='cp data e; mv e $f'
+    [rsync]='rsync -a data $f' [rsync-delta]='rsync -aXS --no-whole-file data $f'
+    [upload]='scp $sftp data host:$f' [download]='scp $sftp host:$work/data $f'
+    [sftp]='echo put data $f | sftp $sftp -b -' [curl]='curl -so $f file://$work/data'
+    [zstd]='zstd <data | zstd -df -o $f' [sponge]='sponge $f <data'
+    [rename]='cat data >$f.tmp && cmp data $f.tmp && mv $f.tmp $f'
+    [mktemp]='t=$(mktemp -p ${f%/*}); split -n 3 --filter "cat >>$t" data; mv $t $f.new; mv $f.new $f'
+    [seek]='truncate -r data $f.tmp; dd if=data of=$f.tmp conv=notrunc,sparse bs=64k; mv $f.tmp $f'
+    [go]='./copy data $f' [java]='java -XX:-UsePerfData Copy data $f'
+    [node]='node -e "fs.copyFileSync(\"data\", \"$f~\"); fs.renameSync(\"$f~\", \"$f\")"'
+    [python]='/usr/bin/python3 -c "import os, shutil; os.replace(shutil.copy2(\"data\", \"$f~\"), \"$f\")"'
+)
+node=h/backup/node/n f=$work/h/backup/node/n/backup
+mkdir $node
+stored=0
+one_more() { equal "$1 $(ls $nodes/n/snapshots | wc -l)" "$1 $((++stored))"; }
+
+echo first >$f.tmp && mv $f.tmp $f
+one_more first
+for size in 9k 1500k; do
+    for tool in "${!tools[@]}"; do
+        { echo $tool; head -c 64k /dev/zero; head -c $size /dev/urandom; head -c 64k /dev/zero; } >data
+        eval "${tools[$tool]}" >said 2>&1 || fail "$tool, $size: $(cat said)"
+        cmp data $f && cmp data $nodes/n/backup || fail "$tool, $size"
+        one_more $tool
+        equal "$tool $(stat -c %a $f) $(ls $node | grep -c ^backup)" "$tool 600 1"
+    done
+
+    cp data repo
+    git -C repo add data
+    git -C repo -c user.name=x -c user.email=x@example.com commit -qm x
+    git -C repo bundle create -q $f HEAD
+    git -C repo bundle verify -q $f
+    one_more bundle
+done
+soon keepfs status --check h
+soon sh -c '! find h.data -path "*/spilled/*" | grep .'
+
+# Nothing removes the stream, and a rename reports a bad one.
+fails_with 'not permitted' rm $f
+fails_with 'not permitted' mv $f moved
+: >$f.tmp
+fails_with 'No data' mv $f.tmp $f
+gzip <data >cut.gz && truncate -s -9 cut.gz && cp cut.gz $f.tmp
+fails_with 'Input/output error' mv $f.tmp $f
+cmp cut.gz $f.tmp
+cmp moved $f
+
+# A broken connection stores nothing.
+printf '#!/bin/sh\ndd bs=4k count=200 status=none | /usr/lib/openssh/sftp-server\n' >breaks
+chmod +x breaks
+never scp -D ./breaks data host:$f
+cmp moved $f
+
+{ cat data; mv $f.early $f; never echo rest; } >$f.early
+soon cmp moved $f
+
+# Only this host has a large file until it is renamed. It lasts over a crash.
+cp data $f.tmp
+fails_with busy cat $nodes/n/backup.tmp
+fails_with busy mv $nodes/n/backup{.tmp,}
+fails_with 'cross-device' ln $f.tmp h/link
+crash && start
+soon prints 'n/backup.tmp is in no snapshot' keepfs status h
+mv $f.tmp $f
+cmp data $f
+soon keepfs status --check h
