@@ -36,6 +36,8 @@ pub(crate) fn check_raft_snapshot(directory: &Path, bytes: u64) -> Result<(), Er
 /// Returns how many bytes a prune may write to `directory` in one step. A prune must copy before it
 /// can remove, so it may use three eighths of the reserve. Another eighth is left for its indexes.
 pub fn for_repacking(directory: &Path) -> Result<u64, Error> {
+    // A replica has no directory for a repository until the first file has arrived.
+    let directory = directory.ancestors().find(|it| it.exists()).unwrap_or(directory);
     let (total, free) =
         space(directory).map_err(Error::file("check the free space of", directory))?;
     Ok(free.saturating_sub(reserve(total) / 8 * 5))

@@ -1,8 +1,8 @@
 # What a run leaves out: by a list for restic, and without touching it.
 . "$here/../backup/scenarios/common.sh"
 mkdir -p shop/{media,cache,a/cache,a/b/c,keep,'{x,y}',x}
-for directory in $(find shop -type d); do echo 1 | tee $directory/{f,f.log,tmp} >/dev/null; done
-printf '%s\n' '# a comment' /media /cache ' a/cache ' tmp/ '*.log' "!$work/shop/keep" '{x,y}' \
+for directory in $(find shop -type d); do echo 1 | tee $directory/{f,f.log,spare} >/dev/null; done
+printf '%s\n' '# a comment' /media /cache ' a/cache ' spare/ '*.log' "!$work/shop/keep" '{x,y}' \
     "$work/*/a/**/c" >list
 
 node own "full path=$work/shop exclude_file=$work/list"
@@ -13,7 +13,7 @@ never prints warning backup run same
 export RESTIC_PASSWORD=x RESTIC_REPOSITORY=theirs
 restic -q init
 restic -q --no-cache backup --exclude-file list "$work/shop"
-diff <(restic -q --no-cache ls latest | grep "^$work/shop" | sort) \
+diff <(restic --no-cache ls latest | grep "^$work/shop" | sort) \
     <(cd $nodes/same/snapshots/latest/files; find ".$work/shop" | cut -c 2- | sort)
 
 touch shop/media/{new,new.log}

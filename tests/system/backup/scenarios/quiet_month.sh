@@ -2,7 +2,11 @@
 # restore gives that night's data. A new check of the gate needs a row here too.
 . "$here/../backup/scenarios/common.sh"
 mount -m -t tmpfs none host/mnt/usb
-KEEPFS_GRACE=2s KEEPFS_BUCKET=$work/host/mnt/usb/keepfs KEEPFS_RESTIC_LISTEN=8000 relaunch
+export KEEPFS_GRACE=2s
+restart
+end_others
+start_others
+KEEPFS_BUCKET=$work/host/mnt/usb/keepfs KEEPFS_RESTIC_LISTEN=8000 relaunch
 : >o/backup/strategy/restic
 
 mkdir -p home host/{etc,log/journal,spool,pods}
@@ -59,7 +63,7 @@ pruned() { incremental pruned --posix -z; }
 
 node renamed 'stream keep="last 2"'
 renamed() {
-    cat home/x* home/night >h/backup/node/renamed/new && mv h/backup/node/renamed/{new,backup}
+    cat home/a? home/night >h/backup/node/renamed/new && mv h/backup/node/renamed/{new,backup}
     backup restore renamed - | tail -n 1
 }
 

@@ -14,12 +14,12 @@ declare -A tools=(
     [rsync]='rsync -a data $f' [rsync-delta]='rsync -aXS --no-whole-file data $f'
     [upload]='scp $sftp data host:$f' [download]='scp $sftp host:$work/data $f'
     [sftp]='echo put data $f | sftp $sftp -b -' [curl]='curl -so $f file://$work/data'
-    [zstd]='zstd <data | zstd -df -o $f' [sponge]='sponge $f <data'
+    [zstd]='zstd <data | zstd --no-sparse -df -o $f' [sponge]='sponge $f <data'
     [rename]='cat data >$f.tmp && cmp data $f.tmp && mv $f.tmp $f'
     [mktemp]='t=$(mktemp -p ${f%/*}); split -n 3 --filter "cat >>$t" data; mv $t $f.new; mv $f.new $f'
     [seek]='truncate -r data $f.tmp; dd if=data of=$f.tmp conv=notrunc,sparse bs=64k; mv $f.tmp $f'
     [go]='./copy data $f' [java]='java -XX:-UsePerfData Copy data $f'
-    [node]='node -e "fs.copyFileSync(\"data\", \"$f~\"); fs.renameSync(\"$f~\", \"$f\")"'
+    [node]='command node -e "fs.copyFileSync(\"data\", \"$f~\"); fs.renameSync(\"$f~\", \"$f\")"'
     [python]='/usr/bin/python3 -c "import os, shutil; os.replace(shutil.copy2(\"data\", \"$f~\"), \"$f\")"'
 )
 node=h/backup/node/n f=$work/h/backup/node/n/backup
