@@ -6,4 +6,4 @@
 [ $# -ge 3 ] || { echo "usage: $0 MOUNT NAME COMMAND..." >&2; exit 2; }
 mount=$1 name=$2
 shift 2
-exec keepfs once "$name" --at "$mount" --per day --retry -- "$@"
+exec keepfs once "$name" --at "$mount" --per day --retry --wait-online -- "$@"

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// The xattr of a job's file that has the length of its longest period, in seconds.
 pub(crate) const PERIOD_XATTR: &[u8] = b"user.once.period";
+/// The xattr with the seconds after a start at which the job is overdue. 0 means two periods.
+pub(crate) const OVERDUE_XATTR: &[u8] = b"user.once.overdue";
 /// The number of lines kept, enough for a year of daily runs.
 const RUNS_MAX: usize = 400;
 /// The room for one line, when only the end of a file is read.
@@ -71,6 +73,18 @@ impl Records {
 
     pub fn text(&self) -> String {
         self.0.iter().map(|(line, _)| format!("{line}\n")).collect()
+    }
+
+    /// Returns the newest lines that fit into `bytes`, with spaces after the first to fill the rest.
+    pub(crate) fn text_of_size(&self, bytes: usize) -> Option<String> {
+        let all = String::from_iter(self.0.iter().flat_map(|(line, _)| [line.trim_end(), "\n"]));
+        let mut newest = &*all;
+        while newest.len() > bytes {
+            newest = newest.split_once('\n')?.1;
+        }
+
+        let (first, rest) = newest.split_once('\n')?;
+        Some(format!("{first}{}\n{rest}", " ".repeat(bytes - newest.len())))
     }
 
     pub fn newest_first(&self) -> impl Iterator<Item = &Run> {

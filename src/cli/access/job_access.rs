@@ -1,6 +1,8 @@
 //! [`JobAccess`]: what `lock`, `once` and `elect` need of the tree.
 
 use super::file_access::Stat;
+use crate::client::{ROLE_XATTR, SLOTS_XATTR};
+use crate::cluster::job_runs::{OVERDUE_XATTR, PERIOD_XATTR};
 use crate::cluster::jobs::Predecessor;
 use crate::error::Error;
 use crate::mount::LockStatus;
@@ -9,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 /// The mode of a job directory. As in `/tmp`, every user may create files and remove their own.
@@ -24,8 +26,23 @@ pub enum Attribute {
     Holder,
     Token,
     RootSquash,
-    /// That of a job of `keepfs once`. The others are virtual.
+    /// These two are of a job of `keepfs once`. The others are virtual.
     Period,
+    Overdue,
+}
+
+impl Attribute {
+    pub fn xattr(self) -> &'static [u8] {
+        match self {
+            Attribute::Role => ROLE_XATTR,
+            Attribute::Slots => SLOTS_XATTR,
+            Attribute::Holder => b"user.keepfs.holder",
+            Attribute::Token => b"user.keepfs.token",
+            Attribute::RootSquash => b"user.keepfs.root_squash",
+            Attribute::Period => PERIOD_XATTR,
+            Attribute::Overdue => OVERDUE_XATTR,
+        }
+    }
 }
 
 pub trait JobAccess: Send + Sync {
@@ -41,7 +58,7 @@ pub trait JobAccess: Send + Sync {
     /// Sets a file's mtime to the cluster's time, and returns its seconds and nanoseconds.
     fn touch(&self, path: &Path) -> io::Result<(i64, i32)>;
     fn set_mode(&self, path: &Path, mode: u32) -> io::Result<()>;
-    fn set_period(&self, path: &Path, seconds: u64) -> io::Result<()>;
+    fn set_seconds(&self, path: &Path, name: Attribute, seconds: u64) -> io::Result<()>;
     fn make_lock(&self, directory: &Path, slots: u32) -> Result<(), Error>;
     /// Creates `once` or `elect` in the root, if it is missing.
     fn make_shared(&self, directory: &Path) -> io::Result<()>;
@@ -53,10 +70,6 @@ pub trait JobAccess: Send + Sync {
     /// Fails if the file's mode keeps this user from writing it. Only a mount checks modes.
     fn check_writable(&self, _path: &Path) -> Result<(), Error> {
         Ok(())
-    }
-
-    fn mount_of(&self, _path: &Path) -> Option<PathBuf> {
-        None
     }
 
     /// Fails with [`Error::Refused`] if the cluster is known to refuse this process permanently.

@@ -68,7 +68,7 @@ impl TargetArgs {
         self.cluster.clone().or(from_env).map(|cluster| input::pasted(&cluster).to_owned())
     }
 
-    fn is_remote(&self) -> bool {
+    pub(crate) fn is_remote(&self) -> bool {
         self.cluster().is_some()
     }
 
@@ -169,6 +169,22 @@ impl TargetArgs {
             return Ok(Arc::new(Mounts));
         }
         Ok(Arc::new(agent::Agent::start(self, paths, timeout)?))
+    }
+
+    /// Returns why `--cluster` gets no session now. Fails if a later attempt would fail too.
+    pub(crate) fn connection_error(
+        &self,
+        timeout: Option<Duration>,
+    ) -> Result<Option<Error>, Error> {
+        match self.observer_config(ObserverKind::Process) {
+            Err(error @ Error::Network { .. }) => return Ok(Some(error)),
+            enrolled => drop(enrolled?),
+        }
+
+        match self.to_lock(&[], timeout) {
+            Err(refusal @ Error::Refused(_)) => Err(refusal),
+            connected => Ok(connected.err()),
+        }
     }
 
     pub fn tree(&self) -> Box<dyn TreeAccess + '_> {

@@ -5,8 +5,6 @@ use super::file_access::Stat;
 use super::job_access::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE, queue_of};
 use crate::admin::find_mount;
 use crate::cli::role;
-use crate::client::{ROLE_XATTR, SLOTS_XATTR};
-use crate::cluster::job_runs::PERIOD_XATTR;
 use crate::cluster::jobs::Predecessor;
 use crate::error::Error;
 use crate::mount::{LockStatus, make_job_directory, register_job};
@@ -92,15 +90,7 @@ impl JobAccess for Mounts {
     }
 
     fn attribute(&self, path: &Path, name: Attribute) -> Option<String> {
-        let name: &[u8] = match name {
-            Attribute::Role => ROLE_XATTR,
-            Attribute::Slots => SLOTS_XATTR,
-            Attribute::Holder => b"user.keepfs.holder",
-            Attribute::Token => b"user.keepfs.token",
-            Attribute::RootSquash => b"user.keepfs.root_squash",
-            Attribute::Period => PERIOD_XATTR,
-        };
-        find_mount::xattr(path, name).ok()
+        find_mount::xattr(path, name.xattr()).ok()
     }
 
     fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
@@ -128,9 +118,9 @@ impl JobAccess for Mounts {
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
     }
 
-    fn set_period(&self, path: &Path, seconds: u64) -> io::Result<()> {
+    fn set_seconds(&self, path: &Path, name: Attribute, seconds: u64) -> io::Result<()> {
         let flags = rustix::fs::XattrFlags::empty();
-        Ok(rustix::fs::setxattr(path, PERIOD_XATTR, seconds.to_string().as_bytes(), flags)?)
+        Ok(rustix::fs::setxattr(path, name.xattr(), seconds.to_string().as_bytes(), flags)?)
     }
 
     fn make_lock(&self, directory: &Path, slots: u32) -> Result<(), Error> {
@@ -154,10 +144,6 @@ impl JobAccess for Mounts {
             Err(Errno::ACCESS) => Err(Error::file("write", path)(Errno::ACCESS.into())),
             _ => Ok(()),
         }
-    }
-
-    fn mount_of(&self, path: &Path) -> Option<PathBuf> {
-        find_mount::containing(&find_mount::resolved(path).ok()?)
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The leader is the holder of an exclusive lock on the election's file.
 
+use super::online::Online;
 use super::runner::exit_code::{LOST, UNAVAILABLE};
 use super::runner::{
     self, InheritedSignals, JobHooks, JobOutcome, LeaseArgs, Leftovers, LockRequest, Lockable,
@@ -9,7 +10,7 @@ use super::runner::{
 };
 use super::{job_files, lock};
 use crate::cli::access::TargetArgs;
-use crate::cli::{print_error, refused_mount};
+use crate::cli::print_error;
 use crate::error::Error;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -76,10 +77,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         signals,
     };
     let (mut backoff, mut leadership) = (BACKOFF_MIN, Leadership { is_stopping: false });
-    let mount = request.access.mount_of(&request.paths[0]);
-    let observer_state = mount.and_then(|mount| refused_mount::state_of(&mount));
+    let online = Online::new(&args.site, &request.paths[0], None);
     loop {
-        observer_state.iter().try_for_each(|state| refused_mount::check(state))?;
         let began = Instant::now();
         let reason = match campaign(args, &mut request, &task, &mut leadership) {
             Ok(JobOutcome::Exited(code) | JobOutcome::Failed(code)) if leadership.is_stopping => {
@@ -104,7 +103,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let name = args.name.display();
         print_error(format_args!("{name}: {reason}; campaigning again in {} s", backoff.as_secs()));
         std::thread::sleep(backoff);
-        backoff = BACKOFF_MAX.min(backoff * 2);
+
+        backoff = match online.wait() {
+            Ok(true) => BACKOFF_MIN,
+            Ok(false) => BACKOFF_MAX.min(backoff * 2),
+            Err(error) => return Ok(ExitCode::from(crate::cli::report(&error, UNAVAILABLE))),
+        };
     }
 }
 

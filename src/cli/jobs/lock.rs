@@ -1,5 +1,6 @@
 //! `keepfs lock`: runs a command for exactly as long as it holds a cluster-wide lock.
 
+use super::online::Online;
 use super::runner::exit_code::{BUSY, LOST, UNAVAILABLE};
 use super::runner::{
     self, InheritedSignals, JobOutcome, LeaseArgs, Leftovers, LockLoss, LockRequest, Ownership,
@@ -29,7 +30,7 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 /// The lock is held until the command and all its descendants have exited. If this host loses the
 /// lock or keepfs itself is killed, they are terminated before another host can acquire it. If PATH
 /// is removed, renamed or replaced, the next job still waits for this one.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 #[command(after_help = "\
 The command's environment contains:
   KEEPFS_LOCK    the locked path
@@ -67,6 +68,10 @@ pub struct Args {
     /// indefinitely].
     #[arg(short = 'w', long, visible_alias = "wait", value_name = "SECS", value_parser = seconds)]
     timeout: Option<Duration>,
+    /// Wait while there is no mount, no daemon or no quorum, instead of exiting with 77. -w limits
+    /// this wait too.
+    #[arg(long)]
+    wait_online: bool,
     /// Exit code if -n or -w fails because the lock is held.
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = BUSY)]
     conflict_exit_code: u8,
@@ -107,17 +112,36 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 pub fn run(args: Args) -> Result<ExitCode, Error> {
-    let code = run_locked(args).unwrap_or_else(|error| crate::cli::report(&error, UNAVAILABLE));
+    let code = run_locked(&args).unwrap_or_else(|error| crate::cli::report(&error, UNAVAILABLE));
     Ok(ExitCode::from(code))
 }
 
-fn run_locked(mut args: Args) -> Result<u8, Error> {
+fn run_locked(args: &Args) -> Result<u8, Error> {
+    let began = Instant::now();
+    let signals = InheritedSignals::of_job();
+    let attempt = || attempt(args.clone(), began, signals);
+    let outcome = match args.wait_online {
+        true => Online::new(&args.site, &args.path, args.timeout).run(attempt)?,
+        false => attempt()?,
+    };
+
+    Ok(match outcome {
+        JobOutcome::Exited(code) | JobOutcome::Failed(code) => code,
+        JobOutcome::Busy => args.conflict_exit_code,
+        JobOutcome::Lost { path, loss, started } => {
+            print_error(lost_message(&path, loss, started));
+            LOST
+        }
+    })
+}
+
+fn attempt(mut args: Args, began: Instant, signals: InheritedSignals) -> Result<JobOutcome, Error> {
     args.path = args.site.resolve(&args.path)?;
     for path in &mut args.any_of {
         *path = args.site.resolve(path)?;
     }
-    let signals = InheritedSignals::of_job();
-    let request = args.lock_request()?;
+
+    let request = args.lock_request(began)?;
     let leftovers = match args.close {
         true => |_| Leftovers::ReleaseLock,
         false => |_| Leftovers::KeepLock,
@@ -131,23 +155,17 @@ fn run_locked(mut args: Args) -> Result<u8, Error> {
         pauses: args.lease.pause,
         signals,
     };
-    Ok(match runner::run(&request, &task, &mut ())? {
-        JobOutcome::Exited(code) | JobOutcome::Failed(code) => code,
-        JobOutcome::Busy => {
-            print_error(busy_message(&args.given_paths(), &*request.access));
-            args.conflict_exit_code
-        }
-        JobOutcome::Lost { path, loss, started } => {
-            print_error(lost_message(&path, loss, started));
-            LOST
-        }
-    })
+
+    let outcome = runner::run(&request, &task, &mut ())?;
+    if outcome == JobOutcome::Busy {
+        print_error(busy_message(&args.given_paths(), &*request.access));
+    }
+    Ok(outcome)
 }
 
 impl Args {
     /// Builds the lock request. Time spent connecting to the cluster counts against the timeout.
-    fn lock_request(&self) -> Result<LockRequest, Error> {
-        let began = Instant::now();
+    fn lock_request(&self, began: Instant) -> Result<LockRequest, Error> {
         let connect_timeout = self.timeout.map(|it| it.max(runner::TRY_LOCK_TIMEOUT));
         let access = self.site.to_lock(&self.given_paths(), connect_timeout)?;
         let paths = self.paths(&*access)?;

@@ -4,4 +4,5 @@ pub(crate) mod elect;
 mod job_files;
 pub(crate) mod lock;
 pub(crate) mod once;
+mod online;
 pub(crate) mod runner;

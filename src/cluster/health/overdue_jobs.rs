@@ -1,8 +1,8 @@
-//! Finds the jobs of `keepfs once` whose last run started more than two periods ago.
+//! Finds the jobs of `keepfs once` whose last run started too long ago: by default, two periods.
 
 use super::failed_jobs::{self, JobFile};
 use crate::cluster::Cluster;
-use crate::cluster::job_runs::{PERIOD_XATTR, RecentRun, RunState, latest_runs};
+use crate::cluster::job_runs::{OVERDUE_XATTR, PERIOD_XATTR, RecentRun, RunState, latest_runs};
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -16,6 +16,9 @@ pub(crate) struct PeriodicJob {
     last: Option<LastRun>,
     /// Whether that run has not ended.
     running: bool,
+    /// The value of `--overdue`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    overdue_secs: Option<u64>,
     /// The name without the `@UID` of a user's own file.
     #[serde(skip)]
     shared_name: String,
@@ -40,7 +43,9 @@ pub(crate) fn periodic(cluster: &dyn Cluster) -> Vec<PeriodicJob> {
 }
 
 fn examine(tree: &Tree, JobFile { ino, name, is_public }: JobFile) -> Option<PeriodicJob> {
-    let period: i64 = str::from_utf8(&tree.xattr(ino, PERIOD_XATTR).ok()?).ok()?.parse().ok()?;
+    let seconds = |name| str::from_utf8(&tree.xattr(ino, name).ok()?).ok()?.parse::<u64>().ok();
+    let overdue_secs = seconds(OVERDUE_XATTR).filter(|it| *it > 0);
+    let limit = overdue_secs.unwrap_or(seconds(PERIOD_XATTR)?.saturating_mul(2));
     let RecentRun { run, state } = latest_runs(tree, ino, 1).pop()?;
 
     let of_user = name.rsplit_once('@').filter(|(_, uid)| uid.parse::<u32>().is_ok());
@@ -49,8 +54,9 @@ fn examine(tree: &Tree, JobFile { ino, name, is_public }: JobFile) -> Option<Per
     Some(PeriodicJob {
         last: is_public.then_some(last),
         running: state == RunState::Running,
+        overdue_secs,
         shared_name,
-        overdue_after: run.started.as_second().saturating_add(period.saturating_mul(2)),
+        overdue_after: run.started.as_second().saturating_add_unsigned(limit),
     })
 }
 
@@ -62,7 +68,9 @@ impl PeriodicJob {
     pub fn remedy(&self) -> String {
         let action = match self.running {
             true => "end the process that `keepfs locks` names",
-            false => "check its crontab or timer",
+            false => {
+                "check its crontab or timer, and give `keepfs once` --overdue if that has pauses"
+            }
         };
         let file = self.last.as_ref().map_or("its file".into(), |it| format!("/once/{}", it.job));
         format!("{action}; to retire the job, stop starting it and remove {file} in the tree")
@@ -72,12 +80,14 @@ impl PeriodicJob {
 impl fmt::Display for PeriodicJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = if self.running { "has been running" } else { "has not started" };
+        let limit = self.overdue_secs.map_or("two periods".into(), crate::util::units::age);
+
         match &self.last {
             Some(LastRun { job, host, started }) => write!(
                 f,
-                "job {job} {state} for two periods: its last run began on {host} at {started}"
+                "job {job} {state} for {limit}: its last run began on {host} at {started}"
             ),
-            None => write!(f, "a job whose file in /once is private {state} for two periods"),
+            None => write!(f, "a job whose file in /once is private {state} for {limit}"),
         }
     }
 }

@@ -58,8 +58,8 @@ impl JobAccess for Agent {
         self.request(&AgentRequest::SetMode(path.into(), mode))
     }
 
-    fn set_period(&self, path: &Path, seconds: u64) -> io::Result<()> {
-        self.request(&AgentRequest::SetPeriod { path: path.into(), seconds })
+    fn set_seconds(&self, path: &Path, name: Attribute, seconds: u64) -> io::Result<()> {
+        self.request(&AgentRequest::SetSeconds { path: path.into(), name, seconds })
     }
 
     fn make_lock(&self, directory: &Path, slots: u32) -> Result<(), Error> {

@@ -53,7 +53,7 @@ enum AgentRequest {
     Write(PathBuf, String),
     Touch(PathBuf),
     SetMode(PathBuf, u32),
-    SetPeriod { path: PathBuf, seconds: u64 },
+    SetSeconds { path: PathBuf, name: Attribute, seconds: u64 },
     MakeLock { path: PathBuf, slots: u32 },
     MakeShared(PathBuf),
 }

@@ -6,7 +6,6 @@ use crate::cli::access::{
     Attribute, FileAccess, RemoteTree, SHARED_DIRECTORY_MODE, Stat, TargetArgs,
 };
 use crate::client::{Entry, Files, LockRequest, Locks, Target};
-use crate::cluster::job_runs::PERIOD_XATTR;
 use crate::cluster::jobs::{self, HeldLock, Predecessor, REGISTRY, Record};
 use crate::error::{Error, errno_of};
 use crate::mount::LockStatus;
@@ -233,8 +232,8 @@ impl Server {
             Attribute::Token => {
                 cluster.tree().lock_holder(inode.ino).and_then(|it| Some(it.token?.to_string()))
             }
-            Attribute::Period => {
-                let value = cluster.tree().xattr(inode.ino, PERIOD_XATTR).ok();
+            Attribute::Period | Attribute::Overdue => {
+                let value = cluster.tree().xattr(inode.ino, name.xattr()).ok();
                 value.and_then(|value| String::from_utf8(value).ok())
             }
             Attribute::RootSquash => Some(u8::from(cluster.squashes(0)).to_string()),
@@ -261,9 +260,9 @@ impl Server {
             }
             AgentRequest::Attribute(path, name) => json!(self.attribute(&path, name)?),
             AgentRequest::SetMode(path, mode) => json!(files.set_mode(&path, mode)?),
-            AgentRequest::SetPeriod { path, seconds } => {
+            AgentRequest::SetSeconds { path, name, seconds } => {
                 let ino = files.look(&path, true)?.ino;
-                json!(files.set_xattr(ino, PERIOD_XATTR, &seconds.to_string())?)
+                json!(files.set_xattr(ino, name.xattr(), &seconds.to_string())?)
             }
             AgentRequest::OutlastLease => {
                 files.cluster().mount_host().iter().for_each(|host| host.0.outlast_lease());

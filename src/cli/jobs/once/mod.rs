@@ -6,6 +6,7 @@
 mod period;
 mod users;
 
+use super::online::Online;
 use super::runner::exit_code::{LOST, UNAVAILABLE};
 use super::runner::{
     self, InheritedSignals, JobHooks, JobOutcome, LeaseArgs, Leftovers, LockRequest, Lockable,
@@ -61,6 +62,14 @@ pub struct Args {
     /// Run the command again if it failed in this period.
     #[arg(long)]
     retry: bool,
+    /// Time after the last start from which the status calls the job overdue, or `never` [default:
+    /// two periods]. Give 4d to a daily job that pauses on weekends.
+    #[arg(long, value_name = "DURATION", value_parser = overdue)]
+    overdue: Option<Duration>,
+    /// Wait while there is no mount, no daemon or no quorum, until the period ends, instead of
+    /// exiting with 77.
+    #[arg(long)]
+    wait_online: bool,
     /// Do not report which host ran the command.
     #[arg(short, long)]
     quiet: bool,
@@ -76,13 +85,47 @@ pub struct Args {
     argv: Vec<OsString>,
 }
 
+fn overdue(text: &str) -> Result<Duration, String> {
+    match text {
+        "never" => Ok(Duration::MAX),
+        _ => Ok(Duration::from_secs(text.parse::<Period>()?.seconds())),
+    }
+}
+
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let code = run_once(args).unwrap_or_else(|error| crate::cli::report(&error, UNAVAILABLE));
     Ok(ExitCode::from(code))
 }
 
 fn run_once(args: &Args) -> Result<u8, Error> {
-    let (invoked_at, signals, zone) = (now(), InheritedSignals::of_job(), period::local_zone()?);
+    let invoked_at = now();
+    let signals = InheritedSignals::of_job();
+    let zone = period::local_zone()?;
+    let attempt = || attempt(args, invoked_at, signals, zone.clone());
+
+    let outcome = if args.wait_online {
+        let (_, end) = args.per.for_start_time(Timestamp::now(), &zone)?;
+        Online::new(&args.site, &args.name, Some(between(Timestamp::now(), end))).run(attempt)?
+    } else {
+        attempt()?
+    };
+
+    Ok(match outcome {
+        JobOutcome::Exited(code) | JobOutcome::Failed(code) => code,
+        JobOutcome::Busy => UNAVAILABLE,
+        JobOutcome::Lost { path, loss, started } => {
+            print_error(lock::lost_message(&path, loss, started));
+            LOST
+        }
+    })
+}
+
+fn attempt(
+    args: &Args,
+    invoked_at: Duration,
+    signals: InheritedSignals,
+    zone: TimeZone,
+) -> Result<JobOutcome, Error> {
     let mut request = job_files::request(&args.site, "once", &args.name, Ownership::OwnOrUsers)?;
     check_directory_role(&request.paths[0], &*request.access)?;
 
@@ -102,14 +145,20 @@ fn run_once(args: &Args) -> Result<u8, Error> {
         signals,
     };
     let mut once = Once { args, request: &request, files, zone, invoked_at, running: None };
-    Ok(match runner::run(&request, &task, &mut once)? {
-        JobOutcome::Exited(code) | JobOutcome::Failed(code) => code,
-        JobOutcome::Busy => UNAVAILABLE,
-        JobOutcome::Lost { path, loss, started } => {
-            print_error(lock::lost_message(&path, loss, started));
-            LOST
+    runner::run(&request, &task, &mut once)
+}
+
+/// Writes a job's file. In a full tree, the oldest runs give way, and the file keeps its size so
+/// that the end of this run has room too.
+fn save(file: &Lockable, records: &Records) -> Result<(), Error> {
+    let size = file.read()?.len();
+
+    match file.write(&records.text()) {
+        Err(error) if matches!(error.errno(), libc::ENOSPC | libc::EDQUOT) => {
+            file.write(&records.text_of_size(size).ok_or(error)?)
         }
-    })
+        written => written,
+    }
 }
 
 /// Fails if the parent directory's role would delete or rename the job's file, and so lose its
@@ -181,7 +230,7 @@ impl JobHooks for Once<'_> {
                 (job_files::holder(file), job_runs::seconds(time).max(first));
             let run = Run { started, host, ended: None, code: None };
             records.add(run.clone());
-            file.write(&records.text())?;
+            save(file, &records)?;
             let began = now().saturating_sub(between(started, time));
             self.running = Some(Running { run, began });
             return Ok(None);
@@ -201,7 +250,7 @@ impl JobHooks for Once<'_> {
         let file = replacement.as_ref().unwrap_or(file);
         let mut records = Records::parse(&file.read()?);
         records.complete(run.clone());
-        let written = file.write(&records.text());
+        let written = save(file, &records);
         self.report(format_args!("run here: {}", self.describe(&run)));
         written
     }
@@ -211,13 +260,17 @@ impl Once<'_> {
     /// Lets the status tell when the job is overdue. A failure does not keep it from running.
     fn record_period(&self, path: &Path) {
         let access = &self.request.access;
-        let seconds = self.args.per.seconds();
+        let record = |name, seconds: u64| {
+            let recorded = access.attribute(path, name).and_then(|it| it.parse().ok());
+            if recorded.unwrap_or(0) != seconds
+                && let Err(error) = access.set_seconds(path, name, seconds)
+            {
+                print_error(Error::file("record the period of", path)(error));
+            }
+        };
 
-        if access.attribute(path, Attribute::Period) != Some(seconds.to_string())
-            && let Err(error) = access.set_period(path, seconds)
-        {
-            print_error(Error::file("record the period of", path)(error));
-        }
+        record(Attribute::Period, self.args.per.seconds());
+        record(Attribute::Overdue, self.args.overdue.unwrap_or_default().as_secs());
     }
 
     /// Returns the recorded run that makes an invocation at `invoked_at` unnecessary, if any.

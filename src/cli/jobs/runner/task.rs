@@ -25,7 +25,7 @@ pub struct Task {
     pub signals: InheritedSignals,
 }
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 pub struct LeaseArgs {
     /// Pause the command while this host has no lease, instead of terminating it. It continues if
     /// the session resumes, and is killed without SIGTERM if the session has ended.
