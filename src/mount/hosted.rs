@@ -97,6 +97,7 @@ impl MountCore {
             if kept.map(|kept| (kept.session, deadline)) > known {
                 header.session = kept;
                 header.deadline = deadline;
+                header.late_starts = 0;
             }
         });
         !is_ending

@@ -48,6 +48,8 @@ pub(crate) struct Header {
     pub logged_until: u64,
     /// Whether blocking requests for locks outlast an outage. Release 0.1.5 has padding here.
     pub keeps_waits: bool,
+    /// The daemons that have started after a crash since the lease ended. From release 0.1.7 on.
+    pub late_starts: u8,
 }
 
 pub(crate) struct HoldingsFile {

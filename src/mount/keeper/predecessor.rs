@@ -18,6 +18,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that a takeover reserves for itself before the keeper begins to fail requests.
 const MARGIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How many daemons may try to resume a session whose lease has ended.
+const LATE_STARTS_MAX: u8 = 3;
 
 /// A mount that waits for a daemon.
 pub(crate) struct Predecessor {
@@ -96,6 +98,23 @@ impl Predecessors {
     }
 }
 
+/// Counts a start after a crash, and returns whether too many have gone by without a lease. Each
+/// attempt to resume renews the session, so its locks would neither be used nor pass on.
+fn is_restart_loop(contact: &Contact) -> bool {
+    let holdings = &contact.shared.holdings;
+    holdings.update_header(|header| {
+        let is_late = crate::cluster::clock::now() > header.deadline;
+        header.late_starts = header.late_starts.saturating_add(is_late.into());
+    });
+
+    let late_starts = holdings.header().late_starts;
+    if late_starts == LATE_STARTS_MAX + 1 {
+        let point = contact.greeting.mount.point.display();
+        log::warn!("{point}: its daemon keeps failing, so its locks are given up");
+    }
+    late_starts > LATE_STARTS_MAX
+}
+
 impl Predecessor {
     /// Contacts a keeper once its daemon has exited. Returns `None` if the keeper is gone.
     fn at(socket: &Path) -> io::Result<Option<Predecessor>> {
@@ -142,6 +161,7 @@ impl Predecessor {
 
         let session = saved.as_ref().ok().filter(|_| !notes.is_expired()).and_then(|it| it.session);
         let session = session.or(contact.shared.holdings.header().session);
+        let session = session.filter(|_| saved.is_ok() || !is_restart_loop(&contact));
         Predecessor { contact, saved: saved.ok(), session, expires }
     }
 
