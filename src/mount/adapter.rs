@@ -32,6 +32,7 @@ pub struct Adapter(pub Arc<Mount>);
 impl Adapter {
     fn caller(&self, req: &Request) -> Caller {
         self.0.core.pending.deadlines.note(req.unique().0, req.pid());
+        self.0.inotify.likely_watchers.note_call(req.pid());
         Caller { uid: req.uid(), gid: req.gid(), pid: req.pid() }
     }
 
@@ -412,6 +413,10 @@ impl Filesystem for Adapter {
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let caller = self.caller(req);
         let ino = self.admit(ino);
+        if name.as_bytes() == super::WATCHING_XATTR {
+            self.0.inotify.likely_watchers.announce(caller.pid);
+            return reply.error(fuser::Errno::ENODATA);
+        }
         if !self.0.core.is_uncached() {
             return self.0.getxattr(caller, ino, name.as_bytes(), size, reply);
         }

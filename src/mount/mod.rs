@@ -119,6 +119,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+pub(crate) use inotify::likely_watchers::WATCHING_XATTR;
 pub(crate) use locks::job_ioctl::{make_job_directory, register_job};
 pub use locks::{JobRegistry, LockStatus};
 pub(crate) use setup::persistent::Persistence;

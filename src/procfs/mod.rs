@@ -44,6 +44,7 @@ pub(crate) mod shells;
 pub(crate) mod sighting;
 pub(crate) mod submounts;
 
+use crate::util::threads::assert_not_driver;
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use std::fs;
 use std::io::{self, ErrorKind::NotFound, Read};
@@ -56,6 +57,8 @@ const TEXT_BYTES: usize = 2048;
 /// Reads a short file, and replaces invalid UTF-8. Files in `/proc` report no size, so `fs::read`
 /// would ask for it in vain and then start with reads of 32 bytes.
 fn read_text(path: &str) -> io::Result<String> {
+    assert_not_driver(path);
+
     let mut bytes = Vec::with_capacity(TEXT_BYTES);
     fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
 
@@ -77,7 +80,7 @@ pub(crate) fn name(id: u32) -> Option<String> {
 
 /// Returns the `uid_map` of a process's user namespace.
 pub fn user_map(id: u32) -> String {
-    fs::read_to_string(format!("/proc/{id}/uid_map")).unwrap_or_default()
+    read_text(&format!("/proc/{id}/uid_map")).unwrap_or_default()
 }
 
 /// Returns the `mountinfo` of a process: the mounts visible from its root directory.
@@ -118,13 +121,13 @@ pub(crate) fn cgroup(id: u32) -> Option<PathBuf> {
 }
 
 fn read_cgroup(file: &str) -> Option<PathBuf> {
-    let lines = fs::read_to_string(file).ok()?;
+    let lines = read_text(file).ok()?;
     lines.lines().find_map(|line| line.strip_prefix("0::")).map(PathBuf::from)
 }
 
 /// Returns the `fdinfo` of one of this process's descriptors.
 pub fn own_descriptor(number: RawFd) -> Option<String> {
-    fs::read_to_string(format!("/proc/self/fdinfo/{number}")).ok()
+    read_text(&format!("/proc/self/fdinfo/{number}")).ok()
 }
 
 /// Returns the id of the mount that one of this process's descriptors is in. Sends no FUSE request.
@@ -188,13 +191,15 @@ impl Process {
 
 /// Returns the id that the newest process or thread has got, or 0 if that is unknown.
 pub(crate) fn last_pid() -> u32 {
-    let read = |path| fs::read_to_string(path).ok()?.split(' ').next_back()?.trim().parse().ok();
+    let read = |path| read_text(path).ok()?.split(' ').next_back()?.trim().parse().ok();
     read("/proc/sys/kernel/ns_last_pid").or_else(|| read("/proc/loadavg")).unwrap_or(0)
 }
 
 /// Returns all processes, in no particular order.
 pub fn all_processes() -> impl Iterator<Item = Process> {
     use std::os::unix::fs::DirEntryExt;
+    assert_not_driver("/proc");
+
     let entries = fs::read_dir("/proc").into_iter().flatten();
     entries.filter_map(|entry| {
         let entry = entry.ok()?;
@@ -216,7 +221,7 @@ pub fn children(id: u32) -> Vec<u32> {
         let is_child = |child: &u32| status(*child).is_some_and(|text| text.contains(&parent));
         return all_processes().map(|process| process.id).filter(is_child).collect();
     }
-    let list = |thread| fs::read_to_string(format!("/proc/{id}/task/{thread}/children")).ok();
+    let list = |thread| read_text(&format!("/proc/{id}/task/{thread}/children")).ok();
     let lists = threads(id).into_iter().filter_map(list);
     lists
         .flat_map(|list| list.split(' ').filter_map(|id| id.parse().ok()).collect::<Vec<_>>())
@@ -318,7 +323,7 @@ pub fn command_line_may_wait(id: u32) -> Vec<u8> {
 /// The thread must be waiting for a reply from the daemon, and not in `execve`. No other thread of
 /// its process can then take the exec lock before this one has exited.
 pub fn system_call_may_wait(id: u32) -> Option<String> {
-    fs::read_to_string(format!("/proc/{id}/syscall")).ok()
+    read_text(&format!("/proc/{id}/syscall")).ok()
 }
 
 /// Returns the path of a thread's executable.

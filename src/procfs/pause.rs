@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// A parent that has seen its child stopped may still stop itself for this long after a pause.
 const LATE_STOPS_WITHIN: Duration = Duration::from_secs(2);
+/// How long a member that has got SIGTERM waits for the pause to end, before it is killed.
+const TERMINATION_GRACE: Duration = Duration::from_secs(10);
 /// How long [`Pause::finish`] waits for killed processes to leave their cgroups.
 const FINISH_TIMEOUT: Duration = Duration::from_millis(300);
 const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -45,6 +47,8 @@ pub(crate) struct Pause {
 struct Member {
     pidfd: OwnedFd,
     method: Method,
+    /// Set once SIGTERM is pending.
+    kill_at: Option<Instant>,
 }
 
 impl Pause {
@@ -66,6 +70,7 @@ impl Pause {
         self.released_at = None;
         let known = self.members.remove(&pid);
         let earlier = known.as_ref().map(|member| member.method);
+        let kill_at = known.as_ref().and_then(|member| member.kill_at);
         let pidfd = known.map(|member| member.pidfd).or_else(|| processes::pidfd(pid).ok());
         let pidfd = pidfd.filter(|pidfd| !has_exited(pidfd))?;
 
@@ -74,7 +79,7 @@ impl Pause {
             true => Method::Freezer,
             false => self.stop(pid, &pidfd),
         };
-        self.members.insert(pid, Member { pidfd, method });
+        self.members.insert(pid, Member { pidfd, method, kill_at });
         Some(method)
     }
 
@@ -159,6 +164,15 @@ impl Pause {
     pub fn hold(&mut self) {
         for pid in Vec::from_iter(self.members.keys().copied()) {
             self.add(pid);
+        }
+
+        // A paused process cannot handle SIGTERM, and would hold up a shutdown.
+        for (pid, member) in &mut self.members {
+            let kill_at = member.kill_at.unwrap_or_else(|| Instant::now() + TERMINATION_GRACE);
+            member.kill_at = processes::has_pending_sigterm(*pid).then_some(kill_at);
+            if member.kill_at.is_some_and(|at| at <= Instant::now()) {
+                let _ = pidfd_send_signal(&member.pidfd, Signal::KILL);
+            }
         }
     }
 

@@ -10,6 +10,8 @@ pub(crate) const BOM: &str = "\u{feff}";
 
 /// Reads to the end, or fails after at most one byte more than `limit`.
 pub(crate) fn read(from: impl Read, limit: u64) -> io::Result<Vec<u8>> {
+    super::threads::assert_not_driver("a user's file");
+
     // Small inputs may be secrets: without a reallocation, no stray copy of them is left.
     let mut bytes = Vec::with_capacity(4096);
     from.take(limit + 1).read_to_end(&mut bytes)?;

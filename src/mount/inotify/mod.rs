@@ -34,6 +34,7 @@
 mod deliver;
 mod event;
 pub(crate) mod helper;
+pub(crate) mod likely_watchers;
 mod missed;
 mod moved_directories;
 mod overlay;
@@ -59,6 +60,7 @@ use crossbeam_channel::{Receiver, bounded};
 use helper::Helper;
 use helper::actions::Action;
 use helper::exec_guard::ExecGuard;
+use likely_watchers::LikelyWatchers;
 use moved_directories::MovedDirectories;
 use overlay::Overlay;
 use queue::{EventQueue, SYNTHETIC, SequencedEvent};
@@ -82,6 +84,7 @@ const HELPER_FAILURES_MAX: u32 = 3;
 pub(crate) struct Inotify {
     core: Arc<MountCore>,
     pub(super) replay: InotifyReplay,
+    pub(super) likely_watchers: LikelyWatchers,
     exec_guard: ExecGuard,
 }
 
@@ -130,8 +133,12 @@ impl FromStr for Device {
 
 impl Inotify {
     pub(super) fn new(core: &Arc<MountCore>) -> Arc<Inotify> {
-        let (replay, exec_guard) = Default::default();
-        Arc::new(Inotify { core: Arc::clone(core), replay, exec_guard })
+        Arc::new(Inotify {
+            core: Arc::clone(core),
+            replay: InotifyReplay::default(),
+            likely_watchers: LikelyWatchers::default(),
+            exec_guard: ExecGuard::default(),
+        })
     }
 
     /// Starts the thread that replays remote changes through the mount at `mountpoint`.
@@ -233,8 +240,9 @@ impl Replayer {
         let closed_at = self.empty_files.front().map(|(time, _)| *time);
         let replay = if self.pending.has_ready() { Some(now) } else { closed_at };
         let replay = replay.map(|time| self.backoff_until().map_or(time, |until| until.max(time)));
-        let (scan, recheck) = (Some(self.watchers.next_scan_at()), self.watchers.next_recheck_at());
-        let scan = scan.into_iter().chain(recheck).min().filter(|_| self.pending.has_undecided());
+        let looks = [self.watchers.next_recheck_at(), self.watchers.next_sample_at()];
+        let scan = looks.into_iter().flatten().fold(self.watchers.next_scan_at(), Instant::min);
+        let scan = Some(scan).filter(|_| self.pending.has_undecided());
         [replay, scan, self.moved_directories.due_at(), self.helper_release_at]
             .into_iter()
             .flatten()
@@ -314,6 +322,10 @@ impl Replayer {
             self.pending.ask();
             self.pending.admit(self.watchers.known());
             return self.pending.drop_unwatched();
+        }
+
+        if self.pending.has_undecided() && self.watchers.sample(&self.inotify.likely_watchers) {
+            return self.pending.admit(self.watchers.known());
         }
 
         let may_recheck =

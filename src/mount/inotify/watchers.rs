@@ -2,13 +2,15 @@
 //!
 //! Watches appear in the `fdinfo` of their descriptors. The kernel does not announce new ones, so
 //! all processes are scanned, one per step and at a limited rate. Known watchers are rechecked more
-//! often, because a recursive watcher adds a watch for each new directory.
+//! often, because a recursive watcher adds a watch for each new directory. So are likely
+//! ones, on a host that has too many open files for frequent scans.
 //!
 //! To add a watch, the kernel checks the inode's permissions, for which it needs attributes that
 //! expire with the read lease. A mount that nobody reads gets no watch, and needs no scan.
 
 use super::Device;
 use super::event::Event;
+use super::likely_watchers::LikelyWatchers;
 use crate::cluster::clock;
 use crate::procfs::{self, Process};
 use crate::tree::Ino;
@@ -25,6 +27,11 @@ const SCAN_AGE_MAX: Duration = Duration::from_secs(10);
 const WATCH_DELAY_MAX: u64 = 10_000_000_000;
 /// The time for which events accumulate after a scan was skipped.
 const SKIP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Likely watchers are examined while the next scan is further away than this.
+const SCAN_DELAY_MAX: Duration = Duration::from_millis(200);
+/// The number of a likely watcher's descriptors that are examined.
+const SAMPLE_DESCRIPTORS: usize = 32;
 
 /// A set of watched inodes.
 #[derive(Debug, Default, PartialEq)]
@@ -51,6 +58,7 @@ pub struct Watchers {
     /// The processes known to have watches.
     watching: Vec<Process>,
     next_recheck_at: Instant,
+    next_sample_at: Instant,
 }
 
 impl Watchers {
@@ -68,6 +76,7 @@ impl Watchers {
             next_scan_at: now,
             watching: Vec::new(),
             next_recheck_at: now,
+            next_sample_at: now,
         }
     }
 
@@ -102,6 +111,32 @@ impl Watchers {
             found_new |= self.scan_process(process);
         }
         self.next_recheck_at = Instant::now() + (thread_cpu_time() - started) * CPU_SHARE_DIVISOR;
+        found_new
+    }
+
+    /// Returns when to examine the likely watchers, or `None` if a scan comes soon enough.
+    pub fn next_sample_at(&self) -> Option<Instant> {
+        let at = self.next_sample_at.max(Instant::now());
+        (at + SCAN_DELAY_MAX < self.next_scan_at).then_some(self.next_sample_at)
+    }
+
+    /// Examines the processes that have announced a watch and, if that is due, the other likely
+    /// ones. Returns whether it found a new watch.
+    pub fn sample(&mut self, likely: &LikelyWatchers) -> bool {
+        let mut watchers = likely.take_announced();
+
+        if self.next_sample_at().is_some_and(|at| at <= Instant::now()) {
+            let started = thread_cpu_time();
+            let watches = |pid: &u32| !watched_by(*pid, self.device, SAMPLE_DESCRIPTORS).is_empty();
+            watchers.extend(likely.recent().into_iter().filter(watches));
+            self.next_sample_at =
+                Instant::now() + (thread_cpu_time() - started) * CPU_SHARE_DIVISOR;
+        }
+
+        let mut found_new = false;
+        for process in watchers.into_iter().filter_map(Process::of) {
+            found_new |= !self.watching.contains(&process) && self.scan_process(process);
+        }
         found_new
     }
 
@@ -148,7 +183,7 @@ impl Watchers {
     }
 
     fn scan_process(&mut self, process: Process) -> bool {
-        let watched = watched_by(process.id, self.device);
+        let watched = watched_by(process.id, self.device, usize::MAX);
         if watched.is_empty() {
             return false;
         }
@@ -211,9 +246,9 @@ fn thread_cpu_time() -> Duration {
 }
 
 /// Returns a process's watches on `device`. Empty if the process has exited or cannot be inspected.
-fn watched_by(process: u32, device: Device) -> WatchSet {
+fn watched_by(process: u32, device: Device, descriptors: usize) -> WatchSet {
     let mut watched = WatchSet::default();
-    for descriptor in procfs::descriptors(process).into_iter().flatten() {
+    for descriptor in procfs::descriptors(process).into_iter().flatten().take(descriptors) {
         let info = descriptor.info().unwrap_or_default();
         info.lines().for_each(|line| watched.add_line(line, device));
     }

@@ -120,7 +120,11 @@ impl Invalidator {
     fn plan_inodes(&self, gap: &Gap, tree: &Tree) -> InvalidationPlan {
         let context = PlanContext { tree, inodes: &self.mount.core.cache.inodes };
         let is_changed = |inode: Attributes| {
-            tree.zxid() < gap.zxid || inode.ctime > gap.time || gap.has_new_content(&inode)
+            // The directories above a projection's subtrees show no times.
+            tree.is_projection() && inode.is_directory()
+                || tree.zxid() < gap.zxid
+                || inode.ctime > gap.time
+                || gap.has_new_content(&inode)
         };
 
         let mut plan = InvalidationPlan::default();

@@ -4,6 +4,7 @@ use crate::mount::in_flight::{InFlight, Step};
 use crate::tree::Zxid;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// A callback that runs once: on the thread that advances the watermark, or at once on the
 /// caller's.
@@ -19,6 +20,7 @@ pub struct Watermark {
 #[derive(Default)]
 struct State {
     reached: Zxid,
+    reached_at: Option<Instant>,
     waiting: BTreeMap<Zxid, Vec<(OnVisible, Step)>>,
 }
 
@@ -43,6 +45,12 @@ impl Watermark {
         self.state.lock().reached
     }
 
+    /// Returns for how long the watermark has stood still, or zero if it has yet to reach `zxid`.
+    pub(crate) fn time_since(&self, zxid: Zxid) -> Duration {
+        let state = self.state.lock();
+        state.reached_at.filter(|_| state.reached >= zxid).map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
     /// Runs all waiting and future callbacks, because no more invalidations will follow.
     pub fn close(&self) {
         self.advance(Zxid::MAX - 1);
@@ -52,7 +60,11 @@ impl Watermark {
     pub fn advance(&self, zxid: Zxid) {
         let due = {
             let mut state = self.state.lock();
-            state.reached = state.reached.max(zxid);
+            if zxid > state.reached {
+                state.reached = zxid;
+                state.reached_at = Some(Instant::now());
+            }
+
             let later = state.waiting.split_off(&(zxid + 1));
             std::mem::replace(&mut state.waiting, later)
         };

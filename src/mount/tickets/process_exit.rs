@@ -18,7 +18,7 @@ const PID_BYTES_MAX: u64 = 32;
 
 impl Tickets {
     /// Handles a committed write to a ticket. If the content is a pid, the ticket is removed when
-    /// that local process exits.
+    /// that local process exits. Reads `/proc`, so it is not for the driver.
     pub(crate) fn on_written(self: &Arc<Self>, ticket: Ino) {
         let (content, view) = {
             let tree = self.core.cluster.tree();
@@ -41,8 +41,7 @@ impl Tickets {
     }
 
     /// Lets a ticket end with its taker, whose pid may never arrive. Nobody else would remove it.
-    pub(crate) fn on_write_failed(self: &Arc<Self>, handle: &Handle) {
-        let ticket = handle.ino;
+    pub(crate) fn on_write_failed(self: &Arc<Self>, ticket: Ino) {
         let is_unbound = self.core.handles.holdings().unbound_ticket(ticket).is_some();
         let view = self.core.cluster.tree().ticket(ticket);
 

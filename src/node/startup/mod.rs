@@ -37,7 +37,8 @@ pub fn start(
     let directory = DataDirectory::open(&config.data)?;
     let listener = Listener::bind(&config.listen)?;
     single_member::adopt_seed(&config, &directory, &listener)?;
-    let is_new = directory.identity()?.is_none();
+    let is_new = directory.identity()?.is_none()
+        || !directory.log().read_dir().is_ok_and(|mut it| it.next().is_some());
     let (identity, keyring) = identity::load_or_create(&config, &directory, &listener)?;
     let disk: Arc<dyn Disk> = Arc::new(RaftLog::open_with_faults(&directory.log(), faults)?);
     let snapshots = directory.snapshots()?;
@@ -110,7 +111,7 @@ fn spawn_threads(
     let mut driver = Driver::new(shared.clone(), replica);
     driver.resume_session(ClientId::OWN, kept);
 
-    shared.spawn("driver", move |_| {
+    shared.spawn(crate::util::threads::DRIVER, move |_| {
         driver.initialize();
         driver.run();
     })?;

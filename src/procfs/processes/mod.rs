@@ -54,7 +54,7 @@ pub fn command_line(process: u32) -> Box<[u8]> {
 /// Translates pid `number` from the pid namespace of `caller` into the daemon's.
 ///
 /// Returns `None` if the process does not exist or is ambiguous. Scans all processes if the caller
-/// is in a nested namespace.
+/// is in a nested namespace, and names neither itself, an ancestor nor a child.
 ///
 /// A namespace is identified by its nesting depth and by its init process among the ancestors,
 /// because reading `ns/pid` blocks while a process is in `execve`.
@@ -73,6 +73,14 @@ pub fn translate_pid(caller: u32, number: u32) -> Option<u32> {
             numbers.len() == depth && numbers.last() == Some(&number) && status.is_alive()
         })
     };
+
+    let relative = with_ancestors(caller).find(is_candidate);
+    if let found @ Some(_) =
+        relative.or_else(|| super::children(caller).into_iter().find(is_candidate))
+    {
+        return found;
+    }
+
     let candidates: Vec<u32> =
         super::all_processes().map(|process| process.id).filter(is_candidate).collect();
     match candidates[..] {
@@ -225,6 +233,11 @@ pub(crate) fn has_signal(thread: u32) -> bool {
             Interruption::Perhaps => process_of(thread) == Some(thread),
             Interruption::Certain => true,
         }
+}
+
+/// Returns whether SIGTERM waits for a process, even if it is blocked, as for a `signalfd`.
+pub(super) fn has_pending_sigterm(process: u32) -> bool {
+    Status::read(process).is_some_and(|status| status.signals("ShdPnd:") & bit(libc::SIGTERM) != 0)
 }
 
 /// Returns whether SIGALRM waits for a thread. Programs limit a blocking call with it.

@@ -12,9 +12,11 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use std::path::Path;
 use std::sync::Arc;
+use tokio::sync::Mutex;
 
 /// The server's certificate and the CAs of its clients.
-pub(crate) struct Tls(Certificate);
+#[derive(Clone)]
+pub(crate) struct Tls(Arc<Mutex<Certificate>>);
 
 impl Tls {
     /// Reads the files that the settings name.
@@ -26,12 +28,15 @@ impl Tls {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         Certificate::with_client_verifier("zookeeper_certificate", &settings.certificate, clients)
-            .map(Tls)
+            .map(|certificate| Tls(Arc::new(Mutex::new(certificate))))
     }
 
     /// Returns the configuration for a new connection, with the certificate that is now on disk.
-    pub fn current(&mut self) -> Arc<ServerConfig> {
-        self.0.current()
+    /// Another thread reads it, so that a slow disk delays no connected client. Returns `None` if
+    /// the runtime stops.
+    pub async fn current(self) -> Option<Arc<ServerConfig>> {
+        let mut certificate = self.0.lock_owned().await;
+        tokio::task::spawn_blocking(move || certificate.current()).await.ok()
     }
 }
 

@@ -48,7 +48,7 @@ impl Listener {
         Ok(Listener { port, security })
     }
 
-    pub async fn run(mut self, hub: Arc<Mutex<Hub>>, authenticator: Authenticator) {
+    pub async fn run(self, hub: Arc<Mutex<Hub>>, authenticator: Authenticator) {
         loop {
             if let Err(error) = self.accept(&hub, &authenticator).await {
                 hub.lock().gateway.warn(format_args!("cannot accept a ZooKeeper client: {error}"));
@@ -57,11 +57,7 @@ impl Listener {
         }
     }
 
-    async fn accept(
-        &mut self,
-        hub: &Arc<Mutex<Hub>>,
-        authenticator: &Authenticator,
-    ) -> io::Result<()> {
+    async fn accept(&self, hub: &Arc<Mutex<Hub>>, authenticator: &Authenticator) -> io::Result<()> {
         let (stream, mut address) = self.port.accept().await?;
         address.set_ip(address.ip().to_canonical());
         stream.set_nodelay(true)?;
@@ -72,10 +68,10 @@ impl Listener {
 
         let client =
             Client { socket, stream, address, deadline: Instant::now() + UNATTACHED_TIMEOUT };
-        match &mut self.security {
+        match &self.security {
             Security::Plain => tokio::spawn(client.socket.serve(client.stream)),
-            Security::Tls(tls) => tokio::spawn(serve_tls(client, tls.current().into())),
-            Security::Either(tls) => tokio::spawn(serve_either(client, tls.current().into())),
+            Security::Tls(tls) => tokio::spawn(serve_tls(client, tls.clone())),
+            Security::Either(tls) => tokio::spawn(serve_either(client, tls.clone())),
         };
         Ok(())
     }
@@ -90,20 +86,22 @@ struct Client {
     deadline: Instant,
 }
 
-async fn serve_either(client: Client, acceptor: TlsAcceptor) {
+async fn serve_either(client: Client, tls: Tls) {
     let mut first = [0];
     let peeked = timeout_at(client.deadline, client.stream.peek(&mut first)).await;
 
     match peeked {
-        Ok(Ok(1)) if first == [TLS_HANDSHAKE] => serve_tls(client, acceptor).await,
+        Ok(Ok(1)) if first == [TLS_HANDSHAKE] => serve_tls(client, tls).await,
         Ok(Ok(1)) => client.socket.serve(client.stream).await,
         _ => {}
     }
 }
 
-async fn serve_tls(client: Client, acceptor: TlsAcceptor) {
+async fn serve_tls(client: Client, tls: Tls) {
     let Client { socket, stream, address, deadline } = client;
-    match timeout_at(deadline, acceptor.accept(stream)).await {
+    let Ok(Some(config)) = timeout_at(deadline, tls.current()).await else { return };
+
+    match timeout_at(deadline, TlsAcceptor::from(config).accept(stream)).await {
         Ok(Ok(stream)) => {
             if let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() {
                 socket.hub.lock().gateway.add_certificate(socket.id, certificate);

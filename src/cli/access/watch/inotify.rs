@@ -8,6 +8,7 @@ use super::{EntryState, Rescan, Resolution, WatchSource, is_gone, is_skippable};
 use crate::admin::find_mount::{LINKS_MAX, check_in_sight, is_dead_mount, xattr};
 use crate::cli::refused_mount;
 use crate::error::Error;
+use crate::mount::WATCHING_XATTR;
 use crate::procfs;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::inotify::{self, CreateFlags, Event, ReadFlags, Reader, WatchFlags};
@@ -109,6 +110,10 @@ impl InotifySource {
         };
         for wd in before.keys().filter(|wd| !self.watched.contains_key(*wd)) {
             let _ = inotify::remove_watch(&self.inotify, *wd);
+        }
+        // The daemon would otherwise find the new watches only by a scan of all processes.
+        for (_, new) in self.watched.iter().filter(|(wd, _)| !before.contains_key(*wd)) {
+            let _ = xattr(&new.path, WATCHING_XATTR);
         }
         if self.mounted != mounted {
             self.watch_state();

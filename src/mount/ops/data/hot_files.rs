@@ -8,9 +8,9 @@
 use crate::mount::Mount;
 use crate::mount::handles::Handle;
 use crate::procfs::processes::process_of;
-use crate::tree::{Attributes, Refusal};
+use crate::tree::{Attributes, Refusal, Time};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// The minimum version, that is, number of writes, of a hot file.
 const HOT_WRITES_MIN: u64 = 3;
@@ -29,12 +29,20 @@ impl Mount {
     /// mapped on this host is never read directly, because the kernel would first wait for its
     /// dirty pages to commit.
     pub(super) fn is_hot_file(&self, file: &Attributes) -> bool {
-        let now = || SystemTime::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs() as i64);
         let seems_hot = file.version >= HOT_WRITES_MIN
             && file.size <= HOT_BYTES_MAX
-            && file.mtime.seconds().abs_diff(now()) <= HOT_AGE_MAX_SECS
+            && file.mtime.seconds().abs_diff(self.cluster_seconds()) <= HOT_AGE_MAX_SECS
             && self.core.channel.maps_direct_files.load(Ordering::Relaxed);
         (seems_hot || self.core.view.direct_io) && !self.core.cache.mapped.is_mapped(file.ino)
+    }
+
+    /// Estimates the cluster's time, which may differ from this host's, from the last change.
+    fn cluster_seconds(&self) -> i64 {
+        let tree = self.core.cluster.tree();
+        let last = Time::of(tree.stamp());
+        let since = self.core.invalidation.watermark.time_since(tree.zxid());
+
+        last.seconds() + (since + Duration::new(0, last.nanoseconds())).as_secs() as i64
     }
 
     /// Reads a hot file. Returns no data if the read continues a version that has since been

@@ -50,7 +50,8 @@ impl Mount {
                 reply.written(length);
                 let is_ticket = mount.core.cluster.tree().ticket(ino).is_some();
                 if is_ticket {
-                    mount.tickets.on_written(ino);
+                    let tickets = Arc::clone(&mount.tickets);
+                    mount.core.pending.pool.run(move || tickets.on_written(ino));
                 }
             }
             Err(failure) => mount.fail_write_back(ino, errno::of_failure(failure), reply),

@@ -9,7 +9,7 @@ use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::REQUEST_FILE;
 use crate::mount::kernel::errno;
 use crate::mount::submit::Writer;
-use crate::mount::{Caller, Mount, reply_empty};
+use crate::mount::{Caller, Mount, MountCore, reply_empty};
 use crate::tree::{AllocateMode, Command, Ino, Reply, SessionId, Write, WritePosition};
 use fuser::{Errno, ReplyEmpty, ReplyWrite, WriteFlags};
 use std::sync::Arc;
@@ -242,15 +242,20 @@ impl Mount {
         let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
             Ok(Reply::Written { length, .. }) => {
-                if is_ticket {
-                    mount.tickets.on_written(ino);
+                let finish = move |core: &Arc<MountCore>| match handle.direct {
+                    true => core.after_pages_invalidated(ino, move || reply.written(length)),
+                    // The kernel keeps these pages locked, and the invalidator may wait for them.
+                    false => reply.written(length),
+                };
+                if !is_ticket {
+                    return finish(&mount.core);
                 }
-                if !handle.direct {
-                    // Reply at once: the kernel keeps these pages locked, and the invalidator may
-                    // be waiting for them.
-                    return reply.written(length);
-                }
-                mount.core.after_pages_invalidated(ino, move || reply.written(length));
+
+                let this = Arc::clone(mount);
+                mount.core.pending.pool.run(move || {
+                    this.tickets.on_written(ino);
+                    finish(&this.core);
+                });
             }
             Ok(_) => reply.error(Errno::EIO),
             Err(failure) => {
@@ -269,8 +274,16 @@ impl Mount {
     /// Fails a write to a regular file or ticket, and ends what depended on it.
     fn fail_write(&self, handle: &Handle, errno: Errno, reply: ReplyWrite) {
         self.core.handles.on_write_failed(handle);
-        self.tickets.on_write_failed(handle);
-        reply.error(errno);
+        if self.core.handles.holdings().unbound_ticket(handle.ino).is_none() {
+            return reply.error(errno);
+        }
+
+        let tickets = Arc::clone(&self.tickets);
+        let ticket = handle.ino;
+        self.core.pending.pool.run(move || {
+            tickets.on_write_failed(ticket);
+            reply.error(errno);
+        });
     }
 
     #[doc(hidden)]
