@@ -75,6 +75,7 @@ impl MemberView {
             signaled_processes: own.signaled_processes,
             unsafe_locks: own.unsafe_locks,
             unsaved_files: own.unsaved_files,
+            unstored_files: own.unstored_files,
             open_drafts: own.open_drafts,
             closed_listener: own.closed_listener,
             ..shared

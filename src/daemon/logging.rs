@@ -55,6 +55,9 @@ pub fn start(filters: &str) {
     // fuser logs an error when the kernel no longer waits for a reply. That is normal after an
     // interrupted request.
     builder.parse_filters(filters).filter_module("fuser::reply", LevelFilter::Off);
+    // On a host without a time zone, jiff warns each time that it uses UTC, as all programs do.
+    builder.filter_module("jiff", LevelFilter::Off);
+
     let in_journal = is_journal();
     builder.format(move |to, record| {
         let text = LOG.substitute_names(&record.args().to_string());

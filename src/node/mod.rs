@@ -257,6 +257,10 @@ impl Node {
         self.shared().services.peers.bulk()
     }
 
+    pub(crate) fn peers(&self) -> &crate::peers::Peers {
+        &self.shared().services.peers
+    }
+
     /// Returns why the node stopped by itself, such as a disk error or a state hash mismatch, or
     /// `None` if it has not.
     pub fn failed(&self) -> Option<String> {

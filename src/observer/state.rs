@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/lock           locked while a mount runs
 //! DIR/certificate    the host's certificate and private key
+//! DIR/machine        the certificate's number, and a hash of the machine id that it belongs to
 //! DIR/replicas       the last known replica addresses, one HOST:PORT per line
 //! ```
 
@@ -130,6 +131,29 @@ impl State {
             .map_err(|errno| Error::file("lock", &file)(errno.into()))?;
         state._lock = Some(lock);
         Ok((state.come_by(token, name)?, Vec::new()))
+    }
+
+    /// Returns whether `certificate` belongs to another machine. It belongs to the first that asks
+    /// and has a machine id.
+    pub(crate) fn is_cloned(&self, certificate: &MountCertificate) -> bool {
+        let machine_id = fs::read("/etc/machine-id").unwrap_or_default();
+        let Ok(machine_id) = hex::decode(machine_id.trim_ascii()) else { return false };
+        if machine_id.is_empty() {
+            return false;
+        }
+
+        let path = self.path.join("machine");
+        let number = format!("{:016x} ", certificate.number());
+        let own = format!("{number}{:016x}\n", xxh3_64(&machine_id));
+        if let Some(recorded) = fs::read_to_string(&path).ok().filter(|it| it.starts_with(&number))
+        {
+            return recorded != own;
+        }
+
+        if let Err(error) = permissions::replace_file(&path, own.as_bytes()) {
+            log::warn!("{}", Error::file("write", &path)(error));
+        }
+        false
     }
 
     /// Returns the saved replica addresses.

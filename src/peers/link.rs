@@ -16,9 +16,9 @@ use super::{PeerHandler, Shared, liveness_probe};
 use crate::error::Error;
 use crate::replica::PeerMessage;
 use crate::tree::ReplicaId;
-use log::{debug, info, warn};
+use log::{Level, debug, info, log, warn};
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -108,7 +108,7 @@ impl Link {
         fits
     }
 
-    fn is_connected(&self) -> bool {
+    pub(super) fn is_connected(&self) -> bool {
         let out = self.outbox.lock();
         out.stream.is_some() && out.error.is_none()
     }
@@ -212,7 +212,7 @@ struct Dialer {
     link: Arc<Link>,
     shared: Arc<Shared>,
     handler: Arc<dyn PeerHandler>,
-    /// The last error logged, so that repeats are not logged.
+    /// What was logged since the last connection: the reason of a refusal, or else nothing.
     last_error: Option<String>,
 }
 
@@ -336,11 +336,20 @@ impl Dialer {
         out.discard();
     }
 
+    /// The errors of the network alternate while a host is down, so they count as one.
     fn log_once(&mut self, error: &io::Error) {
-        let text = error.to_string();
-        if self.last_error.as_ref() != Some(&text) {
-            warn!("cannot connect to replica {}: {text}", self.link.peer);
-            self.last_error = Some(text);
+        let is_refusal =
+            matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidData);
+        let cause = if is_refusal { error.to_string() } else { String::new() };
+
+        if self.last_error.as_ref() != Some(&cause)
+            && !self.should_exit()
+            && let Some(member) = self.shared.member(self.link.peer)
+        {
+            // A replica joins before its daemon starts.
+            let level = if member.learner && !is_refusal { Level::Info } else { Level::Warn };
+            log!(level, "cannot connect to replica {}: {error}", member.name);
+            self.last_error = Some(cause);
         }
     }
 }

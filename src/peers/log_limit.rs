@@ -2,6 +2,7 @@
 
 use log::warn;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,11 @@ const WINDOW: Duration = Duration::from_secs(10);
 
 /// The rate limit of one category of log lines.
 #[derive(Default)]
-pub struct LogLimiter(Mutex<Option<Window>>);
+pub struct LogLimiter {
+    window: Mutex<Option<Window>>,
+    /// The lines of [`LogLimiter::warn_once`], and when each has last occurred.
+    lasting: Mutex<BTreeMap<String, Instant>>,
+}
 
 struct Window {
     start: Instant,
@@ -29,10 +34,23 @@ impl LogLimiter {
         }
     }
 
+    /// Logs a warning, unless it has also occurred within the last [`WINDOW`].
+    pub fn warn_once(&self, line: String) {
+        let mut lasting = self.lasting.lock();
+        lasting.retain(|_, at| at.elapsed() < WINDOW);
+
+        if lasting.remove(&line).is_none() {
+            self.warn(&line);
+        }
+        if lasting.len() < LINES_MAX as usize {
+            lasting.insert(line, Instant::now());
+        }
+    }
+
     /// Returns the number of lines suppressed since the last logged one, or `None` if this line
     /// must be suppressed too.
     fn admit(&self, now: Instant) -> Option<u32> {
-        let mut window = self.0.lock();
+        let mut window = self.window.lock();
         let window = window.get_or_insert(Window { start: now, logged: 0, suppressed: 0 });
         if now.duration_since(window.start) >= WINDOW {
             (window.start, window.logged) = (now, 0);

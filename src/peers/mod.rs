@@ -372,6 +372,16 @@ impl Peers {
         self.shared.listener.is_connected(peer) && self.heard(peer).is_some_and(|age| age < limit)
     }
 
+    /// Returns whether `peer` has admitted this process, and its host acknowledges what is sent.
+    pub(crate) fn can_send_to(&self, peer: ReplicaId) -> bool {
+        self.shared.links.lock().get(&peer).is_some_and(|link| link.is_connected())
+    }
+
+    /// Returns the members under whose id a second process has tried to connect, with its address.
+    pub(crate) fn duplicates(&self) -> BTreeMap<ReplicaId, std::net::IpAddr> {
+        self.shared.listener.duplicates()
+    }
+
     /// Returns the network round-trip time to `peer`, or `None` without a connection.
     pub(crate) fn round_trip(&self, peer: ReplicaId) -> Option<Duration> {
         let link = self.shared.links.lock().get(&peer).cloned()?;

@@ -88,8 +88,7 @@ fn margin(full: &FullStatus) -> String {
     }
 
     let voters = Vec::from_iter(full.status.members.iter().filter(|member| !member.learner));
-    let is_stalled = |name: &str| full.stalled_disks.iter().any(|stall| stall.member == name);
-    let working = voters.iter().filter(|it| it.reachable && !is_stalled(&it.name)).count();
+    let working = crate::cluster::problems::working_voters(full);
 
     let share = format!("{working} of {} replicas up", voters.len());
     match working.saturating_sub(voters.len() / 2 + 1) {

@@ -164,7 +164,7 @@ fn to_finding(at: &Path, Problem { kind, severity, message, remedy }: Problem) -
         Kind::Offline => "reads",
         Kind::ClosedListener | Kind::OldEnsemble | Kind::Following => "zookeeper",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "room",
-        Kind::Unreachable | Kind::Lagging | Kind::TooFewReplicas => "member",
+        Kind::Unreachable | Kind::Lagging | Kind::TooFewReplicas | Kind::Clone => "member",
         Kind::Clock => "clock",
         Kind::KeyFile | Kind::KeyRotation => "key",
         Kind::LockHolder | Kind::UnsafeLock => "lock holder",

@@ -7,6 +7,7 @@ use crate::backup::run::agent::{Agent, AgentConfig};
 use crate::cli::access::base_observer_config;
 use crate::cli::refused_mount;
 use crate::cluster::Cluster;
+use crate::cluster::health::ClonedHost;
 use crate::config::{self, Config, DEFAULT_FILE, Flags};
 use crate::daemon::health::{HealthMonitor, Registration};
 use crate::daemon::http::{HttpPort, HttpService};
@@ -154,7 +155,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let certificate = observer_config.certificate.clone();
     let observer = Observer::start_resuming(observer_config, kept.session())?;
     let follower = observer.clone();
-    let agent = args.backups.then(|| AgentConfig {
+    let cloned = (state.is_cloned(&certificate) && args.backups).then(|| report_clone(&observer));
+    let agent = (args.backups && cloned.is_none()).then(|| AgentConfig {
         cluster: Arc::new(observer.clone()),
         replicas: Box::new(move || follower.replicas()),
         mount: mount.clone(),
@@ -165,17 +167,19 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let caller = observer.clone();
     let dial = Arc::new(move |service: &str| caller.call(service));
     let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial));
-    mount_config.streams = Some(backups.clone());
     mount_config.snapshots = Some(backups.clone());
     mount_config.roll = Some(JobRegistry::within(state.path()));
-    mount_config.spool = Some(state.path().join("spool"));
+    if cloned.is_none() {
+        mount_config.streams = Some(backups.clone());
+        mount_config.spool = Some(state.path().join("spool"));
+    }
     let mut current_options = mount_config.options.clone();
     let apply_settings = |new: &Config| {
         served_mounts::update_flags(&mount, &mut current_options, self::options(args, new)?)
     };
     let http = port.attach(state.path(), || observer_host(&observer, backups, state.path()));
     let outcome = http.and_then(|http| {
-        let services = Services { mount_config, predecessor: kept.primary, agent, http };
+        let services = Services { mount_config, predecessor: kept.primary, agent, cloned, http };
         serve(services, &state, &observer, &stop, &mut settings, apply_settings)
     });
     if let Err(error) = &outcome {
@@ -298,13 +302,22 @@ fn listen(observer: &Observer, settings: &Settings<'_>) -> Result<Option<Deferre
     DeferredServer::start(Arc::new(observer.clone()), listener, false, open).map(Some)
 }
 
+fn report_clone(observer: &Observer) -> ClonedHost {
+    let original = observer.certificate().subject().name.clone();
+    let clone = ClonedHost { machine: config::host_name(), original, is_replica: false };
+
+    log::warn!("{clone}: {}", clone.remedy());
+    clone
+}
+
 /// Tells the cluster to expect this observer at `mount`.
-fn register(observer: &Observer, mount: &Path) -> Registration {
+fn register(observer: &Observer, mount: &Path, cloned: Option<ClonedHost>) -> Registration {
     let caller = observer.clone();
     let registration = Registration {
         cluster: Arc::new(observer.clone()),
         certificate: observer.certificate(),
         mount: mount.to_owned(),
+        cloned,
         dial: Arc::new(move |service| caller.call(service)),
     };
 
@@ -317,13 +330,14 @@ struct Services {
     mount_config: MountConfig,
     predecessor: Option<Predecessor>,
     agent: Option<AgentConfig>,
+    cloned: Option<ClonedHost>,
     http: HttpService,
 }
 
 /// Waits for the tree, mounts it, and serves until a stop signal, an unmount or a fatal error.
 /// `apply_settings` applies reloaded settings to the mount.
 fn serve(
-    Services { mount_config, predecessor, agent, http }: Services,
+    Services { mount_config, predecessor, agent, cloned, http }: Services,
     state: &State,
     observer: &Observer,
     stop: &Receiver<i32>,
@@ -340,7 +354,7 @@ fn serve(
             Err(_) => {}
         }
     }
-    let registration = register(observer, &mount_config.mountpoint);
+    let registration = register(observer, &mount_config.mountpoint, cloned);
     let listener = listen(observer, settings)?;
     let mut reaper = listener.is_none().then(Reaper::default);
     let mut mounted = start_mount(observer, state, settings, mount_config, predecessor)?;
@@ -394,7 +408,8 @@ fn pause(observer: &Observer, mounted: &MountHandle, last_zxid: &mut u64) -> Dur
 
 /// Tells the user and waiting scripts that the tree is mounted.
 fn announce(mount: &Path) {
-    crate::cli::print_line(format_args!("{} is mounted. Ctrl-C unmounts it.", mount.display()));
+    let hint = if crate::daemon::logging::is_journal() { "" } else { " Ctrl-C unmounts it." };
+    crate::cli::print_line(format_args!("{} is mounted.{hint}", mount.display()));
     crate::cli::print_line("ready");
 }
 

@@ -49,6 +49,13 @@ pub(crate) struct Health {
     /// On an observer, the ids of the members that its replica does not hear from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable_replicas: Vec<u64>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub blocked_links: BTreeSet<BlockedLink>,
+    /// The replicas that are behind this one, and apply nothing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stuck_replicas: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub clones: BTreeSet<ClonedHost>,
     pub lost_mounts: Vec<LostMount>,
     pub offline_mounts: Vec<OfflineMount>,
     pub signaled_processes: Vec<SignaledProcess>,
@@ -96,6 +103,42 @@ pub(crate) struct DiskSpace {
     /// The used and the free bytes. As in the percentage of `df`, root's reserve does not count.
     pub size_bytes: u64,
     pub filling: bool,
+}
+
+/// Two running replicas, of which one cannot send to the other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct BlockedLink {
+    pub from: String,
+    pub to: String,
+}
+
+/// A machine that runs with a copy of another's data or state directory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ClonedHost {
+    /// Its host name or address.
+    pub machine: String,
+    pub original: String,
+    pub is_replica: bool,
+}
+
+impl fmt::Display for ClonedHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ClonedHost { machine, original, is_replica } = self;
+        match is_replica {
+            true => write!(f, "{machine} runs a clone of replica {original}, which is refused"),
+            false => write!(f, "{machine} is a clone of observer {original}, and makes no backups"),
+        }
+    }
+}
+
+impl ClonedHost {
+    pub fn remedy(&self) -> &'static str {
+        if self.is_replica {
+            return "stop keepfs on the clone, and remove its data directory";
+        }
+        "stop keepfs on the clone, remove its state directory, and enroll it under its own name; \
+         if it replaces the original, remove only the file `machine` there"
+    }
 }
 
 /// A mount point at which a running daemon should serve the tree, and does not.

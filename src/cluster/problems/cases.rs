@@ -19,8 +19,11 @@ following        status,doctor        following/reason "refused"
 tree_full        status,doctor        full_tree ["locks"]
 backup_lost      doctor,data          alarms ["gone"]
 unreachable      doctor               members/0/reachable false
+unreachable      doctor               blocked_links [{"from":"a","to":"b"}]
 disk_stalled     doctor               stalled_disks [{"member":"b","data":"/d","seconds":3}]
 lagging          - members/0/behind 20000
+lagging          - stuck_replicas ["b"]
+clone            - clones [{"machine":"x\n","original":"b","is_replica":true}]
 clock            - members/0/clock_off_secs -2.5
 disk_filling     - disks [{"member":"b","free_bytes":1,"size_bytes":99,"filling":true}]
 key_file         - wrong_key_files [{"host":"b","path":"/key","reason":"empty"}]
@@ -29,7 +32,7 @@ mount_lost       - lost_mounts [{"host":"b","path":"/k"}]
 observer_missing - missing_observers [{"host":"g","path":"/k\n","record":"/r"}]
 tree_filling     - tree_percent/bytes 90
 limit_reached    - reached [{"limit":"inodes","secs_ago":5,"says":"limited"}]
-lock_holder      - signaled_processes [{"pid":7,"name":"sh","effect":"killed"}]
+lock_holder      - signaled_processes [{"pid":7,"name":"sh","effect":"killed"},{"pid":8,"name":"cp","effect":"killed"}]
 unsaved_file     - unsaved_files [{"path":"/d\n","why":"x"}]
 unsaved_file     - unstored_files [{"path":"/d\n"}]
 unsafe_lock      - unsafe_locks [{"path":"/d\n","hazard":"directory","pid":7}]

@@ -3,6 +3,10 @@
 //! [`find`] turns a status into the one list of problems. `keepfs status`, `keepfs doctor`,
 //! `/readyz`, the metrics and the console only filter and print that list.
 
+mod replicas;
+
+pub(crate) use replicas::working_voters;
+
 use super::following::FollowStatus;
 use super::health::observers::MissingObserver;
 use super::health::{DifferingSetting, DiskSpace, LostMount};
@@ -66,6 +70,7 @@ pub(crate) enum Kind {
     Setting,
     MountLost,
     ObserverMissing,
+    Clone,
     TreeFilling,
     LimitReached,
     LockHolder,
@@ -184,6 +189,7 @@ pub(crate) fn find(full: &FullStatus) -> Vec<Problem> {
         found.extend(full.status.members.iter().filter(is_down).map(unreachable));
     }
 
+    replicas::add(&mut found, full);
     add_membership(&mut found, full);
     add_disks(&mut found, full);
     add_hosts(&mut found, full);
@@ -222,6 +228,10 @@ pub(crate) fn no_quorum(status: &Status) -> Problem {
     let reason = status.reason.as_deref().unwrap_or("no leader is known");
     let remedy = if status.is_of_observer() {
         "check this host's network, and run `keepfs status` on a replica"
+    } else if status.members.len() > 1 && status.members.iter().all(|it| it.reachable)
+        || reason.contains(&std::io::Error::from_raw_os_error(libc::ENOSPC).to_string())
+    {
+        "if this lasts, check the replicas' disks and logs"
     } else {
         "start or reconnect the missing replicas; if most are lost for good, read `keepfs recover \
          --help`"
@@ -353,6 +363,10 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
         ));
     }
 
+    for clone in &full.health.clones {
+        found.push(Kind::Clone.problem(clone, clone.remedy()));
+    }
+
     if let Some(path) = &full.newer_binary {
         let message = format!("a newer binary is waiting at {path}");
         found.push(Kind::Upgrade.problem(message, "restart this daemon to use it"));
@@ -397,8 +411,18 @@ fn add_limits(found: &mut Vec<Problem>, full: &FullStatus) {
 }
 
 fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
-    for process in &full.health.signaled_processes {
-        found.push(Kind::LockHolder.problem(process, "check that its work gets done"));
+    let mut processes = Vec::from_iter(&full.health.signaled_processes);
+    processes.sort_by_key(|it| (&it.lock, it.effect as u8));
+    for holders in
+        processes.chunk_by(|one, next| one.lock == next.lock && one.effect == next.effect)
+    {
+        let others =
+            Vec::from_iter(holders[1..].iter().map(|it| format!("{} ({})", it.pid, it.name)));
+        let message = match others.is_empty() {
+            true => holders[0].to_string(),
+            false => format!("{}; likewise {}", holders[0], others.join(", ")),
+        };
+        found.push(Kind::LockHolder.problem(message, "check that its work gets done"));
     }
 
     for lock in &full.health.unsafe_locks {

@@ -1,16 +1,18 @@
 //! What a health monitor has found.
 
 use super::mount_table::MountTable;
+use super::peer_faults::PeerFaults;
 use super::tree_scan::TreeScan;
 use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
 use crate::cluster::health::{
-    ClosedListener, DifferingSetting, DiskSpace, Health, HealthSource, ListenerOffer, LostMount,
-    OldEnsemble, SharedSettings, WrongKeyFile,
+    BlockedLink, ClonedHost, ClosedListener, DifferingSetting, DiskSpace, Health, HealthSource,
+    ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
 };
 use crate::cluster::history::FullStatus;
 use crate::cluster::metrics::MetricSource;
 use crate::cluster::problems;
+use crate::tree::Zxid;
 use crate::zookeeper::ListenerState;
 use crate::zookeeper::follow::former;
 use parking_lot::Mutex;
@@ -23,6 +25,8 @@ use std::time::{Duration, Instant};
 
 /// How long a replica's report is valid.
 pub(super) const REPORT_LIFETIME: Duration = Duration::from_secs(15);
+/// The most cloned observers that a replica names.
+const CLONES_MAX: usize = 16;
 
 /// What only a replica itself can see. It travels as JSON.
 #[derive(Clone, Serialize, Deserialize)]
@@ -35,11 +39,18 @@ pub(super) struct Report {
     pub listener: Option<ListenerOffer>,
     #[serde(default)]
     pub settings: SharedSettings,
+    /// The links to and from this replica that carry nothing, also those of stopped peers.
+    #[serde(default)]
+    pub blocked_links: Vec<BlockedLink>,
+    pub applied: Option<Zxid>,
+    #[serde(default)]
+    pub clones: Vec<ClonedHost>,
 }
 
 struct Received {
     report: Report,
     at: Instant,
+    faults: PeerFaults,
 }
 
 /// The state of a host's ZooKeeper listener.
@@ -57,6 +68,8 @@ pub(super) struct Findings {
     scan: Mutex<TreeScan>,
     /// By the replica's name, including this one's.
     reports: Mutex<BTreeMap<String, Received>>,
+    /// The cloned observers, and when each has last called.
+    clones: Mutex<BTreeMap<ClonedHost, Instant>>,
 }
 
 impl Findings {
@@ -76,6 +89,7 @@ impl Findings {
             listener,
             scan: Mutex::default(),
             reports: Mutex::default(),
+            clones: Mutex::default(),
         }
     }
 
@@ -110,7 +124,31 @@ impl Findings {
     }
 
     pub fn add_report(&self, member: &str, report: Report) {
-        self.reports.lock().insert(member.to_owned(), Received { report, at: Instant::now() });
+        let applied_here = self.cluster.tree().zxid();
+        let status = (!report.blocked_links.is_empty()).then(|| self.cluster.status());
+        let members = status.map_or(Vec::new(), |status| status.members);
+        let runs = |name: &str| members.iter().any(|it| it.name == name && it.reachable);
+        let blocked = report.blocked_links.iter().filter(|it| runs(&it.from) && runs(&it.to));
+
+        let mut reports = self.reports.lock();
+        let mut faults = reports.remove(member).map(|it| it.faults).unwrap_or_default();
+        faults.note_links(blocked.cloned());
+        faults.note_progress(report.applied, applied_here);
+        reports.insert(member.to_owned(), Received { report, at: Instant::now(), faults });
+    }
+
+    pub fn add_clone(&self, clone: ClonedHost) {
+        let mut clones = self.clones.lock();
+        clones.insert(clone, Instant::now());
+        if clones.len() > CLONES_MAX {
+            clones.pop_last();
+        }
+    }
+
+    pub fn clones(&self) -> Vec<ClonedHost> {
+        let mut clones = self.clones.lock();
+        clones.retain(|_, at| at.elapsed() < REPORT_LIFETIME);
+        clones.keys().cloned().collect()
     }
 
     /// Asks the mount table, because a call on the mount could block. The FUSE connection alone
@@ -133,6 +171,7 @@ impl HealthSource for Findings {
     fn health(&self) -> Health {
         let mut health = self.scan.lock().health.clone();
         health.is_own_mount_lost = self.lost_mount().is_some();
+        health.clones.extend(self.clones());
         health.old_ensemble = self.old_ensemble.lock().clone();
         if let Some(ListenerState::Retrying(reason)) =
             self.listener.as_ref().map(|it| it.lock().clone())
@@ -144,7 +183,9 @@ impl HealthSource for Findings {
         reports.retain(|_, received| received.at.elapsed() < REPORT_LIFETIME);
         let own = |setting: &str| reports.get(&self.name)?.report.settings.get(setting);
         let own_keys = reports.get(&self.name).and_then(|it| it.report.key_ids.as_ref());
-        for (member, Received { report, .. }) in reports.iter() {
+        for (member, Received { report, faults, .. }) in reports.iter() {
+            faults.report(member, &mut health);
+            health.clones.extend(report.clones.iter().cloned());
             health.listeners.extend(report.listener.clone().map(|it| (member.clone(), it)));
             health.disks.extend(report.disk.clone());
             health.lost_mounts.extend(report.lost_mount.clone());

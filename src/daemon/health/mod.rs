@@ -7,6 +7,7 @@
 
 mod findings;
 mod mount_table;
+mod peer_faults;
 mod registration;
 mod reports;
 mod tree_scan;
@@ -51,6 +52,7 @@ impl HealthMonitor {
         node.add_metrics(Arc::<Findings>::downgrade(&monitor.findings));
         reports::accept(node.bulk(), Arc::downgrade(&monitor.findings));
         registration::accept(node.bulk(), Arc::new(node.clone()));
+        registration::accept_clones(node.bulk(), Arc::downgrade(&monitor.findings));
 
         let findings = Arc::clone(&monitor.findings);
         let shutdown = monitor.threads.shutdown().clone();

@@ -6,6 +6,7 @@
 use super::findings::Findings;
 use crate::backup::run::status::files::{BackupDir, new_file};
 use crate::cluster::Cluster;
+use crate::cluster::health::ClonedHost;
 use crate::cluster::health::observers::{self, DIRECTORY, RECORD_BYTES_MAX, RECORDS_MAX, Record};
 use crate::error::Error;
 use crate::peers::identity::{MountCertificate, Subject};
@@ -16,11 +17,14 @@ use crate::util::threads::ThreadGroup;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 const SERVICE: Endpoint<Json<Request>, Result<(), String>> =
     Endpoint::new("observer-record", Duration::from_secs(2));
+/// A clone sends its host name for as long as it runs. The record stays that of the original.
+const CLONE_SERVICE: Endpoint<String, ()> = Endpoint::new("observer-clone", Duration::from_secs(2));
+const HOST_NAME_CHARS_MAX: usize = 64;
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -56,25 +60,35 @@ pub(crate) struct Registration {
     /// The mount point, as the user has named it.
     pub mount: PathBuf,
     pub dial: Dial,
+    /// Set if this host is a clone that was told to make backups.
+    pub cloned: Option<ClonedHost>,
 }
 
 impl Registration {
     /// Registers a new observer before it mounts, so that it is missed however soon it dies. After
     /// a failure, the monitor tries again.
     pub fn announce(&self) {
-        if self.is_due(MountState::Mounted) {
+        if self.cloned.is_none() && self.is_due(MountState::Mounted) {
             let _ = self.send_briefly(MountState::Mounted);
         }
     }
 
     /// Has the record written if it is absent or outdated.
     pub(super) fn update(&self, findings: &Findings) -> io::Result<()> {
+        if let Some(clone) = &self.cloned {
+            findings.add_clone(clone.clone());
+            return CLONE_SERVICE.call(&*self.dial, &clone.machine);
+        }
+
         let state = findings.lost_mount().map_or(MountState::Mounted, |_| MountState::Lost);
         if self.is_due(state) { self.send(state) } else { Ok(()) }
     }
 
     /// Has the record removed.
     pub(super) fn withdraw(self) -> io::Result<()> {
+        if self.cloned.is_some() {
+            return Ok(());
+        }
         if !self.cluster.has_quorum() {
             return Err(io::Error::other("there is no quorum"));
         }
@@ -131,6 +145,20 @@ pub(super) fn accept(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
         call.send(&outcome.map_err(|error| error.to_string()))
     };
     bulk.offer_to_all(SERVICE.name, Arc::new(serve));
+}
+
+/// Adds the clones that call this replica to `findings`.
+pub(super) fn accept_clones(bulk: &Bulk, findings: Weak<Findings>) {
+    let serve = move |mut call: Call| {
+        let machine = CLONE_SERVICE.accept(&mut call)?.chars().take(HOST_NAME_CHARS_MAX).collect();
+        let original = call.subject()?.name;
+
+        if let Some(findings) = findings.upgrade() {
+            findings.add_clone(ClonedHost { machine, original, is_replica: false });
+        }
+        call.send(&())
+    };
+    bulk.offer_to_all(CLONE_SERVICE.name, Arc::new(serve));
 }
 
 fn write(files: &BackupDir, record: &Record) -> Result<(), Error> {

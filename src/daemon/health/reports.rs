@@ -1,8 +1,8 @@
 //! Carries each replica's report to its peers, over a call that stays open.
 
 use super::findings::{Findings, REPORT_LIFETIME, Report};
-use crate::cluster::Cluster;
-use crate::cluster::health::{DiskSpace, ListenerOffer, SharedSettings};
+use crate::cluster::health::{BlockedLink, ClonedHost, DiskSpace, ListenerOffer, SharedSettings};
+use crate::cluster::{Cluster, MemberStatus};
 use crate::node::Node;
 use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
@@ -31,7 +31,18 @@ impl Reporter {
 
     /// Adds this replica's report to `findings`, and sends it to the reachable peers.
     pub fn report(&mut self, findings: &Findings) {
+        let mut peers = self.node.status().members;
+        peers.retain(|member| !member.is_self);
+        let applied = self.node.tree().zxid();
+
         let report = Report {
+            blocked_links: peers.iter().flat_map(|peer| self.blocked_links(peer)).collect(),
+            applied: Some(applied),
+            clones: peers
+                .iter()
+                .filter_map(|it| self.clone_of(it))
+                .chain(findings.clones())
+                .collect(),
             disk: self.disk_space(),
             lost_mount: findings.lost_mount(),
             wrong_key_file: findings.wrong_key_file.lock().clone(),
@@ -43,8 +54,12 @@ impl Reporter {
         let report = Json(report);
 
         let mut open = std::mem::take(&mut self.calls);
-        for member in self.node.status().members.iter().filter(|it| it.reachable && !it.is_self) {
+        for member in peers.iter().filter(|it| it.reachable) {
             let id = ReplicaId(member.id);
+            if !self.node.peers().can_send_to(id) {
+                continue;
+            }
+
             let sent = match open.remove(&id) {
                 Some(mut call) => call.send(&report).map(|()| call),
                 None => SERVICE.open(|service| self.node.bulk().call(id, service), &report),
@@ -52,6 +67,19 @@ impl Reporter {
             // A peer refuses the call while it starts, or if it runs an earlier release.
             self.calls.extend(sent.map(|call| (id, call)));
         }
+    }
+
+    fn blocked_links(&self, peer: &MemberStatus) -> Vec<BlockedLink> {
+        let link = |from: &str, to: &str| BlockedLink { from: from.into(), to: to.into() };
+        let can_send = self.node.peers().can_send_to(ReplicaId(peer.id));
+
+        let inbound = (!peer.reachable).then(|| link(&peer.name, self.node.name()));
+        inbound.into_iter().chain((!can_send).then(|| link(self.node.name(), &peer.name))).collect()
+    }
+
+    fn clone_of(&self, peer: &MemberStatus) -> Option<ClonedHost> {
+        let machine = self.node.peers().duplicates().get(&ReplicaId(peer.id))?.to_string();
+        Some(ClonedHost { machine, original: peer.name.clone(), is_replica: true })
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {

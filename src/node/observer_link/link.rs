@@ -44,6 +44,7 @@ pub(super) struct Link {
 struct Follower {
     queue: Arc<SendQueue>,
     source: Source,
+    is_probe: bool,
     status_due: Instant,
     /// The peers that the observer was told are unreachable.
     peers_down: BTreeSet<ReplicaId>,
@@ -153,7 +154,9 @@ impl Link {
         if is_probe && turn.shared.queues.send_queues.is_draining.load(Ordering::Relaxed) {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        log::info!("the mount {} follows from {after} on", self.name);
+        if !is_probe {
+            log::info!("the mount {} follows this replica", self.name);
+        }
 
         let viewer = self.requests.viewer(turn.shared, self.wanted.take())?;
         let queue = turn.shared.queues.send_queues.open(self.client, relaxed);
@@ -167,8 +170,13 @@ impl Link {
             None => Source::Log(LogCursor::new(Arc::clone(&queue), after)),
         };
         queue.wake();
-        self.follower =
-            Some(Follower { queue, source, status_due: turn.now, peers_down: BTreeSet::new() });
+        self.follower = Some(Follower {
+            queue,
+            source,
+            is_probe,
+            status_due: turn.now,
+            peers_down: BTreeSet::new(),
+        });
 
         let session = session.filter(|session| self.requests.owns(turn.shared, *session));
         let zxid = (!relaxed).then_some(after);
@@ -201,6 +209,8 @@ impl Link {
         if self.follower.is_some() {
             turn.shared.queues.send_queues.close(self.client);
             turn.step(Input::ObserverLeft { client: self.client });
+        }
+        if self.follower.as_ref().is_some_and(|follower| !follower.is_probe) {
             log::info!("the mount {} follows no longer", self.name);
         }
         turn.shared.services.peers.log_closed(self.address, cause);

@@ -12,8 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The delay before each announcement. The first delay lets a copied data directory be detected
-/// before it can claim the original's address.
+/// The delay before each announcement.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the advertised address, or else the listen address, with port 0 replaced by the bound
@@ -101,7 +100,15 @@ fn announce(shared: &Weak<Shared>, own: &str) {
         if others.is_empty() {
             let _ = shared.join(&identity.name, own, identity.incarnation, level);
         }
-        let request_change = shared.services.peers.announcer(level);
+
+        // No peer admits a clone while the original runs, so it cannot claim that one's address.
+        let is_admitted = others.iter().any(|member| shared.services.peers.can_send_to(member.id));
+        let announcer = shared.services.peers.announcer(level);
+        let request_change = |at: &str, own: &str| match is_admitted {
+            true => announcer(at, own),
+            false => Err(Error::Other("no other replica has admitted this one".into())),
+        };
+
         // The requests may take long, and must not keep a stopped replica's tree in memory.
         drop(shared);
         let requested = next_address(own, &others, &hints);

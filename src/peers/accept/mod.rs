@@ -22,7 +22,7 @@ use preauth::{FirstFrame, InboundConnection, Preauth};
 use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use table::{ConnectionTable, MountUse, Slot};
@@ -34,6 +34,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A process that sent a message within this time counts as alive, and no other may connect under
 /// its replica id.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(2);
+/// How long a second process is remembered after its last attempt.
+const DUPLICATE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// A replica's listening socket. It is bound before anything else is opened, so a second process
 /// with the same configuration fails immediately.
@@ -52,6 +54,14 @@ pub struct Listener {
 struct State {
     /// For each replica, the boot id of its connected process and the time of its last message.
     active_processes: BTreeMap<ReplicaId, (u64, Instant)>,
+    duplicates: BTreeMap<ReplicaId, Duplicate>,
+}
+
+/// A process that was rejected because another is connected under its replica id.
+struct Duplicate {
+    address: IpAddr,
+    first_attempt: Instant,
+    last_attempt: Instant,
 }
 
 /// The shared state that a connection's thread needs.
@@ -188,7 +198,10 @@ fn serve(context: &Context, mut inbound: InboundConnection) -> io::Result<()> {
 /// Logs why a connection has ended, unless one side just closed it.
 pub(super) fn log_closed(shared: &Shared, address: SocketAddr, cause: &io::Error) {
     if cause.kind() != ErrorKind::UnexpectedEof && !shared.stopping() {
-        shared.listener.log.warn(format_args!("connection from {address} is closed: {cause}"));
+        shared
+            .listener
+            .log
+            .warn_once(format!("connection from {} is closed: {cause}", address.ip()));
     }
 }
 
@@ -208,7 +221,7 @@ fn handle_connection(context: &Context, slot: &Slot, inbound: InboundConnection)
     let verdict =
         context.shared.authorize(&subject, &hello, applied).and_then(|(welcome, permissions)| {
             if hello.purpose == Purpose::Messages {
-                context.shared.listener.admit(&subject.name, &hello)?;
+                context.shared.listener.admit(&subject.name, &hello, from.ip())?;
             }
             slot.mark_admitted();
             Ok((welcome, permissions))
@@ -219,10 +232,7 @@ fn handle_connection(context: &Context, slot: &Slot, inbound: InboundConnection)
         Err(rejection) => {
             let name = &subject.name;
             let log = &context.shared.listener.log;
-            log.warn(format_args!(
-                "rejected {name} (replica {}) at {from}: {rejection}",
-                hello.from
-            ));
+            log.warn_once(format!("rejected {name} at {}: {rejection}", from.ip()));
             return Ok(());
         }
     };
@@ -248,12 +258,17 @@ fn handle_connection(context: &Context, slot: &Slot, inbound: InboundConnection)
 impl Listener {
     /// Registers the dialer as its replica's active process. Rejects a second process, as would run
     /// on a copy of the data directory.
-    fn admit(&self, name: &str, hello: &Hello) -> Result<(), TurnedAway> {
+    fn admit(&self, name: &str, hello: &Hello, address: IpAddr) -> Result<(), TurnedAway> {
         let mut state = self.state.lock();
         if let Some(&(boot_id, last_message)) = state.active_processes.get(&hello.from)
             && boot_id != hello.start
             && last_message.elapsed() < LIVENESS_WINDOW
         {
+            let now = Instant::now();
+            state.duplicates.retain(|_, it| now < it.last_attempt + DUPLICATE_LIFETIME);
+            let new = Duplicate { address, first_attempt: now, last_attempt: now };
+            state.duplicates.entry(hello.from).or_insert(new).last_attempt = now;
+
             return Err(TurnedAway {
                 speaker: boot_id,
                 ..format!(
@@ -266,6 +281,22 @@ impl Listener {
         }
         state.active_processes.insert(hello.from, (hello.start, Instant::now()));
         Ok(())
+    }
+
+    /// A replica that restarts after a power cut is rejected too, but only within the window.
+    pub(super) fn duplicates(&self) -> BTreeMap<ReplicaId, IpAddr> {
+        let lasts = |it: &Duplicate| {
+            it.last_attempt > it.first_attempt + LIVENESS_WINDOW
+                && it.last_attempt.elapsed() < DUPLICATE_LIFETIME
+        };
+
+        let state = self.state.lock();
+        state
+            .duplicates
+            .iter()
+            .filter(|(_, it)| lasts(it))
+            .map(|(id, it)| (*id, it.address))
+            .collect()
     }
 
     /// Closes every connection for which `keep` returns `false`.

@@ -225,6 +225,10 @@ impl Read for TlsStream {
         loop {
             match self.tls.reader().read(buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.read_and_decrypt()?,
+                // The text of rustls is for programmers.
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                    return Err(io::Error::new(error.kind(), "the peer closed the connection"));
+                }
                 other => return other,
             }
         }

@@ -43,7 +43,10 @@ impl InboundFilter {
             is_leader: ctx.leadership.leader == Some(from),
         };
         if let Err(reason) = authorize_message(message, sender) {
-            self.ignore(ctx, from, reason);
+            // A replica that has just joined has yet to apply the membership.
+            if ctx.raw.raft.prs().get(ctx.raw.raft.id).is_some() {
+                self.ignore(ctx, from, reason);
+            }
             return false;
         }
         self.last_seen.insert(from, ctx.now.monotonic);

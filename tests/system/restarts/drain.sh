@@ -9,7 +9,7 @@ for number in {1..66}; do
 done
 
 departures() { grep -c 'follows no longer' "$1.log" || :; }
-observers() { echo $(($(grep -c 'follows from' "$1.log") - $(departures "$1"))); }
+observers() { echo $(($(grep -c 'follows this replica' "$1.log") - $(departures "$1"))); }
 busiest=$(for replica in h o p; do echo "$(observers $replica) $replica"; done | sort -n | tail -n 1)
 replica=${busiest#* }
 

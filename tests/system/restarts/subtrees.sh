@@ -46,7 +46,7 @@ holds o/top/copy/app.conf v1
 narrow lock /apps/shop/p/job -c 'mv o/apps/shop/p o/stage; sleep .5; rm -r o/stage/p; sleep .5'
 
 # A symbolic link leads out of them, even one that comes later.
-followers() { grep -c 'the mount whole follows from' o.log; }
+followers() { grep -c 'the mount whole follows this replica' o.log; }
 before=$(followers)
 keepfs wait "${whole[@]}" /current/app.conf --timeout 60 & waiter=$!
 is_waiting() { (($(followers) > before)); }

@@ -67,6 +67,7 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         | Kind::OldEnsemble
         | Kind::Setting
         | Kind::TooFewReplicas
+        | Kind::Clone
         | Kind::KeyRotation
         | Kind::KeyFile => "member",
         Kind::OwnMountLost | Kind::MountLost | Kind::Offline => "mount",
