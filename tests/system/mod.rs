@@ -7,6 +7,7 @@ mod console;
 mod faults;
 mod hosts;
 mod jobs;
+mod machines;
 mod monitoring;
 mod package;
 mod programs;

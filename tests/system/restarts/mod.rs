@@ -220,3 +220,19 @@ fn a_holder_is_stopped_before_its_lock_passes_on() {
 fn a_session_outlasts_an_outage_of_the_whole_cluster() {
     run("outage");
 }
+
+/// J14, J15.
+#[test]
+fn jobs_wait_out_an_outage_and_may_have_pauses() {
+    run("wait_online");
+}
+
+#[test]
+fn a_scoped_host_lists_what_is_there_and_runs_jobs_in_a_full_tree() {
+    run_on(&["observer"], "scoped_upkeep", &String::new);
+}
+
+#[test]
+fn other_programs_delay_neither_watchers_nor_tickets() {
+    run_on(&["replica"], "busy_host", &String::new);
+}
