@@ -111,5 +111,7 @@ fn output(descriptor: Descriptor) -> Option<Output> {
 
     let path = fs::read_link(super::descriptor_path(descriptor.process, descriptor.number)).ok()?;
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
-    (path.is_absolute() && !is_device).then_some(Output { process: descriptor.process, path })
+    // A write to `commit` waits for the snapshot.
+    (path.is_absolute() && !is_device && !path.ends_with("commit"))
+        .then_some(Output { process: descriptor.process, path })
 }

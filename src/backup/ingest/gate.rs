@@ -62,9 +62,11 @@ pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Resu
         before = baseline(catalog, new, |it| it.series() == series)?;
     }
 
-    // A full archive names its excluded files in the same way, so the size must agree.
-    let may_be_increment = found.content == Content::Increment && new.is_one_file();
-    if before.take_if(|full| may_be_increment && halved(new, full).is_some()).is_some() {
+    // A full archive names its excluded files in the same way, so their share or the size decides.
+    if let Content::Increment { omits_most } = found.content
+        && new.is_one_file()
+        && before.take_if(|full| omits_most || halved(new, full).is_some()).is_some()
+    {
         new.kind = Kind::Increment;
     }
 

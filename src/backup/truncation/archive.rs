@@ -24,7 +24,7 @@ pub fn detect(start: &[u8]) -> bool {
 pub fn check(input: &mut Input<'_>) -> io::Result<Content> {
     let (mut files, mut pax_size) = (0, None);
     let mut has_data = false;
-    let mut is_increment = false;
+    let mut listed = Listed::default();
     loop {
         let block = next_block(input)?;
         if is_zero(&block) {
@@ -39,7 +39,9 @@ pub fn check(input: &mut Input<'_>) -> io::Result<Content> {
                     return Err(StreamDefect::TarHeader(files).into());
                 }
                 rest if detect(rest) => continue,
-                _ if is_increment => return Ok(Content::Increment),
+                _ if listed.left_out > 0 => {
+                    return Ok(Content::Increment { omits_most: listed.left_out >= listed.saved });
+                }
                 _ if has_data => return Ok(Content::Plausible),
                 _ => return Err(StreamDefect::Hollow("tar").into()),
             }
@@ -52,13 +54,13 @@ pub fn check(input: &mut Input<'_>) -> io::Result<Content> {
                 unread -= input.take(header.size).read_to_end(&mut text)? as u64;
                 let records = Records::parse(&text).unwrap_or_default();
                 pax_size = records.number("size");
-                is_increment |= records.get("GNU.dumpdir").is_some_and(names_unchanged_file);
+                listed.add(records.get("GNU.dumpdir").unwrap_or_default());
             }
             b'D' => {
                 let mut listing = Vec::new();
                 unread -=
                     input.take(header.size.min(RECORDS_MAX)).read_to_end(&mut listing)? as u64;
-                is_increment |= names_unchanged_file(&listing);
+                listed.add(&listing);
                 files += 1;
             }
             b'x' | b'X' | b'g' | b'L' | b'K' => {}
@@ -80,9 +82,21 @@ pub fn check(input: &mut Input<'_>) -> io::Result<Content> {
     }
 }
 
-/// GNU tar lists each directory of an incremental archive. `N` marks a file that it has left out.
-fn names_unchanged_file(listing: &[u8]) -> bool {
-    listing.split(|byte| *byte == 0).any(|entry| entry.starts_with(b"N"))
+/// The files that GNU tar has listed in the directories of an incremental archive.
+#[derive(Default)]
+struct Listed {
+    saved: u64,
+    /// Unchanged or excluded.
+    left_out: u64,
+}
+
+impl Listed {
+    fn add(&mut self, listing: &[u8]) {
+        for entry in listing.split(|byte| *byte == 0) {
+            self.saved += u64::from(entry.starts_with(b"Y"));
+            self.left_out += u64::from(entry.starts_with(b"N"));
+        }
+    }
 }
 
 fn next_block(input: &mut Input<'_>) -> io::Result<[u8; BLOCK]> {

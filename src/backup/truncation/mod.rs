@@ -53,7 +53,9 @@ pub enum Content {
     #[default]
     Plausible,
     /// An archive that names files which it leaves out, as an incremental one does.
-    Increment,
+    Increment {
+        omits_most: bool,
+    },
     /// Nothing inside an intact wrapping. The text has the marker of that.
     Empty(String),
     Defective(String),

@@ -7,6 +7,7 @@ use crate::cluster::history::Viewer;
 use crate::cluster::mounted_inode::MountedInode;
 use crate::cluster::snapshots::SnapshotEntry;
 use crate::mount::backup::snapshots::{is_snapshot_inode, part};
+use crate::mount::backup::spool::spill;
 use crate::mount::control::{ControlFile, Text};
 use crate::mount::history::PastInode;
 use crate::mount::is_virtual;
@@ -264,7 +265,8 @@ impl Mount {
 fn listed_names(tree: &Tree, ino: Ino, names: &[Name]) -> Vec<u8> {
     let has_role = tree.attributes(ino).is_some_and(|inode| inode.role != Role::Plain);
     let is_listed = |name: &&[u8]| !name.starts_with(VIRTUAL) || *name == ATOMIC_XATTR;
-    let names = names.iter().map(|name| &name[..]).filter(is_listed);
+    let names =
+        names.iter().map(|name| &name[..]).filter(is_listed).filter(|it| *it != spill::MARK);
     names
         .chain(has_role.then_some(ROLE_XATTR))
         .flat_map(|name| name.iter().chain(&[0]))

@@ -62,9 +62,9 @@ fn a_job_is_requested_on_any_host_and_run_by_the_owner() {
     assert!(report.lines().last().unwrap().starts_with("failed: 1 of "), "{report}");
 }
 
-/// B15: a restore uses a suspect snapshot only if it is selected by name.
+/// B15: a restore that includes a missing path fails, unless it selects the snapshot by name.
 #[test]
-fn an_incomplete_snapshot_is_suspect_and_restored_only_by_name() {
+fn an_incomplete_snapshot_is_suspect_and_a_restore_names_its_gap() {
     if !can_mount() {
         return;
     }
@@ -79,10 +79,12 @@ fn an_incomplete_snapshot_is_suspect_and_restored_only_by_name() {
     assert_eq!((&rows[0]["state"], &rows[1]["state"]), (&"complete".into(), &"suspect".into()));
     let problem = rows[1]["problem"].as_str().unwrap();
     assert!(problem.contains("/nowhere/at/all: No such file"), "{problem}");
-    let (good, suspect) = (rows[0]["snapshot"].as_str().unwrap(), &rows[1]["snapshot"]);
+    let suspect = &rows[1]["snapshot"];
 
-    let chosen = runs.sh(&format!("{keepfs}; keepfs restore web $s.good"));
-    assert!(chosen.contains(good), "{chosen}");
+    runs.fails(&format!("{keepfs}; keepfs restore web $s.all"), "/nowhere/at/all");
+    let chosen = runs.sh(&format!("{keepfs}; keepfs restore web:$s $s.good"));
+    assert!(chosen.contains(suspect.as_str().unwrap()), "{chosen}");
+
     let script = format!("{keepfs}; keepfs restore web@{} $s.named", suspect.as_str().unwrap());
     let named = runs.try_sh(&script);
     assert_eq!(named.code, Some(0), "{named:?}");

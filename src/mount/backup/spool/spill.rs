@@ -22,7 +22,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-const MARK: &[u8] = b"user.keepfs-spilled";
+/// It is not listed, so that no copy gets it.
+pub(in crate::mount) const MARK: &[u8] = b"user.keepfs-spilled";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The status names a spilled file that nobody has had open for this long.
 const LEFT_AFTER: Duration = Duration::from_secs(30);

@@ -9,13 +9,18 @@ use crate::mount::backup::spool::spill;
 use crate::mount::backup::{is_backup_name, is_loose_name, node_name};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
+use crate::procfs::exit_status::{ExitState, TrackedProcess};
+use crate::procfs::programs::Trait;
 use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode};
 use fuser::{Errno, ReplyEmpty, ReplyWrite};
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 const CHUNK_BYTES: u64 = 256 << 10;
+/// How long after its rename the failure of a copying program counts.
+const COPIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A regular file that is being renamed onto the `backup` of `node`.
 pub(in crate::mount) struct Renamed {
@@ -117,6 +122,9 @@ impl Mount {
 
     /// Blocks until the snapshot is recorded and the file is removed.
     fn store_renamed(&self, caller: Caller, file: &Renamed) -> Result<(), Errno> {
+        let copier = Some(caller.pid).filter(|pid| Trait::Copier.applies_to_thread(*pid));
+        let copier = copier.and_then(|pid| TrackedProcess::with_status(pid).ok());
+
         let as_caller = |command| self.core.squashed(caller, command).map_err(errno::of_refusal);
         let unlink = as_caller(Command::Unlink { parent: file.node, name: file.name.clone() })?;
 
@@ -139,6 +147,10 @@ impl Mount {
         let snapshot = Snapshot { node, manifest: stored.snapshot };
         for handle in self.core.handles.all().iter().filter(|it| it.ino == file.ino) {
             handle.stored_as.get_or_init(|| snapshot.clone());
+        }
+
+        if let Some(copier) = copier {
+            self.streams.watch_copier(copier, snapshot);
         }
 
         // Another host may have begun the next file under this name.
@@ -177,6 +189,21 @@ fn send(content: &mut dyn Read, sink: &mut dyn StreamSink) -> io::Result<u64> {
 }
 
 impl Streams {
+    /// Marks a snapshot as suspect if a copying program has renamed its file and then fails.
+    /// An interrupted `rsync --partial` does that with what it has got.
+    fn watch_copier(&self, copier: TrackedProcess, snapshot: Snapshot) {
+        let Some(store) = self.store.clone() else { return };
+
+        spawn_worker("keepfs-watch", move || {
+            if let ExitState::Ended(Some(status)) = copier.fate_within(COPIER_TIMEOUT)
+                && !status.success()
+            {
+                let why = "the program that copied and renamed its file has failed";
+                store.doubt(&snapshot.node, &snapshot.manifest, why);
+            }
+        });
+    }
+
     /// Fails a write to a file that a rename has stored, and marks its snapshot as suspect.
     pub(in crate::mount) fn refuse_late_write(&self, snapshot: Snapshot, reply: ReplyWrite) {
         reply.error(Errno::EIO);

@@ -54,7 +54,7 @@ soon is_copied db
 never is_copied slow
 node all "full path=$work/srv"
 backup run all
-equal "$(ls "$nodes/all/snapshots/latest/files$work/srv/nas")" node
+equal "$(ls "$nodes/all/snapshots/latest/files$work/srv/nas" 2>&1)" ''
 
 soon is_copied .keepfs-tree
 kill -INT "${pid[h]}"; wait "${pid[h]}"

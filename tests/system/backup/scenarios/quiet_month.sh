@@ -78,6 +78,7 @@ backup store retired -- date
 
 for ((night = 1; night <= NIGHTS; night++)); do
     echo $night >home/night
+    ((night != 3)) || seq 300000 >home/large
     for routine in host archives pruned renamed container; do
         $routine >restored
         equal "$routine $(cat restored)" "$routine $night"

@@ -67,8 +67,15 @@ cmp moved $f
 { cat data; mv $f.early $f; never echo rest; } >$f.early
 soon cmp moved $f
 
+rsync -IP --bwlimit=200 data $f >progress 2>&1 &
+soon sh -c "find $node -name '.backup.*' -size +1 | grep ."
+kill $!
+soon prints 'renamed its file has failed' backup list n --json
+soon cmp moved $f
+
 # Only this host has a large file until it is renamed. It lasts over a crash.
 cp data $f.tmp
+equal "$(getfattr -d $f.tmp)" ''
 fails_with busy cat $nodes/n/backup.tmp
 fails_with busy mv $nodes/n/backup{.tmp,}
 fails_with 'cross-device' ln $f.tmp h/link
