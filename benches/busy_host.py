@@ -36,7 +36,9 @@ $0 role a/atomic --atomic
 
 
 def milliseconds(command):
-    start, end = subprocess.check_output([*command, str(time.time_ns())]).split()
+    # As under cron or ssh, the other programs are not part of the script's session.
+    output = subprocess.check_output([*command, str(time.time_ns())], start_new_session=True)
+    start, end = output.split()
     return (float(end) - float(start)) * 1000
 
 

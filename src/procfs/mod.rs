@@ -57,8 +57,6 @@ const TEXT_BYTES: usize = 2048;
 /// Reads a short file, and replaces invalid UTF-8. Files in `/proc` report no size, so `fs::read`
 /// would ask for it in vain and then start with reads of 32 bytes.
 fn read_text(path: &str) -> io::Result<String> {
-    assert_not_driver(path);
-
     let mut bytes = Vec::with_capacity(TEXT_BYTES);
     fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
 
@@ -198,7 +196,7 @@ pub(crate) fn last_pid() -> u32 {
 /// Returns all processes, in no particular order.
 pub fn all_processes() -> impl Iterator<Item = Process> {
     use std::os::unix::fs::DirEntryExt;
-    assert_not_driver("/proc");
+    assert_not_driver("all processes");
 
     let entries = fs::read_dir("/proc").into_iter().flatten();
     entries.filter_map(|entry| {
@@ -270,6 +268,8 @@ pub(crate) fn descriptor_path(id: u32, number: RawFd) -> PathBuf {
 /// Lists the descriptors of a process in ascending order. Fails with `PermissionDenied` if the
 /// daemon may not inspect it.
 pub fn descriptors(id: u32) -> io::Result<impl Iterator<Item = Descriptor>> {
+    assert_not_driver("the descriptors of a process");
+
     let entries = fs::read_dir(format!("/proc/{id}/fdinfo"))?;
     Ok(entries.filter_map(move |entry| {
         Some(Descriptor { process: id, number: entry.ok()?.file_name().to_str()?.parse().ok()? })

@@ -40,8 +40,8 @@ const BLOCKING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The name of the thread that runs Raft, and the callbacks of all commands.
 pub(crate) const DRIVER: &str = "driver";
 
-/// Precedes a read of `/proc` or of a user's file. Other programs can make those slow, and a slow
-/// driver costs its replica the leadership. Only builds for tests check it.
+/// Precedes a scan of `/proc`, or a read of a user's file. Other programs can make those slow, and
+/// a slow driver costs its replica the leadership. Only builds for tests check it.
 pub(crate) fn assert_not_driver(what: &str) {
     let is_driver = cfg!(feature = "testing") && thread::current().name() == Some(DRIVER);
     assert!(!is_driver, "the driver reads {what}");

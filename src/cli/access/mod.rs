@@ -177,14 +177,23 @@ impl TargetArgs {
         timeout: Option<Duration>,
     ) -> Result<Option<Error>, Error> {
         match self.observer_config(ObserverKind::Process) {
+            // A replica hangs up on a token that is not authentic.
+            Err(Error::Network { source, .. }) if source.kind() == ErrorKind::UnexpectedEof => {
+                return Ok(None);
+            }
             Err(error @ Error::Network { .. }) => return Ok(Some(error)),
             enrolled => drop(enrolled?),
         }
 
-        match self.to_lock(&[], timeout) {
-            Err(refusal @ Error::Refused(_)) => Err(refusal),
-            connected => Ok(connected.err()),
-        }
+        let agent = match self.to_lock(&[], timeout) {
+            Ok(agent) => agent,
+            Err(refusal @ Error::Refused(_)) => return Err(refusal),
+            Err(error) => return Ok(Some(error)),
+        };
+
+        let root = agent.open(Path::new("/"), None)?;
+        let has_quorum = root.status().ok().flatten().is_some_and(|status| status.quorum);
+        Ok((!has_quorum).then(|| Error::Other("no quorum".into())))
     }
 
     pub fn tree(&self) -> Box<dyn TreeAccess + '_> {

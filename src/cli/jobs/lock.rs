@@ -117,6 +117,15 @@ pub fn run(args: Args) -> Result<ExitCode, Error> {
 }
 
 fn run_locked(args: &Args) -> Result<u8, Error> {
+    let is_duration = args.path.to_str().is_some_and(|word| seconds(word).is_ok());
+    let is_inside = || args.site.resolve(&args.path).and_then(|it| args.site.check_inside(&it));
+    if args.lease.pause && is_duration && is_inside().is_err() {
+        let path = args.path.display();
+        return Err(Error::Other(format!(
+            "{path} is not in a keepfs mount; --pause takes no value"
+        )));
+    }
+
     let began = Instant::now();
     let signals = InheritedSignals::of_job();
     let attempt = || attempt(args.clone(), began, signals);

@@ -7,6 +7,7 @@ use crate::cli::access::TargetArgs;
 use crate::cli::{print_error, refused_mount};
 use crate::cluster::problems;
 use crate::error::Error;
+use crate::mount::seal;
 use crate::procfs::mountinfo::{self, MountInfo};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -26,7 +27,10 @@ pub struct Online<'a> {
 impl<'a> Online<'a> {
     pub fn new(site: &'a TargetArgs, path: &Path, timeout: Option<Duration>) -> Online<'a> {
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
-        let path = find_mount::resolved(path).unwrap_or_else(|_| path.to_owned());
+        // Resolving a path inside a mount would wait for the cluster.
+        let inside =
+            std::path::absolute(path).ok().filter(|it| find_mount::containing(it).is_some());
+        let path = inside.or_else(|| find_mount::resolved(path).ok()).unwrap_or(path.to_owned());
         let mount = find_mount::containing(&path).filter(|_| !site.is_remote());
         let observer_state = mount.and_then(|mount| refused_mount::state_of(&mount));
 
@@ -93,10 +97,19 @@ impl<'a> Online<'a> {
         }
         self.observer_state.iter().try_for_each(|state| refused_mount::check(state))?;
 
-        let mount = match find_mount::containing(&self.path).map_or_else(|| self.site.root(), Ok) {
+        let containing = find_mount::containing(&self.path);
+        if containing.is_none()
+            && let Some(point) = self.path.ancestors().find(|it| seal::is_sealed(it))
+        {
+            return Ok(Some(Error::Other(format!("{} is not mounted", point.display()))));
+        }
+
+        let mount = match containing.map_or_else(|| self.site.root(), Ok) {
             Ok(mount) => mount,
             Err(error) => {
-                let is_absent = find_mount::all().is_empty() || self.site.at.given().is_some();
+                let is_absent = find_mount::all().is_empty()
+                    || self.site.at.given().is_some()
+                    || std::env::var_os("KEEPFS_MOUNT").is_some();
                 return Ok(is_absent.then_some(error));
             }
         };

@@ -412,7 +412,7 @@ fn add_limits(found: &mut Vec<Problem>, full: &FullStatus) {
 
 fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
     let mut processes = Vec::from_iter(&full.health.signaled_processes);
-    processes.sort_by_key(|it| (&it.lock, it.effect as u8));
+    processes.sort_by_key(|it| (&it.lock, it.effect as u8, it.pid));
     for holders in
         processes.chunk_by(|one, next| one.lock == next.lock && one.effect == next.effect)
     {

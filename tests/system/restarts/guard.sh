@@ -47,7 +47,7 @@ test -e terminated
 kill -CONT "${pid[h]}"
 
 for name in job inherited ticket redirected; do was_killed $name; done
-grep -q "process $(<job.pid) (sleep) was killed" h/.keepfs/status
+grep -q "(flock) was killed.* on /job; likewise.* $(<job.pid) (sleep)" h/.keepfs/status
 soon grep 'this shell has lost its locks' terminal
 for process in "${bystanders[@]}"; do in_state RSD "$process"; done
 wait $waiter

@@ -21,10 +21,10 @@ is_intact() {
 
 end_others
 soon is_paused "$(<job.pid)"
-soon grep "process $(<job.pid) (sh) is stopped.* on /job " h/.keepfs/status
+soon grep "(flock) is stopped.* on /job .*likewise.* $(<job.pid) (sh)" h/.keepfs/status
 soon grep 'is offline' h.log
 fails_with 'is offline' keepfs doctor --at "$work/h"
-fails_with '(sh) is stopped' keepfs doctor --at "$work/h"
+fails_with '(flock) is stopped' keepfs doctor --at "$work/h"
 keepfs locks h/job 2>&1 | grep 'may have passed on'
 keepfs locks --at "$work/h" 2>&1 | grep 'may have passed on'
 start_others

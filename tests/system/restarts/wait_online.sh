@@ -7,6 +7,7 @@ exits 77 keepfs lock --wait-online local.lck true
 exits 77 keepfs lock --wait-online --cluster 127.0.0.1:7002 --state none /x true
 exits 77 keepfs lock --wait-online h/x sh -c 'echo ran >>ran; exit 77'
 holds ran ran
+exits 77 keepfs lock --wait-online --cluster "${remote[1]::-10}0000000000" --state none /x true
 exits 75 flock o/x keepfs lock --wait-online -n h/x true
 keepfs lock --wait-online "${remote[@]}" /x true
 
@@ -35,7 +36,7 @@ for job in "${jobs[@]}"; do wait $job; done
 
 kill -INT ${pid[h]}
 wait ${pid[h]}
-waits unmounted lock --at h h/x
+waits unmounted lock h/x
 soon grep 'waiting for the cluster' unmounted.log
 start
 wait ${jobs[-1]}

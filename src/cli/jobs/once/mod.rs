@@ -86,9 +86,10 @@ pub struct Args {
 }
 
 fn overdue(text: &str) -> Result<Duration, String> {
-    match text {
-        "never" => Ok(Duration::MAX),
-        _ => Ok(Duration::from_secs(text.parse::<Period>()?.seconds())),
+    match text.parse::<Period>() {
+        Ok(period) => Ok(Duration::from_secs(period.seconds())),
+        Err(_) if text.eq_ignore_ascii_case("never") => Ok(Duration::MAX),
+        Err(_) => Err("expected `never`, or a duration such as 36h or 4d".into()),
     }
 }
 
