@@ -30,7 +30,8 @@ use std::process::ExitCode;
 
 /// Manage backups and restore files.
 ///
-/// Each subcommand contacts a daemon on this host and must be run as root or as the daemon's user.
+/// Each subcommand contacts a daemon on this host. All but `store` must be run as root or as the
+/// daemon's user.
 /// On an observer, or with --cluster, it contacts a remote replica; `forget`, `delete`, `pause`,
 /// `resume`, `rebuild-catalog` and `key` do not support that. `schedule` and `store` need a mount.
 ///

@@ -49,7 +49,7 @@ pub struct Args {
     check: bool,
     /// With --check, say CRITICAL if there is no answer after SECS seconds.
     #[arg(short = 'w', short_alias = 't', long, value_name = "SECS", requires = "check")]
-    #[arg(default_value = "9", value_parser = lock::seconds)]
+    #[arg(default_value = "9", value_parser = time_limit)]
     timeout: Duration,
     /// Print one JSON object per line for each mount or daemon. If a query fails, its object has
     /// only `at` and `error`.
@@ -63,6 +63,11 @@ struct Answer {
     status: Result<FullStatus, Error>,
     problems: Vec<Problem>,
     verdict: Verdict,
+}
+
+fn time_limit(text: &str) -> Result<Duration, String> {
+    let limit = lock::seconds(text)?;
+    if limit.is_zero() { Err("no daemon answers within 0 seconds".into()) } else { Ok(limit) }
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {

@@ -49,7 +49,8 @@ pub struct Args {
     /// Neither publish nor remove what matches this pattern, as in .gitignore. Can be repeated.
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
-    /// Publish only if this shell command succeeds. It finds SOURCE in $1 and $KEEPFS_PATH.
+    /// Publish only if this shell command succeeds. It finds SOURCE in $1 and $KEEPFS_PATH, and
+    /// has no input. To check each file: `jq empty "$1"/*.json`.
     #[arg(long, value_name = "COMMAND")]
     check: Option<OsString>,
     /// Print the changes without making them.

@@ -22,7 +22,7 @@ use std::process::{Command, ExitCode, Stdio};
 #[command(after_help = "\
 Examples:
   keepfs file put --cluster keepfs-token-... /config/app.conf < app.conf
-  keepfs file put --if-changed --check 'jq empty' /keep/hosts.json -- ./list-hosts
+  keepfs file put --if-changed --check 'test -s \"$1\" && jq empty' /keep/hosts.json -- ./list-hosts
   hostname | keepfs file put --new /keep/leader || echo another host was first")]
 #[command(mut_arg("at", at::default_to_path))]
 pub struct Args {
@@ -32,7 +32,7 @@ pub struct Args {
     #[arg(long)]
     new: bool,
     /// Write only if this shell command succeeds. It gets the new contents as its standard input,
-    /// and as the file $1 or $KEEPFS_PATH.
+    /// and as the file $1 or $KEEPFS_PATH. Pass that on to a script, as in `./validate "$1"`.
     #[arg(long, value_name = "COMMAND")]
     check: Option<OsString>,
     /// Leave the file untouched if it has these contents already.

@@ -17,7 +17,10 @@ impl Guess {
     }
 }
 
-const GUESSES: [Guess; 13] = [
+const ATOMIC: &str = "`keepfs role DIR --atomic` makes a directory atomic";
+
+const GUESSES: [Guess; 14] = [
+    Guess { words: "atomic", advice: ATOMIC },
     Guess {
         words: "restore revert rollback",
         advice: "`keepfs backup restore` restores a backup, `keepfs undo` reverts a change, and \
@@ -58,6 +61,10 @@ pub fn improve(error: &mut Error, first: &str) {
     let unknown = context(ContextKind::InvalidSubcommand);
     let flag = context(ContextKind::InvalidArg);
     let suggested = context(ContextKind::SuggestedArg);
+    let wants_atomic = match first {
+        "role" => context(ContextKind::InvalidValue) == "atomic",
+        _ => flag == "--atomic",
+    };
 
     let guess = GUESSES.iter().find(|guess| guess.has(first));
     if let Some(Guess { advice, .. }) = guess.filter(|_| unknown == first) {
@@ -65,6 +72,12 @@ pub fn improve(error: &mut Error, first: &str) {
     }
     if first == "backup" && Path::new(&unknown).exists() {
         advise(error, "`keepfs backup schedule PATH` backs up files");
+    }
+
+    if wants_atomic {
+        advise(error, ATOMIC);
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::Usage);
     }
 
     let of_restic = RESTIC_FLAGS.iter().find(|guess| first == "backup" && guess.has(&flag));

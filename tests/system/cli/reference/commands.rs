@@ -1,4 +1,4 @@
-//! Generates `docs/reference/commands.md`, which has what the commands share, from their `--help`.
+//! Generates `docs/reference/commands.md` from the commands' `--help`.
 
 use super::{assert_current, output_of, paragraph, table};
 
@@ -6,7 +6,7 @@ const INTRODUCTION: &str = "\
 # Commands
 
 `keepfs --help` lists the commands by task. `keepfs COMMAND --help` and `man keepfs-COMMAND` have
-each one's arguments, options and examples. `man mount.keepfs` describes `mount -t keepfs`.
+each one's details and examples. `man mount.keepfs` describes `mount -t keepfs`.
 
 ";
 const SHARED_INTRODUCTION: &str = "\
@@ -47,7 +47,9 @@ const DESCRIPTION_INDENT: usize = 10;
 
 /// The lists of one `--help`.
 pub struct Help {
+    usage: String,
     groups: Vec<Group>,
+    arguments: Vec<Entry>,
     options: Vec<Entry>,
 }
 
@@ -66,7 +68,7 @@ impl Help {
     pub fn of(command: &[&str]) -> Help {
         let text = output_of(&[command, &["--help"]].concat());
         let (_, usage) = text.split_once("\nUsage: ").expect("a usage line");
-        let (_, mut rest) = usage.split_once("\n\n").expect("a list of options");
+        let (usage, mut rest) = usage.split_once("\n\n").expect("a list of options");
 
         let mut groups = Vec::new();
         while let Some(heading) = rest.split_inclusive('\n').next()
@@ -77,8 +79,8 @@ impl Help {
             groups.push(Group { commands });
         }
 
-        take_list(&mut rest, "Arguments:\n");
-        Help { groups, options: take_list(&mut rest, "Options:\n") }
+        let arguments = take_list(&mut rest, "Arguments:\n");
+        Help { usage: usage.into(), arguments, groups, options: take_list(&mut rest, "Options:\n") }
     }
 
     /// Returns the option that has `flag` as its name or alias.
@@ -116,21 +118,41 @@ struct Command {
     /// The words after `keepfs`.
     name: String,
     has_cluster_option: bool,
+    section: String,
 }
 
 /// Returns the commands of `group` below `parent`, each followed by its subcommands.
 fn commands(parent: &[&str], group: &Group) -> Vec<Command> {
     let mut all = Vec::new();
-    for Entry { term, .. } in &group.commands {
+    for Entry { term, description } in &group.commands {
         let words = [parent, &[term]].concat();
         let help = Help::of(&words);
         all.push(Command {
             name: words[1..].join(" "),
             has_cluster_option: help.option("--cluster").is_some(),
+            section: section(&words.join(" "), description, &help),
         });
         all.extend(help.groups.iter().flat_map(|group| commands(&words, group)));
     }
     all
+}
+
+/// Describes a command, without the options that it shares.
+fn section(name: &str, summary: &str, help: &Help) -> String {
+    let is_shared = |word| {
+        ["--at", "--cluster", "--json", "--help"].contains(&word)
+            || SHARED_OPTIONS.contains(&word) && help.option("--cluster").is_some()
+    };
+    let mut own = Vec::from_iter(help.arguments.iter().chain(&help.options));
+    own.retain(|entry| !entry.term.split(' ').any(is_shared));
+
+    let summary = paragraph(&format!("{}.", summary.trim_end_matches('.')));
+    let mut text = format!("## {name}\n\n{summary}```text\n{}\n```\n\n", help.usage);
+    if !own.is_empty() {
+        let rows = own.iter().map(|it| [format!("`{}`", it.term), it.description.trim().into()]);
+        text += &table(["Argument", "Description"], rows);
+    }
+    text
 }
 
 fn shared_options(commands: &[Command]) -> String {
@@ -151,6 +173,7 @@ fn the_page_is_current() {
     let groups = Help::of(&["keepfs"]).groups;
     let all = Vec::from_iter(groups.iter().flat_map(|group| commands(&["keepfs"], group)));
 
-    let page = [INTRODUCTION, &shared_options(&all), EXIT_CODES].concat();
+    let sections = String::from_iter(all.iter().map(|command| &*command.section));
+    let page = [INTRODUCTION, &shared_options(&all), EXIT_CODES, "\n", &sections].concat();
     assert_current("commands.md", &page);
 }
