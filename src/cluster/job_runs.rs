@@ -75,7 +75,7 @@ impl Records {
         self.0.iter().map(|(line, _)| format!("{line}\n")).collect()
     }
 
-    /// Returns the newest lines that fit into `bytes`, with spaces after the first to fill the rest.
+    /// Returns the newest lines that fit into `bytes`, filled up with spaces after the first.
     pub(crate) fn text_of_size(&self, bytes: usize) -> Option<String> {
         let all = String::from_iter(self.0.iter().flat_map(|(line, _)| [line.trim_end(), "\n"]));
         let mut newest = &*all;

@@ -141,13 +141,8 @@ impl PathBackup {
         let missing_copies =
             strategy.copies.unwrap_or_default().saturating_sub(manifest.holders.len());
         let findings = Some(WalkFindings { notes, disks, extents });
-        Ok(TaskOutcome {
-            name: manifest.name(),
-            manifest,
-            missing_copies,
-            post_error: None,
-            findings,
-        })
+        let name = manifest.name();
+        Ok(TaskOutcome { name, manifest, missing_copies, post_error: None, findings })
     }
 
     /// Holds the `last` snapshot if a disk has been removed since, and returns a warning then.

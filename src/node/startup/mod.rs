@@ -37,8 +37,7 @@ pub fn start(
     let directory = DataDirectory::open(&config.data)?;
     let listener = Listener::bind(&config.listen)?;
     single_member::adopt_seed(&config, &directory, &listener)?;
-    let is_new = directory.identity()?.is_none()
-        || !directory.log().read_dir().is_ok_and(|mut it| it.next().is_some());
+    let is_new = directory.identity()?.is_none() || !has_log(&directory);
     let (identity, keyring) = identity::load_or_create(&config, &directory, &listener)?;
     let disk: Arc<dyn Disk> = Arc::new(RaftLog::open_with_faults(&directory.log(), faults)?);
     let snapshots = directory.snapshots()?;
@@ -120,6 +119,11 @@ fn spawn_threads(
     super::disk_watch::start(shared)?;
     shared.spawn("gather", |shared| shared.queues.send_queues.run_flusher())?;
     super::observer_link::start(shared)
+}
+
+/// `keepfs init --join` leaves a directory with an identity, but without a log.
+fn has_log(directory: &DataDirectory) -> bool {
+    directory.log().read_dir().is_ok_and(|mut files| files.next().is_some())
 }
 
 fn observers_waker() -> Result<Waker, Error> {

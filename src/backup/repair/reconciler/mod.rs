@@ -320,8 +320,7 @@ impl Reconciler {
         let laid_out = self.repositories.lay_out(host, repository);
         let laid_out =
             laid_out.and_then(|()| self.passwords.revoke_former_passwords(host, repository));
-        // Fetch the reference lists first: the rest may be slow, and a manifest may be amended in
-        // that time.
+        // Fetch the reference lists first: a manifest may be amended while the rest is fetched.
         let names = self.catalog.snapshots(host)?;
         self.state.forget_all_but(host, &names);
         let references =

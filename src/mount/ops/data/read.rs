@@ -73,27 +73,34 @@ impl Mount {
                 }
             }
             HandleKind::File | HandleKind::Ticket | HandleKind::BackupControl { .. } => {
-                // The page cache is shared by all processes, so only direct reads see a deferred
-                // truncation.
-                if !into_cache && self.sees_truncation(ino, fh) {
-                    return reply.data(&[]);
-                }
-                if into_cache {
-                    // Mark before reading the tree, so that any later change invalidates these
-                    // pages.
-                    self.core.cache.inodes.mark_pages_cached(ino);
-                }
-                let data = self.core.cluster.tree().read(ino, offset, size as usize);
-                match data {
-                    Ok(data) => {
-                        if into_cache {
-                            self.core.cache.mapped.record_read(ino, offset, size as usize, &data);
-                        }
-                        reply.data(&data);
-                    }
-                    Err(refusal) => reply.error(errno::of_refusal(refusal)),
-                }
+                self.read_file(ino, fh, args, reply);
             }
+        }
+    }
+
+    /// Reads a file from the tree.
+    fn read_file(&self, ino: Ino, fh: u64, args: ReadArgs, reply: ReplyData) {
+        let ReadArgs { offset, size, into_cache, .. } = args;
+
+        // The page cache is shared by all processes, so only direct reads see a deferred
+        // truncation.
+        if !into_cache && self.sees_truncation(ino, fh) {
+            return reply.data(&[]);
+        }
+        if into_cache {
+            // Mark before reading the tree, so that any later change invalidates these
+            // pages.
+            self.core.cache.inodes.mark_pages_cached(ino);
+        }
+        let data = self.core.cluster.tree().read(ino, offset, size as usize);
+        match data {
+            Ok(data) => {
+                if into_cache {
+                    self.core.cache.mapped.record_read(ino, offset, size as usize, &data);
+                }
+                reply.data(&data);
+            }
+            Err(refusal) => reply.error(errno::of_refusal(refusal)),
         }
     }
 

@@ -56,13 +56,25 @@ impl Mount {
         if let Some(snapshot) = handle.stored_as.get() {
             return self.streams.refuse_late_write(snapshot.clone(), reply);
         }
+        self.write_by_kind(caller, ino, handle, args, reply);
+    }
+
+    fn write_by_kind(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        handle: Arc<Handle>,
+        args: WriteArgs<'_>,
+        reply: ReplyWrite,
+    ) {
+        let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
 
         match &handle.kind {
             HandleKind::File if self.spool.takes(ino, args.offset + args.data.len() as u64) => {
                 self.write_spilled(caller, &handle, &args, reply);
             }
             HandleKind::Control(_) if ino == REQUEST_FILE => {
-                self.history_requests.upload(caller.uid, fh, args.data, reply);
+                self.history_requests.upload(caller.uid, handle.fh, args.data, reply);
             }
             HandleKind::Stream(stream) => {
                 let session = self.core.cluster.session();
