@@ -3,6 +3,9 @@
 //! Those are its opener and its writers. A process that has only inherited the descriptor counts
 //! only while nothing is written, because it may be the command that is going to write. A
 //! background job that the command has left behind does not, and later writes in place.
+//!
+//! The death of a command that feeds a writer through a pipe drops the draft too. Such a command is
+//! seen only if it runs at the redirection, or at its reader's first write.
 
 use super::draft::Draft;
 use crate::mount::MountCore;

@@ -4,6 +4,9 @@
 //! because programs read as many bytes as `fstat` has said. It sees writes in place as usual. It
 //! moves on to a newer version if it reads from the start again, locks or syncs the file, or looks
 //! at the file's size after it has met the end, as `tail -f` does.
+//!
+//! `sendfile`, `splice` and mappings use the page cache, which has only the newest version. A
+//! kernel inode for each version would end the watches on a file, and detach the mounts on it.
 
 use crate::limits::DRAFT_BYTES_MAX;
 use crate::mount::MountCore;

@@ -3,6 +3,9 @@
 //! Invalidation removes the old dentry. But a process whose working directory is in or below the
 //! directory keeps seeing the old location (`getcwd`, `..`) until the new name is looked up. No
 //! FUSE notification does that, so the helper does, for directories that the kernel still caches.
+//!
+//! If the parent has changed, that lookup needs locks which the kernel tries twice without waiting.
+//! It fails with ESTALE while this host changes the old parent, or renames across directories.
 
 use super::event::Event;
 use super::queue::ReplayInput;

@@ -6,7 +6,15 @@
 //! checked at each RELEASE of the inode and before each lock request. If one is closed, the
 //! holder's locks are released.
 //!
-//! When in doubt, the locks are kept.
+//! A FLUSH for every close would double the cost of reading a file. When in doubt, the locks are
+//! kept. That is so in these cases:
+//!
+//! * The descriptor is not among the lowest 256, or belongs to another mount point.
+//! * Its number is reused for the same file at once, or a thread has it in a table of its own.
+//! * The daemon may not inspect the process, or Linux is older than 5.14.
+//! * The process has begun to wait for another lock on the file, and has been granted none since.
+//!
+//! Another process that shares the descriptor table is not inspected.
 
 use super::{Locks, Range};
 use crate::cluster::release_queue::Key;
