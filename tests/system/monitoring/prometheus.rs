@@ -84,8 +84,12 @@ fn dashboard_queries() -> Vec<String> {
 #[test]
 fn every_alert_is_documented_and_passes_its_unit_test() {
     let manual = include_str!("../../../docs/operations/monitoring.md");
-    for alert in RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
-        assert!(manual.contains(&format!("| `{alert}` |")), "{alert} is not documented");
+    assert!(manual.contains("examples/monitoring/alerts.yml"));
+    for rule in RULES.split("- alert: ").skip(1) {
+        let alert = rule.lines().next().unwrap();
+        for key in ["summary: ", "description: "] {
+            assert!(rule.contains(key), "{alert} is not documented");
+        }
         let expectation = format!("alertname=\"{alert}\"");
         assert!(include_str!("alerts_test.yml").contains(&expectation), "{alert} is not tested");
     }
