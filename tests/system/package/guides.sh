@@ -66,6 +66,9 @@ run_ini() {
     rm /keep/backup/strategy/trial
 }
 
+# Here the block is $2, and $1 is the node that gets it.
+task_of() { printf %s "$2" >>"/keep/backup/node/$1/strategy"; }
+
 # Settings must be valid beside those that the host has. They add up, in a file that is not used.
 run_toml() {
     [ -e trial.toml ] || cp /etc/keepfs.toml trial.toml
