@@ -49,7 +49,7 @@ pub(crate) trait HostedMount: Send + Sync {
     /// all that the mount serves from now on.
     fn revoke_read_lease(&self);
 
-    /// Tells an observer's mount, which does not poll for that while it is idle.
+    /// Tells a mount, which does not poll for that while it is idle.
     fn on_quorum_lost(&self) {}
 
     /// Tells an observer's mount that its reads wait for a download that makes progress.

@@ -52,14 +52,12 @@ impl MountCore {
 
     /// Returns how long periodic work can wait, or `None` if the mount is in use or in trouble.
     ///
-    /// Only observers skip ticks. The guard's copy of the session's deadline is then late by a
-    /// small part of the lease.
+    /// The guard's copy of the session's deadline is then late by a small part of the lease.
     pub(super) fn idle_time(&self) -> Option<Duration> {
         let lease_left = Duration::from_nanos(self.cluster.mount_host()?.0.session_lease().left());
         let time = IDLE_TIME_MAX.min(lease_left / 8);
 
-        let is_idle = self.cluster.is_observer()
-            && self.cluster.has_quorum()
+        let is_idle = self.cluster.has_quorum()
             && self.read_lease.is_idle()
             && self.handles.holdings().is_idle();
         (is_idle && time > read_lease::TICK).then_some(time)

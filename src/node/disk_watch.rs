@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const SERVICE: Endpoint<Json<DiskStall>, ()> = Endpoint::new("disk-stall", REPORT_TIMEOUT);
-/// The time between two checks of the disk's health, and between two reports.
+/// The time between two checks of a stalled disk, and between two reports.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How long a report counts if its sender falls silent.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,7 +35,7 @@ pub(super) fn start(shared: &Arc<Shared>) -> Result<(), SpawnError> {
         .offer(SERVICE.name, Arc::new(move |call| receive(&receiver, call)));
 
     shared.spawn("disk-watch", |shared| {
-        while shared.threads.shutdown().sleep(INTERVAL) {
+        while shared.threads.shutdown().recv(&shared.published.stalled).is_some() {
             if let Some(stall) = shared.disk_stall() {
                 follow_stall(shared, &stall);
             }

@@ -16,6 +16,7 @@ use crate::util::mailbox::Mailbox;
 use crate::util::threads::{SpawnError, Spawner};
 use crate::util::waker::Waker;
 use crate::util::{oneshot, panics};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use log::error;
 use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,9 @@ pub struct Published {
     /// The replica's status as of the last tick.
     pub status: Mutex<ReplicaStatus>,
     pub(crate) health: Mutex<Health>,
+    /// The two ends of the signal that the disk has stalled.
+    on_stall: Sender<()>,
+    pub(crate) stalled: Receiver<()>,
     /// On the leader: the sessions that have sent no keep-alive for a second.
     pub(crate) silent_sessions: Mutex<Vec<SessionId>>,
     /// The monotonic time of the last tick, in nanoseconds.
@@ -121,16 +125,28 @@ impl Services {
 
 impl Published {
     fn new(status: ReplicaStatus) -> Published {
+        let (on_stall, stalled) = bounded(1);
+
         Published {
             mounted: AtomicUsize::new(0),
             status: Mutex::new(status),
             health: Mutex::default(),
+            on_stall,
+            stalled,
             silent_sessions: Mutex::default(),
             ticked_at: AtomicU64::new(clock::now().monotonic),
             metrics: Metrics::default(),
             limit_hits: LimitHits::default(),
             foreign_members: Mutex::default(),
             peer_stalls: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn set_health(&self, health: Health) {
+        *self.health.lock() = health;
+
+        if health.disk_stalled_for.is_some() {
+            let _ = self.on_stall.try_send(());
         }
     }
 

@@ -9,6 +9,9 @@ use super::{Replica, rng, start};
 use crate::tree::{Command, ReplicaId, entry};
 use raft::eraftpb::{Message, MessageType};
 
+/// The longest rest, in nanoseconds. Some timers do not grow with the heartbeat.
+const REST_MAX: u64 = 150_000_000;
+
 impl Replica {
     pub(super) fn tick(&mut self) {
         if let Some(recovered) = self.recovery.tick(&self.ctx, &mut self.outbox) {
@@ -38,6 +41,24 @@ impl Replica {
         }
         self.members.ask_to_stop(&self.ctx, &mut self.outbox);
         self.check_divergence();
+    }
+
+    /// Returns for how many nanoseconds an idle replica needs no tick after the one just made.
+    ///
+    /// A leader waits for its next heartbeat. A follower ticks when that arrives, so its own timer
+    /// only has to notice a missing one. One burst of messages thus does all of an interval's work.
+    pub(crate) fn begin_rest(&mut self) -> Option<u64> {
+        let heartbeat = self.ctx.config.heartbeat;
+        let leader = self.ctx.leadership.leader.filter(|_| self.coherence.is_idle())?;
+
+        let rest = if self.ctx.leadership.is_local {
+            self.next_tick.saturating_sub(self.ctx.now.monotonic)
+        } else {
+            (heartbeat * 3 / 2).checked_sub(self.inbound.silence_of(&self.ctx, leader)?)?
+        };
+
+        self.coherence.begin_rest();
+        Some(rest.min(REST_MAX))
     }
 
     /// Opens and renews the sessions of local clients, as long as this replica can serve them.

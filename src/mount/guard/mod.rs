@@ -3,6 +3,7 @@
 //! It needs only the mount's holdings and `/proc`, so it works while the daemon is dead or hangs.
 //! A daemon with `lost_lock = "stop"` starts one for each mount.
 
+mod alarm;
 mod paused;
 pub(crate) mod process;
 mod protection;
@@ -139,7 +140,7 @@ fn spawn(to: &Assignment, holdings: &HoldingsFile, registry: &JobRegistry) -> io
         .env(POINT_VARIABLE, &to.point)
         .env(UNLOGGED_VARIABLE, &to.unlogged)
         .stdin(holdings.file.try_clone()?)
-        .stdout(Stdio::null())
+        .stdout(holdings.watch_header()?)
         .stderr(Stdio::null())
         .spawn()?;
 

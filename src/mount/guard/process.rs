@@ -1,6 +1,7 @@
 //! The main loop of a guard process.
 
 use super::Assignment;
+use super::alarm::Alarm;
 use super::paused::{PausedHolders, Verdict};
 use super::search::{Guarded, Reach, Search};
 use crate::cluster::clock;
@@ -43,13 +44,16 @@ struct GuardProcess {
     paused: PausedHolders,
 }
 
-/// Guards a mount until it ends or has another daemon. Standard input is its holdings.
+/// Guards a mount until it ends or has another daemon. Standard input is its holdings, and
+/// standard output the socket of its [`Alarm`].
 pub(crate) fn run(assignment: &Assignment) -> io::Result<()> {
     processes::detach_self(super::NAME)?;
     leave_service();
 
     let holdings = Arc::new(HoldingsFile::new(io::stdin().as_fd().try_clone_to_owned()?.into()));
     let mut guard = GuardProcess::start(assignment, &holdings)?;
+    let alarm = Alarm::new(io::stdout())?;
+
     loop {
         let mut header = holdings.header();
         // A daemon enters its keeper before it retires the old one, so the header is read again.
@@ -75,7 +79,11 @@ pub(crate) fn run(assignment: &Assignment) -> io::Result<()> {
             guard.paused.finish();
             return Ok(());
         }
-        std::thread::sleep(POLL_INTERVAL);
+
+        let may_rest = is_leased(&header) && guard.paused.is_empty();
+        if !may_rest || alarm.sleep_until(header.deadline - MARGIN).is_err() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 }
 

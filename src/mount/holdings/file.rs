@@ -16,10 +16,13 @@ use bincode::config::standard;
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::net::{SendFlags, send};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixStream;
 
 const HEADER: Range<usize> = 0..128;
 const SIGNALS: Range<usize> = HEADER.end..4096;
@@ -54,7 +57,8 @@ pub(crate) struct Header {
 
 pub(crate) struct HoldingsFile {
     pub file: File,
-    header_lock: Mutex<()>,
+    /// The socket that tells the guard of a new header. Its lock also orders the changes.
+    watcher: Mutex<Option<UnixStream>>,
 }
 
 impl HoldingsFile {
@@ -63,7 +67,7 @@ impl HoldingsFile {
     }
 
     pub fn new(file: File) -> HoldingsFile {
-        HoldingsFile { file, header_lock: Mutex::default() }
+        HoldingsFile { file, watcher: Mutex::default() }
     }
 
     pub fn header(&self) -> Header {
@@ -71,14 +75,24 @@ impl HoldingsFile {
     }
 
     pub fn update_header(&self, change: impl FnOnce(&mut Header)) {
-        let _lock = self.header_lock.lock();
+        let watcher = self.watcher.lock();
         let old = self.header();
 
         let mut new = old;
         change(&mut new);
         if new != old {
             self.write(HEADER, new);
+
+            let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+            watcher.iter().for_each(|socket| _ = send(socket, &[0], flags));
         }
+    }
+
+    /// Returns a socket that becomes readable when this process changes the header, or exits.
+    pub fn watch_header(&self) -> io::Result<OwnedFd> {
+        let (own, other) = UnixStream::pair()?;
+        *self.watcher.lock() = Some(own);
+        Ok(other.into())
     }
 
     /// Returns the last action on each process, oldest first.

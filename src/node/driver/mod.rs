@@ -79,6 +79,10 @@ pub struct Driver {
     /// The resumed sessions whose mount has not subscribed yet.
     awaiting_mount: BTreeMap<ClientId, SessionId>,
     next_tick: Instant,
+    /// Whether a request or a log entry has come since the last tick.
+    is_busy: bool,
+    /// Until when the driver does not wake for a tick, unless it is busy.
+    rest_ends: Instant,
     orphan_rounds: OrphanRounds,
     fingerprint: FingerprintRefresh,
     leader_transfer: Option<LeaderTransfer>,
@@ -111,6 +115,8 @@ impl Driver {
             awaiting_mount: BTreeMap::new(),
             shared,
             next_tick: Instant::now(),
+            is_busy: true,
+            rest_ends: Instant::now(),
             orphan_rounds: OrphanRounds::default(),
             fingerprint: FingerprintRefresh::now(),
             leader_transfer: None,
@@ -162,6 +168,8 @@ impl Driver {
     }
 
     fn handle(&mut self, now: Moment, job: Job) {
+        self.is_busy |= !matches!(job, Job::Received { .. });
+
         match job {
             Job::Input(input) => self.replica.step(now, input),
             Job::Submit { session, command, done, submitted } => {
@@ -289,6 +297,7 @@ impl Driver {
             self.shared.services.peers.review_mounts(|token| tree.admits_mounts(token));
             drop(tree);
             self.publish_status(self.replica.status());
+            self.rest_ends = at + self.begin_rest();
         }
     }
 
@@ -303,7 +312,7 @@ impl Driver {
 
     /// Publishes the replica's status to other threads and logs leader changes.
     fn publish_status(&mut self, status: ReplicaStatus) {
-        *self.shared.published.health.lock() = self.replica.health();
+        self.shared.published.set_health(self.replica.health());
         *self.shared.published.silent_sessions.lock() = self.replica.silent_sessions();
 
         let mut published = self.shared.published.record_tick();
@@ -319,8 +328,20 @@ impl Driver {
         let is_recovering = status.doubt.is_some();
         let summary = |it: &ReplicaStatus| (it.term, it.quorum, it.dispute.is_some());
         let concerns_observers = leader_changed || summary(&published) != summary(&status);
+        let has_lost_quorum = published.quorum && !status.quorum;
         *published = status;
         drop(published);
+
+        if has_lost_quorum {
+            self.shared
+                .published
+                .metrics
+                .host
+                .mounts
+                .all()
+                .iter()
+                .for_each(|it| it.on_quorum_lost());
+        }
         if concerns_observers {
             self.shared.queues.send_queues.announce_status();
         }
@@ -331,6 +352,8 @@ impl Driver {
 
     /// Executes one set of effects. The order of the steps matters.
     fn execute(&mut self, effects: Effects) {
+        self.is_busy |= effects.persist.is_some() || !effects.committed.is_empty();
+
         for event in effects.events {
             self.deliver_session_event(event);
         }

@@ -35,6 +35,20 @@ impl Driver {
             let remaining = at.saturating_sub(clock::now().monotonic);
             Instant::now() + Duration::from_nanos(remaining)
         });
-        replica_timer.map_or(self.next_tick, |at| at.min(self.next_tick))
+        let tick = if self.is_busy { self.next_tick } else { self.next_tick.max(self.rest_ends) };
+
+        replica_timer.map_or(tick, |at| at.min(tick))
+    }
+
+    /// Returns how long the tick after this one can wait.
+    pub(super) fn begin_rest(&mut self) -> Duration {
+        let is_idle = !std::mem::take(&mut self.is_busy)
+            && self.pending.is_empty()
+            && self.pending_membership.is_empty()
+            && self.leader_transfer.is_none()
+            && self.shutdown.is_none();
+
+        let rest = if is_idle { self.replica.begin_rest() } else { None };
+        Duration::from_nanos(rest.unwrap_or(0))
     }
 }

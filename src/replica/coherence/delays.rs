@@ -69,11 +69,18 @@ impl ObserverDelays {
         slow.filter(|(_, record)| record.timed.is_none()).map(|(client, _)| *client)
     }
 
+    /// Notes that the next tick is late on purpose.
+    pub(super) fn begin_rest(&mut self) {
+        self.ticked_at = None;
+    }
+
     /// Returns the observers to report now, with their delays. Ticks are due every `interval`.
     pub(super) fn tick(&mut self, now: u64, interval: u64) -> BTreeMap<ClientId, u64> {
-        let lateness =
-            self.ticked_at.replace(now).map_or(0, |at| now.saturating_sub(at + interval));
-        self.own_lateness = (self.own_lateness * (AVERAGED_TICKS - 1) + lateness) / AVERAGED_TICKS;
+        if let Some(last) = self.ticked_at.replace(now) {
+            let lateness = now.saturating_sub(last + interval);
+            self.own_lateness =
+                (self.own_lateness * (AVERAGED_TICKS - 1) + lateness) / AVERAGED_TICKS;
+        }
         if now < self.period_ends {
             return BTreeMap::new();
         }

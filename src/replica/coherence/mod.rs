@@ -464,7 +464,8 @@ impl Coherence {
     fn poll_broadcast(&mut self, now: u64, interval: u64) -> bool {
         let due = now >= self.announce_at;
         if due {
-            self.announce_at = now + interval;
+            // Ticks that follow the leader's heartbeats can come a little early.
+            self.announce_at = now + interval * 3 / 4;
         }
         due
     }
@@ -509,6 +510,15 @@ impl Coherence {
                 outbox.send(peer, PeerMessage::Visible { zxid });
             }
         }
+    }
+
+    /// Returns whether no writer waits here.
+    pub(super) fn is_idle(&self) -> bool {
+        self.held.is_empty() && self.awaited.is_empty()
+    }
+
+    pub(super) fn begin_rest(&mut self) {
+        self.delays.begin_rest();
     }
 
     fn tick_any_interest(&mut self, now: u64) {

@@ -105,7 +105,12 @@ impl InboundFilter {
 
     /// Returns whether a message from `id` arrived in the last `limit` nanoseconds.
     pub(crate) fn seen_within(&self, ctx: &Context, id: ReplicaId, limit: u64) -> bool {
-        self.last_seen.get(&id).is_some_and(|at| ctx.now.monotonic.saturating_sub(*at) <= limit)
+        self.silence_of(ctx, id).is_some_and(|silence| silence <= limit)
+    }
+
+    /// Returns the nanoseconds since the last message from `id`.
+    pub(crate) fn silence_of(&self, ctx: &Context, id: ReplicaId) -> Option<u64> {
+        self.last_seen.get(&id).map(|at| ctx.now.monotonic.saturating_sub(*at))
     }
 
     /// Returns each peer with the arrival time of its last message.

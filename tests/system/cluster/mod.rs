@@ -1,6 +1,7 @@
 //! Tests of replication, membership, keys and observers on real processes.
 
 mod addresses;
+mod idle;
 mod keys;
 mod listings;
 mod membership;
