@@ -17,6 +17,8 @@ const RETENTION_NANOS: u64 = 3_600_000_000_000;
 const FILE_BYTES: &str = "file bytes";
 const TREE_BYTES: &str = "tree bytes";
 const INODES: &str = "inodes";
+/// Quotas have the same refusal, and scripts know them by this name.
+const XATTR_BYTES: &str = "xattr bytes";
 
 /// The most recent hit of each limit on this host.
 #[derive(Default)]
@@ -43,8 +45,14 @@ impl LimitHits {
 
     /// Like [`LimitHits::note`], but not for a change that is repeated once its quota has room.
     pub(crate) fn note_answer(&self, refusal: Refusal, tree: &Tree) {
-        if refusal != Refusal::OVER_QUOTA || !tree.has_pending_frees() {
+        let has_quotas = || tree.may_have_quotas() || tree.znodes().has_quotas();
+
+        if refusal != Refusal::OVER_QUOTA || !has_quotas() {
             self.note(refusal, || tree.usage());
+        } else if !tree.has_pending_frees() {
+            let message = "a quota is used up, or an xattr is too large; `keepfs limits DIR` \
+                           shows and raises a quota";
+            self.record(XATTR_BYTES, message.into());
         }
     }
 
@@ -133,11 +141,10 @@ fn explain(refusal: Refusal, usage: impl FnOnce() -> Usage) -> Option<(&'static 
         Refusal::XattrTooBig => {
             let (per_value, per_file) = (limits::XATTR_VALUE_BYTES_MAX, limits::XATTRS_BYTES_MAX);
             let message = format!(
-                "after EDQUOT, a quota is used up: `keepfs limits DIR` shows and raises it; after \
-                 ENOSPC, extended attributes are limited to {per_value} bytes each and {per_file} \
-                 bytes per file: store larger values in a file"
+                "extended attributes are limited to {per_value} bytes each and {per_file} bytes \
+                 per file: store larger values in a file"
             );
-            ("xattr bytes", message)
+            (XATTR_BYTES, message)
         }
         Refusal::NameTooLong => {
             let (name, depth) = (limits::NAME_BYTES_MAX, limits::DEPTH_MAX);

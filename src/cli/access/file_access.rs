@@ -85,6 +85,10 @@ pub(super) fn is_gone(error: &io::Error) -> bool {
 pub(super) fn write_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |error| match error.kind() {
         ErrorKind::AlreadyExists => Error::Other(format!("{} already exists", path.display())),
+        _ if error.raw_os_error() == Some(libc::ENOLCK) => Error::Other(format!(
+            "cannot {attempt} {}: a fence protects it: hold its lock",
+            path.display()
+        )),
         _ => Error::file(attempt, path)(error),
     }
 }

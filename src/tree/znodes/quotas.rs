@@ -65,7 +65,7 @@ impl ZnodeQuota<'_, '_> {
 }
 
 impl<'t> Znodes<'t> {
-    pub(super) fn has_quotas(self) -> bool {
+    pub(crate) fn has_quotas(self) -> bool {
         self.get(Namespace::Main, QUOTA_ROOT).is_some_and(|root| root.child_count() > 0)
     }
 

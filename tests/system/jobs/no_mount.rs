@@ -343,7 +343,7 @@ fn only_the_lock_holder_writes_a_fenced_file_without_a_mount() {
         other.target_args.join(" ")
     );
     let output = RemoteHost::enroll(other.cluster, "fenced-in").run_script(&script);
-    let error = "keepfs: cannot write /fenced: No locks available";
+    let error = "keepfs: cannot write /fenced: a fence protects it: hold its lock";
     assert_eq!(output, format!("{error}\nrefused\n{error}\nin"));
 }
 
