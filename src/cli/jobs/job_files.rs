@@ -15,8 +15,7 @@ pub fn request(
     name: &Path,
     ownership: Ownership,
 ) -> Result<LockRequest, Error> {
-    let is_path = name.components().count() != 1 || name.is_absolute();
-    let directory = if is_path { None } else { Some(site.root()?.join(kind)) };
+    let directory = if is_path(name) { None } else { Some(site.root()?.join(kind)) };
     let path = match &directory {
         Some(directory) => directory.join(name),
         None => site.resolve_unless_mounted(name)?,
@@ -33,6 +32,10 @@ pub fn request(
         timeout: None,
         access,
     })
+}
+
+pub fn is_path(name: &Path) -> bool {
+    name.components().count() != 1 || name.is_absolute()
 }
 
 /// Returns the cluster host name and process id of the lock's holder, or `("unknown", 0)`.

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A job's way to the cluster.
 pub struct Online<'a> {
     site: &'a TargetArgs,
-    /// The job's file, or its name.
+    /// The job's file, or `/` if `site` decides on the mount.
     path: PathBuf,
     /// The state directory of the observer that serves the mount.
     observer_state: Option<PathBuf>,

@@ -106,7 +106,10 @@ fn run_once(args: &Args) -> Result<u8, Error> {
 
     let outcome = if args.wait_online {
         let (_, end) = args.per.for_start_time(Timestamp::now(), &zone)?;
-        Online::new(&args.site, &args.name, Some(between(Timestamp::now(), end))).run(attempt)?
+        // A name has nothing to do with the working directory, which may be in another mount.
+        let path =
+            if job_files::is_path(&args.name) { &args.name } else { std::path::Path::new("/") };
+        Online::new(&args.site, path, Some(between(Timestamp::now(), end))).run(attempt)?
     } else {
         attempt()?
     };
