@@ -31,8 +31,8 @@ pub(crate) mod start_hint;
 mod verb;
 
 pub use client::Daemon;
-pub(crate) use handlers::backup::AssessedRow;
-pub use handlers::backup::{JobResult, ReadHeader, SnapshotRow, StatusRow};
+pub(crate) use handlers::backup::{AssessedRow, ListedSnapshot};
+pub use handlers::backup::{JobResult, ReadHeader, StatusRow};
 pub use handlers::keys::{NewKeyReply, ResticLogin};
 pub use handlers::rebuild::RebuildHeader;
 pub use handlers::token::TokenRow;

@@ -103,6 +103,16 @@ pub struct SnapshotRow {
     pub problem: Option<String>,
 }
 
+/// A [`SnapshotRow`] with what older clients ignore.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListedSnapshot {
+    #[serde(flatten)]
+    pub row: SnapshotRow,
+    /// The host name that a restic client has stated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restic_host: Option<String>,
+}
+
 /// One node in `keepfs backup status`.
 #[derive(Serialize, Deserialize)]
 pub struct StatusRow {
@@ -191,7 +201,7 @@ pub fn list(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 }
 
 /// Builds the row for a snapshot. An unreadable manifest yields a `bad` row instead of an error.
-fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> SnapshotRow {
+fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> ListedSnapshot {
     let json = catalog.manifest(node, &snapshot);
     let is_attributed = json.as_ref().is_ok_and(|json| Attribution::of(json).attributed);
     let manifest = json.and_then(|json| Manifest::from_json(&json));
@@ -215,9 +225,11 @@ fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> SnapshotRow {
         Ok(manifest) => manifest,
         Err(error) => {
             row.problem = Some(error.to_string());
-            return row;
+            return ListedSnapshot { row, restic_host: None };
         }
     };
+
+    let restic_host = manifest.restic_host().map(str::to_owned);
     if let Some(dump) = Dump::of(&manifest) {
         (row.dump, row.command) = (Some(dump.name()), dump.command.map(str::to_owned));
     }
@@ -236,7 +248,7 @@ fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> SnapshotRow {
         None if manifest.directory => vec!["directory".into()],
         None => vec!["stream".into()],
     };
-    row
+    ListedSnapshot { row, restic_host }
 }
 
 /// Returns the backup status of one node or of all. Works without a quorum.

@@ -10,7 +10,8 @@ use crate::backup::run::status::history::{History, parse_time};
 use crate::backup::strategy::STREAM;
 use crate::backup::strategy::task::Task;
 use crate::cluster::backups::{
-    BackupError, Outcome, Report, Retention, RunSummary, SnapshotList, SnapshotReport, Source,
+    BackupError, Outcome, Report, ResticHost, Retention, RunSummary, SnapshotList, SnapshotReport,
+    Source,
 };
 use crate::error::Error;
 use crate::util::escape;
@@ -110,6 +111,7 @@ fn describe(name: String, manifest: Manifest) -> SnapshotReport {
         name,
         state: outcome(manifest.state),
         source: source(&manifest),
+        restic_host: ResticHost(manifest.restic_host().map(escape::message)),
         incremental: manifest.kind == Kind::Increment,
         bytes: manifest.bytes,
         added_bytes: manifest.packs.bytes,

@@ -1,7 +1,7 @@
 //! The reporting subcommands of `keepfs backup`: `status`, `list`, `ls`, `verify` and `matrix`.
 
 use super::restore;
-use crate::admin::{AssessedRow, Daemon, ReadHeader, SnapshotRow, StatusRow, Verb, VerifyEvent};
+use crate::admin::{AssessedRow, Daemon, ListedSnapshot, ReadHeader, StatusRow, Verb, VerifyEvent};
 use crate::backup::model::entry::{Entry, EntryKind};
 use crate::backup::model::stored_text::{OldStatus, report_fields};
 use crate::backup::read::verify::Report;
@@ -180,15 +180,18 @@ pub fn list(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Err
         return Ok(true);
     }
     let parse_error = |error: serde_json::Error| Error::Other(error.to_string());
-    let rows: Vec<SnapshotRow> = serde_json::from_value(rows).map_err(parse_error)?;
+    let rows: Vec<ListedSnapshot> = serde_json::from_value(rows).map_err(parse_error)?;
     let heading = ["NODE", "SNAPSHOT", "STATE", "KIND", "SIZE", "ADDED", "COPIES", "OF"];
-    let text = table(&heading, &rows, |row| {
+    let text = table(&heading, &rows, |ListedSnapshot { row, restic_host }| {
         let mut source = match (&row.dump, &row.command) {
             (Some(dump), Some(command)) => {
                 format!("{dump}: {}", command.replace(char::is_control, "?"))
             }
             _ => row.of.join(" "),
         };
+        let stated = restic_host.iter().map(crate::util::escape::line);
+        source.extend(stated.map(|host| format!(" on {host}")));
+
         // A task that a replica ran has that replica as its first copy.
         let is_written = row.command.is_none() && row.of.iter().all(|it| !it.starts_with('/'));
         let outsider = if row.outsider { "outsider " } else { "" };

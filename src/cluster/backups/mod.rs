@@ -16,7 +16,9 @@ pub(crate) use nodes::{
     CopyReport, Health, NodeList, NodeReport, Problem, ProblemKind, Progress, RunSummary,
     TaskReport,
 };
-pub(crate) use snapshot_list::{Outcome, Retention, SnapshotList, SnapshotReport, Source};
+pub(crate) use snapshot_list::{
+    Outcome, ResticHost, Retention, SnapshotList, SnapshotReport, Source,
+};
 
 use super::snapshots::Snapshot;
 use bincode::{Decode, Encode};

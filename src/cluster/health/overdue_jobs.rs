@@ -3,7 +3,7 @@
 use super::failed_jobs::{self, JobFile};
 use crate::cluster::Cluster;
 use crate::cluster::job_runs::{OVERDUE_XATTR, PERIOD_XATTR, RecentRun, RunState, latest_runs};
-use crate::tree::Tree;
+use crate::tree::{Ino, Tree};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fmt;
@@ -19,6 +19,8 @@ pub(crate) struct PeriodicJob {
     /// The value of `--overdue`.
     #[serde(skip_serializing_if = "Option::is_none")]
     overdue_secs: Option<u64>,
+    #[serde(skip)]
+    pub file: Option<Ino>,
     /// The name without the `@UID` of a user's own file.
     #[serde(skip)]
     shared_name: String,
@@ -55,6 +57,7 @@ fn examine(tree: &Tree, JobFile { ino, name, is_public }: JobFile) -> Option<Per
         last: is_public.then_some(last),
         running: state == RunState::Running,
         overdue_secs,
+        file: Some(ino),
         shared_name,
         overdue_after: run.started.as_second().saturating_add_unsigned(limit),
     })

@@ -38,8 +38,14 @@ export function badge(text, tone) {
   return h('span.badge', { class: tone }, tone && tone !== 'info' && icon(tone), text);
 }
 
+// Returns a message of the daemon, with the parts between backticks as code.
+export function prose(message) {
+  return message.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h('code', part) : part));
+}
+
 export function notice(tone, ...content) {
-  return h('div.notice', { class: tone }, icon(tone), h('div', content));
+  const parts = content.map((part) => (typeof part === 'string' ? prose(part) : part));
+  return h('div.notice', { class: tone }, icon(tone), h('div', parts));
 }
 
 // Explains why there is nothing to show, with the `command` that changes that.

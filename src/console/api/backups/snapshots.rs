@@ -41,6 +41,7 @@ struct Page {
 /// Fields of a snapshot:
 ///
 /// - `name`, `source`, `incremental`, `started`, `finished`: The run that made it
+/// - `restic_host`: The host name that a restic client has stated; always null on an observer
 /// - `state`, `problem`: `complete`, `pending`, `suspect` or `bad`, with the reason or a warning
 /// - `bytes`, `added_bytes`: Its size, and what it added to the repository
 /// - `has_files`, `has_stream`: An expanded archive has both.

@@ -2,6 +2,7 @@
 
 use super::filter::{Filter, Listing};
 use super::queue::{LISTED_REQUESTS_MAX, LockReader, Queue};
+use crate::cluster::health::overdue_jobs;
 use crate::cluster::job_runs::{self, RecentRun, RunState};
 use crate::console::call::Call;
 use crate::console::name::Name;
@@ -24,6 +25,7 @@ struct OnceJob {
     name: Name,
     lock: Queue,
     runs: Vec<RunRow>,
+    overdue: bool,
 }
 
 #[derive(Serialize)]
@@ -53,6 +55,7 @@ pub(super) fn elections(call: &Call) -> Reply {
 
 /// Lists up to 200 files in `/once` by name, each with `name`, `lock` and `runs`. `filter` matches
 /// as for locks. `runs` has the last 20 runs within the last 4 KiB of the file, newest first.
+/// `overdue` is true while the status warns that the job's last start is too long ago.
 ///
 /// Fields of a run:
 ///
@@ -60,14 +63,23 @@ pub(super) fn elections(call: &Call) -> Reply {
 /// - `host`, `started`: Where and when it started
 /// - `ended`, `code`: Its end and exit code; null unless it succeeded or failed
 pub(super) fn once_jobs(call: &Call) -> Reply {
+    let now = jiff::Timestamp::now();
+    let mut overdue = overdue_jobs::periodic(&*call.host().cluster);
+    overdue.retain(|job| job.is_overdue(now));
+
     list(call, b"/once", |reader, JobFile { name, ino }| OnceJob {
         name: Name(name),
         lock: reader.queue(ino, LISTED_REQUESTS_MAX),
         runs: latest_runs(&reader.tree, ino),
+        overdue: overdue.iter().any(|job| job.file == Some(ino)),
     })
 }
 
-fn list<T: Serialize>(call: &Call, path: &[u8], describe: fn(&LockReader, JobFile) -> T) -> Reply {
+fn list<T: Serialize>(
+    call: &Call,
+    path: &[u8],
+    describe: impl Fn(&LockReader, JobFile) -> T,
+) -> Reply {
     let (filter, reader) = (Filter::of(call)?, LockReader::of(call));
     let (mut files, mut hidden) = (Vec::new(), 0);
     let found = reader.tree.at_path(path).and_then(|ino| reader.tree.attributes(ino));

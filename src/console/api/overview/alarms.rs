@@ -27,6 +27,16 @@ struct Alarm {
     kind: &'static str,
     message: String,
     remedy: String,
+    page: Option<Page>,
+}
+
+/// The page that has an alarm's details.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Page {
+    Backups,
+    Jobs,
+    Locks,
 }
 
 impl Alarms {
@@ -57,6 +67,13 @@ impl Alarms {
 }
 
 fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
+    let page = match kind {
+        Kind::Backup | Kind::BackupLost | Kind::Recovery => Some(Page::Backups),
+        Kind::Job => Some(Page::Jobs),
+        Kind::LockHolder => Some(Page::Locks),
+        _ => None,
+    };
+
     let kind = match kind {
         Kind::NoQuorum | Kind::NotServing => "readiness",
         Kind::Unreachable
@@ -80,7 +97,7 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         Kind::Upgrade => "upgrade",
         Kind::Following => "following",
     };
-    Alarm { severity, kind, message, remedy }
+    Alarm { severity, kind, message, remedy, page }
 }
 
 #[cfg(test)]

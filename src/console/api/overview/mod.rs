@@ -4,6 +4,7 @@ mod alarms;
 mod backups;
 
 use crate::cluster::following::FollowStatus;
+use crate::cluster::health::unsaved_files::OpenDraft;
 use crate::cluster::history::FullStatus;
 use crate::cluster::{MemberStatus, problems};
 use crate::console::call::Call;
@@ -25,6 +26,7 @@ pub(super) const ROUTES: &[Route] = &[Route::slow("overview", overview)];
 struct Overview<'a> {
     #[serde(flatten)]
     alarms: Alarms,
+    open_drafts: &'a [OpenDraft],
     host: &'a str,
     observer: bool,
     cluster: Option<&'a str>,
@@ -84,7 +86,10 @@ impl<'a> Member<'a> {
 ///   is far behind
 /// - `alarms`: Each with a `severity` (`warning`, `critical`), a `message`, a `remedy`, and a
 ///   `kind`: `readiness`, `member`, `mount`, `disk`, `observer`, `job`, `clock`, `limit`, `backup`,
-///   `following` or `upgrade`
+///   `following` or `upgrade`. `page` names the page with the details: `backups`, `jobs`, `locks`
+///   or null.
+/// - `open_drafts`: The drafts that this host's status lists, each with `path`, `pid`, `command`
+///   and `open_secs`
 /// - `host`, `observer`: The daemon's name, and whether it is an observer
 /// - `cluster`, `feature_level`, `term`: The cluster's id, feature level and Raft term
 /// - `leader`, `leader_seconds`: The leader's name, and the time since it became known or was lost
@@ -120,6 +125,7 @@ fn overview(call: &Call) -> Reply {
 
     reply::json(&Overview {
         alarms: Alarms::new(problems, call.is_admin(), lacks_backups),
+        open_drafts: &full.health.open_drafts,
         host: &status.name,
         observer: status.is_of_observer(),
         cluster: status.cluster.as_deref(),

@@ -32,6 +32,7 @@ use crate::console::route::Route;
 /// - `size`: Bytes, or the number of a directory's entries
 /// - `mtime`: The modification time; null outside the years 0 to 9999
 /// - `role`: A directory's role, or null
+/// - `atomic`: Whether it is an atomic directory, by its own setting or by one above it
 /// - `ephemeral`: Whether it ends with a session, or is claimed by one
 /// - `ticket`: Whether it is a place in the queue of a lock or barrier
 /// - `readable`: Whether the caller may read it

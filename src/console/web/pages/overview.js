@@ -3,7 +3,7 @@
 import { get, pollError } from '../api.js';
 import { h } from '../dom.js';
 import { bytes, count, duration, plural, sentence } from '../format.js';
-import { badge, card, icon, meter, stat } from '../widgets.js';
+import { badge, card, icon, meter, prose, stat, table } from '../widgets.js';
 import { memberDiagram, memberTable } from './overview/members.js';
 import { plot } from './overview/plot.js';
 
@@ -13,6 +13,7 @@ const HEALTH = {
   unavailable: { tone: 'bad', title: 'Unavailable for writes' },
   unknown: { tone: 'warn', title: 'Health unknown' },
 };
+const PAGES = { backups: '/backups', jobs: '/locks?tab=jobs', locks: '/locks' };
 
 export default {
   title: 'Overview',
@@ -21,6 +22,7 @@ export default {
     h('h1.visually-hidden', 'Overview'),
     health(overview),
     overview.following && following(overview.following),
+    overview.open_drafts.length > 0 && openDrafts(overview.open_drafts),
     figures(overview),
     h('div.columns',
       card({ title: 'Members', note: `reported by ${overview.members_seen_by}`, flush: true },
@@ -60,14 +62,27 @@ function summary({ alarms, members, health }) {
   return `${reachable}; ${margin}. ${open}`;
 }
 
-function alarm({ severity, kind, message, remedy }) {
+function alarm({ severity, page, message, remedy }) {
+  const commands = remedy.match(/`[^`]+`/g);
+  const isRepeated = commands?.every((command) => message.includes(command));
+
   return h('li',
     severity === 'critical' ? badge('Critical', 'bad') : badge('Warning', 'warn'),
-    h('p.break', sentence(message),
-      kind === 'backup' && [' ', h('a', { href: '/backups' }, 'Show backups')],
-      kind === 'job' && [' ', h('a', { href: '/locks?tab=jobs' }, 'Show jobs')],
-      h('br'),
-      h('span.muted', sentence(remedy).split('`').map((it, at) => (at % 2 ? h('code', it) : it)))));
+    h('p.break', prose(sentence(message)),
+      page && [' ', h('a', { href: PAGES[page] }, `Show ${page}`)],
+      !isRepeated && [h('br'), h('span.muted', prose(sentence(remedy)))]));
+}
+
+function openDrafts(rows) {
+  const columns = [
+    { title: 'File', class: 'break', cell: (draft) => h('bdi', draft.path) },
+    { title: 'Process', cell: (draft) => `${draft.pid} ${draft.command ?? ''}` },
+    { title: 'Open for', class: 'number', cell: (draft) => duration(draft.open_secs) },
+  ];
+  const note = 'on this host; readers see the old contents until the writer has finished';
+
+  return card({ title: 'Open drafts', note, flush: true },
+    table({ label: 'Open drafts', columns, rows }));
 }
 
 const PHASES = { live: 'Live', loading: 'Loading', stopped: 'Stopped' };

@@ -29,6 +29,7 @@ as_client db backup "$work/srv"
 as_client db backup --time '2099-01-01 00:00:00' "$work/srv"
 equal "$(going db)" 0
 as_client db backup --host second "$work/srv"
+prints "$work/srv on second" backup list db
 echo 'restic keep="last 1"' >$nodes/db/strategy
 equal "$(going db)" 1
 

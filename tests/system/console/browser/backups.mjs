@@ -33,7 +33,7 @@ await run({
     assert.doesNotMatch(await readFile(hosts[0].log, 'utf8'), /start backup/);
     await button(page, 'Back up').click();
     await button(page, 'Start backup').click();
-    await shows(page, /running `sh .*hook`/);
+    await shows(page, /running sh .*hook/);
     assert.match(await readFile(hosts[0].log, 'utf8'), /start backup full of <img/);
     await check(page, 'backups');
     await sh('rm gate');

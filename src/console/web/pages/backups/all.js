@@ -6,7 +6,7 @@ import { bytes, count, plural } from '../../format.js';
 import { href, navigate } from '../../router.js';
 import { badge, card, emptyState, notice, pageHeader, stat, table, time } from '../../widgets.js';
 import { runButton, scheduleButton } from './actions.js';
-import { PROBLEMS, link, muted, nodeLink, staleNotice, stateBadge } from './labels.js';
+import { PROBLEMS, distinctProblems, muted, nodeLink, staleNotice, stateBadge } from './labels.js';
 import { copiesAndSchedule } from './matrix.js';
 import { dueTime, upcoming } from './schedule.js';
 import { runningCard, timelineCard } from './timeline.js';
@@ -54,11 +54,11 @@ function filterInput(params) {
 function summary(nodes) {
   const { ok = [], ...others } = Object.groupBy(nodes, (node) => node.health);
   const rest = Object.entries(others).map(([health, group]) => `${group.length}\u00a0${health}`);
-  const finished = (node) => Date.parse(node.newest.finished);
+  const finished = (node) => Date.parse(lastGood(node));
   const stored = nodes.filter((node) => node.newest);
-  const [oldest] = stored.toSorted((one, other) => finished(one) - finished(other));
-  const lacking = nodes.find((node) => !node.newest && node.tasks.length > 0);
-  const age = oldest ? time(oldest.newest.finished) : '–';
+  const [oldest] = nodes.filter(lastGood).toSorted((one, other) => finished(one) - finished(other));
+  const lacking = nodes.find((node) => !lastGood(node) && node.tasks.length > 0);
+  const age = oldest ? time(lastGood(oldest)) : '–';
   const [next] = upcoming(nodes);
   const snapshots = nodes.reduce((sum, node) => sum + node.snapshots, 0);
   return h('div.stats',
@@ -71,12 +71,13 @@ function summary(nodes) {
 function nodesCard(rows) {
   const size = ({ newest }) => (newest ? bytes(newest.bytes) : muted('–'));
   const next = (node) => upcoming([node]).slice(0, 1).map(dueTime)[0] ?? muted('–');
+  const good = (node) => (lastGood(node) ? time(lastGood(node)) : muted('never'));
   const run = (node) => runButton(node);
   const columns = [
     { title: 'Node', cell: nodeLink },
     { title: 'State', cell: state },
     { title: 'Host', class: 'wide-only', cell: (node) => node.host },
-    { title: 'Last good', cell: lastGood },
+    { title: 'Last good', cell: good },
     { title: 'Size', class: 'number wide-only', cell: size },
     { title: 'Snapshots', class: 'number wide-only', cell: (node) => count(node.snapshots) },
     { title: 'Next run', class: 'number wide-only', cell: next },
@@ -88,7 +89,9 @@ function nodesCard(rows) {
       : emptyState({ icon: 'search', title: 'No node has such a name, host or state' }));
 }
 
-function state({ health, running, problems: [worst, ...more] }) {
+function state(node) {
+  const { health, running } = node;
+  const [worst, ...more] = distinctProblems(node);
   const hint = worst ? PROBLEMS[worst.kind].title : HINTS[health];
   return h('span.row',
     stateBadge(health),
@@ -97,7 +100,8 @@ function state({ health, running, problems: [worst, ...more] }) {
       hint, more.length > 0 && `, and ${more.length} more`));
 }
 
-function lastGood({ name, newest }) {
-  if (!newest) return muted('never');
-  return link({ node: name, snapshot: newest.snapshot }, time(newest.finished));
+// Returns the oldest among the tasks' last good backups, as `keepfs backup status` does.
+function lastGood({ tasks, newest }) {
+  const times = tasks.map((task) => task.last_good);
+  return times.includes(null) ? null : times.toSorted()[0] ?? newest?.finished;
 }

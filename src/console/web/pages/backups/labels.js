@@ -14,6 +14,7 @@ const TONES = {
   idle: 'warn',
   pending: 'warn',
   suspect: 'warn',
+  'not accepted': 'warn',
   behind: 'warn',
   away: 'warn',
   failed: 'bad',
@@ -23,7 +24,7 @@ const TONES = {
 };
 export const PROBLEMS = {
   host: { tone: 'bad', title: 'No host runs its backups' },
-  strategy: { tone: 'bad', title: 'Its strategy is invalid or emptied' },
+  strategy: { tone: 'bad', title: 'Its strategy needs attention' },
   run: { tone: 'bad', title: 'The last backup failed' },
   drill: { tone: 'bad', title: 'The last drill failed' },
   damaged: { tone: 'bad', title: 'The repository has damaged files' },
@@ -64,8 +65,24 @@ export function staleNotice({ stale, as_of: asOf }) {
 
 export const isDamaged = (node) => node?.problems.some(({ kind }) => kind === 'damaged');
 
+// Leaves out the alarms that only repeat a failure.
+export function distinctProblems({ problems }) {
+  return problems.filter(({ detail }, index) => (
+    !detail || problems.findIndex((other) => other.detail === detail) === index));
+}
+
+// A stream that has shrunk is complete, but its task fails until an operator accepts it.
+export function judged({ outcome, strategy, finished }, node) {
+  const rejects = ({ failed, runnable, source, last_good: good }) => (
+    failed && !runnable && source.strategy !== 'restic' && Date.parse(finished) > Date.parse(good));
+  const isRejected = outcome === 'complete' && strategy === 'stream' && node?.tasks.some(rejects);
+
+  return isRejected ? 'not accepted' : outcome;
+}
+
 // Damage is known by repository file, so any snapshot of a damaged node may be affected.
-export function snapshotBadge({ state }, node) {
+export function snapshotBadge({ state: outcome, source: { strategy }, finished }, node) {
+  const state = judged({ outcome, strategy, finished }, node);
   return state === 'complete' && isDamaged(node) ? badge('uncertain', 'warn') : stateBadge(state);
 }
 

@@ -4,11 +4,11 @@ import { get, isAdmin } from '../../api.js';
 import { h } from '../../dom.js';
 import { bytes, count, dateTime, plural } from '../../format.js';
 import { href } from '../../router.js';
-import { badge, card, emptyState, notice, pageHeader, table, time } from '../../widgets.js';
+import { badge, card, emptyState, notice, pageHeader, prose, table, time } from '../../widgets.js';
 import { runButton } from './actions.js';
 import {
-  PROBLEMS, damageNotice, link, muted, pager, shellWord, snapshotBadge, sourceLabel, staleNotice,
-  stateBadge, trail,
+  PROBLEMS, damageNotice, distinctProblems, judged, link, muted, pager, shellWord, snapshotBadge,
+  sourceLabel, staleNotice, stateBadge, trail,
 } from './labels.js';
 import { copiesAndSchedule } from './matrix.js';
 import { runningCard, timelineCard } from './timeline.js';
@@ -41,7 +41,8 @@ function render({ report, page }, params) {
     pageHeader(title, { subtitle, actions: node && runButton(node) }),
     staleNotice(report.stale ? report : page),
     node && [
-      node.problems.map((problem) => problemNotice(problem, node)),
+      distinctProblems(node).map((problem) => problemNotice(problem, node)),
+      acceptNotice(node),
       runningCard(nodes),
       tasksCard(node),
       timelineCard(nodes, params),
@@ -56,9 +57,16 @@ function problemNotice({ kind, detail }, node) {
   const { tone, title } = PROBLEMS[kind];
   // A retry overwrites the report of the failed run.
   const earlier = href('/tree', { path: `/backup/node/${node.name}/run`, tab: 'history' });
-  return notice(tone, h('strong', title), h('p', detail ?? 'Administrators see the details.'),
+  return notice(tone, h('strong', title),
+    h('p', prose(detail ?? 'Administrators see the details.')),
     kind === 'run' && detail && node.running &&
       h('a', { href: earlier }, 'See the cause in the earlier run reports'));
+}
+
+function acceptNotice(node) {
+  return node.runs.some((run) => judged(run, node) === 'not accepted') && notice('info',
+    'If the newest stream is as it should be, run ',
+    h('code', `keepfs backup accept ${shellWord(node.name)}`), '.');
 }
 
 function tasksCard(node) {
@@ -92,16 +100,18 @@ function snapshotsCard(page, report, params) {
     return card({ title: 'Snapshots' }, empty);
   }
   const state = (row) => h('span', { title: row.problem }, snapshotBadge(row, report));
+  const task = ({ source, restic_host: host }) => (
+    [sourceLabel(source), host && h('span.muted.break', ' on ', h('bdi', host))]);
   const open = (row) => [
     link({ node, snapshot: row.name }, snapshotTitle(row)),
-    h('div.snapshot-task', sourceLabel(row.source)),
+    h('div.snapshot-task', task(row)),
   ];
   const changes = (row) => isAdmin() && row.has_files && row.previous &&
     link({ node, snapshot: row.name, old: row.previous }, 'Changes');
   const columns = [
     { title: 'Finished', class: 'nowrap', cell: open },
     { title: 'State', cell: state },
-    { title: 'Task', class: 'wide-only', cell: (row) => sourceLabel(row.source) },
+    { title: 'Task', class: 'wide-only', cell: task },
     { title: 'Size', class: 'number wide-only', cell: (row) => bytes(row.bytes) },
     { title: 'Added', class: 'number wide-only', cell: (row) => bytes(row.added_bytes) },
     { title: 'Retention', cell: retentionLabel },

@@ -4,8 +4,8 @@ import { now } from '../../api.js';
 import { h } from '../../dom.js';
 import { bytes, dateTime, duration, plural } from '../../format.js';
 import { href, navigate } from '../../router.js';
-import { badge, card, meter, tabs } from '../../widgets.js';
-import { muted, nodeLink, secondsBetween, toneOf } from './labels.js';
+import { badge, card, meter, prose, tabs } from '../../widgets.js';
+import { judged, muted, nodeLink, secondsBetween, toneOf } from './labels.js';
 
 const HOUR_MS = 3_600_000;
 // The axis divides the past `hours` into `steps`, and has one more step for the future.
@@ -17,7 +17,7 @@ const RANGES = [
 ];
 const LEGEND = {
   ok: 'complete',
-  warn: 'suspect or pending',
+  warn: 'doubtful or pending',
   bad: 'failed or bad',
   info: 'running',
   planned: 'scheduled',
@@ -47,7 +47,8 @@ function lane(node, position) {
     const style = { right: `${(100 - right).toFixed(1)}%`, width: `${(right - left).toFixed(1)}%` };
     return right >= 0 && left <= 100 && h('span.run-mark', { ...properties, style });
   };
-  const runs = node.runs.filter((run) => position(run.finished) >= 0);
+  const shown = node.runs.filter((run) => position(run.finished) >= 0);
+  const runs = shown.map((run) => ({ ...run, outcome: judged(run, node) }));
   const flawed = runs.filter((run) => run.outcome !== 'complete');
   const summary = `${plural(runs.length, 'run')} of ${node.name}, ${flawed.length} not complete`;
   const oldest = node.runs.findLast((run) => run.snapshot)?.started;
@@ -87,7 +88,7 @@ function progress(node) {
     h('div.row',
       nodeLink(node),
       badge(started ? 'backup' : 'prune', 'info'),
-      h('span.break', activity),
+      h('span.break', prose(activity)),
       started && h('span.actions', muted(`${duration(elapsed)} so far${comparison}`))),
     elapsed < previous && meter(`Time of ${node.name} against its last run`, elapsed / previous));
 }

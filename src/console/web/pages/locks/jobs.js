@@ -57,10 +57,11 @@ function nameCell({ name, lock }) {
   return h('a.lock-name', { href: href('/tree', { path: lock.path }) }, name);
 }
 
-function stateCell({ runs: [last], lock }) {
+function stateCell({ runs: [last], lock, overdue }) {
   const waiting = lock.waiter_count > 0 ? `, ${count(lock.waiter_count)} waiting` : '';
   return h('div.row',
     last ? badge(outcome(last), RUN_STATES[last.state].tone) : badge('None'),
+    overdue && badge('Overdue', 'warn'),
     lock.holder_count > 0 && queueLink(lock, `Show lock${waiting}`));
 }
 

@@ -9,9 +9,10 @@ const ICONS = { directory: 'folder', symlink: 'link', stream: 'backup' };
 
 export const kindIcon = (entry) => icon(ICONS[entry.kind] ?? 'file');
 
-export function marks({ role, ticket, ephemeral, readable }) {
+export function marks({ role, atomic, ticket, ephemeral, readable }) {
   return [
     role && badge(role, 'info'),
+    atomic && badge('atomic', 'info'),
     ephemeral && h('span.badge', icon('clock'), ticket ? 'ticket' : 'ephemeral'),
     !readable && h('span.badge', icon('lock'), 'private'),
   ];
