@@ -100,11 +100,11 @@ mkdir "${here[atomic]}"
 make_inputs
 for round in $(seq 0 "${ROUNDS:-5}"); do run_round "$round"; done
 
-echo '| Workload | Plain | Atomic | GlusterFS | Atomic/GlusterFS | Atomic/plain | Plain/earlier |'
+echo '| Workload | Plain | Atomic | GlusterFS | GlusterFS/atomic | Plain/atomic | Earlier/plain |'
 echo '|---|---|---|---|---|---|---|'
 for row in $rows; do
     echo "| $row | $(time_of "$row.plain") | $(time_of "$row.atomic") | $(time_of "$row.gluster")" \
-        "| $(ratio "$row".{atomic,gluster}) | $(ratio "$row".{atomic,plain})" \
-        "| $(ratio "$row".{plain,earlier}) |"
+        "| $(ratio "$row".{gluster,atomic}) | $(ratio "$row".{plain,atomic})" \
+        "| $(ratio "$row".{earlier,plain}) |"
 done
-echo "publish/rsync: $(ratio {publish,rsync}_500.plain)"
+echo "rsync/publish: $(ratio {rsync,publish}_500.plain)"

@@ -24,8 +24,6 @@ def parse_tables(text: str) -> list[Table]:
     for lines in re.findall(r"(?:^\|.*\n)+", text, re.M):
         cells = [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines.splitlines()]
         names = ["keepfs", *cells[0][2:]]
-        # Builds are named by their paths.
-        names = ["release" if name.startswith("/") else name for name in names]
         tables.append({label: dict(zip(names, rest)) for label, *rest in cells[2:]})
     return tables
 
@@ -61,7 +59,7 @@ def paragraph(text: str) -> str:
 
 
 class Ratio(NamedTuple):
-    """A build's median divided by ZooKeeper's, and the range of that ratio within single rounds."""
+    """How many times as fast as ZooKeeper keepfs is, and the range of that within single rounds."""
 
     value: float
     lowest: float
@@ -71,8 +69,7 @@ class Ratio(NamedTuple):
         return self.lowest <= 1 <= self.highest
 
     def __str__(self) -> str:
-        value = "level" if self.is_level() else f"{self.value:.2f}"
-        return f"{value} ({self.lowest:.2f} to {self.highest:.2f})"
+        return f"{self.value:.2f} ({self.lowest:.2f} to {self.highest:.2f})"
 
 
 class Peers:
@@ -97,30 +94,30 @@ class Peers:
             self.ratios[name] = ratios[label]
             self.mount.append(name)
 
-    def ratio(self, label: str, build: str = "keepfs") -> Ratio:
+    def ratio(self, label: str) -> Ratio:
         figures = self.figures[label]
-        _, *ends = map(float, re.findall(r"[\d.]+", self.ratios[label][build]))
-        return Ratio(median(figures[build]) / median(figures["ZooKeeper"]), *ends)
+        value = median(figures["keepfs"]) / median(figures["ZooKeeper"])
+        _, lowest, highest = map(float, re.findall(r"[\d.]+", self.ratios[label]["keepfs"]))
+
+        if label.endswith("ms"):
+            return Ratio(1 / value, 1 / highest, 1 / lowest)
+        return Ratio(value, lowest, highest)
 
     def table(self, labels: list[str]) -> str:
         first = self.figures[labels[0]]
         systems = [name for name in ["keepfs", *PEERS] if first[name]]
-        builds = ["release"] if "release" in first else []
 
         def row(label: str) -> list[str]:
             figures = [figure(self.figures[label][name]) for name in systems]
-            ratios = [str(self.ratio(label, name)) for name in ["keepfs", *builds]]
-            return [title(label), *figures, *ratios]
+            return [title(label), *figures, str(self.ratio(label))]
 
-        header = ["Workload", *systems, "Ratio", *(f"`{name}`" for name in builds)]
-        return markdown(header, [row(label) for label in labels])
+        return markdown(["Workload", *systems, "Ratio"], [row(label) for label in labels])
 
     def bars(self, labels: list[str]) -> list[chart.Bar]:
         def bar(label: str) -> chart.Bar:
             ratio = self.ratio(label)
             name = title(label).removesuffix(": per second").removesuffix(", ms")
-            speedup = 1 / ratio.value if label.endswith("ms") else ratio.value
-            return chart.Bar(name, speedup, ratio.is_level())
+            return chart.Bar(name, ratio.value, ratio.is_level())
 
         return [bar(label) for label in labels]
 
