@@ -136,6 +136,7 @@ impl Driver {
             self.wait(&mut jobs);
             let now = clock::now();
             for job in jobs.drain(..) {
+                self.is_busy |= !matches!(job, Job::Received { .. });
                 self.handle(now, job);
             }
             self.tick(now);
@@ -168,8 +169,6 @@ impl Driver {
     }
 
     fn handle(&mut self, now: Moment, job: Job) {
-        self.is_busy |= !matches!(job, Job::Received { .. });
-
         match job {
             Job::Input(input) => self.replica.step(now, input),
             Job::Submit { session, command, done, submitted } => {
