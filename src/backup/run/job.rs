@@ -258,12 +258,13 @@ impl Drop for WriteGuard<'_> {
 }
 
 /// Selects the tasks that a request names: those called `word`, or, if `word` is a kind, all tasks
-/// with their kind overridden.
+/// with their kind overridden. `auto` is the default request, so it never leaves a task out.
 pub fn select_tasks(tasks: Vec<Task>, word: &str) -> Result<Vec<Task>, String> {
     let by_name: Vec<Task> = tasks.iter().filter(|task| task.name == word).cloned().collect();
-    if !by_name.is_empty() {
+    if !by_name.is_empty() && Kind::named(word) != Some(Kind::Auto) {
         return Ok(by_name);
     }
+
     let Some(kind) = Kind::named(word) else {
         let names: Vec<_> = tasks.iter().map(|task| task.name.as_str()).collect();
         let word = word.escape_debug();
@@ -278,7 +279,9 @@ pub fn select_tasks(tasks: Vec<Task>, word: &str) -> Result<Vec<Task>, String> {
             .into());
     }
     let of_kind = |mut task: Task| {
-        task.strategy.kind = kind;
+        if task.name != word {
+            task.strategy.kind = kind;
+        }
         task
     };
     Ok(tasks.into_iter().map(of_kind).collect())

@@ -159,3 +159,8 @@ fn a_bucket_has_a_whole_backup_at_each_step() {
 fn an_observer_leaves_a_full_replica() {
     run("replica", "full_scheduler");
 }
+
+#[test]
+fn a_run_without_a_name_has_all_tasks() {
+    run("replica", "all_tasks");
+}

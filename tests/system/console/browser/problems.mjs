@@ -45,13 +45,17 @@ await run({
       assert.equal(text.split('keepfs backup accept web').length, 2, text);
       assert.doesNotMatch(text, /`|invalid/);
     }
+
+    const viewer = await login(hosts[0], 'viewer', '/backups?node=web');
+    await shows(viewer, 'Its strategy needs attention');
+    assert.doesNotMatch(await textOf(viewer), /An alarm is open/);
   },
 
   async 'a stream that has shrunk is no good backup until it is accepted'() {
     await sh(`n=$a/backup/node/db; mkdir $n; seq 99999 > $n/backup; sleep 1; seq 9 > $n/backup`);
     const page = await login(hosts[0], 'admin', '/backups?node=db');
     await shows(tableOf(page, 'Snapshots'), 'not accepted');
-    await shows(page, 'keepfs backup accept db');
+    await shows(page, 'keepfs backup accept');
     await check(page, 'shrunk');
 
     const good = await tableOf(page, 'Tasks').locator('time').getAttribute('datetime');

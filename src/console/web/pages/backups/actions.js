@@ -22,7 +22,7 @@ export function runButton(node, only) {
   const hasOneStrategy = all.every((source) => source.strategy === all[0].strategy);
   const strategy = only ?? (hasOneStrategy ? all[0].strategy : 'auto');
   const named = all.filter((source) => source.strategy === strategy);
-  const onclick = () => confirmRun(node, strategy, named.length > 0 ? named : all);
+  const onclick = () => confirmRun(node, strategy, strategy === 'auto' ? all : named);
   const disabled = Boolean(node.running?.started) || !hostStatus().quorum;
   const text = only ? 'Run' : 'Back up';
   const label = `${text} ${only ?? node.name}`;

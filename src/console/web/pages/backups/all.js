@@ -78,7 +78,7 @@ function nodesCard(rows) {
     { title: 'State', cell: state },
     { title: 'Host', class: 'wide-only', cell: (node) => node.host },
     { title: 'Last good', cell: good },
-    { title: 'Size', class: 'number wide-only', cell: size },
+    { title: 'Newest size', class: 'number wide-only', cell: size },
     { title: 'Snapshots', class: 'number wide-only', cell: (node) => count(node.snapshots) },
     { title: 'Next run', class: 'number wide-only', cell: next },
     isAdmin() && { title: 'Actions', hideTitle: true, class: 'number wide-only', cell: run },

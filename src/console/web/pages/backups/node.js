@@ -7,7 +7,7 @@ import { href } from '../../router.js';
 import { badge, card, emptyState, notice, pageHeader, prose, table, time } from '../../widgets.js';
 import { runButton } from './actions.js';
 import {
-  PROBLEMS, damageNotice, distinctProblems, judged, link, muted, pager, shellWord, snapshotBadge,
+  PROBLEMS, damageNotice, distinctProblems, link, muted, pager, shellWord, snapshotBadge,
   sourceLabel, staleNotice, stateBadge, trail,
 } from './labels.js';
 import { copiesAndSchedule } from './matrix.js';
@@ -42,7 +42,6 @@ function render({ report, page }, params) {
     staleNotice(report.stale ? report : page),
     node && [
       distinctProblems(node).map((problem) => problemNotice(problem, node)),
-      acceptNotice(node),
       runningCard(nodes),
       tasksCard(node),
       timelineCard(nodes, params),
@@ -61,12 +60,6 @@ function problemNotice({ kind, detail }, node) {
     h('p', prose(detail ?? 'Administrators see the details.')),
     kind === 'run' && detail && node.running &&
       h('a', { href: earlier }, 'See the cause in the earlier run reports'));
-}
-
-function acceptNotice(node) {
-  return node.runs.some((run) => judged(run, node) === 'not accepted') && notice('info',
-    'If the newest stream is as it should be, run ',
-    h('code', `keepfs backup accept ${shellWord(node.name)}`), '.');
 }
 
 function tasksCard(node) {
@@ -95,7 +88,8 @@ function tasksCard(node) {
 function snapshotsCard(page, report, params) {
   const { node } = params;
   if (page.total === 0) {
-    const command = `keepfs backup run ${shellWord(node)}`;
+    const command = report?.tasks.some((task) => task.runnable) &&
+      `keepfs backup run ${shellWord(node)}`;
     const empty = emptyState({ icon: 'backup', title: 'No snapshots yet', command });
     return card({ title: 'Snapshots' }, empty);
   }
