@@ -164,8 +164,7 @@ impl Contact {
             return Err(io::Error::new(ErrorKind::InvalidData, why));
         };
 
-        let mut line = String::new();
-        BufReader::new((&stream).take(GREETING_BYTES_MAX)).read_line(&mut line)?;
+        let line = read_greeting(&stream)?;
         let holdings = Arc::new(HoldingsFile::new(holdings));
         let shared = Shared { device, lookups, readers, notes: Notes(notes), holdings };
         Ok(Contact { greeting: serde_json::from_str(&line)?, shared, stream })
@@ -190,6 +189,13 @@ impl Contact {
         stream.write_all(&[request])?;
         stream.read_exact(&mut [0])
     }
+}
+
+/// Reads nothing beyond the line: a daemon may have sent its last message before its keeper runs.
+fn read_greeting(stream: &UnixStream) -> io::Result<String> {
+    let mut line = String::new();
+    BufReader::with_capacity(1, stream.take(GREETING_BYTES_MAX)).read_line(&mut line)?;
+    Ok(line)
 }
 
 /// One byte with descriptors attached.
@@ -230,4 +236,19 @@ pub(super) fn check_user(stream: &UnixStream) -> io::Result<()> {
         return Err(io::Error::new(ErrorKind::PermissionDenied, "it belongs to another user"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_keeper_finds_the_message_after_the_greeting() {
+        let (mut daemon, keeper) = UnixStream::pair().unwrap();
+        daemon.write_all(b"greeting\ncloses").unwrap();
+        drop(daemon);
+
+        assert_eq!(read_greeting(&keeper).unwrap(), "greeting\n");
+        assert_eq!(io::read_to_string(keeper).unwrap(), "closes");
+    }
 }
