@@ -24,6 +24,8 @@ def parse_tables(text: str) -> list[Table]:
     for lines in re.findall(r"(?:^\|.*\n)+", text, re.M):
         cells = [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines.splitlines()]
         names = ["keepfs", *cells[0][2:]]
+        # Builds are named by their paths.
+        names = ["release" if name.startswith("/") else name for name in names]
         tables.append({label: dict(zip(names, rest)) for label, *rest in cells[2:]})
     return tables
 
@@ -94,10 +96,10 @@ class Peers:
             self.ratios[name] = ratios[label]
             self.mount.append(name)
 
-    def ratio(self, label: str) -> Ratio:
+    def ratio(self, label: str, build: str = "keepfs") -> Ratio:
         figures = self.figures[label]
-        value = median(figures["keepfs"]) / median(figures["ZooKeeper"])
-        _, lowest, highest = map(float, re.findall(r"[\d.]+", self.ratios[label]["keepfs"]))
+        value = median(figures[build]) / median(figures["ZooKeeper"])
+        _, lowest, highest = map(float, re.findall(r"[\d.]+", self.ratios[label][build]))
 
         if label.endswith("ms"):
             return Ratio(1 / value, 1 / highest, 1 / lowest)
@@ -106,12 +108,15 @@ class Peers:
     def table(self, labels: list[str]) -> str:
         first = self.figures[labels[0]]
         systems = [name for name in ["keepfs", *PEERS] if first[name]]
+        builds = ["release"] if "release" in first else []
 
         def row(label: str) -> list[str]:
             figures = [figure(self.figures[label][name]) for name in systems]
-            return [title(label), *figures, str(self.ratio(label))]
+            ratios = [str(self.ratio(label, name)) for name in ["keepfs", *builds]]
+            return [title(label), *figures, *ratios]
 
-        return markdown(["Workload", *systems, "Ratio"], [row(label) for label in labels])
+        header = ["Workload", *systems, "Ratio", *(f"`{name}`" for name in builds)]
+        return markdown(header, [row(label) for label in labels])
 
     def bars(self, labels: list[str]) -> list[chart.Bar]:
         def bar(label: str) -> chart.Bar:

@@ -37,6 +37,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
     add("keepfs", type=existing, help="the binary to measure: a `release` build")
+    add("--release", type=existing, help="a `release` build to measure too, if the first is another")
     add("--programs", type=existing, help="a directory of built benchmarks, to use without cargo")
     add("--output", type=Path, default=ROOT / "target/report", help="where stages keep their output")
     add("--page", type=existing, default=ROOT / "docs/performance.md", help="the page to update")
@@ -50,10 +51,11 @@ def stage_commands(options: argparse.Namespace) -> dict[str, list]:
         return ([options.programs / name] if options.programs else cargo) + arguments.split()
 
     keepfs = ["--keepfs", options.keepfs]
+    release = ["--keepfs", options.release] if options.release else []
     only = ["--only", ",".join(WORKLOADS.split())]
     return {
-        "peers": bench("peers", "9 3 --turn-ms 500 --warm-up-limit 150") + only + keepfs,
-        "link": bench("peers", f"9 0 --turn-ms 500 --warm-up-limit 150 {LINK}") + keepfs,
+        "peers": bench("peers", "9 3 --turn-ms 500 --warm-up-limit 150") + only + keepfs + release,
+        "link": bench("peers", f"9 0 --turn-ms 500 --warm-up-limit 150 {LINK}") + keepfs + release,
         "frozen": bench("failover", "0 11 0"),
         "history": [ROOT / "benches/history.py", options.keepfs],
         "memory": bench("peers", "0 --protocol") + keepfs,
