@@ -8,10 +8,10 @@ use crate::backup::repository::key_conflict;
 use crate::backup::restore::{
     Depth, Dump, Holes, OpenedTarget, Output, Provenance, RestoreFilter, Target, Wanted,
 };
-use crate::backup::run::RELEASE;
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::status::pause::{note_restore, set_paused};
 use crate::backup::run::status::summary::{Assessment, faults_of};
+use crate::backup::run::{ALL_TASKS, RELEASE};
 use crate::cluster::streams::{StreamStore, wait};
 use crate::error::errno_of;
 use crate::util::escape;
@@ -48,6 +48,13 @@ pub(super) struct JobArguments {
     pub host: String,
     /// The text that a user would write to the node's `run`, `prune`, `drill` or `hold` file.
     pub what: String,
+}
+
+#[derive(Deserialize)]
+struct RunArguments {
+    /// Overrides `what`, which only older daemons then read.
+    #[serde(default)]
+    all_tasks: bool,
 }
 
 #[derive(Deserialize)]
@@ -311,6 +318,9 @@ pub fn restored(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 /// Starts a job as a write to the node's control file `file` would, and waits for its result.
 fn run_job(request: &AdminRequest<'_>, file: &str) -> Result<Value, AdminError> {
     let JobArguments { host, what } = request.arguments()?;
+    let RunArguments { all_tasks } = request.arguments()?;
+    let what = if all_tasks && file == "run" { ALL_TASKS } else { &what };
+
     let result = wait(|done| request.backup.order(&host, file, what.as_bytes(), done));
     let errno = result.map_or_else(|error| errno_of(&error), |()| 0);
     if errno == libc::ENOENT {

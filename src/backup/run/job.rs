@@ -9,6 +9,7 @@ use super::outcome::TaskOutcome;
 use super::outcome::TaskResult;
 use super::paths::{PathBackup, RemoteScan};
 use super::progress::RunProgress;
+use super::requests::forwarded::ALL_TASKS;
 use super::status::files::{BackupDir, Node};
 use super::status::history::History;
 use crate::backup::error::error_text;
@@ -258,13 +259,14 @@ impl Drop for WriteGuard<'_> {
 }
 
 /// Selects the tasks that a request names: those called `word`, or, if `word` is a kind, all tasks
-/// with their kind overridden. `auto` is the default request, so it never leaves a task out.
+/// with their kind overridden. [`ALL_TASKS`] is the kind `auto`, even if a task has that name.
 pub fn select_tasks(tasks: Vec<Task>, word: &str) -> Result<Vec<Task>, String> {
     let by_name: Vec<Task> = tasks.iter().filter(|task| task.name == word).cloned().collect();
-    if !by_name.is_empty() && Kind::named(word) != Some(Kind::Auto) {
+    if !by_name.is_empty() {
         return Ok(by_name);
     }
 
+    let word = if word == ALL_TASKS { Kind::Auto.name() } else { word };
     let Some(kind) = Kind::named(word) else {
         let names: Vec<_> = tasks.iter().map(|task| task.name.as_str()).collect();
         let word = word.escape_debug();

@@ -70,6 +70,7 @@ use std::path::{Path, PathBuf};
 pub use crate::util::size::bytes;
 pub(super) use job::select_tasks;
 pub(crate) use preview::{ExcludePreview, TaskPreview, next_runs};
+pub(crate) use requests::forwarded::ALL_TASKS;
 pub(super) use requests::forwarded::is_run_requested;
 use requests::forwarded::{DRILL, PRUNE, RUN};
 use requests::holds;

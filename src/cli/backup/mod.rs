@@ -113,10 +113,9 @@ enum BackupCommand {
         /// Name of the backup node.
         #[arg(value_parser = names::node)]
         node: NodeArg,
-        /// One of the node's strategies; `full`, `increment` or `auto` to run all of them in that
-        /// mode; or `cancel` to stop the current run.
-        #[arg(default_value = "auto")]
-        what: String,
+        /// One of the node's strategies; otherwise `full`, `increment` or `auto` to run all of them
+        /// in that mode; or `cancel` to stop the current run. By default, all of them run.
+        what: Option<String>,
     },
     /// Stop starting a node's scheduled backups, prunes and restore tests.
     ///
@@ -282,15 +281,15 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Schedule(what) => schedule::run(&daemon, &args.site, what, args.json)?,
         BackupCommand::Store(_) => unreachable!("it needs no daemon"),
         BackupCommand::Run { node, what } => {
-            run_job(&daemon, Verb::BackupRun, node, what, args.json)?
+            run_job(&daemon, Verb::BackupRun, node, what.as_deref(), args.json)?
         }
         BackupCommand::Prune { node, dry_run } => {
             let mode = if *dry_run { "plan" } else { "yes" };
-            run_job(&daemon, Verb::BackupPrune, node, mode, args.json)?
+            run_job(&daemon, Verb::BackupPrune, node, Some(mode), args.json)?
         }
         BackupCommand::Hold { snapshot, release } => hold(&daemon, snapshot, *release, args.json)?,
         BackupCommand::Drill { node } => {
-            run_job(&daemon, Verb::BackupDrill, node, "yes", args.json)?
+            run_job(&daemon, Verb::BackupDrill, node, Some("yes"), args.json)?
         }
         BackupCommand::Verify { target } => report::verify(&daemon, target, args.json)?,
         BackupCommand::RebuildCatalog(how) => rebuild::run(&daemon, how, args.json)?,
@@ -360,10 +359,14 @@ fn run_job(
     daemon: &Daemon,
     verb: Verb,
     node: &str,
-    argument: &str,
+    argument: Option<&str>,
     json: bool,
 ) -> Result<bool, Error> {
-    let arguments = json!({"host": node, "what": argument});
+    let arguments = match argument {
+        Some(what) => json!({"host": node, "what": what}),
+        None => json!({"host": node, "what": "auto", "all_tasks": true}),
+    };
+
     let (result, _): (JobResult, _) =
         report::with_progress(daemon, node, || daemon.request_stream(verb, arguments))?;
     let text = match json {

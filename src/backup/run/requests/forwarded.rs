@@ -6,6 +6,7 @@
 
 use crate::backup::model::manifest::timestamp;
 use crate::backup::run::status::files::{BackupDir, Node};
+use crate::backup::strategy::Kind;
 use crate::cluster::streams::StreamDone;
 use crate::error::Error;
 use crate::tree::Ino;
@@ -21,6 +22,8 @@ pub const PRUNE: &str = "prune";
 pub const DRILL: &str = "drill";
 /// The request that cancels the work in progress.
 pub const CANCEL: &str = "cancel";
+/// The request that runs every task. The space keeps it apart from the names of tasks.
+pub const ALL_TASKS: &str = "all tasks";
 /// How long a request waits for an inactive owner. Covers a restart.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -33,9 +36,19 @@ pub struct RunRequest {
     pub file: String,
     /// The text written to `file`. For a run: a strategy's name, a kind or [`CANCEL`].
     pub what: String,
+    /// Whether the text was [`ALL_TASKS`]. Then `what` is `auto`, which older owners understand.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    all_tasks: bool,
     /// The name of the requesting replica.
     pub by: String,
     pub answer: Option<RunReply>,
+}
+
+impl RunRequest {
+    /// Returns the text that selects the tasks of a run.
+    pub fn selector(&self) -> &str {
+        if self.all_tasks { ALL_TASKS } else { &self.what }
+    }
 }
 
 fn run() -> String {
@@ -97,6 +110,9 @@ impl PendingRequests {
 
     fn post(&self, node: &Node, file: &str, what: &str) -> Result<Ino, Error> {
         let by = self.me.clone();
+        let all_tasks = file == RUN && what == ALL_TASKS;
+        let what = if all_tasks { Kind::Auto.name() } else { what };
+
         if what != CANCEL {
             let now = timestamp(Timestamp::now());
             let text = format!("asked = {}, at {by}\nsince = {now}\n", escape::line(what));
@@ -104,8 +120,9 @@ impl PendingRequests {
             // long as the run. Replace the file so that readers do not block.
             self.backup_dir.replace_inode(node.directory, file, text.as_bytes())?;
         }
+
         let (node, file, what) = (node.name.clone(), file.to_owned(), what.to_owned());
-        let request = RunRequest { node, file, what, by, answer: None };
+        let request = RunRequest { node, file, what, all_tasks, by, answer: None };
         self.backup_dir
             .create_request(&serde_json::to_vec(&request).expect("an order is plain data"))
     }

@@ -358,7 +358,7 @@ impl Scheduler {
             _ if order.what == CANCEL => Err("nothing runs".to_owned()),
             Some(why) => Err(why),
             None if order.file == PRUNE => return self.handle_prune_request(node, ino, order),
-            None => select_tasks(tasks.to_vec(), &order.what),
+            None => select_tasks(tasks.to_vec(), order.selector()),
         };
 
         let trigger = format!("{}, at {}", order.what, order.by);

@@ -9,3 +9,9 @@ backup run web
 equal "$(count web)" 2
 backup run web app
 equal "$(count web)" 3
+backup run web auto
+equal "$(count web)" 4
+backup run web 'all tasks'
+equal "$(count web)" 6
+backup run web full
+equal "$(count web)" 8

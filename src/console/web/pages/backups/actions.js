@@ -20,9 +20,9 @@ export function runButton(node, only) {
   const all = node.tasks.filter((task) => task.runnable).map((task) => task.source);
   if (!isAdmin() || all.length === 0) return null;
   const hasOneStrategy = all.every((source) => source.strategy === all[0].strategy);
-  const strategy = only ?? (hasOneStrategy ? all[0].strategy : 'auto');
+  const strategy = only ?? (hasOneStrategy ? all[0].strategy : 'all tasks');
   const named = all.filter((source) => source.strategy === strategy);
-  const onclick = () => confirmRun(node, strategy, strategy === 'auto' ? all : named);
+  const onclick = () => confirmRun(node, strategy, named.length > 0 ? named : all);
   const disabled = Boolean(node.running?.started) || !hostStatus().quorum;
   const text = only ? 'Run' : 'Back up';
   const label = `${text} ${only ?? node.name}`;
