@@ -3,11 +3,11 @@
 use super::cache::ReportCache;
 use super::protocol::{NextChunk, Reply, Request, SERVICE};
 use crate::cluster::backups::{
-    BackupError, Backups, CompareQuery, Comparison, Content, Download, FilePage, NodeList, Report,
-    SnapshotList,
+    Annotated, Annotation, BackupError, Backups, CompareQuery, Comparison, Content, Download,
+    FilePage, NodeList, Report, SnapshotList,
 };
 use crate::cluster::snapshots::Snapshot;
-use crate::peers::rpc::call::{Call, Dial};
+use crate::peers::rpc::call::{Call, Dial, Json};
 use bincode::Decode;
 use bytes::{Buf, Bytes};
 use std::io::{self, Read};
@@ -28,12 +28,12 @@ impl RemoteBackups {
 impl Backups for RemoteBackups {
     fn nodes(&self) -> Result<Report<NodeList>, BackupError> {
         let dial = self.dial.clone();
-        self.nodes.get("", move || receive(&mut open(&dial, &Request::Nodes)?))
+        self.nodes.get("", move || fetch_report(&dial, &Request::Nodes))
     }
 
     fn snapshots(&self, node: &str) -> Result<Report<SnapshotList>, BackupError> {
         let (dial, request) = (self.dial.clone(), Request::Snapshots { node: node.into() });
-        self.snapshots.get(node, move || receive(&mut open(&dial, &request)?))
+        self.snapshots.get(node, move || fetch_report(&dial, &request))
     }
 
     fn files(&self, of: &Snapshot, path: &[u8], from: &[u8]) -> Result<FilePage, BackupError> {
@@ -61,6 +61,21 @@ impl Backups for RemoteBackups {
 fn open(dial: &Dial, request: &Request) -> Result<Call, BackupError> {
     let failed = |error| BackupError::Unavailable(format!("cannot reach a replica: {error}"));
     SERVICE.open(&**dial, request).map_err(failed)
+}
+
+fn fetch_report<T: Annotated + Decode<()>>(
+    dial: &Dial,
+    request: &Request,
+) -> Result<Report<T>, BackupError> {
+    let mut call = open(dial, request)?;
+    let mut report: Report<T> = receive(&mut call)?;
+
+    // An older replica closes the connection instead.
+    let annotations: Vec<Annotation> = call.receive().map(|Json(it)| it).unwrap_or_default();
+    for (place, annotation) in report.state.annotations().zip(annotations) {
+        *place = annotation;
+    }
+    Ok(report)
 }
 
 fn receive<T: Decode<()>>(call: &mut Call) -> Result<T, BackupError> {

@@ -11,7 +11,7 @@ use crate::backup::run::status::history::{TaskRecord, parse_time};
 use crate::backup::run::status::record::{KeyHolder, NodeRecord, Survey, TaskState};
 use crate::backup::strategy::task::Task;
 use crate::cluster::backups::{
-    NodeList, NodeReport, Outcome, Progress, RunSummary, Source, TaskReport,
+    NodeList, NodeReport, Outcome, Progress, RunSummary, SentSeparately, Source, TaskReport,
 };
 use crate::util::escape;
 use jiff::Timestamp;
@@ -133,5 +133,6 @@ fn failed_run(TaskState { task, record }: &TaskState, stored: &[RunSummary]) -> 
         outcome: Outcome::Failed,
         snapshot: None,
         bytes: 0,
+        annotation: SentSeparately::default(),
     })
 }

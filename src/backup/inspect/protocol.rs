@@ -1,7 +1,8 @@
 //! The messages with which an observer calls a replica's `Backups`.
 //!
 //! A connection carries one request. The replica sends keep-alives until it has the result. After
-//! the result of a download, the observer asks for each chunk with [`NextChunk`].
+//! the result of a download, the observer asks for each chunk with [`NextChunk`]. A report is
+//! followed by the list of its annotations, which releases before 0.1.7 neither send nor read.
 
 use crate::cluster::backups::{BackupError, CompareQuery, Content};
 use crate::cluster::snapshots::Snapshot;

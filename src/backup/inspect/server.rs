@@ -4,9 +4,9 @@ use super::protocol::{NextChunk, Reply, Request, SERVICE};
 use crate::backup::access::{Action, Caller, NodeAction};
 use crate::backup::run::requests::forwarded::RUN;
 use crate::backup::{Backup, keepalive};
-use crate::cluster::backups::{BackupError, Backups, Content};
+use crate::cluster::backups::{Annotated, BackupError, Backups, Content, Report};
 use crate::peers::rpc::bulk::Bulk;
-use crate::peers::rpc::call::Call;
+use crate::peers::rpc::call::{Call, Json};
 use crate::util::threads;
 use bincode::Encode;
 use crossbeam_channel::bounded;
@@ -32,8 +32,8 @@ fn serve(backup: &Backup, call: &mut Call) -> io::Result<()> {
         return call.send(&Reply::<()>::Failed(error));
     }
     match request {
-        Request::Nodes => answer(call, || backup.nodes()),
-        Request::Snapshots { node } => answer(call, || backup.snapshots(&node)),
+        Request::Nodes => answer_report(call, || backup.nodes()),
+        Request::Snapshots { node } => answer_report(call, || backup.snapshots(&node)),
         Request::Files { of, path, from } => answer(call, || backup.files(&of, &path, &from)),
         Request::Compare(query) => answer(call, || backup.compare(&query)),
         Request::Start { node, strategy } => {
@@ -79,6 +79,22 @@ fn send_chunks(call: &mut Call, reader: &mut (dyn Read + Send)) -> io::Result<()
             read.map(|_| chunk).map_err(|error| BackupError::Unavailable(error.to_string()))
         })?;
     }
+    Ok(())
+}
+
+fn answer_report<T: Annotated + Encode + Send>(
+    call: &mut Call,
+    load: impl FnOnce() -> Result<Report<T>, BackupError> + Send,
+) -> io::Result<()> {
+    let mut annotations = Vec::new();
+    answer(call, || {
+        let mut report = load()?;
+        annotations.extend(report.state.annotations().map(std::mem::take));
+        Ok(report)
+    })?;
+
+    // An older observer has already closed the connection.
+    _ = call.send(&Json(annotations));
     Ok(())
 }
 

@@ -10,8 +10,8 @@ use crate::backup::run::status::history::{History, parse_time};
 use crate::backup::strategy::STREAM;
 use crate::backup::strategy::task::Task;
 use crate::cluster::backups::{
-    BackupError, Outcome, Report, ResticHost, Retention, RunSummary, SnapshotList, SnapshotReport,
-    Source,
+    Annotation, BackupError, Outcome, Report, Retention, RunSummary, SentSeparately, SnapshotList,
+    SnapshotReport, Source,
 };
 use crate::error::Error;
 use crate::util::escape;
@@ -103,6 +103,7 @@ pub fn run_of(manifest: &Manifest) -> RunSummary {
         outcome: outcome(manifest.state),
         snapshot: Some(manifest.name()),
         bytes: manifest.bytes,
+        annotation: annotation(manifest),
     }
 }
 
@@ -111,7 +112,7 @@ fn describe(name: String, manifest: Manifest) -> SnapshotReport {
         name,
         state: outcome(manifest.state),
         source: source(&manifest),
-        restic_host: ResticHost(manifest.restic_host().map(escape::message)),
+        annotation: annotation(&manifest),
         incremental: manifest.kind == Kind::Increment,
         bytes: manifest.bytes,
         added_bytes: manifest.packs.bytes,
@@ -123,6 +124,13 @@ fn describe(name: String, manifest: Manifest) -> SnapshotReport {
         verified: manifest.verified.filter(|it| it.lost == 0).map(|it| it.at),
         ..SnapshotReport::default()
     }
+}
+
+fn annotation(manifest: &Manifest) -> SentSeparately {
+    SentSeparately(Annotation {
+        restic_host: manifest.restic_host().map(escape::message),
+        unaccepted: manifest.unaccepted_shrinkage().is_some(),
+    })
 }
 
 fn source(manifest: &Manifest) -> Source {

@@ -4,10 +4,12 @@
 //! observer forwards each call to a replica, so the types are also a wire format: do not reorder
 //! their fields or variants. Times are RFC 3339 in UTC.
 
+mod annotation;
 mod contents;
 mod nodes;
 mod snapshot_list;
 
+pub(crate) use annotation::{Annotated, Annotation, SentSeparately};
 pub(crate) use contents::{
     Change, ChangeKind, CompareQuery, Comparison, Content, Download, DownloadInfo, FileInfo,
     FilePage,
@@ -16,9 +18,7 @@ pub(crate) use nodes::{
     CopyReport, Health, NodeList, NodeReport, Problem, ProblemKind, Progress, RunSummary,
     TaskReport,
 };
-pub(crate) use snapshot_list::{
-    Outcome, ResticHost, Retention, SnapshotList, SnapshotReport, Source,
-};
+pub(crate) use snapshot_list::{Outcome, Retention, SnapshotList, SnapshotReport, Source};
 
 use super::snapshots::Snapshot;
 use bincode::{Decode, Encode};

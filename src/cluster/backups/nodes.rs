@@ -1,5 +1,6 @@
 //! The state of the backup nodes.
 
+use super::annotation::SentSeparately;
 use super::snapshot_list::{Outcome, Source};
 use bincode::{Decode, Encode};
 use serde::Serialize;
@@ -150,4 +151,6 @@ pub(crate) struct RunSummary {
     pub outcome: Outcome,
     pub snapshot: Option<String>,
     pub bytes: u64,
+    #[serde(flatten)]
+    pub annotation: SentSeparately,
 }

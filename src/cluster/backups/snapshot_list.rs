@@ -1,8 +1,6 @@
 //! The snapshots of one node, and the effect of its retention rules on them.
 
-use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
+use super::annotation::SentSeparately;
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
@@ -33,27 +31,9 @@ pub(crate) struct SnapshotReport {
     /// The preceding snapshot of its series.
     pub previous: Option<String>,
     pub retention: Option<Retention>,
-    pub restic_host: ResticHost,
+    #[serde(flatten)]
+    pub annotation: SentSeparately,
 }
-
-/// The host name that a restic client has stated. It is not sent to observers, because those of
-/// earlier releases could not decode the report.
-#[derive(Clone, Default, Serialize)]
-pub(crate) struct ResticHost(pub Option<String>);
-
-impl Encode for ResticHost {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<Context> Decode<Context> for ResticHost {
-    fn decode<D: Decoder<Context = Context>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(ResticHost(None))
-    }
-}
-
-bincode::impl_borrow_decode!(ResticHost);
 
 /// The state of a run's snapshot.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Encode, Decode, Serialize)]

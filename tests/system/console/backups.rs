@@ -134,6 +134,34 @@ fn assert_archive_has_the_files(cluster: &Cluster, archive: &Response) {
 }
 
 #[test]
+fn only_a_stream_that_has_shrunk_is_unaccepted_on_replicas_and_observers() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = start_cluster(1);
+    sh(&cluster, "mkdir $n/db; for lines in 99999 99000 9; do seq $lines > $n/db/backup; done");
+    let (_observer, remote) = start_observer(&cluster);
+    let apis = [cluster.console(0, Role::Admin), remote];
+
+    let expect_unaccepted = |sizes: &[u64]| {
+        let is_expected = |rows: &Value| {
+            let rows = rows.as_array().into_iter().flatten();
+            let unaccepted = rows.clone().filter(|row| row["unaccepted"] == true);
+            rows.count() >= 3 && unaccepted.map(|row| &row["bytes"]).eq(sizes)
+        };
+
+        for api in &apis {
+            report(api, "backups/snapshots", "db", |page| is_expected(&page["snapshots"]));
+            node_when(api, "db", |node| is_expected(&node["runs"]));
+        }
+    };
+
+    expect_unaccepted(&[18]);
+    sh(&cluster, "$k backup accept db --at $a");
+    expect_unaccepted(&[]);
+}
+
+#[test]
 fn a_download_of_lost_data_fails() {
     if !can_mount() {
         return;

@@ -26,7 +26,8 @@ struct ListQuery {
 /// - `tasks`: Each has `source` (`strategy`, `paths`, `command`), `runnable`, `last_good`,
 ///   `failed`, `period`, `keep` and up to three `next_runs`.
 /// - `runs`: Newest first. Each has `strategy`, `started`, `finished`, `snapshot`, `bytes` and
-///   `outcome`: the snapshot's state, or `failed`.
+///   `outcome`: the snapshot's state, or `failed`. `unaccepted` and `restic_host` are the
+///   snapshot's.
 /// - `runs_truncated`: Whether older snapshots exist. The nodes share 2,000 runs, with 5 to 200
 ///   each.
 /// - `snapshots`: The number of snapshots
@@ -102,7 +103,7 @@ struct RunReply {
 
 /// Requests a run, with a body such as `{"node": "web1", "strategy": "auto"}`. `strategy` is the
 /// name of one of the node's strategies, or else `full`, `increment` or `auto` for all of its
-/// tasks.
+/// tasks. `all tasks` runs them all, whatever their names.
 ///
 /// The reply repeats the body as `requested` once the request is committed. It does not mean that
 /// the backup succeeded: `GET /api/v1/backups` has the result.

@@ -41,7 +41,8 @@ struct Page {
 /// Fields of a snapshot:
 ///
 /// - `name`, `source`, `incremental`, `started`, `finished`: The run that made it
-/// - `restic_host`: The host name that a restic client has stated; always null on an observer
+/// - `restic_host`: The host name that a restic client has stated
+/// - `unaccepted`: Whether it is a stream that has shrunk, and waits for `keepfs backup accept`
 /// - `state`, `problem`: `complete`, `pending`, `suspect` or `bad`, with the reason or a warning
 /// - `bytes`, `added_bytes`: Its size, and what it added to the repository
 /// - `has_files`, `has_stream`: An expanded archive has both.

@@ -52,7 +52,7 @@ await run({
   },
 
   async 'a stream that has shrunk is no good backup until it is accepted'() {
-    await sh(`n=$a/backup/node/db; mkdir $n; seq 99999 > $n/backup; sleep 1; seq 9 > $n/backup`);
+    await sh(`n=$a/backup/node/db; mkdir $n; seq 99999 > $n/backup; seq 9 > $n/backup`);
     const page = await login(hosts[0], 'admin', '/backups?node=db');
     await shows(tableOf(page, 'Snapshots'), 'not accepted');
     await shows(page, 'keepfs backup accept');

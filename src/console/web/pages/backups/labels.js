@@ -73,17 +73,11 @@ export function distinctProblems({ problems }) {
 }
 
 // A stream that has shrunk is complete, but its task fails until an operator accepts it.
-export function judged({ outcome, strategy, finished }, node) {
-  const rejects = ({ failed, runnable, source, last_good: good }) => (
-    failed && !runnable && source.strategy !== 'restic' && Date.parse(finished) > Date.parse(good));
-  const isRejected = outcome === 'complete' && strategy === 'stream' && node?.tasks.some(rejects);
-
-  return isRejected ? 'not accepted' : outcome;
-}
+export const judged = ({ outcome, unaccepted }) => (unaccepted ? 'not accepted' : outcome);
 
 // Damage is known by repository file, so any snapshot of a damaged node may be affected.
-export function snapshotBadge({ state: outcome, source: { strategy }, finished }, node) {
-  const state = judged({ outcome, strategy, finished }, node);
+export function snapshotBadge({ state: outcome, unaccepted }, node) {
+  const state = judged({ outcome, unaccepted });
   return state === 'complete' && isDamaged(node) ? badge('uncertain', 'warn') : stateBadge(state);
 }
 

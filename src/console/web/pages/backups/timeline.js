@@ -48,7 +48,7 @@ function lane(node, position) {
     return right >= 0 && left <= 100 && h('span.run-mark', { ...properties, style });
   };
   const shown = node.runs.filter((run) => position(run.finished) >= 0);
-  const runs = shown.map((run) => ({ ...run, outcome: judged(run, node) }));
+  const runs = shown.map((run) => ({ ...run, outcome: judged(run) }));
   const flawed = runs.filter((run) => run.outcome !== 'complete');
   const summary = `${plural(runs.length, 'run')} of ${node.name}, ${flawed.length} not complete`;
   const oldest = node.runs.findLast((run) => run.snapshot)?.started;
