@@ -78,6 +78,10 @@ impl HostedMounts {
         mounts.push(mount);
     }
 
+    pub fn on_quorum_lost(&self) {
+        self.all().iter().for_each(|mount| mount.on_quorum_lost());
+    }
+
     pub fn all(&self) -> Vec<Arc<dyn HostedMount>> {
         self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }

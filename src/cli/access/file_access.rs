@@ -1,6 +1,7 @@
 //! [`FileAccess`]: what the commands on files need of the tree.
 
 use crate::client::Entry;
+use crate::cluster::graft::FENCED;
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 use std::fs::Metadata;
@@ -85,10 +86,9 @@ pub(super) fn is_gone(error: &io::Error) -> bool {
 pub(super) fn write_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |error| match error.kind() {
         ErrorKind::AlreadyExists => Error::Other(format!("{} already exists", path.display())),
-        _ if error.raw_os_error() == Some(libc::ENOLCK) => Error::Other(format!(
-            "cannot {attempt} {}: a fence protects it: hold its lock",
-            path.display()
-        )),
+        _ if error.raw_os_error() == Some(libc::ENOLCK) => {
+            Error::Other(format!("cannot {attempt} {}: {FENCED}", path.display()))
+        }
         _ => Error::file(attempt, path)(error),
     }
 }

@@ -128,13 +128,15 @@ pub(crate) fn shown(path: &[u8]) -> String {
     if path.is_empty() { "/".into() } else { String::from_utf8_lossy(path).into_owned() }
 }
 
+pub(crate) const FENCED: &str = "a fence protects it: hold its lock";
+
 /// Describes a failure, with the remedy if there is one.
 pub(crate) fn explain(failure: Failure) -> String {
     let error =
         without_errno(&io::Error::from_raw_os_error(failure.errno_with_quotas()).to_string());
     match failure {
         Failure::NoQuorum => "the cluster has no quorum".into(),
-        Failure::Refused(Refusal::Fenced) => "a fence protects it: hold its lock".into(),
+        Failure::Refused(Refusal::Fenced) => FENCED.into(),
         Failure::Refused(Refusal::Squashed) => {
             "this is outside the scope of this host's token, or allowed only on a replica's host"
                 .into()

@@ -332,14 +332,7 @@ impl Driver {
         drop(published);
 
         if has_lost_quorum {
-            self.shared
-                .published
-                .metrics
-                .host
-                .mounts
-                .all()
-                .iter()
-                .for_each(|it| it.on_quorum_lost());
+            self.shared.published.metrics.host.mounts.on_quorum_lost();
         }
         if concerns_observers {
             self.shared.queues.send_queues.announce_status();

@@ -132,7 +132,7 @@ impl Driver {
         *view = ClusterView { status, replica, since, leader_since, waiting, moves };
         drop(view);
         if has_lost_quorum {
-            self.shared.metrics.host.mounts.all().iter().for_each(|mount| mount.on_quorum_lost());
+            self.shared.metrics.host.mounts.on_quorum_lost();
         }
 
         let has_replayed = now >= self.replica_advanced_at + REPLAYED_AFTER;

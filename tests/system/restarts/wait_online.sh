@@ -37,8 +37,13 @@ for job in "${jobs[@]}"; do wait $job; done
 kill -INT ${pid[h]}
 wait ${pid[h]}
 waits unmounted lock h/x
+# The mount that --at names counts, not that of the working directory.
+env -C o keepfs once --wait-online --at "$PWD/h" elsewhere --per 1200months true 2>at.log &
+elsewhere=$!
+soon grep 'waiting for the cluster' at.log
 soon grep 'waiting for the cluster' unmounted.log
 start
 wait ${jobs[-1]}
+wait $elsewhere
 equal "$(echo *.ran)" 'file.ran once.ran remote.ran ticket.ran unmounted.ran'
 never test -e late

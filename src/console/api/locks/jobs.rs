@@ -2,7 +2,6 @@
 
 use super::filter::{Filter, Listing};
 use super::queue::{LISTED_REQUESTS_MAX, LockReader, Queue};
-use crate::cluster::health::overdue_jobs;
 use crate::cluster::job_runs::{self, RecentRun, RunState};
 use crate::console::call::Call;
 use crate::console::name::Name;
@@ -63,9 +62,7 @@ pub(super) fn elections(call: &Call) -> Reply {
 /// - `host`, `started`: Where and when it started
 /// - `ended`, `code`: Its end and exit code; null unless it succeeded or failed
 pub(super) fn once_jobs(call: &Call) -> Reply {
-    let now = jiff::Timestamp::now();
-    let mut overdue = overdue_jobs::periodic(&*call.host().cluster);
-    overdue.retain(|job| job.is_overdue(now));
+    let overdue = call.cluster().activity().health.overdue_jobs;
 
     list(call, b"/once", |reader, JobFile { name, ino }| OnceJob {
         name: Name(name),
