@@ -437,3 +437,17 @@ fn compare_with_golden(level: Level) {
     }
     assert!(text == std::fs::read_to_string(&golden).unwrap(), "{golden} differs");
 }
+
+#[test]
+fn a_host_follows_the_founding_of_the_cluster() {
+    let mut replay = Replay::new(Tree { level: LEVEL, ..Tree::new() });
+    let name_key = NameKey::new([7; 16]);
+    let limits = replay.tree.limits;
+    let command = Command::Found { cluster: 1, members: Vec::new(), limits, name_key };
+    let proposal = Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command };
+
+    replay.apply(&entry::encode(1, &proposal));
+
+    assert!(replay.hosts.iter().all(|host| host.name_key == name_key));
+    assert!(replay.hosts[0].at_path(b"/lock").is_some());
+}
