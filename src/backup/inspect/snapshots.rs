@@ -129,7 +129,7 @@ fn describe(name: String, manifest: Manifest) -> SnapshotReport {
 fn annotation(manifest: &Manifest) -> SentSeparately {
     SentSeparately(Annotation {
         restic_host: manifest.restic_host().map(escape::message),
-        unaccepted: manifest.unaccepted_shrinkage().is_some(),
+        unaccepted: Some(manifest.unaccepted_shrinkage().is_some()),
     })
 }
 

@@ -13,7 +13,8 @@ pub(crate) struct Annotation {
     /// The host name that a restic client has stated.
     pub restic_host: Option<String>,
     /// Whether it is a complete stream that has shrunk, and no operator has accepted that.
-    pub unaccepted: bool,
+    /// `None` without a manifest, and from an older replica.
+    pub unaccepted: Option<bool>,
 }
 
 /// An annotation in a report, in whose encoding it takes no bytes.
