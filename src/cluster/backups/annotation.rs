@@ -1,6 +1,5 @@
 //! What a report says of a snapshot beyond the fields that every release can decode.
 
-use super::{NodeList, SnapshotList};
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -39,17 +38,4 @@ bincode::impl_borrow_decode!(SentSeparately);
 pub(crate) trait Annotated {
     /// Returns them in the order in which they are sent.
     fn annotations(&mut self) -> impl Iterator<Item = &mut Annotation>;
-}
-
-impl Annotated for SnapshotList {
-    fn annotations(&mut self) -> impl Iterator<Item = &mut Annotation> {
-        self.snapshots.iter_mut().map(|snapshot| &mut snapshot.annotation.0)
-    }
-}
-
-impl Annotated for NodeList {
-    fn annotations(&mut self) -> impl Iterator<Item = &mut Annotation> {
-        let runs = self.nodes.iter_mut().flat_map(|it| it.newest.iter_mut().chain(&mut it.runs));
-        runs.map(|run| &mut run.annotation.0)
-    }
 }

@@ -1,6 +1,6 @@
 //! The state of the backup nodes.
 
-use super::annotation::SentSeparately;
+use super::annotation::{Annotated, Annotation, SentSeparately};
 use super::snapshot_list::{Outcome, Source};
 use bincode::{Decode, Encode};
 use serde::Serialize;
@@ -11,6 +11,13 @@ pub(crate) struct NodeList {
     pub nodes: Vec<NodeReport>,
     /// The number of nodes that are not listed.
     pub omitted: usize,
+}
+
+impl Annotated for NodeList {
+    fn annotations(&mut self) -> impl Iterator<Item = &mut Annotation> {
+        let runs = self.nodes.iter_mut().flat_map(|it| it.newest.iter_mut().chain(&mut it.runs));
+        runs.map(|run| &mut run.annotation.0)
+    }
 }
 
 #[derive(Clone, Encode, Decode, Serialize)]

@@ -1,6 +1,6 @@
 //! The snapshots of one node, and the effect of its retention rules on them.
 
-use super::annotation::SentSeparately;
+use super::annotation::{Annotated, Annotation, SentSeparately};
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
@@ -9,6 +9,12 @@ pub(crate) struct SnapshotList {
     /// The newest snapshots, newest first.
     pub snapshots: Vec<SnapshotReport>,
     pub total: usize,
+}
+
+impl Annotated for SnapshotList {
+    fn annotations(&mut self) -> impl Iterator<Item = &mut Annotation> {
+        self.snapshots.iter_mut().map(|snapshot| &mut snapshot.annotation.0)
+    }
 }
 
 /// One snapshot. The default is one whose manifest cannot be read.
