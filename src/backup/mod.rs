@@ -332,6 +332,9 @@ impl Backup {
     pub fn prune(&self, node: &str, strategy: &[u8]) -> Result<Outcome, Error> {
         let rules: Vec<_> =
             strategy::parse_tasks(strategy, &|_| None).into_iter().filter_map(Result::ok).collect();
+
+        // A prune reads packs that another replica's prune may have made obsolete meanwhile.
+        let _pause = self.write_locks.pause_gc(node);
         self.pruner.prune(node, &rules, &TrustedHosts::default(), true).map(|(outcome, _)| outcome)
     }
 

@@ -22,10 +22,15 @@ struct Nodes {
     writing: BTreeMap<String, Option<Sender<Error>>>,
     /// The nodes whose files are being deleted.
     collecting: BTreeSet<String>,
+    /// The node of each [`GcPause`].
+    paused: Vec<String>,
 }
 
 /// A garbage collection lock on one node. Writers wait until it is dropped.
 pub struct GcGuard<'a>(&'a WriteLocks, &'a str);
+
+/// Keeps garbage collection away from one node until it is dropped. Writers are not affected.
+pub(crate) struct GcPause<'a>(&'a WriteLocks, &'a str);
 
 impl WriteLocks {
     /// Registers the node's writer without blocking. Returns `false` if it already has one.
@@ -68,11 +73,19 @@ impl WriteLocks {
         self.nodes.lock().writing.len()
     }
 
-    /// Locks the node for garbage collection. Returns `None` if it has a writer or another
+    /// Waits for the node's running garbage collection, and lets no other start.
+    pub(crate) fn pause_gc<'a>(&'a self, node: &'a str) -> GcPause<'a> {
+        self.nodes.lock().paused.push(node.to_owned());
+        self.wait(node);
+        GcPause(self, node)
+    }
+
+    /// Locks the node for garbage collection. Returns `None` if it has a writer, a pause or another
     /// collector.
     pub fn try_lock_gc<'a>(&'a self, node: &'a str) -> Option<GcGuard<'a>> {
         let mut nodes = self.nodes.lock();
-        let is_free = !nodes.writing.contains_key(node) && nodes.collecting.insert(node.to_owned());
+        let is_used = nodes.writing.contains_key(node) || nodes.paused.iter().any(|it| it == node);
+        let is_free = !is_used && nodes.collecting.insert(node.to_owned());
         is_free.then(|| GcGuard(self, node))
     }
 }
@@ -84,9 +97,32 @@ impl Drop for GcGuard<'_> {
     }
 }
 
+impl Drop for GcPause<'_> {
+    fn drop(&mut self) {
+        let paused = &mut self.0.nodes.lock().paused;
+        let position = paused.iter().position(|it| it == self.1);
+        paused.swap_remove(position.expect("each pause has an entry"));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pauses_stop_only_the_garbage_collection_of_their_node() {
+        let locks = WriteLocks::default();
+        let first = locks.pause_gc("web1");
+        assert!(locks.try_add_writer("web1"));
+        let second = locks.pause_gc("web1");
+        locks.remove_writer("web1");
+
+        drop(first);
+        assert!(locks.try_lock_gc("web1").is_none() && locks.try_lock_gc("web2").is_some());
+
+        drop(second);
+        assert!(locks.try_lock_gc("web1").is_some());
+    }
 
     /// B4
     #[test]

@@ -307,6 +307,42 @@ fn the_next_prune_completes_interrupted_and_concurrent_prunes() {
     assert_healthy(&world, &content(3));
 }
 
+/// B20: a prune would fail on a pack that is deleted under it, or fetch it again as an orphan.
+#[test]
+fn a_replica_deletes_no_pack_while_it_prunes() {
+    let world = BackupCluster::with_grace(WEEK);
+    let prune_once = || world.replicas[0].backup.prune("web1", KEEP_LAST_ONE).unwrap();
+    world.write(0, &bytes(1, 1000)).unwrap();
+    world.settle();
+    let first_packs = [0, 1].map(|replica| world.files(replica, "data"));
+    let has_first_packs = || first_packs.each_ref().map(|all| all.iter().any(|it| it.exists()));
+
+    world.write(0, &bytes(2, 1000)).unwrap();
+    prune_once();
+    world.write(0, &bytes(3, 1000)).unwrap();
+    world.settle();
+    world.tree.set_clock_offset(2 * WEEK);
+
+    // This prune forgets the first snapshot, and then waits for receipts.
+    world.network.hung.lock().unwrap().extend(["b", "c"]);
+    let during_prune = std::thread::scope(|scope| {
+        scope.spawn(prune_once);
+        eventually("the prune has begun", || world.catalog.snapshots("web1").unwrap().len() == 2);
+        world.outlast_grace();
+
+        let seen = has_first_packs();
+        world.network.hung.lock().unwrap().clear();
+        seen
+    });
+    assert_eq!(during_prune, [true, false]);
+
+    // The second snapshot has to go too, because obsolete indexes are deleted together.
+    world.tree.set_clock_offset(4 * WEEK);
+    prune_once();
+    world.outlast_grace();
+    assert_eq!(has_first_packs(), [false, false]);
+}
+
 /// B9, B19: a lost file is no longer reported once no snapshot needs it.
 #[test]
 fn a_lost_file_is_not_reported_once_no_snapshot_needs_it() {
