@@ -70,18 +70,25 @@ fn fetch_report<T: Annotated + Decode<()>>(
     let mut call = open(dial, request)?;
     let mut report: Report<T> = receive(&mut call)?;
 
-    // An older replica closes the connection instead.
-    let annotations: Vec<Annotation> = call.receive().map(|Json(it)| it).unwrap_or_default();
+    let annotations: Vec<Annotation> = match call.receive() {
+        Ok(Json(annotations)) => annotations,
+        // An older replica closes the connection instead.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Vec::new(),
+        Err(error) => return Err(no_answer(error)),
+    };
     for (place, annotation) in report.state.annotations().zip(annotations) {
         *place = annotation;
     }
     Ok(report)
 }
 
+fn no_answer(error: io::Error) -> BackupError {
+    BackupError::Unavailable(format!("the replica did not answer: {error}"))
+}
+
 fn receive<T: Decode<()>>(call: &mut Call) -> Result<T, BackupError> {
-    let lost = |error| BackupError::Unavailable(format!("the replica did not answer: {error}"));
     loop {
-        match call.receive().map_err(lost)? {
+        match call.receive().map_err(no_answer)? {
             Reply::KeepAlive => {}
             Reply::Failed(error) => return Err(error),
             Reply::Done(value) => return Ok(value),
