@@ -92,7 +92,7 @@ pub(super) struct ClusterState {
     programs: BTreeMap<ReplicaId, Program>,
     id: Option<u128>,
     limits: TreeLimits,
-    name_key: NameKey,
+    pub name_key: NameKey,
 }
 
 impl ClusterState {

@@ -52,6 +52,8 @@ pub(super) struct JobArguments {
 
 #[derive(Deserialize)]
 struct RunArguments {
+    #[serde(flatten)]
+    job: JobArguments,
     /// Overrides `what`, which only older daemons then read.
     #[serde(default)]
     all_tasks: bool,
@@ -275,17 +277,22 @@ pub fn status(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 
 /// Runs a node's backups and waits for them to finish.
 pub fn run(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    run_job(request, "run")
+    let RunArguments { mut job, all_tasks } = request.arguments()?;
+    if all_tasks {
+        job.what = ALL_TASKS.into();
+    }
+
+    run_job(request, "run", job)
 }
 
 /// Prunes a node's snapshots by its retention rules, or reports what would be pruned.
 pub fn prune(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    run_job(request, "prune")
+    run_job(request, "prune", request.arguments()?)
 }
 
 /// Runs a restore test of a node's newest snapshot on the node's host.
 pub fn drill(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    run_job(request, "drill")
+    run_job(request, "drill", request.arguments()?)
 }
 
 /// Places or releases a hold on a snapshot, and returns the snapshot's name.
@@ -316,10 +323,8 @@ pub fn restored(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 }
 
 /// Starts a job as a write to the node's control file `file` would, and waits for its result.
-fn run_job(request: &AdminRequest<'_>, file: &str) -> Result<Value, AdminError> {
-    let JobArguments { host, what } = request.arguments()?;
-    let RunArguments { all_tasks } = request.arguments()?;
-    let what = if all_tasks && file == "run" { ALL_TASKS } else { &what };
+fn run_job(request: &AdminRequest<'_>, file: &str, job: JobArguments) -> Result<Value, AdminError> {
+    let JobArguments { host, what } = job;
 
     let result = wait(|done| request.backup.order(&host, file, what.as_bytes(), done));
     let errno = result.map_or_else(|error| errno_of(&error), |()| 0);

@@ -159,7 +159,7 @@ pub(super) enum Form {
 #[derive(Clone, Encode, Decode)]
 pub(super) struct Head {
     pub level: Level,
-    cluster: ClusterState,
+    pub cluster: ClusterState,
     znodes: ZnodeHead,
 }
 

@@ -9,7 +9,7 @@ use super::record::Head;
 use super::viewer::Viewer;
 use crate::tree::access::observer_certificate;
 use crate::tree::znodes::projection::{Recipients, SentAbsences};
-use crate::tree::{Change, NameKey, Op, Outcome, Proposal, SessionId, Subtrees, Tree, Zxid};
+use crate::tree::{Change, Op, Outcome, Proposal, SessionId, Subtrees, Tree, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
@@ -33,7 +33,6 @@ pub(crate) struct Viewers<Id> {
 
 struct Known {
     head: Head,
-    name_key: NameKey,
     absences: SentAbsences,
     waiting_jobs: WaitingJobs,
     /// The certificate of each observer's session.
@@ -57,7 +56,6 @@ impl Known {
         let absences = tree.znodes.sent_absences();
         Known {
             head: Head::of(tree),
-            name_key: tree.name_key,
             absences,
             waiting_jobs: WaitingJobs::default(),
             certificates: certificates.collect(),
@@ -154,7 +152,7 @@ impl<Id: Copy + Ord> Viewers<Id> {
         let Some(mut known) = self.known.take() else { return };
         let effects = Effects::take(tree, &outcome.changes, &mut known.absences);
         // A cluster's first entry changes every cookie, which no patch can express.
-        let Some(effects) = effects.filter(|_| known.name_key == tree.name_key) else {
+        let Some(effects) = effects.filter(|_| known.head.cluster.name_key == tree.name_key) else {
             return self.restart(tree);
         };
 
