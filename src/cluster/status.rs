@@ -1,6 +1,7 @@
 //! The status that a replica or observer reports to operators.
 
 use crate::tree::{Ino, Tree};
+use crate::util::escape;
 use std::path::PathBuf;
 
 /// The maximum number of bytes read from each list of backup problems.
@@ -67,12 +68,34 @@ impl Status {
 
     /// Returns the value of the field `alarms`.
     pub(crate) fn backup_problems(tree: &Tree) -> Vec<String> {
-        [Status::alarms(tree), backup_file_lines(tree, UNHEALTHY)].concat()
+        let listed = [Status::alarms(tree), backup_file_lines(tree, UNHEALTHY)].concat();
+        if listed.is_empty() && !tree.has_all_of(b"/backup") { failing_nodes(tree) } else { listed }
     }
 }
 
+/// Names the nodes whose `status` has a failure or an alarm, for a host that may not read the lists
+/// in `/backup`. The cause is left out, because a node can be private.
+fn failing_nodes(tree: &Tree) -> Vec<String> {
+    let is_bad = |line: &String| line == "health = failed" || line.starts_with("alarm = ");
+    let mut messages = Vec::new();
+
+    // The directory is absent if no node is in the host's subtrees.
+    let _ = tree.list(Ino::BACKUP_NODE, 0, &mut |node| {
+        if file_lines(tree, node.ino, "status").iter().any(is_bad) {
+            let name = escape::line(String::from_utf8_lossy(node.name));
+            messages.push(format!("{name}: the node's `status` has a failure or an alarm"));
+        }
+        true
+    });
+    messages
+}
+
 fn backup_file_lines(tree: &Tree, name: &str) -> Vec<String> {
-    let file = tree.lookup(Ino::BACKUP, name.as_bytes());
+    file_lines(tree, Ino::BACKUP, name)
+}
+
+fn file_lines(tree: &Tree, directory: Ino, name: &str) -> Vec<String> {
+    let file = tree.lookup(directory, name.as_bytes());
     let text = file.and_then(|ino| tree.read(ino, 0, ALARMS_MAX)).unwrap_or_default();
     String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
 }

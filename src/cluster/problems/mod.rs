@@ -451,7 +451,7 @@ fn add_backups(found: &mut Vec<Problem>, full: &FullStatus) {
     for alarm in &full.status.alarms {
         let advice = full.backup_advice.iter().find(|advice| advice.message == *alarm);
         let kind = if advice.is_some_and(|it| it.lost) { Kind::BackupLost } else { Kind::Backup };
-        let remedy = advice.map_or("read `keepfs backup status`", |it| &it.remedy);
+        let remedy = advice.map_or("read `keepfs backup status NODE`", |it| &it.remedy);
         found.push(kind.problem(format!("backup of {alarm}"), remedy));
     }
 

@@ -130,6 +130,22 @@ equal "$(at=h backup restore "own:$work/src/f" -)" file
 at=h fails_with 'only parts' backup restore other -
 at=h fails_with 'only parts' backup list
 
+# Its status has the failures and alarms of its own node, and of no other.
+is_quiet() { ! prints 'backup of' keepfs status h; }
+node failing "full command=false"
+never backup run failing
+soon prints 'backup of failing' keepfs status o
+soon is_quiet
+mv src away
+never backup run own
+soon prints 'backup of own' keepfs status h
+mv away src
+backup run own
+soon is_quiet
+echo "full path=$work/src alarm=1s" >$nodes/own/strategy
+soon prints 'backup of own' keepfs status h
+never grep 'health = failed' $nodes/own/status
+
 # Commands without a mount.
 remote() { keepfs "$1" --cluster "$token" --state client --name client "${@:2}"; }
 equal "$(remote cat /config/shop/d/f)" deep
