@@ -43,6 +43,7 @@ struct Page {
 /// - `name`, `source`, `incremental`, `started`, `finished`: The run that made it
 /// - `restic_host`: The host name that a restic client has stated
 /// - `unaccepted`: Whether it is a stream that has shrunk, and waits for `keepfs backup accept`
+///   although it is not `suspect`
 /// - `state`, `problem`: `complete`, `pending`, `suspect` or `bad`, with the reason or a warning
 /// - `bytes`, `added_bytes`: Its size, and what it added to the repository
 /// - `has_files`, `has_stream`: An expanded archive has both.
