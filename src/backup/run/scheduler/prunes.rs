@@ -186,9 +186,10 @@ impl Scheduler {
             return;
         }
 
+        let has_new_report = owned.prune.plan_inputs.is_none() && !owned.prune.report.1.is_empty();
         let trusted = self.backup_dir.trusted_hosts(node);
         let candidates = match candidates(&*self.catalog, &node.name, &trusted) {
-            Ok(candidates) if candidates.is_empty() => return,
+            Ok(candidates) if candidates.is_empty() && !has_new_report => return,
             Ok(candidates) => candidates,
             Err(error) => return log::warn!("backup of {}: {error}", node.name),
         };

@@ -15,3 +15,15 @@ backup run web 'all tasks'
 equal "$(count web)" 6
 backup run web full
 equal "$(count web)" 8
+
+# A request that starts nothing does not print the last run's `ok`.
+fails_with 'name is empty' backup run web ''
+fails_with 'no run to cancel' backup run web cancel
+equal "$(backup run web '' 2>/dev/null || :)" ''
+fails_with 'failed: this node has no strategy' backup run web absent
+equal "$(count web)" 8
+
+# A prune reports its end, even if there is no snapshot.
+node empty ''
+equal "$(backup prune empty | tail -n 1)" ok
+equal "$(backup prune empty --dry-run | tail -n 1)" ok
