@@ -142,6 +142,10 @@ impl Tickets {
     ) {
         let ino = attributes.ino;
         let is_creator = reply.is_create() || self.pending_opens.expects(ino, thread);
+        if is_creator && let Err(errno) = self.pending_opens.claim(ino) {
+            return reply.error(errno);
+        }
+
         let entry = is_creator.then_some(TicketRef { session: view.session, ticket: ino });
         let name = view.ticket.map(|(name, _)| name).unwrap_or_default();
         let flock = Flock { directory: view.ino, name, mode: attributes.mode, ticket: entry };

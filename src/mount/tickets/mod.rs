@@ -170,6 +170,10 @@ impl Tickets {
             return reply.error(Errno::EAGAIN);
         }
 
+        if let Err(errno) = self.pending_opens.claim(ino) {
+            return reply.error(errno);
+        }
+
         // The two waits have the same record, so the first must end before the second starts.
         self.core.pending.waiters.end(Wait::Reopen(ino), WaitOutcome::Done);
         match ticket.token {

@@ -11,6 +11,7 @@ use crate::mount::holdings::{Place, WaitingCall};
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::procfs::processes;
 use crate::tree::{Ino, Name, SessionId};
+use fuser::Errno;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -88,18 +89,33 @@ impl PendingOpens {
         self.table.lock().remove(ticket);
     }
 
-    /// Records that the ticket was lost, so that its opener gets `errno`.
-    fn fail(&self, ticket: Ino, errno: i32) {
+    /// Hands a ticket to its OPEN, after which it cannot be given up. Fails if it has been, though
+    /// the tree may still have it.
+    pub(super) fn claim(&self, ticket: Ino) -> Result<(), Errno> {
+        let mut table = self.table.lock();
+        let entries = table.by_ticket.get(&ticket).and_then(|opener| table.by_opener.get(opener));
+        let pending = entries.into_iter().flatten().find(|it| it.ticket == ticket);
+        let error = pending.and_then(|it| it.error);
+
+        table.remove(ticket);
+        error.map_or(Ok(()), |(errno, _)| Err(Errno::from_i32(errno)))
+    }
+
+    /// Records that the ticket was lost, so that its opener gets `errno`. Returns `false` if the
+    /// OPEN has claimed it.
+    fn fail(&self, ticket: Ino, errno: i32) -> bool {
         let mut table = self.table.lock();
         table.expire_errors();
         let Table { by_opener, by_ticket, .. } = &mut *table;
         let Some(entries) = by_ticket.get(&ticket).and_then(|opener| by_opener.get_mut(opener))
         else {
-            return;
+            return false;
         };
+
         for pending in entries.iter_mut().filter(|arrival| arrival.ticket == ticket) {
             pending.error = Some((errno, Instant::now()));
         }
+        true
     }
 
     /// Removes and returns the errno of one of this opener's lost tickets.
@@ -235,12 +251,17 @@ impl Tickets {
             processes::ThreadState::Running => reservation.since.elapsed() < RUNNING_MAX,
             processes::ThreadState::Asleep => false,
         };
+
+        // An OPEN that arrives during this check finds no waiter to end.
+        if !self.pending_opens.has_opener(reservation.ticket) {
+            return;
+        }
+
         if is_retrying {
             self.await_opener(reservation, OPEN_TIMEOUT, 0);
         } else if sleep_count < SLEEP_RECHECKS_MAX {
             self.await_opener(reservation, SLEEP_RECHECK_DELAY, sleep_count + 1);
-        } else {
-            self.pending_opens.fail(reservation.ticket, libc::EINTR);
+        } else if self.pending_opens.fail(reservation.ticket, libc::EINTR) {
             self.drop_ticket(reservation.session, reservation.directory, reservation.ticket);
         }
     }
@@ -306,6 +327,20 @@ mod tests {
         opens.expect(Ino(31), opener(7));
         opens.fail(Ino(31), libc::EIO);
         assert_eq!(opens.take_ticket_error(Ino(31), 7), Some(libc::EIO));
+    }
+
+    #[test]
+    fn a_ticket_is_either_claimed_or_given_up() {
+        let opens = PendingOpens::default();
+        opens.expect(Ino(30), opener(0));
+        opens.expect(Ino(31), opener(0));
+
+        assert!(opens.fail(Ino(30), libc::EINTR));
+        assert!(opens.claim(Ino(31)).is_ok());
+
+        assert!(!opens.fail(Ino(31), libc::EINTR));
+        assert_eq!(opens.claim(Ino(30)).map_err(|it| it.code()), Err(libc::EINTR));
+        assert_eq!(opens.take_error(&opener(0)), None);
     }
 
     #[test]
