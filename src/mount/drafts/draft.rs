@@ -207,7 +207,10 @@ impl Progress {
 
     /// Returns whether it is nothing but the `O_TRUNC` of a file that exists.
     pub fn only_truncates(&self) -> bool {
-        !self.is_held && self.outcome.is_none() && self.set == SetAttributes::default()
+        !self.is_held
+            && self.place.is_none()
+            && self.outcome.is_none()
+            && self.set == SetAttributes::default()
     }
 
     /// Returns the file as its writer sees it.

@@ -18,6 +18,7 @@ use crate::mount::handles::Handle;
 use crate::procfs::processes::{process_of, with_ancestors};
 use crate::tree::{Ino, Purpose, Tree};
 use crate::util::clock::wall_clock;
+use fuser::Errno;
 use parking_lot::Mutex;
 use reports::Unsaved;
 use std::collections::{BTreeMap, VecDeque};
@@ -28,7 +29,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const SQLITE_SUFFIXES: [&[u8]; 3] = [b"-journal", b"-wal", b"-shm"];
 
 pub(super) struct Drafts {
-    /// By inode and handle.
+    /// By inode and handle. A draft leaves before it ends in success, because a request that finds
+    /// it so ended is dispatched again.
     open: Mutex<BTreeMap<(Ino, u64), Arc<Draft>>>,
     /// The numbers of holds start at the daemon's start time, so a resumed session repeats none.
     first_number: u64,
@@ -61,13 +63,16 @@ impl Drafts {
         self.open.lock().insert((draft.handle.ino, draft.handle.fh), Arc::new(draft));
     }
 
-    /// Inserts the draft of a truncation, which takes the place of its script's earlier ones.
+    /// Inserts the draft of a truncation, which takes the place of its script's earlier ones and
+    /// of those that they have replaced. So successors form no chain.
     pub fn insert_truncating(&self, draft: Draft) {
         let draft = Arc::new(draft);
-        for earlier in self.of_file(draft.handle.ino).iter().filter(|it| it.is_truncated_by(&draft))
-        {
-            draft.progress.lock().inherit(&earlier.progress.lock());
-            *earlier.successor.lock() = Some(Arc::clone(&draft));
+        for earlier in self.of_file(draft.handle.ino) {
+            let truncates = |it: &Draft| it.is_truncated_by(&draft);
+            if truncates(&earlier) || earlier.successor().is_some_and(|it| truncates(&it)) {
+                draft.progress.lock().inherit(&earlier.progress.lock());
+                *earlier.successor.lock() = Some(Arc::clone(&draft));
+            }
         }
 
         self.open.lock().insert((draft.handle.ino, draft.handle.fh), draft);
@@ -75,7 +80,7 @@ impl Drafts {
 
     /// Returns the draft that a handle reads and writes: its own, or the successor of that.
     pub fn through(&self, ino: Ino, fh: u64) -> Option<Arc<Draft>> {
-        self.get(ino, fh).map(|own| own.successor().unwrap_or(own))
+        self.get(ino, fh).map(Draft::or_successor)
     }
 
     /// Like [`Drafts::through`], also for a handle with which a script reads its own file.
@@ -114,9 +119,10 @@ impl Drafts {
             return self.through(ino, fh);
         }
 
-        self.of_file(ino).into_iter().rfind(|draft| {
+        let seen = self.of_file(ino).into_iter().rfind(|draft| {
             draft.failure().is_none() && process_of(thread).is_some_and(|it| draft.is_seen_by(it))
-        })
+        });
+        seen.map(Draft::or_successor)
     }
 
     /// Returns the newest draft of the thread's process, or of one that has started it.
@@ -153,6 +159,11 @@ impl MountCore {
     /// Forgets the draft of a handle, and ends its hold.
     pub(super) fn drop_draft(&self, handle: &Handle) {
         if let Some(draft) = self.drafts.remove(handle.ino, handle.fh) {
+            // Otherwise it could stay the successor of another one.
+            if !draft.is_being_published() {
+                draft.fail(Errno::EIO);
+            }
+
             let hold = draft.progress.lock().hold;
             self.report_close(handle.ino, hold);
         }
@@ -160,7 +171,7 @@ impl MountCore {
 
     /// Continues the drafts of a predecessor, whose handles are restored.
     pub(super) fn restore_drafts(&self, saved: Vec<Progress>) {
-        for progress in saved {
+        for progress in saved.into_iter().filter(|it| it.outcome != Some(Ok(()))) {
             if let Some(handle) = self.handles.get(progress.fh) {
                 self.drafts.insert(Draft::new(handle, progress));
             }
@@ -170,8 +181,23 @@ impl MountCore {
     /// Ends a draft without publishing it, because its script has truncated the file again. Its
     /// descriptor then writes in place.
     pub(super) fn retire(&self, draft: &Draft) {
-        draft.progress.lock().outcome.get_or_insert(Ok(()));
         draft.handle.writes_in_place.store(true, Ordering::Relaxed);
-        self.drop_draft(&draft.handle);
+        self.drafts.remove(draft.handle.ino, draft.handle.fh);
+
+        let mut progress = draft.progress.lock();
+        progress.outcome.get_or_insert(Ok(()));
+        let hold = progress.hold;
+        drop(progress);
+
+        self.report_close(draft.handle.ino, hold);
+    }
+
+    /// Retires the drafts whose place `draft` has taken, because the file is now written in place.
+    pub(super) fn retire_predecessors(&self, draft: &Arc<Draft>) {
+        for earlier in self.drafts.of_file(draft.handle.ino) {
+            if earlier.successor.lock().as_ref().is_some_and(|it| Arc::ptr_eq(it, draft)) {
+                self.retire(&earlier);
+            }
+        }
     }
 }

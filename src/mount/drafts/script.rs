@@ -68,8 +68,13 @@ impl Draft {
             && self.is_of_script(opener)
     }
 
-    /// Returns the draft that has taken the place of this one, unless that has failed.
+    /// Returns the draft that has taken the place of this one, unless that has ended.
     pub fn successor(&self) -> Option<Arc<Draft>> {
-        self.successor.lock().clone().filter(|it| it.failure().is_none())
+        let successor = self.successor.lock().clone();
+        successor.filter(|it| it.progress.lock().outcome.is_none())
+    }
+
+    pub fn or_successor(self: Arc<Self>) -> Arc<Draft> {
+        self.successor().unwrap_or(self)
     }
 }

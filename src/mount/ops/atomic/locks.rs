@@ -43,7 +43,7 @@ impl Mount {
         }
 
         self.core.versions.refresh(ino, fh, caller.pid);
-        match self.core.drafts.get(ino, fh).filter(|it| !self.defer_instead(it)) {
+        match self.core.drafts.through(ino, fh).filter(|it| !self.defer_instead(it)) {
             None => self.locks.setlk(caller, range, typ, sleep, reply),
             Some(draft) => {
                 self.publish_draft(caller, &draft, Occasion::Signal, move |mount, result| {
@@ -58,19 +58,22 @@ impl Mount {
 
     /// Turns the draft of `exec 9>f; flock 9` into a deferred truncation, as in a plain directory.
     /// The file's holder keeps its contents, and the lock can be awaited in an outage.
-    fn defer_instead(&self, draft: &Draft) -> bool {
-        let waiters = draft.waiters.lock();
-        let mut progress = draft.progress.lock();
+    fn defer_instead(&self, draft: &Arc<Draft>) -> bool {
+        let mut waiters = draft.waiters.lock();
+        let progress = draft.progress.lock();
         if waiters.is_some() || !progress.only_truncates() {
             return false;
         }
 
-        progress.outcome = Some(Ok(()));
+        // Other requests wait for the change as for a publication.
+        *waiters = Some(Vec::new());
         let truncation = progress.truncation;
         drop((progress, waiters));
 
         self.core.handles.defer_truncation(&draft.handle, truncation);
-        self.core.drop_draft(&draft.handle);
+        self.core.retire_predecessors(draft);
+        self.core.retire(draft);
+        self.end_publication(draft);
         true
     }
 

@@ -96,13 +96,33 @@ impl Mount {
     pub(in crate::mount) fn publish_drafts(
         self: &Arc<Self>,
         caller: Caller,
-        mut drafts: Vec<Arc<Draft>>,
+        drafts: Vec<Arc<Draft>>,
         occasion: Occasion,
         then: OnPublished,
     ) {
-        let Some(draft) = drafts.pop() else { return then(Ok(())) };
-        self.publish_draft(caller, &draft, occasion, move |mount, first| {
-            mount.publish_drafts(caller, drafts, occasion, Box::new(move |it| then(it.and(first))));
+        self.publish_remaining(caller, drafts, occasion, Ok(()), then);
+    }
+
+    fn publish_remaining(
+        self: &Arc<Self>,
+        caller: Caller,
+        mut drafts: Vec<Arc<Draft>>,
+        occasion: Occasion,
+        so_far: Result<(), Errno>,
+        then: OnPublished,
+    ) {
+        let Some(draft) = drafts.pop() else { return then(so_far) };
+
+        self.publish_draft(caller, &draft, occasion, move |mount, published| {
+            let result = published.and(so_far);
+            if drafts.is_empty() {
+                return then(result);
+            }
+
+            // A draft that has ended answers at once, so the stack would grow with their number.
+            let this = Arc::clone(mount);
+            let rest = move || this.publish_remaining(caller, drafts, occasion, result, then);
+            mount.core.pending.pool.run(rest);
         });
     }
 
@@ -160,15 +180,11 @@ impl Mount {
     fn on_published(self: &Arc<Self>, draft: Arc<Draft>) {
         let ino = draft.handle.ino;
         draft.handle.writes_in_place.store(true, Ordering::Relaxed);
+        self.core.retire_predecessors(&draft);
         self.core.drafts.remove(ino, draft.handle.fh);
         self.core.note_saved(ino);
         // Only a main thread matches. Another one may save while a reader relies on its `fstat`.
         self.core.versions.refresh_for_writer(ino, draft.handle.opener);
-        for earlier in self.core.drafts.of_file(ino) {
-            if earlier.successor().is_some_and(|it| Arc::ptr_eq(&it, &draft)) {
-                self.core.retire(&earlier);
-            }
-        }
 
         let mut progress = draft.progress.lock();
         progress.outcome = Some(Ok(()));
@@ -187,7 +203,7 @@ impl Mount {
         });
     }
 
-    fn end_publication(&self, draft: &Draft) {
+    pub(super) fn end_publication(&self, draft: &Draft) {
         let waiters = draft.waiters.lock().take().expect("it is being published");
         let result = draft.failure().map_or(Ok(()), Err);
         waiters.into_iter().for_each(|waiter| waiter(result));
