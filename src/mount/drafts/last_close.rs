@@ -9,7 +9,7 @@
 
 use super::draft::Draft;
 use crate::mount::MountCore;
-use crate::mount::handles::{ACCESS, Handle};
+use crate::mount::handles::{ACCESS, Closing, Handle};
 use crate::procfs::copies::{Found, Lead};
 use crate::procfs::last_close::{Closer, KILLED, Verdict, is_left_job};
 use crate::procfs::processes::{self, Ending, is_in_background, with_ancestors};
@@ -209,7 +209,7 @@ impl MountCore {
 
     fn search_for(&self, draft: &Draft) -> Search {
         let mut rivals = self.handles.similar(&draft.handle);
-        rivals.retain(|rival| !rival.is_closed.load(Ordering::Relaxed));
+        rivals.retain(|rival| !rival.has_reached(Closing::Finished));
 
         let own = Arc::clone(&draft.handle);
         Search { own, opener: draft.opener(), rivals, seen: BTreeSet::new(), lookalikes_seen: 0 }

@@ -61,10 +61,7 @@ pub struct Handle {
     pub(in crate::mount) position: AtomicU64,
     /// How many unused descriptors of the file its opener had before. They look like its copies.
     pub(in crate::mount) lookalikes: usize,
-    /// Whether any of its descriptors has been closed.
-    pub(in crate::mount) was_flushed: AtomicBool,
-    /// Whether its last descriptor is known to be closed, although RELEASE has not come yet.
-    pub(in crate::mount) is_closed: AtomicBool,
+    pub(super) closing: Mutex<Closing>,
     /// The snapshot that a rename onto `backup` has made of the open file.
     pub(in crate::mount) stored_as: OnceLock<Snapshot>,
     /// Whether any request has used the handle since it was opened.
@@ -78,6 +75,19 @@ pub struct Handle {
     pub(super) truncation_session: AtomicU64,
     /// Set by the first attempt to apply that truncation with a write.
     pub(super) first_write: OnceLock<FirstWrite>,
+}
+
+/// How far the closing of an open file has come. It only advances.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::mount) enum Closing {
+    #[default]
+    Open,
+    /// One of its descriptors has been closed.
+    Flushed,
+    /// A close was judged to be the last. That can be wrong, so RELEASE may never come.
+    Finished,
+    /// RELEASE has arrived.
+    Released,
 }
 
 /// What is needed to recognize a repeated first write, and to run it.
@@ -140,11 +150,10 @@ impl Handle {
             takeover: Mutex::default(),
             reads_draft_of: None,
             lookalikes: 0,
-            was_flushed: false.into(),
             settled_generation: None,
             writes_in_place: AtomicBool::new(false),
             position: AtomicU64::new(0),
-            is_closed: AtomicBool::new(false),
+            closing: Mutex::default(),
             stored_as: OnceLock::new(),
             used: AtomicBool::new(false),
             truncates: AtomicBool::new(false),
@@ -161,6 +170,15 @@ impl Handle {
 
     pub fn is_writable(&self) -> bool {
         self.flags & libc::O_ACCMODE != libc::O_RDONLY
+    }
+
+    pub(in crate::mount) fn has_reached(&self, stage: Closing) -> bool {
+        *self.closing.lock() >= stage
+    }
+
+    pub(in crate::mount) fn advance_to(&self, stage: Closing) {
+        let mut closing = self.closing.lock();
+        *closing = stage.max(*closing);
     }
 
     pub(in crate::mount) fn holds_lock(&self) -> bool {

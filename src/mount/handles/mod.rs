@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+pub(super) use handle::Closing;
 pub use handle::{ACCESS, Handle, HandleKind, OpenSpooled, SnapshotFile, Takeover};
 
 /// The open-file table.

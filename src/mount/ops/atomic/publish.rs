@@ -3,6 +3,7 @@
 use crate::cluster::graft::explain;
 use crate::cluster::{Answer, Failure};
 use crate::mount::drafts::{Draft, OnPublished};
+use crate::mount::handles::Closing;
 use crate::mount::kernel::errno;
 use crate::mount::pending::replies::is_killed;
 use crate::mount::submit::Writer;
@@ -222,7 +223,7 @@ impl Mount {
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
             if mount.core.judge_draft_close(&draft, caller.pid) {
-                draft.handle.is_closed.store(true, Ordering::Relaxed);
+                draft.handle.advance_to(Closing::Finished);
                 return mount.publish_draft(caller, &draft, Occasion::Close, then);
             }
 

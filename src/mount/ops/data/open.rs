@@ -4,7 +4,7 @@ use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::control::{self, ControlFile, Text};
 use crate::mount::handles::Takeover;
 use crate::mount::handles::reply::OpenReply;
-use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::handles::{Closing, Handle, HandleKind};
 use crate::mount::history::{REQUEST_FILE, is_history_inode};
 use crate::mount::kernel::errno;
 use crate::mount::kernel::queue_lookups::OpenAction;
@@ -275,13 +275,13 @@ impl Mount {
     #[doc(hidden)]
     pub fn flush(self: &Arc<Self>, caller: Caller, fh: u64, owner: LockOwner, reply: ReplyEmpty) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
-        handle.was_flushed.store(true, Ordering::Relaxed);
+        handle.advance_to(Closing::Flushed);
 
         // At the end of a nested redirection of one file, a shell still has a spare copy of the
         // outer descriptor. Only the close of that shows that the inner one is closed.
         let is_inner = |it: &Arc<Handle>| {
             it.lookalikes > 0
-                && it.was_flushed.load(Ordering::Relaxed)
+                && it.has_reached(Closing::Flushed)
                 && it.fh > fh
                 && it.opener == caller.pid
         };
@@ -322,7 +322,7 @@ impl Mount {
         handle: &Handle,
         then: impl FnOnce(&Arc<Mount>) + Send + 'static,
     ) {
-        if !handle.is_closed.load(Ordering::Relaxed) {
+        if !handle.has_reached(Closing::Released) {
             return then(self);
         }
 
@@ -437,7 +437,7 @@ impl Mount {
             self.core.remove_handle(fh);
             return reply.ok();
         };
-        handle.is_closed.store(true, Ordering::Relaxed);
+        handle.advance_to(Closing::Released);
 
         let unlock = Unlock { ino: handle.ino, owner: None, opener: handle.opener };
         let holds_lock = handle.holds_lock();

@@ -31,7 +31,7 @@
 //! carries the version and size seen at `open` ([`WritePosition::Truncated`]).
 
 use crate::cluster::Failure;
-use crate::mount::handles::{ACCESS, Handle, Truncation};
+use crate::mount::handles::{ACCESS, Closing, Handle, Truncation};
 use crate::mount::kernel::Pages;
 use crate::mount::{Caller, Mount};
 use crate::procfs;
@@ -189,7 +189,7 @@ impl Mount {
     /// Returns whether a thread opens a file that it has already opened alike, and not written.
     pub(super) fn may_have_lookalikes(&self, thread: u32, ino: Ino, flags: i32) -> bool {
         let is_unused = |it: &Handle| {
-            it.position.load(Ordering::Relaxed) == 0 && !it.is_closed.load(Ordering::Relaxed)
+            it.position.load(Ordering::Relaxed) == 0 && !it.has_reached(Closing::Finished)
         };
 
         self.core.handles.has_writers(ino)
