@@ -1,4 +1,4 @@
-//! Says who must close a draft before it is finished, and whose death drops it.
+//! Finds who must close a draft before it is finished, and whose death drops it (`rules`).
 //!
 //! Those are its opener and its writers. A process that has only inherited the descriptor counts
 //! only while nothing is written, because it may be the command that is going to write. A
@@ -8,6 +8,7 @@
 //! seen only if it runs at the redirection, or at its reader's first write.
 
 use super::draft::Draft;
+use super::rules::{Close, DraftFacts, Evidence, Output, Spares};
 use crate::mount::MountCore;
 use crate::mount::handles::{ACCESS, Closing, Handle};
 use crate::procfs::copies::{Found, Lead};
@@ -33,7 +34,7 @@ struct Search {
     rivals: Vec<Arc<Handle>>,
     /// The rivals whose descriptor has been seen in the process that opened them.
     seen: BTreeSet<u64>,
-    lookalikes_seen: usize,
+    spares: Spares,
 }
 
 impl Draft {
@@ -59,45 +60,31 @@ impl Draft {
         is_spoiled.then(|| "its command was killed before it wrote anything".into())
     }
 
-    /// Notes how a closing process ends, and returns what that counts as.
-    fn note_ending(&self, process: u32, ending: Ending) -> Ending {
-        // A shell passes on the death of a job for which it has waited.
-        let job_code = *self.killed_job_code.lock();
-        match ending {
-            Ending::Killed(signal) if self.is_ordinary_end(process, signal) => {
-                if signal != libc::SIGPIPE {
-                    *self.killed_job_code.lock() = Some(128 + signal as u8);
-                }
-                return Ending::Exits(0);
-            }
-            Ending::Killed(_) => self.progress.lock().has_killed_heir = true,
-            Ending::Exits(code) if Some(code) == job_code => {
-                self.progress.lock().has_killed_heir = true
-            }
-            Ending::Exits(_) => self.producers.lock().forget_commands_before(process),
-            Ending::Unknown if !self.involves(process) => {
-                self.producers.lock().await_status(process)
-            }
-            _ => {}
-        }
-        ending
+    /// Gathers the facts of a pending FLUSH.
+    fn describe_close(&self, thread: u32, process: u32) -> Close {
+        let has_say = self.involves(process);
+        let is_written = self.progress.lock().is_written;
+        let ending = Ending::of(thread);
+
+        // If the whole script runs in the background, its jobs cannot be told from its commands.
+        let is_killed = ending.is_killed();
+        let facts = DraftFacts {
+            is_written,
+            is_error_output: self.is_error_output.load(Ordering::Relaxed),
+            killed_job_code: *self.killed_job_code.lock(),
+            is_job: is_killed && is_in_background(process) && !is_in_background(self.opener()),
+            is_before_exec: is_killed && processes::ends_before_exec(process),
+        };
+        Close { output: Output::Draft(facts), ending, has_say }
     }
 
-    /// Returns whether a signal is the ordinary end of a process: the reader of its other output
-    /// has had enough, or the script ends its background job. An empty log of errors is whole too.
-    fn is_ordinary_end(&self, process: u32, signal: i32) -> bool {
-        let is_error_output = self.is_error_output.load(Ordering::Relaxed);
-        if self.involves(process) {
-            return signal == libc::SIGPIPE && is_error_output;
-        }
-
-        // If the whole script runs in the background, all its commands look like jobs. A job that
-        // is ended at once does not look like one yet.
-        match signal {
-            _ if is_error_output => true,
-            libc::SIGPIPE => true,
-            libc::SIGTERM => is_in_background(process) || processes::ends_before_exec(process),
-            _ => is_in_background(process) && !is_in_background(self.opener()),
+    fn note(&self, evidence: Evidence, process: u32) {
+        match evidence {
+            Evidence::Nothing => {}
+            Evidence::Exit => self.producers.lock().forget_commands_before(process),
+            Evidence::KilledCommand => self.progress.lock().has_killed_heir = true,
+            Evidence::KilledJob(code) => *self.killed_job_code.lock() = Some(code),
+            Evidence::Undecided => self.producers.lock().await_status(process),
         }
     }
 }
@@ -124,17 +111,14 @@ impl MountCore {
     /// writer is killed. May block.
     pub(in crate::mount) fn judge_draft_close(&self, draft: &Draft, thread: u32) -> bool {
         let Some(process) = processes::process_of(thread) else { return false };
-        let has_say = draft.involves(process);
-        let is_written = draft.progress.lock().is_written;
-        if is_written && !has_say {
-            return false;
-        }
+        let Some(ruling) = draft.describe_close(thread, process).rule() else { return false };
+        let Closer { ending, has_say, .. } = ruling.closer;
 
-        let ending = draft.note_ending(process, Ending::of(thread));
+        draft.note(ruling.evidence, process);
         if ending == Ending::Lives && has_say {
             self.note_error_output(draft, process);
         }
-        if ending == Ending::Lives && !is_written {
+        if ending == Ending::Lives && !draft.progress.lock().is_written {
             // A shell that redirects closes a copy before the command starts.
             draft.producers.lock().trace_commands(process, false);
         }
@@ -143,7 +127,7 @@ impl MountCore {
             let own = self.search_closer(draft, thread, process, ending);
             own.or(|| self.search_others(draft, process))
         };
-        match (Closer { ending, has_say, counts_exit_code: false }).judge(search) {
+        match ruling.closer.judge(search) {
             Verdict::Open => {}
             Verdict::AwaitsStatus => draft.producers.lock().await_status(process),
             _ if draft.is_being_published() => return !ending.is_killed(),
@@ -212,7 +196,8 @@ impl MountCore {
         rivals.retain(|rival| !rival.has_reached(Closing::Finished));
 
         let own = Arc::clone(&draft.handle);
-        Search { own, opener: draft.opener(), rivals, seen: BTreeSet::new(), lookalikes_seen: 0 }
+        let spares = Spares(own.lookalikes);
+        Search { own, opener: draft.opener(), rivals, seen: BTreeSet::new(), spares }
     }
 }
 
@@ -255,10 +240,7 @@ impl Search {
             false => at_position.next().is_some(),
             // A script's own rival that has got as far is no reason to keep the draft open.
             true if position > 0 => at_position.any(|rival| lineage.contains(&opener(rival))),
-            true if process == self.opener && self.own.lookalikes > 0 => {
-                self.lookalikes_seen += 1;
-                self.lookalikes_seen <= self.own.lookalikes
-            }
+            true if process == self.opener && self.own.lookalikes > 0 => self.spares.take(),
             true => at_position.any(|rival| opener(rival) == process && self.seen.insert(rival.fh)),
         }
     }

@@ -7,6 +7,7 @@ pub(super) mod deferred_unlinks;
 mod draft;
 mod last_close;
 mod reports;
+pub(super) mod rules;
 pub(super) mod scratch;
 mod script;
 pub(super) mod versions;

@@ -31,12 +31,13 @@
 //! carries the version and size seen at `open` ([`WritePosition::Truncated`]).
 
 use crate::cluster::Failure;
+use crate::mount::drafts::rules::{Close, Holders, Output, Ruling, Spares};
 use crate::mount::handles::{ACCESS, Closing, Handle, Truncation};
 use crate::mount::kernel::Pages;
 use crate::mount::{Caller, Mount};
 use crate::procfs;
 use crate::procfs::copies::{Found, Lead, OpenFile};
-use crate::procfs::last_close::is_left_job;
+use crate::procfs::last_close::{Verdict, is_left_job};
 use crate::procfs::processes::{self, Ending};
 use crate::tree::{Attributes, Command, Ino, SessionId, Write, WritePosition};
 use fuser::{Errno, ReplyAttr};
@@ -210,7 +211,8 @@ impl Mount {
         OpenFile { depth: DESCRIPTORS_SCANNED, ..file }.search(
             Box::new([thread].into_iter()),
             move |lead| {
-                counted.fetch_add(unused_copies(flags & ACCESS, 0)(lead).into(), Ordering::Relaxed);
+                let is_unused = unused_copies(flags & ACCESS, Spares(0))(lead);
+                counted.fetch_add(is_unused.into(), Ordering::Relaxed);
                 false
             },
         );
@@ -225,42 +227,49 @@ impl Mount {
     /// Returns whether the pending FLUSH by `thread` closes the last copy of the descriptor that
     /// can be found.
     pub(super) fn is_last_close(&self, thread: u32, handle: &Handle) -> bool {
-        let similar = self.core.handles.similar(handle).into_iter();
-        let similar = similar.filter(|other| other.access() == handle.access());
-        let process = processes::process_of(thread);
-        let own = similar.filter(|other| processes::process_of(other.opener) == process).count();
-        let own = if thread == handle.opener { own.max(handle.lookalikes) } else { own };
+        let opener = processes::process_of(handle.opener);
+        let has_say = opener == processes::process_of(thread);
+        let close = Close { output: Output::Truncation, ending: Ending::of(thread), has_say };
+        let Some(Ruling { closer, others, .. }) = close.rule() else { return false };
 
         let file = OpenFile { depth: DESCRIPTORS_SCANNED, ..self.core.open_file_of(handle) };
-        let ending = Ending::of(thread);
-        if file.search_closer(thread, ending, unused_copies(handle.access(), own)) != Found::Nothing
-        {
-            return false;
-        }
+        let search_others = || {
+            let mut holders = match others {
+                Holders::Nobody | Holders::Script => Vec::new(),
+                Holders::Opener => Vec::from_iter(opener),
+                Holders::Children => procfs::children(thread),
+            };
+            holders.retain(|it| others != Holders::Children || !is_left_job(*it, thread));
 
-        let opener = processes::process_of(handle.opener);
-        let others = match (ending, opener == process) {
-            (Ending::Lives, true) => return true,
-            (Ending::Lives, false) => Vec::from_iter(opener),
-            (_, true) => procfs::children(thread)
-                .into_iter()
-                .filter(|it| !is_left_job(*it, thread))
-                .collect(),
-            (_, false) => return false,
+            // A process that cannot be inspected does not delay the truncation.
+            let is_copy = unused_copies(handle.access(), Spares(0));
+            let has_copy = !holders.is_empty()
+                && file.search(Box::new(holders.into_iter()), is_copy) == Found::Copy;
+            if has_copy { Found::Copy } else { Found::Nothing }
         };
 
-        let is_copy = unused_copies(handle.access(), 0);
-        others.is_empty() || file.search(Box::new(others.into_iter()), is_copy) != Found::Copy
+        let is_copy = unused_copies(handle.access(), self.spares_of(thread, handle));
+        let search = || file.search_closer(thread, closer.ending, is_copy).or(search_others);
+        closer.judge(search) == Verdict::Finished
+    }
+
+    /// Counts the other times that the closer has opened the file in the same way.
+    fn spares_of(&self, thread: u32, handle: &Handle) -> Spares {
+        let process = processes::process_of(thread);
+        let mut own = self.core.handles.similar(handle);
+        own.retain(|it| it.access() == handle.access());
+        own.retain(|it| processes::process_of(it.opener) == process);
+
+        let lookalikes = if thread == handle.opener { handle.lookalikes } else { 0 };
+        Spares(own.len().max(lookalikes))
     }
 }
 
-/// Returns a test for unused descriptors with these access flags, beyond the first `discounted`.
-fn unused_copies(access: i32, discounted: usize) -> impl FnMut(Lead) -> bool + Clone + Send {
-    let mut count = 0;
+/// Returns a test for unused descriptors with these access flags, beyond the spare ones.
+fn unused_copies(access: i32, mut spares: Spares) -> impl FnMut(Lead) -> bool + Clone + Send {
     move |lead| match lead {
         Lead::Descriptor { position, flags, .. } => {
-            count += usize::from(position == 0 && flags & ACCESS == access);
-            count > discounted
+            position == 0 && flags & ACCESS == access && !spares.take()
         }
         Lead::Hidden { .. } => true,
     }
@@ -277,9 +286,10 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         let _copy = file.try_clone().unwrap();
         let ino = file.metadata().unwrap().ino();
-        let search = |flags, discounted| {
+        let search = |flags, spares| {
             let file = OpenFile::new(None, ino, flags);
-            file.search_closer(std::process::id(), Ending::Lives, unused_copies(flags, discounted))
+            let is_copy = unused_copies(flags, Spares(spares));
+            file.search_closer(std::process::id(), Ending::Lives, is_copy)
         };
 
         assert_eq!(search(libc::O_RDWR, 1), Found::Copy);
