@@ -4,8 +4,8 @@ use crate::mount::MountCore;
 use crate::mount::handles::{Handle, orphans};
 use crate::mount::submit::Writer;
 use crate::procfs::copies::OpenFile;
-use crate::tree::{Ino, Purpose};
-use fuser::FopenFlags;
+use crate::tree::{Ino, Purpose, Tree};
+use fuser::{Errno, FopenFlags};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -72,6 +72,12 @@ impl MountCore {
             Some(reader) => self.versions.close(reader.ino, fh),
             None => {}
         }
+    }
+
+    /// Fails if the file has been replaced by a version that the handle's opener may not read.
+    pub(super) fn check_grant(&self, tree: &Tree, fh: u64) -> Result<(), Errno> {
+        let Some(handle) = self.handles.get(fh) else { return Ok(()) };
+        handle.grant.as_ref().map_or(Ok(()), |grant| grant.check(tree, &self.view, handle.ino))
     }
 
     /// Returns what the handle's descriptors look like in `/proc`.

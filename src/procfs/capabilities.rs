@@ -5,6 +5,8 @@ use super::processes::field;
 use std::ops::Range;
 
 // From `include/uapi/linux/capability.h`.
+const CAP_DAC_OVERRIDE: u64 = 1 << 1;
+const CAP_DAC_READ_SEARCH: u64 = 1 << 2;
 const CAP_FOWNER: u64 = 1 << 3;
 const CAP_FSETID: u64 = 1 << 4;
 
@@ -31,19 +33,59 @@ impl Privileges {
     /// overridden credentials, as under overlayfs, the thread's own groups and capabilities are
     /// ignored.
     pub fn of(thread: u32, uid: u32, gid: u32) -> Privileges {
+        let Some(status) = Status::of(thread, uid) else { return Privileges::plain(uid, gid) };
+
+        let mut users = status.uids_for(CAP_FOWNER);
+        users.push(uid..uid.saturating_add(1));
+        let keeps_set_id = status.uids_for(CAP_FSETID).contains(&ALL_UIDS);
+
+        let mut groups = status.groups;
+        groups.push(gid);
+        Privileges { users, groups, keeps_set_id }
+    }
+}
+
+/// What lets a thread open files beyond those of its uid and gid.
+pub(crate) struct FileRights {
+    pub groups: Vec<u32>,
+    /// The owners whose files it may read, whatever their mode.
+    pub reads: Vec<Range<u32>>,
+    /// The owners whose files it may also write.
+    pub writes: Vec<Range<u32>>,
+}
+
+impl FileRights {
+    /// Returns `None` if the thread is hidden, or acts with credentials other than its own.
+    pub fn of(thread: u32, uid: u32) -> Option<FileRights> {
+        let status = Status::of(thread, uid)?;
+        let reads = status.uids_for(CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH);
+        let writes = status.uids_for(CAP_DAC_OVERRIDE);
+        Some(FileRights { groups: status.groups, reads, writes })
+    }
+}
+
+struct Status {
+    thread: u32,
+    groups: Vec<u32>,
+    capabilities: u64,
+}
+
+impl Status {
+    /// Returns `None` unless the thread has this filesystem uid.
+    fn of(thread: u32, uid: u32) -> Option<Status> {
         let status = super::status(thread).unwrap_or_default();
         let line = |name| field(&status, name).unwrap_or_default();
         if numbers(line("Uid:")).last() != Some(&uid) {
-            return Privileges::plain(uid, gid);
+            return None;
         }
+
         let capabilities = u64::from_str_radix(line("CapEff:"), 16).unwrap_or(0);
-        let uids_for = |capability| {
-            if capabilities & capability != 0 { capability_scope(thread) } else { vec![] }
-        };
-        let (mut users, mut groups) = (uids_for(CAP_FOWNER), numbers(line("Groups:")));
-        users.push(uid..uid.saturating_add(1));
-        groups.push(gid);
-        Privileges { users, groups, keeps_set_id: uids_for(CAP_FSETID).contains(&ALL_UIDS) }
+        Some(Status { thread, groups: numbers(line("Groups:")), capabilities })
+    }
+
+    /// Returns the uids over which the thread has any of these capabilities.
+    fn uids_for(&self, capabilities: u64) -> Vec<Range<u32>> {
+        if self.capabilities & capabilities != 0 { capability_scope(self.thread) } else { vec![] }
     }
 }
 

@@ -178,7 +178,7 @@ impl Progress {
     }
 
     /// Notes attributes that the file is to get with its contents.
-    pub fn set_attributes(&mut self, later: &SetAttributes) {
+    fn set_attributes(&mut self, later: &SetAttributes) {
         let earlier = &self.set;
         let lost = if later.uid.or(later.gid).is_some() { SET_ID } else { 0 };
 
@@ -266,6 +266,24 @@ impl Draft {
 
     pub fn is_being_published(&self) -> bool {
         self.waiters.lock().is_some()
+    }
+
+    /// Returns whether it gives the file a mode or an owner.
+    pub fn sets_access(&self) -> bool {
+        let set = &self.progress.lock().set;
+        set.mode.or(set.uid).or(set.gid).is_some()
+    }
+
+    /// Notes attributes for the new version. Returns `false` if it is too late for that.
+    pub fn set_attributes(&self, set: &SetAttributes) -> bool {
+        let waiters = self.waiters.lock();
+        let mut progress = self.progress.lock();
+        if waiters.is_some() || progress.outcome == Some(Ok(())) {
+            return false;
+        }
+
+        progress.set_attributes(set);
+        true
     }
 
     pub fn failure(&self) -> Option<Errno> {

@@ -97,6 +97,12 @@ impl Drafts {
         drafts
     }
 
+    /// Returns the newest of those drafts that has not failed.
+    pub fn newest_of_script(&self, thread: u32, ino: Ino) -> Option<Arc<Draft>> {
+        let newest = self.of_script(thread, ino).into_iter().rfind(|it| it.failure().is_none());
+        newest.map(Draft::or_successor)
+    }
+
     pub fn remove(&self, ino: Ino, fh: u64) -> Option<Arc<Draft>> {
         self.open.lock().remove(&(ino, fh))
     }

@@ -34,6 +34,10 @@ impl Draft {
     }
 
     pub fn is_of_script(&self, process: u32) -> bool {
+        if self.involves(process) {
+            return true;
+        }
+
         let last_pid = self.progress.lock().last_pid;
         for member in with_ancestors(process) {
             if self.involves(member) {

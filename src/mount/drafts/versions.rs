@@ -102,21 +102,24 @@ impl Versions {
 
 impl Table {
     /// Returns a reader's version, after fixing one or bringing it up to date with writes in place.
-    fn pin(&mut self, tree: &Tree, ino: Ino, fh: u64) -> Option<&mut Pin> {
+    fn pin(&mut self, core: &MountCore, tree: &Tree, ino: Ino, fh: u64) -> Result<&mut Pin, Errno> {
         if self.pinned_since_sweep > SWEEP_AFTER_BYTES {
             self.sweep(tree);
         }
 
-        let reader = self.readers.get_mut(&(ino, fh))?;
-        let generation = tree.generation(ino)?;
+        let reader = self.readers.get_mut(&(ino, fh)).ok_or(Errno::ESTALE)?;
+        let generation = tree.generation(ino).ok_or(Errno::ESTALE)?;
+        if reader.pin.is_none() {
+            core.check_grant(tree, fh)?;
+        }
         let pin = reader.pin.get_or_insert(Pin { generation, content: None, stage: Stage::Unread });
 
         if pin.generation == generation {
-            let current = tree.content(ino)?;
+            let current = tree.content(ino).ok_or(Errno::ESTALE)?;
             let before = pin.content.replace(current.clone()).map_or(0, |it| it.size());
             self.pinned_since_sweep += current.size().saturating_sub(before);
         }
-        Some(pin)
+        Ok(pin)
     }
 
     /// Drops the replaced versions that exceed the limit, those of the oldest handles first.
@@ -165,7 +168,7 @@ impl MountCore {
     pub(in crate::mount) fn version_of(&self, ino: Ino, fh: u64) -> Result<Content, Errno> {
         let tree = self.cluster.tree();
         let mut table = self.versions.0.lock();
-        table.pin(&tree, ino, fh).and_then(|pin| pin.content.clone()).ok_or(Errno::ESTALE)
+        table.pin(self, &tree, ino, fh)?.content.clone().ok_or(Errno::ESTALE)
     }
 
     /// Like [`MountCore::version_of`], for a read of `length` bytes at `offset`.
@@ -182,7 +185,7 @@ impl MountCore {
             reader.pin.take_if(|pin| pin.stage != Stage::Unread);
         }
 
-        let pin = table.pin(&tree, ino, fh).ok_or(Errno::ESTALE)?;
+        let pin = table.pin(self, &tree, ino, fh)?;
         let content = pin.content.clone().ok_or(Errno::ESTALE)?;
         let begun = (pin.stage == Stage::Unread).then_some(pin.generation);
         pin.stage = match content.size().saturating_sub(offset) {
@@ -221,7 +224,7 @@ impl MountCore {
             Some(Stage::AtEnd) => reader.pin = None,
             Some(Stage::Complete) => {}
             _ => {
-                let content = table.pin(&tree, ino, fh)?.content.as_ref()?;
+                let content = table.pin(self, &tree, ino, fh).ok()?.content.as_ref()?;
                 return Some(Attributes { size: content.size(), stored: content.stored(), ..file });
             }
         }

@@ -1,6 +1,7 @@
 //! The state of one open file, which FUSE requests refer to by its handle number.
 
 use super::Truncation;
+use super::grant::Grant;
 use super::strategy_save::StrategySave;
 use crate::cluster::snapshots::Snapshot;
 use crate::cluster::streams::StreamSource;
@@ -53,6 +54,8 @@ pub struct Handle {
     pub takeover: Mutex<Option<Takeover>>,
     /// The handle whose draft this one reads, because the same script has opened both.
     pub(in crate::mount) reads_draft_of: Option<u64>,
+    /// Set if the file is atomic, unless an earlier daemon has opened it.
+    pub(in crate::mount) grant: Option<Grant>,
     /// The version of an atomic file whose size the kernel had at the open, if that is certain.
     pub(in crate::mount) settled_generation: Option<u64>,
     /// Set by its first write, lock or publication. `ftruncate` then starts no draft.
@@ -149,6 +152,7 @@ impl Handle {
             last_full_read: Mutex::default(),
             takeover: Mutex::default(),
             reads_draft_of: None,
+            grant: None,
             lookalikes: 0,
             settled_generation: None,
             writes_in_place: AtomicBool::new(false),

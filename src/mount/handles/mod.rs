@@ -7,6 +7,7 @@
 //! * whether the inode is an orphan: unlinked, but kept in the tree until this session releases it.
 
 mod first_write;
+pub(super) mod grant;
 mod handle;
 mod held_locks;
 pub(crate) mod orphans;

@@ -256,6 +256,7 @@ impl Table {
             last_full_read: saved.last_full_read.map(|read| (read.data, now - read.age)).into(),
             takeover: saved.takeover.into(),
             reads_draft_of: None,
+            grant: None,
             lookalikes: 0,
             settled_generation: None,
             writes_in_place: (!saved.is_fresh).into(),

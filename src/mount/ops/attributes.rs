@@ -3,6 +3,7 @@
 use super::atomic::Occasion;
 use crate::cluster::{Answer, Failure};
 use crate::mount::backup::snapshots::is_snapshot_inode;
+use crate::mount::handles::grant::Access;
 use crate::mount::handles::{Handle, HandleKind, Truncation};
 use crate::mount::history::is_history_inode;
 use crate::mount::is_virtual;
@@ -122,18 +123,14 @@ impl Mount {
             args = SetattrArgs { mode: None, uid: None, gid: None, ..args };
         }
         let is_by_path = args.size.is_some() && fh.is_none();
-        match self.core.drafts.seen_by(caller.pid, ino, fh).filter(|_| !is_by_path) {
-            Some(draft) => {
-                self.setattr_draft(
-                    caller,
-                    draft,
-                    &args.to_set(false),
-                    reply,
-                    move |mount, reply| {
-                        mount.setattr(caller, ino, args, fh, reply);
-                    },
-                );
-            }
+        let set = args.to_set(false);
+        let draft = self.core.drafts.seen_by(caller.pid, ino, fh);
+        let draft = draft.or_else(|| self.draft_for_access(caller, &current, &set));
+
+        match draft.filter(|_| !is_by_path) {
+            Some(draft) => self.setattr_draft(caller, draft, &set, reply, move |mount, reply| {
+                mount.setattr(caller, ino, args, fh, reply);
+            }),
             None => self.setattr_in_tree(caller, current, args, fh, reply),
         }
     }
@@ -274,7 +271,7 @@ impl Mount {
     }
 
     /// Submits a SETATTR. A deferred truncation or dirty mapped pages are committed first if they
-    /// would otherwise undo part of it.
+    /// would otherwise undo part of it, or if it would reveal the truncated contents.
     fn submit_setattr(
         self: &Arc<Self>,
         caller: Caller,
@@ -284,9 +281,14 @@ impl Mount {
         reply: ReplyAttr,
     ) {
         let (resizes, sets_mtime) = (set.size.is_some(), set.mtime.is_some());
-        let must_follow_truncation =
-            resizes || sets_mtime || set.mode.is_some_and(|mode| mode & SET_ID != 0);
-        let truncates = must_follow_truncation && self.core.handles.has_deferred_truncation(ino);
+        let sets_id = set.mode.is_some_and(|mode| mode & SET_ID != 0);
+        let reveals = || {
+            let file = self.core.cluster.tree().attributes(ino);
+            file.is_some_and(|file| Access::of(&file).is_widened_by(&set))
+        };
+        let truncates = self.core.handles.has_deferred_truncation(ino)
+            && (resizes || sets_mtime || sets_id || reveals());
+
         let end = set.size.or(truncates.then_some(0));
         let command = Command::SetAttributes { ino, set: set.clone() };
         let on_result = move |mount: &Arc<Mount>, answer: Answer| match answer {

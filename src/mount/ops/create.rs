@@ -7,7 +7,7 @@ use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::errno;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Command, Create, Ino, Kind, Name, NewNode, Refusal, Reply, Role};
+use crate::tree::{Command, Create, Ino, Kind, Name, NewNode, Refusal, Reply, Role};
 use fuser::{Errno, FileHandle, FopenFlags, ReplyCreate, ReplyEntry};
 use std::sync::Arc;
 
@@ -296,6 +296,7 @@ impl Mount {
             *handle.takeover.get_mut() = Some(Default::default());
         }
         handle.opener = caller.pid;
+        handle.grant = (!is_new).then(|| self.grant_at_create(caller, &attributes)).flatten();
         handle.command = self.core.commands.last_open(caller.pid);
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
         let Some(handle) = self.core.insert_handle(handle) else { return retry(reply) };
@@ -332,23 +333,5 @@ impl Caller {
     ) -> Create {
         let (mode, uid, gid) = (mode & 0o7777, self.uid, self.gid);
         Create { parent, name, node, mode, uid, gid, ticket: None, wait: false }
-    }
-
-    /// Returns whether the caller may open the file with `flags`, whatever its supplementary groups
-    /// and capabilities are.
-    pub(in crate::mount) fn may_surely_open(self, file: &Attributes, flags: i32) -> bool {
-        let required = match flags & libc::O_ACCMODE {
-            libc::O_RDONLY => 0o4,
-            libc::O_WRONLY => 0o2,
-            _ => 0o6,
-        };
-        let (group, others) = (file.mode >> 3, file.mode);
-        let granted = match self.uid {
-            0 => 0o7,
-            uid if uid == file.uid => file.mode >> 6,
-            _ if self.gid == file.gid => group,
-            _ => group & others,
-        };
-        granted & required == required
     }
 }

@@ -1,14 +1,17 @@
 //! The permission checks that the kernel leaves to the filesystem.
 //!
-//! These are which set-id bits a change clears, and whether the caller still owns the file when the
-//! change is applied. The caller's credentials are read from `/proc` only if one of the two is in
-//! question.
+//! These are which set-id bits a change clears, whether the caller still owns the file when the
+//! change is applied, and whether it may open a file that the kernel has not checked. The caller's
+//! credentials are read from `/proc` only if its ids leave that in question.
 
 use crate::cluster::Failure;
 use crate::mount::{Caller, Mount};
-use crate::procfs::capabilities::Privileges;
+use crate::procfs::capabilities::{FileRights, Privileges};
 use crate::tree::{Attributes, Command, Ino, Kind, SessionId, set_id_lost};
 use std::sync::Arc;
+
+const READ: u32 = 0o4;
+const WRITE: u32 = 0o2;
 
 impl Mount {
     pub(super) fn owns(&self, caller: Caller, file: &Attributes) -> bool {
@@ -56,5 +59,49 @@ impl Mount {
                 callback(mount, answer.map(drop));
             },
         );
+    }
+}
+
+impl Caller {
+    /// Returns whether the caller may open the file with `flags`, whatever its supplementary groups
+    /// and capabilities are.
+    pub(in crate::mount) fn may_surely_open(self, file: &Attributes, flags: i32) -> bool {
+        let required = required_bits(flags);
+        let (group, others) = (file.mode >> 3, file.mode);
+        let granted = match self.uid {
+            0 => 0o7,
+            uid if uid == file.uid => file.mode >> 6,
+            _ if self.gid == file.gid => group,
+            _ => group & others,
+        };
+        granted & required == required
+    }
+
+    /// Returns whether the kernel would let the caller open the file with `flags`, or `None` if
+    /// that depends on groups or capabilities that `/proc` does not show.
+    pub(in crate::mount) fn may_open(self, file: &Attributes, flags: i32) -> Option<bool> {
+        if self.may_surely_open(file, flags) {
+            return Some(true);
+        }
+
+        let rights = FileRights::of(self.pid, self.uid)?;
+        let is_member = self.gid == file.gid || rights.groups.contains(&file.gid);
+        let granted = match self.uid == file.uid {
+            true => file.mode >> 6,
+            false if is_member => file.mode >> 3,
+            false => file.mode,
+        };
+
+        let required = required_bits(flags);
+        let overridden = if required == READ { rights.reads } else { rights.writes };
+        Some(granted & required == required || overridden.iter().any(|it| it.contains(&file.uid)))
+    }
+}
+
+fn required_bits(flags: i32) -> u32 {
+    match flags & libc::O_ACCMODE {
+        libc::O_RDONLY => READ,
+        libc::O_WRONLY => WRITE,
+        _ => READ | WRITE,
     }
 }

@@ -153,8 +153,7 @@ impl Mount {
             Err(errno) => reply.error(errno),
         });
 
-        if set.size.is_none() && !draft.is_being_published() {
-            draft.progress.lock().set_attributes(set);
+        if set.size.is_none() && draft.set_attributes(set) {
             return done(self, Ok(None));
         }
 

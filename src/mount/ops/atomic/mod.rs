@@ -7,6 +7,7 @@
 //! A process can also tell others that it has written, by `fsync`, a lock, a rename or a link. That
 //! publishes first, and the descriptor then writes in place.
 
+mod access;
 mod create;
 mod edit;
 mod locks;

@@ -191,8 +191,13 @@ impl Mount {
             return reply.error(Errno::ENOENT);
         }
 
+        let grant = match self.check_version_access(caller, ino, flags) {
+            Ok(grant) => grant,
+            Err(errno) => return reply.error(errno),
+        };
+
         let keeps_version = is_atomic_reader && !self.core.cache.mapped.is_mapped(ino);
-        if keeps_version || is_reader && self.is_hot_file(file) {
+        if keeps_version || is_reader && grant.is_none() && self.is_hot_file(file) {
             fopen |= FopenFlags::FOPEN_DIRECT_IO;
         }
         let mut handle = Handle::new(ino, flags, self.core.cluster.session(), HandleKind::File);
@@ -202,6 +207,7 @@ impl Mount {
         if handle.is_writable() && self.core.records_origins() {
             handle.command = self.core.commands.begin_open(caller.pid);
         }
+        handle.grant = grant;
         handle.lookalikes = lookalikes;
         handle.takeover = takeover.into();
         if flags & libc::O_ACCMODE != libc::O_WRONLY && self.read_back(caller, &mut handle) {

@@ -92,7 +92,13 @@ impl Mount {
             // pages.
             self.core.cache.inodes.mark_pages_cached(ino);
         }
-        let data = self.core.cluster.tree().read(ino, offset, size as usize);
+
+        let tree = self.core.cluster.tree();
+        let granted = self.core.check_grant(&tree, fh);
+        let data =
+            granted.and_then(|()| tree.read(ino, offset, size as usize).map_err(errno::of_refusal));
+        drop(tree);
+
         match data {
             Ok(data) => {
                 if into_cache {
@@ -100,7 +106,7 @@ impl Mount {
                 }
                 reply.data(&data);
             }
-            Err(refusal) => reply.error(errno::of_refusal(refusal)),
+            Err(errno) => reply.error(errno),
         }
     }
 
