@@ -69,6 +69,11 @@ half       old        old        log    busy $F killed
 half,2     old        old        status { sh -c 'echo half; kill -9 $$'; echo 2; } >$F
 -          old        old        status dash -c 'sh -c "kill -9 \$\$" >$F 2>&-; :'
 -          old        old        status sh -c 'sleep 9 & sleep 0.1; kill -9 $!; wait $!' >$F
+-          old        old        status dash -c 'sh -c "kill \$\$" >$F 2>&-; :'
+-          old        old        status dash -c 'sh -c "kill \$\$" >$F 2>&-; :' & wait
+-          old        old        status sh -c 'sh -c "kill \$\$"; true' >$F & wait
+-          old        old        status { sh -c 'kill $$'; true; } >$F & wait
+1          1          1          none   sh -c 'sleep 99 & sleep 0.1; kill $!; wait; echo 1' >$F & wait
 half       old        old        status { sh -c 'read go <passed; echo half; kill -9 $$' & } >$F; echo >passed; wait
 half       old        old        status delegate $F '/bin/echo half; kill -9 $$'
 half       old        old        status broken | relay >$F

@@ -30,11 +30,15 @@ class Generator:
 
     `unread` are the files that a surrounding redirection has truncated, and may not have written
     yet. Reading one is `sort f > f`, which gets the old version on keepfs.
+
+    In the background, a job is killed only after something is written. keepfs cannot tell it from
+    a command there, and would keep the old version.
     """
 
     def __init__(self, seed):
         self.dice = random.Random(seed)
         self.shell = self.dice.choice(["bash", "dash"])
+        self.is_in_background = False
 
     def word(self):
         return self.dice.choice("klmn") * self.dice.randint(1, 4)
@@ -79,13 +83,19 @@ class Generator:
             lambda: f"{self.shell} -c {shlex.quote(written())} >{file}{errors}",
             lambda: f"seq 20000 | head -n 2 >{file}",
             lambda: f'echo "$(threads {self.word()} >{file}; cat {file})"',
-            lambda: f"{{ {inner()}; }} & wait $!",
-            lambda: f'( sleep 60 & trap "kill $!" EXIT; {inner()} )',
+            lambda: f"{{ {self.in_background(inner)}; }} & wait $!",
+            lambda: f'( {"echo job; " * self.is_in_background}sleep 60 & trap "kill $!" EXIT; {inner()} )',
             lambda: f"( trap 'echo {self.word()}' EXIT; {inner()} )",
         ]
         if self.shell == "bash":
             forms.append(lambda: f"sort < <(threads {self.word()}) >{file}")
         return self.dice.choice(forms)()
+
+    def in_background(self, generate):
+        before, self.is_in_background = self.is_in_background, True
+        script = generate()
+        self.is_in_background = before
+        return script
 
     def block(self, depth, unread):
         return "; ".join(self.statement(depth, unread) for _ in range(self.dice.randint(1, 2)))

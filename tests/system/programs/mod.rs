@@ -14,7 +14,10 @@ const RUNTIMES: &[&str] =
 
 fn run(scenario: &str, variables: &str) {
     let kinds = seeds::sized(&["observer"][..], &["observer", "replica"]);
-    run_on(kinds, &format!("../programs/{scenario}"), &|| variables.to_owned());
+
+    // The tests may have been started with `&`, which would make every script a background job.
+    let variables = || format!("env --default-signal=INT,QUIT {variables}");
+    run_on(kinds, &format!("../programs/{scenario}"), &variables);
 }
 
 /// F12, B1.
@@ -66,6 +69,20 @@ fn generated_scripts_do_what_they_do_on_a_local_disk() {
     if has_programs(&["cc", "dash"]) {
         run("generated", &format!("FIRST={} SCRIPTS={count}", seeds::of_commit()));
     }
+}
+
+/// F18.
+#[test]
+fn a_file_that_is_truncated_twice_ends_as_on_a_local_disk() {
+    if has_programs(&["dash"]) {
+        run("truncations", "");
+    }
+}
+
+/// F19.
+#[test]
+fn each_version_is_served_under_its_own_mode() {
+    run("private_versions", "");
 }
 
 /// F18.

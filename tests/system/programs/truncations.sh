@@ -1,0 +1,53 @@
+# Scripts that truncate one file more than once, against a local disk.
+mkdir local o/{plain,atomic}
+keepfs role o/atomic --atomic
+
+# Prints what a script prints, its exit code, and the file as `$3` then has it.
+outcome() {
+    rm -f "$2/f"
+    [ "$old" = none ] || echo "$old" >"$2/f"
+    (cd "$2" && timeout -s KILL 20 $shell -c "$1; exit" 3<&- 2>&1) || echo "exit code $?"
+    od -An -c "$3/f"
+}
+
+while read -r script <&3; do
+    for shell in bash dash; do
+        for old in none 'the old contents'; do
+            expected=$(outcome "$script" local local)
+            for place in plain atomic; do
+                found=$(outcome "$script" h/$place o/$place)
+                [ "$found" = "$expected" ] ||
+                    fail "$shell in $place, over $old: $script: '$found' is not '$expected'"
+            done
+        done
+    done
+done 3<<'END'
+sh -c 'exec >f 2>&1; echo done' >f 2>&1
+bash -c 'exec >f 2>&1; echo done' >f 2>&1
+sh -c 'exec >f; exec >f; echo done' >f
+sh -c 'echo first; exec >f; echo 2' >f
+{ { echo inner; } >f 2>&1; echo o; } >f 2>&1
+bash -c '( flock 9 && echo locked >&9 ) 9>f' 2>f
+sh -c 'exec 9>f; flock 9 && echo locked' >f
+sh -c 'echo before; exec 9>f; flock 9 && echo after' >f
+sh -c 'echo before; exec 9>f; flock 9; echo 9 >&9; cat f | wc -c >&2' >f
+sh -c 'exec 9>f; flock 9; echo appended >>f' >f
+sh -c 'exec 9>f; echo a long line >&9; flock 1; echo 1' >f
+sh -c 'exec 8>f 9>f; flock 8; echo 9 >&9; echo 11' >f
+sh -c 'exec 9>f; flock 9; exec 9>&-; echo late' >f
+sh -c 'exec 9>f; echo nine >&9; sync f; echo 1' >f
+sh -c 'exec 9>f; flock 9; truncate -s 3 f; echo 1' >f
+END
+
+# One rename ends any number of drafts.
+echo old >h/atomic/many
+/usr/bin/python3 - <<'PY'
+import os
+descriptors = [os.open("h/atomic/many", os.O_WRONLY | os.O_TRUNC) for _ in range(200)]
+os.write(descriptors[0], b"new\n")
+os.rename("h/atomic/many", "h/atomic/renamed")
+PY
+holds o/atomic/renamed new
+
+never grep 'not saved' h.log
+keepfs status --check h
