@@ -2,6 +2,7 @@
 
 use super::{Release, assert_digests_agree};
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
+use crate::support::guest::ObserverProcess;
 use crate::support::zookeeper::{Client, Mode};
 use crate::support::{KEEPFS, can_mount, eventually};
 use std::fs::{self, File};
@@ -153,4 +154,38 @@ fn a_host_of_0_1_4_stops_if_its_token_reads_only_subtrees() {
     );
     let result = cluster.try_sh(&script, SOON);
     assert!(result.code == Some(3) && result.out.contains("level"), "{}", result.out);
+}
+
+#[test]
+fn an_observer_copies_a_large_atomic_file_through_0_1_6() {
+    if can_mount() && Release::V0_1_6.is_built() {
+        copy_large_atomic_file(&Release::V0_1_6.start(LONG_TIMEOUTS));
+    }
+}
+
+#[test]
+fn a_large_copy_is_proposed_in_pieces_that_every_release_accepts() {
+    if can_mount() {
+        copy_large_atomic_file(&Cluster::start(1));
+    }
+}
+
+/// Copies with one `copy_file_range`, on an observer of this build. Release 0.1.6 takes 4 MiB of
+/// proposals at once.
+fn copy_large_atomic_file(cluster: &Cluster) {
+    cluster.sh(&format!(
+        "{KEEPFS} limits --at $a --file-size 16MiB; mkdir $a/whole; {KEEPFS} role $a/whole --atomic
+         seq 950000 > $a/whole/large; seq 2000000 > $a/longer"
+    ));
+    let observer = ObserverProcess::start(cluster, "observer", &[]);
+
+    cluster.sh(&format!(
+        "cd {}
+         python3 -c 'import os; assert os.copy_file_range(0, 1, 1 << 30) == os.fstat(0).st_size' \
+             < whole/large > at_once
+         test $(getfattr --only-values -n user.keepfs.version at_once) -ge 7
+         for copy in new longer; do cp whole/large $copy; done
+         for copy in at_once new longer; do seq 950000 | cmp - $a/$copy; done",
+        quoted(&observer.mount)
+    ));
 }

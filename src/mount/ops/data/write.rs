@@ -7,6 +7,7 @@ use crate::mount::drafts::{Draft, Edit};
 use crate::mount::handles::Takeover;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::REQUEST_FILE;
+use crate::mount::kernel::device::WRITE_BYTES_MAX;
 use crate::mount::kernel::errno;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount, MountCore, reply_empty};
@@ -226,6 +227,26 @@ impl Mount {
         args: WriteArgs<'_>,
         reply: ReplyWrite,
     ) {
+        self.write_rest(caller, ino, handle, args, 0, reply);
+    }
+
+    /// Submits what remains of a write after its first `done` bytes.
+    ///
+    /// COPY_FILE_RANGE can bring a whole file. It is committed in pieces of the size of a WRITE,
+    /// because a replica of release 0.1.6 disconnects an observer that proposes over 4 MiB at once.
+    fn write_rest(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        handle: Arc<Handle>,
+        args: WriteArgs<'_>,
+        done: u32,
+        reply: ReplyWrite,
+    ) {
+        let WriteArgs { offset, write_flags, flags, .. } = args;
+        let (piece, rest) = args.data.split_at(args.data.len().min(WRITE_BYTES_MAX as usize));
+        let rest = rest.to_vec();
+
         let session = self.core.cluster.session();
         let is_ticket = matches!(handle.kind, HandleKind::Ticket);
         if self.locks.is_unprotected(caller, ino, Some(&handle), session) {
@@ -247,27 +268,19 @@ impl Mount {
         };
         let clear_set_id = args.write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID)
             || truncation.is_some_and(|truncation| truncation.clear_set_id);
-        let data = args.data.into();
+        let data = piece.into();
         let lost = if clear_set_id { self.set_id_cleared_by_write(caller, ino) } else { 0 };
         let command = Command::Write(Write { ino, place, data, clear_set_id });
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
         let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
+            Ok(Reply::Written { length, .. }) if rest.is_empty() => {
+                mount.finish_write(handle, done + length, reply);
+            }
             Ok(Reply::Written { length, .. }) => {
-                let finish = move |core: &Arc<MountCore>| match handle.direct {
-                    true => core.after_pages_invalidated(ino, move || reply.written(length)),
-                    // The kernel keeps these pages locked, and the invalidator may wait for them.
-                    false => reply.written(length),
-                };
-                if !is_ticket {
-                    return finish(&mount.core);
-                }
-
-                let this = Arc::clone(mount);
-                mount.core.pending.pool.run(move || {
-                    this.tickets.on_written(ino);
-                    finish(&this.core);
-                });
+                let offset = offset + u64::from(length);
+                let args = WriteArgs { offset, data: &rest, write_flags, flags };
+                mount.write_rest(caller, ino, handle, args, done + length, reply);
             }
             Ok(_) => reply.error(Errno::EIO),
             Err(failure) => {
@@ -280,6 +293,26 @@ impl Mount {
         self.drop_set_id(caller, session, (ino, lost), move |mount, dropped| match dropped {
             Ok(()) => mount.core.submit_for(mount, caller, writer, session, command, on_result),
             Err(failure) => on_result(mount, Err(failure)),
+        });
+    }
+
+    /// Answers a write that is committed.
+    fn finish_write(self: &Arc<Self>, handle: Arc<Handle>, length: u32, reply: ReplyWrite) {
+        let ino = handle.ino;
+        let is_ticket = matches!(handle.kind, HandleKind::Ticket);
+        let finish = move |core: &Arc<MountCore>| match handle.direct {
+            true => core.after_pages_invalidated(ino, move || reply.written(length)),
+            // The kernel keeps these pages locked, and the invalidator may wait for them.
+            false => reply.written(length),
+        };
+        if !is_ticket {
+            return finish(&self.core);
+        }
+
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            mount.tickets.on_written(ino);
+            finish(&mount.core);
         });
     }
 
