@@ -62,7 +62,7 @@ fn is_file_utility(process: &Member) -> bool {
         let verb = arguments.split(|byte| *byte == 0).skip(1).find(|word| word != b"file");
         matches!(verb, Some(b"put" | b"create"))
     };
-    process.is(Trait::FileUtility) || process.name == "keepfs" && is_file_command()
+    process.is(Trait::FileUtility) || process.is(Trait::Keepfs) && is_file_command()
 }
 
 /// Returns whether `process` is a forked copy of the shell `parent`, rather than another script.

@@ -49,6 +49,6 @@ impl Member {
 
     /// Returns whether the program is known to do one job. An orphaned rsync may be its daemon.
     pub fn is_tool(&self) -> bool {
-        self.is(Trait::OneJob) && !(self.name == "rsync" && self.parent == 1)
+        self.is(Trait::OneJob) && !(self.is(Trait::Server) && self.parent == 1)
     }
 }

@@ -3,10 +3,12 @@
 //! FUSE does not say for whom a process acts, and the system calls of `mv` in a script look like
 //! those of a service. This table is the only place that tells programs apart. An unknown program
 //! has no trait, and each trait says what follows from that.
+//!
+//! The table is frozen, and `tests/tidy/programs.rs` pins it.
 
 use Trait::{
-    Archiver, Copier, Editor, FileUtility, OneJob, Pruner, Regrouper, Replacer, Seeker, Shell,
-    Spreader, Wrapper,
+    Archiver, Copier, Editor, FileUtility, Keepfs, OneJob, Patcher, Pruner, Regrouper, Replacer,
+    Seeker, Server, Shell, Spreader, Wrapper,
 };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -41,6 +43,12 @@ pub(crate) enum Trait {
     /// It relies on the failure to remove a directory that has files. An unknown program may be
     /// removing a whole tree, in which it cannot list the new files that are still being written.
     Pruner,
+    /// It writes a file under a temporary name. In `/zk`, that of an unknown program is a znode.
+    Patcher,
+    /// It can also run as a daemon, so its orphan does not count as one job.
+    Server,
+    /// Its commands `put` and `create` are file utilities.
+    Keepfs,
 }
 
 struct Row {
@@ -63,6 +71,9 @@ const TABLE: &[Row] = &[
     },
     Row { traits: &[Seeker], names: "cp install mv scp sftp sftp-server sshd sshd-session" },
     Row { traits: &[Pruner], names: "find rmdir" },
+    Row { traits: &[Patcher], names: "patch" },
+    Row { traits: &[Server], names: "rsync" },
+    Row { traits: &[Keepfs], names: "keepfs" },
     Row { traits: &[FileUtility], names: "mkfifo mknod mktemp" },
     Row {
         traits: &[FileUtility, OneJob],

@@ -5,6 +5,7 @@
 mod docs;
 mod graph;
 mod imports;
+mod programs;
 mod promises;
 mod threads;
 

@@ -41,7 +41,7 @@ const DETACHING: &[&str] = &[
 ];
 
 /// Returns the text of a file without its unit tests.
-fn product_code(source: &Source) -> &str {
+pub fn product_code(source: &Source) -> &str {
     if source.name().ends_with("/tests.rs") || source.name().contains("/tests/") {
         return "";
     }

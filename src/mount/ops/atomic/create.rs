@@ -9,8 +9,8 @@ use crate::mount::kernel::attr::TTL_NONE;
 use crate::mount::kernel::errno;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
-use crate::procfs;
 use crate::procfs::acting_process::acting_process;
+use crate::procfs::programs::Trait;
 use crate::tree::{
     Command, Create, FuturePlace, IfTaken, Ino, NewFile, Publish, Purpose, Refusal, Reply, Role,
     SessionId, WriteCommand,
@@ -50,7 +50,7 @@ impl Mount {
         }
 
         let is_mkstemp = has(libc::O_RDWR | libc::O_EXCL) && create.mode == 0o600;
-        let is_patch = || procfs::name(caller.pid).is_some_and(|it| it == "patch");
+        let is_patch = || Trait::Patcher.applies_to_thread(caller.pid);
         let is_temporary = temporary_names::is_of_editor(&create.name) && is_editor(caller.pid)
             || temporary_names::is_of_patch(&create.name) && is_patch()
             || is_mkstemp && temporary_names::may_be_random(&create.name);
