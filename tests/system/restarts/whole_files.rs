@@ -27,6 +27,11 @@ fn every_writer_shows_only_whole_versions_on_a_scoped_observer() {
     run_one("observer", "writers");
 }
 
+#[test]
+fn every_writer_with_an_unknown_name_saves_or_fails() {
+    run_one("observer", "renamed_writers");
+}
+
 /// F12, F13, F14, F15.
 #[test]
 fn an_atomic_directory_keeps_its_rules() {

@@ -2,6 +2,8 @@
 
 Every writer runs on `h` under strace, and is stopped after its first write of the new contents.
 The daemon is then restarted. Afterwards, the writer finishes, is killed, or loses its host's session.
+
+With $RENAMED as their PATH, the writers have unknown names. They may then fail, or show half a file.
 """
 
 import itertools
@@ -31,7 +33,10 @@ WRITERS = {
     "python": "/usr/bin/python3 -Sc 'import sys; open(sys.argv[1], \"w\").writelines(open(\"f\"))' $F",
 }
 EDITORS = ["sed", "vim"]
+# Under any name, these exit with 0 after a failed write or close.
+CARELESS = ["dash", "python"]
 FATES = ["finished", "killed", "cut"]
+RENAMED = os.environ.get("RENAMED")
 PLACES = ["own", "zk/own"]
 OLD, NEW = (b"".join(b"v%d=%s #%s\n" % (n, v, b"." * 7000) for n in range(3)) for v in (b"old", b"newer"))
 
@@ -85,7 +90,7 @@ class Cell:
         strace = f"strace -fyqq -e trace=write -e inject=write:signal=STOP -o /dev/fd/{output}"
         self.process = subprocess.Popen(
             [*strace.split(), "bash", "-c", WRITERS[self.writer]],
-            env=os.environ | {"F": f"h/{self.path}"},
+            env=os.environ | {"F": f"h/{self.path}", "PATH": RENAMED or os.environ["PATH"]},
             stdin=subprocess.DEVNULL,
             stderr=None if self.fate == "finished" else subprocess.DEVNULL,
             pass_fds=[output],
@@ -117,12 +122,23 @@ class Cell:
             self.follow(lambda line: False)
 
         code = self.process.wait()
+        if RENAMED:
+            is_known = self.fate == "finished" or self.writer not in CARELESS
+            self.after = "new" if code == 0 and is_known else None
+            return
+
         assert code == 0 or self.fate != "finished", f"{self.path}: exit code {code}"
         self.expect(self.after)
 
     def expect(self, wanted):
         found = [read(f"{host}/{self.path}") for host in "oh"]
         assert found == [wanted] * 2, f"{self.path}: {found}, expected {wanted}"
+
+    def check_success(self):
+        if self.after:
+            self.expect(self.after)
+        if self.after and self.znode:
+            assert zk.get(self.znode)[0] == NEW, self.path
 
     def check(self):
         self.expect(self.after)
@@ -179,7 +195,7 @@ zk.start(60)
 os.chmod("o/zk/own", 0o777)
 rows = itertools.product(WRITERS, FATES, ["old", "none"], PLACES)
 cells = [Cell(*row) for row in rows if row[2] == "old" or row[0] not in EDITORS]
-cells = {cell.path: cell for cell in cells}
+cells = {cell.path: cell for cell in cells if not (RENAMED and cell.fate == "killed")}
 
 for cell in cells.values():
     os.umask(0 if cell.znode else 0o022)
@@ -191,10 +207,11 @@ for place in PLACES:
 threading.Thread(target=poll, daemon=True).start()
 
 each(Cell.start)
-each(lambda cell: cell.expect(cell.before))
+each(lambda cell: RENAMED or cell.expect(cell.before))
 hand_over("paused", "restarted")
 each(Cell.end, ["finished", "killed"])
 hand_over("ended", "healed")
 each(Cell.end, ["cut"])
-each(Cell.check)
+each(Cell.check_success if RENAMED else Cell.check)
+assert any(cell.after == "new" for cell in cells.values()), "no writer has succeeded"
 print(len(cells), "cells hold")

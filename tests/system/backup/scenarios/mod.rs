@@ -117,6 +117,13 @@ fn every_tool_stores_one_snapshot() {
     }
 }
 
+#[test]
+fn every_tool_with_an_unknown_name_stores_its_data_or_fails() {
+    if has_programs(&["rsync", "scp", "sponge"]) {
+        run("observer", "renamed_tools");
+    }
+}
+
 /// B27
 #[test]
 fn the_dumps_of_one_script_make_one_snapshot() {
