@@ -34,7 +34,8 @@ mod whole;
 pub use crate::compat::client::*;
 
 pub(crate) use crate::tree::{
-    ATOMIC_XATTR, ELF_MAGIC, REREGISTER_XATTR, SQUASH_XATTR, TRUST_XATTR, WRITERS_LEVEL,
+    ATOMIC_XATTR, ELF_MAGIC, FENCE_COUNT_XATTR, REREGISTER_XATTR, SQUASH_XATTR, TRUST_XATTR,
+    WRITERS_LEVEL,
 };
 pub use crate::tree::{BIND_XATTR, FENCE_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
 pub use changes::{ChangedPaths, Changes};

@@ -84,6 +84,7 @@ pub use crate::compat::tree::*;
 pub use access::OBSERVER_PREFIX;
 pub(crate) use access::ObserverId;
 pub(crate) use access::backup_nodes::{RUNS_CLIENT, TRUST_XATTR, TrustedHosts, is_tree_node_name};
+pub(crate) use access::fence::FENCE_COUNT_XATTR;
 pub use access::fence::FENCE_XATTR;
 pub(crate) use access::own_strategy::{Binding, OBSERVER_BACKUPS_LEVEL, UNREVIEWED};
 pub(crate) use access::permission::Permission;

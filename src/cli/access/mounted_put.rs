@@ -3,14 +3,17 @@
 //! In an atomic directory, it is an ordinary write. Elsewhere, only a rename lets a reader that has
 //! begun finish with the old contents. So a file is replaced by a copy with its owner, mode and
 //! attributes. If it has something that a copy cannot have, one write replaces its contents.
-//! If that is not possible either, a copy takes its place with as much as it can have.
+//! If that is not possible either, a copy takes its place with as much as it can have, unless that
+//! would lose a fence.
 
 use crate::admin::find_mount::{is_atomic, options, xattr};
 use crate::cli::print_error;
-use crate::client::{ELF_MAGIC, FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
+use crate::client::{ELF_MAGIC, FENCE_COUNT_XATTR, FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
 use crate::procfs::mountinfo;
 use crate::util::{atomic_file, escape, random};
-use rustix::fs::{CWD, RenameFlags, XattrFlags, fsetxattr, getxattr, listxattr, renameat_with};
+use rustix::fs::{
+    CWD, RenameFlags, XattrFlags, fsetxattr, getxattr, lgetxattr, listxattr, renameat_with,
+};
 use rustix::io::Errno;
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -56,6 +59,9 @@ pub(super) fn put(path: &Path, content: &[u8], new: bool) -> io::Result<()> {
         Ok(old) if old.is_dir() => Err(Errno::ISDIR.into()),
         Ok(old) if !old.is_file() && role == Role::Sequential => {
             Err(io::Error::other(Obstacle::Sequence))
+        }
+        Ok(old) if !old.is_file() && would_lose_fence(path)? => {
+            Err(io::Error::other(format!("{}, and it is not a regular file", Obstacle::Fence)))
         }
         Ok(old) if old.is_symlink() => rename_new(path, content, RenameFlags::empty()),
         Ok(old) if !old.is_file() => fs::rename(stage_likeness(path, &old, content)?.path(), path),
@@ -108,6 +114,9 @@ fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Resul
     if role == Role::Sequential || matches!(obstacle, Obstacle::Mounted) {
         return Err(io::Error::other(format!("{obstacle}, and {why}")));
     }
+    if would_lose_fence(path)? {
+        return Err(io::Error::other(format!("{}, and {why}", Obstacle::Fence)));
+    }
 
     fs::rename(stage_likeness(path, old, content)?.path(), path)?;
     if !matches!(obstacle, Obstacle::Permission | Obstacle::Mapped) {
@@ -144,9 +153,6 @@ fn find_obstacle(path: &Path, old: &Metadata, role: Role) -> Option<Obstacle> {
     let is_claimed = || {
         role != Role::Ephemeral && xattr(path, "user.keepfs.owner").is_ok_and(|it| it != NO_SESSION)
     };
-    // A fence whose lock is outside a mounted subtree reads as this error.
-    let has_fence =
-        || xattr(path, FENCE_XATTR).err().is_none_or(|it| it.kind() == ErrorKind::CrossesDevices);
 
     let is_mapping =
         |option: &str| matches!(option.split_once('='), Some(("uid" | "gid" | "umask", _)));
@@ -159,12 +165,46 @@ fn find_obstacle(path: &Path, old: &Metadata, role: Role) -> Option<Obstacle> {
         Some(Obstacle::Mounted)
     } else if options(path).is_ok_and(|all| all.split(',').any(is_mapping)) {
         Some(Obstacle::Mapped)
-    } else if has_fence() {
+    } else if has_own_fence(path).unwrap_or(false) {
         Some(Obstacle::Fence)
     } else if is_claimed() {
         Some(Obstacle::Session)
     } else {
         xattr(path, "user.keepfs.holder").is_ok().then_some(Obstacle::Lock)
+    }
+}
+
+/// Returns whether a new file at `path` would lack a fence that protects the present one.
+fn would_lose_fence(path: &Path) -> io::Result<bool> {
+    let directory = path.parent().ok_or(Errno::ISDIR)?;
+    if let Some(own) = fence_count(path)? {
+        return Ok(fence_count(directory)?.is_none_or(|inherited| own > inherited));
+    }
+
+    has_own_fence(path).map_err(|errno| match errno {
+        Errno::ACCESS => io::Error::other("it may have a fence: upgrade the daemon of this mount"),
+        errno => errno.into(),
+    })
+}
+
+/// Returns `None` if the daemon is older than release 0.1.8.
+fn fence_count(path: &Path) -> io::Result<Option<usize>> {
+    let mut digits = [0; 20];
+    let length = match lgetxattr(path, FENCE_COUNT_XATTR, &mut digits) {
+        Err(Errno::NOTSUP) => return Ok(None),
+        result => result?,
+    };
+
+    String::from_utf8_lossy(&digits[..length]).parse().map(Some).map_err(io::Error::other)
+}
+
+/// Fails if the user may not read the file.
+fn has_own_fence(path: &Path) -> Result<bool, Errno> {
+    match lgetxattr(path, FENCE_XATTR, &mut [0u8; 0]) {
+        // A fence whose lock is outside a mounted subtree reads as this error.
+        Ok(_) | Err(Errno::XDEV) => Ok(true),
+        Err(Errno::NODATA) => Ok(false),
+        Err(errno) => Err(errno),
     }
 }
 

@@ -1,5 +1,5 @@
 //! Extended attributes. `user.*` is stored in the tree, `user.keepfs.*` is computed, and other
-//! namespaces are not supported.
+//! namespaces are not supported, except for [`FENCE_COUNT_XATTR`].
 
 use super::atomic::Occasion;
 use crate::cluster::Failure;
@@ -16,9 +16,9 @@ use crate::mount::kernel::unlinked_attrs::UnlinkedAttrs;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::znodes::ZnodeCommand;
 use crate::tree::{
-    ATOMIC_XATTR, Attributes, BIND_XATTR, Command, DIRECTORY_QUOTA_LEVEL, FENCE_XATTR, Ino, Kind,
-    LEASE_XATTR, NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role, SLOTS_XATTR, SQUASH_XATTR,
-    SessionId, Tree, WRITERS_LEVEL, XattrMode,
+    ATOMIC_XATTR, Attributes, BIND_XATTR, Command, DIRECTORY_QUOTA_LEVEL, FENCE_COUNT_XATTR,
+    FENCE_XATTR, Ino, Kind, LEASE_XATTR, NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role,
+    SLOTS_XATTR, SQUASH_XATTR, SessionId, Tree, WRITERS_LEVEL, XattrMode,
 };
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
@@ -224,6 +224,9 @@ impl Mount {
     }
 
     fn xattr_value(&self, ino: Ino, name: &[u8]) -> Result<Vec<u8>, Errno> {
+        if name == FENCE_COUNT_XATTR {
+            return Ok(self.core.cluster.tree().fence_count(ino).to_string().into_bytes());
+        }
         if !name.starts_with(b"user.") {
             // The kernel queries `security.capability` by itself and expects ENODATA if it is
             // unset.

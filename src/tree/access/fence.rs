@@ -14,6 +14,9 @@ use std::collections::BTreeSet;
 
 /// The xattr that names the lock guarding a file or directory.
 pub const FENCE_XATTR: &[u8] = b"user.keepfs.fence";
+/// The xattr with [`Tree::fence_count`]. In its namespace, the kernel demands no permission to read
+/// the file, which a user who can replace the file may lack.
+pub(crate) const FENCE_COUNT_XATTR: &[u8] = b"system.keepfs.fences";
 
 impl Txn<'_> {
     /// Checks that the proposing session holds the lock of every fence that `op` touches. Lock
@@ -111,6 +114,27 @@ impl Tree {
     /// Returns whether the inode can be modified only under a lock.
     pub(crate) fn is_fenced(&self, ino: Ino) -> bool {
         !self.passes_fences(ino, SessionId::NONE)
+    }
+
+    /// Returns the number of fences on the inode and above any of its names. If its directory has
+    /// fewer, a new inode in its place would lose one.
+    pub(crate) fn fence_count(&self, ino: Ino) -> usize {
+        let mut pending = vec![ino];
+        let mut visited = BTreeSet::new();
+        while let Some(current) = pending.pop() {
+            if visited.insert(current) {
+                pending.extend(self.parents(current));
+            }
+        }
+
+        visited.into_iter().filter(|it| self.fence(*it).is_some()).count()
+    }
+
+    /// Returns whether a new inode at `path` would lack a fence that protects the present one.
+    pub(crate) fn would_lose_fence(&self, path: &[u8]) -> bool {
+        let slash = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        let count = |path| self.at_path(path).map_or(0, |ino| self.fence_count(ino));
+        count(path) > count(&path[..slash])
     }
 
     /// Returns whether the session holds the locks of all fences on the inode and its ancestors.

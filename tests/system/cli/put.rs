@@ -60,6 +60,56 @@ END
     sh(&cluster, script);
 }
 
+/// L10.
+#[test]
+fn it_fails_rather_than_lose_a_fence() {
+    if !can_mount() || !is_root() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let script = r#"trap 'echo "$way, $prepare: $BASH_COMMAND" >&2' ERR
+        chmod 755 .; touch keepfs; mount --bind $k keepfs
+        $k limits --at a --file-size 4MiB
+        root_put() { $k file put a/d/f; }
+        user_put() { setpriv --reuid 7 --regid 7 --clear-groups ./keepfs file put a/d/f; }
+        mkdir mapped; (exec -a mount.keepfs $k -o uid=7,umask=022 $PWD/data/a $PWD/mapped)
+        mapped_put() { $k file put mapped/d/f; }
+        fence() { setfattr -n user.keepfs.fence -v /lock/q "$@"; }
+        mkdir a/lock/q a/fenced; touch a/lock/q/me; fence a/fenced
+
+        while read -r way lines outcome prepare; do
+            mkdir -m 777 a/d; echo old > a/d/f
+            eval "$prepare"
+            seq $lines > new
+            if $way < new 2> error; then
+                test $outcome = replaced; cmp new b/d/f
+            else
+                test $outcome = refused; grep 'it has a fence' error
+                test -p b/d/f || test "$(cat b/d/f)" = old
+            fi
+            test "$(ls -A b/d)" = f
+            test $outcome = replaced || { rm b/d/f 2>&1 || :; } | grep 'No locks'
+            rm -rf a/d a/link a/fenced/link
+        done <<'END'
+            user_put   9      refused  fence a/d/f; chown 7 a/d/f; chmod 444 a/d/f
+            user_put   9      refused  fence a/d/f; chmod 600 a/d/f
+            user_put   9      refused  fence a/d/f; $k role a/d --atomic
+            user_put   9      refused  ln a/d/f a/fenced/link
+            root_put   300000 refused  fence a/d/f
+            root_put   300000 refused  fence a/d/f; ln a/d/f a/link
+            root_put   300000 refused  fence a/d/f a/d
+            root_put   9      refused  rm a/d/f; mkfifo a/d/f; ln a/d/f a/fenced/link
+            user_put   9      replaced fence a/d; chmod 600 a/d/f
+            root_put   300000 replaced fence a/d; ln a/d/f a/link
+            root_put   300000 replaced fence a/d/f; $k role a/d --atomic
+            mapped_put 300000 replaced :
+            mapped_put 300000 refused  fence a/d/f
+END
+        umount mapped"#;
+
+    sh(&cluster, script);
+}
+
 #[test]
 fn a_reader_finishes_the_version_that_it_began() {
     if !can_mount() {
