@@ -61,6 +61,6 @@ impl Files {
             }
             false => Publisher { caller: Caller::ROOT, uid, gid },
         };
-        request.run(&*self.cluster, publisher, None, &|| Ok(()))
+        request.run(&*self.cluster, publisher, Ino::ROOT, None, &|| Ok(()))
     }
 }

@@ -1,7 +1,7 @@
 //! Gives a directory the files of a source, in one log entry.
 
 use super::proposer::{Proposer, unchanged};
-use super::remarks::Remarks;
+use super::remarks::{Remarks, Sight};
 use super::{Action, GraftError, Step, current_tree, nearest_inode, shown};
 use crate::cluster::Cluster;
 use crate::cluster::issuer::Issuer;
@@ -12,7 +12,7 @@ use crate::tree::graft::{
     Caller, Comparison, PlanError, PublicationPlan, PublishedEdit, RefusedEdit, Shown,
 };
 use crate::tree::history::Extent;
-use crate::tree::{Attributes, Refusal, Tree, WRITERS_LEVEL};
+use crate::tree::{Attributes, Ino, Refusal, Tree, WRITERS_LEVEL};
 use crate::util::escape;
 use bincode::{Decode, Encode};
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -83,10 +83,12 @@ impl PublishRequest {
     /// Publishes, unless it is a dry run. A failure of `progress` cancels.
     ///
     /// With the `overrides` of a mount, the plan is held to those, not to the stored permissions.
+    /// The remarks tell nothing of what is outside `root`.
     pub fn run(
         &self,
         cluster: &dyn Cluster,
         mut publisher: Publisher,
+        root: Ino,
         overrides: Option<Shown<'_>>,
         progress: &dyn Fn() -> io::Result<()>,
     ) -> io::Result<Published> {
@@ -127,7 +129,9 @@ impl PublishRequest {
 
             match refused {
                 None => {
-                    remarks.add_dead_links(&self.directory, &self.source, &tree);
+                    let shown = overrides.unwrap_or(&std::convert::identity);
+                    let sight = Sight { tree: &tree, caller: &caller, shown, root };
+                    remarks.add_dead_links(&self.directory, &self.source, &sight);
                     return Ok(Published { steps, remarks });
                 }
                 Some(RefusedEdit { refusal: Refusal::Stale, .. }) => {}
@@ -200,6 +204,9 @@ fn refused_at(error: PlanError, tree: &Tree) -> io::Error {
 
     let why = match error.refusal {
         Refusal::Busy if is_locked => "its lock is held, and it cannot be changed in place",
+        Refusal::Busy if tree.would_lose_fence(&error.path) => {
+            "it has a fence, and it cannot be changed in place"
+        }
         Refusal::Busy => "keepfs or the role of its directory manages it",
         Refusal::NotEmpty => "it is a directory with entries, which only --delete removes",
         Refusal::NotFound => "the directory above it does not exist",

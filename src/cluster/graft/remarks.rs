@@ -1,7 +1,7 @@
 //! What a publication tells its user, beside its steps.
 
 use super::shown;
-use crate::tree::graft::{KeptFor, PublicationPlan, Source};
+use crate::tree::graft::{Caller, KeptFor, PublicationPlan, Shown, Source};
 use crate::tree::{Ino, NewNode, Tree};
 use crate::util::escape;
 use serde::{Deserialize, Serialize};
@@ -44,6 +44,15 @@ pub(crate) struct DeadLink {
     pub target: String,
 }
 
+/// The part of a tree in which a user can look up names.
+pub(super) struct Sight<'a> {
+    pub tree: &'a Tree,
+    pub caller: &'a Caller,
+    pub shown: Shown<'a>,
+    /// The root of the user's mount.
+    pub root: Ino,
+}
+
 impl Remarks {
     /// Describes a plan for `tree`.
     pub(super) fn of(plan: &PublicationPlan, tree: &Tree) -> Remarks {
@@ -68,30 +77,39 @@ impl Remarks {
         remarks
     }
 
-    /// Adds the relative links of `source` that lead to nothing in the `published` tree.
-    pub(super) fn add_dead_links(&mut self, directory: &[u8], source: &Source, published: &Tree) {
+    /// Adds the relative links of `source` that lead to nothing in the published tree.
+    pub(super) fn add_dead_links(&mut self, directory: &[u8], source: &Source, sight: &Sight<'_>) {
         for (inside, entry) in source {
             let NewNode::Symlink { target } = &entry.node else { continue };
             let path = [directory, inside].concat();
-            if is_dead(published, &path) {
+            if is_dead(sight, &path) {
                 self.dead_links.push(DeadLink { path: shown(&path), target: shown(target) });
             }
         }
     }
 }
 
-/// Returns whether a path leads to nothing, or above the root. An absolute link leads into the
-/// filesystem of each host, so it is not judged here.
-fn is_dead(tree: &Tree, path: &[u8]) -> bool {
+/// Returns whether a path leads to nothing, or above the root of the tree.
+///
+/// A path that leaves the user's sight is not judged, because the answer would tell which names
+/// exist there. Nor is an absolute link, which leads into the filesystem of each host.
+fn is_dead(sight: &Sight<'_>, path: &[u8]) -> bool {
+    let Sight { tree, caller, shown, root } = *sight;
     let names = |path: &[u8]| Vec::from_iter(path.rsplit(|it| *it == b'/').map(<[u8]>::to_vec));
     let mut pending = names(path);
     let mut current = Ino::ROOT;
     let mut links = 0;
 
     while let Some(name) = pending.pop() {
+        let directory = tree.attributes(current).filter(|it| it.is_directory());
+        if directory.is_some_and(|it| !caller.may_search(&shown(it))) {
+            return false;
+        }
+
         let next = match &name[..] {
             b"" | b"." => continue,
             b".." if current == Ino::ROOT => None,
+            b".." if current == root => return false,
             b".." => tree.parent(current),
             name => tree.lookup(current, name).ok(),
         };

@@ -241,8 +241,8 @@ fn run_publication(
     let publisher = Publisher { uid: caller.uid, gid: caller.gid, caller };
     let shown = viewer.shown_in(&core.cluster.tree());
     let overrides = core.view.has_overrides().then_some(&*shown);
-    let published =
-        request.run(&*core.cluster, publisher, overrides, &|| emit(Output::Progress(0)))?;
+    let progress = &|| emit(Output::Progress(0));
+    let published = request.run(&*core.cluster, publisher, viewer.root, overrides, progress)?;
 
     published.steps.into_iter().try_for_each(|step| emit(Output::Step(step)))?;
     Ok(published.remarks)

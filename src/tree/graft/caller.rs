@@ -55,6 +55,10 @@ impl Caller {
         self.owns(inode) || bits & access == access
     }
 
+    pub fn may_search(&self, directory: &Attributes) -> bool {
+        self.may(SEARCH, directory)
+    }
+
     pub(super) fn may_read(&self, inode: &Attributes) -> bool {
         self.may(if inode.is_directory() { READ | SEARCH } else { READ }, inode)
     }

@@ -150,8 +150,9 @@ impl Comparison<'_> {
             _ => vec![EditKind::Remove, create()],
         };
 
-        // A new file in its place would be a second lock.
-        if matches!(kinds[..], [EditKind::Remove, ..]) && self.tree.lock_holder(found.ino).is_some()
+        // A new file in its place would be a second lock, or open to hosts that a fence keeps out.
+        if matches!(kinds[..], [EditKind::Remove, ..])
+            && (self.tree.lock_holder(found.ino).is_some() || self.tree.would_lose_fence(path))
         {
             return Err(Refusal::Busy);
         }

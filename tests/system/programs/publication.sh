@@ -30,6 +30,45 @@ for by in by_mount by_cluster; do
     done
 done
 
+# A new inode would lack the fence, also one that is above another name of the file.
+mkdir fresh o/{open,guarded}; echo new >fresh/f
+echo old | tee o/{open,guarded}/f; touch o/fence.lck; ln o/guarded/f o/guarded/second
+keepfs role o/guarded --fence o/fence.lck
+under_lock() { flock h/fence.lck "$@"; }
+refuses() {
+    for flag in --dry-run --json; do fails_with 'has a fence' under_lock keepfs publish $flag fresh h/open; done
+    holds o/open/f old
+}
+under_lock ln h/open/f h/guarded/link; refuses
+under_lock mv h/guarded/link h/link
+keepfs role o/open/f --fence o/fence.lck; refuses
+under_lock rm h/link
+under_lock keepfs publish fresh h/guarded
+under_lock keepfs publish fresh h/open
+equal "$(cat o/{open,guarded}/f | xargs) $(attribute fence o/open/f)" 'new new /fence.lck'
+rm fresh/f; ln -s other fresh/f
+fails_with 'has a fence' under_lock keepfs publish fresh h/open
+by=open fails_with 'has a fence' by_cluster fresh
+
+# No remark depends on the names in a directory that the user cannot search, or reach.
+install -d -m 700 o/private; install -d -o 1000 o/public o/public/links
+mkdir links subtree; touch o/private/present o/present; ln -s nothing o/private/link
+for name in present absent link; do ln -s ../../private/$name links/private-$name; done
+ln -s ../../private/../absent links/through; ln -s ../../absent links/above; ln -s absent links/inside
+(exec -a mount.keepfs keepfs -o subtree=/public "$work/o.data" "$work/subtree")
+dead() { "$@" --json 2>warned | jq -r '.dead_links[].path' | xargs -n1 basename | xargs; }
+for flag in --dry-run --delete; do
+    equal "$(dead keepfs publish --dry-run links h/public/links)" 'above inside private-absent private-link through'
+    equal "$(dead as_user keepfs publish $flag links h/public/links) $(wc -l <warned)" 'above inside 2'
+    equal "$(dead as_user keepfs publish $flag links subtree/links)" inside
+done
+umount subtree
+
+# Nor does the error of an undo name one.
+install -d -o 1000 o/mixed; install -d -m 700 o/mixed/private
+touch o/mixed/private/secret o/mixed/last
+fails_with 'must be able to read' as_user keepfs undo o/mixed
+
 # The permissions are those that the mount shows.
 mkdir one two; echo 1 >one/f; echo 2 >two/f
 install -d -o 1000 o/own; as_user keepfs publish one o/own

@@ -152,7 +152,7 @@ impl Search<'_> {
             .extend(late_starts.iter().map(|(path, it)| Part { path, source: &sources[&it.zxid] }));
 
         let mut edits = VecDeque::new();
-        let planned = self.plan_parts(&parts, None)?;
+        let planned = self.plan_parts(&parts, None).map_err(|it| as_told(it, &last.group))?;
         for (index, (part, mut planned)) in parts.iter().zip(planned).enumerate() {
             let has_subtree = index < ordinary || late_starts[part.path].includes_subtree;
             planned.retain(|PlannedEdit { edit, action, .. }| {
@@ -265,8 +265,7 @@ impl Search<'_> {
         let from = viewer.tree_path(&past.tree, path);
         let from = from.ok_or_else(|| not_found("the mounted directory did not exist"))?;
         if !past.subtree(&from).all(|ino| viewer.may(Viewer::READ, ino, past, self.now)) {
-            let message = "permission denied: you must be able to read all of it, then and now";
-            return Err(io::Error::new(ErrorKind::PermissionDenied, message));
+            return Err(unreadable());
         }
 
         let extra = match past.subtree(&from).position(|ino| past.erased.contains(&ino)) {
@@ -277,6 +276,17 @@ impl Search<'_> {
         };
         Ok(Target { from, to: self.tree_path(path), extra })
     }
+}
+
+fn unreadable() -> io::Error {
+    let message = "permission denied: you must be able to read all of it, then and now";
+    io::Error::new(ErrorKind::PermissionDenied, message)
+}
+
+/// Returns what the viewer learns of a plan's `error`, which may name any path of the command.
+fn as_told(error: io::Error, command: &Group) -> io::Error {
+    let mut changes = command.entries.iter().flat_map(|entry| &entry.changes);
+    if changes.all(|change| change.is_visible) { error } else { unreadable() }
 }
 
 /// The arguments of one graft.
