@@ -81,6 +81,12 @@ level6() {
     (echo half; touch "$work/written"; exec sleep 600) >"$1/whole/list" &
     await test -e "$work/written"
 }
+# Stores a job with `--overdue`, and leaves a file in a backup node that has outgrown the tree.
+level6b() {
+    "$keepfs" once --per 1d --overdue 4d "$1/job" -- true
+    mkdir "$1/backup/node/large"
+    yes large | head -c 3M >"$1/backup/node/large/dump"
+}
 
 # Three replicas, two of which joined, killed at different times: c lacks the last backup, and a
 # has entries that were never committed.
@@ -95,9 +101,10 @@ files "$work/b/app/first"
 mkdir "$work/a/backup/node/db"
 seq 1000 >"$work/c/backup/node/db/backup"
 [[ $kind != level* ]] || level3 "$work/a"
-[[ $kind != level[456] ]] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
-[[ $kind != level[56] ]] || level5 "$work/a"
-[ "$kind" != level6 ] || level6 "$work/a"
+[[ $kind != level[456]* ]] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
+[[ $kind != level[56]* ]] || level5 "$work/a"
+[[ $kind != level6* ]] || level6 "$work/a"
+[ "$kind" != level6b ] || level6b "$work/a"
 hold "$work/a" web
 crash c
 files "$work/a/app/second"

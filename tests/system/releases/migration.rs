@@ -15,6 +15,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases");
 const SOON: Duration = Duration::from_secs(60);
@@ -64,6 +65,17 @@ impl Archive {
     fn use_archived_key(&self) {
         for replica in &self.cluster.replicas {
             fs::copy(self.data().join("key"), replica.data.join("key")).unwrap();
+        }
+    }
+
+    /// Gives the spool of a's mount to the present mount point, by whose hash it is named.
+    fn adopt_spool(&self) {
+        let replica = &self.cluster.replicas[A];
+        let spools = replica.data.join("backup/spool");
+        let name = format!("{:016x}", xxh3_64(replica.mount.as_os_str().as_encoded_bytes()));
+
+        if let Some(old) = fs::read_dir(&spools).into_iter().flatten().next() {
+            fs::rename(old.unwrap().path(), spools.join(name)).unwrap();
         }
     }
 
@@ -349,6 +361,20 @@ fn level_5_opens_intact() {
 fn level_6_opens_intact() {
     let Some(release) = assert_opens_with_znodes_and_history("level6-cluster") else { return };
 
+    assert_has_atomic_directory(&release);
+}
+
+#[test]
+fn the_data_of_0_1_7_opens_intact() {
+    let Some(release) = assert_opens_with_znodes_and_history("level6b-cluster") else { return };
+
+    assert_has_atomic_directory(&release);
+    release.cluster.sh("getfattr -n user.once.overdue $c/job
+         mv $a/backup/node/large/{dump,backup}
+         cmp <(yes large | head -c 3M) $c/backup/node/large/backup");
+}
+
+fn assert_has_atomic_directory(release: &Archive) {
     release.cluster.sh("cd $c/whole; test $(getfattr --only-values -n user.keepfs.atomic .) = 1
          seq 5000 | cmp - list; seq 1000 | cmp - published/f
          echo new > list; grep -x new $a/whole/list");
@@ -361,6 +387,7 @@ fn assert_opens_with_znodes_and_history(archive: &str) -> Option<Archive> {
     }
     let mut release = Archive::unpack(archive);
     release.use_archived_key();
+    release.adopt_spool();
     release.turn_back_clocks();
     for replica in &mut release.cluster.replicas {
         replica.zookeeper = Some(free_address());

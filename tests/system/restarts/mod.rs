@@ -110,9 +110,19 @@ fn a_mount_of_0_1_5_is_upgraded_with_its_files_and_locks() {
 /// K1, K2, U4.
 #[test]
 fn a_mount_of_0_1_6_is_upgraded_with_its_files_locks_and_drafts() {
-    if Release::V0_1_6.is_built() {
+    upgrade_files_locks_and_drafts(Release::V0_1_6);
+}
+
+/// K1, K2, U4.
+#[test]
+fn a_mount_of_0_1_7_is_upgraded_with_its_files_locks_and_drafts() {
+    upgrade_files_locks_and_drafts(Release::V0_1_7);
+}
+
+fn upgrade_files_locks_and_drafts(release: Release) {
+    if release.is_built() {
         for scenario in ["files", "locks", "draft_upgrade"] {
-            run_from(Some(Release::V0_1_6), scenario);
+            run_from(Some(release), scenario);
         }
     }
 }
