@@ -227,27 +227,20 @@ impl Mount {
             return reply.error(Errno::ESTALE);
         };
         let attributes = self.core.cluster.tree().attributes(ino);
-        match attributes {
-            Some(attributes) => {
-                if is_file {
-                    self.expect_truncation(&handle);
-                }
-                if keeps_version {
-                    self.core.versions.open(ino, handle.fh, caller.pid);
-                    self.core.invalidate_attributes(ino);
-                }
-                OpenReply::Open(reply).opened(
-                    FileHandle(handle.fh),
-                    fopen,
-                    &self.core.view.attr(&attributes),
-                    Default::default(),
-                );
-            }
-            None => {
-                self.core.remove_handle(handle.fh);
-                reply.error(Errno::ESTALE);
-            }
+        let Some(attributes) = attributes else {
+            self.core.remove_handle(handle.fh);
+            return reply.error(Errno::ESTALE);
+        };
+
+        if is_file {
+            self.expect_truncation(&handle);
         }
+        if keeps_version {
+            self.core.versions.open(ino, handle.fh, caller.pid);
+            self.core.invalidate_attributes(ino);
+        }
+        let attr = self.core.view.attr(&attributes);
+        OpenReply::Open(reply).opened(FileHandle(handle.fh), fopen, &attr, Default::default());
     }
 
     fn open_control(self: &Arc<Self>, caller: Caller, ino: Ino, flags: i32, reply: ReplyOpen) {
