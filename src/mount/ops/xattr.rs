@@ -243,6 +243,10 @@ impl Mount {
         if name == b"user.keepfs.writing" {
             return Ok(u8::from(self.core.is_being_written(ino)).to_string().into_bytes());
         }
+        #[cfg(feature = "testing")]
+        if name == b"user.keepfs.test.open" {
+            return Ok(self.open_counts().into_bytes());
+        }
         let tree = self.core.cluster.tree();
         let Some(virtual_name) = name.strip_prefix(VIRTUAL) else {
             return self.or_unlinked(ino, tree.xattr(ino, name), |saved| saved.xattr(name));
@@ -261,6 +265,17 @@ impl Mount {
                 .map(|value| value.into_bytes().into()),
         };
         value.map(Vec::from).ok_or(Errno::ENODATA)
+    }
+
+    /// Returns how many handles, drafts and holds this mount has, as JSON, so tests can find leaks.
+    #[cfg(feature = "testing")]
+    fn open_counts(&self) -> String {
+        let handles = self.core.handles.all().len();
+        let drafts = self.core.drafts.all().len();
+        let session = self.core.last_session();
+        let holds = session.map_or(0, |it| self.core.cluster.tree().holds_of(it).count());
+
+        format!(r#"{{"handles":{handles},"drafts":{drafts},"holds":{holds}}}"#)
     }
 }
 
