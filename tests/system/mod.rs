@@ -11,6 +11,7 @@ mod machines;
 mod monitoring;
 mod package;
 mod programs;
+mod random_calls;
 mod releases;
 mod restarts;
 mod runner_checks;
