@@ -6,6 +6,7 @@ use crate::cluster::health::paths::full_path;
 use crate::mount::backup::is_backup_name;
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
+use crate::tree::znodes::DATA_NAME;
 use crate::tree::{Command, Ino, Kind, Name, NewName, RenameMode, Role, WriteCommand};
 use crate::util::{escape, temporary_names};
 use fuser::{Errno, RenameFlags, ReplyEmpty};
@@ -80,6 +81,9 @@ impl Mount {
         };
         if let Err(errno) = self.check_znode_acls(caller, (from, name), (to, new_name)) {
             return reply.error(errno);
+        }
+        if self.would_disclose(caller, (from, name), (to, new_name)) {
+            return reply.error(Errno::EACCES);
         }
 
         let is_onto_stream = is_backup_name(&self.core.cluster.tree(), to, new_name);
@@ -161,6 +165,41 @@ impl Mount {
             return Err(Errno::EPERM);
         }
         Ok(())
+    }
+
+    /// Returns whether a rename would put a file that the caller may not read under the ACL of
+    /// another znode, which decides who reads it from then on.
+    fn would_disclose(
+        &self,
+        caller: Caller,
+        (from, name): (Ino, &[u8]),
+        (to, new_name): (Ino, &[u8]),
+    ) -> bool {
+        let tree = self.core.cluster.tree();
+        let takes_acl = tree.znodes().of(to).is_some()
+            && (new_name == DATA_NAME || tree.lookup(to, new_name).is_ok());
+        drop(tree);
+        if !takes_acl {
+            return false;
+        }
+
+        let unnamed = self.unnamed_for(caller, from, name);
+        let tree = self.core.cluster.tree();
+        let ino = unnamed.or_else(|| tree.lookup(from, name).ok());
+        let Some(file) = ino.and_then(|ino| tree.attributes(ino)) else { return false };
+        drop(tree);
+
+        if self.core.cluster.squashes(caller.uid) {
+            return !self.core.cluster.tree().opens_for_nobody(file.ino, true, false);
+        }
+
+        // The rename publishes the drafts of the caller's script, each under its own mode.
+        let drafts = self.core.drafts.of_script(caller.pid, file.ino);
+        let versions = drafts.iter().map(|draft| draft.progress.lock().overlay(file));
+        versions.chain([file]).any(|version| {
+            let shown = self.core.view.effective(version);
+            shown.uid != caller.uid && caller.may_open(&shown, libc::O_RDONLY) != Some(true)
+        })
     }
 
     /// Returns the inode of this entry if it is of this kind.

@@ -52,7 +52,7 @@ pub(crate) use follow::*;
 pub(crate) use following::*;
 pub(crate) use graft::*;
 pub(crate) use import::*;
-pub(crate) use path::is_valid_path;
+pub(crate) use path::{DATA_NAME, is_valid_path};
 pub(crate) use request::*;
 pub(crate) use table::*;
 pub(crate) use view::*;

@@ -5,7 +5,7 @@ use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 
 /// The file that holds the data of a znode that is a directory.
-pub(super) const DATA_NAME: &[u8] = b".zk-data";
+pub(crate) const DATA_NAME: &[u8] = b".zk-data";
 
 /// The most bytes of a long name that its directory entry shows.
 const LONG_NAME_PREFIX_BYTES: usize = 200;

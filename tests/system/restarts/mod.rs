@@ -77,6 +77,12 @@ fn zookeeper_clients_get_only_the_subtrees_of_their_host() {
     }
 }
 
+/// F16, M1.
+#[test]
+fn a_rename_over_a_znode_shows_no_private_file() {
+    run("znode_renames");
+}
+
 /// F9.
 #[test]
 fn observers_release_a_removed_file_together() {
