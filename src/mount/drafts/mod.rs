@@ -126,10 +126,14 @@ impl Drafts {
             return self.through(ino, fh);
         }
 
-        let seen = self.of_file(ino).into_iter().rfind(|draft| {
+        self.named_by(thread, ino).map(Draft::or_successor)
+    }
+
+    /// Returns the newest draft that a thread finds under the file's name. It may have a successor.
+    pub fn named_by(&self, thread: u32, ino: Ino) -> Option<Arc<Draft>> {
+        self.of_file(ino).into_iter().rfind(|draft| {
             draft.failure().is_none() && process_of(thread).is_some_and(|it| draft.is_seen_by(it))
-        });
-        seen.map(Draft::or_successor)
+        })
     }
 
     /// Returns the newest draft of the thread's process, or of one that has started it.

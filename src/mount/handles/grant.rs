@@ -1,10 +1,12 @@
-//! Which versions of an atomic file a handle may read.
+//! Which versions of an atomic file a handle may read, if it was opened beside a draft.
 //!
 //! A draft's mode and owner take effect with its contents. Until then, others can open the old
 //! version, which a local disk would have refused. Their descriptors must not lead to the new one.
+//! Any other descriptor keeps its rights, as on a local disk.
 
 use crate::mount::Caller;
 use crate::mount::view::View;
+use crate::procfs::capabilities::FileRights;
 use crate::tree::{Attributes, Ino, SetAttributes, Tree};
 use fuser::Errno;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,6 +38,8 @@ impl Access {
 
 pub(in crate::mount) struct Grant {
     opener: Caller,
+    /// Those of the opener, which may exit before the file is read.
+    rights: Option<FileRights>,
     /// What the `open` was checked against.
     access: Access,
     /// The last generation that was found readable, or 0. A later `chmod` does not revoke it.
@@ -45,10 +49,11 @@ pub(in crate::mount) struct Grant {
 impl Grant {
     /// `generation` is `None` if the opener may read only a draft, which has this `access`.
     pub fn new(opener: Caller, access: Access, generation: Option<u64>) -> Grant {
-        Grant { opener, access, generation: generation.unwrap_or(0).into() }
+        let rights = FileRights::of(opener.pid, opener.uid);
+        Grant { opener, rights, access, generation: generation.unwrap_or(0).into() }
     }
 
-    /// Fails unless the handle may read the file's current version. May read `/proc`.
+    /// Fails unless the handle may read the file's current version.
     pub fn check(&self, tree: &Tree, view: &View, ino: Ino) -> Result<(), Errno> {
         let Some((file, generation)) = tree.attributes(ino).zip(tree.generation(ino)) else {
             return Ok(());
@@ -58,9 +63,12 @@ impl Grant {
         }
 
         // An owner could change the mode, and may have done so through this descriptor.
+        let shown = view.effective(file);
+        let is_allowed_by = |rights| self.opener.may_open_with(rights, &shown, libc::O_RDONLY);
         let is_allowed = Access::of(&file) == self.access
             || file.uid == self.opener.uid
-            || self.opener.may_open(&view.effective(file), libc::O_RDONLY) == Some(true);
+            || self.opener.may_surely_open(&shown, libc::O_RDONLY)
+            || self.rights.as_ref().is_some_and(is_allowed_by);
         if !is_allowed {
             return Err(Errno::EACCES);
         }

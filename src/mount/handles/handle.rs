@@ -54,7 +54,7 @@ pub struct Handle {
     pub takeover: Mutex<Option<Takeover>>,
     /// The handle whose draft this one reads, because the same script has opened both.
     pub(in crate::mount) reads_draft_of: Option<u64>,
-    /// Set if the file is atomic, unless an earlier daemon has opened it.
+    /// Set if it was opened beside a draft that its user may not be allowed to read.
     pub(in crate::mount) grant: Option<Grant>,
     /// The version of an atomic file whose size the kernel had at the open, if that is certain.
     pub(in crate::mount) settled_generation: Option<u64>,

@@ -124,10 +124,8 @@ impl Mount {
         }
         let is_by_path = args.size.is_some() && fh.is_none();
         let set = args.to_set(false);
-        let draft = self.core.drafts.seen_by(caller.pid, ino, fh);
-        let draft = draft.or_else(|| self.draft_for_access(caller, &current, &set));
 
-        match draft.filter(|_| !is_by_path) {
+        match self.core.drafts.seen_by(caller.pid, ino, fh).filter(|_| !is_by_path) {
             Some(draft) => self.setattr_draft(caller, draft, &set, reply, move |mount, reply| {
                 mount.setattr(caller, ino, args, fh, reply);
             }),

@@ -296,7 +296,9 @@ impl Mount {
             *handle.takeover.get_mut() = Some(Default::default());
         }
         handle.opener = caller.pid;
-        handle.grant = (!is_new).then(|| self.grant_at_create(caller, &attributes)).flatten();
+        if !is_new && self.core.is_atomic_file(ino) {
+            handle.grant = self.grant_beside_drafts(caller, &attributes, flags);
+        }
         handle.command = self.core.commands.last_open(caller.pid);
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
         let Some(handle) = self.core.insert_handle(handle) else { return retry(reply) };

@@ -85,6 +85,16 @@ impl Caller {
         }
 
         let rights = FileRights::of(self.pid, self.uid)?;
+        Some(self.may_open_with(&rights, file, flags))
+    }
+
+    /// Like [`Caller::may_open`], for a caller whose `rights` are known.
+    pub(in crate::mount) fn may_open_with(
+        self,
+        rights: &FileRights,
+        file: &Attributes,
+        flags: i32,
+    ) -> bool {
         let is_member = self.gid == file.gid || rights.groups.contains(&file.gid);
         let granted = match self.uid == file.uid {
             true => file.mode >> 6,
@@ -93,8 +103,8 @@ impl Caller {
         };
 
         let required = required_bits(flags);
-        let overridden = if required == READ { rights.reads } else { rights.writes };
-        Some(granted & required == required || overridden.iter().any(|it| it.contains(&file.uid)))
+        let overridden = if required == READ { &rights.reads } else { &rights.writes };
+        granted & required == required || overridden.iter().any(|it| it.contains(&file.uid))
     }
 }
 

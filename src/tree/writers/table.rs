@@ -65,6 +65,12 @@ impl Tree {
         self.writers.holds(ino).filter(|it| it.purpose == Purpose::InPlace).map(|it| it.session)
     }
 
+    /// Returns the sessions that have written to a draft of the file.
+    pub(crate) fn drafting_sessions(&self, ino: Ino) -> impl Iterator<Item = SessionId> {
+        let drafts = self.writers.holds(ino).filter(|it| matches!(it.purpose, Purpose::Draft(_)));
+        drafts.map(|it| it.session)
+    }
+
     pub(crate) fn is_being_written(&self, ino: Ino) -> bool {
         self.writing_sessions(ino).next().is_some()
     }

@@ -60,14 +60,16 @@ for path in ATOMIC, Path("o/atomic/f"):
     for opening in "exec 3<$1", "exec 3<>$1":
         for user, expected in (OTHER, DENIED), (MEMBER, "secret"):
             create("public", 0o666)
-            script = f"read go; {opening}; cat $1; echo; read go; head -c 6 <&3"
+            # The process that has opened the file is gone when its child reads.
+            script = f"read go; {opening} 4<&0; cat $1; {{ read go <&4; head -c 6 <&3; }} &"
             reader = start(user, script, path)
             with open(ATOMIC, "wb", 0) as file:
                 os.fchown(file.fileno(), 0, GROUP)
                 os.fchmod(file.fileno(), 0o640)
                 file.write(b"secret")
                 print(file=reader.stdin, flush=True)
-                expect(reader.stdout.readline(), "public\n")
+                expect(reader.stdout.read(6), "public")
+                reader.wait()
             expect(finish(reader), expected)
 
 # A reader of the old version does not open the new one under the old mode.
@@ -82,16 +84,16 @@ with open("o/atomic/f", "wb", 0) as file:
     file.write(b"secret")
 expect(finish(holder), DENIED)
 
-# A descriptor outlives a chmod, as on a local disk.
-create("public", 0o644)
-reader = waiting(OTHER, "exec 3<$1", "cat <&3")
-ATOMIC.chmod(0o600)
-expect(finish(reader), "public")
+# A descriptor that was not opened beside such a draft keeps its rights, as on a local disk.
+for script, expected in (":", "public"), ("truncate -s 2 $1", "pu"), ("echo new >$1", "new"):
+    create("public", 0o644)
+    reader = waiting(OTHER, "exec 3<$1", "cat <&3")
+    run([], f"chmod 600 $1; {script}")
+    expect(finish(reader), expected)
 
 # A mode for the new contents does not reveal the old ones.
 for path, expected in (ATOMIC, DENIED), (PLAIN, ""):
-    by_command = lambda: run([], "chmod 644 $1", path)
-    for widen in lambda: path.chmod(0o644), lambda: os.chown(path, USER, 0), by_command:
+    for widen in lambda: path.chmod(0o644), lambda: os.chown(path, USER, 0):
         reader = waiting(OTHER, ":", "cat $1", path)
         with replace("secret", 0o600, path) as file:
             widen()
@@ -102,17 +104,20 @@ for path, expected in (ATOMIC, DENIED), (PLAIN, ""):
             expect(finish(reader), expected)
         expect(run(OTHER, "cat $1", path), "public" if path == ATOMIC else "")
 
-# The last chmod counts, whichever command of the script makes it.
-with replace("old", 0o600) as file:
-    run([], "chmod 644 $1; chmod 600 $1")
-    file.write(b"secret")
-expect(run(OTHER, "cat $1"), DENIED)
+# The commands of a script build on each other's changes of mode.
+create("old", 0o640)
+run([], f"{{ chown {USER} $1; chmod g-r $1; chmod u+x $1; echo secret; }} >$1")
+expect(ATOMIC.stat().st_mode & 0o777, 0o700)
 
-# So it does through the first of two descriptors.
-with replace("public", 0o644) as file:
-    inner = waiting([], "exec 3>$1", ":")
-    os.fchmod(file.fileno(), 0o600)
-    file.write(b"secret")
-    finish(inner)
-expect(run(OTHER, "cat $1"), DENIED)
+# A chmod through the first of two descriptors counts, however the second ends.
+for signal in 0, 9:
+    with replace("public", 0o644) as file:
+        inner = waiting([], "exec 3>$1", ":")
+        os.fchmod(file.fileno(), 0o600)
+        if signal:
+            inner.send_signal(signal)
+            inner.wait()
+        file.write(b"secret")
+        finish(inner)
+    expect(run(OTHER, "cat $1"), DENIED)
 PY

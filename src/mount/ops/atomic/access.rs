@@ -6,7 +6,7 @@
 use crate::mount::drafts::Draft;
 use crate::mount::handles::grant::{Access, Grant};
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Ino, NOBODY, SetAttributes};
+use crate::tree::{Attributes, Ino, NOBODY};
 use fuser::Errno;
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use std::sync::Arc;
 const FMODE_EXEC: i32 = 0x20;
 
 impl Mount {
-    /// Fails unless the caller may open the version that it will get. Returns `None` for a file
-    /// that has only one.
+    /// Fails unless the caller may open the version that it will get. Returns the grant of a
+    /// handle that may not read every later one.
     pub(in crate::mount) fn check_version_access(
         &self,
         caller: Caller,
@@ -28,11 +28,8 @@ impl Mount {
             return Ok(None);
         }
 
-        let tree = self.core.cluster.tree();
-        let Some((file, generation)) = tree.attributes(ino).zip(tree.generation(ino)) else {
-            return Ok(None);
-        };
-        drop(tree);
+        let file = self.core.cluster.tree().attributes(ino);
+        let Some(file) = file else { return Ok(None) };
 
         // The kernel's answer stands for a caller that `/proc` hides, unless a draft has misled it.
         let is_undisputed = !drafts.iter().any(|it| it.sets_access());
@@ -55,32 +52,44 @@ impl Mount {
             return Err(Errno::EACCES);
         }
 
-        Ok(Some(Grant::new(opener, Access::of(&seen), may_open_file.then_some(generation))))
+        Ok(match may_open_file {
+            true => self.grant_beside_drafts(caller, &file, flags),
+            false => Some(Grant::new(opener, Access::of(&seen), None)),
+        })
     }
 
-    /// Returns the grant for a CREATE, which has checked the file itself.
-    pub(in crate::mount) fn grant_at_create(
+    /// Returns a grant if a draft may be about to close the file to a caller who has just opened
+    /// it. The mode of another host's draft is unknown here.
+    pub(in crate::mount) fn grant_beside_drafts(
         &self,
         caller: Caller,
         file: &Attributes,
+        flags: i32,
     ) -> Option<Grant> {
-        let generation = self.core.cluster.tree().generation(file.ino);
-        let is_atomic = self.core.is_atomic_file(file.ino);
-        is_atomic.then(|| Grant::new(self.acting_as(caller), Access::of(file), generation))
-    }
+        let opener = self.acting_as(caller);
+        if opener.uid == 0 || flags & libc::O_ACCMODE == libc::O_WRONLY {
+            return None;
+        }
 
-    /// Returns the draft that takes a `chmod` or `chown` from a command that still reads the old
-    /// version. The change would reveal that version, or the draft would later undo it.
-    pub(in crate::mount) fn draft_for_access(
-        &self,
-        caller: Caller,
-        file: &Attributes,
-        set: &SetAttributes,
-    ) -> Option<Arc<Draft>> {
-        set.mode.or(set.uid).or(set.gid)?;
+        let shuts_out = |draft: &Arc<Draft>| {
+            let next = draft.progress.lock().overlay(*file);
+            Access::of(&next) != Access::of(file)
+                && opener.may_open(&self.core.view.effective(next), libc::O_RDONLY) != Some(true)
+        };
+        let is_shut_out = self.core.drafts.of_file(file.ino).iter().any(shuts_out);
 
-        let draft = self.core.drafts.newest_of_script(caller.pid, file.ino)?;
-        (Access::of(file).is_widened_by(set) || draft.sets_access()).then_some(draft)
+        let own = self.core.last_session();
+        let tree = self.core.cluster.tree();
+        let has_other_draft = tree.drafting_sessions(file.ino).any(|it| Some(it) != own);
+        let current = tree.attributes(file.ino);
+        let generation = tree.generation(file.ino);
+        drop(tree);
+
+        // A draft may have been published since `file` was checked.
+        let is_outdated = current.is_some_and(|it| Access::of(&it) != Access::of(file));
+        let generation = generation.filter(|_| !is_outdated);
+        let is_needed = is_shut_out || has_other_draft || is_outdated;
+        is_needed.then(|| Grant::new(opener, Access::of(file), generation))
     }
 
     /// The kernel does not know of root squashing.

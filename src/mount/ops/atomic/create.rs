@@ -160,7 +160,7 @@ impl Mount {
         handle.opener = caller.pid;
         handle.command = self.core.commands.last_open(caller.pid);
         handle.direct = true;
-        handle.grant = file.and_then(|file| self.grant_at_create(caller, &file));
+        handle.grant = file.and_then(|file| self.grant_beside_drafts(caller, &file, flags));
         let Some((file, handle)) = file.and_then(|it| Some((it, self.core.insert_handle(handle)?)))
         else {
             self.core.report_close(ino, purpose);

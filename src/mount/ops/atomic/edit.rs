@@ -154,6 +154,11 @@ impl Mount {
         });
 
         if set.size.is_none() && draft.set_attributes(set) {
+            // The caller's own draft resumes if its successor fails.
+            let own = self.core.drafts.named_by(caller.pid, ino);
+            if let Some(own) = own.filter(|it| !Arc::ptr_eq(it, &draft)) {
+                own.set_attributes(set);
+            }
             return done(self, Ok(None));
         }
 
