@@ -177,6 +177,24 @@ pub(crate) const TASKS_MAX: usize = 1000;
 /// fits two paths and a snapshot name.
 pub(crate) const CONTROL_WRITE_BYTES_MAX: usize = 16 << 10;
 
+/// The most files of one backup node that have outgrown the tree, on one host. Exceeding it fails
+/// with EFBIG.
+pub(crate) const SPILLED_PER_NODE_MAX: usize = 64;
+/// The same for all nodes together.
+pub(crate) const SPILLED_PER_HOST_MAX: usize = 1024;
+/// The most such files that a host's status names.
+pub(crate) const SPILLED_LISTED_MAX: usize = 16;
+/// The most `backup` directories of one node that a host has unfinished copies into. All but one
+/// have been removed. Exceeding it fails with EBUSY.
+pub(crate) const SPOOLED_PER_NODE_MAX: usize = 64;
+/// The same for all nodes together.
+pub(crate) const SPOOLED_PER_HOST_MAX: usize = 1024;
+/// The most threads that watch and store those directories. Further directories take turns.
+pub(crate) const SPOOL_THREADS_MAX: usize = 32;
+/// Open files of the spool can take the daemon's descriptors, divided by this. The replica needs
+/// the rest for its log. Exceeding it fails with ENFILE.
+pub(crate) const SPOOL_DESCRIPTOR_SHARE: u64 = 2;
+
 /// The size of a pack in a backup repository, in bytes. It is fixed because several packs are in
 /// memory while a stream is written; restic's default grows with the repository.
 pub const BACKUP_PACK_BYTES: u64 = 16 << 20;

@@ -37,6 +37,7 @@
 //! immutable. One loaded index serves all snapshots of a node (`backup/read/browse/`). Reads that
 //! may wait for a disk or a peer run on their own threads.
 
+pub(in crate::mount) mod access;
 pub(crate) mod snapshots;
 pub(crate) mod spool;
 pub(crate) mod stream;

@@ -6,6 +6,7 @@ use super::strategy_save::StrategySave;
 use crate::cluster::snapshots::Snapshot;
 use crate::cluster::streams::StreamSource;
 use crate::mount::backup::spool::files::SpoolFile;
+use crate::mount::backup::spool::spill::SpillRight;
 use crate::mount::backup::spool::state::BusyGuard;
 use crate::mount::backup::stream::OpenStream;
 use crate::mount::commands::Opener;
@@ -67,6 +68,8 @@ pub struct Handle {
     pub(super) closing: Mutex<Closing>,
     /// The snapshot that a rename onto `backup` has made of the open file.
     pub(in crate::mount) stored_as: OnceLock<Snapshot>,
+    /// Whether its opener may let the file outgrow the tree.
+    pub(in crate::mount) spill_right: SpillRight,
     /// Whether any request has used the handle since it was opened.
     pub(super) used: AtomicBool,
     /// Whether the `O_TRUNC` of this handle was deferred. Cleared when another handle defers one
@@ -134,6 +137,8 @@ pub struct OpenSpooled {
     pub spooled: Arc<SpoolFile>,
     /// Set if the file is open for writing.
     pub busy: Option<BusyGuard>,
+    /// Counts `file` among the descriptors of the spool.
+    pub(in crate::mount) _counted: Arc<()>,
 }
 
 impl Handle {
@@ -159,6 +164,7 @@ impl Handle {
             position: AtomicU64::new(0),
             closing: Mutex::default(),
             stored_as: OnceLock::new(),
+            spill_right: SpillRight::None,
             used: AtomicBool::new(false),
             truncates: AtomicBool::new(false),
             lock_session: AtomicU64::new(0),

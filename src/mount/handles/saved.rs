@@ -6,6 +6,7 @@
 use super::held_locks::HeldLock;
 use super::strategy_save::{SaveProgress, StrategySave};
 use super::{FreshHandle, Handle, HandleKind, Handles, NEVER, Table, Truncation};
+use crate::mount::backup::spool::spill::SpillRight;
 use crate::mount::commands::Opener;
 use crate::mount::control::Text;
 use crate::mount::handles::Takeover;
@@ -263,6 +264,7 @@ impl Table {
             position: 0.into(),
             closing: Mutex::default(),
             stored_as: Default::default(),
+            spill_right: SpillRight::Inherited,
             used: (!saved.is_fresh).into(),
             truncates: saved.truncates.into(),
             lock_session: saved.lock_session.into(),

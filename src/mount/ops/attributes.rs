@@ -98,7 +98,7 @@ impl Mount {
             return self.setattr_unlinked(ino, &args.to_set(false), reply);
         };
         if current.kind == Kind::Stream && args.size.is_some() {
-            return self.resize_stream(ino, args.size.unwrap_or(0), fh, reply);
+            return self.resize_stream(caller, ino, args.size.unwrap_or(0), fh, reply);
         }
         if current.kind == Kind::Stream
             && (self.is_open_for_writing_by(caller, ino)
@@ -111,6 +111,11 @@ impl Mount {
         if let Some(size) = args.size
             && (self.spool.is_spooled(&current) || self.spool.takes(ino, size))
         {
+            let handle = fh.and_then(|fh| self.core.handles.get(fh));
+            if self.spool.refuses(caller, ino, handle.as_deref(), size) {
+                return reply.error(Errno::EFBIG);
+            }
+
             let emptied = Attributes { size: 0, ..current };
             let session = self.core.cluster.session();
             return self.apply_truncation(caller, ino, session, move |mount, it| match it {
@@ -327,19 +332,22 @@ impl Mount {
 
     /// Handles a size change of a backup stream. A stream that is being written can grow by a hole,
     /// but a stored one cannot change.
-    ///
-    /// The kernel's truncation for `O_TRUNC` is a no-op, because the preceding OPEN has already
-    /// started a new stream.
-    fn resize_stream(self: &Arc<Self>, ino: Ino, size: u64, fh: Option<u64>, reply: ReplyAttr) {
-        let handle = fh.and_then(|fh| self.core.handles.get(fh));
-        let is_stream_writer = |handle: &Handle| {
-            handle.ino == ino
-                && handle.is_writable()
-                && matches!(handle.kind, HandleKind::Stream(_))
-        };
-        if fh.is_none() && size == 0 && self.core.handles.any(is_stream_writer) {
-            return self.reply_attributes(ino, reply);
+    fn resize_stream(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        size: u64,
+        fh: Option<u64>,
+        reply: ReplyAttr,
+    ) {
+        if fh.is_none() && size == 0 {
+            return match self.streams.truncate(caller, ino) {
+                Ok(()) => self.reply_attributes(ino, reply),
+                Err(errno) => reply.error(errno),
+            };
         }
+
+        let handle = fh.and_then(|fh| self.core.handles.get(fh));
         let Some(HandleKind::Stream(stream)) = handle.as_deref().map(|handle| &handle.kind) else {
             return reply.error(Errno::EPERM);
         };

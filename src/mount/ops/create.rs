@@ -299,6 +299,7 @@ impl Mount {
         if !is_new && self.core.is_atomic_file(ino) {
             handle.grant = self.grant_beside_drafts(caller, &attributes, flags);
         }
+        self.spool.authorize(caller, &mut handle);
         handle.command = self.core.commands.last_open(caller.pid);
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
         let Some(handle) = self.core.insert_handle(handle) else { return retry(reply) };

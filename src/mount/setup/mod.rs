@@ -195,7 +195,7 @@ fn subscribe(mount: &Arc<Mount>, config: &MountConfig) -> io::Result<Reader> {
     core.cluster.follow(vec![core.view.root], Box::new(move || drop(sender)));
     let _ = receiver.recv();
 
-    mount.spool.resume()?;
+    mount.spool.resume();
     if !is_root() && !config.options.read_only {
         let (uid, gid) = effective_ids();
         chown_root::start(&core.threads, core.cluster.clone(), uid, gid)?;

@@ -350,6 +350,11 @@ pub(crate) fn flags_of_open(thread: u32) -> Option<i32> {
             [number, _, _, flags, ..] if number.parse() == Ok(libc::SYS_openat) => {
                 return i32::from_str_radix(flags.strip_prefix("0x")?, 16).ok();
             }
+            // musl prefers the older call where there is one.
+            #[cfg(target_arch = "x86_64")]
+            [number, _, flags, ..] if number.parse() == Ok(libc::SYS_open) => {
+                return i32::from_str_radix(flags.strip_prefix("0x")?, 16).ok();
+            }
             _ => break,
         }
     }

@@ -40,6 +40,20 @@ impl Spool {
         self.insert(ino, SpoolFile::new(ino, directory))
     }
 
+    /// Registers the files that an earlier daemon has left in `directory`, and returns their
+    /// inodes. Anything else stays as it is. Blocks on the disk.
+    pub(super) fn add_all(&self, directory: &Path) -> Vec<Ino> {
+        let add = |entry: fs::DirEntry| {
+            let ino = Ino(entry.file_name().to_str()?.parse().ok()?);
+            let size = entry.metadata().ok().filter(fs::Metadata::is_file)?.len();
+
+            self.add(ino, directory).size.store(size, Ordering::Release);
+            Some(ino)
+        };
+
+        fs::read_dir(directory).into_iter().flatten().flatten().filter_map(add).collect()
+    }
+
     pub(super) fn insert(&self, ino: Ino, new: SpoolFile) -> Arc<SpoolFile> {
         self.files.write().entry(ino).or_insert(Arc::new(new)).clone()
     }

@@ -9,21 +9,26 @@
 mod archive;
 pub(crate) mod files;
 pub(in crate::mount) mod spill;
+mod spill_watch;
 pub(crate) mod state;
+mod turns;
 mod worker;
 
 use crate::cluster::streams::{StreamDone, StreamStore};
+use crate::limits::{SPOOLED_PER_HOST_MAX, SPOOLED_PER_NODE_MAX};
 use crate::mount::backup::{is_backup_name, is_loose_name};
 use crate::mount::{Caller, MountConfig, MountCore};
 use crate::tree::{Command, Ino, NewNode, Refusal, Reply, Tree};
 use files::SpoolFile;
 use parking_lot::Mutex;
 use rustix::io::Errno;
+use spill_watch::SpillWatch;
 use state::{BusyGuard, SpooledBackup};
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use turns::Turns;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The spooled backups of one mount, by directory.
@@ -36,7 +41,11 @@ pub(crate) struct SpooledBackups {
     active: Mutex<BTreeMap<Ino, Arc<SpooledBackup>>>,
     /// Whether all snapshots stored since the last `commit` are complete, per directory.
     all_complete: Mutex<BTreeMap<Ino, bool>>,
+    /// Each open file has a clone.
+    pub(in crate::mount) descriptors: Arc<()>,
+    turns: Mutex<Turns>,
     spilling: Mutex<()>,
+    spill_watch: Mutex<SpillWatch>,
 }
 
 impl SpooledBackups {
@@ -51,7 +60,10 @@ impl SpooledBackups {
             spool,
             active: Mutex::default(),
             all_complete: Mutex::default(),
+            descriptors: Arc::default(),
+            turns: Mutex::default(),
             spilling: Mutex::default(),
+            spill_watch: Mutex::default(),
         })
     }
 
@@ -133,7 +145,8 @@ impl SpooledBackups {
     ///
     /// # Errors
     /// `CrossDevice` for a link or rename across the `backup` directory's boundary, so that `mv`
-    /// copies. `Busy` while another mount's files are in the directory.
+    /// copies. `Busy` while another mount's files are in the directory, or too many backups are
+    /// unfinished.
     pub(crate) fn begin_operation(
         self: &Arc<Self>,
         caller: Caller,
@@ -234,10 +247,23 @@ impl SpooledBackups {
             return Err(Refusal::Busy);
         }
         let spool = spool.join(format!("{}.{}", directory.0, tree.zxid()));
+        let node = tree.parent(directory).ok_or(Refusal::Stale)?;
         drop(tree);
-        let backup = SpooledBackup::new(directory, spool, None);
+
+        let own = active.values().filter_map(|it| it.node);
+        if own.clone().filter(|it| *it == node).count() >= SPOOLED_PER_NODE_MAX
+            || own.count() >= SPOOLED_PER_HOST_MAX
+        {
+            log::warn!(
+                "too many copies into `backup` directories are unfinished: wait until they are \
+                 stored, and close the files of removed ones"
+            );
+            return Err(Refusal::Busy);
+        }
+
+        let backup = SpooledBackup::new(directory, Some(node), spool, None);
         let guard = backup.begin_change().expect("a new backup is not finished");
-        worker::start(self, &backup).map_err(|_| Refusal::Busy)?;
+        self.give_turns(&backup).map_err(|_| Refusal::Busy)?;
         active.insert(directory, backup);
         Ok(guard)
     }

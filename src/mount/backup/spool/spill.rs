@@ -5,28 +5,30 @@
 
 use super::SpooledBackups;
 use super::files::{SPILLED, SpoolFile};
-use crate::cluster::health::Health;
-use crate::cluster::health::paths::{full_path, public_path};
-use crate::cluster::health::unsaved_files::UnstoredFile;
 use crate::mount::MountCore;
 use crate::mount::backup::is_loose_file;
 use crate::mount::kernel::errno;
 use crate::tree::{Command, Ino, SetAttributes, Tree, XattrMode};
-use crate::util::threads::Shutdown;
-use crate::util::{disk_reserve, escape, fsync, oneshot};
+use crate::util::{disk_reserve, fsync};
 use fuser::Errno;
 use std::io::Write;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
 use std::{fs, io};
 
 /// It is not listed, so that no copy gets it.
 pub(in crate::mount) const MARK: &[u8] = b"user.keepfs-spilled";
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The status names a spilled file that nobody has had open for this long.
-const LEFT_AFTER: Duration = Duration::from_secs(30);
+
+/// What the opener of a handle may do beyond the tree's limit for files.
+#[derive(Clone, Copy)]
+pub(in crate::mount) enum SpillRight {
+    None,
+    /// It may spill the file while that is in this node.
+    In(Ino),
+    /// An earlier daemon has opened it. A file that is spilled already can go on growing.
+    Inherited,
+}
 
 /// Returns whether any mount has spilled the file.
 pub(in crate::mount) fn is_marked(tree: &Tree, ino: Ino) -> bool {
@@ -51,6 +53,9 @@ impl SpooledBackups {
             return Ok(());
         }
 
+        let node = self.core.cluster.tree().directory_of(ino).ok_or(Errno::EFBIG)?;
+        self.check_spilled_limits(ino, node)?;
+
         let directory = self.spool.as_ref().ok_or(Errno::EFBIG)?.join(SPILLED);
         let file = SpoolFile::new(ino, &directory);
         let content = self.core.cluster.tree().read(ino, 0, usize::MAX);
@@ -65,33 +70,22 @@ impl SpooledBackups {
 
         let file = self.core.view.spooled.insert(ino, file);
         let emptied = self.empty_in_tree(ino);
-        self.watch(ino, false).map_err(|error| errno::of_error(&error))?;
+        self.watch_spilled(ino, Some(node));
         emptied.inspect_err(|_| file.is_flawed.store(true, Ordering::Relaxed))
     }
 
-    fn empty_in_tree(&self, ino: Ino) -> Result<(), Errno> {
+    pub(super) fn empty_in_tree(&self, ino: Ino) -> Result<(), Errno> {
         let set = SetAttributes { size: Some(0), ..SetAttributes::default() };
         self.core.submit_unrequested(Command::SetAttributes { ino, set })
     }
 
-    /// Takes over the spilled files of an earlier daemon.
-    pub(super) fn resume_spilled(self: &Arc<Self>) -> io::Result<()> {
-        let Some(spool) = &self.spool else { return Ok(()) };
-        let directory = spool.join(SPILLED);
+    /// Takes over the spilled files of an earlier daemon, however many there are.
+    pub(super) fn resume_spilled(self: &Arc<Self>) {
+        let Some(spool) = &self.spool else { return };
 
-        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
-            let Ok(ino) = entry.file_name().to_string_lossy().parse().map(Ino) else { continue };
-            let file = self.core.view.spooled.add(ino, &directory);
-            file.size.store(entry.metadata()?.len(), Ordering::Release);
-            self.watch(ino, true)?;
+        for ino in self.core.view.spooled.add_all(&spool.join(SPILLED)) {
+            self.watch_spilled(ino, None);
         }
-        Ok(())
-    }
-
-    fn watch(self: &Arc<Self>, ino: Ino, is_inherited: bool) -> io::Result<()> {
-        let this = Arc::downgrade(self);
-        let run = move || watch(&this, ino, is_inherited);
-        Ok(self.core.threads.spawn_blocking("keepfs-spilled", run)?)
     }
 }
 
@@ -107,50 +101,6 @@ fn copy(content: &[u8], to: &SpoolFile, directory: &Path) -> io::Result<()> {
     fsync::sync_directory(directory)
 }
 
-/// Follows a spilled file until any host removes it, and then deletes its data.
-fn watch(this: &Weak<SpooledBackups>, ino: Ino, mut is_unconfirmed: bool) {
-    let mut last_open = Instant::now();
-
-    while Shutdown::current().sleep(POLL_INTERVAL) {
-        let Some(this) = this.upgrade() else { return };
-        let core = &this.core;
-        let Some(file) = core.view.spooled.get(ino) else { return };
-
-        // After a start, the tree may be behind, or the earlier daemon may not have got as far.
-        if is_unconfirmed {
-            if !matches!(oneshot::call(|done| core.cluster.barrier(done)).recv(), Ok(Ok(_))) {
-                continue;
-            }
-            if !is_marked(&core.cluster.tree(), ino) {
-                return core.view.spooled.delete(ino);
-            }
-            is_unconfirmed = false;
-        }
-
-        let is_open = core.handles.is_open(ino);
-        let in_tree = core.cluster.tree().attributes(ino).filter(|it| it.links > 0);
-        match in_tree {
-            None if !is_open => return core.view.spooled.delete(ino),
-            // Another host had it open, or the spill was cut short.
-            Some(in_tree) if in_tree.size > 0 => {
-                file.is_flawed.store(true, Ordering::Relaxed);
-                let _ = this.empty_in_tree(ino);
-            }
-            _ => {}
-        }
-
-        // Besides this thread and the table, a rename that stores it has it.
-        if is_open || Arc::strong_count(&file) > 2 {
-            last_open = Instant::now();
-        }
-        let is_left = last_open.elapsed() >= LEFT_AFTER;
-        if !file.is_left.swap(is_left, Ordering::Relaxed) && is_left {
-            let path = full_path(&core.cluster.tree(), ino);
-            log::warn!("{}", escape::line(UnstoredFile { path }));
-        }
-    }
-}
-
 impl MountCore {
     /// Makes a change of which the kernel knows nothing, and waits for it.
     pub(in crate::mount) fn submit_unrequested(&self, command: Command) -> Result<(), Errno> {
@@ -160,13 +110,5 @@ impl MountCore {
         let answer = self.cluster.submit_and_wait(session, command);
         self.invalidation.indeterminate.end_unrequested();
         answer.map(drop).map_err(errno::of_failure)
-    }
-
-    pub(in crate::mount) fn report_spilled(&self, health: &mut Health) {
-        for ino in self.view.spooled.left() {
-            health
-                .unstored_files
-                .push(UnstoredFile { path: public_path(&self.cluster.tree(), ino) });
-        }
     }
 }

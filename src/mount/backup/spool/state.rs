@@ -29,6 +29,8 @@ const WRITER_PREFIX: &str = "writer-";
 /// The files being copied into one `backup` directory, which will become one snapshot.
 pub struct SpooledBackup {
     pub directory: Ino,
+    /// The node for whose limit it counts. `None` if an earlier daemon began it.
+    pub(super) node: Option<Ino>,
     /// The local directory that holds the file data.
     pub spool: PathBuf,
     pub state: Mutex<SpoolState>,
@@ -61,7 +63,12 @@ pub struct SpoolState {
 pub struct BusyGuard(pub Arc<SpooledBackup>);
 
 impl SpooledBackup {
-    pub fn new(directory: Ino, spool: PathBuf, flaw: Option<String>) -> Arc<SpooledBackup> {
+    pub fn new(
+        directory: Ino,
+        node: Option<Ino>,
+        spool: PathBuf,
+        flaw: Option<String>,
+    ) -> Arc<SpooledBackup> {
         let (last_activity, waiting) = (Instant::now(), Vec::new());
         let state = SpoolState {
             busy_count: 0,
@@ -74,6 +81,7 @@ impl SpooledBackup {
         };
         Arc::new(SpooledBackup {
             directory,
+            node,
             spool,
             state: Mutex::new(state),
             producers: Mutex::default(),
@@ -166,6 +174,12 @@ impl SpooledBackup {
         let still_running =
             writer.filter(|_| !is_commit_requested).map(|name| format!("{name} has not ended"));
         Some((state.changes, state.flaw.clone().or(producers.failure_reason()).or(still_running)))
+    }
+
+    /// Like [`SpooledBackup::poll_complete`], but waits for no process.
+    pub(super) fn poll_idle(&self) -> Option<(u64, Option<String>)> {
+        let state = self.state.lock();
+        (state.busy_count == 0).then(|| (state.changes, state.flaw.clone()))
     }
 
     /// Returns whether the script has lately been writing a file that it may move here next. In a

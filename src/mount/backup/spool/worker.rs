@@ -1,29 +1,27 @@
-//! The thread of one spooled backup: waits until the copy is complete, stores it as a snapshot, and
+//! The work on one spooled backup: waits until the copy is complete, stores it as a snapshot, and
 //! deletes the staged files.
 //!
-//! No file is deleted before it is in a snapshot. The thread retries after a failure, and if the
+//! No file is deleted before it is in a snapshot. The worker retries after a failure, and if the
 //! files change while they are being stored.
 
-use super::SpooledBackups;
 use super::archive::{self, ArchiveEntry};
 use super::state::SpooledBackup;
+use super::{SpooledBackups, backup_directory_of};
 use crate::cluster::streams::{StreamSink, wait};
 use crate::cluster::{Answer, Failure};
 use crate::mount::backup::node_name;
 use crate::mount::backup::spool::files;
 use crate::mount::kernel::Pages;
-use crate::tree::{Command, Ino, Kind};
-use crate::util::threads::Shutdown;
+use crate::tree::{Command, Ino, Kind, Tree};
 use crossbeam_channel::{bounded, unbounded};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, BufWriter, Write};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before retrying after a failure, unless a `commit` arrives sooner.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Size of each write to the store.
@@ -31,66 +29,93 @@ const WRITE_CHUNK_BYTES: usize = 256 << 10;
 /// The flaw recorded for a spooled backup that an earlier daemon left unfinished.
 const INTERRUPTED: &str = "keepfs was stopped before it was stored";
 
-/// Starts the thread that stores `backup`.
-pub fn start(this: &Arc<SpooledBackups>, backup: &Arc<SpooledBackup>) -> io::Result<()> {
-    let weak = Arc::downgrade(this);
-    let backup = Arc::clone(backup);
-    Ok(this.core.threads.spawn_blocking("keepfs-delivery", move || run(&weak, &backup))?)
+/// The progress of one backup toward its snapshot.
+pub(super) struct Worker {
+    backup: Arc<SpooledBackup>,
+    has_begun: bool,
+    /// The time of the next attempt after a failure.
+    due: Instant,
 }
 
-fn run(this: &Weak<SpooledBackups>, backup: &Arc<SpooledBackup>) {
-    // The directory lets a restarted daemon find this backup. If creating it fails, writing the
-    // first file fails too.
-    let _ = files::make_directory(&backup.spool);
-    backup.add_earlier_writers();
+impl Worker {
+    pub fn new(backup: &Arc<SpooledBackup>) -> Worker {
+        Worker { backup: Arc::clone(backup), has_begun: false, due: Instant::now() }
+    }
 
-    let mut due = Instant::now();
-    while Shutdown::current().sleep(POLL_INTERVAL) {
-        let Some(this) = this.upgrade() else { return };
-        this.core.view.spooled.sweep();
-        let is_due = Instant::now() >= due || !backup.state.lock().waiting.is_empty();
-        let poll_complete = || backup.poll_complete(this.core.view.trusts_producers);
-        let Some((changes, flaw)) = is_due.then(poll_complete).flatten() else { continue };
-        let outcome = this.store_backup(backup, changes, flaw);
+    /// Stores the backup if it is complete, and breaks once it is stored. May block.
+    pub fn step(&mut self, spool: &SpooledBackups) -> ControlFlow<()> {
+        let backup = &self.backup;
+        if !std::mem::replace(&mut self.has_begun, true) {
+            // The directory lets a restarted daemon find this backup. If creating it fails, writing
+            // the first file fails too.
+            let _ = files::make_directory(&backup.spool);
+            backup.add_earlier_writers();
+            return ControlFlow::Continue(());
+        }
+
+        spool.core.view.spooled.sweep();
+        let is_due = Instant::now() >= self.due || !backup.state.lock().waiting.is_empty();
+        let Some((changes, flaw)) = is_due.then(|| spool.poll(backup)).flatten() else {
+            return ControlFlow::Continue(());
+        };
+
+        let outcome = spool.store_backup(backup, changes, flaw);
         let mut state = backup.state.lock();
         if state.changes != changes {
-            continue;
+            return ControlFlow::Continue(());
         }
         if !state.waiting.is_empty() {
             let verdict = match &outcome {
-                Ok(()) => this.take_result(backup.directory),
+                Ok(()) => spool.take_result(backup.directory),
                 Err(error) => Err(Errno::from_io_error(error).unwrap_or(Errno::IO)),
             };
             state.waiting.drain(..).for_each(|done| done(verdict.map_err(Into::into)));
         }
-        match outcome {
-            Err(error) if !state.is_finished => {
-                log::error!(
-                    "cannot store the files copied into a `backup` directory, will retry: {error}"
-                )
-            }
-            _ => return,
-        }
-        due = Instant::now() + RETRY_DELAY;
+
+        let Some(error) = outcome.err().filter(|_| !state.is_finished) else {
+            return ControlFlow::Break(());
+        };
+        log::error!("cannot store the files copied into a `backup` directory, will retry: {error}");
+        self.due = Instant::now() + RETRY_DELAY;
+        ControlFlow::Continue(())
     }
 }
 
 impl SpooledBackups {
-    /// Resumes the spooled backups that an earlier daemon left unfinished.
-    pub(in crate::mount) fn resume(self: &Arc<Self>) -> io::Result<()> {
+    /// Resumes the spooled backups that an earlier daemon left unfinished. Nothing in the spool
+    /// keeps the mount from starting.
+    pub(in crate::mount) fn resume(self: &Arc<Self>) {
         let number = |name: std::ffi::OsString| name.to_str()?.split('.').next()?.parse().ok();
         for leftover in self.spool.iter().flat_map(fs::read_dir).flatten().flatten() {
             let Some(directory) = number(leftover.file_name()).map(Ino) else { continue };
-            for file in fs::read_dir(leftover.path())?.flatten() {
-                let Some(ino) = number(file.file_name()).map(Ino) else { continue };
-                let spooled = self.core.view.spooled.add(ino, &leftover.path());
-                spooled.size.store(file.metadata()?.len(), Ordering::Release);
+            let path = leftover.path();
+            if let Err(error) = fs::read_dir(&path) {
+                log::error!("cannot resume the copy in {}: {error}", path.display());
+                continue;
             }
-            let backup = SpooledBackup::new(directory, leftover.path(), Some(INTERRUPTED.into()));
+
+            self.core.view.spooled.add_all(&path);
+            let backup = SpooledBackup::new(directory, None, path, Some(INTERRUPTED.into()));
             self.active.lock().insert(directory, Arc::clone(&backup));
-            start(self, &backup)?;
+            if let Err(error) = self.give_turns(&backup) {
+                log::error!("cannot resume the copy in {}: {error}", backup.spool.display());
+            }
         }
-        self.resume_spilled()
+
+        self.resume_spilled();
+    }
+
+    /// Polls a backup. One that has lost its directory and has no file waits for no writer. The
+    /// tree may be too old to tell that of an earlier daemon's.
+    fn poll(&self, backup: &SpooledBackup) -> Option<(u64, Option<String>)> {
+        let is_void = || {
+            backup.node.is_some()
+                && !is_backup_directory(&self.core.cluster.tree(), backup.directory)
+                && self.core.view.spooled.linked_in(&backup.spool).is_empty()
+        };
+
+        let void = backup.poll_idle().filter(|_| is_void());
+        void.or_else(|| backup.poll_complete(self.core.view.trusts_producers))
     }
 
     /// Stores the backup as of change count `changes`, then deletes its files. Fails with EAGAIN if
@@ -105,9 +130,16 @@ impl SpooledBackups {
         self.core.cluster.barrier(Box::new(move |answer| drop(sender.send(answer))));
         receiver.recv().ok().and_then(Result::ok).ok_or(Errno::ROFS)?;
         let tree = self.core.cluster.tree().clone();
-        let all = archive::list_recursive(&tree, backup.directory);
+        let mut all = archive::list_recursive(&tree, backup.directory);
         let local_files = self.core.view.spooled.linked_in(&backup.spool);
         let in_tree: BTreeSet<Ino> = all.iter().map(|it| it.attributes.ino).collect();
+
+        // A directory that was moved away while it was empty is an ordinary one.
+        if !is_backup_directory(&tree, backup.directory) && local_files.is_disjoint(&in_tree) {
+            all.clear();
+        }
+        self.all_complete.lock().retain(|directory, _| tree.attributes(*directory).is_some());
+
         let is_local = |it: &ArchiveEntry| {
             it.attributes.kind != Kind::File || local_files.contains(&it.attributes.ino)
         };
@@ -192,6 +224,10 @@ impl SpooledBackups {
         self.core.view.spooled.sweep();
         fs::remove_dir_all(&backup.spool)
     }
+}
+
+fn is_backup_directory(tree: &Tree, directory: Ino) -> bool {
+    backup_directory_of(tree, directory) == Some(directory)
 }
 
 /// Writes to the store, and fails with EAGAIN once the spooled backup changes.

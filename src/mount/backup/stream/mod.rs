@@ -16,5 +16,9 @@ use writer::Writer;
 pub enum OpenStream {
     /// The newest snapshot at the time of the open. `None` if there was none, which reads as empty.
     Reading(Option<Arc<dyn StreamSource>>),
+    /// Opened with `O_RDWR` by a call whose other flags are unknown. It only reads, and an
+    /// `O_TRUNC` has the `open` repeated. An error waits for the first read, since a writer needs
+    /// no snapshot.
+    Undecided(Result<Option<Arc<dyn StreamSource>>, fuser::Errno>),
     Writing(Writer),
 }

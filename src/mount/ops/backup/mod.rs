@@ -1,6 +1,7 @@
 //! FUSE operations on the files under `/backup`.
 
 mod control_files;
+mod read_write;
 mod replace;
 mod snapshot_dirs;
 mod snapshot_files;

@@ -5,17 +5,18 @@ use super::Streams;
 use super::stream::spawn_worker;
 use crate::cluster::snapshots::Snapshot;
 use crate::cluster::streams::{StreamSink, wait};
+use crate::mount::backup::access::Access;
 use crate::mount::backup::spool::spill;
 use crate::mount::backup::{is_backup_name, is_loose_name, node_name};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::programs::Trait;
-use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode};
+use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode, SetAttributes};
 use fuser::{Errno, ReplyEmpty, ReplyWrite};
 use std::io::{self, Read};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -38,14 +39,7 @@ impl Mount {
 
     /// The kernel checks only the directory for a replacement, but the stream's mode counts too.
     pub(in crate::mount) fn may_replace_stream(&self, caller: Caller, stream: &Attributes) -> bool {
-        if self.core.cluster.squashes(caller.uid) {
-            return self.core.cluster.tree().opens_for_nobody(stream.ino, false, true);
-        }
-
-        let shown = self.core.view.effective(*stream);
-        caller.may_surely_open(&shown, libc::O_WRONLY)
-            || self.owns(caller, stream)
-            || shown.mode & 0o020 != 0 && self.core.credentials(caller).groups.contains(&shown.gid)
+        self.core.grants(caller, stream, Access::Write)
     }
 
     /// Returns the stream at this name if the caller has just removed it, and cancels that removal.
@@ -78,7 +72,10 @@ impl Mount {
         }
 
         let dir_lock = self.core.lock_directories([file.node, file.node]);
+        let is_answered = Arc::new(AtomicBool::new(false));
+        let answered = Arc::clone(&is_answered);
         let pending = self.core.register_reply(self, caller.pid, move |_, stored| {
+            answered.store(true, Ordering::Relaxed);
             reply_empty(reply, stored.unwrap_or(Err(Errno::EINTR)));
             drop(dir_lock);
         });
@@ -88,7 +85,7 @@ impl Mount {
             let mount = Arc::clone(mount);
             spawn_worker("keepfs-rename", move || {
                 let applied = applied.map_err(errno::of_failure);
-                let stored = applied.and_then(|_| mount.store_renamed(caller, &file));
+                let stored = applied.and_then(|_| mount.store_renamed(caller, &file, &is_answered));
                 let _ = pending.complete(Ok(stored));
 
                 // An entry that came from another directory may still be cached.
@@ -109,6 +106,12 @@ impl Mount {
         if self.stream_in(file.node).is_some_and(|it| !self.may_replace_stream(caller, &it)) {
             return Err(Errno::EACCES);
         }
+
+        // A rename needs no access to the file, but this one copies it to where others can read it.
+        let source = self.core.cluster.tree().attributes(file.ino).ok_or(Errno::ENOENT)?;
+        if !self.core.grants(caller, &source, Access::Read) {
+            return Err(Errno::EACCES);
+        }
         if self.locks.is_unprotected(caller, file.ino, None, self.core.cluster.session()) {
             return Err(Errno::EIO);
         }
@@ -120,8 +123,15 @@ impl Mount {
         Ok(())
     }
 
-    /// Blocks until the snapshot is recorded and the file is removed.
-    fn store_renamed(&self, caller: Caller, file: &Renamed) -> Result<(), Errno> {
+    /// Blocks until the snapshot is recorded and the file is removed. Stores nothing if the caller
+    /// `is_answered` before all data is sent, as when it is killed.
+    fn store_renamed(
+        &self,
+        caller: Caller,
+        file: &Renamed,
+        is_answered: &AtomicBool,
+    ) -> Result<(), Errno> {
+        let source = self.core.cluster.tree().attributes(file.ino).ok_or(Errno::ESTALE)?;
         let copier = Some(caller.pid).filter(|pid| Trait::Copier.applies_to_thread(*pid));
         let copier = copier.and_then(|pid| TrackedProcess::with_status(pid).ok());
 
@@ -136,8 +146,14 @@ impl Mount {
         let node = node_name(&self.core.cluster.tree(), stream).ok_or(Errno::ESTALE)?;
 
         let stored = self.streams.begin_sink(stream, &node).and_then(|mut sink| {
-            self.send_file(file.ino, &mut *sink)?;
-            wait(|done| sink.finish(done))
+            let sent = self.send_file(file.ino, &mut *sink, is_answered);
+            match sent.and_then(|()| self.keep_private(caller, &source, file.node)) {
+                Ok(()) => wait(|done| sink.finish(done)),
+                Err(error) => {
+                    sink.abort(&format!("the rename onto `backup` has ended early: {error}"));
+                    Err(error)
+                }
+            }
         });
         let stored = stored.map_err(|error| errno::of_error(&error))?;
         if stored.flaw.is_some() {
@@ -158,14 +174,34 @@ impl Mount {
         if is_same { self.core.submit_unrequested(unlink) } else { Ok(()) }
     }
 
-    fn send_file(&self, ino: Ino, sink: &mut dyn StreamSink) -> io::Result<()> {
+    /// Takes read permission on the stream from those who have none on the renamed file, as `mv`
+    /// from another filesystem does. Like `chmod`, that is only for the stream's owner.
+    fn keep_private(&self, caller: Caller, source: &Attributes, node: Ino) -> io::Result<()> {
+        let stream = self.stream_in(node).ok_or(rustix::io::Errno::STALE)?;
+        let denied = match source.mode & 0o044 {
+            0o044 => 0,
+            readers if source.gid == stream.gid => 0o044 & !readers,
+            _ => 0o044,
+        };
+        if stream.mode & denied == 0 || !self.owns(caller, &stream) {
+            return Ok(());
+        }
+
+        let set =
+            SetAttributes { mode: Some(stream.mode & 0o7777 & !denied), ..Default::default() };
+        let changed = self.core.submit_unrequested(Command::SetAttributes { ino: stream.ino, set });
+        self.core.invalidate_attributes(stream.ino);
+        changed.map_err(|errno| io::Error::from_raw_os_error(errno.code()))
+    }
+
+    fn send_file(&self, ino: Ino, sink: &mut dyn StreamSink, stop: &AtomicBool) -> io::Result<()> {
         let Some(spilled) = self.core.view.spooled.get(ino) else {
             let content = self.core.cluster.tree().read(ino, 0, usize::MAX);
             let content = content.map_err(|_| io::Error::from_raw_os_error(libc::ESTALE))?;
-            return send(&mut &*content, sink).map(drop);
+            return send(&mut &*content, sink, stop).map(drop);
         };
 
-        let length = send(&mut spilled.open()?, sink)?;
+        let length = send(&mut spilled.open()?, sink, stop)?;
         if length != spilled.size() || spilled.is_flawed.load(Ordering::Relaxed) {
             sink.doubt("a write to the renamed file has failed");
         }
@@ -173,10 +209,14 @@ impl Mount {
     }
 }
 
-/// Returns the number of bytes that it has sent.
-fn send(content: &mut dyn Read, sink: &mut dyn StreamSink) -> io::Result<u64> {
+/// Returns the number of bytes that it has sent. Fails with EINTR once `stop` is set.
+fn send(content: &mut dyn Read, sink: &mut dyn StreamSink, stop: &AtomicBool) -> io::Result<u64> {
     let mut offset = 0;
     loop {
+        if stop.load(Ordering::Relaxed) {
+            return Err(rustix::io::Errno::INTR.into());
+        }
+
         let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
         let length = content.take(CHUNK_BYTES).read_to_end(&mut chunk)?;
         if length == 0 {
@@ -208,7 +248,16 @@ impl Streams {
     pub(in crate::mount) fn refuse_late_write(&self, snapshot: Snapshot, reply: ReplyWrite) {
         reply.error(Errno::EIO);
 
+        // A writer that ignores the error must not get a thread for each write.
         let Some(store) = self.store.clone() else { return };
+        let mut marking = self.marking.lock();
+        marking.retain(|it| it.strong_count() > 0);
+        if marking.iter().any(|it| it.upgrade().is_some_and(|it| *it == snapshot)) {
+            return;
+        }
+
+        let snapshot = Arc::new(snapshot);
+        marking.push(Arc::downgrade(&snapshot));
         spawn_worker("keepfs-watch", move || {
             let why = "its file was renamed before all of it was written";
             store.doubt(&snapshot.node, &snapshot.manifest, why);

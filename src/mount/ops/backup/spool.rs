@@ -1,7 +1,9 @@
 //! I/O on the files of a spooled backup. All of it may block on the disk or `/proc`, so it runs on
 //! the blocking pool.
 
+use crate::limits::SPOOL_DESCRIPTOR_SHARE;
 use crate::mount::backup::spool::files::SpoolFile;
+use crate::mount::backup::spool::spill::SpillRight;
 use crate::mount::backup::spool::{SpooledBackups, backup_directory_of, spill};
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind, OpenSpooled};
@@ -10,6 +12,7 @@ use crate::mount::{Caller, reply_empty};
 use crate::tree::{Attributes, Ino, Kind};
 use crate::util::disk_reserve;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyWrite};
+use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -28,8 +31,45 @@ impl SpooledBackups {
             && (self.core.view.spooled.get(file.ino).is_some() || is_elsewhere())
     }
 
+    /// Records whether the opener may let the file outgrow the tree. That then holds for whoever
+    /// gets the descriptor, as in `sudo -u postgres pg_dump > file`.
+    pub(in crate::mount) fn authorize(&self, caller: Caller, handle: &mut Handle) {
+        if handle.is_writable()
+            && let Some(node) = self.core.node_to_spill_in(caller, handle.ino)
+        {
+            handle.spill_right = SpillRight::In(node);
+        }
+    }
+
+    /// Returns whether a change reaches beyond the tree's limit for files, up to `end`, and neither
+    /// its caller nor the opener of `handle` may spill the file.
+    pub(in crate::mount) fn refuses(
+        &self,
+        caller: Caller,
+        ino: Ino,
+        handle: Option<&Handle>,
+        end: u64,
+    ) -> bool {
+        let tree = self.core.cluster.tree();
+        if end <= tree.usage().limits.file_bytes {
+            return false;
+        }
+
+        let is_removed = tree.attributes(ino).is_none_or(|it| it.links == 0);
+        let directory = tree.directory_of(ino);
+        drop(tree);
+
+        let is_authorized = match handle.map_or(SpillRight::None, |it| it.spill_right) {
+            SpillRight::None => false,
+            SpillRight::In(node) => is_removed || directory == Some(node),
+            SpillRight::Inherited => self.core.view.spooled.spilled(ino).is_some(),
+        };
+        !is_authorized && self.takes(ino, end) && self.core.node_to_spill_in(caller, ino).is_none()
+    }
+
     /// Opens the local file of a spooled inode. Fails with EBUSY if another mount has the data, and
     /// for a writer with ESTALE if the backup is stored and the file is about to be removed.
+    /// Fails with ENFILE if too many are open.
     fn open_spool_file(
         &self,
         caller: Caller,
@@ -37,13 +77,20 @@ impl SpooledBackups {
         writes: bool,
     ) -> Result<OpenSpooled, Errno> {
         let spooled = self.core.view.spooled.get(ino).ok_or(Errno::EBUSY)?;
+
+        let counted = Arc::clone(&self.descriptors);
+        let descriptors_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        if Arc::strong_count(&counted) as u64 > descriptors_max / SPOOL_DESCRIPTOR_SHARE {
+            return Err(Errno::ENFILE);
+        }
+
         let work = || {
             self.for_file(&spooled).and_then(|backup| backup.begin_change()).ok_or(Errno::ESTALE)
         };
         let busy = (writes && !spooled.is_spilled()).then(work).transpose()?;
         busy.iter().for_each(|at_work| at_work.0.add_writer(caller.pid));
         let file = spooled.open().map_err(|error| errno::of_error(&error))?;
-        Ok(OpenSpooled { file, spooled, busy })
+        Ok(OpenSpooled { file, spooled, busy, _counted: counted })
     }
 
     /// Opens the local file for a change after which it has at least `size` bytes.
@@ -78,6 +125,7 @@ impl SpooledBackups {
             };
             let mut handle = Handle::new(ino, flags, this.core.cluster.session(), kind);
             handle.opener = caller.pid;
+            this.authorize(caller, &mut handle);
             let Some(handle) = this.core.handles.open(handle) else {
                 return reply.error(Errno::ESTALE);
             };

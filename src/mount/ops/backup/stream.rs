@@ -4,6 +4,8 @@
 //! writers, gets its own thread.
 
 use super::errno_of_unfinished;
+use super::read_write::{Purpose, ReadWriteOpens};
+use crate::cluster::snapshots::Snapshot;
 use crate::cluster::streams::{StreamSink, StreamSource, StreamStore};
 use crate::mount::backup::node_name;
 use crate::mount::backup::stream::OpenStream;
@@ -20,8 +22,9 @@ use crate::procfs::producers::Producers;
 use crate::tree::{Attributes, Ino};
 use crate::util::threads;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyData, ReplyEmpty, ReplyWrite};
+use parking_lot::Mutex;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// How long a new writer waits for the store to clean up an aborted stream.
@@ -33,11 +36,19 @@ const READING_BACK: &str = "reading what was written";
 pub(crate) struct Streams {
     core: Arc<MountCore>,
     pub(super) store: Option<Arc<dyn StreamStore>>,
+    read_write: ReadWriteOpens,
+    /// The snapshots that a thread is marking as suspect after a late write.
+    pub(super) marking: Mutex<Vec<Weak<Snapshot>>>,
 }
 
 impl Streams {
     pub(crate) fn new(core: &Arc<MountCore>, store: Option<Arc<dyn StreamStore>>) -> Arc<Streams> {
-        Arc::new(Streams { core: Arc::clone(core), store })
+        Arc::new(Streams {
+            core: Arc::clone(core),
+            store,
+            read_write: ReadWriteOpens::default(),
+            marking: Mutex::default(),
+        })
     }
 
     /// Returns the host's metrics with those of the store. A daemon's page includes them already.
@@ -51,7 +62,7 @@ impl Streams {
     }
 
     /// Handles OPEN or CREATE of a stream. Fails with EOPNOTSUPP for appending and for `O_RDWR`
-    /// without `O_TRUNC`, and with EBUSY while another writer has it open.
+    /// that is known to lack `O_TRUNC`, and with EBUSY while another writer has it open.
     pub(crate) fn open(
         self: &Arc<Self>,
         caller: Caller,
@@ -73,13 +84,19 @@ impl Streams {
 
         let this = Arc::clone(self);
         spawn_worker("keepfs-open", move || {
-            if means_to_update(caller, flags) {
-                return reply.error(reject_unsupported(&name, READING_BACK, USE_A_FILE));
-            }
-
-            let opened = match writes {
-                true => this.begin(caller, attributes.ino, name),
-                false => open(&*store, &name),
+            let creates = reply.is_create();
+            let opened = match this.read_write.purpose(caller, attributes.ino, flags, creates) {
+                // The kernel checks no permission on a file that it takes for new.
+                Purpose::Read if creates => Ok(OpenStream::Reading(None)),
+                Purpose::Read => open_newest(&*store, &name).map(OpenStream::Reading),
+                Purpose::Write => this.begin(caller, attributes.ino, name),
+                Purpose::Update => {
+                    return reply.error(reject_unsupported(&name, READING_BACK, USE_A_FILE));
+                }
+                Purpose::Unknown => {
+                    let newest = open_newest(&*store, &name);
+                    Ok(OpenStream::Undecided(newest.map_err(|error| errno::of_error(&error))))
+                }
             };
             match opened {
                 Ok(stream) => this.reply_opened(caller, stream, attributes, flags, reply),
@@ -144,10 +161,13 @@ impl Streams {
         reply: ReplyData,
     ) {
         match stream {
-            OpenStream::Reading(Some(source)) if offset < source.size() => {
+            OpenStream::Reading(Some(source)) | OpenStream::Undecided(Ok(Some(source)))
+                if offset < source.size() =>
+            {
                 self.read_source(thread, &**source, (offset, size), reply);
             }
-            OpenStream::Reading(_) => reply.data(&[]),
+            OpenStream::Reading(_) | OpenStream::Undecided(Ok(_)) => reply.data(&[]),
+            OpenStream::Undecided(Err(errno)) => reply.error(*errno),
             OpenStream::Writing(writer) => {
                 reply.error(reject_unsupported(&writer.node(), READING_BACK, USE_A_FILE));
             }
@@ -164,7 +184,14 @@ impl Streams {
         (offset, data): (u64, &[u8]),
         reply: ReplyWrite,
     ) {
-        let OpenStream::Writing(writer) = stream else { return reply.error(Errno::EBADF) };
+        let writer = match stream {
+            OpenStream::Writing(writer) => writer,
+            OpenStream::Reading(_) => return reply.error(Errno::EBADF),
+            OpenStream::Undecided(_) => {
+                let name = node_name(&self.core.cluster.tree(), handle.ino).unwrap_or_default();
+                return reply.error(reject_unsupported(&name, "a change in place", USE_A_FILE));
+            }
+        };
         let written = |result: io::Result<u32>| match result {
             Ok(length) => reply.written(length),
             Err(error) => reply.error(errno::of_error(&error)),
@@ -189,6 +216,11 @@ impl Streams {
         }
     }
 
+    /// See [`ReadWriteOpens::truncate`].
+    pub(in crate::mount) fn truncate(&self, caller: Caller, ino: Ino) -> Result<(), Errno> {
+        self.read_write.truncate(&self.core.handles, caller, ino)
+    }
+
     /// Handles `ftruncate` of an open stream, which can only append a hole.
     pub(crate) fn grow(
         &self,
@@ -204,6 +236,7 @@ impl Streams {
                 writer.grow(length, Box::new(grown));
             }
             OpenStream::Reading(_) => callback(Err(Errno::EINVAL)),
+            OpenStream::Undecided(_) => callback(Err(Errno::EOPNOTSUPP)),
         }
     }
 
@@ -329,19 +362,11 @@ impl Streams {
     }
 }
 
-/// Returns whether a program opens a stream to change it in place. If that is refused, SQLite opens
-/// it for reading. Go's `os.Create` has `O_RDWR` too, but truncates. May block.
-fn means_to_update(caller: Caller, flags: i32) -> bool {
-    flags & libc::O_ACCMODE == libc::O_RDWR
-        && processes::flags_of_open(caller.pid)
-            .is_some_and(|it| it & (libc::O_TRUNC | libc::O_EXCL) == 0)
-}
-
-/// Opens the node's stream for reading. It is empty if there is no snapshot.
-fn open(store: &dyn StreamStore, name: &str) -> io::Result<OpenStream> {
+/// Opens the node's newest snapshot. Returns `None` if there is none.
+fn open_newest(store: &dyn StreamStore, name: &str) -> io::Result<Option<Arc<dyn StreamSource>>> {
     match store.open(name) {
-        Ok(source) => Ok(OpenStream::Reading(Some(Arc::from(source)))),
-        Err(error) if error.raw_os_error() == Some(libc::ENODATA) => Ok(OpenStream::Reading(None)),
+        Ok(source) => Ok(Some(Arc::from(source))),
+        Err(error) if error.raw_os_error() == Some(libc::ENODATA) => Ok(None),
         Err(error) => Err(error),
     }
 }

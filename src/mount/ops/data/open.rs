@@ -204,6 +204,7 @@ impl Mount {
         self.backup_controls.classify_handle(&mut handle);
         let is_file = matches!(handle.kind, HandleKind::File);
         handle.opener = caller.pid;
+        self.spool.authorize(caller, &mut handle);
         if handle.is_writable() && self.core.records_origins() {
             handle.command = self.core.commands.begin_open(caller.pid);
         }

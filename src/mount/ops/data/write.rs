@@ -69,9 +69,15 @@ impl Mount {
         reply: ReplyWrite,
     ) {
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let end = args.offset + args.data.len() as u64;
 
         match &handle.kind {
-            HandleKind::File if self.spool.takes(ino, args.offset + args.data.len() as u64) => {
+            HandleKind::File | HandleKind::Spooled(_)
+                if self.spool.refuses(caller, ino, Some(&handle), end) =>
+            {
+                self.fail_write(&handle, Errno::EFBIG, reply);
+            }
+            HandleKind::File if self.spool.takes(ino, end) => {
                 self.write_spilled(caller, &handle, &args, reply);
             }
             HandleKind::Control(_) if ino == REQUEST_FILE => {

@@ -124,6 +124,32 @@ fn every_tool_with_an_unknown_name_stores_its_data_or_fails() {
     }
 }
 
+/// B22, B56
+#[test]
+fn a_rename_shows_no_private_file() {
+    run("observer", "private_files");
+}
+
+/// B56, M8
+#[test]
+fn files_that_outgrow_the_tree_have_limits() {
+    run("replica", "large_files");
+}
+
+/// B27
+#[test]
+fn backup_directories_have_limits() {
+    run("replica", "many_directories");
+}
+
+/// B4, B5
+#[test]
+fn only_a_truncation_makes_a_writer_of_a_read_write_open() {
+    if has_programs(&["sqlite3"]) {
+        run("replica", "read_write");
+    }
+}
+
 /// B27
 #[test]
 fn the_dumps_of_one_script_make_one_snapshot() {

@@ -1,0 +1,85 @@
+# Files in a node's directory that are too large for the tree.
+. "$here/../backup/scenarios/common.sh"
+all=h/backup/node
+grow() { as "$1" sh -c "head -c 2M /dev/zero >>$2"; }
+spilled() { [ "$(find h.data -path '*/spilled/*' -type f | wc -l)" = "$1" ]; }
+
+# Only a user who may write `backup` gets them, even if the file is large already.
+n=$all/n
+mkdir $n
+install -m 666 /dev/null $n/notes
+for round in small large; do
+    fails_with 'too large' grow 1001 $n/notes
+    fails_with 'too large' as 1001 truncate -s 1G $n/notes
+    grow 0 $n/notes
+done
+chmod 777 $n
+grow 1001 $n/notes
+install -m 600 /dev/null $n/backup
+chgrp 500 $n/backup
+fails_with 'too large' grow 1001 $n/own
+chmod 620 $n/backup
+grow 1001 $n/own
+
+# The opener's permission goes with its descriptor.
+chmod 600 $n/backup
+for round in created spilled; do as 1001 head -c 2M /dev/zero >$n/dump; done
+: >$n/opened
+{
+    as 1001 head -c 2M /dev/zero >&3
+    restart 3>&-
+    as 1001 head -c 2M /dev/zero >&3
+} 3>$n/opened
+equal "$(stat -c %s $n/opened)" 4194304
+mv $n/dump $n/backup
+equal "$(wc -c <$n/backup)" 2097152
+
+# Storing one ends with its caller.
+truncate -s 1T $n/image
+mv $n/image $n/backup &
+soon grep -q '^keepfs_backup_streams_active.* 1$' h/.keepfs/metrics
+kill -9 $!
+soon has_threads keepfs-rename 0
+echo next >$n/backup
+equal "$(count n) $(cat $n/backup) $(stat -c %s $n/image)" "2 next $((1 << 40))"
+rm $n/{notes,own,opened,image}
+soon spilled 0
+soon has_threads keepfs-spilled 0
+
+# A node has 64. A removal makes room at once, and a move does not.
+mkdir $all/m{1..16}
+truncate -s 2M $n/part{1..64}
+fails_with 'too large' truncate -s 2M $n/more
+mv $n/part1 $all/m1/moved
+fails_with 'too large' truncate -s 2M $n/more
+rm $nodes/n/part2
+soon not test -e $n/part2
+truncate -s 2M $n/more
+
+# A host has 1,024, and one thread for them.
+truncate -s 2M $all/m{1..15}/part{1..64}
+fails_with 'too large' truncate -s 2M $all/m16/more
+has_threads keepfs-spilled 1
+rm $all/m*/part* $all/m1/moved
+soon spilled 63
+
+# Release 0.1.7 had no limit. Its spool, and whatever else is there, keeps nothing from starting.
+directory=$(find h.data -name spilled)
+touch $n/old{1..1100}
+setfattr -n user.keepfs-spilled $n/old*
+stat -c '%i %n' $n/old* >inodes
+crash
+while read -r inode name; do echo "$name" >"$directory/$inode"; done <inodes
+touch "$directory/../7.7" "$directory/junk"
+mkdir "$directory/8"
+start
+has_threads keepfs-spilled 1
+truncate -s 2M $all/m16/more
+fails_with 'too large' truncate -s 2M $n/new
+
+listed() { [ "$(keepfs status h | grep -c 'is in no snapshot')" "$@" ]; }
+soon listed -ge 16
+listed = 16
+equal "$(cat $n/old* | sort)" "$(cut -d' ' -f2 inodes | sort)"
+mv $n/old1100 $n/backup
+holds $n/backup $n/old1100

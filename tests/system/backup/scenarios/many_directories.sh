@@ -1,0 +1,68 @@
+# Copies into `backup` directories take a bounded number of threads and descriptors.
+. "$here/../backup/scenarios/common.sh"
+all=h/backup/node
+install -d -o 1001 $all/n
+mkdir -p $all/db/backup
+db_works() { echo "$1" >$all/db/backup/dump; echo >$all/db/commit; holds $all/db/snapshots/latest/files/dump "$1"; }
+
+# Makes and removes a node's directory until that fails, and then keeps its files open.
+cat >churn.py <<'END'
+import os, signal, sys
+directory, made = sys.argv[1], 0
+signal.signal(signal.SIGUSR1, lambda *_: os.closerange(3, 1000))
+
+try:
+    while made < 200:
+        os.mkdir(directory)
+        os.open(directory + '/x', os.O_WRONLY | os.O_CREAT)
+        os.unlink(directory + '/x')
+        os.rmdir(directory)
+        made += 1
+except OSError as error:
+    print(made, error.strerror, flush=True)
+
+while True:
+    signal.pause()
+END
+setpriv --reuid 1001 /usr/bin/python3 churn.py $all/n/backup >said &
+user=$!
+soon test -s said
+holds said '64 Device or resource busy'
+has_threads keepfs-delivery 32
+db_works one
+
+# A removed directory is done with when its files are closed, although its writer lives.
+kill -USR1 $user
+soon has_threads keepfs-delivery 0
+kill $user
+as 1001 sh -c "echo own >$all/n/backup/x"
+echo >$all/n/commit
+
+# One that was moved away is no backup of the node that its new place resembles.
+install -d -m 777 h/db
+as 1001 sh -ec "exec 3>$all/n/backup/y; rm $all/n/backup/y; mv $all/n/backup h/db; mkdir h/db/backup/stays"
+soon has_threads keepfs-delivery 0
+equal "$(count db) $(ls h/db/backup)" '1 stays'
+
+# Open files leave the daemon half of its descriptors.
+prlimit --pid "${pid[h]}" --nofile=400:
+mkdir $all/n/backup
+fails_with 'Too many open files in system' python3 -c "import os
+for _ in range(201): os.open('$all/n/backup/x', os.O_WRONLY | os.O_CREAT)"
+soon has_threads keepfs-delivery 0
+db_works two
+
+# A daemon starts with any number of unfinished copies.
+soon has_threads keepfs-delivery 0
+exec 3>$all/db/backup/dump
+echo half >&3
+spool=$(dirname "$(find h.data -path '*/spool/*' -name "$(stat -c %i $all/db/backup).*")")
+crash
+{ exec 3>&-; } 2>/dev/null || :
+mkdir "$spool"/{900001..901000}.1
+start
+# The thread of the one stream has that name too, until it has set its own.
+has_threads keepfs-delivery 33
+soon has_threads keepfs-delivery 0
+equal "$(ls "$spool")" ''
+grep -q half $all/db/snapshots/*/files/dump

@@ -1,0 +1,80 @@
+# A user owns a node, and may move the files of others into it.
+. "$here/../backup/scenarios/common.sh"
+n=h/backup/node/n
+install -d -o 1001 $n
+as 1001 sh -c "echo first >$n/backup"
+# Makes $n/x with the owner $1, the mode $2 and $3 bytes of padding.
+make() { rm -f $n/x; { echo "$1 $2"; head -c "${3:-0}" /dev/zero; } >$n/x; chown "$1" $n/x; chmod "$2" $n/x; }
+refused() {
+    local before=$(count n)
+    fails_with 'Permission denied' "$@" mv -f $n/x $n/backup
+    equal "$(count n) $(ls $n/x)" "$before $n/x"
+}
+stored() { cp $n/x expected; "$@" mv -f $n/x $n/backup; cmp expected $n/backup; }
+rename() { as 1001 /usr/bin/python3 -c 'import ctypes, os, sys
+if ctypes.CDLL(None, use_errno=True).renameat2(-100, sys.argv[1].encode(), -100, sys.argv[2].encode(), int(sys.argv[3])):
+    sys.exit(os.strerror(ctypes.get_errno()))' "$@"; }
+
+for size in 0 2M; do
+    make 0:0 600 $size; refused as 1001
+    make 0:500 640 $size; stored as 1001
+done
+make 0:501 640; refused as 1001
+make 0:500 604; refused as 1001
+make 0:501 604; stored as 1001
+make 0:0 622; refused as 1001
+make 1001:0 200; stored as 1001
+make 1002:0 600; stored env
+make 1002:0 600; stored as 1001 --inh-caps +dac_read_search --ambient-caps +dac_read_search
+make 1002:0 600; refused as 1001 unshare -Ur
+
+# No other call gets a file there.
+make 0:0 600
+fails_with 'not permitted' rename $n/x $n/backup 2
+fails_with 'not permitted' rename $n/backup $n/x 2
+d=h/backup/node/d
+install -d -o 1001 $d $d/backup $d/outer
+install -m 600 $n/x $d/outer/secret
+fails_with 'cross-device' rename $d/outer/secret $d/backup/secret 0
+fails_with 'cross-device' rename $d/outer $d/backup/outer 0
+fails_with 'cross-device' rename $d/outer $d/backup 0
+fails_with 'cross-device' rename $d/outer $d/backup 2
+fails_with 'cross-device' ln $d/outer/secret $d/backup/secret
+rmdir $d/backup
+fails_with 'not permitted' ln $d/outer/secret $d/backup
+
+# The stream gets no reader that the file did not have, unless the caller may not change its mode.
+mode_after() { chmod "$1" $n/backup; make "$2" "$3"; stored as "${4:-0}"; stat -c %a $n/backup; }
+chgrp 500 $n/backup
+equal "$(mode_after 644 0:0 644)" 644
+equal "$(mode_after 600 0:0 644)" 600
+equal "$(mode_after 644 0:500 640)" 640
+equal "$(mode_after 644 0:0 640)" 600
+equal "$(mode_after 644 1001:500 600 1001)" 600
+fails_with 'Permission denied' as 1002 cat $n/backup
+fails_with 'Permission denied' as 1002 cat $n/snapshots/latest/stream
+chmod 777 $n
+equal "$(mode_after 660 1002:500 600 1002)" 660
+
+# A program that replaces the stream, and may only write it, reads nothing from its new file.
+chmod 622 $n/backup
+cp "$(realpath /usr/bin/python3)" install
+equal "$(as 1002 ./install -c "import os; os.unlink('$n/backup')
+print(os.read(os.open('$n/backup', os.O_RDONLY | os.O_CREAT), 9))" 2>&1)" "b''"
+
+# A squashed root is nobody.
+chmod 666 $n/backup
+make 0:0 600
+setfattr -n user.keepfs.root_squash -v 1 o
+soon not cat $n/x
+refused env
+chmod 644 $nodes/n/x
+soon cat $n/x
+stored env
+setfattr -n user.keepfs.root_squash -v 0 o
+
+# The owner that the mount shows decides.
+soon make 1002:0 600
+restart -o uid=1001
+refused as 1002
+stored as 1001
