@@ -59,6 +59,8 @@ pub struct Writer(Arc<Mutex<State>>);
 struct State {
     /// The backup node's name.
     name: String,
+    /// The `backup` that was opened.
+    file: Option<Ino>,
     phase: Phase,
     seeking: Seeking,
     /// Number of bytes passed to the store. The next write must start at or after this offset.
@@ -91,6 +93,7 @@ impl Writer {
     ) -> Writer {
         Writer(Arc::new(Mutex::new(State {
             name,
+            file: None,
             phase: Phase::Open(sink),
             seeking: Seeking::Refused,
             length: 0,
@@ -100,6 +103,14 @@ impl Writer {
             snapshot: None,
             close_callbacks: Vec::new(),
         })))
+    }
+
+    pub(crate) fn file(&self) -> Option<Ino> {
+        self.0.lock().file
+    }
+
+    pub(crate) fn set_file(&self, ino: Ino) {
+        self.0.lock().file = Some(ino);
     }
 
     pub(crate) fn seeking(&self) -> Seeking {

@@ -11,6 +11,7 @@ use crate::mount::backup::node_name;
 use crate::mount::backup::stream::OpenStream;
 use crate::mount::backup::stream::open_writers::Candidates;
 use crate::mount::backup::stream::writer::{Seeking, USE_A_FILE, Writer};
+use crate::mount::handles::grant::Access;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::{errno, features};
@@ -19,7 +20,7 @@ use crate::mount::{Caller, MountCore};
 use crate::procfs::last_close::Verdict;
 use crate::procfs::processes;
 use crate::procfs::producers::Producers;
-use crate::tree::{Attributes, Ino};
+use crate::tree::{Attributes, Ino, Kind};
 use crate::util::threads;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyData, ReplyEmpty, ReplyWrite};
 use parking_lot::Mutex;
@@ -119,6 +120,7 @@ impl Streams {
 
         let sink = self.begin_sink(ino, &name)?;
         let writer = Writer::new(name, sink, candidates, producers);
+        writer.set_file(ino);
         writer.set_seeking(opener.map_or(Seeking::Refused, Seeking::of));
         Ok(OpenStream::Writing(writer))
     }
@@ -267,6 +269,7 @@ impl Streams {
             Verdict::Open | Verdict::AwaitsStatus => reply.ok(),
             Verdict::Finished => {
                 writer.check_producers(processes::process_of(caller.pid));
+                abort_if_displaced(&this.core, &writer);
                 this.finish(fh, writer, caller.pid, reply);
             }
             Verdict::Killed | Verdict::Failed(_) => reply.error(Errno::EIO),
@@ -281,8 +284,11 @@ impl Streams {
         }
         // No FLUSH was recognized as the last one, so the producers have not been checked yet.
         let (writer, store) = (writer.clone(), self.store.clone());
+        let core = Arc::clone(&self.core);
         spawn_worker("keepfs-close", move || {
             writer.check_producers(None);
+            abort_if_displaced(&core, &writer);
+
             let watched = writer.clone();
             writer.finish(Box::new(move |outcome| {
                 if let (Ok(()), Some(store)) = (outcome, store) {
@@ -359,6 +365,23 @@ impl Streams {
         };
         let pending = self.core.register_reply(self, thread, read);
         source.read(offset, size, Box::new(move |read| drop(pending.complete(Ok(read)))));
+    }
+}
+
+/// Aborts a stream whose file has been replaced by one with another owner or mode. Its
+/// snapshot would belong to that file, and be readable through it.
+fn abort_if_displaced(core: &MountCore, writer: &Writer) {
+    let Some(ino) = writer.file() else { return };
+    let node = writer.node();
+    let tree = core.cluster.tree();
+    let directory = tree.lookup(Ino::BACKUP_NODE, node.as_bytes());
+    let current = directory.and_then(|it| tree.lookup(it, b"backup")).ok();
+    let current = current.and_then(|it| tree.attributes(it)).filter(|it| it.kind == Kind::Stream);
+    let own = tree.attributes(ino);
+    drop(tree);
+
+    if current.is_some_and(|it| Some(Access::of(&it)) != own.as_ref().map(Access::of)) {
+        writer.abort("its `backup` was replaced by a file with other permissions", libc::EIO);
     }
 }
 

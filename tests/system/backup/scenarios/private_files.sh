@@ -62,6 +62,19 @@ cp "$(realpath /usr/bin/python3)" install
 equal "$(as 1002 ./install -c "import os; os.unlink('$n/backup')
 print(os.read(os.open('$n/backup', os.O_RDONLY | os.O_CREAT), 9))" 2>&1)" "b''"
 
+# A stream is not stored for another user's file, which has taken its name before the first snapshot.
+shared=h/backup/node/shared
+install -d -m 777 $shared
+save() { /usr/bin/python3 -c 'import os, subprocess, sys
+stream = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+os.write(stream, b"secret\n")
+subprocess.run(sys.argv[2:], check=True)
+os.close(stream)' $shared/backup "$@"; }
+fails_with 'Input/output error' save setpriv --reuid 1001 sh -c "rm -f $shared/backup; flock $shared/backup true"
+equal "$(as 1001 cat $shared/backup)" ''
+save rm $shared/backup
+holds $shared/backup secret
+
 # A squashed root is nobody.
 chmod 666 $n/backup
 make 0:0 600
