@@ -79,6 +79,15 @@ impl Program {
         Program { level: LEVEL, version: env!("BUILD_VERSION").to_owned() }
     }
 
+    /// Returns whether it takes a write of this length from an observer. Release 0.1.6 disconnects
+    /// one that proposes over 4 MiB at once, and earlier releases have no reason for such a write.
+    pub(crate) fn accepts_write(&self, length: usize) -> bool {
+        /// It leaves room for the proposals that are batched with the write.
+        const BYTES_MAX_OF_0_1_6: usize = (4 << 20) - (64 << 10);
+
+        length <= BYTES_MAX_OF_0_1_6 || self.version.split('+').next() != Some("0.1.6")
+    }
+
     pub(super) fn is_printable(&self) -> bool {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '+' | '_');
         self.version.len() <= VERSION_BYTES_MAX && self.version.chars().all(is_allowed)
@@ -109,5 +118,23 @@ impl Newer {
     /// Returns an error if `level` is above `can`, the highest supported level.
     pub fn check(level: Level, can: Level) -> Result<(), Newer> {
         if level > can { Err(Newer { level, can }) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_release_0_1_6_needs_a_large_write_in_pieces() {
+        let accepts = |version: &str, length| {
+            Program { level: WRITERS_LEVEL, version: version.into() }.accepts_write(length)
+        };
+
+        assert!(accepts("0.1.6", 3 << 20));
+        assert!(!accepts("0.1.6", 4 << 20));
+        assert!(!accepts("0.1.6+dc5da5c", 6 << 20));
+        assert!(accepts("0.1.7", 16 << 20));
+        assert!(accepts("0.1.60", 16 << 20));
     }
 }

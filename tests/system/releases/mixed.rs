@@ -159,33 +159,34 @@ fn a_host_of_0_1_4_stops_if_its_token_reads_only_subtrees() {
 #[test]
 fn an_observer_copies_a_large_atomic_file_through_0_1_6() {
     if can_mount() && Release::V0_1_6.is_built() {
-        copy_large_atomic_file(&Release::V0_1_6.start(LONG_TIMEOUTS));
+        assert!(copy_large_atomic_file(&Release::V0_1_6.start(LONG_TIMEOUTS)) > 1);
     }
 }
 
 #[test]
-fn a_large_copy_is_proposed_in_pieces_that_every_release_accepts() {
+fn an_observer_copies_a_large_atomic_file_in_one_write() {
     if can_mount() {
-        copy_large_atomic_file(&Cluster::start(1));
+        assert_eq!(copy_large_atomic_file(&Cluster::start(1)), 1);
     }
 }
 
-/// Copies with one `copy_file_range`, on an observer of this build. Release 0.1.6 takes 4 MiB of
-/// proposals at once.
-fn copy_large_atomic_file(cluster: &Cluster) {
+/// Copies with one `copy_file_range`, on an observer of this build. Returns the number of writes
+/// that this took. Release 0.1.6 takes 4 MiB of proposals at once.
+fn copy_large_atomic_file(cluster: &Cluster) -> u64 {
     cluster.sh(&format!(
         "{KEEPFS} limits --at $a --file-size 16MiB; mkdir $a/whole; {KEEPFS} role $a/whole --atomic
          seq 950000 > $a/whole/large; seq 2000000 > $a/longer"
     ));
     let observer = ObserverProcess::start(cluster, "observer", &[]);
 
-    cluster.sh(&format!(
+    let writes = cluster.sh(&format!(
         "cd {}
          python3 -c 'import os; assert os.copy_file_range(0, 1, 1 << 30) == os.fstat(0).st_size' \
              < whole/large > at_once
-         test $(getfattr --only-values -n user.keepfs.version at_once) -ge 7
+         getfattr --only-values -n user.keepfs.version at_once
          for copy in new longer; do cp whole/large $copy; done
          for copy in at_once new longer; do seq 950000 | cmp - $a/$copy; done",
         quoted(&observer.mount)
     ));
+    writes.trim().parse().unwrap()
 }

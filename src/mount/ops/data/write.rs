@@ -237,9 +237,6 @@ impl Mount {
     }
 
     /// Submits what remains of a write after its first `done` bytes.
-    ///
-    /// COPY_FILE_RANGE can bring a whole file. It is committed in pieces of the size of a WRITE,
-    /// because a replica of release 0.1.6 disconnects an observer that proposes over 4 MiB at once.
     fn write_rest(
         self: &Arc<Self>,
         caller: Caller,
@@ -250,7 +247,7 @@ impl Mount {
         reply: ReplyWrite,
     ) {
         let WriteArgs { offset, write_flags, flags, .. } = args;
-        let (piece, rest) = args.data.split_at(args.data.len().min(WRITE_BYTES_MAX as usize));
+        let (piece, rest) = args.data.split_at(self.next_piece(args.data.len()));
         let rest = rest.to_vec();
 
         let session = self.core.cluster.session();
@@ -300,6 +297,18 @@ impl Mount {
             Ok(()) => mount.core.submit_for(mount, caller, writer, session, command, on_result),
             Err(failure) => on_result(mount, Err(failure)),
         });
+    }
+
+    /// Returns how many of a write's bytes go into one entry. That is all of them, unless
+    /// COPY_FILE_RANGE has brought more than a replica may accept from an observer.
+    fn next_piece(&self, length: usize) -> usize {
+        if length <= WRITE_BYTES_MAX as usize || !self.core.cluster.is_observer() {
+            return length;
+        }
+
+        let tree = self.core.cluster.tree();
+        let mut programs = tree.members().iter().filter_map(|member| tree.program(member.id));
+        if programs.all(|it| it.accepts_write(length)) { length } else { WRITE_BYTES_MAX as usize }
     }
 
     /// Answers a write that is committed.
