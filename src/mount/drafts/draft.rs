@@ -268,10 +268,8 @@ impl Draft {
         self.waiters.lock().is_some()
     }
 
-    /// Returns whether it gives the file a mode or an owner.
-    pub fn sets_access(&self) -> bool {
-        let set = &self.progress.lock().set;
-        set.mode.or(set.uid).or(set.gid).is_some()
+    pub fn overlay(&self, file: Attributes) -> Attributes {
+        self.progress.lock().overlay(file)
     }
 
     /// Notes attributes for the new version. Returns `false` if it is too late for that.

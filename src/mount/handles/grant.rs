@@ -26,11 +26,18 @@ impl Access {
         Access { mode: file.mode, uid: file.uid, gid: file.gid }
     }
 
-    /// Returns whether a change may let someone read who could not before.
-    pub fn is_widened_by(self, set: &SetAttributes) -> bool {
-        let gains_bits = set.mode.is_some_and(|mode| mode & !self.mode & READABLE_BY_ALL != 0);
-        let changes_hands = set.uid.is_some_and(|uid| uid != self.uid)
-            || set.gid.is_some_and(|gid| gid != self.gid);
+    pub fn after(self, set: &SetAttributes) -> Access {
+        Access {
+            mode: set.mode.unwrap_or(self.mode),
+            uid: set.uid.unwrap_or(self.uid),
+            gid: set.gid.unwrap_or(self.gid),
+        }
+    }
+
+    /// Returns whether `next` may let someone read who could not before.
+    pub fn gains_readers_in(self, next: Access) -> bool {
+        let gains_bits = next.mode & !self.mode & READABLE_BY_ALL != 0;
+        let changes_hands = next.uid != self.uid || next.gid != self.gid;
 
         gains_bits || changes_hands && self.mode & READABLE_BY_ALL != READABLE_BY_ALL
     }
@@ -99,7 +106,7 @@ mod tests {
             (0o644, chown(2), false),
         ] {
             let access = Access { mode, uid: 1, gid: 1 };
-            assert_eq!(access.is_widened_by(&set), expected, "{mode:o} {set:?}");
+            assert_eq!(access.gains_readers_in(access.after(&set)), expected, "{mode:o} {set:?}");
         }
     }
 }

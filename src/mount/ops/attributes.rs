@@ -286,8 +286,8 @@ impl Mount {
         let (resizes, sets_mtime) = (set.size.is_some(), set.mtime.is_some());
         let sets_id = set.mode.is_some_and(|mode| mode & SET_ID != 0);
         let reveals = || {
-            let file = self.core.cluster.tree().attributes(ino);
-            file.is_some_and(|file| Access::of(&file).is_widened_by(&set))
+            let access = self.core.cluster.tree().attributes(ino).as_ref().map(Access::of);
+            access.is_some_and(|it| it.gains_readers_in(it.after(&set)))
         };
         let truncates = self.core.handles.has_deferred_truncation(ino)
             && (resizes || sets_mtime || sets_id || reveals());

@@ -3,6 +3,7 @@
 use super::atomic::{Occasion, Unlock};
 use super::backup::Renamed;
 use crate::cluster::health::paths::full_path;
+use crate::mount::backup::access::Access;
 use crate::mount::backup::is_backup_name;
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
@@ -189,17 +190,10 @@ impl Mount {
         let Some(file) = ino.and_then(|ino| tree.attributes(ino)) else { return false };
         drop(tree);
 
-        if self.core.cluster.squashes(caller.uid) {
-            return !self.core.cluster.tree().opens_for_nobody(file.ino, true, false);
-        }
-
         // The rename publishes the drafts of the caller's script, each under its own mode.
         let drafts = self.core.drafts.of_script(caller.pid, file.ino);
-        let versions = drafts.iter().map(|draft| draft.progress.lock().overlay(file));
-        versions.chain([file]).any(|version| {
-            let shown = self.core.view.effective(version);
-            shown.uid != caller.uid && caller.may_open(&shown, libc::O_RDONLY) != Some(true)
-        })
+        let mut versions = drafts.iter().map(|draft| draft.overlay(file)).chain([file]);
+        versions.any(|version| !self.core.grants(caller, &version, Access::Read))
     }
 
     /// Returns the inode of this entry if it is of this kind.

@@ -32,19 +32,21 @@ impl Mount {
         let Some(file) = file else { return Ok(None) };
 
         // The kernel's answer stands for a caller that `/proc` hides, unless a draft has misled it.
-        let is_undisputed = !drafts.iter().any(|it| it.sets_access());
+        let access = Access::of(&file);
+        let pending = Vec::from_iter(drafts.iter().map(|it| Access::of(&it.overlay(file))));
+        let is_undisputed = !pending.iter().any(|it| access.gains_readers_in(*it));
         let may_open_file = flags & FMODE_EXEC != 0
             || caller.may_open(&self.core.view.effective(file), flags).unwrap_or(is_undisputed);
 
         // A writer can take the place of its script's draft before that is written.
         let own = match flags & libc::O_ACCMODE {
-            _ if is_undisputed => None,
+            _ if pending.iter().all(|it| *it == access) => None,
             libc::O_RDONLY => self.core.drafts.seen_by(caller.pid, ino, None),
             _ => self.core.drafts.newest_of_script(caller.pid, ino),
         };
         let opener = self.acting_as(caller);
-        let seen = own.map_or(file, |it| it.progress.lock().overlay(file));
-        let is_allowed = match Access::of(&seen) == Access::of(&file) {
+        let seen = own.map_or(file, |it| it.overlay(file));
+        let is_allowed = match Access::of(&seen) == access {
             true => may_open_file,
             false => opener.may_open(&self.core.view.effective(seen), flags) == Some(true),
         };
@@ -72,7 +74,7 @@ impl Mount {
         }
 
         let shuts_out = |draft: &Arc<Draft>| {
-            let next = draft.progress.lock().overlay(*file);
+            let next = draft.overlay(*file);
             Access::of(&next) != Access::of(file)
                 && opener.may_open(&self.core.view.effective(next), libc::O_RDONLY) != Some(true)
         };

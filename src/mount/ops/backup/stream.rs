@@ -368,8 +368,8 @@ impl Streams {
     }
 }
 
-/// Aborts a stream whose file has been replaced by one with another owner or mode. Its
-/// snapshot would belong to that file, and be readable through it.
+/// Aborts a stream whose file another user has replaced, if that user could not have read it. Its
+/// snapshot would belong to the new file, and be readable through it.
 fn abort_if_displaced(core: &MountCore, writer: &Writer) {
     let Some(ino) = writer.file() else { return };
     let node = writer.node();
@@ -380,8 +380,12 @@ fn abort_if_displaced(core: &MountCore, writer: &Writer) {
     let own = tree.attributes(ino);
     drop(tree);
 
-    if current.is_some_and(|it| Some(Access::of(&it)) != own.as_ref().map(Access::of)) {
-        writer.abort("its `backup` was replaced by a file with other permissions", libc::EIO);
+    let Some(current) = current.filter(|it| it.uid != 0) else { return };
+    let reveals = |own: Attributes| {
+        own.uid != current.uid && Access::of(&own).gains_readers_in(Access::of(&current))
+    };
+    if own.is_none_or(reveals) {
+        writer.abort("another user has replaced its `backup`", libc::EIO);
     }
 }
 

@@ -72,7 +72,8 @@ subprocess.run(sys.argv[2:], check=True)
 os.close(stream)' $shared/backup "$@"; }
 fails_with 'Input/output error' save setpriv --reuid 1001 sh -c "rm -f $shared/backup; flock $shared/backup true"
 equal "$(as 1001 cat $shared/backup)" ''
-save rm $shared/backup
+rm $shared/backup
+save sh -c "rm $shared/backup; flock $shared/backup true"
 holds $shared/backup secret
 
 # A squashed root is nobody.
