@@ -12,7 +12,7 @@ use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::programs::Trait;
-use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode, SetAttributes};
+use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode};
 use fuser::{Errno, ReplyEmpty, ReplyWrite};
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -131,7 +131,6 @@ impl Mount {
         file: &Renamed,
         is_answered: &AtomicBool,
     ) -> Result<(), Errno> {
-        let source = self.core.cluster.tree().attributes(file.ino).ok_or(Errno::ESTALE)?;
         let copier = Some(caller.pid).filter(|pid| Trait::Copier.applies_to_thread(*pid));
         let copier = copier.and_then(|pid| TrackedProcess::with_status(pid).ok());
 
@@ -146,8 +145,7 @@ impl Mount {
         let node = node_name(&self.core.cluster.tree(), stream).ok_or(Errno::ESTALE)?;
 
         let stored = self.streams.begin_sink(stream, &node).and_then(|mut sink| {
-            let sent = self.send_file(file.ino, &mut *sink, is_answered);
-            match sent.and_then(|()| self.keep_private(caller, &source, file.node)) {
+            match self.send_file(file.ino, &mut *sink, is_answered) {
                 Ok(()) => wait(|done| sink.finish(done)),
                 Err(error) => {
                     sink.abort(&format!("the rename onto `backup` has ended early: {error}"));
@@ -172,26 +170,6 @@ impl Mount {
         // Another host may have begun the next file under this name.
         let is_same = self.core.cluster.tree().lookup(file.node, &file.name) == Ok(file.ino);
         if is_same { self.core.submit_unrequested(unlink) } else { Ok(()) }
-    }
-
-    /// Takes read permission on the stream from those who have none on the renamed file, as `mv`
-    /// from another filesystem does. Like `chmod`, that is only for the stream's owner.
-    fn keep_private(&self, caller: Caller, source: &Attributes, node: Ino) -> io::Result<()> {
-        let stream = self.stream_in(node).ok_or(rustix::io::Errno::STALE)?;
-        let denied = match source.mode & 0o044 {
-            0o044 => 0,
-            readers if source.gid == stream.gid => 0o044 & !readers,
-            _ => 0o044,
-        };
-        if stream.mode & denied == 0 || !self.owns(caller, &stream) {
-            return Ok(());
-        }
-
-        let set =
-            SetAttributes { mode: Some(stream.mode & 0o7777 & !denied), ..Default::default() };
-        let changed = self.core.submit_unrequested(Command::SetAttributes { ino: stream.ino, set });
-        self.core.invalidate_attributes(stream.ino);
-        changed.map_err(|errno| io::Error::from_raw_os_error(errno.code()))
     }
 
     fn send_file(&self, ino: Ino, sink: &mut dyn StreamSink, stop: &AtomicBool) -> io::Result<()> {
