@@ -191,9 +191,6 @@ pub(crate) const SPOOLED_PER_NODE_MAX: usize = 64;
 pub(crate) const SPOOLED_PER_HOST_MAX: usize = 1024;
 /// The most threads that watch and store those directories. Further directories take turns.
 pub(crate) const SPOOL_THREADS_MAX: usize = 32;
-/// Open files of the spool can take the daemon's descriptors, divided by this. The replica needs
-/// the rest for its log. Exceeding it fails with ENFILE.
-pub(crate) const SPOOL_DESCRIPTOR_SHARE: u64 = 2;
 
 /// The size of a pack in a backup repository, in bytes. It is fixed because several packs are in
 /// memory while a stream is written; restic's default grows with the repository.

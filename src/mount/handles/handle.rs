@@ -137,8 +137,6 @@ pub struct OpenSpooled {
     pub spooled: Arc<SpoolFile>,
     /// Set if the file is open for writing.
     pub busy: Option<BusyGuard>,
-    /// Counts `file` among the descriptors of the spool.
-    pub(in crate::mount) _counted: Arc<()>,
 }
 
 impl Handle {

@@ -113,6 +113,7 @@ impl Mount {
         {
             let handle = fh.and_then(|fh| self.core.handles.get(fh));
             if self.spool.refuses(caller, ino, handle.as_deref(), size) {
+                self.spool.note_cut(ino);
                 return reply.error(Errno::EFBIG);
             }
 

@@ -41,8 +41,8 @@ pub(crate) struct SpooledBackups {
     active: Mutex<BTreeMap<Ino, Arc<SpooledBackup>>>,
     /// Whether all snapshots stored since the last `commit` are complete, per directory.
     all_complete: Mutex<BTreeMap<Ino, bool>>,
-    /// Each open file has a clone.
-    pub(in crate::mount) descriptors: Arc<()>,
+    /// The files in the tree that were not let outgrow it, each with its generation at that time.
+    cut: Mutex<BTreeMap<Ino, u64>>,
     turns: Mutex<Turns>,
     spilling: Mutex<()>,
     spill_watch: Mutex<SpillWatch>,
@@ -60,7 +60,7 @@ impl SpooledBackups {
             spool,
             active: Mutex::default(),
             all_complete: Mutex::default(),
-            descriptors: Arc::default(),
+            cut: Mutex::default(),
             turns: Mutex::default(),
             spilling: Mutex::default(),
             spill_watch: Mutex::default(),

@@ -46,6 +46,24 @@ impl SpooledBackups {
         size > tree.usage().limits.file_bytes && self.spool.is_some() && is_loose_file(&tree, ino)
     }
 
+    /// Notes that a file was not let grow. Until it is rewritten, it makes no good snapshot.
+    pub(in crate::mount) fn note_cut(&self, ino: Ino) {
+        if let Some(file) = self.core.view.spooled.get(ino) {
+            return file.is_flawed.store(true, Ordering::Relaxed);
+        }
+
+        let tree = self.core.cluster.tree();
+        let mut cut = self.cut.lock();
+        cut.retain(|ino, generation| tree.generation(*ino) == Some(*generation));
+        cut.extend(tree.generation(ino).map(|generation| (ino, generation)));
+    }
+
+    /// Returns whether that holds for a file that is not spilled.
+    pub(in crate::mount) fn is_cut(&self, ino: Ino) -> bool {
+        let generation = self.core.cluster.tree().generation(ino);
+        self.cut.lock().get(&ino).is_some_and(|it| Some(*it) == generation)
+    }
+
     /// Spills a file, unless it is spilled already. Blocks on the disk and the cluster.
     pub(in crate::mount) fn spill(self: &Arc<Self>, ino: Ino) -> Result<(), Errno> {
         let _one_at_a_time = self.spilling.lock();
@@ -58,6 +76,7 @@ impl SpooledBackups {
 
         let directory = self.spool.as_ref().ok_or(Errno::EFBIG)?.join(SPILLED);
         let file = SpoolFile::new(ino, &directory);
+        file.is_flawed.store(self.is_cut(ino), Ordering::Relaxed);
         let content = self.core.cluster.tree().read(ino, 0, usize::MAX);
         let content = content.map_err(errno::of_refusal)?;
 

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const CHUNK_BYTES: u64 = 256 << 10;
+const LACKS_A_WRITE: &str = "a write to the renamed file has failed";
 /// How long after its rename the failure of a copying program counts.
 const COPIER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -176,12 +177,15 @@ impl Mount {
         let Some(spilled) = self.core.view.spooled.get(ino) else {
             let content = self.core.cluster.tree().read(ino, 0, usize::MAX);
             let content = content.map_err(|_| io::Error::from_raw_os_error(libc::ESTALE))?;
+            if self.spool.is_cut(ino) {
+                sink.doubt(LACKS_A_WRITE);
+            }
             return send(&mut &*content, sink, stop).map(drop);
         };
 
         let length = send(&mut spilled.open()?, sink, stop)?;
         if length != spilled.size() || spilled.is_flawed.load(Ordering::Relaxed) {
-            sink.doubt("a write to the renamed file has failed");
+            sink.doubt(LACKS_A_WRITE);
         }
         Ok(())
     }

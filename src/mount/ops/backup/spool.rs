@@ -1,7 +1,6 @@
 //! I/O on the files of a spooled backup. All of it may block on the disk or `/proc`, so it runs on
 //! the blocking pool.
 
-use crate::limits::SPOOL_DESCRIPTOR_SHARE;
 use crate::mount::backup::spool::files::SpoolFile;
 use crate::mount::backup::spool::spill::SpillRight;
 use crate::mount::backup::spool::{SpooledBackups, backup_directory_of, spill};
@@ -12,7 +11,6 @@ use crate::mount::{Caller, reply_empty};
 use crate::tree::{Attributes, Ino, Kind};
 use crate::util::disk_reserve;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyWrite};
-use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -69,7 +67,6 @@ impl SpooledBackups {
 
     /// Opens the local file of a spooled inode. Fails with EBUSY if another mount has the data, and
     /// for a writer with ESTALE if the backup is stored and the file is about to be removed.
-    /// Fails with ENFILE if too many are open.
     fn open_spool_file(
         &self,
         caller: Caller,
@@ -77,20 +74,13 @@ impl SpooledBackups {
         writes: bool,
     ) -> Result<OpenSpooled, Errno> {
         let spooled = self.core.view.spooled.get(ino).ok_or(Errno::EBUSY)?;
-
-        let counted = Arc::clone(&self.descriptors);
-        let descriptors_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        if Arc::strong_count(&counted) as u64 > descriptors_max / SPOOL_DESCRIPTOR_SHARE {
-            return Err(Errno::ENFILE);
-        }
-
         let work = || {
             self.for_file(&spooled).and_then(|backup| backup.begin_change()).ok_or(Errno::ESTALE)
         };
         let busy = (writes && !spooled.is_spilled()).then(work).transpose()?;
         busy.iter().for_each(|at_work| at_work.0.add_writer(caller.pid));
         let file = spooled.open().map_err(|error| errno::of_error(&error))?;
-        Ok(OpenSpooled { file, spooled, busy, _counted: counted })
+        Ok(OpenSpooled { file, spooled, busy })
     }
 
     /// Opens the local file for a change after which it has at least `size` bytes.
@@ -101,7 +91,7 @@ impl SpooledBackups {
         size: u64,
     ) -> Result<OpenSpooled, Errno> {
         if self.core.view.spooled.get(ino).is_none() && self.takes(ino, size) {
-            self.spill(ino)?;
+            self.spill(ino).inspect_err(|_| self.note_cut(ino))?;
         }
         self.open_spool_file(caller, ino, true)
     }

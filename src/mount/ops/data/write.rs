@@ -75,6 +75,7 @@ impl Mount {
             HandleKind::File | HandleKind::Spooled(_)
                 if self.spool.refuses(caller, ino, Some(&handle), end) =>
             {
+                self.spool.note_cut(ino);
                 self.fail_write(&handle, Errno::EFBIG, reply);
             }
             HandleKind::File if self.spool.takes(ino, end) => {

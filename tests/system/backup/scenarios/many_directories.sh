@@ -44,14 +44,6 @@ as 1001 sh -ec "exec 3>$all/n/backup/y; rm $all/n/backup/y; mv $all/n/backup h/d
 soon has_threads keepfs-delivery 0
 equal "$(count db) $(ls h/db/backup)" '1 stays'
 
-# Open files leave the daemon half of its descriptors.
-prlimit --pid "${pid[h]}" --nofile=400:
-mkdir $all/n/backup
-fails_with 'Too many open files in system' python3 -c "import os
-for _ in range(201): os.open('$all/n/backup/x', os.O_WRONLY | os.O_CREAT)"
-soon has_threads keepfs-delivery 0
-db_works two
-
 # A daemon starts with any number of unfinished copies.
 soon has_threads keepfs-delivery 0
 exec 3>$all/db/backup/dump
