@@ -191,7 +191,7 @@ impl Streams {
             OpenStream::Reading(_) => return reply.error(Errno::EBADF),
             OpenStream::Undecided(_) => {
                 let name = node_name(&self.core.cluster.tree(), handle.ino).unwrap_or_default();
-                return reply.error(reject_unsupported(&name, "a change in place", USE_A_FILE));
+                return self.refuse_update(name, reply);
             }
         };
         let written = |result: io::Result<u32>| match result {
@@ -216,6 +216,17 @@ impl Streams {
                 });
             }
         }
+    }
+
+    /// Refuses a write in place as a failed stream, because SQLite can still report success.
+    fn refuse_update(&self, name: String, reply: ReplyWrite) {
+        let store = self.store.clone();
+        spawn_worker("keepfs-write", move || {
+            if let Some(Ok(sink)) = store.map(|it| it.begin(&name)) {
+                sink.abort("a program has tried to change it in place");
+            }
+            reply.error(reject_unsupported(&name, "a change in place", USE_A_FILE));
+        });
     }
 
     /// See [`ReadWriteOpens::truncate`].

@@ -34,7 +34,6 @@ for name, call in calls.items():
 
         reader = call(O_RDWR | O_CREAT)
         if name == 'openat2':
-            assert error_of(os.write, reader, b'x') == errno.EOPNOTSUPP
             assert error_of(os.ftruncate, reader, 0) == errno.EOPNOTSUPP
             assert error_of(os.truncate, path, 0) == errno.EPERM
             os.close(reader)
@@ -56,3 +55,13 @@ cp db $n/backup
 fails_with 'readonly' sqlite3 db ".backup $n/backup"
 equal "$(sqlite3 $n/backup 'select x from t')" 7
 equal "$(health n)" ok
+
+# A write in place fails the node, because its program may not report the error.
+python3 -c "import ctypes, os, struct
+how = struct.pack('3Q', os.O_RDWR, 0, 0)
+reader = ctypes.CDLL(None).syscall(437, -100, b'$n/backup', how, ctypes.c_size_t(24))
+try: os.write(reader, b'x')
+except OSError as error: print(error.strerror)" >said
+holds said 'Operation not supported'
+has_failed() { [ "$(health n)" = failed ]; }
+soon has_failed
