@@ -8,10 +8,10 @@ use crate::cluster::kept_session::KeptSession;
 use crate::mount::Mount;
 use crate::mount::backup::snapshots::SavedSnapshotInodes;
 use crate::mount::commands::SavedCommand;
-use crate::mount::drafts::{Progress, versions};
+use crate::mount::drafts::{Progress, Successors, versions};
 use crate::mount::ephemeral::saved::SavedEphemerals;
 use crate::mount::handles::HandleKind;
-use crate::mount::handles::saved::SavedHandles;
+use crate::mount::handles::saved::{SavedHandles, SpillRights};
 use crate::mount::history::views::SavedView;
 use crate::mount::holdings::{HoldingsFile, LockKind, Record};
 use crate::mount::invalidate::catch_up::SavedCache;
@@ -56,6 +56,9 @@ pub(super) struct SavedFiles {
     /// From release 0.1.6 on.
     drafts: Trailer<Vec<Progress>>,
     versions: Trailer<versions::Table>,
+    /// From release 0.1.8 on.
+    spill_rights: Trailer<SpillRights>,
+    successors: Trailer<Successors>,
 }
 
 /// A field at the end of the encoding, which earlier releases do not write.
@@ -76,6 +79,8 @@ impl<C, T: Decode<C>> Decode<C> for Trailer<T> {
 bincode::impl_borrow_decode!(Trailer<Vec<SavedCommand>>);
 bincode::impl_borrow_decode!(Trailer<Vec<Progress>>);
 bincode::impl_borrow_decode!(Trailer<versions::Table>);
+bincode::impl_borrow_decode!(Trailer<SpillRights>);
+bincode::impl_borrow_decode!(Trailer<Successors>);
 
 /// What the keeper needs to answer requests as the successor would.
 #[derive(Default, Encode, Decode)]
@@ -168,6 +173,8 @@ impl Mount {
                 commands: Trailer(Some(commands)),
                 drafts: Trailer(Some(drafts.map(|it| it.progress.lock().clone()).collect())),
                 versions: Trailer(Some(self.core.versions.save())),
+                spill_rights: Trailer(Some(self.core.handles.save_spill_rights())),
+                successors: Trailer(Some(self.core.drafts.save_successors())),
             },
         }
     }
@@ -204,10 +211,11 @@ impl Mount {
     /// Restores the open files, before the first request and after subscribing to changes.
     pub(super) fn restore_files(&self, files: SavedFiles) {
         let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
-        self.core.handles.restore(files.handles, commands);
+        self.core.handles.restore(files.handles, commands, files.spill_rights.0);
         self.core.handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
         self.core.restore_drafts(files.drafts.0.unwrap_or_default());
+        self.core.drafts.restore_successors(&files.successors.0.unwrap_or_default());
         self.core.restore_versions(files.versions.0.unwrap_or_default());
         self.locks.restore(files.locks);
         self.tickets.restore(files.tickets);
@@ -223,7 +231,7 @@ impl Mount {
         let open = BTreeSet::from_iter(records.filter_map(Record::file).map(|file| file.fh));
 
         let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
-        handles.restore(files.handles.writers(), commands);
+        handles.restore(files.handles.writers(), commands, files.spill_rights.0);
         handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
 

@@ -19,6 +19,7 @@ use crate::mount::handles::Handle;
 use crate::procfs::processes::{process_of, with_ancestors};
 use crate::tree::{Ino, Purpose, Tree};
 use crate::util::clock::wall_clock;
+use bincode::{Decode, Encode};
 use fuser::Errno;
 use parking_lot::Mutex;
 use reports::Unsaved;
@@ -40,6 +41,10 @@ pub(super) struct Drafts {
     /// Set once the mount cannot wait for a quorum any more.
     pub is_stopping: AtomicBool,
 }
+
+/// The handle of each draft's successor, by its own handle.
+#[derive(Default, Encode, Decode)]
+pub(super) struct Successors(BTreeMap<u64, u64>);
 
 impl Drafts {
     pub fn new() -> Drafts {
@@ -77,6 +82,18 @@ impl Drafts {
         }
 
         self.open.lock().insert((draft.handle.ino, draft.handle.fh), draft);
+    }
+
+    pub fn save_successors(&self) -> Successors {
+        let link = |draft: Arc<Draft>| Some((draft.handle.fh, draft.successor()?.handle.fh));
+        Successors(self.all().into_iter().filter_map(link).collect())
+    }
+
+    pub fn restore_successors(&self, saved: &Successors) {
+        for draft in self.all() {
+            let fh = saved.0.get(&draft.handle.fh);
+            *draft.successor.lock() = fh.and_then(|fh| self.get(draft.handle.ino, *fh));
+        }
     }
 
     /// Returns the draft that a handle reads and writes: its own, or the successor of that.

@@ -30,6 +30,10 @@ const VERSION_KEY: u64 = 1 << 63;
 #[derive(Encode, Decode)]
 pub(crate) struct SavedHandles(Vec<SavedHandle>);
 
+/// By handle.
+#[derive(Encode, Decode)]
+pub(in crate::mount) struct SpillRights(HashMap<u64, SpillRight>);
+
 /// The fields of a [`Handle`], and what its inode records about it.
 #[derive(Encode, Decode)]
 struct SavedHandle {
@@ -102,9 +106,21 @@ impl Handles {
         &self,
         saved: SavedHandles,
         mut commands: HashMap<u64, Opener>,
+        spill_rights: Option<SpillRights>,
     ) {
         let mut table = self.table.lock();
-        saved.0.into_iter().for_each(|handle| table.restore(commands.remove(&handle.fh), handle));
+        for handle in saved.0 {
+            let spill_right = match &spill_rights {
+                Some(SpillRights(all)) => all.get(&handle.fh).copied().unwrap_or(SpillRight::None),
+                None => SpillRight::Anywhere,
+            };
+            table.restore(commands.remove(&handle.fh), spill_right, handle);
+        }
+    }
+
+    pub(in crate::mount) fn save_spill_rights(&self) -> SpillRights {
+        let entitled = self.all().into_iter().filter(|it| it.spill_right != SpillRight::None);
+        SpillRights(entitled.map(|it| (it.fh, it.spill_right)).collect())
     }
 
     /// Inserts a handle of an earlier daemon, unless it is in the table.
@@ -233,7 +249,7 @@ impl Table {
         })
     }
 
-    fn restore(&mut self, command: Option<Opener>, saved: SavedHandle) {
+    fn restore(&mut self, command: Option<Opener>, spill_right: SpillRight, saved: SavedHandle) {
         let now = Instant::now();
         let restore_strategy = |SavedStrategy { path, progress }| {
             Box::new(StrategySave { path, progress: Mutex::new(progress) })
@@ -264,7 +280,7 @@ impl Table {
             position: 0.into(),
             closing: Mutex::default(),
             stored_as: Default::default(),
-            spill_right: SpillRight::Inherited,
+            spill_right,
             used: (!saved.is_fresh).into(),
             truncates: saved.truncates.into(),
             lock_session: saved.lock_session.into(),

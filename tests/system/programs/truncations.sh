@@ -39,6 +39,14 @@ sh -c 'exec 9>f; echo nine >&9; sync f; echo 1' >f
 sh -c 'exec 9>f; flock 9; truncate -s 3 f; echo 1' >f
 END
 
+# The later truncation still counts after a restart.
+exec 8>h/atomic/twice; echo first >&8
+exec 9>h/atomic/twice; echo second >&9
+restart 8>&- 9>&-
+echo third >&9
+exec 9>&- 8>&-
+holds o/atomic/twice $'second\nthird'
+
 # One rename ends any number of drafts.
 echo old >h/atomic/many
 /usr/bin/python3 - <<'PY'

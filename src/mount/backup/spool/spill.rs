@@ -10,6 +10,7 @@ use crate::mount::backup::is_loose_file;
 use crate::mount::kernel::errno;
 use crate::tree::{Command, Ino, SetAttributes, Tree, XattrMode};
 use crate::util::{disk_reserve, fsync};
+use bincode::{Decode, Encode};
 use fuser::Errno;
 use std::io::Write;
 use std::path::Path;
@@ -21,13 +22,13 @@ use std::{fs, io};
 pub(in crate::mount) const MARK: &[u8] = b"user.keepfs-spilled";
 
 /// What the opener of a handle may do beyond the tree's limit for files.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Encode, Decode)]
 pub(in crate::mount) enum SpillRight {
     None,
     /// It may spill the file while that is in this node.
     In(Ino),
-    /// An earlier daemon has opened it. A file that is spilled already can go on growing.
-    Inherited,
+    /// Release 0.1.7 has opened it, which let every writer do so.
+    Anywhere,
 }
 
 /// Returns whether any mount has spilled the file.

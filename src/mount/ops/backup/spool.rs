@@ -60,7 +60,7 @@ impl SpooledBackups {
         let is_authorized = match handle.map_or(SpillRight::None, |it| it.spill_right) {
             SpillRight::None => false,
             SpillRight::In(node) => is_removed || directory == Some(node),
-            SpillRight::Inherited => self.core.view.spooled.spilled(ino).is_some(),
+            SpillRight::Anywhere => true,
         };
         !is_authorized && self.takes(ino, end) && self.core.node_to_spill_in(caller, ino).is_none()
     }

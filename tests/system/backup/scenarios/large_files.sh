@@ -25,11 +25,20 @@ grow 1001 $n/own
 chmod 600 $n/backup
 for round in created spilled; do as 1001 head -c 2M /dev/zero >$n/dump; done
 : >$n/opened
+install -m 666 /dev/null $n/open_to_all
+mkfifo -m 666 began go
+as 1001 sh -c "exec 3>>$n/open_to_all; : <began; : <go; head -c 2M /dev/zero >&3" 2>said & user=$!
+: >began
 {
     as 1001 head -c 2M /dev/zero >&3
-    restart 3>&-
+    restart 3>&- 4>&-
     as 1001 head -c 2M /dev/zero >&3
-} 3>$n/opened
+    as 1001 head -c 2M /dev/zero >&4
+} 3>$n/opened 4>$n/small
+: >go
+never wait $user
+grep -q 'too large' said
+rm $n/{small,open_to_all}
 equal "$(stat -c %s $n/opened)" 4194304
 mv $n/dump $n/backup
 equal "$(wc -c <$n/backup)" 2097152
