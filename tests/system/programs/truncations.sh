@@ -40,11 +40,13 @@ sh -c 'exec 9>f; flock 9; truncate -s 3 f; echo 1' >f
 END
 
 # The later truncation still counts after a restart.
-exec 8>h/atomic/twice; echo first >&8
-exec 9>h/atomic/twice; echo second >&9
-restart 8>&- 9>&-
-echo third >&9
-exec 9>&- 8>&-
+mkfifo began go
+sh -ec 'exec 8>$1; echo first >&8; exec 9>$1; echo second >&9; : <began; : <go
+    echo third >&9; exec 9>&- 8>&-' sh h/atomic/twice & script=$!
+: >began
+restart
+: >go
+wait $script
 holds o/atomic/twice $'second\nthird'
 
 # One rename ends any number of drafts.

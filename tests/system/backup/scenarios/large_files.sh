@@ -27,17 +27,15 @@ for round in created spilled; do as 1001 head -c 2M /dev/zero >$n/dump; done
 : >$n/opened
 install -m 666 /dev/null $n/open_to_all
 mkfifo -m 666 began go
-as 1001 sh -c "exec 3>>$n/open_to_all; : <began; : <go; head -c 2M /dev/zero >&3" 2>said & user=$!
+as 1001 sh -ec "exec 5>>$n/open_to_all; head -c 2M /dev/zero >&3; : <began; : <go
+    for descriptor in 3 4 5; do head -c 2M /dev/zero >&\$descriptor; done" \
+    3>$n/opened 4>$n/small 2>said & script=$!
 : >began
-{
-    as 1001 head -c 2M /dev/zero >&3
-    restart 3>&- 4>&-
-    as 1001 head -c 2M /dev/zero >&3
-    as 1001 head -c 2M /dev/zero >&4
-} 3>$n/opened 4>$n/small
+restart
 : >go
-never wait $user
+never wait $script
 grep -q 'too large' said
+equal "$(stat -c %s $n/small)" 2097152
 rm $n/{small,open_to_all}
 equal "$(stat -c %s $n/opened)" 4194304
 mv $n/dump $n/backup
