@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use spill_watch::SpillWatch;
 use state::{BusyGuard, SpooledBackup};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,8 +41,8 @@ pub(crate) struct SpooledBackups {
     active: Mutex<BTreeMap<Ino, Arc<SpooledBackup>>>,
     /// Whether all snapshots stored since the last `commit` are complete, per directory.
     all_complete: Mutex<BTreeMap<Ino, bool>>,
-    /// The files in the tree that were not let outgrow it, each with its generation at that time.
-    cut: Mutex<BTreeMap<Ino, u64>>,
+    /// The files in the tree that were not let outgrow it since they were last emptied.
+    cut: Mutex<BTreeSet<Ino>>,
     turns: Mutex<Turns>,
     spilling: Mutex<()>,
     spill_watch: Mutex<SpillWatch>,

@@ -47,7 +47,7 @@ impl SpooledBackups {
         size > tree.usage().limits.file_bytes && self.spool.is_some() && is_loose_file(&tree, ino)
     }
 
-    /// Notes that a file was not let grow. Until it is rewritten, it makes no good snapshot.
+    /// Notes that a file was not let grow. Until it is emptied, it makes no good snapshot.
     pub(in crate::mount) fn note_cut(&self, ino: Ino) {
         if let Some(file) = self.core.view.spooled.get(ino) {
             return file.is_flawed.store(true, Ordering::Relaxed);
@@ -55,14 +55,17 @@ impl SpooledBackups {
 
         let tree = self.core.cluster.tree();
         let mut cut = self.cut.lock();
-        cut.retain(|ino, generation| tree.generation(*ino) == Some(*generation));
-        cut.extend(tree.generation(ino).map(|generation| (ino, generation)));
+        cut.retain(|it| tree.attributes(*it).is_some());
+        cut.insert(ino);
     }
 
-    /// Returns whether that holds for a file that is not spilled.
+    pub(in crate::mount) fn note_emptied(&self, ino: Ino) {
+        self.cut.lock().remove(&ino);
+    }
+
+    /// Returns whether a file in the tree was not let grow.
     pub(in crate::mount) fn is_cut(&self, ino: Ino) -> bool {
-        let generation = self.core.cluster.tree().generation(ino);
-        self.cut.lock().get(&ino).is_some_and(|it| Some(*it) == generation)
+        self.cut.lock().contains(&ino)
     }
 
     /// Spills a file, unless it is spilled already. Blocks on the disk and the cluster.
@@ -73,7 +76,7 @@ impl SpooledBackups {
         }
 
         let node = self.core.cluster.tree().directory_of(ino).ok_or(Errno::EFBIG)?;
-        self.check_spilled_limits(ino, node)?;
+        self.check_spilled_limits(ino, node).inspect_err(|_| self.note_cut(ino))?;
 
         let directory = self.spool.as_ref().ok_or(Errno::EFBIG)?.join(SPILLED);
         let file = SpoolFile::new(ino, &directory);

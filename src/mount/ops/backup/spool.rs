@@ -91,7 +91,7 @@ impl SpooledBackups {
         size: u64,
     ) -> Result<OpenSpooled, Errno> {
         if self.core.view.spooled.get(ino).is_none() && self.takes(ino, size) {
-            self.spill(ino).inspect_err(|_| self.note_cut(ino))?;
+            self.spill(ino)?;
         }
         self.open_spool_file(caller, ino, true)
     }

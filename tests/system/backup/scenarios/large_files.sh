@@ -64,7 +64,11 @@ soon not test -e $n/part2
 truncate -s 2M $n/more
 
 # A file that was cut short makes no good snapshot, until it is written again.
-cut_short() { fails_with 'too large' grow $1 $2/cut; fails_with 'Input/output error' mv $2/cut $2/backup; }
+cut_short() {
+    fails_with 'too large' grow $1 $2/cut
+    echo header 1<>$2/cut
+    fails_with 'Input/output error' mv $2/cut $2/backup
+}
 cut_short 0 $n
 install -m 666 /dev/null $all/m2/cut
 cut_short 1001 $all/m2
