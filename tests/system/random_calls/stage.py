@@ -226,10 +226,13 @@ class Stage:
         if not may_wait:
             return False
 
-        # The request of a child is listed under the script that has opened the file.
+        # The request of a child is listed under the script that has opened the file, or that has
+        # made the ticket which the child opens.
         pids = (process.link.pid, event.description and event.description.opener_pid)
+        ticket = (f"/{self.directory}", event.call.verb == "open" and event.call.arguments[1])
         locks = self.cluster.ask("locks", process.host)
-        awaited = {it["path"] for it in locks if it["pid"] in pids and not it["holds"]}
+        own = [it for it in locks if it["pid"] in pids or (it["path"], it["ticket"]) == ticket]
+        awaited = {it["path"] for it in own if not it["holds"]}
         return any(it["holds"] and it["path"] in awaited for it in locks)
 
     def has_rival(self, own: Description | None) -> bool:
