@@ -108,9 +108,6 @@ impl Mount {
             args.mode = args.mode.map(|mode| mode & current.mode);
             (args.uid, args.gid) = (None, None);
         }
-        if args.size == Some(0) {
-            self.spool.note_emptied(ino);
-        }
         if let Some(size) = args.size
             && (self.spool.is_spooled(&current) || self.spool.takes(ino, size))
         {
@@ -301,6 +298,9 @@ impl Mount {
         let on_result = move |mount: &Arc<Mount>, answer: Answer| match answer {
             Ok(_) => {
                 end.into_iter().for_each(|end| mount.core.cache.mapped.zeroed(ino, end, u64::MAX));
+                if end == Some(0) {
+                    mount.spool.note_emptied(ino);
+                }
                 mount.reply_attributes(ino, reply);
             }
             Err(Failure::Refused(Refusal::Stale)) => mount.setattr_unlinked(ino, &set, reply),

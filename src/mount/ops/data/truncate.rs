@@ -164,7 +164,10 @@ impl Mount {
         let command = Command::Write(Write { ino, place, data: Box::default(), clear_set_id });
         let settled = move |mount: &Arc<Mount>, settled: Result<_, Failure>| {
             match settled {
-                Ok(_) => mount.core.invalidate_attributes(ino),
+                Ok(_) => {
+                    mount.spool.note_emptied(ino);
+                    mount.core.invalidate_attributes(ino);
+                }
                 Err(_) => mount.core.handles.restore_truncation(ino, truncation),
             }
             callback(mount, settled);

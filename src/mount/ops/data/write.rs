@@ -278,10 +278,14 @@ impl Mount {
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
         let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
-            Ok(Reply::Written { length, .. }) if rest.is_empty() => {
-                mount.finish_write(handle, done + length, reply);
-            }
             Ok(Reply::Written { length, .. }) => {
+                if truncation.is_some() {
+                    mount.spool.note_emptied(ino);
+                }
+                if rest.is_empty() {
+                    return mount.finish_write(handle, done + length, reply);
+                }
+
                 let offset = offset + u64::from(length);
                 let args = WriteArgs { offset, data: &rest, write_flags, flags };
                 mount.write_rest(caller, ino, handle, args, done + length, reply);

@@ -72,6 +72,10 @@ cut_short() {
 cut_short 0 $n
 install -m 666 /dev/null $all/m2/cut
 cut_short 1001 $all/m2
+touch h/guard
+keepfs role $all/m2/cut --fence h/guard
+never truncate -s 0 $all/m2/cut
+fails_with 'Input/output error' flock h/guard mv $all/m2/cut $all/m2/backup
 echo whole >$n/cut
 mv $n/cut $n/backup
 holds $n/backup whole
