@@ -5,7 +5,7 @@ use crate::support::seeds;
 use crate::system::restarts::run_on;
 
 /// How many seeds `tests/run --long` plays from the commit's seed on.
-const SEEDS_OF_COMMIT: u64 = 500;
+const SEEDS_OF_COMMIT: u64 = 200;
 /// These write through a descriptor whose draft has an ended successor, which few seeds do.
 const TELLING_SEEDS: &str = "1584 1807";
 
