@@ -108,6 +108,9 @@ impl Mount {
             args.mode = args.mode.map(|mode| mode & current.mode);
             (args.uid, args.gid) = (None, None);
         }
+        if args.size == Some(0) {
+            self.spool.note_emptying(ino);
+        }
         if let Some(size) = args.size
             && (self.spool.is_spooled(&current) || self.spool.takes(ino, size))
         {

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use spill_watch::SpillWatch;
 use state::{BusyGuard, SpooledBackup};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(crate) struct SpooledBackups {
     /// Whether all snapshots stored since the last `commit` are complete, per directory.
     all_complete: Mutex<BTreeMap<Ino, bool>>,
     /// The files in the tree that were not let outgrow it since they were last emptied.
-    cut: Mutex<BTreeSet<Ino>>,
+    cut: Mutex<BTreeMap<Ino, spill::Cut>>,
     turns: Mutex<Turns>,
     spilling: Mutex<()>,
     spill_watch: Mutex<SpillWatch>,

@@ -31,6 +31,13 @@ pub(in crate::mount) enum SpillRight {
     Anywhere,
 }
 
+/// The state of a file in the tree that was not let grow.
+#[derive(PartialEq)]
+pub(super) enum Cut {
+    Stays,
+    BeingEmptied,
+}
+
 /// Returns whether any mount has spilled the file.
 pub(in crate::mount) fn is_marked(tree: &Tree, ino: Ino) -> bool {
     tree.xattr(ino, MARK).is_ok() && is_loose_file(tree, ino)
@@ -55,17 +62,26 @@ impl SpooledBackups {
 
         let tree = self.core.cluster.tree();
         let mut cut = self.cut.lock();
-        cut.retain(|it| tree.attributes(*it).is_some());
-        cut.insert(ino);
+        cut.retain(|it, _| tree.attributes(*it).is_some());
+        cut.insert(ino, Cut::Stays);
     }
 
+    /// Notes a request to empty a file, which can be refused or deferred.
+    pub(in crate::mount) fn note_emptying(&self, ino: Ino) {
+        self.cut.lock().entry(ino).and_modify(|it| *it = Cut::BeingEmptied);
+    }
+
+    /// Notes that such a request is committed. A cut since the request stays.
     pub(in crate::mount) fn note_emptied(&self, ino: Ino) {
-        self.cut.lock().remove(&ino);
+        let mut cut = self.cut.lock();
+        if cut.get(&ino) == Some(&Cut::BeingEmptied) {
+            cut.remove(&ino);
+        }
     }
 
     /// Returns whether a file in the tree was not let grow.
     pub(in crate::mount) fn is_cut(&self, ino: Ino) -> bool {
-        self.cut.lock().contains(&ino)
+        self.cut.lock().contains_key(&ino)
     }
 
     /// Spills a file, unless it is spilled already. Blocks on the disk and the cluster.

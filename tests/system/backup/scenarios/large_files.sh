@@ -72,6 +72,8 @@ cut_short() {
 cut_short 0 $n
 install -m 666 /dev/null $all/m2/cut
 cut_short 1001 $all/m2
+as 1001 sh -c 'exec 3>$0; truncate -s 2M $0; echo header >&3' $all/m2/cut
+fails_with 'Input/output error' mv $all/m2/cut $all/m2/backup
 touch h/guard
 keepfs role $all/m2/cut --fence h/guard
 never truncate -s 0 $all/m2/cut
