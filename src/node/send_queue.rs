@@ -75,6 +75,8 @@ pub enum Signal {
     Shed {
         kept: usize,
     },
+    /// Closes this connection, because a newer one has its session.
+    Superseded(ClientId),
     Connected(Box<Arrival>),
     LogRead(LogReadResult),
 }
@@ -293,6 +295,11 @@ impl SendQueues {
         if !woken.is_empty() {
             let _ = self.signals.send_all(woken.into_iter());
         }
+    }
+
+    /// Has a connection closed whose session a newer one has taken.
+    pub fn close_superseded(&self, client: ClientId) {
+        let _ = self.signals.send(Signal::Superseded(client));
     }
 
     /// Has the cluster's status sent to every observer now.

@@ -141,6 +141,8 @@ pub enum Input {
     Watches { client: ClientId, watches: bool },
     /// An observer has connected. It follows the log after `zxid` and proposes in `session`, if it
     /// has one. If `zxid` is `None`, replies never wait for it.
+    ///
+    /// A later connection must have a higher `client`. It ends the session's earlier one.
     ObserverCame { client: ClientId, session: Option<SessionId>, zxid: Option<Zxid> },
     /// An observer has disconnected.
     ObserverLeft { client: ClientId },

@@ -274,6 +274,12 @@ impl Replica {
         self.clients.take_extended()
     }
 
+    /// Returns the observers' connections that the driver must close, because newer ones have their
+    /// sessions.
+    pub(crate) fn take_superseded(&mut self) -> impl Iterator<Item = ClientId> + use<> {
+        self.relay.take_superseded().into_iter()
+    }
+
     /// Returns the session events of the last [`Replica::apply`] or [`Replica::restored`].
     ///
     /// The driver must deliver them before the changes, so that no lock is granted to a lost

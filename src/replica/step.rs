@@ -53,12 +53,10 @@ impl Replica {
             }
             Input::Relay { client, mut proposals } => {
                 proposals.retain(|proposal| !self.watermarks.take_report(proposal));
-                self.relay.queue_proposals(client, proposals);
+                self.relay.queue_proposals(&mut self.coherence, client, proposals);
             }
             Input::RelayKeepAlive { client, session, sent } => {
-                // This is the only way to learn the session of an observer that never writes.
-                self.relay.record_session(client, session);
-                self.relay.keep_alives.push(session, sent);
+                self.relay.queue_keep_alive(&mut self.coherence, client, session, sent)
             }
             Input::SnapshotTaken { mark } => self.snapshot_taken(mark),
             Input::SnapshotArrived { from, message } => self.snapshot_arrived(from, &message),

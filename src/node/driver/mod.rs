@@ -164,6 +164,9 @@ impl Driver {
             }
         }
         self.extend_leases();
+        for client in self.replica.take_superseded() {
+            self.shared.queues.send_queues.close_superseded(client);
+        }
         self.offered_snapshots.clear();
         self.shared.services.peers.flush();
     }

@@ -8,7 +8,8 @@
 //!
 //! An observer is trusted only as far as its certificate goes. It may propose only in sessions of
 //! its own name and key, and only commands that a mount issues. The peer listener closes the
-//! connection as soon as the observer's token is revoked.
+//! connection as soon as the observer's token is revoked. A connection is also closed once a newer
+//! one names its session (`replica/clients/observers.rs`).
 //!
 //! # Cost per observer
 //!

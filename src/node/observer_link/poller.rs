@@ -139,6 +139,10 @@ impl Poller {
                     self.close(turn, client, &io::ErrorKind::UnexpectedEof.into());
                 }
             }
+            Signal::Superseded(client) if self.links.contains_key(&client) => {
+                self.close(turn, client, &io::ErrorKind::UnexpectedEof.into());
+            }
+            Signal::Superseded(_) => {}
             Signal::Connected(arrival) => {
                 self.add(turn, Link::new(turn.shared.next_client(), *arrival));
             }

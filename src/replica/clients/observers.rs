@@ -5,6 +5,11 @@
 //! mount.
 //!
 //! The driver must authorize each proposal with [`may_propose`] first.
+//!
+//! Each connection is a client, and the driver numbers them in the order in which it accepts them.
+//! A session belongs to one connection, whose interest set learns the session's new inodes. If two
+//! name one session, the older is *superseded*, in whichever order their requests arrive. It counts
+//! as disconnected, and what it still delivers is ignored.
 
 pub use crate::replica::effects::Notice;
 
@@ -23,8 +28,12 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(crate) struct Relay {
     observers: BTreeSet<ClientId>,
-    /// The observer that uses each session.
+    /// The newest connection that has named each session.
     by_session: BTreeMap<SessionId, ClientId>,
+    /// The superseded connections that are still open.
+    superseded: BTreeSet<ClientId>,
+    /// Those of them that the driver has yet to learn of.
+    to_close: BTreeSet<ClientId>,
     /// The nonce with which each observer is opening a session.
     opening: BTreeMap<ClientId, u64>,
     /// Proposals to send to the leader.
@@ -109,12 +118,15 @@ impl Relay {
         session: Option<SessionId>,
         zxid: Option<Zxid>,
     ) {
+        if session.is_some_and(|session| !self.bind(coherence, client, session)) {
+            return;
+        }
+
         self.observers.insert(client);
         if let Some(zxid) = zxid {
             coherence.add_observer(client, zxid);
         }
         let Some(session) = session else { return };
-        self.by_session.insert(session, client);
         // Its previous replica may have been waiting for its changes to become visible. Resume that
         // wait here.
         notify_when_visible(ctx, coherence, client, session, ctx.applied, Extent::Log);
@@ -122,15 +134,51 @@ impl Relay {
 
     pub(crate) fn remove_observer(&mut self, coherence: &mut Coherence, client: ClientId) {
         self.observers.remove(&client);
+        self.superseded.remove(&client);
+        self.to_close.remove(&client);
         self.opening.remove(&client);
         self.by_session.retain(|_, owner| *owner != client);
         coherence.set_mount(client, false);
         coherence.drop_replies(client);
     }
 
-    /// Records that an observer uses `session`.
-    pub(crate) fn record_session(&mut self, client: ClientId, session: SessionId) {
-        self.by_session.insert(session, client);
+    /// Records that a connection uses `session`. Returns `false` if the connection is superseded.
+    fn bind(&mut self, coherence: &mut Coherence, client: ClientId, session: SessionId) -> bool {
+        if self.superseded.contains(&client) {
+            return false;
+        }
+
+        let bound = *self.by_session.entry(session).or_insert(client);
+        if bound != client {
+            self.supersede(coherence, bound.min(client));
+            self.by_session.insert(session, bound.max(client));
+        }
+        client >= bound
+    }
+
+    /// Writers wait out its read lease, so this is safe even if the observer still uses it.
+    fn supersede(&mut self, coherence: &mut Coherence, client: ClientId) {
+        self.remove_observer(coherence, client);
+        self.superseded.insert(client);
+        self.to_close.insert(client);
+    }
+
+    /// Takes the connections that were superseded since the last call.
+    pub(crate) fn take_superseded(&mut self) -> BTreeSet<ClientId> {
+        std::mem::take(&mut self.to_close)
+    }
+
+    /// Queues a keep-alive. Nothing else names the new session of an observer that never writes.
+    pub(crate) fn queue_keep_alive(
+        &mut self,
+        coherence: &mut Coherence,
+        client: ClientId,
+        session: SessionId,
+        sent: u64,
+    ) {
+        if self.bind(coherence, client, session) {
+            self.keep_alives.push(session, sent);
+        }
     }
 
     pub(crate) fn by_session(&self) -> &BTreeMap<SessionId, ClientId> {
@@ -138,7 +186,16 @@ impl Relay {
     }
 
     /// Queues an observer's proposals for the leader.
-    pub(crate) fn queue_proposals(&mut self, client: ClientId, proposals: Vec<Proposal>) {
+    pub(crate) fn queue_proposals(
+        &mut self,
+        coherence: &mut Coherence,
+        client: ClientId,
+        proposals: Vec<Proposal>,
+    ) {
+        if self.superseded.contains(&client) {
+            return;
+        }
+
         for proposal in &proposals {
             if let Command::OpenSession { nonce, .. } = proposal.command {
                 self.opening.insert(client, nonce);
@@ -148,8 +205,8 @@ impl Relay {
                 Command::MoveSession { session, .. } => *session,
                 _ => proposal.session,
             };
-            if session != SessionId::NONE {
-                self.by_session.insert(session, client);
+            if session != SessionId::NONE && !self.bind(coherence, client, session) {
+                return;
             }
         }
         self.proposals.extend(proposals);
@@ -170,6 +227,10 @@ impl Relay {
         update: InterestUpdate,
     ) {
         let InterestUpdate { client, id, as_of, marks } = update;
+        if self.superseded.contains(&client) {
+            return;
+        }
+
         let is_accepted = coherence.update_interest(client, as_of, &marks);
         let (acked_index, until) = coherence.early_ack_lease();
         if as_of.is_none() && acked_index > ctx.applied {

@@ -205,6 +205,53 @@ fn the_answer_to_a_keep_alive_overtakes_entries_that_wait_for_an_observer() {
     assert!(bytes_before < 3 * LARGE, "{bytes_before} bytes of entries came first");
 }
 
+/// A connection whose first request is late is the older one too.
+#[test]
+fn a_new_connection_closes_the_older_ones_of_its_session() {
+    let cluster = Mounted::start(1);
+    let node = cluster.node(0);
+    let token = node.issue_token(mount_terms()).unwrap();
+    let certificate = redeem_mount(&token, "web7").unwrap();
+    let connect = || follow(&token.addresses[0], &certificate).unwrap();
+    let begin = |connection: &mut ReplicaConnection, session| {
+        connection.speaking.set_timeouts(Some(TIMEOUT), TIMEOUT).unwrap();
+        connection
+            .speaking
+            .request(&Request::Follow { after: 0, session, relaxed: false })
+            .unwrap();
+    };
+
+    let late = &mut connect();
+    let old = &mut connect();
+    begin(old, None);
+    let command = Command::OpenSession {
+        host: b"web7"[..].into(),
+        client: keepfs::session::observer_name(certificate.number(), None),
+        replica: node.id(),
+        nonce: 1,
+        timeout_ms: 600_000,
+        seen: 0,
+    };
+    let open = Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command };
+    old.speaking.request(&Request::Propose(vec![open])).unwrap();
+    let opened = || node.tree().sessions().into_iter().find(|view| *view.host == *b"web7");
+    eventually("its session is open", TIMEOUT, || opened().is_some());
+
+    let session = opened().unwrap().session;
+    let keep_alive = |connection: &mut ReplicaConnection| {
+        connection.speaking.request(&Request::KeepAlive { session, sent: 1 }).unwrap();
+        while !matches!(connection.hearing.next_update().unwrap(), Update::KeptAlive { .. }) {}
+    };
+    keep_alive(old);
+
+    let new = &mut connect();
+    begin(new, Some(session));
+    eventually("the old one is closed", TIMEOUT, || old.hearing.next_update().is_err());
+    begin(late, Some(session));
+    eventually("the late one is closed", TIMEOUT, || late.hearing.next_update().is_err());
+    keep_alive(new);
+}
+
 /// Opens `count` raw connections with one certificate, and reads nothing from them.
 fn connect_many(node: &Node, count: usize) -> Vec<ReplicaConnection> {
     let token = node.issue_token(mount_terms()).unwrap();

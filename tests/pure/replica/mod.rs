@@ -6,6 +6,7 @@ mod chaos;
 mod commands;
 mod disk;
 mod format;
+mod old_connections;
 mod shutdown;
 mod sick_disks;
 mod silent_leader;

@@ -2,6 +2,7 @@
 //! advances only when a test drives it.
 
 use super::disk::{Disk, Reader};
+use keepfs::replica::relay::Notice;
 use keepfs::replica::*;
 use keepfs::session::Client;
 use keepfs::tree::{
@@ -72,6 +73,8 @@ pub struct World {
     awaiting: BTreeMap<u64, Command>,
     /// Clients that have left one replica and not yet reached the next.
     pub migrating: BTreeMap<ClientId, Client>,
+    /// What the replicas have told their observers.
+    pub notices: Vec<(ClientId, Notice)>,
 }
 
 pub fn member(id: u64) -> Member {
@@ -117,6 +120,7 @@ impl World {
             quiet: BTreeSet::new(),
             awaiting: BTreeMap::new(),
             migrating: BTreeMap::new(),
+            notices: Vec::new(),
         }
     }
 
@@ -261,11 +265,11 @@ impl World {
             committed,
             wants_snapshot,
             answers,
-            // This cluster has no observers.
-            notices: _,
+            notices,
             members,
             fatal,
         } = effects;
+        self.notices.extend(notices);
         self.show_events(id, events);
         self.send(id, send);
         if let Some(job) = persist {
