@@ -9,24 +9,31 @@
 //! A client believes that it is connected for less than its timeout after the last packet from its
 //! gateway. The reaper therefore waits until the gateway has been silent for a whole timeout.
 //!
-//! A gateway is *gone* if its keepfs session has ended. It sends only under that session's lease,
-//! which ended earlier. Sessions that were imported or given up count as having such a gateway.
+//! A gateway is *gone* if its keepfs session has ended. Sessions that were imported or given up
+//! count as having such a gateway. A keepfs session can be ended by force while its lease runs, so
+//! a gateway that is gone gets the same wait as one that is absent.
 //!
-//! That takes `session_timeout`, so the leader also declares a gateway *absent* after a second
-//! without a keep-alive. It may be wrong about that. Safety rests on these steps alone:
+//! The leader declares a gateway *absent* after a second without a keep-alive. It may be wrong
+//! about that. Safety rests on these steps alone:
 //!
-//! 1. A gateway sends to a client only within the [`pulse_validity`] of the start of a read barrier
-//!    that has succeeded, and only while its tree does not show it as absent.
+//! 1. A gateway sends to a client only within the *validity* of the start of a read barrier that
+//!    has succeeded, and only while its tree does not show it as absent.
 //! 2. A barrier that starts after the absence is committed brings it into that tree. From one
 //!    validity after the commit, the gateway is thus silent until the absence ends.
 //! 3. A reaper counts from when it has seen the absence, which is after the commit. It proposes an
 //!    expiry when the count reaches the validity plus the session's timeout.
 //! 4. The tree refuses that expiry if the absence has ended or the session was resumed.
 //!
+//! A resume takes a session from its gateway just as an absence does. The new gateway therefore
+//! waits for the same [`takeover_wait`] before it expires that session.
+//!
 //! No step compares the clocks of two hosts. It does not matter whether the gateway ran on a
 //! leader, a follower or an observer, nor whether it is dead, frozen or cut off.
 //!
 //! # A dead session always expires
+//!
+//! A gateway times its sessions while its barriers are answered, and otherwise lets itself be
+//! declared absent.
 //!
 //! A count pauses without a quorum, when no client could resume its session, but never restarts.
 //! Followers count too, so an election loses nothing. The leader saves its count in the tree, so a
@@ -39,7 +46,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::gateway::{PULSE_VALIDITY_MIN, SESSIONS_PER_COMMAND, expiry_budget, pulse_validity};
+use super::gateway::{SESSIONS_PER_COMMAND, expiry_budget, takeover_wait};
 use crate::cluster::{Cluster, clock};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::tree::znodes::{ATTENDANCE_LEVEL, Attachment, Attendance, ZnodeCommand};
@@ -76,7 +83,7 @@ struct Count {
     /// The entry that began its absence, if the tree has one.
     since: Option<Zxid>,
     is_gone: bool,
-    /// The gateway has been silent for this long, less the [`pulse_validity`].
+    /// The gateway has been silent for this long, less the validity of a pulse.
     waited: Duration,
     /// The part of that which the tree has recorded.
     saved: Duration,
@@ -166,8 +173,7 @@ impl Reaper {
             let counted = continued.map_or(Duration::ZERO, |count| count.waited + step);
 
             let saved = Duration::from_millis(absence.map_or(0, |absence| absence.waited_ms));
-            let least = if is_gone { saved.max(PULSE_VALIDITY_MIN) } else { saved };
-            let waited = counted.max(least);
+            let waited = counted.max(saved);
             self.counts.insert(gateway, Count { since, is_gone, waited, saved, witnessed });
         }
 
@@ -197,8 +203,7 @@ impl Reaper {
         }
 
         let is_due = |gateway: SessionId, timeout_ms: u32| {
-            let timeout = Duration::from_millis(timeout_ms.into());
-            let limit = pulse_validity(timeout) + timeout;
+            let limit = takeover_wait(Duration::from_millis(timeout_ms.into()));
             self.counts.get(&gateway).is_some_and(|count| count.waited >= limit)
         };
         let due = tree.znodes().sessions().filter(|(_, it)| is_due(it.gateway, it.timeout_ms));

@@ -77,6 +77,8 @@ pub(super) struct Connection {
     pub has_new_input: bool,
     pub has_input_ended: bool,
     pub output: Buffer,
+    /// Whether `output` holds a response, and not only events.
+    pub has_unsent_response: bool,
     pub held: HeldOutput,
     pub backlog: Backlog,
     pub pipeline: Pipeline,
@@ -100,6 +102,7 @@ impl Connection {
             has_new_input: false,
             has_input_ended: false,
             output: Buffer::default(),
+            has_unsent_response: false,
             held: HeldOutput::default(),
             backlog: Backlog::default(),
             pipeline: Pipeline::default(),

@@ -82,6 +82,11 @@ impl Outbox {
         self.effects.push(Effect::Pulse(Call { caller: Caller::Pulse { started }, bytes: 0 }));
     }
 
+    /// Like [`Outbox::pulse`], without the keep-alive.
+    pub fn quiet_pulse(&mut self, started: Duration) {
+        self.effects.push(Effect::Barrier(Call { caller: Caller::Pulse { started }, bytes: 0 }));
+    }
+
     pub fn begin(&mut self, caller: Caller, bytes: usize) -> Call {
         self.in_flight += 1;
         self.in_flight_bytes += bytes;

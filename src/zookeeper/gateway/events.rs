@@ -25,11 +25,16 @@ impl Gateway {
         self.check_presence(context);
     }
 
-    /// Renews the proof of presence, and releases the output that has waited for it.
+    /// Renews the proof of presence, and releases the handshakes and output that wait for it.
     fn check_presence(&mut self, context: Context<'_>) {
         let serving = self.shared.serving;
         if serving.is_some() {
             self.presence.pulse_if_due(context.now, &mut self.shared.outbox);
+        }
+
+        let is_attending = self.presence.is_attending(context.now);
+        if !std::mem::replace(&mut self.shared.is_attending, is_attending) && is_attending {
+            self.resume_handshakes();
         }
 
         let age = serving.map_or(Duration::ZERO, |own| self.presence.age(own, context));
@@ -38,6 +43,11 @@ impl Gateway {
             let waiting = self.connections.select(|connection| connection.output.len() > 0);
             self.shared.outbox.effects.extend(waiting.into_iter().map(Effect::Wake));
         }
+    }
+
+    fn resume_handshakes(&mut self) {
+        let waiting = self.connections.select(|it| matches!(it.phase, Phase::New { .. }));
+        waiting.into_iter().for_each(|id| self.ready.push(id));
     }
 
     /// Tells the tree which events are still needed, and closes the connections whose events it
@@ -130,6 +140,7 @@ impl Gateway {
             matches!(connection.phase, Phase::Attached(_)) || !connection.pipeline.is_empty()
         });
         dependent.into_iter().for_each(|id| self.close(id, CloseReason::NotServing));
+        self.resume_handshakes();
         self.reconcile_all_sessions(context);
 
         let has_inherited = self.shared.timers.sessions().next().is_some();

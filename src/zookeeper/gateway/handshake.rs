@@ -37,6 +37,10 @@ impl Turn<'_> {
         }
 
         self.shared.serving.ok_or(CloseReason::NotServing)?;
+        // An attachment would end the gateway's absence, and with it the reaper's count.
+        if !self.shared.is_attending {
+            return Err(Stop::Blocked);
+        }
         if self.context.tree.is_lost_by_import(request.last_zxid_seen) {
             return Err(CloseReason::AheadOfImport(request.last_zxid_seen).into());
         }

@@ -55,8 +55,12 @@
 //! 2. After a second without a keep-alive, the leader records in the tree that the gateway is
 //!    *absent*. A gateway that sees this holds its output, and ends the absence with an entry of
 //!    its own. A false alarm thus closes no connection.
-//! 3. A session expires when the absence has lasted for that validity plus its timeout. If the
-//!    gateway's keepfs session has ended, the count starts at 1.5 s.
+//! 3. A session expires when the absence has lasted for that validity plus its timeout. The end of
+//!    the gateway's keepfs session counts as an absence.
+//!
+//! A gateway whose pulses are answered too late to be valid still times its sessions. One that has
+//! had no answer for 1.5 s cannot tell whether a quorum works, and leaves them to the reaper: its
+//! pulses carry no keep-alive, it does not end its absence, and handshakes wait.
 //!
 //! Every replica counts that time while it has a quorum, and the leader saves the count in the
 //! tree. Elections and restarts therefore only pause it. A gateway that starts to serve leaves the
@@ -109,7 +113,7 @@ mod writes;
 pub(crate) use availability::Announcement;
 pub(crate) use effects::{Call, ConnectionId, Effect};
 pub(crate) use limits::UNATTACHED_TIMEOUT;
-pub(crate) use presence::{PULSE_VALIDITY_MIN, pulse_validity};
+pub(crate) use presence::takeover_wait;
 pub(crate) use sessions::expiry_budget;
 
 use super::monitoring::Traffic;
@@ -155,6 +159,8 @@ struct Shared {
     serving: Option<SessionId>,
     /// Whether clients that allow it are served without a quorum, in place of `serving`.
     is_read_only: bool,
+    /// Whether the gateway's pulses are answered, as of the last step or tick.
+    is_attending: bool,
     timers: SessionTimers,
     watches: Watches,
     queued_reads: Arc<Mutex<QueuedReads>>,
@@ -249,7 +255,7 @@ impl Gateway {
             Caller::Setup => self.availability.record_answer(&answer),
             Caller::Expiry => self.expiries_in_flight -= 1,
             Caller::Presence => self.presence.record_report(&answer),
-            Caller::Pulse { started } => self.presence.record_pulse(started, &answer),
+            Caller::Pulse { started } => self.presence.record_pulse(started, &answer, self.now),
             Caller::Connection { id, serial } => {
                 self.connections.edit(id, |connection| connection.pipeline.answer(serial, answer));
                 self.ready.push(id);
@@ -304,7 +310,7 @@ impl Gateway {
     fn attend_to_sessions(&mut self, context: Context<'_>, has_quorum: bool) {
         let Some(session) = self.shared.serving else { return };
         self.presence.report(session, context, &mut self.shared.outbox);
-        self.shared.timers.count(has_quorum, self.proof_age, self.now);
+        self.shared.timers.count(has_quorum, self.presence.answer_age(self.now), self.now);
         if self.expiries_in_flight > 0 {
             return;
         }

@@ -3,6 +3,9 @@
 //!
 //! A *pulse* is a keep-alive, which tells the leader that the gateway lives, and a read barrier,
 //! which tells the gateway whether it has been declared absent. Neither reaches the log.
+//!
+//! A gateway *attends* to its sessions while its pulses are answered, however late. It then times
+//! them itself. Otherwise it does nothing that would keep the reaper from timing them.
 
 use super::Context;
 use super::effects::{Caller, Outbox};
@@ -23,11 +26,19 @@ pub(crate) fn pulse_validity(timeout: Duration) -> Duration {
     PULSE_VALIDITY_MIN.max(timeout / 10)
 }
 
+/// Returns how long a host must wait before it expires a session that another gateway may serve,
+/// from when it sees the entry that takes the session from that gateway.
+pub(crate) fn takeover_wait(timeout: Duration) -> Duration {
+    pulse_validity(timeout) + timeout
+}
+
 #[derive(Default)]
 pub(super) struct Presence {
     next_pulse: Duration,
     /// The start of the latest pulse that has succeeded.
     proven_at: Option<Duration>,
+    /// The time at which the last success arrived.
+    answered_at: Option<Duration>,
     /// The last entry before the gateway began to serve. It has no connection of an earlier epoch.
     serving_since: Zxid,
     /// Whether it has yet to give up sessions of such epochs.
@@ -51,22 +62,37 @@ impl Presence {
         proven_at.map_or(Duration::MAX, |started| context.now.saturating_sub(started))
     }
 
-    pub fn pulse_if_due(&mut self, now: Duration, outbox: &mut Outbox) {
-        if now >= self.next_pulse {
-            self.next_pulse = now + PULSE_INTERVAL;
-            outbox.pulse(now);
-        }
+    /// Returns the time since a pulse last succeeded, or [`Duration::MAX`] if none has.
+    pub fn answer_age(&self, now: Duration) -> Duration {
+        self.answered_at.map_or(Duration::MAX, |answered| now.saturating_sub(answered))
     }
 
-    pub fn record_pulse(&mut self, started: Duration, answer: &Answer) {
+    /// Returns whether the gateway times all its sessions.
+    pub fn is_attending(&self, now: Duration) -> bool {
+        self.answer_age(now) < PULSE_VALIDITY_MIN
+    }
+
+    pub fn pulse_if_due(&mut self, now: Duration, outbox: &mut Outbox) {
+        if now < self.next_pulse {
+            return;
+        }
+
+        self.next_pulse = now + PULSE_INTERVAL;
+        if self.is_attending(now) { outbox.pulse(now) } else { outbox.quiet_pulse(now) }
+    }
+
+    pub fn record_pulse(&mut self, started: Duration, answer: &Answer, now: Duration) {
         if answer.is_ok() {
+            self.answered_at = Some(now);
             self.proven_at = self.proven_at.max(Some(started));
         }
     }
 
     /// Proposes to end the gateway's absence and to give up what it has inherited, if need be.
     pub fn report(&mut self, gateway: SessionId, context: Context<'_>, outbox: &mut Outbox) {
-        let is_needed = self.has_inherited || context.tree.znodes().absence(gateway).is_some();
+        let is_back =
+            self.is_attending(context.now) && context.tree.znodes().absence(gateway).is_some();
+        let is_needed = self.has_inherited || is_back;
         if !is_needed || self.reporting.is_some() || context.tree.level() < ATTENDANCE_LEVEL {
             return;
         }

@@ -1,11 +1,12 @@
 //! The timers of the ZooKeeper sessions that are attached through this gateway.
 //!
 //! The tree decides which sessions these are. A session is thus timed even if its connection has
-//! ended, or the answer to its handshake was lost. A timer pauses while the gateway cannot serve,
-//! so that elections neither count against a live client nor keep a dead one's session.
+//! ended, or the answer to its handshake was lost. A timer pauses while the cluster does not answer,
+//! so that elections neither count against a live client nor keep a dead one's session. It runs
+//! while the answers are only late, because no reaper times the sessions of such a gateway.
 
 use super::effects::ConnectionId;
-use super::presence::pulse_validity;
+use super::presence::{pulse_validity, takeover_wait};
 use crate::tree::znodes::{Attachment, Znodes};
 use crate::tree::{SessionId, Zxid};
 use std::collections::BTreeMap;
@@ -32,10 +33,19 @@ struct Timer {
     timeout: Duration,
     /// The time without a packet, up to `counted_at`.
     silence: Duration,
+    /// What is left of the [`takeover_wait`] after a resume. The handshake may have been read late,
+    /// with the client at another gateway by then. No packet shortens or restarts it.
+    takeover_left: Duration,
     counted_at: Duration,
     /// The connection of this epoch, which may have ended.
     connection: Option<ConnectionId>,
     has_fired: bool,
+}
+
+impl Timer {
+    fn is_due(&self) -> bool {
+        self.silence > self.timeout && self.takeover_left.is_zero()
+    }
 }
 
 /// A session whose client has been silent for its timeout.
@@ -74,11 +84,15 @@ impl SessionTimers {
         if self.timers.get(&session).is_some_and(|timer| timer.epoch == state.epoch) {
             return None;
         }
-        let (epoch, timeout) = (state.epoch, Duration::from_millis(state.timeout_ms.into()));
+
+        let timeout = Duration::from_millis(state.timeout_ms.into());
+        // A session's id is its first epoch.
+        let is_resumed = SessionId(state.epoch) != session;
         let timer = Timer {
-            epoch,
+            epoch: state.epoch,
             timeout,
             silence: Duration::ZERO,
+            takeover_left: if is_resumed { takeover_wait(timeout) } else { Duration::ZERO },
             counted_at: now,
             connection: None,
             has_fired: false,
@@ -105,13 +119,15 @@ impl SessionTimers {
         }
     }
 
-    /// Advances the timers of the clients that could be served since the last call.
-    pub fn count(&mut self, has_quorum: bool, proof_age: Duration, now: Duration) {
+    /// Advances the timers if the cluster has worked since the last call. `answer_age` is the time
+    /// since it last answered a pulse.
+    pub fn count(&mut self, has_quorum: bool, answer_age: Duration, now: Duration) {
         let was_paused = now > std::mem::replace(&mut self.last_tick, now) + PAUSE;
         for timer in self.timers.values_mut() {
             let step = now.saturating_sub(std::mem::replace(&mut timer.counted_at, now));
-            if has_quorum && !was_paused && proof_age < pulse_validity(timer.timeout) {
+            if has_quorum && !was_paused && answer_age < pulse_validity(timer.timeout) {
                 timer.silence += step;
+                timer.takeover_left = timer.takeover_left.saturating_sub(step);
             }
         }
     }
@@ -120,7 +136,7 @@ impl SessionTimers {
     /// another timeout.
     pub fn take_silent(&mut self, znodes: Znodes<'_>) -> Vec<Silent> {
         let mut fits = expiry_budget(znodes);
-        let due = self.timers.iter_mut().filter(|(_, timer)| timer.silence > timer.timeout);
+        let due = self.timers.iter_mut().filter(|(_, timer)| timer.is_due());
 
         let mut silent = Vec::new();
         for (&session, timer) in due.take_while(|(session, _)| fits(**session)) {

@@ -96,6 +96,15 @@ impl Gateway {
                 self.ready.push(id);
             }
             connection.output.consume(count);
+
+            // A response may have been held back, and the client counts from its arrival.
+            if count > 0
+                && connection.has_unsent_response
+                && let Phase::Attached(attachment) = connection.phase
+            {
+                connection.has_unsent_response = connection.output.len() > 0;
+                self.shared.timers.touch(attachment, id, self.now);
+            }
         });
     }
 

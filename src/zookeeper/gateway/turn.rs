@@ -357,6 +357,7 @@ impl Turn<'_> {
     }
 
     pub fn count_response(&mut self, started: Duration) {
+        self.connection.has_unsent_response = true;
         for traffic in [&mut self.connection.traffic, &mut self.shared.traffic] {
             traffic.sent += 1;
             traffic.latency.record(self.context.now.saturating_sub(started));

@@ -7,6 +7,7 @@ use crate::tree::{Command, LEVEL, Refusal};
 
 const TICK: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(4);
+const PULSE_VALIDITY_MIN: Duration = Duration::from_millis(1500);
 
 /// Three replicas' reapers on one tree.
 struct Replicas {
@@ -95,15 +96,16 @@ fn a_long_timeout_has_a_longer_pulse() {
     assert_eq!(replicas.time_to_expiry(|_, _| ()), Duration::from_secs(44) + 2 * TICK);
 }
 
+/// The gateway may be cut off with a valid pulse when its keepfs session is ended by force.
 #[test]
-fn an_ended_gateways_session_lasts_for_its_timeout_at_every_level() {
+fn an_ended_gateways_session_lasts_for_a_pulse_and_its_timeout_at_every_level() {
     for zk in [Fixture::new(), Fixture::new().at_level_4()] {
         let mut replicas = Replicas::new(zk);
         replicas.wait(3 * TIMEOUT);
 
         let sessions = vec![replicas.zk.gateway];
         replicas.zk.apply(SessionId::NONE, Command::ExpireSessions { sessions }).unwrap();
-        assert_eq!(replicas.time_to_expiry(|_, _| ()), TIMEOUT + TICK);
+        assert_eq!(replicas.time_to_expiry(|_, _| ()), PULSE_VALIDITY_MIN + TIMEOUT + TICK);
     }
 }
 

@@ -4,10 +4,12 @@ use crate::cluster::Answer;
 use crate::tree::znodes::tests::fixture::Fixture;
 use crate::tree::{Proposal, Reply, SessionId, Zxid};
 use crate::zookeeper::auth::Authenticator;
+use crate::zookeeper::gateway::effects::Caller;
 use crate::zookeeper::gateway::{Call, ConnectionId, Context, Effect, Gateway, TICK};
 use crate::zookeeper::protocol::jute::{Reader, Writer};
 use crate::zookeeper::settings::Settings;
 use core::net::SocketAddr;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 pub(super) use crate::zookeeper::protocol::codes::{ErrorCode, opcode::*};
@@ -24,6 +26,10 @@ pub struct Host {
     pub lease: Option<SessionId>,
     pub has_quorum: bool,
     pub answers_pulses: bool,
+    pub pulse_delay: Duration,
+    /// The pulses whose answers are on their way, with the time of arrival.
+    pub pulses: VecDeque<(Duration, Call)>,
+    pub keep_alives: usize,
     /// If not, entries take effect as they do through a Raft snapshot.
     pub runs_hook: bool,
     pub now: Duration,
@@ -48,6 +54,9 @@ impl Host {
             lease,
             has_quorum: true,
             answers_pulses: true,
+            pulse_delay: Duration::ZERO,
+            pulses: VecDeque::new(),
+            keep_alives: 0,
             runs_hook: true,
             now: Duration::ZERO,
         }
@@ -96,14 +105,24 @@ impl Host {
             }
 
             for effect in self.gateway.take_effects() {
+                self.keep_alives += usize::from(matches!(effect, Effect::Pulse(_)));
                 match effect {
-                    Effect::Pulse(call) if self.has_quorum && self.answers_pulses => {
-                        self.gateway.answer(call, Ok(Reply::Done));
-                        has_news = true;
+                    Effect::Pulse(call) | Effect::Barrier(call)
+                        if matches!(call.caller, Caller::Pulse { .. }) =>
+                    {
+                        let is_answered = self.has_quorum && self.answers_pulses;
+                        let arrival = self.now + self.pulse_delay;
+                        self.pulses.extend(is_answered.then_some((arrival, call)));
                     }
                     Effect::Submit { .. } | Effect::Barrier(_) => proposed.push(effect),
                     _ => {}
                 }
+            }
+
+            while self.pulses.front().is_some_and(|(arrival, _)| *arrival <= self.now) {
+                let (_, call) = self.pulses.pop_front().unwrap();
+                self.gateway.answer(call, Ok(Reply::Done));
+                has_news = true;
             }
         }
         proposed

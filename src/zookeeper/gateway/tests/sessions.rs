@@ -5,7 +5,7 @@ use crate::cluster::Failure;
 use crate::tree::SessionId;
 use crate::tree::znodes::tests::fixture::{self, Fixture};
 use crate::tree::znodes::{Attendance, ZnodeCommand};
-use crate::zookeeper::gateway::Gateway;
+use crate::zookeeper::gateway::{ConnectionId, Context, Gateway, TICK};
 use crate::zookeeper::settings::Settings;
 use std::time::Duration;
 
@@ -85,6 +85,123 @@ fn nothing_is_sent_without_a_recent_pulse() {
     host.answers_pulses = true;
     host.wait(300);
     assert_eq!(host.xids(id), [EVENT, PING]);
+}
+
+/// Returns a host whose pulses are answered, but too late to be valid, and a client of it.
+fn slow_host() -> (Host, ConnectionId, SessionId) {
+    let mut host = Host::new();
+    let (id, session) = host.open();
+    host.pulse_delay = Duration::from_millis(1700);
+    host.wait(2500);
+
+    host.send(id, &[ping()]);
+    assert!(host.receive(id).is_empty());
+    (host, id, session)
+}
+
+#[test]
+fn a_slow_gateway_expires_a_silent_session_after_its_timeout() {
+    let (mut host, id, session) = slow_host();
+    host.wait(4000);
+    assert!(host.is_alive(session));
+
+    host.now += TICK;
+    let context = Context { tree: &host.cluster.tree, lease: host.lease, now: host.now };
+    host.gateway.tick(context, true);
+    assert!(!host.is_open(id) && host.is_alive(session), "the connection closes first");
+    host.settle();
+    assert!(!host.is_alive(session));
+}
+
+#[test]
+fn a_slow_gateway_keeps_the_session_of_a_client_that_pings() {
+    let (mut host, id, session) = slow_host();
+    for _ in 0..10 {
+        host.wait(1300);
+        host.send(id, &[ping()]);
+        assert!(host.receive(id).is_empty() && host.is_alive(session));
+    }
+}
+
+#[test]
+fn the_timeout_counts_from_when_a_held_response_is_sent() {
+    let (mut host, id, session) = slow_host();
+    host.pulse_delay = Duration::ZERO;
+    host.wait(2000);
+    assert_eq!(host.xids(id), [PING]);
+
+    host.wait(4000);
+    assert!(host.is_alive(session));
+    host.wait(100);
+    assert!(!host.is_alive(session));
+}
+
+#[test]
+fn events_do_not_keep_a_silent_session() {
+    let mut host = Host::new();
+    let (id, session) = host.open();
+    host.call(id, read(EXISTS, "/a", true));
+    host.wait(3000);
+    host.cluster.run([fixture::create("/a")]).unwrap();
+    assert_eq!(host.xids(id), [EVENT]);
+
+    host.wait(1100);
+    assert!(!host.is_alive(session));
+}
+
+#[test]
+fn a_gateway_without_answers_leaves_its_sessions_to_the_reaper() {
+    let mut host = Host::new();
+    host.cluster = Fixture::new().at_level_4();
+    host.open();
+    host.wait(600);
+    host.answers_pulses = false;
+    host.wait(1500);
+
+    let gateway = host.cluster.gateway;
+    let keep_alives = host.keep_alives;
+    host.cluster.propose(&ZnodeCommand::Attendance(Attendance::Absent { gateway }));
+    let absence = |host: &Host| host.cluster.tree.znodes().absence(gateway).map(|it| it.since);
+    let begun = absence(&host);
+    let newcomer = host.greet(SessionId::NONE, 0);
+    host.wait(5000);
+    assert!(begun.is_some() && absence(&host) == begun);
+    assert_eq!(host.keep_alives, keep_alives);
+
+    host.answers_pulses = true;
+    host.wait(600);
+    assert!(absence(&host).is_none() && host.keep_alives > keep_alives);
+    assert_ne!(host.finish_handshake(newcomer), SessionId::NONE);
+}
+
+/// The former gateway may answer the client for 1.5 s after the resume. Packets that were sent with
+/// the handshake are as old as it is.
+#[test]
+fn a_resumed_session_lasts_for_a_pulse_and_its_timeout() {
+    let mut host = Host::new();
+    let (_, session) = host.open();
+    let late = host.greet(session, 0);
+    host.send(late, &[ping()]);
+    host.gateway.receive(late, &[]);
+    host.settle();
+
+    host.wait(5400);
+    assert!(host.is_alive(session));
+    host.wait(100);
+    assert!(!host.is_alive(session));
+}
+
+#[test]
+fn a_resume_adds_nothing_to_a_later_silence() {
+    let mut host = Host::new();
+    let (_, session) = host.open();
+    let id = host.greet(session, 0);
+    host.finish_handshake(id);
+    host.wait(2000);
+    host.call(id, ping());
+
+    host.wait(4100);
+    assert!(!host.is_alive(session));
 }
 
 #[test]
