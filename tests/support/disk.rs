@@ -6,12 +6,13 @@ use super::{detach, eventually, has_programs, is_root, key, shell};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+const FIBMAP: u32 = 1;
 const FIFREEZE: u32 = 0xc004_5877;
 const FITHAW: u32 = 0xc004_5878;
 /// ext4 and XFS share this request and its flags.
@@ -119,6 +120,20 @@ impl Disk {
     /// Fails all I/O with EIO, and loses what was not synced, as in a power cut.
     pub fn fail(&self) {
         control(&self.mount, FS_IOC_SHUTDOWN, NO_LOG_FLUSH).unwrap();
+    }
+
+    /// Zeroes the block at `offset` of a synced file on the disk, and leaves its cached page. That
+    /// is what a failed write of the block leaves.
+    pub fn lose_block(&self, path: &Path, offset: u64) {
+        let file = File::open(path).unwrap();
+        let block_bytes = file.metadata().unwrap().blksize();
+        let mut block = (offset / block_bytes) as u32;
+        // SAFETY: the request accesses one 32-bit integer.
+        let result = unsafe { libc::ioctl(file.as_raw_fd(), FIBMAP as _, &raw mut block) };
+        assert!(result == 0 && block != 0, "{}", io::Error::last_os_error());
+
+        let image = File::options().write(true).open(self.mount.with_extension("image")).unwrap();
+        image.write_all_at(&vec![0; block_bytes as usize], u64::from(block) * block_bytes).unwrap();
     }
 
     /// Mounts a failed disk again, once its users have exited.

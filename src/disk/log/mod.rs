@@ -3,12 +3,14 @@
 mod direct_append;
 pub(crate) mod files;
 mod format;
+mod page_cache;
 mod torn_tail;
 mod zero_fill;
 
 use super::file_lock::FileLock;
 use super::{Disk, LogState, LogWrite, REPLACEMENT_ADVICE, permissions};
 use crate::error::Error;
+use crate::util::fsync::sync_directory;
 use crate::util::panics::contained;
 use files::{FaultInjector, LogFiles};
 use format::Queue;
@@ -88,7 +90,7 @@ fn make_lock_private(directory: &Path) -> Result<(), Error> {
 }
 
 impl RaftLog {
-    /// Opens and recovers the log, truncating a torn tail.
+    /// Opens and recovers the log, truncating a torn tail. All that it recovers is durable.
     ///
     /// # Errors
     /// [`Error::Damaged`] for any other corruption. [`Error::File`] for a failed system call, as on
@@ -113,6 +115,7 @@ impl RaftLog {
             fs::create_dir(directory).map_err(failed())?;
         }
         let _lock = lock(directory).map_err(Error::file("lock the log in", directory))?;
+        page_cache::flush(directory).map_err(Error::file("sync the log in", directory))?;
         torn_tail::remove_headerless_files(directory).map_err(failed())?;
 
         // The engine panics on a corrupt log or a failed sync.
@@ -129,6 +132,8 @@ impl RaftLog {
             error => damaged(error.to_string()),
         })?;
         make_lock_private(directory)?;
+        sync_directory(directory).map_err(Error::file("sync", directory))?;
+
         let hard_state = engine
             .get_message::<HardState>(GROUP, HARD_STATE)
             .map_err(|error| damaged(engine_text(error)))?

@@ -1,6 +1,7 @@
 //! The data directory under crashes, damage and failing disks.
 
 mod aged_log;
+mod page_cache;
 
 use keepfs::disk::{
     DataDirectory, Disk, FaultInjector, FileOperation, Identity, LogWrite, RaftLog, SnapshotReader,
