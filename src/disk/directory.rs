@@ -8,10 +8,10 @@ use super::{fingerprint, permissions, replacement, seed};
 use crate::error::Error;
 use crate::replica::SnapshotMark;
 use crate::tree::{Incarnation, Tree};
-use crate::util::atomic_file;
+use crate::util::{atomic_file, fsync};
 use rustix::fs::FlockOperation;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -41,7 +41,7 @@ pub struct DataDirectory {
 
 impl DataDirectory {
     /// Creates the directory if it is missing, locks it, restricts its permissions, and completes
-    /// an interrupted migration.
+    /// an interrupted migration. Its identity and the names in it are durable on return.
     ///
     /// # Errors
     /// [`Error::DataDirectory`] if another process holds the lock, or the directory holds unrelated
@@ -54,6 +54,7 @@ impl DataDirectory {
         for part in ["log", "snapshots", "backup"] {
             permissions::create_directory(&path.join(part))?;
         }
+        sync_inherited(path).map_err(Error::file("sync", path))?;
         replacement::complete(path)?;
         Ok(DataDirectory { path: path.to_path_buf(), lock, is_unlocked: AtomicBool::new(false) })
     }
@@ -84,9 +85,13 @@ impl DataDirectory {
         self.path.join("log")
     }
 
-    /// Opens the snapshot store, and removes partial snapshots.
+    /// Opens the snapshot store, removes partial snapshots, and makes the others durable.
     pub fn snapshots(&self) -> Result<Snapshots, Error> {
-        Snapshots::open(self.path.join("snapshots"))
+        let path = self.path.join("snapshots");
+        let snapshots = Snapshots::open(path.clone())?;
+
+        snapshots.sync().map_err(Error::file("sync", path))?;
+        Ok(snapshots)
     }
 
     /// Checks that `path` is a data directory or could become one. Changes nothing.
@@ -200,6 +205,18 @@ impl DataDirectory {
         fs::remove_dir_all(&log).map_err(Error::file("remove", &log))?;
         permissions::create_directory(&log)
     }
+}
+
+/// Syncs what an earlier process may have written or renamed without a sync. Peers remember the
+/// identity, and a seed is deleted because it exists.
+fn sync_inherited(directory: &Path) -> io::Result<()> {
+    let identity = directory.join("identity");
+    if identity.exists() {
+        fsync::sync_file(&identity)?;
+    }
+
+    fsync::sync_directory(directory)?;
+    fsync::names_leading_to(directory)?.iter().try_for_each(|name| fsync::sync_name(name))
 }
 
 /// Rejects a directory that has no identity and holds unrelated files, whose permissions keepfs

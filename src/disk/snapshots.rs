@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::replica::SnapshotMark;
 use crate::tree::{Level, Tree};
 use crate::util::atomic_file::{self, PRIVATE, Staged};
-use crate::util::disk_reserve;
+use crate::util::{disk_reserve, fsync};
 use protobuf::Message;
 use raft::eraftpb::ConfState;
 use std::fs::{self, File};
@@ -79,6 +79,17 @@ impl Snapshots {
             }
         }
         Ok(Snapshots { path, next_temporary: Arc::default() })
+    }
+
+    /// Syncs the snapshots that an earlier process has left. The log is compacted, and a leader is
+    /// answered, on the strength of them.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        // Recovery skips a file that it cannot open.
+        for file in self.list()?.iter().filter_map(|it| File::open(&it.path).ok()) {
+            file.sync_all()?;
+        }
+
+        fsync::sync_directory(&self.path)
     }
 
     /// Lists the snapshots, newest first.

@@ -3,13 +3,34 @@
 //! A killed process leaves what it had not synced in the page cache, where its successor can read
 //! it until the power fails. A process therefore syncs what it finds before it relies on it.
 
-use std::fs::File;
-use std::io;
-use std::path::Path;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 /// Syncs a directory, so that the creations, renames and removals in it survive a crash.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+/// Makes the name of a directory durable, whoever has created it.
+pub(crate) fn sync_name(directory: &Path) -> io::Result<()> {
+    match sync_directory(&directory.join("..")) {
+        // A parent need not be readable.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        other => other,
+    }
+}
+
+/// Returns `directory` and its ancestors below the mount point: the names that a power cut must
+/// leave for it to be found.
+pub(crate) fn names_leading_to(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let directory = directory.canonicalize()?;
+    let device = fs::metadata(&directory)?.dev();
+
+    let is_on_device = |path: &Path| fs::metadata(path).is_ok_and(|it| it.dev() == device);
+    let names = directory.ancestors().take_while(|it| it.parent().is_some_and(is_on_device));
+    Ok(names.map(Path::to_owned).collect())
 }
 
 /// Syncs the content of a file that another process has written.

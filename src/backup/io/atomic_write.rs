@@ -11,6 +11,7 @@ use crate::util::atomic_file::{self, PRIVATE};
 use crate::util::fsync;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{Advice, fadvise};
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufRead};
 use std::os::unix::fs::DirBuilderExt;
@@ -24,6 +25,8 @@ pub struct AtomicWriter {
     next_number: AtomicU64,
     /// Held while a temporary file is renamed to its final name.
     rename_lock: Mutex<()>,
+    /// The directories whose names this writer has made durable.
+    synced_names: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl AtomicWriter {
@@ -36,6 +39,7 @@ impl AtomicWriter {
             directory,
             next_number: AtomicU64::new(0),
             rename_lock: Mutex::default(),
+            synced_names: Mutex::default(),
         })
     }
 
@@ -51,8 +55,21 @@ impl AtomicWriter {
         let directory = path.parent().expect("a repository file has a parent directory");
         make_directory(directory)?;
         make_directory(&self.directory)?;
+        self.sync_path_to(directory)?;
 
         self.write_verified(path, id, write).map_err(Error::file("write", path))
+    }
+
+    /// Makes the names of `directory` and its ancestors durable, each only once. That a directory
+    /// exists proves nothing: its creator may have been killed before the sync, or still be in it.
+    pub(crate) fn sync_path_to(&self, directory: &Path) -> Result<(), Error> {
+        for name in fsync::names_leading_to(directory).map_err(Error::file("find", directory))? {
+            if !self.synced_names.lock().contains(&name) {
+                fsync::sync_name(&name).map_err(Error::file("sync", &name))?;
+                self.synced_names.lock().insert(name);
+            }
+        }
+        Ok(())
     }
 
     fn write_verified(

@@ -311,7 +311,10 @@ impl Store {
         // disk.
         let synced = match self.ledger.proven((kind, id), &before) {
             Some(_) => Ok(()),
-            None => fsync::sync_directory(directory).and_then(|()| file.sync_all()),
+            None => {
+                self.writer.sync_path_to(directory)?;
+                fsync::sync_directory(directory).and_then(|()| file.sync_all())
+            }
         };
         // A read error counts as damage.
         if synced.and_then(|()| digest(&mut file)).is_ok_and(|actual| actual == id) {

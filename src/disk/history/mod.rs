@@ -10,6 +10,7 @@ mod segment;
 pub(crate) use reader::{Directory, End};
 
 use crate::tree::history::{Block, Keys, Position};
+use crate::util::fsync;
 use index::{Index, Query};
 use segment::{
     HEADER_BYTES, INDEX_EXTENSION, MAGIC, Segment, TEMPORARY, create, list, write_frame,
@@ -38,7 +39,7 @@ impl Segments {
     }
 
     /// Loads the directory and drops the blocks after `position`. Returns `false` if no block ends
-    /// there, in which case the rest is of no use.
+    /// there, in which case the rest is of no use. What remains is durable.
     pub fn resume_at(&mut self, position: Position) -> io::Result<bool> {
         let _ = fs::remove_file(self.directory.path.join(TEMPORARY));
         self.all = list(&self.directory.path)?.into();
@@ -49,7 +50,20 @@ impl Segments {
 
         let is_resumed = self.cut_at(position)?;
         self.load_indexes()?;
+        if is_resumed {
+            self.sync_newest()?;
+        }
         Ok(is_resumed)
+    }
+
+    /// Syncs the only segment that an earlier process may not have sealed.
+    fn sync_newest(&self) -> io::Result<()> {
+        let directory = &self.directory.path;
+        let Some(newest) = self.all.back() else { return Ok(()) };
+
+        fsync::sync_file(&newest.path(directory))?;
+        fsync::sync_directory(directory)?;
+        fsync::sync_name(directory)
     }
 
     fn cut_at(&mut self, position: Position) -> io::Result<bool> {
@@ -148,6 +162,10 @@ impl Segments {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
+        if self.all.is_empty() {
+            fsync::sync_name(&self.directory.path)?;
+        }
+
         Ok(Segment {
             zxid: from.zxid,
             stamp: from.stamp,

@@ -154,6 +154,50 @@ fn a_renewed_fingerprint_survives_a_power_cut() {
     }
 }
 
+/// H5. A replica that was killed may not have synced the segment that ends at its Raft snapshot.
+#[test]
+fn a_resumed_history_survives_a_power_cut() {
+    if !can_mount() || !can_make_disks() {
+        return;
+    }
+    let mut cluster = Cluster::prepare(Path::new(KEEPFS), vec![(free_address(), None)], &[]);
+    let disks = cluster.add_disks(Filesystem::Ext4);
+    let start = |cluster: &mut Cluster| {
+        cluster.run(&[0]);
+        cluster.wait_ready();
+    };
+    let number = |cluster: &Cluster, field: &str| {
+        cluster.replicas[0].status().and_then(|status| status[field].as_u64()).unwrap_or(0)
+    };
+
+    start(&mut cluster);
+    support::eventually("feature level 4", Duration::from_secs(60), || {
+        number(&cluster, "level") >= 4
+    });
+    cluster.sh("echo old > $a/f; echo new > $a/f");
+    support::eventually("a Raft snapshot", Duration::from_secs(180), || {
+        cluster.sh("for _ in {1..8}; do dd if=/dev/zero of=$a/big bs=1M count=1 status=none; done");
+        number(&cluster, "snapshot") > 50
+    });
+    let snapshot = number(&cluster, "snapshot");
+    cluster.replicas[0].kill();
+
+    let history = quoted(&cluster.replicas[0].data.join("history"));
+    shell::sh(&format!(
+        "cd {history}
+         newest=$(ls | grep -E '^[0-9-]+$' | awk -F- '$1 + 0 < {snapshot}' | tail -n 1)
+         cp $newest copy; mv copy $newest"
+    ));
+    start(&mut cluster);
+    cluster.sh(&format!("{KEEPFS} history $a/f"));
+
+    crash(&cluster, &disks);
+    cluster.replicas[0].kill();
+    disks[0].repair();
+    start(&mut cluster);
+    assert_eq!(cluster.sh(&format!("{KEEPFS} undo $a/f > /dev/null; cat $a/f")).trim(), "old");
+}
+
 /// Overwrites a large file until the mount fails or `stop` is set, so that kills also hit long
 /// writes, log rotation and Raft snapshots.
 fn write_large(directory: &Path, stop: &AtomicBool) -> std::io::Result<()> {
