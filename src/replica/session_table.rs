@@ -26,8 +26,8 @@ struct LiveSession {
     timeout: u64,
     /// When the leader last received a keep-alive.
     last_keep_alive: u64,
-    /// The time for which this replica has led since then, in any term. It proves nothing, because
-    /// another leader may have received one.
+    /// The time for which this replica has led without a keep-alive other than a move, in any term.
+    /// It proves nothing, because another leader may have received one.
     silence: u64,
     /// Set once its expiry is proposed: when to propose it again.
     expiry_retry_at: Option<u64>,
@@ -76,16 +76,18 @@ impl SessionTable {
         }
     }
 
+    /// Restarts the timeout. Returns `None` if the session has ended or is being expired.
+    fn extend(&mut self, session: SessionId, now: u64) -> Option<&mut LiveSession> {
+        let live = self.live.get_mut(&session).filter(|live| live.expiry_retry_at.is_none())?;
+        live.last_keep_alive = now;
+        Some(live)
+    }
+
     /// Records a keep-alive. Returns `false` if the session has ended or is being expired.
     fn renew(&mut self, session: SessionId, now: u64) -> bool {
-        match self.live.get_mut(&session) {
-            Some(live) if live.expiry_retry_at.is_none() => {
-                live.last_keep_alive = now;
-                live.silence = 0;
-                true
-            }
-            _ => false,
-        }
+        let Some(live) = self.extend(session, now) else { return false };
+        live.silence = 0;
+        true
     }
 
     pub(crate) fn is_alive(&self, session: SessionId) -> bool {
@@ -119,10 +121,11 @@ impl SessionTable {
     /// Returns `false` if the command moves a session that is about to expire.
     ///
     /// A move counts as a keep-alive, because the client's new lease starts when it requested the
-    /// move.
+    /// move. It does not end the silence: a client on a slow link can request moves for ever, and
+    /// its ZooKeeper gateway times no session without a lease.
     pub(crate) fn admit_move(&mut self, command: &Command, now: u64) -> bool {
         match command {
-            Command::MoveSession { session, .. } => self.renew(*session, now),
+            Command::MoveSession { session, .. } => self.extend(*session, now).is_some(),
             _ => true,
         }
     }
@@ -140,5 +143,33 @@ impl SessionTable {
         if !sessions.is_empty() {
             outbox.propose(Command::ExpireSessions { sessions });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_restarts_the_timeout_but_not_the_silence() {
+        const SECOND: u64 = 1_000_000_000;
+        let session = SessionId(1);
+        let replica = ReplicaId(1);
+        let live = LiveSession {
+            replica,
+            timeout: 4 * SECOND,
+            last_keep_alive: 0,
+            silence: SECOND,
+            expiry_retry_at: None,
+        };
+        let mut table = SessionTable { live: [(session, live)].into(), counted_at: 0 };
+
+        let command = Command::MoveSession { session, nonce: 0, moves: 1, replica };
+        assert!(table.admit_move(&command, 3 * SECOND));
+        assert!(table.take_expired(6 * SECOND).is_empty());
+        assert_eq!(table.silent_for(SECOND), [session]);
+
+        table.renew_all(replica, &mut vec![session], 6 * SECOND);
+        assert!(table.silent_for(SECOND).is_empty());
     }
 }

@@ -60,7 +60,8 @@
 //!
 //! A gateway whose pulses are answered too late to be valid still times its sessions. One that has
 //! had no answer for 1.5 s cannot tell whether a quorum works, and leaves them to the reaper: its
-//! pulses carry no keep-alive, it does not end its absence, and handshakes wait.
+//! pulses carry no keep-alive, it does not end its absence, and handshakes wait. One that has
+//! closed its connections gives its sessions up.
 //!
 //! Every replica counts that time while it has a quorum, and the leader saves the count in the
 //! tree. Elections and restarts therefore only pause it. A gateway that starts to serve leaves the
@@ -308,7 +309,9 @@ impl Gateway {
     }
 
     fn attend_to_sessions(&mut self, context: Context<'_>, has_quorum: bool) {
-        let Some(session) = self.shared.serving else { return };
+        let Some(session) = self.shared.serving else {
+            return self.presence.resign(context, &mut self.shared.outbox);
+        };
         self.presence.report(session, context, &mut self.shared.outbox);
         self.shared.timers.count(has_quorum, self.presence.answer_age(self.now), self.now);
         if self.expiries_in_flight > 0 {

@@ -102,6 +102,23 @@ impl Presence {
         self.reporting = Some(self.serving_since);
     }
 
+    /// Proposes to give up the sessions of a gateway that has a lease but does not serve. With a
+    /// short `session_timeout`, its keep-alives are too frequent for it to be declared absent.
+    pub fn resign(&mut self, context: Context<'_>, outbox: &mut Outbox) {
+        let Context { tree, lease: Some(gateway), .. } = context else { return };
+        if self.reporting.is_some() || tree.level() < ATTENDANCE_LEVEL {
+            return;
+        }
+
+        let is_untimed = tree.znodes().absence(gateway).is_none()
+            && tree.znodes().sessions().any(|(_, state)| state.gateway == gateway);
+        if is_untimed {
+            let present = Attendance::Present { serving_since: tree.zxid() };
+            outbox.submit(Caller::Presence, gateway, &ZnodeCommand::Attendance(present));
+            self.reporting = Some(tree.zxid());
+        }
+    }
+
     pub fn record_report(&mut self, answer: &Answer) {
         if self.reporting.take() == Some(self.serving_since) && answer.is_ok() {
             self.has_inherited = false;

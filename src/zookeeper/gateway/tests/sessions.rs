@@ -248,6 +248,27 @@ fn a_gateway_gives_up_only_the_sessions_that_it_inherits() {
 }
 
 #[test]
+fn a_gateway_that_has_a_lease_but_does_not_serve_gives_up_its_sessions() {
+    let mut host = Host::new();
+    host.cluster = Fixture::new().at_level_4();
+    let (id, session) = host.open();
+    let is_given_up = |host: &Host| {
+        let znodes = host.cluster.tree.znodes();
+        znodes.absence(znodes.session(session).unwrap().gateway).is_some()
+    };
+
+    host.has_quorum = false;
+    host.wait(2000);
+    assert!(host.is_open(id) && !is_given_up(&host));
+    host.wait(100);
+    assert!(!host.is_open(id) && is_given_up(&host));
+
+    let zxid = host.cluster.tree.zxid();
+    host.wait(1000);
+    assert_eq!(host.cluster.tree.zxid(), zxid);
+}
+
+#[test]
 fn a_pause_of_the_host_expires_no_session() {
     let mut host = Host::new();
     let (id, _) = host.open();
