@@ -96,7 +96,7 @@ use consensus::detour::Detour;
 use consensus::early_commit::EarlyCommit;
 use consensus::fast_failover::Failover;
 use consensus::propose::Proposer;
-use consensus::read_index::ReadIndexQueue;
+use consensus::read_index::{ContextSerials, ReadIndexQueue};
 use context::{Context, Leadership};
 use divergence::DivergenceCheck;
 use health::HealthMonitor;
@@ -123,6 +123,7 @@ pub struct Replica {
 
     proposer: Proposer,
     reads: ReadIndexQueue,
+    context_serials: ContextSerials,
     early_commit: EarlyCommit,
     last_ack: LastAck,
     failover: Failover,
@@ -176,6 +177,7 @@ impl Replica {
             inbound: InboundFilter::new(config.id),
             proposer: Proposer::default(),
             reads: ReadIndexQueue::new(process_id),
+            context_serials: ContextSerials::default(),
             early_commit: EarlyCommit::default(),
             last_ack: LastAck::default(),
             failover: Failover::default(),

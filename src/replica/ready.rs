@@ -16,7 +16,7 @@
 //! The leader sends its appends in step 1, so it writes in parallel with the followers.
 
 use super::consensus::propose::{self, Admission, EntryBatch};
-use super::consensus::read_index::ReadRequest;
+use super::consensus::read_index::{ContextSerials, ReadRequest};
 use super::consensus::{append_fix, probing};
 use super::log::apply_cursor::{APPLY_BYTES, ApplyCursor};
 use super::log::persistence::{self, PersistRequest};
@@ -182,6 +182,8 @@ impl Replica {
                 &context,
                 self.ctx.now.monotonic,
             );
+
+            let context = self.context_serials.append(&self.ctx.raw.raft, &context);
             self.ctx.raw.read_index(context);
         }
     }
@@ -253,6 +255,7 @@ impl Replica {
         let mut messages = ready.take_messages();
         messages.extend(ready.take_persisted_messages());
         self.coherence.peer_leases.mark(&mut messages, self.ctx.now.monotonic);
+        ContextSerials::remove_from_responses(&mut messages);
         for state in ready.take_read_states() {
             self.reads.confirm(&state.request_ctx, state.index);
         }

@@ -235,7 +235,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn step_raft(&mut self, message: Message) {
+    pub(super) fn step_raft(&mut self, mut message: Message) {
         if matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             self.failover.on_leader_message(message.term);
         }
@@ -244,6 +244,7 @@ impl Replica {
         }
         self.coherence.extract_early_ack(&self.ctx, &message);
         self.coherence.peer_leases.on_message(&message, self.ctx.now.monotonic);
+        self.context_serials.append_to_request(&self.ctx.raw.raft, &mut message);
         let Some(message) = self.early_commit.intercept(&self.ctx, message) else { return };
         probing::before_step(&mut self.ctx.raw.raft, &message);
         if let Err(error) = self.last_ack.step(&mut self.ctx.raw, message) {

@@ -227,7 +227,7 @@ impl RoundId {
     }
 
     pub fn decode(context: &[u8]) -> Option<RoundId> {
-        let words: [[u8; 8]; 3] = context.as_chunks().0.try_into().ok()?;
+        let words: &[[u8; 8]; 3] = context.as_chunks().0.first_chunk()?;
         let [replica, process, number] = words.map(u64::from_le_bytes);
         Some(RoundId { replica: ReplicaId(replica), process, number })
     }

@@ -2,11 +2,18 @@
 //!
 //! All requests waiting at a Ready share one ReadIndex round. Raft silently drops a round when the
 //! leader changes or a message is lost, so an unanswered round is retried with the same context.
-//! That is safe, because any response was confirmed after the round's requests arrived.
+//! Any response will do, because each was confirmed after the round's requests arrived.
+//!
+//! Raft must never see a context twice. It matches the answers to heartbeats by their context, so a
+//! late answer to one copy would confirm the next, and every request before that
+//! (etcd-io/etcd#20418). The leader therefore appends a serial number to each context that it gives
+//! to Raft, and removes it from the response.
 
 use crate::session::READ_LEASE;
 use crate::session::signals::{LeaseMark, RoundId};
 use crate::tree::{ReplicaId, SessionId, Zxid};
+use raft::eraftpb::{Message, MessageType};
+use raft::{Raft, StateRole, Storage};
 use std::collections::VecDeque;
 
 /// The maximum number of rounds in flight. Further requests wait for a later round.
@@ -33,6 +40,44 @@ pub(crate) struct ReadIndexQueue {
     /// arrive.
     process_id: u64,
     counter: u64,
+}
+
+/// The serial numbers that make the contexts in a leader's heartbeats unique. They restart with the
+/// process, which never leads in a term of its predecessor.
+#[derive(Default)]
+pub(crate) struct ContextSerials {
+    last: u64,
+}
+
+impl ContextSerials {
+    /// Returns the context to give to Raft. A follower forwards its own unchanged.
+    pub(crate) fn append<S: Storage>(&mut self, raft: &Raft<S>, context: &[u8]) -> Vec<u8> {
+        if raft.state != StateRole::Leader {
+            return context.to_vec();
+        }
+
+        self.last += 1;
+        [context, &self.last.to_le_bytes()].concat()
+    }
+
+    /// Appends a serial number to a peer's message, if that is a read index request.
+    pub(crate) fn append_to_request<S: Storage>(&mut self, raft: &Raft<S>, message: &mut Message) {
+        if message.get_msg_type() == MessageType::MsgReadIndex {
+            let request = &mut message.entries[0];
+            request.data = self.append(raft, &request.data).into();
+        }
+    }
+
+    /// Restores the followers' contexts in the read index responses among `messages`.
+    pub(crate) fn remove_from_responses(messages: &mut [Message]) {
+        for message in messages {
+            if message.get_msg_type() == MessageType::MsgReadIndexResp {
+                let context = &mut message.entries[0].data;
+                let length = context.len().checked_sub(size_of::<u64>());
+                context.truncate(length.expect("a leader numbers every request"));
+            }
+        }
+    }
 }
 
 struct Round {

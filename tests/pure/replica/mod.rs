@@ -7,6 +7,7 @@ mod commands;
 mod disk;
 mod format;
 mod old_connections;
+mod read_rounds;
 mod shutdown;
 mod sick_disks;
 mod silent_leader;
