@@ -127,11 +127,8 @@ pub trait CacheSubscriber: Send + Sync {
         false
     }
 
-    /// Requests an early acknowledgment of the entries up to `zxid`, which are not yet applied and
-    /// only write to `files`.
-    ///
-    /// Returning `true` promises that none of these files is cached, and that no older state is
-    /// served before `until`. Writers then do not wait for this host to apply the entries.
+    /// Never called. Kept so that existing implementations compile.
+    #[doc(hidden)]
     fn pledges(&self, _zxid: Zxid, _files: &[Ino], _until: Instant) -> bool {
         false
     }

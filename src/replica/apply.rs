@@ -210,7 +210,7 @@ impl Replica {
                     zxid,
                     Extent::Entry,
                 );
-            } else if !self.coherence.has_acked_early(&self.ctx, zxid, origin) {
+            } else {
                 self.coherence.await_visible(zxid, origin, self.ctx.now.monotonic);
             }
         }

@@ -56,10 +56,10 @@ pub enum PeerMessage {
     /// Reports that the leader of `term` has failed, with the position of the sender's last entry.
     LeaderLost { term: u64, log_term: u64, index: u64 },
     /// With `term` 0, the entry at `zxid` is visible on the sender's mounts. Otherwise it is an
-    /// older version's early ack of entries that are not yet durable on the sender.
+    /// older version's early ack, which is ignored.
     Pledge { term: u64, zxid: Zxid },
     /// Sent only by older versions: an early ack that also covers further writes to `file`. It is
-    /// treated as a [`PeerMessage::Pledge`].
+    /// ignored.
     Stand { term: u64, zxid: Zxid, file: Ino },
     /// Sent only by older versions: asks where a [`PeerMessage::Stand`] ends.
     Recall { term: u64, zxid: Zxid },

@@ -27,8 +27,8 @@
 //! 3. Once Raft has committed the entry, every replica applies it to its tree, even before its own
 //!    disk has it.
 //! 4. The originating replica holds the reply until all in-sync mounts have invalidated their
-//!    caches or acknowledged the entry early ([`ReadGate`]). A mount that takes longer than
-//!    `visibility_timeout` is marked as lagging, and is waited for only until its read lease ends.
+//!    caches. A mount that takes longer than `visibility_timeout` is marked as lagging, and is
+//!    waited for only until its read lease ends.
 //!
 //! # Other responsibilities
 //!
@@ -71,14 +71,13 @@ pub use crate::compat::replica::*;
 pub use crate::session::interest::Mark;
 pub use crate::session::{Answer, ClientId, Failure};
 pub use crate::tree::{Applied, Batch};
-pub use coherence::early_ack::ReadGate;
 pub use effects::{Effects, Fatal, MembersAnswer, Persist, SessionEvent};
 pub(crate) use health::Health;
 pub use inbound::incarnation::{IncarnationCheck, merge_incarnations};
 pub use input::{Input, LogBounds, LogReader, Moment, Recovered, ReplicaConfig, SnapshotMark};
 pub(crate) use membership::plan::is_permanent_refusal;
 pub use message::PeerMessage;
-pub use retired::{Doze, Runs, WAKING_BYTES};
+pub use retired::{Doze, ReadGate, Runs, WAKING_BYTES};
 pub use status::ReplicaStatus;
 
 use crate::error::Error;

@@ -15,6 +15,7 @@
 //!
 //! The leader sends its appends in step 1, so it writes in parallel with the followers.
 
+use super::coherence::old_followers;
 use super::consensus::propose::{self, Admission, EntryBatch};
 use super::consensus::read_index::{ContextSerials, ReadRequest};
 use super::consensus::{append_fix, probing};
@@ -34,7 +35,7 @@ const REPORT_JOBS: usize = start::APPENDS_IN_FLIGHT / 4;
 impl Replica {
     /// Returns the next work for the driver, or `None` if there is none until the next input or
     /// [`Replica::wakes_at`].
-    pub fn ready(&mut self, now: Moment, gate: &dyn ReadGate) -> Option<Effects> {
+    pub fn ready(&mut self, now: Moment, _: &dyn ReadGate) -> Option<Effects> {
         self.advance_clock(now);
         if self.stopped {
             return None;
@@ -45,7 +46,6 @@ impl Replica {
         self.flush_proposals();
         self.begin_reads();
         self.send_due_replies();
-        self.coherence.try_early_ack(&self.ctx, &self.sessions, gate);
 
         while self.outbox.effects.fatal.is_none() && self.fetch_committed() && self.needs_ready() {
             probing::strip(&mut self.ctx.raw.raft);
@@ -143,8 +143,11 @@ impl Replica {
     }
 
     /// Appends a batch to the leader's log.
-    fn append(&mut self, batch: EntryBatch) {
-        let count = batch.entries.len();
+    fn append(&mut self, mut batch: EntryBatch) {
+        if self.levels.has_other_versions() {
+            old_followers::prevent_early_ack(&self.ctx, &self.sessions, &mut batch.entries);
+        }
+
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.ctx.config.id.0;
@@ -152,7 +155,6 @@ impl Replica {
         match self.ctx.raw.step(message) {
             Ok(()) => {
                 self.proposer.on_appended(&self.ctx);
-                self.coherence.record_proposal_time(&self.ctx, count);
                 if !batch.may_offer {
                     self.early_commit.exclude(self.ctx.raw.raft.raft_log.last_index());
                 }
@@ -273,8 +275,6 @@ impl Replica {
 
         if is_leader {
             append_fix::fix_prev_index(&self.ctx.raw.raft, &mut messages);
-        } else {
-            self.coherence.attach_early_ack(&self.ctx, &mut messages);
         }
         self.ctx.raw.advance_append_async(ready);
         self.persist_and_send(is_leader, request, messages);

@@ -1,7 +1,8 @@
 //! Public items that no longer have an effect. They are kept so that existing programs compile.
 
 use super::Replica;
-use crate::tree::ReplicaId;
+use crate::tree::{Ino, ReplicaId, Zxid};
+use raft::eraftpb::Entry;
 
 #[doc(hidden)]
 pub const WAKING_BYTES: usize = 4096;
@@ -26,7 +27,29 @@ impl Runs {
     }
 }
 
+/// An argument of [`Replica::ready`], which ignores it. Pass `&()`.
+pub trait ReadGate {
+    /// Never called.
+    fn pledge(&self, zxid: Zxid, files: &[Ino]) -> bool;
+
+    /// Never called.
+    #[doc(hidden)]
+    fn reduce(&self, _zxid: Zxid) {}
+}
+
+impl ReadGate for () {
+    fn pledge(&self, _: Zxid, _: &[Ino]) -> bool {
+        false
+    }
+}
+
 impl Replica {
+    /// Returns `false`: a writer on another host may wait for any committed entry.
+    #[doc(hidden)]
+    pub fn is_in_no_hurry(&self, _committed: &[Entry]) -> bool {
+        false
+    }
+
     /// Returns `None`: a replica handles every message as it arrives.
     #[doc(hidden)]
     pub fn dozes(&self) -> Option<(ReplicaId, Doze)> {

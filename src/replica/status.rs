@@ -4,7 +4,6 @@ use super::{Health, Replica};
 use crate::session::ClientId;
 use crate::tree::{ReplicaId, SessionId};
 use raft::StateRole;
-use raft::eraftpb::Entry;
 
 /// The nanoseconds without a keep-alive after which a session counts as silent. Only a client that
 /// sends extra keep-alives stays below that.
@@ -141,16 +140,6 @@ impl Replica {
             active += usize::from(id == self.ctx.config.id.0 || is_active);
         }
         active >= raft::majority(all)
-    }
-
-    /// Returns whether `committed` was acknowledged early, so that no remote writer waits for this
-    /// replica to apply it.
-    pub fn is_in_no_hurry(&self, committed: &[Entry]) -> bool {
-        let leader = self.ctx.leadership.leader;
-        let is_acked = |last: &Entry| {
-            leader.is_some_and(|to| self.coherence.has_acked_early(&self.ctx, last.index, to))
-        };
-        committed.last().is_some_and(is_acked)
     }
 
     /// Returns whether a leadership transfer started by [`crate::replica::Input::Resign`] is still

@@ -1,7 +1,7 @@
 //! Dispatches inputs and peer messages.
 
 use super::clients::observers::InterestUpdate;
-use super::coherence::early_ack;
+use super::coherence::old_followers;
 use super::consensus::probing;
 use super::consensus::read_index::ReadRequest;
 use super::inbound::validate::{self, MessageVerdict};
@@ -105,11 +105,13 @@ impl Replica {
             PeerMessage::KeepAliveAck { sessions, sent } => self.on_keep_alive_ack(&sessions, sent),
             PeerMessage::Clock { wall } => self.proposer.record_clock(&self.ctx, from, wall),
             PeerMessage::Visible { zxid } => self.on_visible(from, zxid),
-            PeerMessage::Pledge { term, zxid } | PeerMessage::Stand { term, zxid, .. } => {
-                self.on_pledge(from, Pledged::decode(term), zxid)
+            PeerMessage::Pledge { term, zxid } if Pledged::decode(term) == Pledged::Visible => {
+                self.coherence.record_peer_entry(from, zxid)
             }
+            // The early acks of older releases.
+            PeerMessage::Pledge { .. } | PeerMessage::Stand { .. } => {}
             PeerMessage::Recall { term, zxid } => {
-                early_ack::release_open_early_ack(&self.ctx, &mut self.outbox, from, term, zxid)
+                old_followers::release_open_early_ack(&self.ctx, &mut self.outbox, from, term, zxid)
             }
             // Addressed to an earlier process of this replica, which ran an older version.
             PeerMessage::Discharge { .. } => {}
@@ -160,15 +162,6 @@ impl Replica {
             self.recovery.on_log_reply(&self.ctx, &self.inbound, from, process, term, end)
         {
             self.adopt_term(recovered);
-        }
-    }
-
-    fn on_pledge(&mut self, from: ReplicaId, pledged: Pledged, zxid: Zxid) {
-        match pledged {
-            Pledged::EarlyAck { term } => {
-                self.coherence.record_early_ack(&self.ctx, from, term, zxid)
-            }
-            Pledged::Visible => self.coherence.record_peer_entry(from, zxid),
         }
     }
 
@@ -242,7 +235,6 @@ impl Replica {
         if message.get_msg_type() == MessageType::MsgRequestPreVote {
             self.detour.on_vote_request(&self.ctx, &mut self.outbox, ReplicaId(message.from));
         }
-        self.coherence.extract_early_ack(&self.ctx, &message);
         self.coherence.peer_leases.on_message(&message, self.ctx.now.monotonic);
         self.context_serials.append_to_request(&self.ctx.raw.raft, &mut message);
         let Some(message) = self.early_commit.intercept(&self.ctx, message) else { return };
@@ -307,7 +299,6 @@ impl Replica {
         }
         self.reads.leader_changed();
         self.early_commit = Default::default();
-        self.coherence.clear_early_acks();
         if let Some(deposed) = self.failover.deposed_leader(&self.ctx, &self.inbound, previous) {
             self.coherence.on_peer_exited(deposed);
         }

@@ -3,7 +3,6 @@
 //! It reads no clock. Times are nanoseconds of `CLOCK_BOOTTIME`, which includes a suspend.
 
 use super::{Failure, READ_LEASE};
-use crate::tree::Zxid;
 
 const MILLISECOND: u64 = 1_000_000;
 /// The part of a lease that its holder uses. The rest allows for clocks of different speeds.
@@ -16,8 +15,6 @@ const PAUSE_MIN: u64 = 5 * TICK;
 const RENEW_AFTER: u64 = READ_LEASE / 2;
 /// How long the root's attributes wait for a barrier, once in each outage.
 const ROOT_PATIENCE: u64 = 50 * MILLISECOND;
-/// How long a mount must have had no read before it acknowledges a write early.
-const IDLE_AFTER: u64 = 100 * MILLISECOND;
 /// A download keeps a mount online for at most this many times its usual patience. Its link may be
 /// too slow ever to catch up.
 const DOWNLOAD_PATIENCE: u64 = 30;
@@ -47,20 +44,11 @@ pub(crate) struct Barrier {
     pub is_lease: bool,
 }
 
-/// A write that may have returned although the tree lacks it.
-#[derive(Clone, Copy)]
-struct EarlyAck {
-    zxid: Zxid,
-    /// A barrier that starts later includes the write, if the writer has relied on the early ack.
-    until: u64,
-}
-
 #[derive(Default)]
 pub(crate) struct LeaseState {
     offline_after: u64,
     valid_until: u64,
     revoked_at: u64,
-    early_ack: Option<EarlyAck>,
     /// The time of the last read.
     pub used_at: u64,
     /// The starts of the last barriers that were sent, applied and invalidated.
@@ -87,7 +75,7 @@ impl LeaseState {
 
     /// Returns for how much longer writers wait for this mount.
     pub fn left(&self, now: u64) -> u64 {
-        if self.early_ack.is_some() { 0 } else { self.valid_until.saturating_sub(now) }
+        self.valid_until.saturating_sub(now)
     }
 
     pub fn is_ready(&self) -> bool {
@@ -144,7 +132,6 @@ impl LeaseState {
         self.trying_since = (self.sent > self.visible).then_some(now);
         self.is_offline = false;
 
-        self.early_ack.take_if(|ack| ack.until <= started);
         if is_lease && started > self.revoked_at {
             self.valid_until = self.valid_until.max(started + USABLE_READ_LEASE);
         }
@@ -162,20 +149,6 @@ impl LeaseState {
     pub fn revoke(&mut self, now: u64) {
         self.valid_until = 0;
         self.revoked_at = now;
-    }
-
-    /// Suspends the lease until `zxid` is applied. Returns `false` if reads are likely to wait.
-    pub fn acknowledge_early(&mut self, zxid: Zxid, until: u64, now: u64) -> bool {
-        let is_idle = now >= self.used_at + IDLE_AFTER && !self.is_offline;
-        if is_idle {
-            let zxid = self.early_ack.map_or(zxid, |earlier| earlier.zxid.max(zxid));
-            self.early_ack = Some(EarlyAck { zxid, until });
-        }
-        is_idle
-    }
-
-    pub fn on_entry_applied(&mut self, zxid: Zxid) {
-        self.early_ack.take_if(|ack| ack.zxid <= zxid);
     }
 
     /// An idle mount sends no barriers, and so relies on its host to notice an outage.
@@ -264,21 +237,6 @@ mod tests {
         state.revoke(barrier.started + 1);
         complete(&mut state, barrier, barrier.started + 2);
         assert_eq!(state.left(barrier.started + 2), 0);
-    }
-
-    #[test]
-    fn an_early_ack_suspends_the_lease_until_its_entry_is_applied() {
-        let mut state = leased();
-        let now = START + RENEW_AFTER;
-        assert!(state.acknowledge_early(7, now + TICK, now));
-
-        let barrier = read(&mut state, now + 1);
-        complete(&mut state, barrier, now + 2);
-        state.on_entry_applied(6);
-        assert_eq!(state.left(now + 2 * TICK), 0);
-
-        state.on_entry_applied(7);
-        assert!(state.left(now + 2 * TICK) > 0);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! | Signal | Field | Value |
 //! |---|---|---|
 //! | [`Holders`] | `commit_term` of an append or heartbeat; `context` of a vote | One bit each |
-//! | [`RaftSignal::EarlyAck`] | `context` of an append's response | The index |
+//! | An older release's early ack, ignored | `context` of an append's response | The index |
 //! | [`RaftSignal::Offer`] | `context` of an empty append | The byte 3 |
 //! | [`RoundId`], [`LeaseMark`] | `context` of a read index request | Three numbers, one byte |
 //! | [`Position::Nowhere`] | The index of `Visible` and `Follow` | 2^64 - 1 |
@@ -53,8 +53,6 @@ pub(crate) enum RaftSignal {
     LeaderKnows(Holders),
     /// The holders of leases that a voter has heard of. An older release names everybody.
     VoterKnows(Holders),
-    /// The follower serves no read without the entries up to this index.
-    EarlyAck(Zxid),
     /// The entry at the message's index is durable on the leader.
     Offer,
 }
@@ -73,7 +71,6 @@ impl RaftSignal {
             MessageType::MsgAppend if message.entries.is_empty() => {
                 (message.context == RaftSignal::OFFER).then_some(RaftSignal::Offer)
             }
-            MessageType::MsgAppendResponse if !message.reject => number.map(RaftSignal::EarlyAck),
             MessageType::MsgRequestVoteResponse => {
                 Some(RaftSignal::VoterKnows(number.map_or(Holders::ALL, Holders)))
             }
@@ -84,7 +81,7 @@ impl RaftSignal {
     pub fn attach_to(self, message: &mut Message) {
         match self {
             RaftSignal::LeaderKnows(holders) => message.commit_term = holders.0,
-            RaftSignal::VoterKnows(Holders(number)) | RaftSignal::EarlyAck(number) => {
+            RaftSignal::VoterKnows(Holders(number)) => {
                 message.context = number.to_le_bytes().to_vec().into();
             }
             RaftSignal::Offer => message.context = RaftSignal::OFFER.into(),
@@ -245,13 +242,12 @@ mod tests {
     use super::*;
     use protobuf::Message as _;
 
-    fn raft_lines() -> [String; 5] {
+    fn raft_lines() -> [String; 4] {
         let holders = Holders::of(ReplicaId(1)).union(Holders::of(ReplicaId(66)));
         let signals = [
             (MessageType::MsgAppend, RaftSignal::LeaderKnows(holders)),
             (MessageType::MsgHeartbeat, RaftSignal::LeaderKnows(holders)),
             (MessageType::MsgRequestVoteResponse, RaftSignal::VoterKnows(holders)),
-            (MessageType::MsgAppendResponse, RaftSignal::EarlyAck(258)),
             (MessageType::MsgAppend, RaftSignal::Offer),
         ];
 

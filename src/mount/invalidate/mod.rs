@@ -14,9 +14,8 @@
 //! inside this one ([`Submounts`]). The entry is then invalidated as soon as the operation is
 //! answered, and may be stale until then.
 //!
-//! [`MountSubscriber`] offers the cluster two shortcuts. It completes a batch without the
-//! invalidator if no cached pages or entries are affected, and acknowledges a write to an uncached
-//! file before it is applied.
+//! [`MountSubscriber`] completes a batch without the invalidator if no cached pages or entries are
+//! affected.
 
 pub(crate) mod catch_up;
 mod entries;
@@ -173,24 +172,9 @@ impl CacheSubscriber for MountSubscriber {
         let session = mount.core.last_session();
         mount.inotify.replay.receive(inotify_input(&mount, session, batch));
         mount.dispatch_batch(session, batch);
-        mount.core.read_lease.on_entry_applied(batch.last);
         mount.core.invalidation.watermark.advance(batch.last);
         mount.core.invalidation.indeterminate.on_visible(batch.last);
         true
-    }
-
-    fn pledges(&self, zxid: Zxid, files: &[Ino], until: Instant) -> bool {
-        let Some(mount) = self.0.upgrade() else { return false };
-        let invalidation = &mount.core.invalidation;
-        let is_cached = |file: &Ino| mount.core.cache.inodes.may_be_cached(*file);
-        if files.iter().any(is_cached) {
-            return false;
-        }
-        // Suspend the lease, then check again: later requests wait, and later replies are not
-        // cached. If no reply is in flight, everything read earlier is in the lookup counts.
-        mount.core.read_lease.acknowledge_early(zxid, until)
-            && invalidation.reply_lock.try_write().is_some()
-            && !files.iter().any(is_cached)
     }
 
     fn opens_files(&self) -> bool {
@@ -327,7 +311,6 @@ impl Invalidator {
             self.mount.inotify.replay.receive(inotify_input(&self.mount, self.session, batch));
         }
         self.mount.dispatch_batch(self.session, batch);
-        self.mount.core.read_lease.on_entry_applied(batch.last);
         self.mount.core.invalidation.watermark.advance(batch.last);
         if batch.reset {
             self.mount.recheck_grants();

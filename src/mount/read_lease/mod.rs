@@ -15,13 +15,12 @@ use crate::cluster::read_lease::{self, Admission, Barrier, LeaseState};
 use crate::cluster::{Cluster, Failure, clock};
 use crate::mount::kernel::attr::TTL;
 use crate::mount::{MountConfig, MountCore};
-use crate::tree::Zxid;
 use crate::util::threads::Shutdown;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The interval between two calls of [`MountCore::tick_read_lease`].
 pub(super) const TICK: Duration = Duration::from_nanos(read_lease::TICK);
@@ -152,18 +151,6 @@ impl ReadLease {
 
     pub fn note_download(&self) {
         self.inner.lock().state.downloaded_at = clock::now();
-    }
-
-    /// Makes reads wait until `zxid` is applied. Returns `false` if this mount is in use.
-    pub fn acknowledge_early(&self, zxid: Zxid, until: Instant) -> bool {
-        let left = until.saturating_duration_since(Instant::now()).as_nanos() as u64;
-        let now = clock::now();
-
-        self.is_relaxed || self.inner.lock().state.acknowledge_early(zxid, now + left, now)
-    }
-
-    pub fn on_entry_applied(&self, zxid: Zxid) {
-        self.inner.lock().state.on_entry_applied(zxid);
     }
 
     /// Leaves the waiting requests unanswered, if `is_idle` and no answer is about to come.

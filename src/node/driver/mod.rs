@@ -39,7 +39,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
-use subscriptions::{Mounts, Subscription};
+use subscriptions::Subscription;
 
 /// The number of entries that a leader applies before it sends their commit index. Applying more
 /// takes longer than the second send that it saves.
@@ -155,9 +155,7 @@ impl Driver {
 
     /// Executes the replica's effects until there are none.
     fn drain_effects(&mut self, now: Moment) {
-        loop {
-            let mounts = Mounts(&self.subscriptions, self.shared.config.visibility_timeout);
-            let Some(effects) = self.replica.ready(now, &mounts) else { break };
+        while let Some(effects) = self.replica.ready(now, &()) {
             self.execute(effects);
             if self.shared.failed().is_some() {
                 return;
@@ -384,7 +382,7 @@ impl Driver {
             self.start_snapshot();
         }
 
-        // An early ack relies on the commit index leaving before the reply.
+        // Other hosts wait for these messages, so they leave before any caller is woken.
         if !effects.answers.is_empty() || !effects.notices.is_empty() {
             self.shared.services.peers.flush();
         }

@@ -6,13 +6,12 @@ use crate::cluster::CacheSubscriber;
 use crate::cluster::Event;
 use crate::cluster::feed::{Reader, ReaderId};
 use crate::cluster::mount_host::LeaseCallback;
-use crate::replica::{Answer, ClientId, Input, Moment, ReadGate};
-use crate::tree::{Batch, Ino, Zxid};
+use crate::replica::{Answer, ClientId, Input, Moment};
+use crate::tree::Batch;
 use crossbeam_channel::Sender;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
 /// A client's subscription to the change feed.
 pub(super) struct Subscription {
@@ -31,17 +30,6 @@ pub(super) fn cache_subscribers(
     subscriptions: &BTreeMap<ClientId, Subscription>,
 ) -> impl Iterator<Item = &Arc<dyn CacheSubscriber>> {
     subscriptions.values().filter_map(|subscription| subscription.subscriber.as_ref())
-}
-
-/// The local subscriptions, and the time for which an early ack may block their reads.
-pub(super) struct Mounts<'a>(pub &'a BTreeMap<ClientId, Subscription>, pub Duration);
-
-impl ReadGate for Mounts<'_> {
-    fn pledge(&self, zxid: Zxid, files: &[Ino]) -> bool {
-        let until = Instant::now() + self.1;
-        let grants = |subscriber: &Arc<dyn CacheSubscriber>| subscriber.pledges(zxid, files, until);
-        self.0.values().all(|subscription| subscription.subscriber.as_ref().is_some_and(grants))
-    }
 }
 
 impl Driver {

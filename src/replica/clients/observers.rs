@@ -40,7 +40,6 @@ pub(crate) struct Relay {
     proposals: Vec<Proposal>,
     /// Observers that are waiting for entries that were just applied.
     to_wake: BTreeSet<ClientId>,
-    pending_interests: Vec<PendingInterest>,
     pub(crate) keep_alives: RelayedKeepAlives,
 }
 
@@ -50,15 +49,6 @@ pub(crate) struct InterestUpdate {
     pub id: u64,
     pub as_of: Option<Zxid>,
     pub marks: Vec<Mark>,
-}
-
-/// An observer's request to cache more inodes. The reply waits until the entries acknowledged early
-/// are applied, or that lease expires.
-struct PendingInterest {
-    client: ClientId,
-    id: u64,
-    acked_index: Zxid,
-    until: u64,
 }
 
 /// An observer's identity, from its certificate.
@@ -220,7 +210,7 @@ impl Relay {
 
     /// Updates an observer's interest set and replies with [`Notice::Interest`].
     pub(crate) fn on_interest(
-        &mut self,
+        &self,
         ctx: &Context,
         outbox: &mut Outbox,
         coherence: &mut Coherence,
@@ -232,10 +222,6 @@ impl Relay {
         }
 
         let is_accepted = coherence.update_interest(client, as_of, &marks);
-        let (acked_index, until) = coherence.early_ack_lease();
-        if as_of.is_none() && acked_index > ctx.applied {
-            return self.pending_interests.push(PendingInterest { client, id, acked_index, until });
-        }
         let as_of = is_accepted.then_some(ctx.applied);
         outbox.notify(client, Notice::Interest { id, as_of });
     }
@@ -281,18 +267,10 @@ impl Relay {
         outbox: &mut Outbox,
         coherence: &mut Coherence,
     ) {
-        let (applied, now) = (ctx.applied, ctx.now.monotonic);
-        let due = self
-            .pending_interests
-            .extract_if(.., |pending| pending.acked_index <= applied || pending.until <= now);
-        let as_of = Some(applied);
-        for pending in due {
-            outbox.notify(pending.client, Notice::Interest { id: pending.id, as_of });
-        }
         for client in std::mem::take(&mut self.to_wake) {
             outbox.notify(client, Notice::News);
         }
-        for (client, zxid) in coherence.take_confirm_requests(now) {
+        for (client, zxid) in coherence.take_confirm_requests(ctx.now.monotonic) {
             outbox.notify(client, Notice::Awaited { zxid });
         }
     }

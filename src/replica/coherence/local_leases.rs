@@ -20,11 +20,8 @@ impl Coherence {
             return false;
         }
 
-        let (_, early_acks_until) = self.early_ack_lease();
         let Some(mount) = self.mounts.get_mut(&client) else { return false };
-
-        let misses_early_ack = self.applied < mount.acked_before && now < early_acks_until;
-        if misses_early_ack || self.is_stopping && mount.observer.is_some() {
+        if self.is_stopping && mount.observer.is_some() {
             return false;
         }
 

@@ -18,8 +18,8 @@
 
 mod any_interest;
 mod delays;
-pub(crate) mod early_ack;
 mod local_leases;
+pub(crate) mod old_followers;
 mod peer_leases;
 mod replies;
 #[cfg(test)]
@@ -32,13 +32,12 @@ use super::context::Context;
 use super::effects::Notice;
 use super::outbox::Outbox;
 use super::{Answer, PeerMessage};
-use crate::session::interest::{Mark, mark};
+use crate::session::interest::Mark;
 use crate::session::signals::{InterestReply, Position};
 use crate::session::{ClientId, Interest, PendingResult, revoke_grant};
-use crate::tree::{Change, Ino, ReplicaId, SessionId, Tree, Zxid};
+use crate::tree::{Change, ReplicaId, SessionId, Tree, Zxid};
 use any_interest::AnyInterest;
 use delays::ObserverDelays;
-use early_ack::EarlyAcks;
 use local_leases::AbandonedLease;
 use peer_leases::PeerLeases;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -69,7 +68,6 @@ pub(crate) struct Coherence {
     /// The observers to ask for a confirmation, and the index that each must reach.
     confirm_requests: BTreeMap<ClientId, Zxid>,
     announce_at: u64,
-    early_acks: EarlyAcks,
     delays: ObserverDelays,
     pub(super) peer_leases: PeerLeases,
     /// The mounts that may have a lease.
@@ -85,23 +83,19 @@ struct MountProgress {
     in_sync: bool,
     /// The index at which a lagging mount is in sync again.
     resync_index: Zxid,
-    /// For a peer: the index of its early ack, and when that expires.
-    early_ack: (Zxid, u64),
     /// For a peer: the entries after `visible` that it shows too.
     visible_entries: BTreeSet<Zxid>,
     /// Set only for an observer.
     observer: Option<ObserverCache>,
     /// The end of its read lease.
     leased_until: Option<u64>,
-    /// The last entry that was acknowledged early before this mount came, and so without it.
-    acked_before: Zxid,
 }
 
 /// The replica's view of an observer's cache.
 struct ObserverCache {
     /// The inodes that it may cache. `None` means any.
     interest: Option<Interest>,
-    /// The entries of other clients that have changed an inode in `interest`.
+    /// The entries that have changed an inode in `interest`.
     unconfirmed: Unconfirmed,
     /// The observer's last own entry, or the applied index when it connected.
     own: Zxid,
@@ -137,12 +131,6 @@ impl MountProgress {
         let cache = self.observer.as_mut().expect("only an observer confirms");
         cache.unconfirmed = Unconfirmed::up_to(index);
         cache.unconfirmed.confirm(self.visible);
-    }
-
-    /// Returns a peer's visible index, counting an unexpired early ack.
-    fn acked_index(&self, now: u64) -> Zxid {
-        let (acked, until) = self.early_ack;
-        if now < until { self.visible.max(acked) } else { self.visible }
     }
 
     /// Returns a local mount's visible index. An observer with no pending invalidation is at
@@ -201,7 +189,6 @@ impl Coherence {
             awaited: VecDeque::new(),
             confirm_requests: BTreeMap::new(),
             announce_at: 0,
-            early_acks: EarlyAcks::default(),
             delays: ObserverDelays::default(),
             peer_leases: PeerLeases::default(),
             leased: BTreeSet::new(),
@@ -271,7 +258,8 @@ impl Coherence {
     }
 
     /// Marks the observers that the tree's last entry invalidates. `by` is the observer that
-    /// proposed it, if any.
+    /// proposed it, if any. That one must confirm it too: until it has applied its own rename, it
+    /// reaches files by their old paths. Only its own replies do not wait for it.
     pub(super) fn changed(&mut self, tree: &Tree, by: Option<ClientId>, changes: &[Change]) {
         let index = tree.zxid();
         if let Some(cache) = by.and_then(|by| self.mounts.get_mut(&by)?.observer.as_mut()) {
@@ -287,13 +275,13 @@ impl Coherence {
         let is_touched = |interest: &Interest| interest.is_touched_by(changes);
         let names_one = |cache: &ObserverCache| cache.unconfirmed.names_one_of(changes);
         let may_concern_one = self.any_interest.may_match(is_touched)
-            || self.unsettled_mounts(by).filter_map(|it| it.observer.as_ref()).any(names_one);
+            || self.unsettled_mounts(None).filter_map(|it| it.observer.as_ref()).any(names_one);
         if changes.iter().all(is_of_sessions) || !may_concern_one {
             return;
         }
 
         let effect = PathEffect::of(tree, changes);
-        for (client, mount) in self.mounts.iter_mut().filter(|(client, _)| Some(**client) != by) {
+        for (client, mount) in &mut self.mounts {
             if let Some(cache) = &mut mount.observer
                 && (cache.interest.as_ref().is_none_or(is_touched) || names_one(cache))
             {
@@ -345,15 +333,6 @@ impl Coherence {
         }
     }
 
-    /// Returns whether any observer may cache one of `files`.
-    fn is_observed(&self, files: &[Ino]) -> bool {
-        let has_one = |interest: &Interest| files.iter().any(|file| interest.has(mark(*file)));
-        let mut caches = self.mounts.values().filter_map(|mount| mount.observer.as_ref());
-        !self.abandoned.is_empty()
-            || self.any_interest.may_match(has_one)
-                && caches.any(|cache| cache.interest.as_ref().is_none_or(has_one))
-    }
-
     /// Takes the observers to ask for a confirmation, each with the index that it must reach.
     pub(super) fn take_confirm_requests(&mut self, now: u64) -> BTreeMap<ClientId, Zxid> {
         for (client, index) in &self.confirm_requests {
@@ -378,8 +357,7 @@ impl Coherence {
     }
 
     fn insert_mount(&mut self, client: ClientId, mount: MountProgress) {
-        let (acked_before, _) = self.early_ack_lease();
-        self.mounts.insert(client, MountProgress { acked_before, ..mount });
+        self.mounts.insert(client, mount);
         self.unsettled.insert(client);
     }
 
@@ -480,10 +458,7 @@ impl Coherence {
     /// Marks a peer whose process has exited, or that was deposed for its silence, as lagging.
     pub(super) fn on_peer_exited(&mut self, replica: ReplicaId) {
         let applied = self.applied;
-        self.peers.entry(replica).and_modify(|other| {
-            other.early_ack = (0, 0);
-            other.mark_lagging(applied);
-        });
+        self.peers.entry(replica).and_modify(|other| other.mark_lagging(applied));
     }
 
     /// Drops the state of former members.

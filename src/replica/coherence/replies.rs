@@ -35,8 +35,8 @@ impl MountProgress {
         if cache.is_none_or(|it| it.unconfirmed.holds_back_all()) { self.visible } else { applied }
     }
 
-    fn has_acked(&self, reply: &PendingReply, now: u64) -> bool {
-        self.acked_index(now) >= reply.index
+    fn has_acked(&self, reply: &PendingReply) -> bool {
+        self.visible >= reply.index
             || reply.extent == Extent::Entry && self.visible_entries.contains(&reply.index)
     }
 }
@@ -61,7 +61,7 @@ impl Coherence {
         self.mark_late_hosts(now);
 
         let last_acked = |peer: &MountProgress| {
-            peer.acked_index(now).max(peer.visible_entries.last().copied().unwrap_or(0))
+            peer.visible.max(peer.visible_entries.last().copied().unwrap_or(0))
         };
         let on_peers = self.peers.values().filter(|peer| peer.in_sync).map(last_acked).min();
         let due = self.held.partition_point(|held| on_peers.is_none_or(|last| held.index <= last));
@@ -70,8 +70,8 @@ impl Coherence {
         let mut blocked = BTreeSet::new();
         let (waiting, delivered): (Vec<_>, Vec<_>) = due.into_iter().partition(|held| {
             let waits = blocked.contains(&held.client)
-                || !self.is_shown_in_sync(held, now)
-                || now < held.since + READ_LEASE && !self.is_shown_under_leases(held, now);
+                || !self.is_shown_in_sync(held)
+                || now < held.since + READ_LEASE && !self.is_shown_under_leases(held);
             if waits && is_ordered(held.client) {
                 blocked.insert(held.client);
             }
@@ -85,31 +85,31 @@ impl Coherence {
     /// Marks the mounts and peers that have delayed a reply past the timeout as lagging.
     fn mark_late_hosts(&mut self, now: u64) {
         let is_late = |first: &&PendingReply| {
-            now.saturating_sub(first.since) >= self.timeout && !self.is_shown_in_sync(first, now)
+            now.saturating_sub(first.since) >= self.timeout && !self.is_shown_in_sync(first)
         };
         let Some(&PendingReply { index, client, .. }) = self.held.front().filter(is_late) else {
             return;
         };
 
-        let peers = self.peers.values_mut().filter(|peer| peer.acked_index(now) < index);
+        let peers = self.peers.values_mut().filter(|peer| peer.visible < index);
         peers.for_each(|peer| peer.mark_lagging(self.applied));
         self.mark_mounts_lagging(index, Some(client));
     }
 
     /// Returns whether the peers and mounts that are in sync show the change, the caller's aside.
-    fn is_shown_in_sync(&self, reply: &PendingReply, now: u64) -> bool {
+    fn is_shown_in_sync(&self, reply: &PendingReply) -> bool {
         let mut peers = self.peers.values().filter(|peer| peer.in_sync);
         let mut mounts = self.unsettled_mounts(Some(reply.client)).filter(|mount| mount.in_sync);
 
-        peers.all(|peer| peer.has_acked(reply, now))
+        peers.all(|peer| peer.has_acked(reply))
             && mounts.all(|mount| mount.shows(reply.index, reply.extent, self.applied))
     }
 
     /// Returns whether the change is visible under every read lease, the caller's aside.
-    fn is_shown_under_leases(&self, reply: &PendingReply, now: u64) -> bool {
+    fn is_shown_under_leases(&self, reply: &PendingReply) -> bool {
         // A peer that stops says nothing of its next process.
         let has_acked = |peer: &MountProgress| {
-            Position::decode(peer.visible) != Position::Nowhere && peer.has_acked(reply, now)
+            Position::decode(peer.visible) != Position::Nowhere && peer.has_acked(reply)
         };
         let members = self.peer_leases.covered();
         let mut peers = members.filter(|(id, covered)| *id != self.id && *covered < reply.index);

@@ -1,6 +1,7 @@
 //! C1: which writes wait for a reader that has yet to confirm an earlier one.
 
 use super::*;
+use crate::session::interest::mark;
 use crate::session::signals::Pledged;
 use crate::tree::znodes::tests::fixture::Fixture;
 use crate::tree::{LEVEL, NewNode, Refusal, Reply, entry};
@@ -14,6 +15,19 @@ type Step = fn(&mut Fixture) -> Result<Reply, Refusal>;
 /// Makes two changes. Returns whether the second waits for a reader that caches `/app` and
 /// `/app/status`, with its writer on the reader's replica and on another.
 fn second_waits(steps: [Step; 2], extent: Extent, is_ordered: bool) -> [bool; 2] {
+    let waits = second_waits_behind(None, steps, extent, is_ordered);
+    let behind_own = second_waits_behind(Some(READER), steps, extent, is_ordered);
+
+    assert_eq!(behind_own, waits, "it does not matter whether the reader made the first change");
+    waits
+}
+
+fn second_waits_behind(
+    first_by: Option<ClientId>,
+    steps: [Step; 2],
+    extent: Extent,
+    is_ordered: bool,
+) -> [bool; 2] {
     let mut it = Fixture::new();
     ["/app", "/other"].iter().for_each(|path| _ = it.make(path, NewNode::Directory, 0o755));
     ["/app/status", "/other/f"].iter().for_each(|path| _ = it.make(path, NewNode::File, 0o644));
@@ -27,13 +41,13 @@ fn second_waits(steps: [Step; 2], extent: Extent, is_ordered: bool) -> [bool; 2]
     near.tick_any_interest(u64::MAX / 2);
     peer.record_peer(READERS_REPLICA, tree.zxid());
 
-    for step in steps {
+    for (step, by) in steps.into_iter().zip([first_by, None]) {
         step(&mut it).unwrap();
         let (stamp, proposal) = entry::decode(it.log.last().unwrap(), LEVEL).unwrap();
         let index = tree.zxid() + 1;
         let outcome = tree.apply(index, stamp, &proposal);
 
-        near.changed(&tree, None, &outcome.changes);
+        near.changed(&tree, by, &outcome.changes);
         near.await_visible(index, PEER, 0);
         for replica in [&mut near, &mut peer] {
             let result = PendingResult { id: index, shows: Some(index), answer: Ok(Reply::Done) };

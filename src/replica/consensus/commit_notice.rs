@@ -3,7 +3,6 @@
 //! That response would repeat the previous one. If the previous one was lost, the leader sends
 //! another empty append after its next heartbeat. That one advances nothing, and is answered.
 
-use crate::replica::coherence::early_ack::is_append_ack;
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, Storage};
 
@@ -36,4 +35,9 @@ impl LastAck {
         }
         Ok(())
     }
+}
+
+/// Returns whether the message is a successful append response.
+pub(super) fn is_append_ack(message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgAppendResponse && !message.reject
 }

@@ -10,9 +10,6 @@
 //!   excludes batches over 64 KiB, and changes of members and sessions.
 //! - A change of the commit index alone costs no sync: it goes with the next write, or once per
 //!   heartbeat.
-//! - A follower acknowledges early only if its mounts have been idle for 100 ms, for writes to
-//!   files in batches of up to 64 KiB whose session is on the leader. The commit index leaves
-//!   before the reply, so all hosts show the write even if the leader dies right then.
 //! - Cluster time uses the readings of the last five seconds. A timestamp that is over two seconds
 //!   ahead counts as wrong, and nothing waits for it.
 //!

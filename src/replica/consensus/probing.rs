@@ -4,7 +4,7 @@
 //! follower acknowledges it. On a slow link the copies pile up behind the first. So a large probe
 //! leaves without its entries, and they are sent once, after the follower has accepted it.
 
-use crate::replica::coherence::early_ack::is_append_ack;
+use super::commit_notice::is_append_ack;
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, Raft, StateRole, Storage};
 

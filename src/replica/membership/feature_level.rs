@@ -28,6 +28,8 @@ pub(crate) struct FeatureLevels {
     supported_by_all: Level,
     /// Whether the tree's record of this replica's version is out of date.
     undeclared: bool,
+    /// Whether a peer has declared another version than this replica's, or none.
+    has_other_versions: bool,
     /// When to propose the declaration next.
     declare_at: u64,
     raise_at: u64,
@@ -71,6 +73,7 @@ impl Default for FeatureLevels {
             cluster: FIRST_LEVEL,
             supported_by_all: FIRST_LEVEL,
             undeclared: false,
+            has_other_versions: false,
             declare_at: 0,
             raise_at: 0,
             holdback: None,
@@ -104,6 +107,14 @@ impl FeatureLevels {
         let known = tree.program(ctx.config.id).cloned().unwrap_or_default();
         self.undeclared = is_member && tree.cluster().is_some() && known != ctx.config.program;
         self.holdback = Holdback::find(tree);
+
+        let version = |member: &Member| tree.program(member.id).cloned().unwrap_or_default();
+        let mut peers = tree.members().iter().filter(|member| member.id != ctx.config.id);
+        self.has_other_versions = peers.any(|peer| version(peer) != ctx.config.program);
+    }
+
+    pub(crate) fn has_other_versions(&self) -> bool {
+        self.has_other_versions
     }
 
     /// Rejects a command that needs a higher level than the cluster has.

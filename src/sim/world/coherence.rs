@@ -86,7 +86,7 @@ impl World {
                 continue;
             }
             for write in &answered {
-                if !peer.mount.is_visible(*write, peer.tree.zxid(), self.now) {
+                if !peer.mount.is_visible(write.0) {
                     let message = format!(
                         "the write at {} acked on h{host} is not visible on h{index}",
                         write.0

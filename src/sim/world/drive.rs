@@ -40,12 +40,8 @@ impl World {
     /// Executes a replica's effects until it has no more.
     pub fn drain_effects(&mut self, host: usize) {
         let moment = self.hosts[host].read_clock(self.now);
-        let willing = self.rng.chance(800);
         while let Some(running) = &mut self.hosts[host].running {
-            let gate = running.mount.gate(willing);
-            let effects = running.replica.ready(moment, &gate);
-            running.mount.record_early_acks(gate, self.now);
-            let Some(effects) = effects else { break };
+            let Some(effects) = running.replica.ready(moment, &()) else { break };
             self.execute(host, effects);
         }
         self.schedule_wake(host);

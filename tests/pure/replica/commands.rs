@@ -73,7 +73,7 @@ pub fn run(world: &mut World, line: &str) {
         "stray" => diverge(world, number(1)),
         // resign ID: begins a graceful shutdown.
         "resign" => world.step(number(1), Input::Resign),
-        "mount" | "visible" | "idle" | "busy" => mount_command(world, number(1), &words),
+        "mount" | "visible" => mount_command(world, number(1), &words),
         "attach" | "depart" | "arrive" => migration_command(world, words[0], number(1), number(2)),
         _ => request(world, line, &words),
     }
@@ -83,14 +83,9 @@ pub fn run(world: &mut World, line: &str) {
 ///
 /// * `mount ID on|off`: attaches or detaches it.
 /// * `visible ID ZXID`: reports that it has invalidated its cache up to ZXID.
-/// * `idle ID`, `busy ID`: an idle mount grants every early ack, a busy one none.
 fn mount_command(world: &mut World, id: u64, words: &[&str]) {
     let client = ClientId::OWN;
     let input = match words[0] {
-        "idle" | "busy" => {
-            world.nodes.get_mut(&id).expect("the replica exists").idle = words[0] == "idle";
-            return;
-        }
         "mount" => Input::Watches { client, watches: words[2] == "on" },
         _ => Input::Visible { client, zxid: words[2].parse().expect("a number") },
     };

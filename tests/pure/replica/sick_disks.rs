@@ -34,7 +34,7 @@ fn assert_answered_at_once(world: &mut World, verb: &str, id: u64) {
 fn no_request_waits_for_one_disk_of_three() {
     for (sick, writer) in [(1, 1), (1, 2), (3, 1), (3, 2), (3, 3)] {
         let mut world = cluster();
-        play(&mut world, &format!("slow {sick}; idle 2; idle 3"));
+        play(&mut world, &format!("slow {sick}"));
 
         // More than Raft's window of unacknowledged appends.
         for _ in 0..600 {

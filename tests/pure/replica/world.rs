@@ -6,7 +6,7 @@ use keepfs::replica::relay::Notice;
 use keepfs::replica::*;
 use keepfs::session::Client;
 use keepfs::tree::{
-    Command, Ino, LEVEL, Member, NameKey, Program, ReplicaId, Reply, Tree, TreeLimits, Zxid,
+    Command, LEVEL, Member, NameKey, Program, ReplicaId, Reply, Tree, TreeLimits, Zxid,
 };
 use raft::eraftpb::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,18 +30,8 @@ pub struct Node {
     pub slow: bool,
     /// Whether completed disk writes stay unreported until [`World::report`].
     pub silent: bool,
-    /// Whether its mounts are idle, and so grant early acks.
-    pub idle: bool,
     durable: u64,
     starts: u64,
-}
-
-struct Mounts(bool);
-
-impl ReadGate for Mounts {
-    fn pledge(&self, _: Zxid, _: &[Ino]) -> bool {
-        self.0
-    }
 }
 
 pub struct Packet {
@@ -133,7 +123,6 @@ impl World {
             jobs: VecDeque::new(),
             slow: false,
             silent: false,
-            idle: false,
             durable: 0,
             starts: 0,
         };
@@ -245,7 +234,7 @@ impl World {
         let now = self.moment(id);
         while let Some(node) = self.nodes.get_mut(&id)
             && let Some(replica) = &mut node.replica
-            && let Some(effects) = replica.ready(now, &Mounts(node.idle))
+            && let Some(effects) = replica.ready(now, &())
         {
             self.execute(id, effects);
         }

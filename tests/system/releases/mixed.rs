@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const SOON: Duration = Duration::from_secs(60);
-/// Followers acknowledge early only after their mounts have been idle for 100 ms.
+/// Old followers acknowledge early only after their mounts have been idle for 100 ms.
 const BURST: Duration = Duration::from_millis(400);
 const WRITES_MIN: usize = 200;
 
@@ -81,6 +81,28 @@ fn check_fast_writer(release: Release) {
     restart_as_this_build(&mut cluster, second);
     cluster.transfer_leadership(old_leader);
     check_bursts(&cluster, old_leader, "old-leader-new-followers");
+}
+
+/// An idle follower of 0.1.7 that has acknowledged a write early reports it only with its next
+/// heartbeat, which comes every 100 ms.
+#[test]
+fn a_new_leader_does_not_wait_for_the_heartbeats_of_old_followers() {
+    const WRITES: u32 = 400;
+    const HEARTBEAT: Duration = Duration::from_millis(100);
+
+    let release = Release::V0_1_7;
+    if !can_mount() || !release.is_built() {
+        return;
+    }
+    let cluster = release.start_mixed(LONG_TIMEOUTS);
+    cluster.transfer_leadership(0);
+    let mut file = File::create(cluster.path(0, "file")).unwrap();
+
+    let start = Instant::now();
+    (0..WRITES).for_each(|_| file.write_all(b"x").unwrap());
+
+    assert!(start.elapsed() < HEARTBEAT * WRITES / 2, "{:?}", start.elapsed());
+    assert_eq!(fs::read(cluster.path(1, "file")).unwrap().len(), WRITES as usize);
 }
 
 #[test]

@@ -3,12 +3,11 @@
 use crate::backup::run::status::files::BackupDir;
 use crate::cluster::{CacheSubscriber, Event};
 use crate::error::Error;
-use crate::tree::{Batch, Change, Ino, SessionId, Zxid};
+use crate::tree::{Batch, Change, Ino, SessionId};
 use crate::util::threads::Spawner;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 /// What the scheduler must read again after a change.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,10 +106,6 @@ impl CacheSubscriber for PassiveSubscriber {
 
     fn takes(&self, batch: &Batch) -> bool {
         self.0.touched_by(batch).is_empty()
-    }
-
-    fn pledges(&self, _: Zxid, _: &[Ino], _: Instant) -> bool {
-        true
     }
 }
 

@@ -144,8 +144,7 @@ fn c3_fsync_is_a_barrier() {
     }
 }
 
-/// **C1** A change is visible on an idle mount too. Its host acknowledged the write early, and is
-/// read immediately afterwards.
+/// **C1** A change is visible on an idle mount too. It is read immediately afterwards.
 #[test]
 fn c1_an_idle_mount_shows_the_last_write() {
     let Some(hosts) = hosts("c1-idle") else { return };
