@@ -198,6 +198,7 @@ impl Replica {
             answer,
             affects_mounts,
         );
+        self.coherence.follow_names(tree, &changes);
         if !is_local
             && affects_mounts
             && let Some(origin) = self.sessions.replica(proposal.session)

@@ -22,10 +22,12 @@ pub(crate) mod signals;
 #[cfg(test)]
 mod tests;
 mod transition;
+mod unanswered_names;
 
 pub(crate) use breaker::Breaker;
 pub(crate) use lease::KeptSession;
 pub(crate) use transition::{LeaseChange, Transition, has_ended};
+pub(crate) use unanswered_names::UnansweredNames;
 
 #[doc(hidden)]
 pub use crate::compat::session::*;

@@ -38,7 +38,7 @@ use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use watermark::Watermark;
 
 /// The state shared by the request threads and the invalidator.

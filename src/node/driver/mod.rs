@@ -382,10 +382,7 @@ impl Driver {
             self.start_snapshot();
         }
 
-        // Other hosts wait for these messages, so they leave before any caller is woken.
-        if !effects.answers.is_empty() || !effects.notices.is_empty() {
-            self.shared.services.peers.flush();
-        }
+        // Answers leave before the queued messages, which may report that a kernel has them.
         wake_batch::run(|| {
             for (id, answer) in effects.answers {
                 if let Some(Pending { done, submitted }) = self.pending.remove(&id) {

@@ -43,6 +43,7 @@ impl Driver {
             shared.has_bad_data.store(outcome.is_err(), Ordering::Relaxed);
             match outcome {
                 Ok(batch_item) => {
+                    batch_item.iter().for_each(|item| self.follow_names(&tree, item));
                     applied.extend(batch_item);
                     if shared.config.cache.is_some() {
                         shared.unsaved.lock().push(next, bytes);
@@ -73,6 +74,13 @@ impl Driver {
         drop(tree);
         self.breaker.reset();
         self.publish(Batch { last, applied, reset: false });
+    }
+
+    fn follow_names(&mut self, tree: &Tree, applied: &Applied) {
+        let reply = self.deferred_replies.last().filter(|reply| reply.zxid == applied.zxid);
+        let is_for_kernel = reply.is_some_and(|reply| reply.local_zxid < reply.zxid);
+
+        self.unanswered_names.on_applied(tree, &applied.changes, is_for_kernel);
     }
 
     /// Applies one entry. Returns `None` if it changed nothing.
@@ -217,6 +225,9 @@ impl Driver {
         };
         let released: Vec<DeferredReply> = self.deferred_replies.extract_if(.., due).collect();
         released.into_iter().for_each(|reply| self.queue_reply(reply.id, reply.answer));
+
+        let deferred = &self.deferred_replies;
+        self.unanswered_names.retain(|index| deferred.iter().any(|reply| reply.zxid == index));
     }
 
     /// Replaces the tree with a snapshot or an image, unless the tree is at least as new.

@@ -25,7 +25,7 @@ use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::session::signals::{BarrierId, InterestReply, Position};
-use crate::session::{Breaker, Client};
+use crate::session::{Breaker, Client, UnansweredNames};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
 use crate::util::wake_batch;
@@ -69,6 +69,7 @@ pub struct Driver {
     no_quorum_since: Option<u64>,
     /// Replies that wait until their change is visible on other mounts.
     deferred_replies: Vec<DeferredReply>,
+    unanswered_names: UnansweredNames,
     /// The index up to which this observer's changes are visible on every mount that is in sync.
     visible_everywhere: Zxid,
     barriers: BTreeMap<u64, Barrier>,
@@ -141,6 +142,7 @@ impl Driver {
             breaker: Breaker::default(),
             no_quorum_since: Some(now),
             deferred_replies: Vec::new(),
+            unanswered_names: UnansweredNames::default(),
             visible_everywhere: 0,
             barriers: BTreeMap::new(),
             interest_requests: InterestRequests::default(),

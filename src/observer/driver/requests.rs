@@ -48,7 +48,8 @@ impl Driver {
 
     /// Reports the visible index, if it has advanced and writers are waiting for it.
     fn report_visible(&mut self) {
-        let zxid: Zxid = self.shared.poll_visible().min(self.published);
+        let invalidated: Zxid = self.shared.poll_visible().min(self.published);
+        let zxid = self.unanswered_names.limit(invalidated);
         let is_strict = !self.shared.config.guest.is_relaxed();
         if is_strict
             && zxid > self.reported_visible

@@ -34,7 +34,7 @@ use super::outbox::Outbox;
 use super::{Answer, PeerMessage};
 use crate::session::interest::Mark;
 use crate::session::signals::{InterestReply, Position};
-use crate::session::{ClientId, Interest, PendingResult, revoke_grant};
+use crate::session::{ClientId, Interest, PendingResult, UnansweredNames, revoke_grant};
 use crate::tree::{Change, ReplicaId, SessionId, Tree, Zxid};
 use any_interest::AnyInterest;
 use delays::ObserverDelays;
@@ -56,6 +56,8 @@ pub(crate) struct Coherence {
     held: VecDeque<PendingReply>,
     /// The progress of local mounts and observers.
     mounts: BTreeMap<ClientId, MountProgress>,
+    /// Those of them that are not observers.
+    local_mounts: BTreeSet<ClientId>,
     /// The local mounts, and the observers that have yet to confirm a change. All others are at
     /// `applied`, so nothing waits for them.
     unsettled: BTreeSet<ClientId>,
@@ -85,6 +87,8 @@ struct MountProgress {
     resync_index: Zxid,
     /// For a peer: the entries after `visible` that it shows too.
     visible_entries: BTreeSet<Zxid>,
+    /// For a local mount. An observer accounts for its own in what it confirms.
+    unanswered_names: UnansweredNames,
     /// Set only for an observer.
     observer: Option<ObserverCache>,
     /// The end of its read lease.
@@ -136,7 +140,7 @@ impl MountProgress {
     /// Returns a local mount's visible index. An observer with no pending invalidation is at
     /// `applied`.
     fn visible_index(&self, applied: Zxid) -> Zxid {
-        if self.is_settled() { applied } else { self.visible }
+        if self.is_settled() { applied } else { self.unanswered_names.limit(self.visible) }
     }
 
     fn is_settled(&self) -> bool {
@@ -182,6 +186,7 @@ impl Coherence {
             peers: BTreeMap::new(),
             held: VecDeque::new(),
             mounts: BTreeMap::new(),
+            local_mounts: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             any_interest: AnyInterest::default(),
             visible: 0,
@@ -254,6 +259,18 @@ impl Coherence {
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }
+        }
+    }
+
+    /// Follows the names of the local mounts. Call it after the reply to the tree's last entry is
+    /// held.
+    pub(super) fn follow_names(&mut self, tree: &Tree, changes: &[Change]) {
+        let reply = self.held.back().filter(|held| held.index == tree.zxid());
+        let caller = reply.map(|held| held.client);
+
+        for client in &self.local_mounts {
+            let mount = self.mounts.get_mut(client).expect("a local mount is registered");
+            mount.unanswered_names.on_applied(tree, changes, caller == Some(*client));
         }
     }
 
@@ -348,10 +365,12 @@ impl Coherence {
         if let Some(mount) = self.mounts.remove(&client) {
             self.abandon_lease(&mount);
         }
+        self.local_mounts.remove(&client);
         self.unsettled.remove(&client);
         self.delays.remove(client);
 
         if watches {
+            self.local_mounts.insert(client);
             self.insert_mount(client, MountProgress::new(self.applied, 0));
         }
     }

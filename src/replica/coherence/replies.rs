@@ -32,7 +32,8 @@ impl MountProgress {
     /// Returns the last entry that a local mount may show.
     fn last_shown(&self, applied: Zxid) -> Zxid {
         let cache = self.observer.as_ref();
-        if cache.is_none_or(|it| it.unconfirmed.holds_back_all()) { self.visible } else { applied }
+        let is_held_back = cache.is_none_or(|it| it.unconfirmed.holds_back_all());
+        if is_held_back { self.unanswered_names.limit(self.visible) } else { applied }
     }
 
     fn has_acked(&self, reply: &PendingReply) -> bool {
@@ -79,7 +80,17 @@ impl Coherence {
         });
 
         waiting.into_iter().rev().for_each(|held| self.held.push_front(held));
+        self.forget_answered_names();
         delivered
+    }
+
+    fn forget_answered_names(&mut self) {
+        let is_held = |index| self.held.binary_search_by_key(&index, |held| held.index).is_ok();
+
+        for client in &self.local_mounts {
+            let mount = self.mounts.get_mut(client).expect("a local mount is registered");
+            mount.unanswered_names.retain(is_held);
+        }
     }
 
     /// Marks the mounts and peers that have delayed a reply past the timeout as lagging.

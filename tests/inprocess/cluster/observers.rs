@@ -3,7 +3,7 @@
 
 use crate::support::mounted::{Mounted, observe};
 use crate::support::{self, can_mount, eventually};
-use keepfs::cluster::{Cluster as _, Failure};
+use keepfs::cluster::{Cluster, Failure};
 use keepfs::mount::{Mount, MountConfig};
 use keepfs::node::{Node, TokenTerms};
 use keepfs::observer::{Observer, ObserverKind};
@@ -439,6 +439,59 @@ fn a_lagging_observer_costs_at_most_one_timeout() {
         observer.stop();
     }
     node.stop();
+}
+
+/// C1: a kernel follows its old entries until its own change of a name is answered. The writer
+/// keeps that answer back, because its own cache does not show the name yet.
+#[test]
+fn a_write_waits_for_the_answer_to_another_hosts_new_link() {
+    const VISIBILITY: Duration = Duration::from_secs(10);
+    let data = tempfile::tempdir().unwrap();
+    let members = [("a".to_owned(), support::free_address())];
+    let mut config = support::node::founder("a", data.path(), &members);
+    config.visibility_timeout = VISIBILITY;
+
+    let node = &Node::start(config).unwrap();
+    eventually("the level is the latest", TIMEOUT, || node.tree().level() == keepfs::tree::LEVEL);
+    let observer = &observe(node, "web7", |config| config.visibility_timeout = VISIBILITY);
+    register_interest_in_root(observer);
+    wait_until_in_sync(observer, ObserverKind::Mount);
+
+    let _caches = [node.subscribe(None), observer.subscribe(None)];
+    check_write_behind_link(observer, node, "of-observer");
+    check_write_behind_link(node, observer, "of-replica");
+
+    observer.stop();
+    node.stop();
+}
+
+fn check_write_behind_link(linker: &dyn Cluster, writer: &dyn Cluster, name: &str) {
+    let submit = |host: &dyn Cluster, command| {
+        let (sender, answer) = crossbeam_channel::bounded(1);
+        let done = Box::new(move |answer| sender.send(answer).unwrap());
+        host.submit(host.wait_for_session().unwrap(), command, done);
+        answer
+    };
+    let show = |host: &dyn Cluster, name: &str| {
+        let has_name = || host.tree().lookup(Ino::ROOT, name.as_bytes()).is_ok();
+        eventually("the entry is applied", TIMEOUT, has_name);
+        let zxid = host.tree().zxid();
+        host.made_visible(zxid);
+    };
+
+    let Command::Create(file) = create(name) else { unreachable!() };
+    let node = NewNode::Symlink { target: b"elsewhere"[..].into() };
+    let linked = submit(linker, Command::Create(Create { node, ..file }));
+    show(linker, name);
+
+    let behind = format!("behind-{name}");
+    let written = submit(writer, create(&behind));
+    show(linker, &behind);
+    assert!(written.recv_timeout(Duration::from_millis(300)).is_err(), "{name}");
+
+    show(writer, &behind);
+    linked.recv_timeout(TIMEOUT).unwrap().unwrap();
+    written.recv_timeout(TIMEOUT).unwrap().unwrap();
 }
 
 /// Waits until the replica has the observer's interest set, and knows that it has caught up.

@@ -5,9 +5,7 @@ use super::disk::{Disk, Reader};
 use keepfs::replica::relay::Notice;
 use keepfs::replica::*;
 use keepfs::session::Client;
-use keepfs::tree::{
-    Command, LEVEL, Member, NameKey, Program, ReplicaId, Reply, Tree, TreeLimits, Zxid,
-};
+use keepfs::tree::{Command, LEVEL, Member, NameKey, Program, ReplicaId, Reply, Tree, TreeLimits};
 use raft::eraftpb::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
