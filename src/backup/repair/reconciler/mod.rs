@@ -373,11 +373,17 @@ impl Reconciler {
         result.missing += lost;
         result.lost += lost;
 
-        let unrecorded = self.state.unrecorded.entry(repository.id()).or_default();
-        unrecorded.expire(&repository.store, Instant::now())?;
         outcome
+            .and(self.expire_pending(host, repository))
             .and(self.fetch_prune_indexes(host, repository))
             .and(self.write_sidecar(host, repository))
+    }
+
+    fn expire_pending(&mut self, host: &str, repository: &Repository) -> Result<(), Error> {
+        let unrecorded = self.state.unrecorded.entry(repository.id()).or_default();
+        let recorded = || self.catalog.now().and_then(|_| self.catalog.snapshots(host));
+
+        unrecorded.expire(&repository.store, Instant::now(), &recorded)
     }
 
     /// Counts the retained snapshots that nobody has. The ledger does not expect their files if
