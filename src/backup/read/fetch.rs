@@ -182,8 +182,9 @@ pub fn repair_for_reopening(repository: &Repository, snapshot: FileId, error: &E
 /// Keeps the local indexes in step with the peers' on a replica that holds no copy, so that its
 /// readers can locate every blob.
 ///
-/// Fetches the peers' indexes and deletes those that no peer has any more. Deletes nothing if a
-/// peer is unreachable or a snapshot was written here, because its indexes may exist only here.
+/// Fetches the peers' indexes, and deletes the obsolete ones that no peer has any more. Any other
+/// may be the last copy of one that the holders have lost. Deletes nothing if a peer is unreachable
+/// or a snapshot was written here, because its indexes may exist only here.
 pub fn sync_indexes(repository: &Repository) -> Result<(), Error> {
     let store = &repository.store;
     if store.residency().current() != Residency::Elsewhere {
@@ -209,7 +210,10 @@ pub fn sync_indexes(repository: &Repository) -> Result<(), Error> {
     if problem.is_some() || is_written()? {
         return Ok(());
     }
-    for file in before.iter().filter(|file| !at_peers.contains(&(file.kind, file.id))) {
+
+    let obsolete = store.going().obsolete_indexes();
+    let only_here = before.iter().filter(|file| !at_peers.contains(&(file.kind, file.id)));
+    for file in only_here.filter(|file| obsolete.contains(&file.id)) {
         store.remove(file.kind, file.id)?;
     }
     Ok(())

@@ -105,9 +105,14 @@ fn reader_keeps_an_index_that_may_be_the_only_copy() {
     let before = indexes();
     sync_indexes(&repository).unwrap();
     assert_eq!(indexes(), before, "the most recently written index is kept");
-    // The first index becomes unreferenced, and a new one is written while the peer is queried.
+
     store.forget_pending(archived.id).unwrap();
+    sync_indexes(&repository).unwrap();
+    assert_eq!(indexes(), before, "a live index is kept although no peer has it");
+
+    // The first index becomes obsolete, and another arrives while the peer is queried.
     let (new, same_store) = (FileId::of(b"new"), store.clone());
+    store.going().set_obsolete_indexes(before.into_iter().chain([new]).collect());
     let event = move || same_store.write(FileKind::Index, new, &[b"new"]).unwrap();
     *peers.0.lock() = Some(Box::new(event));
     sync_indexes(&repository).unwrap();
