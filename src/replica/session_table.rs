@@ -13,6 +13,9 @@ const SILENCE_STEP_MAX: u64 = 250_000_000;
 /// The most that such a gap counts toward a session's timeout.
 const TIMEOUT_STEP_MAX: u64 = 1_000_000_000;
 
+/// The longest gap between two requests of a client that is still waiting for its move.
+const MOVE_GAP_MAX: u64 = 2 * RETRY_AFTER;
+
 /// All sessions that are open in the applied log.
 #[derive(Default)]
 pub(crate) struct SessionTable {
@@ -26,11 +29,32 @@ struct LiveSession {
     timeout: u64,
     /// When the leader last received a keep-alive.
     last_keep_alive: u64,
-    /// The time for which this replica has led without a keep-alive other than a move, in any term.
-    /// It proves nothing, because another leader may have received one.
+    /// The time for which this replica has led since then, in any term. It proves nothing, because
+    /// another leader may have received one.
     silence: u64,
+    moves: Option<MoveRequests>,
     /// Set once its expiry is proposed: when to propose it again.
     expiry_retry_at: Option<u64>,
+}
+
+/// When the first and the last of a client's latest series of requests for a move arrived.
+#[derive(Clone, Copy)]
+struct MoveRequests {
+    first: u64,
+    last: u64,
+}
+
+impl LiveSession {
+    fn record_move(&mut self, now: u64) {
+        let series = self.moves.filter(|moves| now <= moves.last + MOVE_GAP_MAX);
+        let first = series.map_or(now, |moves| moves.first);
+        self.moves = Some(MoveRequests { first, last: now });
+    }
+
+    /// Returns whether the client has requested a move for `time`, and may still be waiting.
+    fn is_moving_for(&self, time: u64, now: u64) -> bool {
+        self.moves.is_some_and(|it| it.last >= it.first + time && now < it.last + RETRY_AFTER)
+    }
 }
 
 impl SessionTable {
@@ -41,6 +65,8 @@ impl SessionTable {
             timeout,
             last_keep_alive: now,
             silence: 0,
+            // A move that the client sees too late is applied, and requested again.
+            moves: self.live.get(&view.session).and_then(|live| live.moves),
             expiry_retry_at: None,
         };
         self.live.insert(view.session, live);
@@ -76,18 +102,16 @@ impl SessionTable {
         }
     }
 
-    /// Restarts the timeout. Returns `None` if the session has ended or is being expired.
-    fn extend(&mut self, session: SessionId, now: u64) -> Option<&mut LiveSession> {
-        let live = self.live.get_mut(&session).filter(|live| live.expiry_retry_at.is_none())?;
-        live.last_keep_alive = now;
-        Some(live)
-    }
-
     /// Records a keep-alive. Returns `false` if the session has ended or is being expired.
     fn renew(&mut self, session: SessionId, now: u64) -> bool {
-        let Some(live) = self.extend(session, now) else { return false };
-        live.silence = 0;
-        true
+        match self.live.get_mut(&session) {
+            Some(live) if live.expiry_retry_at.is_none() => {
+                live.last_keep_alive = now;
+                live.silence = 0;
+                true
+            }
+            _ => false,
+        }
     }
 
     pub(crate) fn is_alive(&self, session: SessionId) -> bool {
@@ -95,8 +119,13 @@ impl SessionTable {
     }
 
     /// Returns the sessions from which this replica, as leader, has not heard for `time`.
+    ///
+    /// A session that has been moving for that long counts too. On a slow link its keep-alives can
+    /// go on indefinitely, while it proposes nothing, not even the expiry of a ZooKeeper session.
     pub(crate) fn silent_for(&self, time: u64) -> Vec<SessionId> {
-        self.live.iter().filter(|(_, live)| live.silence >= time).map(|(id, _)| *id).collect()
+        let is_silent =
+            |live: &LiveSession| live.silence >= time || live.is_moving_for(time, self.counted_at);
+        self.live.iter().filter(|(_, live)| is_silent(live)).map(|(id, _)| *id).collect()
     }
 
     /// Marks the sessions that have timed out as expiring, and returns those whose expiry must be
@@ -121,13 +150,14 @@ impl SessionTable {
     /// Returns `false` if the command moves a session that is about to expire.
     ///
     /// A move counts as a keep-alive, because the client's new lease starts when it requested the
-    /// move. It does not end the silence: a client on a slow link can request moves for ever, and
-    /// its ZooKeeper gateway times no session without a lease.
+    /// move.
     pub(crate) fn admit_move(&mut self, command: &Command, now: u64) -> bool {
-        match command {
-            Command::MoveSession { session, .. } => self.extend(*session, now).is_some(),
-            _ => true,
+        let Command::MoveSession { session, .. } = command else { return true };
+
+        if let Some(live) = self.live.get_mut(session) {
+            live.record_move(now);
         }
+        self.renew(*session, now)
     }
 
     /// Proposes the expiry of the sessions that have timed out. Called on the leader.
@@ -150,26 +180,38 @@ impl SessionTable {
 mod tests {
     use super::*;
 
+    const SECOND: u64 = 1_000_000_000;
+
     #[test]
-    fn a_move_restarts_the_timeout_but_not_the_silence() {
-        const SECOND: u64 = 1_000_000_000;
+    fn a_session_that_keeps_requesting_a_move_is_silent_in_spite_of_its_keep_alives() {
         let session = SessionId(1);
         let replica = ReplicaId(1);
-        let live = LiveSession {
+        let view = SessionView {
+            session,
+            host: "host".as_bytes().into(),
+            client: "mount".as_bytes().into(),
             replica,
-            timeout: 4 * SECOND,
-            last_keep_alive: 0,
-            silence: SECOND,
-            expiry_retry_at: None,
+            opened: 0,
+            timeout_ms: 10_000,
+            ephemerals: 0,
+            locks: 0,
         };
-        let mut table = SessionTable { live: [(session, live)].into(), counted_at: 0 };
-
+        let mut table = SessionTable::default();
+        table.opened(&view, 0);
         let command = Command::MoveSession { session, nonce: 0, moves: 1, replica };
-        assert!(table.admit_move(&command, 3 * SECOND));
-        assert!(table.take_expired(6 * SECOND).is_empty());
-        assert_eq!(table.silent_for(SECOND), [session]);
 
-        table.renew_all(replica, &mut vec![session], 6 * SECOND);
-        assert!(table.silent_for(SECOND).is_empty());
+        let moves = [true, false, false, true, true, true, false];
+        let mut silent = Vec::new();
+        for (now, is_moving) in (0..).map(|turn| turn * SECOND).zip(moves) {
+            table.counted_at = now;
+            if is_moving {
+                assert!(table.admit_move(&command, now));
+                table.opened(&view, now);
+            }
+            table.renew_all(replica, &mut vec![session], now);
+            silent.push(table.silent_for(SECOND) == [session]);
+        }
+
+        assert_eq!(silent, [false, false, false, false, true, true, false]);
     }
 }

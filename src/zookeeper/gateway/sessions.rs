@@ -1,9 +1,9 @@
 //! The timers of the ZooKeeper sessions that are attached through this gateway.
 //!
 //! The tree decides which sessions these are. A session is thus timed even if its connection has
-//! ended, or the answer to its handshake was lost. A timer pauses while the cluster does not answer,
-//! so that elections neither count against a live client nor keep a dead one's session. It runs
-//! while the answers are only late, because no reaper times the sessions of such a gateway.
+//! ended, or the answer to its handshake was lost. A timer pauses while the cluster does not
+//! answer, so that elections neither count against a live client nor keep a dead one's session. It
+//! runs while the answers are only late, because no reaper times the sessions of such a gateway.
 
 use super::effects::ConnectionId;
 use super::presence::{pulse_validity, takeover_wait};
