@@ -35,6 +35,8 @@
 //! first. Without a quorum, reads are served from the local tree, and writes fail after
 //! [`ObserverConfig::op_timeout`].
 //!
+//! If the cluster has lost entries that the observer has applied, the observer fails permanently.
+//!
 //! With [`ObserverConfig::cache`], the tree is saved to disk, so the observer restarts quickly and
 //! can start without a network. With [`ObserverConfig::feeds`], it relays large entries to other
 //! observers.
@@ -299,8 +301,8 @@ impl Observer {
     /// Checks that the observer has not failed permanently.
     ///
     /// # Errors
-    /// [`Error::Refused`] if its token is revoked, the cluster was replaced, or this version of
-    /// keepfs is too old for the cluster.
+    /// [`Error::Refused`] if its token is revoked, the cluster was replaced or set back, or this
+    /// version of keepfs is too old for the cluster.
     pub fn check(&self) -> Result<(), Error> {
         self.running.shared.check()
     }

@@ -60,6 +60,8 @@ pub struct Shared {
     pub current_at: Mutex<Option<SystemTime>>,
     /// Filled and emptied while `tree` is locked, so that both agree.
     pub unsaved: Mutex<Unsaved>,
+    /// Set when another tree of the same index has replaced `tree`.
+    pub is_cache_outdated: AtomicBool,
     /// The only paths that this observer needs, if it has named any.
     pub(crate) wanted: Mutex<Option<Wanted>>,
     /// The address to dial first after the current connection has ended.
@@ -232,6 +234,7 @@ impl Shared {
             ticked_at: AtomicU64::new(0),
             current_at: Mutex::default(),
             unsaved: Mutex::default(),
+            is_cache_outdated: AtomicBool::new(false),
             wanted: Mutex::new(None),
             next_replica: Mutex::default(),
             leaving: AtomicU64::new(0),

@@ -15,6 +15,7 @@
 //! | [`UNAWAITED`] | The id of `AskLog` and `Lead` | 2^64 - 1 |
 //! | [`BarrierId`] | The id of an observer's barrier | 0; the highest bit |
 //! | [`InterestReply`] | The id of the reply to `Interest` | 2^64 - 1 to 2^64 - 4 |
+//! | [`Checkpoint`] | The same | 2^63 plus the index |
 
 use crate::tree::{ReplicaId, Zxid};
 use raft::eraftpb::{Message, MessageType};
@@ -156,6 +157,13 @@ impl BarrierId {
     }
 }
 
+/// The digest of a replica's tree at an index.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Checkpoint {
+    pub zxid: Zxid,
+    pub digest: u64,
+}
+
 /// What a replica tells an observer with a reply to `Interest`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum InterestReply {
@@ -171,6 +179,8 @@ pub(crate) enum InterestReply {
     PeerUp(ReplicaId),
     /// It does not hear from this peer. At the start of a connection, all count as up.
     PeerDown(ReplicaId),
+    /// The observer's tree must have this digest once it has reached this index.
+    Checkpoint(Checkpoint),
 }
 
 impl InterestReply {
@@ -178,6 +188,7 @@ impl InterestReply {
     const MOVE_TO: u64 = u64::MAX - 1;
     const PEER_UP: u64 = u64::MAX - 2;
     const PEER_DOWN: u64 = u64::MAX - 3;
+    const CHECKPOINT: u64 = 1 << 63;
 
     pub fn decode(id: u64, as_of: Option<Zxid>) -> InterestReply {
         match (id, as_of) {
@@ -185,6 +196,10 @@ impl InterestReply {
             (InterestReply::MOVE_TO, Some(replica)) => InterestReply::MoveTo(ReplicaId(replica)),
             (InterestReply::PEER_UP, Some(peer)) => InterestReply::PeerUp(ReplicaId(peer)),
             (InterestReply::PEER_DOWN, Some(peer)) => InterestReply::PeerDown(ReplicaId(peer)),
+            (InterestReply::CHECKPOINT.., Some(digest)) => {
+                let zxid = id - InterestReply::CHECKPOINT;
+                InterestReply::Checkpoint(Checkpoint { zxid, digest })
+            }
             _ => InterestReply::Answer { id, as_of },
         }
     }
@@ -197,6 +212,9 @@ impl InterestReply {
             InterestReply::MoveTo(replica) => message(InterestReply::MOVE_TO, Some(replica.0)),
             InterestReply::PeerUp(peer) => message(InterestReply::PEER_UP, Some(peer.0)),
             InterestReply::PeerDown(peer) => message(InterestReply::PEER_DOWN, Some(peer.0)),
+            InterestReply::Checkpoint(Checkpoint { zxid, digest }) => {
+                message(InterestReply::CHECKPOINT | zxid, Some(digest))
+            }
         }
     }
 }
@@ -287,6 +305,7 @@ mod tests {
             InterestReply::MoveTo(ReplicaId(2)),
             InterestReply::PeerUp(ReplicaId(2)),
             InterestReply::PeerDown(ReplicaId(2)),
+            InterestReply::Checkpoint(Checkpoint { zxid: 7, digest: 9 }),
         ] {
             let fields = reply.encode(|id, as_of| format!("{id:x} {as_of:?}"));
             lines.push(format!("{:?}: {fields}", reply.encode(InterestReply::decode)));

@@ -56,15 +56,21 @@ impl ObserverProcess {
         observer
     }
 
-    /// Starts the process and waits until it is mounted. A restart reuses the stored certificate.
-    pub fn run(&mut self) {
+    /// Starts the process. A restart reuses the stored certificate.
+    pub fn spawn(&mut self) {
         let log = File::options().create(true).append(true).open(self.log()).unwrap();
         let mut command = Command::new(KEEPFS);
         command.arg("mount").args(["--name", self.name]).args(&self.arguments).arg(&self.mount);
         command.arg("--state").arg(&self.state).stdin(Stdio::null());
         command.envs(has_short_timeouts().then_some(("KEEPFS_OP_TIMEOUT", "5s")));
         command.stdout(log.try_clone().unwrap()).stderr(log);
-        let mut process = command.spawn().unwrap();
+        self.process = Some(command.spawn().unwrap());
+    }
+
+    /// Starts the process and waits until it is mounted.
+    pub fn run(&mut self) {
+        self.spawn();
+        let mut process = self.process.take().expect("the observer runs");
         let log = self.log();
         eventually(
             &format!("the observer is mounted; see {}", log.display()),
@@ -80,7 +86,7 @@ impl ObserverProcess {
         self.process = Some(process);
     }
 
-    fn log(&self) -> PathBuf {
+    pub fn log(&self) -> PathBuf {
         self.mount.with_extension("log")
     }
 
@@ -116,6 +122,19 @@ impl ObserverProcess {
             let _ = process.kill();
             let _ = process.wait();
         }
+    }
+
+    /// Waits for the process to exit on its own, and returns its exit code.
+    pub fn wait_for_exit(&mut self) -> Option<i32> {
+        let process = self.process.as_mut().expect("the observer runs");
+        let mut status = None;
+        eventually("the observer exits on its own", Duration::from_secs(30), || {
+            status = process.try_wait().unwrap();
+            status.is_some()
+        });
+
+        self.process = None;
+        status?.code()
     }
 
     /// Sends SIGTERM and returns the exit code, or `None` if the process was not running or died of

@@ -45,7 +45,8 @@ use std::time::Duration;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Exit codes: 0 stopped; 1 failed; 3 the cluster refuses this host permanently (revoked token,
-recovered cluster, another cluster's cache), so starting it again will not help.
+recovered cluster, another cluster's cache, changes that the cluster has lost), so starting it again
+will not help.
 
 Examples:
   Issue a token on a replica's host:

@@ -6,13 +6,15 @@ use super::requests::RequestHandler;
 use super::turn::Turn;
 use crate::node::queues::Job;
 use crate::node::send_queue::{Arrival, LogReadResult, SendQueue};
-use crate::peers::rpc::observer::{Request, STATUS_INTERVAL, STATUS_INTERVAL_AFTER_ACK, Update};
+use crate::peers::rpc::observer::{
+    Request, STATUS_INTERVAL, STATUS_INTERVAL_AFTER_ACK, Update, update_frame,
+};
 use crate::peers::wire::framed::{Expected, Frames, append, decode, invalid, kind};
 use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
-use crate::session::signals::{InterestReply, Position};
+use crate::session::signals::{Checkpoint, InterestReply, Position};
 use crate::tree::projection::Wanted;
-use crate::tree::{MANY_HOSTS_LEVEL, ReplicaId};
+use crate::tree::{MANY_HOSTS_LEVEL, ReplicaId, Zxid};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
@@ -45,6 +47,8 @@ struct Follower {
     queue: Arc<SendQueue>,
     source: Source,
     is_probe: bool,
+    /// The index of the observer's tree, until it is sent a digest to compare that with.
+    unchecked: Option<Zxid>,
     status_due: Instant,
     /// The peers that the observer was told are unreachable.
     peers_down: BTreeSet<ReplicaId>,
@@ -169,11 +173,13 @@ impl Link {
             }
             None => Source::Log(LogCursor::new(Arc::clone(&queue), after)),
         };
+        let continues_log = matches!(source, Source::Log(_)) && after > 0 && !is_probe;
         queue.wake();
         self.follower = Some(Follower {
             queue,
             source,
             is_probe,
+            unchecked: continues_log.then_some(after),
             status_due: turn.now,
             peers_down: BTreeSet::new(),
         });
@@ -267,6 +273,7 @@ impl Follower {
     fn fill(&mut self, turn: &Turn, wire: &mut PolledStream) -> io::Result<()> {
         while wire.wants_frames() {
             if let Some(frame) = self.queue.take_frame() {
+                self.queue_checkpoint(turn, wire)?;
                 wire.queue(frame);
                 continue;
             }
@@ -279,8 +286,28 @@ impl Follower {
             if frames.is_empty() {
                 break;
             }
+            self.queue_checkpoint(turn, wire)?;
             frames.into_iter().for_each(|frame| wire.queue(frame));
         }
+        Ok(())
+    }
+
+    /// Queues the tree's digest once this replica has reached the observer's index.
+    ///
+    /// Call it between taking a frame and queuing it. The tree is then at least as new as that
+    /// frame, so the digest precedes every later entry and every barrier that reaches that index.
+    fn queue_checkpoint(&mut self, turn: &Turn, wire: &mut PolledStream) -> io::Result<()> {
+        let Some(unchecked) = self.unchecked else { return Ok(()) };
+        let tree = turn.shared.tree.read();
+        if tree.zxid() < unchecked {
+            return Ok(());
+        }
+
+        let checkpoint = Checkpoint { zxid: tree.zxid(), digest: tree.digest() };
+        let signal = InterestReply::Checkpoint(checkpoint);
+        let update = signal.encode(|id, as_of| Update::Interest { id, as_of });
+        wire.queue(update_frame(&update)?.into());
+        self.unchecked = None;
         Ok(())
     }
 }

@@ -74,7 +74,9 @@ impl Writer {
                 self.flush(shared);
                 self.finish_compaction(false);
                 let limit = self.snapshot_bytes.max(JOURNAL_BYTES_MIN);
-                let is_needed = self.missing > self.snapshot_index || self.journal_bytes > limit;
+                let is_needed = self.missing > self.snapshot_index
+                    || self.journal_bytes > limit
+                    || shared.is_cache_outdated.load(Ordering::Acquire);
                 if is_needed && self.compaction.is_none() && Instant::now() >= self.retry_at {
                     self.compact(shared);
                 }
@@ -87,7 +89,8 @@ impl Writer {
             self.flush(shared);
             self.finish_compaction(true);
             // Older versions of keepfs read only the snapshot.
-            if self.flushed > self.snapshot_index {
+            let is_outdated = shared.is_cache_outdated.load(Ordering::Acquire);
+            if self.flushed > self.snapshot_index || is_outdated {
                 self.compact(shared);
                 self.finish_compaction(true);
             }
@@ -144,6 +147,7 @@ impl Writer {
     /// Starts writing a snapshot, which replaces all segments that exist now.
     fn compact(&mut self, shared: &Shared) {
         (self.segment, self.journal_bytes) = (None, 0);
+        shared.is_cache_outdated.store(false, Ordering::Release);
         let replaced = journal::list(&self.directory).unwrap_or_default();
         let (tree, snapshots): (Tree, _) = (shared.tree.read().clone(), self.snapshots.clone());
         let write = move || {

@@ -27,6 +27,10 @@ enum LocalWait {
 impl Driver {
     /// Applies `entries`, which start at index `first`. Skips those that are already applied.
     pub(super) fn apply(&mut self, first: Zxid, entries: &[Vec<u8>]) {
+        if let Err(error) = self.advance_image(entries) {
+            return self.reject_image(&error);
+        }
+
         let shared = Arc::clone(&self.shared);
         let mut tree = shared.tree.write();
         let now = self.now;
@@ -42,6 +46,7 @@ impl Driver {
             };
             shared.has_bad_data.store(outcome.is_err(), Ordering::Relaxed);
             match outcome {
+                Ok(_) if self.history.is_refuted_by(&tree) => return self.fail_as_diverged(),
                 Ok(batch_item) => {
                     batch_item.iter().for_each(|item| self.follow_names(&tree, item));
                     applied.extend(batch_item);
@@ -230,15 +235,26 @@ impl Driver {
         self.unanswered_names.retain(|index| deferred.iter().any(|reply| reply.zxid == index));
     }
 
-    /// Replaces the tree with a snapshot or an image, unless the tree is at least as new.
+    /// Takes a snapshot or an image. It replaces the tree if it is newer.
     pub(super) fn restore(&mut self, new: Tree) {
-        let shared = Arc::clone(&self.shared);
-        let last = new.zxid();
-        let mut tree = shared.tree.write();
-        if last <= tree.zxid() {
+        if self.shared.has_failed() {
             return;
         }
 
+        let is_newer = new.zxid() > self.shared.tree.read().zxid();
+        if is_newer {
+            self.replace_tree(new);
+        } else if new.is_projection() {
+            self.check_image(new);
+        }
+    }
+
+    pub(super) fn replace_tree(&mut self, new: Tree) {
+        let shared = Arc::clone(&self.shared);
+        let last = new.zxid();
+        let mut tree = shared.tree.write();
+
+        self.history.on_restored();
         shared.has_bad_data.store(false, Ordering::Relaxed);
         let old = std::mem::replace(&mut *tree, new);
         for transition in self.client.catch_up(&tree) {

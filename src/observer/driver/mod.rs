@@ -6,6 +6,7 @@
 
 mod apply;
 mod caching;
+mod history_check;
 mod idle;
 mod interest;
 mod orphans;
@@ -31,6 +32,7 @@ use crate::util::mailbox::Taken;
 use crate::util::wake_batch;
 use caching::Caching;
 use crossbeam_channel::Sender;
+use history_check::HistoryCheck;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -63,6 +65,7 @@ pub struct Driver {
     health: Health,
     /// Whether the tree has reached the first barrier of `upstream`.
     has_caught_up: bool,
+    history: HistoryCheck,
     failover: Option<Failover>,
     breaker: Breaker,
     /// The time since which this observer has known of no quorum.
@@ -138,6 +141,7 @@ impl Driver {
             replica_advanced_at: 0,
             health: Health::new(timeout, now),
             has_caught_up: false,
+            history: HistoryCheck::default(),
             failover: None,
             breaker: Breaker::default(),
             no_quorum_since: Some(now),
@@ -253,13 +257,11 @@ impl Driver {
             Job::CacheResumed => self.handle_cache_resumed(),
             Job::Connected(upstream) => self.handle_connected(upstream, now),
             Job::Disconnected { connection: line } => self.handle_disconnected(line, now),
-            Job::Updates { connection, updates } if self.follows(connection) => {
-                updates.into_iter().for_each(|update| self.handle_update(update));
-            }
+            Job::Updates { connection, updates } => self.handle_updates(connection, updates),
             Job::Link { connection, event } if self.follows(connection) => {
                 self.handle_link_event(event);
             }
-            Job::Updates { .. } | Job::Link { .. } => {}
+            Job::Link { .. } => {}
             Job::Restore(tree) => self.restore(*tree),
             Job::Wake => {}
             Job::Stop if self.shutdown.is_none() => {
@@ -290,6 +292,15 @@ impl Driver {
         }
     }
 
+    fn handle_updates(&mut self, connection: u64, updates: Vec<Update>) {
+        for update in updates {
+            if !self.follows(connection) || self.shared.has_failed() {
+                return;
+            }
+            self.handle_update(update);
+        }
+    }
+
     fn handle_update(&mut self, update: Update) {
         match update {
             Update::Entries { first, entries } => self.apply(first, &entries),
@@ -298,7 +309,11 @@ impl Driver {
                 self.visible_everywhere = self.visible_everywhere.max(zxid);
                 self.release_visible_replies();
             }
-            Update::Barrier { id, zxid: Some(zxid) } => {
+            Update::Barrier { id, zxid: Some(end) } => {
+                let Some(zxid) = self.history.barrier_target(end) else {
+                    return self.fail_as_ahead(end);
+                };
+
                 let id = BarrierId::decode(id);
                 if let Some(barrier) = self.barriers.get_mut(&id.request) {
                     barrier.up_to = Some(zxid);
@@ -325,6 +340,7 @@ impl Driver {
                 InterestReply::Delays(delay) => self.handle_delay_report(delay),
                 InterestReply::PeerUp(peer) => _ = self.shared.peers_down.lock().remove(&peer),
                 InterestReply::PeerDown(peer) => _ = self.shared.peers_down.lock().insert(peer),
+                InterestReply::Checkpoint(checkpoint) => self.handle_checkpoint(checkpoint),
                 InterestReply::MoveTo(_) => {}
             },
             // The link thread has handled these.

@@ -23,7 +23,7 @@ impl Driver {
     /// Sends all requests that are due.
     pub(super) fn send_requests(&mut self) {
         self.report_visible();
-        if self.upstream.is_none() {
+        if self.upstream.is_none() || self.shared.has_failed() {
             return;
         }
         self.probe();
@@ -92,7 +92,10 @@ impl Driver {
             }
         };
         self.session_command(now).iter().for_each(&mut add);
-        self.client.hand_over(self.cluster_status.term, now, false, &mut add);
+        // In another history, an inode's number can name another file.
+        if !self.history.is_pending() {
+            self.client.hand_over(self.cluster_status.term, now, false, &mut add);
+        }
         for (_, frame) in frames {
             self.request(&Request::Propose(frame));
         }

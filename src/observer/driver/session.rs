@@ -5,7 +5,7 @@
 //! leader does not expire it earlier, and no other client proposes in it. Keep-alives renew it
 //! meanwhile, because the entry that confirms the move may wait behind a long download.
 
-use super::{Connection, Driver, Health};
+use super::{Connection, Driver, Health, HistoryCheck};
 use crate::cluster::Event;
 use crate::peers::rpc::observer::Standing;
 use crate::session::{LeaseChange, Transition, revoke_grant};
@@ -78,6 +78,7 @@ impl Driver {
         self.client.arrive(now, host);
         self.health = Health::new(self.shared.config.session_timeout.as_nanos() as u64, now);
         self.has_caught_up = false;
+        self.history = HistoryCheck::new(self.published);
         self.reported_visible = 0;
         self.watermark.reported = 0;
         self.upstream = Some(upstream);

@@ -99,7 +99,6 @@ impl Tree {
 
     /// Returns a hash that is equal for two projections at the same index, however they got there.
     /// It leaves out what only an image brings up to date.
-    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn projection_digest(&self) -> u64 {
         let mut tree = Tree { stamp: 0, tokens: Default::default(), ..self.clone() };
         for (id, session) in self.sessions.iter() {

@@ -5,6 +5,7 @@ mod hung_disks;
 mod no_hang;
 mod observers;
 mod partition;
+mod set_back;
 mod sick_observers;
 mod slow_links;
 mod unmount;

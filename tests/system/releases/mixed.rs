@@ -179,6 +179,42 @@ fn a_host_of_0_1_4_stops_if_its_token_reads_only_subtrees() {
 }
 
 #[test]
+fn an_observer_continues_its_cache_beside_0_1_6() {
+    check_cached_observer(Release::V0_1_6);
+}
+
+#[test]
+fn an_observer_continues_its_cache_beside_0_1_7() {
+    check_cached_observer(Release::V0_1_7);
+}
+
+/// Restarts an observer and its replica with each pair of programs. Only this build's replica
+/// sends a digest, and only its observer compares that with the cache of either.
+fn check_cached_observer(release: Release) {
+    if !can_mount() || !release.is_built() {
+        return;
+    }
+    let old = release.program();
+    let new = Path::new(KEEPFS);
+    let mut cluster = Cluster::start_as(&old, 1, &[]);
+    let cache = cluster.dir.path().join("cache");
+    cluster.add_observer(None, vec![format!("--cache={}", cache.display())]);
+
+    for (round, programs) in [[&*old, new], [new, &*old], [new, new]].iter().enumerate() {
+        assert_eq!(cluster.replicas[1].stop(), Some(0));
+        cluster.sh(&format!("echo {round} > $a/file"));
+        assert_eq!(cluster.replicas[0].stop(), Some(0));
+
+        for (index, program) in programs.iter().enumerate() {
+            cluster.replicas[index].program = program.to_path_buf();
+            cluster.run(&[index]);
+            cluster.wait_ready();
+        }
+        assert_eq!(cluster.sh("cat $b/file"), round.to_string());
+    }
+}
+
+#[test]
 fn an_observer_copies_a_large_atomic_file_through_0_1_6() {
     if can_mount() && Release::V0_1_6.is_built() {
         assert!(copy_large_atomic_file(&Release::V0_1_6.start(LONG_TIMEOUTS)) > 1);

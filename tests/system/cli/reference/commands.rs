@@ -30,7 +30,7 @@ const EXIT_CODES: &str = "\
 | 0 | Success |
 | 1 | Failure, a refused value, or a check has failed |
 | 2 | The command line cannot be parsed, or the settings are invalid |
-| 3 | The cluster refuses this host permanently |
+| 3 | The cluster refuses this host permanently, or has lost changes that this observer has seen |
 | 32 | `mount -t keepfs` failed |
 | 70 | A daemon panicked |
 | 75 | The lock is held (`lock`), or the timeout expired (`wait`) |
