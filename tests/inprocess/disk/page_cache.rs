@@ -35,11 +35,12 @@ fn cut_power<T>(disk: &disk::Disk, user: T) {
     disk.repair();
 }
 
-/// Replaces a file by a copy that is not synced.
+/// Replaces a file by a copy whose content is not synced.
 fn rewrite(path: &Path) {
     let content = fs::read(path).unwrap();
     fs::remove_file(path).unwrap();
     fs::write(path, content).unwrap();
+    fs::File::open(path.parent().unwrap()).unwrap().sync_all().unwrap();
 }
 
 fn append_large(log: &RaftLog, index: u64) -> io::Result<()> {
@@ -96,8 +97,8 @@ fn an_identity_that_was_read_survives_a_power_cut() {
         let first = disk.mount.join("first");
         let path = disk.mount.join("data");
         DataDirectory::open(&first).unwrap().write_identity(&identity("a")).unwrap();
+        rewrite(&first.join("identity"));
         fs::rename(&first, &path).unwrap();
-        rewrite(&path.join("identity"));
 
         cut_power(disk, DataDirectory::open(&path).unwrap());
 
