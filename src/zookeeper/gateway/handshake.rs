@@ -44,7 +44,11 @@ impl Turn<'_> {
         if self.context.tree.is_lost_by_import(request.last_zxid_seen) {
             return Err(CloseReason::AheadOfImport(request.last_zxid_seen).into());
         }
-        if request.last_zxid_seen <= self.context.tree.zxid() {
+
+        // A resume needs the session's timeout.
+        let is_unknown =
+            request.session != SessionId::NONE && self.timeout_of(request.session).is_none();
+        if request.last_zxid_seen <= self.context.tree.zxid() && (has_caught_up || !is_unknown) {
             return self.attach(&request, password).map(|()| frame);
         }
         if has_caught_up {
@@ -56,16 +60,24 @@ impl Turn<'_> {
         Err(Stop::Blocked)
     }
 
+    fn timeout_of(&self, session: SessionId) -> Option<u32> {
+        self.context.tree.znodes().session(session).map(|state| state.timeout_ms)
+    }
+
     /// Returns the answer that grants the request, still without the id of a new session.
+    ///
+    /// A resume does not shorten the timeout. The client may have given this handshake up, and rely
+    /// on what a server with other settings has granted.
     fn connect_response(
         &self,
         request: &ConnectRequest<'_>,
         new_password: Password,
     ) -> ConnectResponse {
         let settings = &self.shared.settings;
-        let timeout_ms = Duration::from_millis(request.timeout_ms.max(0) as u64)
-            .clamp(settings.min_session_timeout, settings.max_session_timeout)
-            .as_millis() as u32;
+        let asked = Duration::from_millis(request.timeout_ms.max(0) as u64);
+        let allowed = asked.clamp(settings.min_session_timeout, settings.max_session_timeout);
+        let timeout_ms =
+            self.timeout_of(request.session).unwrap_or(0).max(allowed.as_millis() as u32);
 
         ConnectResponse {
             timeout_ms,

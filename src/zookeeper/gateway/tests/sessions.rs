@@ -192,6 +192,23 @@ fn a_resumed_session_lasts_for_a_pulse_and_its_timeout() {
 }
 
 #[test]
+fn a_resume_at_a_server_with_other_settings_does_not_shorten_the_timeout() {
+    let mut host = Host::new();
+    let settings = Settings { min_session_timeout: Duration::from_secs(10), ..Settings::default() };
+    host.gateway = Gateway::new(settings, None, CONNECTIONS_MAX);
+    let (_, session) = host.open();
+
+    host.gateway = Gateway::new(Settings::default(), None, CONNECTIONS_MAX);
+    let late = host.greet(session, 0);
+    host.finish_handshake(late);
+
+    host.wait(11_400);
+    assert!(host.is_alive(session));
+    host.wait(300);
+    assert!(!host.is_alive(session));
+}
+
+#[test]
 fn a_resume_adds_nothing_to_a_later_silence() {
     let mut host = Host::new();
     let (_, session) = host.open();
