@@ -223,7 +223,12 @@ impl Replica {
 
     /// Acknowledges a keep-alive for the sessions that are still alive. A quorum has confirmed this
     /// leader since it arrived, and all earlier entries are applied.
-    fn ack_keep_alive(&mut self, to: ReplicaId, mut sessions: Vec<SessionId>, sent: u64) {
+    pub(super) fn ack_keep_alive(
+        &mut self,
+        to: ReplicaId,
+        mut sessions: Vec<SessionId>,
+        sent: u64,
+    ) {
         sessions.retain(|session| self.sessions.is_alive(*session));
         if to == self.ctx.config.id {
             self.on_keep_alive_ack(&sessions, sent);

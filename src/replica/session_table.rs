@@ -5,6 +5,7 @@
 use super::outbox::Outbox;
 use crate::session::RETRY_AFTER;
 use crate::tree::{Command, ReplicaId, SessionId, SessionView, Tree};
+use crate::util::rules::Rule;
 use std::collections::BTreeMap;
 
 /// The most that one gap between ticks adds to a session's silence. After a longer one, the leader
@@ -97,7 +98,7 @@ impl SessionTable {
     /// Gives every session a full timeout. Called when this replica becomes leader.
     pub(crate) fn elected(&mut self, now: u64) {
         self.counted_at = now;
-        for live in self.live.values_mut() {
+        for live in self.live.values_mut().filter(|_| Rule::ElectionRestartsTimeouts.holds()) {
             (live.last_keep_alive, live.expiry_retry_at) = (now, None);
         }
     }

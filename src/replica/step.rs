@@ -13,6 +13,7 @@ use super::{Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
 use crate::session::signals::Pledged;
 use crate::session::{Client, ClientId};
 use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
+use crate::util::rules::Rule;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, ProgressState, SnapshotStatus};
@@ -178,7 +179,9 @@ impl Replica {
             return;
         }
         self.sessions.renew_all(from, &mut sessions, self.ctx.now.monotonic);
-        if !sessions.is_empty() {
+        if !Rule::KeepAlivesAwaitRound.holds() {
+            self.ack_keep_alive(from, sessions, sent);
+        } else if !sessions.is_empty() {
             self.reads.push(ReadRequest::KeepAlive { from, sessions, sent });
         }
     }

@@ -9,6 +9,7 @@
 
 use super::RETRY_AFTER;
 use crate::tree::SessionId;
+use crate::util::rules::Rule;
 use crate::util::splitmix::mix;
 
 /// What a process needs to resume the session of its predecessor, within one boot of the host.
@@ -363,7 +364,8 @@ impl Lease {
         if let State::Open { session, deadline, .. } = &mut self.state
             && session.id == id
         {
-            *deadline = (*deadline).max(sent.min(now) + self.timeout / 3 * 2);
+            let start = if Rule::LeaseCountsFromSending.holds() { sent.min(now) } else { now };
+            *deadline = (*deadline).max(start + self.timeout / 3 * 2);
         }
     }
 

@@ -8,6 +8,7 @@
 //! A reply waits only for the other mounts to show its own entry, so these waits form no cycle.
 
 use crate::tree::{Attributes, Change, Ino, Kind, Tree, Zxid};
+use crate::util::rules::Rule;
 
 /// The applied entries that have given a name, and whose replies are still held.
 #[derive(Default)]
@@ -32,7 +33,7 @@ impl UnansweredNames {
             name.first_hidden = is_touched.then_some(index);
         }
 
-        if !is_unanswered {
+        if !is_unanswered || !Rule::UnansweredNamesHideChanges.holds() {
             return;
         }
 

@@ -15,6 +15,7 @@ pub(crate) mod oneshot;
 pub mod panics;
 pub mod prometheus;
 pub mod random;
+pub(crate) mod rules;
 pub(crate) mod secret_file;
 pub(crate) mod short_path;
 pub(crate) mod size;

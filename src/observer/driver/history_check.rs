@@ -17,6 +17,7 @@ use crate::session::signals::Checkpoint;
 use crate::tree::entry::EntryError;
 use crate::tree::projection::Piece;
 use crate::tree::{Tree, Zxid};
+use crate::util::rules::Rule;
 use std::sync::atomic::Ordering;
 
 /// What is left to check on the current connection.
@@ -49,13 +50,13 @@ impl HistoryCheck {
     /// if the cluster has lost entries.
     pub fn barrier_target(&self, zxid: Zxid) -> Option<Zxid> {
         let checked_at = self.checkpoint.map_or(0, |checkpoint| checkpoint.zxid);
-        (zxid >= self.start).then(|| zxid.max(checked_at))
+        (zxid >= self.start || !Rule::ObserverChecksHistory.holds()).then(|| zxid.max(checked_at))
     }
 
     /// Returns whether `tree` has reached the replica's checkpoint with another digest.
     pub fn is_refuted_by(&mut self, tree: &Tree) -> bool {
         let reached = self.checkpoint.take_if(|checkpoint| checkpoint.zxid == tree.zxid());
-        reached.is_some_and(|checkpoint| checkpoint.digest != tree.digest())
+        Rule::ObserverChecksHistory.holds() && reached.is_some_and(|it| it.digest != tree.digest())
     }
 }
 

@@ -8,6 +8,7 @@ use crate::peers::rpc::observer::Request;
 use crate::session::Interest;
 use crate::session::interest::mark;
 use crate::tree::{Ino, Reply, Zxid};
+use crate::util::rules::Rule;
 
 /// Interval at which inodes that the kernel no longer caches are removed from the set, in
 /// nanoseconds.
@@ -73,7 +74,9 @@ impl Driver {
 
     /// Lets the mount serve any inode without asking first. Its lease does not cover those.
     pub(super) fn unregister_interest(&self) {
-        self.revoke_read_lease();
+        if Rule::DisconnectRevokesLease.holds() {
+            self.revoke_read_lease();
+        }
         self.shared.interest.unregister();
     }
 

@@ -22,6 +22,7 @@ use crate::session::{ClientId, PendingResult, is_of_observer};
 use crate::tree::{
     Change, Command, Name, Op, Permission, Proposal, ReplicaId, Reply, SessionId, Tree, Zxid,
 };
+use crate::util::rules::Rule;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The observers connected to this replica.
@@ -136,6 +137,10 @@ impl Relay {
     fn bind(&mut self, coherence: &mut Coherence, client: ClientId, session: SessionId) -> bool {
         if self.superseded.contains(&client) {
             return false;
+        }
+
+        if !Rule::NewConnectionEndsOlder.holds() {
+            self.by_session.remove(&session);
         }
 
         let bound = *self.by_session.entry(session).or_insert(client);

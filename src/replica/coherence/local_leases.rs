@@ -6,6 +6,7 @@
 use super::{Coherence, MountProgress};
 use crate::session::{ClientId, READ_LEASE};
 use crate::tree::Zxid;
+use crate::util::rules::Rule;
 
 /// A lease whose holder confirms no more changes.
 pub(super) struct AbandonedLease {
@@ -43,7 +44,9 @@ impl Coherence {
     /// Assumes that a process which has crashed had granted leases.
     pub(crate) fn inherit_leases(&mut self, now: u64) {
         assert_eq!(self.visible, 0, "leases are inherited before the first report");
-        self.abandoned.push(AbandonedLease { visible: 0, until: now + READ_LEASE });
+        if Rule::PredecessorsLeasesAreAwaited.holds() {
+            self.abandoned.push(AbandonedLease { visible: 0, until: now + READ_LEASE });
+        }
     }
 
     pub(crate) fn has_observer_leases(&self, now: u64) -> bool {
@@ -60,7 +63,8 @@ impl Coherence {
     /// Keeps the lease of a mount that has left without dropping its cache.
     pub(super) fn abandon_lease(&mut self, mount: &MountProgress) {
         let visible = mount.visible_index(self.applied);
-        self.abandoned.extend(mount.leased_until.map(|until| AbandonedLease { visible, until }));
+        let until = mount.leased_until.filter(|_| Rule::AbandonedLeasesAreAwaited.holds());
+        self.abandoned.extend(until.map(|until| AbandonedLease { visible, until }));
     }
 
     pub(super) fn expire_leases(&mut self, now: u64) {

@@ -36,6 +36,7 @@ use crate::session::interest::Mark;
 use crate::session::signals::{InterestReply, Position};
 use crate::session::{ClientId, Interest, PendingResult, UnansweredNames, revoke_grant};
 use crate::tree::{Change, ReplicaId, SessionId, Tree, Zxid};
+use crate::util::rules::Rule;
 use any_interest::AnyInterest;
 use delays::ObserverDelays;
 use local_leases::AbandonedLease;
@@ -301,6 +302,7 @@ impl Coherence {
         for (client, mount) in &mut self.mounts {
             if let Some(cache) = &mut mount.observer
                 && (cache.interest.as_ref().is_none_or(is_touched) || names_one(cache))
+                && (Rule::OwnEntriesAreUnconfirmed.holds() || Some(*client) != by)
             {
                 cache.unconfirmed.push(index, effect);
                 self.unsettled.insert(*client);

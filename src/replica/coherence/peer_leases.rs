@@ -12,6 +12,7 @@
 use crate::session::READ_LEASE;
 use crate::session::signals::{Holders, LeaseMark, RaftSignal, RoundId};
 use crate::tree::{ReplicaId, Zxid};
+use crate::util::rules::Rule;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +92,9 @@ impl PeerLeases {
                     self.hear(holders, now + READ_LEASE);
                 }
             }
-            Some(RaftSignal::VoterKnows(holders)) => self.hear(holders, now + READ_LEASE),
+            Some(RaftSignal::VoterKnows(holders)) if Rule::VotesNameLeaseHolders.holds() => {
+                self.hear(holders, now + READ_LEASE)
+            }
             _ => {}
         }
 

@@ -9,6 +9,7 @@ use crate::replica::outbox::Outbox;
 use crate::session::signals::{Pledged, Position};
 use crate::session::{ClientId, READ_LEASE};
 use crate::tree::{ReplicaId, Zxid};
+use crate::util::rules::Rule;
 use std::collections::BTreeSet;
 
 /// What must be visible before a reply.
@@ -72,7 +73,9 @@ impl Coherence {
         let (waiting, delivered): (Vec<_>, Vec<_>) = due.into_iter().partition(|held| {
             let waits = blocked.contains(&held.client)
                 || !self.is_shown_in_sync(held)
-                || now < held.since + READ_LEASE && !self.is_shown_under_leases(held);
+                || Rule::RepliesWaitForLeases.holds()
+                    && now < held.since + READ_LEASE
+                    && !self.is_shown_under_leases(held);
             if waits && is_ordered(held.client) {
                 blocked.insert(held.client);
             }

@@ -22,6 +22,7 @@ use crate::replica::membership::Membership;
 use crate::replica::outbox::Outbox;
 use crate::session::signals::RaftSignal;
 use crate::tree::{ReplicaId, Zxid};
+use crate::util::rules::Rule;
 use raft::ProgressState;
 use raft::eraftpb::{Entry, Message, MessageType};
 
@@ -82,6 +83,8 @@ impl EarlyCommit {
         let raft = &ctx.raw.raft;
         let (durable, committed) = (raft.raft_log.persisted, raft.raft_log.committed);
         self.measure(durable, committed, ctx.now.monotonic);
+        let durable =
+            if Rule::OffersFollowSync.holds() { durable } else { raft.raft_log.last_index() };
         let is_due = self.is_worthwhile && durable > committed.max(self.offered);
         if !is_due
             || ctx.applied < self.excluded
@@ -142,7 +145,8 @@ impl EarlyCommit {
 
     /// Returns the last offered entry, if followers may have committed it and the leader has not.
     fn uncommitted_offer(&self, ctx: &Context) -> Option<Zxid> {
-        Some(self.offered).filter(|index| *index > ctx.raw.raft.raft_log.committed)
+        let is_uncommitted = self.offered > ctx.raw.raft.raft_log.committed;
+        (is_uncommitted && Rule::BarriersWaitBehindOffers.holds()).then_some(self.offered)
     }
 
     /// Returns the last entry that the leader has offered to this follower.

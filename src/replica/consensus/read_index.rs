@@ -12,6 +12,7 @@
 use crate::session::READ_LEASE;
 use crate::session::signals::{LeaseMark, RoundId};
 use crate::tree::{ReplicaId, SessionId, Zxid};
+use crate::util::rules::Rule;
 use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, StateRole, Storage};
 use std::collections::VecDeque;
@@ -56,7 +57,7 @@ impl ContextSerials {
             return context.to_vec();
         }
 
-        self.last += 1;
+        self.last += u64::from(Rule::RoundContextsAreUnique.holds());
         [context, &self.last.to_le_bytes()].concat()
     }
 

@@ -2,6 +2,7 @@
 
 use crate::replica::{PeerMessage, Persist, SnapshotMark};
 use crate::tree::ReplicaId;
+use crate::util::rules::Rule;
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use std::collections::VecDeque;
 
@@ -210,7 +211,9 @@ pub(crate) fn split_messages(
     for message in messages {
         let bypasses_disk = match message.get_msg_type() {
             MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex => true,
-            MessageType::MsgAppendResponse => message.reject && !is_stalled,
+            MessageType::MsgAppendResponse => {
+                message.reject && !is_stalled || !Rule::AcksFollowSync.holds()
+            }
             _ => false,
         };
         let list = match term_is_durable && (is_leader || bypasses_disk) {

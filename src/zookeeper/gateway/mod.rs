@@ -123,6 +123,7 @@ use crate::cluster::Answer;
 use crate::cluster::pipelining::ApplyHook;
 use crate::tree::znodes::{PathBuffer, ZnodeCommand};
 use crate::tree::{SessionId, Tree, Zxid};
+use crate::util::rules::Rule;
 use availability::Availability;
 use connections::{Connections, RunQueue};
 use effects::{Caller, Outbox};
@@ -313,7 +314,9 @@ impl Gateway {
             return self.presence.resign(context, &mut self.shared.outbox);
         };
         self.presence.report(session, context, &mut self.shared.outbox);
-        self.shared.timers.count(has_quorum, self.presence.answer_age(self.now), self.now);
+        let answer_age = self.presence.answer_age(self.now);
+        let age = if Rule::SlowGatewayCounts.holds() { answer_age } else { self.proof_age };
+        self.shared.timers.count(has_quorum, age, self.now);
         if self.expiries_in_flight > 0 {
             return;
         }

@@ -9,6 +9,7 @@ use super::effects::ConnectionId;
 use super::presence::{pulse_validity, takeover_wait};
 use crate::tree::znodes::{Attachment, Znodes};
 use crate::tree::{SessionId, Zxid};
+use crate::util::rules::Rule;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -87,7 +88,8 @@ impl SessionTimers {
 
         let timeout = Duration::from_millis(state.timeout_ms.into());
         // A session's id is its first epoch.
-        let is_resumed = SessionId(state.epoch) != session;
+        let is_resumed =
+            SessionId(state.epoch) != session && Rule::ResumeWaitsForOldGateway.holds();
         let timer = Timer {
             epoch: state.epoch,
             timeout,
