@@ -124,4 +124,5 @@ pub use daemon::run_daemon;
 mod needs;
 #[cfg(test)]
 #[path = "../tests/support/seeds.rs"]
+#[allow(dead_code, reason = "other test programs use the rest")]
 mod seeds;

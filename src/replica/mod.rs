@@ -281,6 +281,12 @@ impl Replica {
         self.relay.take_superseded().into_iter()
     }
 
+    /// Returns the observer's connection to which `session` is bound.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn connection_of(&self, session: SessionId) -> Option<ClientId> {
+        self.relay.by_session().get(&session).copied()
+    }
+
     /// Returns the session events of the last [`Replica::apply`] or [`Replica::restored`].
     ///
     /// The driver must deliver them before the changes, so that no lock is granted to a lost

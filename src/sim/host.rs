@@ -1,21 +1,21 @@
 //! A simulated host: a disk and clocks that survive crashes, and a replica process that does not.
 
+use super::MILLISECOND;
+use super::check::rounds::Rounds;
 use super::env::clock::Clock;
 use super::env::disk::{Disk, DiskFault, Snapshot};
-use super::env::mounts::{Mount, VISIBILITY_TIMEOUT};
+use super::env::mounts::Mount;
+use super::env::timing::Timing;
+use super::process::{Running, Ticker};
 use super::rng::Rng;
-use super::{MILLISECOND, SECOND};
-use crate::replica::{LogBounds, Moment, Replica, ReplicaConfig, Runs};
+use crate::replica::{ClientId, LogBounds, Moment, Replica, ReplicaConfig, Runs};
+use crate::session::KeptSession;
 use crate::tree::{
-    FIRST_LEVEL, Incarnation, Level, Member, NameKey, Program, ReplicaId, SessionId, Tree,
-    TreeLimits,
+    FIRST_LEVEL, Incarnation, Level, Member, NameKey, Program, ReplicaId, Tree, TreeLimits,
 };
+use raft::eraftpb::Entry;
 use std::collections::BTreeMap;
 
-pub(super) const HEARTBEAT: u64 = 50 * MILLISECOND;
-pub(super) const ELECTION_TIMEOUT: u64 = 500 * MILLISECOND;
-pub(super) const SESSION_TIMEOUT: u64 = 5 * SECOND;
-pub(super) const OP_TIMEOUT: u64 = 4 * SECOND;
 /// Small enough that a host that is down for a second may need a snapshot.
 const LOG: LogBounds =
     LogBounds { window_bytes: 8 << 10, window_entries: 64, tail_bytes: 1 << 20, tail_entries: 32 };
@@ -28,19 +28,32 @@ pub(super) struct Host {
     pub name: String,
     /// The id of its data directory.
     pub incarnation: Incarnation,
-    /// The version that it runs from its next start.
+    /// The version that it runs.
     pub program: Program,
+    /// The level of a version that is installed, and runs from its next start.
+    pub upgrade: Option<Level>,
     /// The incarnations of initial members that it has seen and stored.
     pub seen_incarnations: BTreeMap<ReplicaId, Incarnation>,
     pub disk: Disk,
     pub disk_fault: Option<DiskFault>,
+    /// The disks that it had before a loss or a rollback.
+    former_disks: Vec<Disk>,
     pub clock: Clock,
+    pub timing: Timing,
+    /// The session that its last process has left for the next.
+    pub kept: Option<KeptSession>,
+    /// Whether its last process ended without an orderly stop.
+    pub has_crashed: bool,
+    /// The mounts of its former processes, which the kernel may still answer from its cache.
+    pub former_mounts: Vec<Mount>,
     /// Incremented at each start and crash, which invalidates the old process's events.
     pub boot: u64,
     /// The simulated time until which the process is paused.
     pub paused_until: u64,
     /// The start and the end of the latest pause.
     pub last_pause: std::ops::Range<u64>,
+    /// Whether the process only waits for its end, and handles nothing.
+    pub is_asleep: bool,
     /// Whether the host's clients keep running while its replica is paused.
     pub clients_run: bool,
     pub running: Option<Running>,
@@ -58,19 +71,6 @@ pub(super) struct Host {
     pub left: bool,
 }
 
-/// The process state that a crash destroys.
-pub(super) struct Running {
-    pub replica: Replica,
-    pub tree: Tree,
-    pub session: Option<SessionId>,
-    /// The index of its latest snapshot.
-    pub snapshot: u64,
-    pub snapshotting: bool,
-    pub mount: Mount,
-    /// The replica's next timer, on the host's clock.
-    pub wakes_at: Option<u64>,
-}
-
 /// Returns a version that supports `level`.
 pub(super) fn program(level: Level) -> Program {
     Program { level, version: format!("0.{level}.0") }
@@ -83,10 +83,17 @@ impl Host {
             name: name_of(index),
             incarnation: incarnation_of(index),
             program: program(FIRST_LEVEL),
+            upgrade: None,
             seen_incarnations: BTreeMap::new(),
             disk: Disk::default(),
             disk_fault: None,
+            former_disks: Vec::new(),
             clock: Clock::new(rng),
+            timing: Timing::draw(rng),
+            kept: None,
+            has_crashed: false,
+            former_mounts: Vec::new(),
+            is_asleep: false,
             boot: 0,
             paused_until: 0,
             last_pause: 0..0,
@@ -116,30 +123,20 @@ impl Host {
         let (recovered, tree, log) =
             recovered.map_err(|error| format!("cannot recover: {error}"))?;
         let snapshot = recovered.snapshot.index;
-        let founding = founders > 0 && self.disk.is_blank();
-        let config = ReplicaConfig {
-            id: self.id,
-            incarnation: self.incarnation,
-            program: self.program.clone(),
-            name: self.name.clone(),
-            heartbeat: HEARTBEAT,
-            election_timeout: ELECTION_TIMEOUT,
-            session_timeout: SESSION_TIMEOUT,
-            op_timeout: OP_TIMEOUT,
-            visibility_timeout: VISIBILITY_TIMEOUT,
-            runs: Runs::usual(VISIBILITY_TIMEOUT),
-            log: LOG,
-            seed: rng.next(),
-            with_session: true,
-            doubtful: self.recovering,
-            found: founding.then(|| (CLUSTER, members(founders), LIMITS, NameKey::new([1; 16]))),
-        };
+        let config = self.config(founders, rng);
         let mut replica = Replica::new(config, recovered, log)
             .map_err(|error| format!("cannot start: {error}"))?;
         replica.restored(&tree);
-        if self.boot > 0 {
-            replica.inherit_read_leases(self.read_clock(now));
+
+        let moment = self.read_clock(now);
+        if self.has_crashed {
+            replica.inherit_read_leases(moment);
         }
+        if let Some(kept) = self.kept {
+            replica.resume_session(moment, ClientId::OWN, kept, &tree);
+        }
+        // A mount does that, and the library's client does not.
+        replica.set_outlasts_lease(ClientId::OWN, self.kept.is_some() || rng.chance(500));
 
         let delay = [MILLISECOND / 10, MILLISECOND, 400 * MILLISECOND][rng.below(3)];
         self.running = Some(Running {
@@ -150,22 +147,65 @@ impl Host {
             snapshotting: false,
             mount: Mount::new(delay, now),
             wakes_at: None,
+            ticker: Ticker::default(),
+            stop: None,
+            is_mounted: true,
+            rounds: Rounds::default(),
+            barriers: BTreeMap::new(),
+            reports_sent_at: BTreeMap::new(),
         });
         self.boot += 1;
         Ok(())
     }
 
-    /// Kills the process and drops all state that is not durable.
-    pub fn crash(&mut self, rng: &mut Rng) {
-        self.running = None;
+    fn config(&self, founders: usize, rng: &mut Rng) -> ReplicaConfig {
+        let founding = founders > 0 && self.disk.is_blank();
+
+        ReplicaConfig {
+            id: self.id,
+            incarnation: self.incarnation,
+            program: self.program.clone(),
+            name: self.name.clone(),
+            heartbeat: self.timing.heartbeat,
+            election_timeout: self.timing.election_timeout,
+            session_timeout: self.timing.session_timeout,
+            op_timeout: self.timing.op_timeout,
+            visibility_timeout: self.timing.visibility_timeout,
+            runs: Runs::usual(self.timing.visibility_timeout),
+            log: LOG,
+            seed: rng.next(),
+            with_session: true,
+            doubtful: self.recovering,
+            found: founding.then(|| (CLUSTER, members(founders), LIMITS, NameKey::new([1; 16]))),
+        }
+    }
+
+    /// Ends the process. The kernel keeps its caches.
+    pub fn kill(&mut self, rng: &mut Rng) {
+        self.former_mounts.extend(self.running.take().map(|running| running.mount));
         self.boot += 1;
         self.paused_until = 0;
-        self.disk.crash(rng);
+        self.is_asleep = false;
+        self.has_crashed = true;
+        self.disk.kill(rng);
+    }
+
+    /// Drops all state that is not durable.
+    pub fn cut_power(&mut self, rng: &mut Rng) {
+        self.kill(rng);
+        self.former_mounts.clear();
+        self.kept = None;
+        self.disk.cut_power(rng);
+    }
+
+    /// Returns whether `entry` is durable on its disk, or was on a former one.
+    pub fn has_stored(&self, entry: &Entry) -> bool {
+        self.former_disks.iter().chain([&self.disk]).any(|disk| disk.stores(entry))
     }
 
     /// Replaces the disk of a stopped host with an empty one. The host must then be removed.
     pub fn lose_disk(&mut self) {
-        self.disk = Disk::default();
+        self.former_disks.push(std::mem::take(&mut self.disk));
         self.seen_incarnations.clear();
         self.copy = None;
         self.incarnation += 1000;
@@ -174,7 +214,7 @@ impl Host {
 
     /// Replaces the disk of a stopped host with an earlier copy.
     pub fn roll_back(&mut self, copy: Disk) {
-        self.disk = copy;
+        self.former_disks.push(std::mem::replace(&mut self.disk, copy));
         (self.recovering, self.was_rolled_back) = (true, true);
     }
 

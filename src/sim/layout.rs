@@ -1,7 +1,7 @@
 //! The files and directories that the workload uses, with helpers to create and read them.
 
 use crate::tree::{
-    Command, Create, Ino, NewNode, ROLE_XATTR, SessionId, TicketInfo, Tree, XattrMode,
+    Command, Create, Ino, Kind, NewNode, ROLE_XATTR, SessionId, TicketInfo, Tree, XattrMode,
 };
 
 pub const REGISTERS: usize = 3;
@@ -13,6 +13,11 @@ pub const EPHEMERAL: &str = "ephemeral";
 /// The two directories between which files are moved.
 pub const MOVE: [&str; 2] = ["here", "there"];
 pub const QUEUE: &str = "queue";
+/// The directory of [`CURRENT`] and [`NEXT`]. Each is a file, or a directory with [`CONTENTS`].
+pub const RELEASES: &str = "releases";
+pub const CURRENT: &[u8] = b"current";
+pub const NEXT: &[u8] = b"next";
+pub const CONTENTS: &[u8] = b"contents";
 /// A marker file, created last.
 pub const READY: &str = "ready";
 
@@ -31,7 +36,7 @@ pub fn next_step(tree: &Tree) -> Option<Command> {
     (0..REGISTERS).for_each(|index| require(register(index), NewNode::File));
     (0..LOCK_FILES).for_each(|index| require(lock_file(index), NewNode::File));
     require(LOG.to_string(), NewNode::File);
-    [SEQUENTIAL, EPHEMERAL, MOVE[0], MOVE[1]]
+    [SEQUENTIAL, EPHEMERAL, MOVE[0], MOVE[1], RELEASES]
         .iter()
         .for_each(|name| require(name.to_string(), NewNode::Directory));
     for (parent, name, node) in required {
@@ -84,6 +89,42 @@ pub fn is_ready(tree: &Tree) -> bool {
 
 pub fn find(tree: &Tree, name: &str) -> Option<Ino> {
     tree.lookup(Ino::ROOT, name.as_bytes()).ok()
+}
+
+/// Returns the inodes on the path to the current release's file, from [`RELEASES`] on.
+pub fn current_release(tree: &Tree) -> Option<Vec<Ino>> {
+    let releases = find(tree, RELEASES)?;
+    let current = tree.lookup(releases, CURRENT).ok()?;
+
+    let mut path = vec![releases, current];
+    if tree.attributes(current)?.kind != Kind::File {
+        path.push(tree.lookup(current, CONTENTS).ok()?);
+    }
+    Some(path)
+}
+
+/// What has the name [`NEXT`].
+#[derive(PartialEq)]
+pub enum Staged {
+    Nothing,
+    Empty(Ino),
+    Ready,
+    /// A release that is older than the current one.
+    Former,
+}
+
+pub fn staged(tree: &Tree) -> Staged {
+    let lookup = |name| tree.lookup(find(tree, RELEASES)?, name).ok();
+    let Some(next) = lookup(NEXT) else { return Staged::Nothing };
+    let is_file = tree.attributes(next).is_some_and(|found| found.kind == Kind::File);
+
+    if lookup(CURRENT).is_some_and(|current| current > next) {
+        Staged::Former
+    } else if is_file || tree.lookup(next, CONTENTS).is_ok() {
+        Staged::Ready
+    } else {
+        Staged::Empty(next)
+    }
 }
 
 /// Returns a file's contents, or an empty vector if it does not exist.

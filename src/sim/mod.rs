@@ -10,6 +10,8 @@
 //!                                             '-> checker
 //! ```
 //!
+//! The seed also chooses each host's timeouts, and the kinds of faults in the run.
+//!
 //! [`run`] injects faults for [`Settings::length`], lets the cluster recover, and then requires
 //! that operations succeed and that all members end with the same tree.
 
@@ -18,8 +20,11 @@ mod env;
 mod host;
 mod layout;
 mod observer;
+mod process;
 mod rng;
 mod trace;
+#[cfg(feature = "testing")]
+pub mod trials;
 mod workload;
 mod world;
 
@@ -46,7 +51,7 @@ pub struct Settings {
     pub observers: usize,
     /// The simulated duration of the workload and faults, in nanoseconds, excluding recovery.
     pub length: u64,
-    /// Whether to inject crashes, partitions, pauses, clock jumps, disk faults and message loss.
+    /// Whether to inject kills, power cuts, stops, partitions, delays, pauses and other faults.
     /// Without faults, no operation may fail.
     pub faults: bool,
     /// Whether to inject only one kind of fault: pausing one replica at a time while its client

@@ -3,29 +3,42 @@
 //! * All replicas have the same entry and state hash at each index.
 //! * A proposal takes effect once, and is acknowledged only afterwards.
 //! * Registers are linearizable. Appended lines and sequential names appear exactly once.
-//! * No two clients hold conflicting locks at once, and fencing tokens increase.
+//! * No two clients have valid leases on conflicting locks, and fencing tokens increase.
+//! * A session ends only after its lease, unless its own client closes it.
 //! * A lock holder's write is applied before the next holder's grant, or never.
 //! * An acknowledged write is visible under every read lease, and on every in-sync host.
 //! * A session whose keep-alives reach the leader does not expire.
 //! * No command exceeds the cluster's feature level, or that of a replica that applies it.
+//!
+//! `world/steps.rs` asserts the steps that lead to these, and `world/expiry.rs` that sessions end.
 
 pub(crate) mod linearizability;
 pub(crate) mod mutual_exclusion;
+pub(crate) mod rounds;
+pub(crate) mod voters;
 
-use super::host::SESSION_TIMEOUT;
-use super::{SECOND, layout};
+use super::{MILLISECOND, SECOND, layout};
 use crate::replica::Batch;
 use crate::tree::{
     Change, Command, FIRST_LEVEL, Ino, Level, NewContents, Op, Proposal, Publish, SessionId, Tree,
     Write, WriteCommand, WritePosition, Zxid, entry,
 };
 use linearizability::{Operation, find_violation};
-use mutual_exclusion::{HeldLock, LockHolders};
+use mutual_exclusion::{HeldLock, Lease, LockHolders};
 use raft::eraftpb::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A run is aborted after this many violations.
 const VIOLATIONS_MAX: usize = 20;
+
+/// A write to the file that the current release's path led to.
+#[derive(Clone, Copy)]
+pub(super) struct PathWrite {
+    pub at: Zxid,
+    /// What had the name: the file, or its directory.
+    pub release: Ino,
+    pub file: Ino,
+}
 
 /// Records the history of a run and collects invariant violations.
 #[derive(Default)]
@@ -46,6 +59,8 @@ pub(super) struct Checker {
     answered: Vec<(Zxid, Ino)>,
     /// The index of each file's last write that has returned.
     pub last_returned: BTreeMap<Ino, Zxid>,
+    /// The last such write that has returned.
+    pub last_path_write: Option<PathWrite>,
     registers: BTreeMap<usize, Vec<Operation>>,
     lines: BTreeSet<Vec<u8>>,
     sequential: BTreeSet<Vec<u8>>,
@@ -68,7 +83,10 @@ impl Checker {
 
     pub fn violation(&mut self, now: u64, message: String) {
         let seconds = now as f64 / SECOND as f64;
-        self.violations.push(format!("{seconds:.6}s: {message}"));
+        let is_repeated = self.violations.iter().any(|known| known.ends_with(&message));
+        if !is_repeated {
+            self.violations.push(format!("{seconds:.6}s: {message}"));
+        }
     }
 
     pub fn violations(&self) -> &[String] {
@@ -82,6 +100,30 @@ impl Checker {
     /// Returns the number of distinct entries committed.
     pub fn entries(&self) -> u64 {
         self.entries.len() as u64
+    }
+
+    /// Returns the last entry that any host has committed.
+    pub fn last_committed(&self) -> Zxid {
+        self.entries.last_key_value().map_or(0, |(index, _)| *index)
+    }
+
+    pub fn renew_lease(&mut self, now: u64, host: usize, lease: Lease) {
+        if let Some(violation) = self.locks.renew(now, host, lease) {
+            self.violation(now, violation);
+        }
+        self.check_lease_has_ended(now, lease.session);
+    }
+
+    fn check_lease_has_ended(&mut self, now: u64, session: SessionId) {
+        if self.ended.contains(&session)
+            && let Some(host) = self.locks.lessee(now, session)
+        {
+            self.locks.end_lease(now, host);
+            self.violation(
+                now,
+                format!("h{host} has a valid lease on the ended session {session}"),
+            );
+        }
     }
 
     /// Treats every later failure as a violation. Rejections by the tree are still allowed.
@@ -231,8 +273,16 @@ impl Checker {
             .get(&zxid)
             .is_some_and(|proposal| matches!(proposal.command, Command::ExpireSessions { .. }));
         let (last, silence) = self.keep_alives.get(&session).copied().unwrap_or_default();
-        if expired && silence.max(now - last) < SESSION_TIMEOUT * 4 / 5 {
+        if expired && silence.max(now - last) < self.timeout_of(session) * 4 / 5 {
             self.violation(now, format!("session {session} expired despite keep-alives"));
+        }
+        self.check_lease_has_ended(now, session);
+    }
+
+    fn timeout_of(&self, session: SessionId) -> u64 {
+        match self.proposals[&session.0].command {
+            Command::OpenSession { timeout_ms, .. } => u64::from(timeout_ms) * MILLISECOND,
+            _ => unreachable!("a session's id is the index of its opening"),
         }
     }
 

@@ -34,6 +34,12 @@ impl Clock {
         self.wall = START_TIME + rng.between(0, 2 * SKEW_MAX) - SKEW_MAX;
     }
 
+    /// Returns the first simulated time at which the monotonic clock reads at least `reading`.
+    pub fn time_of(&self, reading: u64) -> u64 {
+        let passed = u128::from(reading.saturating_sub(self.boot));
+        (passed * 1_000_000).div_ceil(u128::from(self.rate)) as u64
+    }
+
     /// Returns both clocks' readings at simulated time `now`.
     pub fn read(&self, now: u64) -> Moment {
         let passed = (u128::from(now) * u128::from(self.rate) / 1_000_000) as u64;

@@ -1,6 +1,8 @@
-//! The simulated machine: clock, disk, network and mounts.
+//! The simulated machine: clock, disk, network, mounts and timeouts.
 
 pub(crate) mod clock;
+pub(crate) mod connection;
 pub(crate) mod disk;
 pub(crate) mod mounts;
 pub(crate) mod network;
+pub(crate) mod timing;

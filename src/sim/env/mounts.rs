@@ -1,10 +1,7 @@
 //! A simulated mount: its visible index and its read lease.
 
 use crate::session::read_lease::{Barrier, LeaseState};
-use crate::sim::MILLISECOND;
-use crate::tree::{Ino, Zxid};
-
-pub(crate) const VISIBILITY_TIMEOUT: u64 = 200 * MILLISECOND;
+use crate::tree::Zxid;
 
 /// A host's mount. It is recreated at each start.
 #[derive(Default)]
@@ -14,6 +11,8 @@ pub(crate) struct Mount {
     /// The simulated time at which it was mounted.
     pub started_at: u64,
     visible: Zxid,
+    /// Whether it has dropped its cache, and serves no more reads.
+    pub has_ended: bool,
     pub lease: LeaseState,
     /// The barrier in flight.
     pub barrier: Option<Barrier>,
@@ -26,9 +25,8 @@ impl Mount {
         Mount { delay, started_at, ..Mount::default() }
     }
 
-    /// Returns whether the mount can be slower than the visibility timeout.
-    pub fn lags(&self) -> bool {
-        self.delay > VISIBILITY_TIMEOUT
+    pub fn end(&mut self) {
+        self.has_ended = true;
     }
 
     pub fn set_visible(&mut self, zxid: Zxid) {
@@ -43,8 +41,8 @@ impl Mount {
     }
 
     /// Returns whether a plain read would miss the write at `at` without waiting.
-    pub fn serves_stale(&self, (at, _): (Zxid, Ino), now: u64) -> bool {
-        self.lease.left(now) > 0 && at > self.visible
+    pub fn serves_stale(&self, at: Zxid, now: u64) -> bool {
+        !self.has_ended && self.lease.left(now) > 0 && at > self.visible
     }
 
     /// Returns whether a read would see the write at index `at`.

@@ -1,9 +1,10 @@
 //! The simulated network, which delays, drops, duplicates and reorders messages, and partitions
 //! hosts.
 
+use super::connection::Delay;
 use crate::sim::rng::Rng;
 use crate::sim::{MICROSECOND, MILLISECOND};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The outcome of sending one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub(crate) struct Network {
     delay_usual: u64,
     /// The blocked (sender, receiver) pairs. A partition can be one-way.
     parted: BTreeSet<(usize, usize)>,
+    /// The pairs whose connection is, or was, held or slow.
+    delayed: BTreeMap<(usize, usize), Delay>,
 }
 
 impl Network {
@@ -44,19 +47,28 @@ impl Network {
             repeat_permille: [0, 5, 50][rng.below(3)],
             delay_min: 50 * MICROSECOND,
             delay_usual: [MILLISECOND, 5 * MILLISECOND, 40 * MILLISECOND][rng.below(3)],
-            parted: BTreeSet::new(),
+            ..Network::default()
         }
     }
 
-    /// Adopts the loss and delay settings of `other`. Partitions remain.
+    /// Adopts the loss and delay settings of `other`. Partitions and held or slow connections
+    /// remain.
     pub fn set_conditions(&mut self, other: Network) {
         let parted = std::mem::take(&mut self.parted);
-        *self = Network { parted, ..other };
+        let delayed = std::mem::take(&mut self.delayed);
+        *self = Network { parted, delayed, ..other };
     }
 
-    pub fn delivery(&self, rng: &mut Rng, from: usize, to: usize) -> Delivery {
+    pub fn set_delay(&mut self, from: usize, to: usize, delay: Delay) {
+        self.delayed.insert((from, to), delay);
+    }
+
+    pub fn delivery(&self, rng: &mut Rng, now: u64, from: usize, to: usize) -> Delivery {
         if self.parted.contains(&(from, to)) {
             return if rng.chance(300) { Delivery::Refused } else { Delivery::Lost };
+        }
+        if let Some(at) = self.delayed.get(&(from, to)).and_then(|delay| delay.arrival(now)) {
+            return Delivery::Arrives(vec![at - now]);
         }
         if rng.chance(self.loss_permille) {
             return Delivery::Lost;

@@ -3,12 +3,14 @@
 mod job;
 mod reads;
 
-use super::check::Checker;
+use super::check::mutual_exclusion::Lease;
+use super::check::{Checker, PathWrite};
 use super::env::clock::Clock;
-use super::env::mounts::VISIBILITY_TIMEOUT;
-use super::host::{OP_TIMEOUT, SESSION_TIMEOUT, program};
+use super::env::connection::Delay;
+use super::env::timing::Timing;
+use super::host::program;
 use super::rng::Rng;
-use super::{Counts, WORK_IN_ONE_ENTRY};
+use super::{Counts, WORK_IN_ONE_ENTRY, layout};
 use crate::cluster::feed::Reader;
 use crate::cluster::kept_session::KeptSession;
 use crate::cluster::{Answer, Done, Event};
@@ -21,7 +23,7 @@ use crate::peers::identity::{
 };
 use crate::replica::clients::observers::Observer as Identity;
 use crate::session::{Client, observer_name};
-use crate::tree::{Level, Tree};
+use crate::tree::{Command, Ino, Level, Proposal, ReplicaId, SessionId, Tree, Zxid};
 use crossbeam_channel::{Receiver, bounded};
 use job::LockJob;
 use reads::Reads;
@@ -43,8 +45,16 @@ pub(super) struct ObserverHost {
     pub paused_until: u64,
     /// Whether another daemon starts after the pause.
     pub has_crashed: bool,
+    /// Whether its job makes releases current. Two such hosts would undo each other's renames.
+    pub renames: bool,
+    /// The tree that the next daemon finds in its cache.
+    cache: Option<Tree>,
+    /// Whether the daemon's tree has entries that the cluster never had.
+    is_diverged: bool,
     /// The simulated time until which no packet passes.
     pub cut_until: u64,
+    /// The delays of its requests and of its updates, on any connection.
+    pub slow: [Option<Delay>; 2],
     kept: Option<KeptSession>,
     reads: Reads,
     job: LockJob,
@@ -86,7 +96,7 @@ impl ObserverHost {
     pub fn new(number: usize, rng: &mut Rng) -> ObserverHost {
         let clock = Clock::new(rng);
         let local = clock.read(0).monotonic;
-        let daemon = Daemon::start(number, None, local, rng);
+        let daemon = Daemon::start(number, None, Tree::default(), local, rng);
         let reads = Reads::new(&daemon, local, rng);
 
         ObserverHost {
@@ -95,7 +105,11 @@ impl ObserverHost {
             daemon,
             paused_until: 0,
             has_crashed: false,
+            renames: false,
+            cache: None,
+            is_diverged: false,
             cut_until: 0,
+            slow: [None; 2],
             kept: None,
             reads,
             job: LockJob::default(),
@@ -107,7 +121,31 @@ impl ObserverHost {
         let local = self.clock.read(turn.now).monotonic;
 
         self.reads.begin(local, turn);
-        self.job.act(&self.daemon, local, turn);
+        self.job.act(&self.daemon, local, self.renames, turn);
+    }
+
+    /// Gives the next daemon a cache with entries that the cluster does not have, as if its
+    /// replicas had been set back. Returns `false` for a projection.
+    pub fn diverge_cache(&mut self, rng: &mut Rng) -> bool {
+        let mut tree = self.daemon.shared.tree.read().clone();
+        if tree.is_projection() || tree.zxid() == 0 {
+            return false;
+        }
+
+        let command = Command::OpenSession {
+            host: b"lost"[..].into(),
+            client: b""[..].into(),
+            replica: ReplicaId(1),
+            nonce: rng.next(),
+            timeout_ms: 1000,
+            seen: tree.zxid(),
+        };
+        let proposal = Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command };
+        tree.apply(tree.zxid() + 1, tree.stamp(), &proposal);
+        tree.skip(tree.zxid() + rng.one_of([0, 10, 100_000]));
+
+        self.cache = Some(tree);
+        true
     }
 
     /// Runs the daemon until it has nothing to do, unless it is paused.
@@ -118,22 +156,63 @@ impl ObserverHost {
 
         let local = self.clock.read(turn.now).monotonic;
         if std::mem::take(&mut self.has_crashed) {
-            self.daemon = Daemon::start(self.number, self.kept, local, turn.rng);
+            self.is_diverged = self.cache.is_some();
+            let tree = self.cache.take().unwrap_or_default();
+            self.daemon = Daemon::start(self.number, self.kept, tree, local, turn.rng);
             self.reads = Reads::new(&self.daemon, local, turn.rng);
         }
 
         loop {
             self.daemon.step(local);
+            self.note_session_lease(local, turn);
             self.read_feed(local, turn);
             if let Some(file) = self.job.take_answer(&self.daemon, local, turn) {
                 self.reads.load(file, &self.daemon);
             }
             self.reads.advance(&self.daemon, local, turn);
+            if std::mem::take(&mut self.reads.has_passed_barrier) && self.is_diverged {
+                turn.violation("passes a barrier with a history that is not the cluster's");
+            }
 
             if self.daemon.shared.inbox.is_empty() {
                 break;
             }
         }
+
+        if let Err(error) = self.daemon.shared.check() {
+            if !self.is_diverged {
+                turn.violation(&format!("fails: {error}"));
+            }
+            // Its operator empties the cache.
+            self.has_crashed = true;
+        }
+    }
+
+    /// Returns whether its kernel would miss `write` on the path to the current release.
+    pub fn follows_old_name(&self, write: PathWrite, now: u64) -> bool {
+        let path = self.reads.leased_path(self.clock.read(now).monotonic);
+        let tree = self.daemon.shared.tree.read();
+        let is_behind = tree.zxid() < write.at
+            && path.last() != Some(&write.file)
+            && layout::current_release(&tree).is_some_and(|current| current == path);
+
+        // A kernel learns of its own rename from the reply.
+        is_behind || !path.is_empty() && self.job.switching_to == Some(write.release)
+    }
+
+    fn note_session_lease(&self, local: u64, turn: &mut Turn<'_>) {
+        let lease = &self.daemon.shared.lease;
+        let Some(session) = lease.session_at(local) else {
+            return turn.checker.locks.end_lease(turn.now, turn.host);
+        };
+
+        let until = self.clock.time_of(lease.deadline());
+        turn.checker.renew_lease(turn.now, turn.host, Lease { session, until });
+    }
+
+    /// Returns whether its kernel would answer a read of `file` without the write at `at`.
+    pub fn serves_stale(&self, at: Zxid, file: Ino, now: u64) -> bool {
+        self.reads.serves_stale(at, file, self.clock.read(now).monotonic)
     }
 
     fn read_feed(&mut self, local: u64, turn: &mut Turn<'_>) {
@@ -141,7 +220,8 @@ impl ObserverHost {
             match event {
                 Event::Batch(batch) => {
                     let tree = self.daemon.shared.tree.read();
-                    if !tree.is_projection() {
+                    self.is_diverged &= !batch.reset;
+                    if !tree.is_projection() && !self.is_diverged {
                         turn.checker.compare_digest(
                             turn.now,
                             turn.host,
@@ -174,25 +254,31 @@ impl ObserverHost {
 }
 
 impl Daemon {
-    fn start(number: usize, kept: Option<KeptSession>, local: u64, rng: &mut Rng) -> Daemon {
+    fn start(
+        number: usize,
+        kept: Option<KeptSession>,
+        mut tree: Tree,
+        local: u64,
+        rng: &mut Rng,
+    ) -> Daemon {
+        let timing = Timing::draw(rng);
         let config = ObserverConfig {
             certificate: Arc::clone(&CERTIFICATE),
             replicas: Vec::new(),
             program: program(Level::MAX),
             guest: ObserverKind::Mount,
-            op_timeout: Duration::from_nanos(OP_TIMEOUT),
-            session_timeout: Duration::from_nanos(SESSION_TIMEOUT),
-            visibility_timeout: Duration::from_nanos(VISIBILITY_TIMEOUT),
+            op_timeout: Duration::from_nanos(timing.op_timeout),
+            session_timeout: Duration::from_nanos(timing.session_timeout),
+            visibility_timeout: Duration::from_nanos(timing.visibility_timeout),
             cache: None,
             feeds: None,
             data: Default::default(),
         };
-        let mut tree = Tree::default();
         tree.limit_work(WORK_IN_ONE_ENTRY);
         let shared = Arc::new(Shared::new(config, tree));
 
         let names = identity(number);
-        let mut client = Client::new(names.host, names.client, SESSION_TIMEOUT, rng.next());
+        let mut client = Client::new(names.host, names.client, timing.session_timeout, rng.next());
         if let Some(kept) = kept {
             client.resume(kept);
         }

@@ -7,9 +7,9 @@ use crate::cluster::health::Health;
 use crate::cluster::mount_host::HostedMount;
 use crate::observer::shared::Job;
 use crate::session::read_lease::{Admission, Barrier, LeaseState, Scope};
-use crate::sim::MILLISECOND;
-use crate::sim::host::OP_TIMEOUT;
+use crate::sim::check::PathWrite;
 use crate::sim::rng::Rng;
+use crate::sim::{MILLISECOND, layout};
 use crate::tree::{Ino, LockView, Zxid};
 use crossbeam_channel::Receiver;
 use std::collections::{BTreeMap, VecDeque};
@@ -20,6 +20,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const READ_PERMILLE: u64 = 400;
 /// The reads per thousand that may pick a file which is not cached.
 const NEW_FILE_PERMILLE: u64 = 100;
+/// The turns per thousand that also begin a read of the current release, by its path.
+const PATH_PERMILLE: u64 = 500;
 
 pub(super) struct Reads {
     lease: LeaseState,
@@ -31,7 +33,11 @@ pub(super) struct Reads {
     visible: Zxid,
     /// The index at which the kernel has loaded each file.
     cached: BTreeMap<Ino, Zxid>,
+    /// The inodes that the kernel has last found on the path to the current release.
+    cached_path: Vec<Ino>,
     waiting: Vec<Read>,
+    /// Whether a barrier has succeeded since the host last took this flag.
+    pub has_passed_barrier: bool,
 }
 
 struct SentBarrier {
@@ -50,6 +56,8 @@ struct Read {
     file: Ino,
     /// The file's last write that had returned.
     expected: Zxid,
+    /// Whether it reads the current release, which was `file` at that write.
+    is_by_path: bool,
     since: u64,
     /// Set while the replica learns of the file.
     registration: Option<Receiver<Answer>>,
@@ -78,14 +86,16 @@ impl Reads {
         daemon.shared.metrics.host.mounts.add(Arc::<Revocation>::downgrade(&revocation));
 
         Reads {
-            lease: LeaseState::new(OP_TIMEOUT, local),
+            lease: LeaseState::new(daemon.shared.config.op_timeout.as_nanos() as u64, local),
             revocation,
             sent: None,
             delay: if rng.chance(100) { 400 * MILLISECOND } else { MILLISECOND },
             invalidations: VecDeque::new(),
             visible: 0,
             cached: BTreeMap::new(),
+            cached_path: Vec::new(),
             waiting: Vec::new(),
+            has_passed_barrier: false,
         }
     }
 
@@ -95,11 +105,19 @@ impl Reads {
             return;
         }
 
+        let since = local - 1;
+        if let Some(PathWrite { at, file, .. }) = turn.checker.last_path_write
+            && turn.rng.chance(PATH_PERMILLE)
+        {
+            let read = Read { file, expected: at, is_by_path: true, since, registration: None };
+            self.waiting.push(read);
+        }
+
         let takes_any = self.cached.is_empty() || turn.rng.chance(NEW_FILE_PERMILLE);
         let files = if takes_any { &turn.checker.last_returned } else { &self.cached };
         let Some(&file) = turn.rng.pick(&Vec::from_iter(files.keys().copied())) else { return };
-        let expected = turn.checker.last_returned[&file];
-        let read = Read { file, expected, since: local - 1, registration: None };
+        let expected = turn.checker.last_returned.get(&file).copied().unwrap_or(0);
+        let read = Read { file, expected, is_by_path: false, since, registration: None };
 
         self.lease.used_at = local;
         if self.cached.contains_key(&file) && self.lease.left(local) > 0 {
@@ -107,6 +125,16 @@ impl Reads {
         } else {
             self.waiting.push(read);
         }
+    }
+
+    pub fn serves_stale(&self, at: Zxid, file: Ino, local: u64) -> bool {
+        let is_old = |loaded: &Zxid| self.visible.max(*loaded) < at;
+        self.lease.left(local) > 0 && self.cached.get(&file).is_some_and(is_old)
+    }
+
+    /// Returns the path that the kernel follows without asking, which may be empty.
+    pub fn leased_path(&self, local: u64) -> &[Ino] {
+        if self.lease.left(local) > 0 { &self.cached_path } else { &[] }
     }
 
     pub fn invalidate(&mut self, zxid: Zxid, turn: &mut Turn<'_>) {
@@ -159,6 +187,7 @@ impl Reads {
             return self.lease.on_failure(failure, local);
         }
 
+        self.has_passed_barrier = true;
         self.lease.on_applied(sent.barrier);
         match self.invalidations.back_mut() {
             Some(last) => last.barrier = Some(sent.barrier),
@@ -176,15 +205,32 @@ impl Reads {
         let Some(admission) = self.lease.admit(Scope::Cache, read.since, local) else {
             return false;
         };
-        if !daemon.shared.interest.admits(read.file) {
-            let inos = vec![read.file];
+
+        let tree = daemon.shared.tree.read();
+        let path = match read.is_by_path {
+            true => layout::current_release(&tree),
+            false => Some(vec![read.file]),
+        };
+        let mut path =
+            path.unwrap_or_else(|| Vec::from_iter(layout::find(&tree, layout::RELEASES)));
+        if let Some(&ino) = path.iter().find(|ino| !daemon.shared.interest.admits(**ino)) {
+            let inos = vec![ino];
             read.registration = Some(daemon.ask(|done| Job::RegisterInterest { inos, done }));
             return false;
         }
 
-        self.cached.entry(read.file).or_insert(daemon.shared.tree.read().zxid());
-        if admission == Admission::Current {
-            self.check(read, turn);
+        if read.is_by_path {
+            self.cached_path.clone_from(&path);
+        }
+
+        let is_current = admission == Admission::Current;
+        if path.pop() == Some(read.file) {
+            self.cached.entry(read.file).or_insert(tree.zxid());
+            if is_current {
+                self.check(read, turn);
+            }
+        } else if is_current && tree.zxid() < read.expected {
+            turn.violation(&format!("follows an old name, past the write at {}", read.expected));
         }
         true
     }

@@ -11,7 +11,7 @@ pub(crate) struct ClientContext<'a> {
     pub host: usize,
     /// The host's tree.
     pub tree: &'a Tree,
-    /// The host's session, if its lease is valid.
+    /// The host's session, unless it is known to be lost.
     pub session: Option<SessionId>,
     /// Whether the host is being removed, in which case its operations may fail.
     pub leaving: bool,

@@ -8,7 +8,7 @@ use super::context::ClientContext;
 use super::{Client, ClientOp, ClientState, Workload, layout};
 use crate::replica::{Answer, Failure};
 use crate::sim::check::mutual_exclusion::HeldLock;
-use crate::sim::host::SESSION_TIMEOUT;
+use crate::sim::env::timing::SESSION_TIMEOUT_MAX;
 use crate::sim::{MILLISECOND, SECOND};
 use crate::tree::locks::Span;
 use crate::tree::{
@@ -188,14 +188,14 @@ impl Workload {
         context: &mut ClientContext<'_>,
     ) {
         let held = lock.held(client, token, context);
-        if let Some(violation) = context.checker.locks.acquire(held) {
+        if let Some(violation) = context.checker.locks.acquire(context.now, held) {
             context.checker.violation(context.now, violation);
         }
         self.held += 1;
         self.clients[client].state = ClientState::Holding { lock, token };
         // Some clients hold the lock long enough for a partitioned host's lease to expire.
         let long = !self.faults_ended && context.rng.chance(40);
-        let most = if long { 3 * SESSION_TIMEOUT } else { 100 * MILLISECOND };
+        let most = if long { 3 * SESSION_TIMEOUT_MAX } else { 100 * MILLISECOND };
         let length = context.rng.between(MILLISECOND, most);
         self.wake(client, length, context);
     }

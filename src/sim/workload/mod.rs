@@ -7,6 +7,7 @@ mod drafts;
 mod fenced_writes;
 mod locking;
 pub(crate) mod migrants;
+mod releases;
 pub(crate) mod zookeeper;
 
 use super::check::linearizability::Operation;
@@ -30,6 +31,10 @@ pub(super) struct Workload {
     /// Whether fault injection has ended. Clients then hold locks only briefly.
     faults_ended: bool,
     stopped: bool,
+    /// Whether there are observers, for which the clients prepare releases.
+    has_releases: bool,
+    /// The simulated time until which no client begins an operation.
+    pub lull_until: u64,
     /// The number of locks and tickets acquired.
     pub held: u64,
     /// The number of successful writes under a lock.
@@ -87,6 +92,10 @@ enum ClientOp {
     Append {
         line: Vec<u8>,
     },
+    WriteRelease {
+        file: Ino,
+        value: Vec<u8>,
+    },
     CreateSequential,
     Probe {
         level: Level,
@@ -103,7 +112,7 @@ enum ClientOp {
 }
 
 impl Workload {
-    pub fn new(hosts: usize, clients_per_host: usize) -> Workload {
+    pub fn new(hosts: usize, clients_per_host: usize, has_releases: bool) -> Workload {
         let client = |index| Client { host: index % hosts, state: ClientState::Idle, turn: 0 };
         Workload {
             clients: (0..hosts * clients_per_host).map(client).collect(),
@@ -112,6 +121,8 @@ impl Workload {
             prepared: false,
             faults_ended: false,
             stopped: false,
+            has_releases,
+            lull_until: 0,
             held: 0,
             fenced_writes: 0,
             drafts: 0,
@@ -166,6 +177,33 @@ impl Workload {
             self.clients[client].state = ClientState::Idle;
             self.clients[client].turn += 1;
         }
+    }
+
+    /// Halts the clients of a host whose next process resumes the session. The outcome of their
+    /// requests is unknown.
+    pub fn suspend(&mut self, host: usize) {
+        let is_local = |pending: &Pending| self.clients[pending.client].host == host;
+        let pending = std::mem::take(&mut self.pending).into_iter();
+        let (local, others): (BTreeMap<_, _>, _) = pending.partition(|(_, it)| is_local(it));
+        self.pending = others;
+
+        for Pending { client, operation, .. } in local.into_values() {
+            self.clients[client].state = match operation {
+                ClientOp::Lock(lock) | ClientOp::Release(lock) => ClientState::Uncertain { lock },
+                ClientOp::FencedWrite { lock, token } => ClientState::Holding { lock, token },
+                _ => ClientState::Idle,
+            };
+        }
+        self.clients_of(host).into_iter().for_each(|client| self.clients[client].turn += 1);
+    }
+
+    /// Lets the host's clients go on in the session that they had, with their locks.
+    pub fn resume(&mut self, context: &mut ClientContext<'_>) {
+        for client in self.clients_of(context.host) {
+            let after = context.rng.between(MILLISECOND, 500 * MILLISECOND);
+            self.wake(client, after, context);
+        }
+        self.recheck_waiters(context);
     }
 
     fn clients_of(&self, host: usize) -> Vec<usize> {
@@ -244,7 +282,7 @@ impl Workload {
     /// Starts a client's next operation, or schedules a retry if it cannot start yet.
     fn begin(&mut self, client: usize, context: &mut ClientContext<'_>) {
         let waits_for_session = context.session.is_none() && !context.rng.chance(100);
-        if self.stopped || waits_for_session {
+        if self.stopped || waits_for_session || context.now < self.lull_until {
             return self.wake(client, 100 * MILLISECOND, context);
         }
         if !layout::is_ready(context.tree) {
@@ -268,6 +306,10 @@ impl Workload {
         let register = context.rng.below(layout::REGISTERS);
         self.serial += 1;
         let name = format!("client{client}.{}", self.serial).into_bytes();
+        if self.has_releases && context.rng.chance(300) {
+            return self.work_on_release(client, name, context);
+        }
+
         match context.rng.below(21) {
             0..=2 if context.tree.level() >= WRITERS_LEVEL => {
                 let ino = layout::find(context.tree, &layout::register(register))?;
@@ -276,20 +318,12 @@ impl Workload {
             0..=5 => {
                 let ino = layout::find(context.tree, &layout::register(register))?;
                 let command = write(ino, WritePosition::Replace(0), &name);
-                self.submit(
-                    client,
-                    ClientOp::WriteRegister { register, value: name },
-                    command,
-                    context,
-                );
+                let operation = ClientOp::WriteRegister { register, value: name };
+                self.submit(client, operation, command, context);
             }
             6..=9 => {
-                self.submit_request(
-                    client,
-                    ClientOp::ReadRegister { register },
-                    Request::Barrier,
-                    context,
-                );
+                let operation = ClientOp::ReadRegister { register };
+                self.submit_request(client, operation, Request::Barrier, context);
             }
             10 | 11 => {
                 let line = [&name[..], b"\n"].concat();
@@ -377,6 +411,9 @@ impl Workload {
             ClientOp::Append { line } => {
                 context.checker.acknowledged(context.now, &line, seen);
                 context.checker.appended(line);
+            }
+            ClientOp::WriteRelease { file, value } => {
+                releases::record_write(file, &value, context);
             }
             ClientOp::CreateSequential => match reply {
                 Reply::Created { name: Some(name), .. } => {

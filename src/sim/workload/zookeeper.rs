@@ -5,24 +5,25 @@
 use crate::sim::check::Checker;
 use crate::sim::check::linearizability::Operation;
 use crate::sim::rng::Rng;
-use crate::sim::{MILLISECOND, SECOND, ZooKeeperCounts, layout};
+use crate::sim::{MILLISECOND, ZooKeeperCounts, layout};
 use crate::tree::znodes::{ANY_VERSION, Namespace, Permissions};
 use crate::tree::{SessionId, Tree, Zxid};
 use crate::zookeeper::protocol::codes::opcode;
 use crate::zookeeper::protocol::jute::{DecodeError, Reader, Writer};
 use std::collections::VecDeque;
 
-pub(crate) const SESSION_TIMEOUT: u64 = 4 * SECOND;
-
 /// The checker's register for the data of `/`.
 const REGISTER: usize = layout::REGISTERS;
 
 const EVENT_XID: i32 = -1;
+const PING_XID: i32 = -2;
 
 #[derive(Default)]
 pub(crate) struct ZooKeeperClient {
     number: usize,
-    session: Option<SessionId>,
+    /// The timeout of its sessions, in nanoseconds.
+    pub timeout: u64,
+    pub session: Option<SessionId>,
     password: Vec<u8>,
     connection: u64,
     pending: VecDeque<Pending>,
@@ -47,6 +48,7 @@ struct Pending {
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Handshake,
+    Ping,
     Set,
     Sync,
     Get { after_sync: bool },
@@ -75,8 +77,8 @@ impl Findings<'_> {
 }
 
 impl ZooKeeperClient {
-    pub fn new(number: usize) -> ZooKeeperClient {
-        ZooKeeperClient { number, ..ZooKeeperClient::default() }
+    pub fn new(number: usize, timeout: u64) -> ZooKeeperClient {
+        ZooKeeperClient { number, timeout, ..ZooKeeperClient::default() }
     }
 
     /// Abandons the requests of the last connection, and returns the handshake for a new one.
@@ -86,7 +88,7 @@ impl ZooKeeperClient {
         self.pending = [Pending { xid: 0, sent: now, kind: Kind::Handshake }].into();
         let (mut bytes, session) = (Vec::new(), self.session.unwrap_or(SessionId::NONE));
         Writer::new(&mut bytes).frame(|out| {
-            out.int(0).long(self.last_zxid as i64).int((SESSION_TIMEOUT / MILLISECOND) as i32);
+            out.int(0).long(self.last_zxid as i64).int((self.timeout / MILLISECOND) as i32);
             out.long(session.0 as i64).buffer(Some(&self.password))
         });
         bytes
@@ -95,6 +97,14 @@ impl ZooKeeperClient {
     /// Returns how long the oldest request has waited, or `None` if all are answered.
     pub fn waited(&self, now: u64) -> Option<u64> {
         self.pending.front().map(|oldest| now - oldest.sent)
+    }
+
+    pub fn ping(&mut self, now: u64) -> Vec<u8> {
+        self.pending.push_back(Pending { xid: PING_XID, sent: now, kind: Kind::Ping });
+
+        let mut bytes = Vec::new();
+        Writer::new(&mut bytes).frame(|out| out.int(PING_XID).int(opcode::PING));
+        bytes
     }
 
     /// Returns the frames of a random request.
@@ -125,7 +135,8 @@ impl ZooKeeperClient {
                     out.int(opcode::SET_DATA).string("/").buffer(None).int(ANY_VERSION)
                 }
                 (Kind::Get { .. }, out) => out.int(opcode::EXISTS).string("/").bool(true),
-                (Kind::Sync | Kind::Handshake, out) => out.int(opcode::SYNC).string("/"),
+                (Kind::Sync, out) => out.int(opcode::SYNC).string("/"),
+                (Kind::Handshake | Kind::Ping, _) => unreachable!("it is not among `kinds`"),
             });
         }
         bytes
@@ -175,6 +186,10 @@ impl ZooKeeperClient {
             findings.require(self.session.is_none(), "a request failed in a live session");
             return Ok(());
         }
+        if kind == Kind::Ping {
+            self.last_contact = sent;
+            return Ok(());
+        }
         findings.require(zxid >= self.last_zxid, "the zxid went back");
         (self.last_zxid, self.last_contact) = (zxid, sent);
         findings.counts.responses += 1;
@@ -196,7 +211,7 @@ impl ZooKeeperClient {
                     findings.checker.register(REGISTER, operation);
                 }
             }
-            Kind::Sync | Kind::Handshake => {}
+            Kind::Sync | Kind::Handshake | Kind::Ping => {}
         }
         Ok(())
     }
@@ -207,7 +222,7 @@ impl ZooKeeperClient {
             |id: &mut SessionId| id.0 <= tree.zxid() && tree.znodes().session(*id).is_none();
         if self.session.take_if(has_ended).is_some() {
             // The margin allows for clock drift.
-            let is_due = findings.now - self.last_contact >= SESSION_TIMEOUT * 9 / 10;
+            let is_due = findings.now - self.last_contact >= self.timeout * 97 / 100;
             findings.require(is_due, "a session expired before its timeout");
             findings.counts.expired += 1;
         }

@@ -2,33 +2,39 @@
 
 use super::{Event, World};
 use crate::replica::{Answer, ClientId, Input};
-use crate::sim::{MICROSECOND, SECOND};
+use crate::sim::observer::FIRST_HOST;
+use crate::sim::{MICROSECOND, MILLISECOND, SECOND};
+use crate::tree::Zxid;
 
 /// The request id of a mount's barriers, of which one is in flight at a time.
 pub(super) const LEASE_REQUEST: u64 = 1 << 60;
 /// The ticks per thousand at which a mount is read. Its lease lapses now and then.
 const READ_PERMILLE: u64 = 200;
+const MOUNT_TICK: u64 = 25 * MILLISECOND;
 
 impl World {
     /// Renews a mount's read lease if that is due.
-    pub fn tick_read_lease(&mut self, host: usize) {
-        let now = self.hosts[host].read_clock(self.now);
-        let Some(running) = &mut self.hosts[host].running else { return };
+    pub fn tick_mount(&mut self, host: usize) {
+        let now = self.hosts[host].read_clock(self.now).monotonic;
+        self.schedule(MOUNT_TICK, Event::MountTick { host, boot: self.hosts[host].boot });
+        let running = self.hosts[host].running.as_mut();
+        let Some(running) = running.filter(|running| running.is_mounted) else { return };
 
         let mount = &mut running.mount;
-        mount.finish_barrier(now.monotonic);
-        if self.rng.chance(READ_PERMILLE) {
-            mount.lease.used_at = now.monotonic;
+        mount.finish_barrier(now);
+        if self.now >= self.workload.lull_until && self.rng.chance(READ_PERMILLE) {
+            mount.lease.used_at = now;
         }
 
-        let Some(mut barrier) = mount.lease.next_barrier(None, now.monotonic) else { return };
-        if barrier.is_lease {
-            barrier.is_lease =
-                running.replica.request_read_lease(now, ClientId::OWN, LEASE_REQUEST);
-        } else {
-            running.replica.step(now, Input::Barrier { id: LEASE_REQUEST });
+        let Some(mut barrier) = mount.lease.next_barrier(None, now) else { return };
+        if !barrier.is_lease {
+            mount.barrier = Some(barrier);
+            return self.step(host, Input::Barrier { id: LEASE_REQUEST });
         }
-        mount.barrier = Some(barrier);
+
+        barrier.is_lease = self.request_read_lease(host, ClientId::OWN, LEASE_REQUEST);
+        self.hosts[host].running.as_mut().expect("the replica runs").mount.barrier = Some(barrier);
+        self.drain_effects(host);
     }
 
     pub fn on_lease_answer(&mut self, host: usize, answer: &Answer) {
@@ -56,43 +62,57 @@ impl World {
     /// Checks that the writes just acknowledged on `host` are visible under every read lease, and
     /// on all peers that it considers in sync.
     pub fn check_visibility(&mut self, host: usize) {
-        let answered = self.checker.take_answered();
-        if answered.is_empty() {
-            return;
-        }
-
-        // An observer has no opinion of who is in sync.
-        let writer = self.hosts.get(host).and_then(|writer| writer.running.as_ref());
-        let in_sync = writer.map(|running| running.replica.status().attentive).unwrap_or_default();
-        for (index, other) in self.hosts.iter().enumerate() {
-            let Some(peer) = &other.running else { continue };
-            let clock = other.clock.read(self.now).monotonic;
-            for write in
-                answered.iter().filter(|it| index != host && peer.mount.serves_stale(**it, clock))
+        for (at, file) in self.checker.take_answered() {
+            let mut stale = Vec::new();
+            for (index, other) in self.hosts.iter().enumerate().filter(|(index, _)| *index != host)
             {
-                let message = format!("h{index} has a read lease without the write at {}", write.0);
-                self.checker.violation(self.now, message);
+                let now = other.read_clock(self.now).monotonic;
+                let current = other.running.iter().map(|running| &running.mount);
+                if current.chain(&other.former_mounts).any(|mount| mount.serves_stale(at, now)) {
+                    stale.push(index);
+                }
             }
 
-            if !in_sync.contains(&other.id) {
-                continue;
-            }
-
-            // A slow mount is not waited for. After a restart, the old process's reports may still
-            // count. A host that was paused at the time reads them only when it resumes.
-            let (pause, started_at) = (&self.hosts[host].last_pause, peer.mount.started_at);
-            let noticed_at = if pause.contains(&started_at) { pause.end } else { started_at };
-            if peer.mount.lags() || self.now < noticed_at + SECOND {
-                continue;
-            }
-            for write in &answered {
-                if !peer.mount.is_visible(write.0) {
-                    let message = format!(
-                        "the write at {} acked on h{host} is not visible on h{index}",
-                        write.0
-                    );
+            let by_path = self.checker.last_path_write.filter(|write| write.at == at);
+            for (index, observer) in (FIRST_HOST..).zip(&self.observers.hosts) {
+                if by_path.is_some_and(|write| observer.follows_old_name(write, self.now)) {
+                    let message = format!("h{index} follows an old name, past the write at {at}");
                     self.checker.violation(self.now, message);
                 }
+            }
+
+            let observers = (FIRST_HOST..).zip(&self.observers.hosts);
+            let observers = observers.filter(|(_, it)| it.serves_stale(at, file, self.now));
+            stale.extend(observers.map(|(index, _)| index).filter(|index| *index != host));
+
+            for index in stale {
+                let message = format!("h{index} has a read lease without the write at {at}");
+                self.checker.violation(self.now, message);
+            }
+            self.check_in_sync_peers(host, at);
+        }
+    }
+
+    fn check_in_sync_peers(&mut self, host: usize, at: Zxid) {
+        // An observer has no opinion of who is in sync.
+        let Some(writer) = self.hosts.get(host).and_then(|it| it.running.as_ref()) else { return };
+        let in_sync = writer.replica.status().attentive;
+
+        for (index, other) in self.hosts.iter().enumerate() {
+            let Some(peer) = other.running.as_ref().filter(|_| in_sync.contains(&other.id)) else {
+                continue;
+            };
+
+            // A replica gives up on its own mount after its own timeout, if that is slow or paused.
+            let was_paused = self.now < other.last_pause.end + SECOND;
+            let may_lag = peer.mount.delay > other.timing.visibility_timeout || was_paused;
+            // After a restart, the old process's reports may still count.
+            let is_own_report = writer.reports_sent_at.get(&index) >= Some(&peer.mount.started_at);
+
+            if is_own_report && !may_lag && !peer.mount.has_ended && !peer.mount.is_visible(at) {
+                let message =
+                    format!("the write at {at} acked on h{host} is not visible on h{index}");
+                self.checker.violation(self.now, message);
             }
         }
     }

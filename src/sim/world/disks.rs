@@ -3,7 +3,7 @@
 use super::{Event, World};
 use crate::replica::{Input, Persist};
 use crate::sim::env::disk::{DiskFault, Symptom};
-use crate::sim::host::SESSION_TIMEOUT;
+use crate::sim::env::timing::SESSION_TIMEOUT_MAX;
 use crate::sim::{MICROSECOND, MILLISECOND};
 use std::ops::RangeInclusive;
 
@@ -15,7 +15,7 @@ impl World {
             1 => Symptom::Slow(self.rng.between(10 * MILLISECOND, 1500 * MILLISECOND)),
             _ => Symptom::Hung,
         };
-        let length = self.rng.between(100 * MILLISECOND, 2 * SESSION_TIMEOUT);
+        let length = self.rng.between(100 * MILLISECOND, 2 * SESSION_TIMEOUT_MAX);
         let fault = DiskFault { symptom, until: self.settings.length.min(self.now + length) };
 
         for host in hosts {
@@ -49,7 +49,7 @@ impl World {
 
     pub fn finish_write(&mut self, host: usize) {
         if let Some(DiskFault { symptom: Symptom::Failing, .. }) = self.disk_fault(host) {
-            return self.crash_for_a_while(host);
+            return self.kill_for_a_while(host);
         }
 
         let (jobs, again) = self.hosts[host].disk.finish_write();

@@ -2,9 +2,10 @@
 
 use super::coherence::LEASE_REQUEST;
 use super::observer_links::FIRST_BARRIER;
-use super::{Event, World};
+use super::stops::CLOSE_REQUEST;
+use super::{Event, Packet, World};
 use crate::replica::{
-    Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, SessionEvent,
+    Answer, Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, SessionEvent,
 };
 use crate::sim::env::disk::Snapshot;
 use crate::sim::env::network::Delivery;
@@ -13,7 +14,7 @@ use crate::sim::workload::Workload;
 use crate::sim::workload::context::{Action, ClientContext, Request};
 use crate::sim::workload::migrants::FIRST_MIGRANT_REQUEST;
 use crate::sim::{MICROSECOND, MILLISECOND, WORK_IN_ONE_ENTRY};
-use crate::tree::{ReplicaId, Reply, Tree, Zxid};
+use crate::tree::{Change, ReplicaId, Reply, Tree, Zxid};
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 use std::io::ErrorKind;
@@ -21,8 +22,13 @@ use std::io::ErrorKind;
 impl World {
     /// Gives a replica one input, executes its effects, and starts a snapshot if one is due.
     pub fn step(&mut self, host: usize, input: Input) {
+        if let Input::Barrier { id } = input {
+            self.note_barrier(host, id);
+        }
+
         let moment = self.hosts[host].read_clock(self.now);
         let Some(running) = &mut self.hosts[host].running else { return };
+        running.ticker.is_busy |= !matches!(input, Input::Received { .. });
         running.replica.step(moment, input);
         self.drain_effects(host);
         if let Some(running) = &self.hosts[host].running
@@ -37,14 +43,33 @@ impl World {
         }
     }
 
-    /// Executes a replica's effects until it has no more.
+    /// Starts the barrier `id`. Returns whether its success gives the client a read lease.
+    pub fn request_read_lease(&mut self, host: usize, client: ClientId, id: u64) -> bool {
+        self.note_barrier(host, id);
+
+        let moment = self.hosts[host].read_clock(self.now);
+        let running = self.hosts[host].running.as_mut().expect("the replica runs");
+        running.ticker.is_busy = true;
+        running.replica.request_read_lease(moment, client, id)
+    }
+
+    /// Ticks a replica if that is due, and executes its effects until it has no more.
     pub fn drain_effects(&mut self, host: usize) {
         let moment = self.hosts[host].read_clock(self.now);
-        while let Some(running) = &mut self.hosts[host].running {
+        self.tick_if_due(host);
+
+        loop {
+            self.count_answers(host);
+            let Some(running) = &mut self.hosts[host].running else { return };
             let Some(effects) = running.replica.ready(moment, &()) else { break };
+            running.ticker.is_busy |= effects.persist.is_some() || !effects.committed.is_empty();
             self.execute(host, effects);
         }
+
+        self.close_superseded_links(host);
+        self.note_session_lease(host);
         self.schedule_wake(host);
+        self.schedule_tick(host);
     }
 
     /// Executes the effects in field order, as [`Effects`] requires.
@@ -52,6 +77,7 @@ impl World {
         for event in effects.events {
             self.session_event(host, event);
         }
+        self.note_session_lease(host);
         for (to, message) in effects.send {
             self.send(host, to, message);
         }
@@ -62,6 +88,7 @@ impl World {
             self.restore(host, mark.index);
         }
         if !effects.committed.is_empty() {
+            self.check_durability(host, &effects.committed);
             self.checker.committed(self.now, host, &effects.committed);
             self.observers.record(&effects.committed);
             let Some(running) = &mut self.hosts[host].running else { return };
@@ -76,33 +103,7 @@ impl World {
             self.applied(host, batch);
         }
         for (id, answer) in effects.answers {
-            self.trace.record(self.now, format_args!("h{host} answers {id}: {answer:?}"));
-            if id == LEASE_REQUEST {
-                self.on_lease_answer(host, &answer);
-                continue;
-            }
-            if self.zookeeper.take_answer(host, id, &answer) {
-                continue;
-            }
-            if (FIRST_MIGRANT_REQUEST..FIRST_BARRIER).contains(&id) {
-                self.on_migrant_reply(id, &answer);
-                continue;
-            }
-            if let Some(command) = self.awaiting.remove(&id)
-                && let Ok(Reply::Session { session }) = answer
-            {
-                let (boot, request) =
-                    (self.hosts[host].boot, Request::Change(Some(session), command));
-                self.schedule(0, Event::Request { host, boot, id, request });
-                continue;
-            }
-            if id >= FIRST_BARRIER {
-                self.answer_observer(host, id, &answer);
-                continue;
-            }
-            self.counts.answered += u64::from(answer.is_ok());
-            self.with_clients(host, |workload, context| workload.on_reply(id, answer, context));
-            self.check_visibility(host);
+            self.answer(host, id, answer);
         }
         for (client, notice) in effects.notices {
             self.notify_observer(client, notice);
@@ -115,6 +116,33 @@ impl World {
         }
     }
 
+    /// Passes an answer to whoever has made request `id`.
+    fn answer(&mut self, host: usize, id: u64, answer: Answer) {
+        self.trace.record(self.now, format_args!("h{host} answers {id}: {answer:?}"));
+        self.check_barrier(host, id, &answer);
+
+        match id {
+            LEASE_REQUEST => return self.on_lease_answer(host, &answer),
+            CLOSE_REQUEST => return self.on_session_closed(host),
+            _ if self.zookeeper.take_answer(host, id, &answer) => return,
+            FIRST_BARRIER.. => return self.answer_observer(host, id, &answer),
+            FIRST_MIGRANT_REQUEST.. => return self.on_migrant_reply(id, &answer),
+            _ => {}
+        }
+
+        if let Some(command) = self.awaiting.remove(&id)
+            && let Ok(Reply::Session { session }) = answer
+        {
+            let request = Request::Change(Some(session), command);
+            let boot = self.hosts[host].boot;
+            return self.schedule(0, Event::Request { host, boot, id, request });
+        }
+
+        self.counts.answered += u64::from(answer.is_ok());
+        self.with_clients(host, |workload, context| workload.on_reply(id, answer, context));
+        self.check_visibility(host);
+    }
+
     fn applied(&mut self, host: usize, batch: Batch) {
         let Some(running) = &self.hosts[host].running else { return };
         let (zxid, digest) = (running.tree.zxid(), running.tree.digest());
@@ -123,6 +151,11 @@ impl World {
         let max_level = self.hosts[host].program.level;
         self.checker.check_supported(self.now, host, max_level, zxid);
         self.counts.sessions_ended += self.checker.applied(self.now, host, zxid, digest, &batch);
+        for change in batch.applied.iter().flat_map(|applied| &applied.changes) {
+            if let Change::SessionMoved { session } = change {
+                self.expiry.record_sign(*session, self.now);
+            }
+        }
         self.with_clients(host, |workload, context| workload.applied(&batch, context));
         self.start_new_members(host);
         let delay = self.rng.between(delay / 10, delay);
@@ -135,6 +168,7 @@ impl World {
         for event in running.replica.take_session_events() {
             self.session_event(host, event);
         }
+        self.note_session_lease(host);
     }
 
     fn session_event(&mut self, host: usize, event: SessionEvent) {
@@ -143,9 +177,20 @@ impl World {
         match event {
             SessionEvent::Opened(client, _) | SessionEvent::Lost(client, _)
                 if client != ClientId::OWN => {}
+            _ if !running.is_mounted => {}
+            // The session has outlasted its lease.
+            SessionEvent::Opened(_, session) if running.session == Some(session) => {}
             SessionEvent::Opened(_, session) => {
                 running.session = Some(session);
-                self.with_clients(host, |workload, context| workload.session_changed(context));
+                let kept = self.hosts[host].kept.take();
+                self.note_session_lease(host);
+
+                if kept.is_some_and(|kept| kept.session == session) {
+                    self.trace.record(self.now, format_args!("h{host} has resumed its session"));
+                    self.with_clients(host, |workload, context| workload.resume(context));
+                } else {
+                    self.with_clients(host, |workload, context| workload.session_changed(context));
+                }
             }
             SessionEvent::Lost(_, session) => {
                 if running.session == Some(session) {
@@ -164,7 +209,7 @@ impl World {
         f: impl FnOnce(&mut Workload, &mut ClientContext<'_>),
     ) {
         let mut actions = Vec::new();
-        if let Some(running) = &self.hosts[host].running {
+        if let Some(running) = self.hosts[host].running.as_ref().filter(|it| it.is_mounted) {
             let mut context = ClientContext {
                 now: self.now,
                 host,
@@ -211,14 +256,16 @@ impl World {
     }
 
     pub fn send(&mut self, from: usize, to: ReplicaId, message: PeerMessage) {
+        self.check_departure(from, to, &message);
         let Some(to) = self.hosts.iter().position(|host| host.id == to) else { return };
         if let PeerMessage::Snapshot { index, message, .. } = message {
             return self.send_snapshot(from, to, index, message);
         }
-        match self.network.delivery(&mut self.rng, from, to) {
+        match self.network.delivery(&mut self.rng, self.now, from, to) {
             Delivery::Arrives(delays) => {
                 for delay in delays {
-                    self.schedule(delay, Event::Deliver { from, to, message: message.clone() });
+                    let packet = Packet { from, to, sent_at: self.now, message: message.clone() };
+                    self.schedule(delay, Event::Deliver(packet));
                 }
             }
             Delivery::Lost => {}
@@ -229,11 +276,17 @@ impl World {
         }
     }
 
-    pub fn deliver(&mut self, from: usize, to: usize, message: PeerMessage) {
-        self.trace.record(self.now, format_args!("h{from} > h{to} {}", summarize(&message)));
+    pub fn deliver(&mut self, packet: Packet) {
+        let Packet { from, to, .. } = packet;
+        let raft = decode(&packet.message);
+        let summary = raft.as_ref().map_or_else(|| format!("{:?}", packet.message), summarize);
+        self.trace.record(self.now, format_args!("h{from} > h{to} {summary}"));
         if !self.handshake(from, to) {
             return;
         }
+
+        self.note_arrival(&packet, raft.as_ref());
+        let message = packet.message;
         if let PeerMessage::KeepAlive { sessions, .. } = &message
             && self.is_newest_leader(to)
             && self.lists_member(to, from)
@@ -283,7 +336,7 @@ impl World {
     }
 
     /// Returns whether `host` is the leader of the highest term on any running host.
-    fn is_newest_leader(&self, host: usize) -> bool {
+    pub(super) fn is_newest_leader(&self, host: usize) -> bool {
         let status = |host: &Host| host.running.as_ref().map(|running| running.replica.status());
         let newest = self.hosts.iter().filter_map(status).map(|status| status.term).max();
         status(&self.hosts[host])
@@ -303,7 +356,7 @@ impl World {
 
     fn send_snapshot(&mut self, from: usize, to: usize, index: Zxid, message: Vec<u8>) {
         let snapshot = self.hosts[from].disk.snapshot(index);
-        let fate = self.network.delivery(&mut self.rng, from, to);
+        let fate = self.network.delivery(&mut self.rng, self.now, from, to);
         let snapshot = snapshot.filter(|_| matches!(fate, Delivery::Arrives(_)));
         let delay = self.rng.between(10 * MILLISECOND, 500 * MILLISECOND);
         self.schedule(delay, Event::SnapshotSent { from, to, message, snapshot });
@@ -360,10 +413,14 @@ impl World {
     }
 }
 
+/// Returns `None` for a message that is not Raft's.
+pub(super) fn decode(message: &PeerMessage) -> Option<Message> {
+    let PeerMessage::Raft(bytes) = message else { return None };
+    Some(Message::parse_from_bytes(bytes).expect("a replica encoded it"))
+}
+
 /// Returns a short description of a message for the trace.
-fn summarize(message: &PeerMessage) -> String {
-    let PeerMessage::Raft(bytes) = message else { return format!("{message:?}") };
-    let Ok(raft) = Message::parse_from_bytes(bytes) else { return "not raft".to_string() };
+fn summarize(raft: &Message) -> String {
     format!(
         "{:?} t{} i{} lt{} c{} e{}{}",
         raft.get_msg_type(),

@@ -1,10 +1,12 @@
-//! Fault injection (crashes, partitions, pauses, clock jumps, bad networks and bad disks) and the
-//! final checks.
+//! Injects the faults of the run's plan, and makes the final checks.
 
+use super::plan::Fault;
 use super::{Event, World};
-use crate::replica::Input;
+use crate::sim::env::connection::Delay;
 use crate::sim::env::network::Network;
-use crate::sim::host::{SESSION_TIMEOUT, serialize};
+use crate::sim::env::timing::SESSION_TIMEOUT_MAX;
+use crate::sim::host::serialize;
+use crate::sim::rng::Rng;
 use crate::sim::{MILLISECOND, SECOND};
 
 impl World {
@@ -14,56 +16,96 @@ impl World {
         if self.faults_ended || !self.settings.faults {
             return;
         }
-        let next = self.rng.between(50 * MILLISECOND, 2 * SECOND);
+        let is_second_half = self.now >= self.settings.length / 2 && self.workload.is_prepared();
+        if self.plan.ends_lasting && is_second_half && !self.settings.sleepers {
+            return self.prepare_lasting_fault();
+        }
+
+        let next = self.plan.next_gap(&mut self.rng);
         self.schedule(next, Event::Fault);
         if !self.workload.is_prepared() {
             return;
         }
-        let any = self.rng.below(self.hosts.len());
         if self.settings.sleepers {
             return self.pause_lock_holder();
         }
 
-        // A disk fault comes on top of another fault, so that the two overlap.
-        match self.rng.below(25) {
-            0 | 1 => self.break_disks(any..=any),
-            2 | 3 => {
-                let leader = self.leader().unwrap_or(any);
-                self.break_disks(leader..=leader);
-            }
-            4 => self.break_disks(0..=self.hosts.len() - 1),
-            _ => {}
+        if self.plan.has(Fault::SickDisk) && self.rng.chance(150) {
+            self.inject(Fault::SickDisk);
         }
+        let fault = self.plan.next_fault(&mut self.rng);
+        self.inject(fault);
+    }
 
-        match self.rng.below(18) {
-            0 | 1 => self.crash_for_a_while(any),
-            2 => self.crash_for_a_while(self.leader().unwrap_or(any)),
-            3 if self.rng.chance(300) => {
-                (0..self.hosts.len()).for_each(|host| self.crash_for_a_while(host));
-            }
-            3 => self.isolate(self.leader().unwrap_or(any)),
-            4 if self.rng.chance(500) => self.isolate(any),
-            4 => self.partition(),
-            5 | 6 => self.network.heal(),
-            7 if self.rng.chance(400) => self.pause(self.leader().unwrap_or(any)),
-            7 => self.pause(any),
-            8 => {
+    /// Returns whether the run may inject `fault` now.
+    pub(super) fn injects(&self, fault: Fault) -> bool {
+        self.settings.faults
+            && !self.settings.sleepers
+            && !self.faults_ended
+            && !self.has_lasting_fault
+            && self.plan.has(fault)
+    }
+
+    fn inject(&mut self, fault: Fault) {
+        let any = self.rng.below(self.hosts.len());
+        let host = self.leader().filter(|_| self.rng.chance(400)).unwrap_or(any);
+        let hosts = if self.rng.chance(150) { 0..=self.hosts.len() - 1 } else { host..=host };
+
+        match fault {
+            Fault::Kill => hosts.for_each(|host| self.kill_for_a_while(host)),
+            Fault::PowerCut => hosts.for_each(|host| self.cut_power_for_a_while(host)),
+            Fault::SickDisk => self.break_disks(hosts),
+            Fault::Partition if self.rng.chance(300) => self.partition(),
+            Fault::Partition => self.isolate(host),
+            Fault::Heal => self.network.heal(),
+            Fault::Hold => self.delay_connections(host, Delay::hold),
+            Fault::Slow => self.delay_connections(host, Delay::slow),
+            Fault::Loss => self.change_network(),
+            Fault::Pause => self.pause(host),
+            Fault::ClockJump => {
                 self.trace.record(self.now, format_args!("h{any} has its clock set"));
                 self.hosts[any].clock.jump(&mut self.rng);
             }
-            9 => self.change_network(),
-            10 => self.lose_a_disk(any),
-            11..=13 => {
+            Fault::FalseExit => self.report_exit(self.leader().unwrap_or(any)),
+            Fault::DiskLoss => self.lose_a_disk(any),
+            Fault::Rollback => {
                 let copied = self.hosts.iter().position(|host| host.copy.is_some());
                 self.copy_or_roll_back_disk(copied.unwrap_or(any));
             }
-            14 => self.upgrade_everyone(),
-            15 => self.report_exit(self.leader().unwrap_or(any)),
-            _ => self.change_members(),
+            Fault::Upgrade => self.upgrade_everyone(),
+            Fault::Membership => self.change_members(),
+            Fault::Stop => self.begin_stop(host),
+            Fault::Transfer => self.transfer_leadership(),
+            Fault::Lull => {
+                let until = self.now + self.rng.between(SECOND / 2, 3 * SECOND);
+                self.workload.lull_until = until.min(self.settings.length);
+            }
         }
     }
 
-    fn isolate(&mut self, host: usize) {
+    /// Delays one direction of one of a host's connections, or of all of them.
+    fn delay_connections(&mut self, host: usize, draw: fn(&mut Rng, u64, u64) -> Delay) {
+        let is_inbound = self.rng.chance(600);
+        let one = self.rng.below(self.hosts.len());
+        let peers = if self.rng.chance(600) { 0..self.hosts.len() } else { one..one + 1 };
+        let is_alike = self.rng.chance(500);
+
+        let mut delay = draw(&mut self.rng, self.now, self.settings.length);
+        for peer in peers.filter(|peer| *peer != host) {
+            let (from, to) = if is_inbound { (peer, host) } else { (host, peer) };
+            self.delay_connection(from, to, delay);
+            if !is_alike {
+                delay = draw(&mut self.rng, self.now, self.settings.length);
+            }
+        }
+    }
+
+    pub(super) fn delay_connection(&mut self, from: usize, to: usize, delay: Delay) {
+        self.trace.record(self.now, format_args!("h{from} > h{to} is {delay:?}"));
+        self.network.set_delay(from, to, delay);
+    }
+
+    pub(super) fn isolate(&mut self, host: usize) {
         self.trace.record(self.now, format_args!("h{host} is cut off"));
         self.network.isolate(host, self.hosts.len());
         self.counts.partitions += 1;
@@ -92,28 +134,21 @@ impl World {
         self.hosts.iter().position(leads)
     }
 
-    pub fn crash_for_a_while(&mut self, host: usize) {
+    pub fn kill_for_a_while(&mut self, host: usize) {
         if self.hosts[host].running.is_some() {
-            self.crash(host);
-            let short = self.rng.chance(500);
-            let most = if short { 500 * MILLISECOND } else { 2 * SESSION_TIMEOUT };
-            let away = self.rng.between(10 * MILLISECOND, most);
-            self.schedule(away, Event::Start { host });
+            self.kill(host);
+            self.restart_within(host, 2 * SESSION_TIMEOUT_MAX);
         }
     }
 
-    pub fn crash(&mut self, host: usize) {
-        self.trace.record(self.now, format_args!("h{host} crashes"));
-        self.counts.crashes += 1;
-        self.hosts[host].crash(&mut self.rng);
-        self.report_exit(host);
-        self.checker.locks.release_host(host);
-        self.workload.crashed(host);
+    fn cut_power_for_a_while(&mut self, host: usize) {
+        self.cut_power(host);
+        self.restart_within(host, 2 * SESSION_TIMEOUT_MAX);
     }
 
     /// Notifies the other hosts that `peer` has exited: soon, late or never. Also called for a live
     /// peer, to simulate false detections.
-    fn report_exit(&mut self, peer: usize) {
+    pub(super) fn report_exit(&mut self, peer: usize) {
         for host in (0..self.hosts.len()).filter(|host| *host != peer) {
             if self.rng.chance(900) {
                 let late = if self.rng.chance(100) { SECOND } else { 5 * MILLISECOND };
@@ -126,7 +161,7 @@ impl World {
     /// Pauses a host's process for a random time. If its clients keep running, their requests are
     /// handled when it resumes.
     fn pause(&mut self, host: usize) {
-        let most = if self.rng.chance(500) { SECOND } else { 2 * SESSION_TIMEOUT };
+        let most = if self.rng.chance(500) { SECOND } else { 2 * SESSION_TIMEOUT_MAX };
         let length = self.rng.between(100 * MILLISECOND, most);
         let clients_run = self.rng.chance(500);
         self.pause_for(host, length, clients_run);
@@ -139,7 +174,8 @@ impl World {
             return;
         }
         if let Some(host) = self.rng.pick(&self.workload.exclusive_lock_hosts()).copied() {
-            let length = self.rng.between(SESSION_TIMEOUT / 2, 2 * SESSION_TIMEOUT);
+            let timeout = self.hosts[host].timing.session_timeout;
+            let length = self.rng.between(timeout / 2, 2 * timeout);
             self.pause_for(host, length, true);
         }
     }
@@ -153,18 +189,6 @@ impl World {
         self.hosts[host].paused_until = self.now + length;
         self.hosts[host].last_pause = self.now..self.now + length;
         self.hosts[host].clients_run = clients_run;
-        self.checker.locks.suspend(host);
-        let boot = self.hosts[host].boot;
-        self.schedule(length, Event::Resume { host, boot });
-    }
-
-    /// Resumes a paused host. It checks its clock before anything else.
-    pub fn resume(&mut self, host: usize) {
-        self.hosts[host].paused_until = 0;
-        self.step(host, Input::Tick);
-        if let Some(violation) = self.checker.locks.resume(host) {
-            self.checker.violation(self.now, violation);
-        }
     }
 
     /// Ends fault injection: heals the network, starts all hosts and removes those that lost data.

@@ -1,4 +1,4 @@
-//! Membership changes, disk losses and disk rollbacks during a run.
+//! Membership changes, transfers of leadership, disk losses and disk rollbacks during a run.
 
 use super::{Event, World};
 use crate::replica::Input;
@@ -43,8 +43,17 @@ impl World {
         }
     }
 
-    fn is_paused(&self, host: usize) -> bool {
-        self.hosts[host].paused_until > self.now
+    /// Asks a random replica to make a random host the leader.
+    pub fn transfer_leadership(&mut self) {
+        let via = self.rng.below(self.hosts.len());
+        let to = self.rng.below(self.hosts.len());
+        if self.is_paused(via) {
+            return;
+        }
+
+        self.trace.record(self.now, format_args!("h{via} is asked to let h{to} lead"));
+        let id = FIRST_REQUEST_ID + self.now;
+        self.step(via, Input::TransferLeadership { id, to: self.hosts[to].id });
     }
 
     fn request_removal(&mut self, via: usize, members: &[Member]) {
@@ -73,7 +82,7 @@ impl World {
             return;
         }
         self.trace.record(self.now, format_args!("h{host} loses its disk"));
-        self.crash(host);
+        self.cut_power(host);
         self.hosts[host].lose_disk();
         self.counts.disks_lost += 1;
         let away = self.rng.between(10 * MILLISECOND, SECOND);
@@ -89,7 +98,7 @@ impl World {
             None => self.hosts[host].copy = Some(self.hosts[host].disk.copy()),
             Some(copy) => {
                 self.trace.record(self.now, format_args!("h{host} goes back to an older disk"));
-                self.crash(host);
+                self.cut_power(host);
                 self.hosts[host].roll_back(copy);
                 self.counts.disks_put_back += 1;
                 let away = self.rng.between(10 * MILLISECOND, SECOND);
@@ -163,7 +172,7 @@ impl World {
     pub fn on_fatal(&mut self, host: usize, reason: &str) {
         self.trace.record(self.now, format_args!("h{host} stops itself: {reason}"));
         if self.upgrade_if_too_old(host, reason) {
-            return self.crash(host);
+            return self.kill(host);
         }
         if self.hosts[host].leaving {
             self.hosts[host].left = true;
@@ -176,7 +185,7 @@ impl World {
         } else {
             self.checker.violation(self.now, format!("h{host} stops itself: {reason}"));
         }
-        self.crash(host);
+        self.kill(host);
         if self.faults_ended && self.hosts[host].lost_data {
             self.remove_lost_hosts();
         }

@@ -31,7 +31,9 @@ impl World {
             Migrant::InTransit(client) => self.arrive(migrant, client),
             // The client was lost when its host crashed.
             Migrant::At { host, boot, .. } if !self.is_up(host, boot) => {}
-            at @ Migrant::At { host, .. } if self.hosts[host].paused_until > self.now => {
+            at @ Migrant::At { host, .. }
+                if self.is_paused(host) || self.now < self.workload.lull_until =>
+            {
                 self.migrants.all[migrant] = at;
             }
             Migrant::At { host, boot, client } if self.rng.below(3) > 0 => {
@@ -46,7 +48,7 @@ impl World {
     fn pick_live_host(&mut self) -> Option<usize> {
         let host = self.rng.below(self.hosts.len());
         let is_available = self.hosts[host].running.is_some() && !self.hosts[host].leaving;
-        (is_available && self.hosts[host].paused_until <= self.now).then_some(host)
+        (is_available && !self.is_paused(host)).then_some(host)
     }
 
     fn attach(&mut self, migrant: usize) {

@@ -3,18 +3,26 @@
 mod coherence;
 mod disks;
 mod drive;
+mod expiry;
 mod faults;
+mod lasting;
 mod membership;
 mod migration;
 mod observer_links;
+mod plan;
 mod projections;
+mod steps;
+mod stops;
+mod ticks;
 mod upgrades;
 mod zookeeper;
 
 use super::check::Checker;
+use super::check::voters::Voters;
 use super::env::disk::Snapshot;
 use super::env::network::Network;
-use super::host::{HEARTBEAT, Host, SESSION_TIMEOUT, initial_id};
+use super::env::timing::{SESSION_TIMEOUT_MAX, Timing};
+use super::host::{Host, initial_id};
 use super::rng::Rng;
 use super::trace::Trace;
 use super::workload::Workload;
@@ -23,8 +31,19 @@ use super::workload::migrants::Migrants;
 use super::{Counts, Report, SECOND, Settings, ZooKeeperCounts};
 use crate::replica::{ClientId, Input, PeerMessage};
 use crate::tree::{Command, Level, Zxid};
+use expiry::Expiry;
 use observer_links::{Observers, ToObserver, ToReplica};
+use plan::Plan;
 use std::collections::BTreeMap;
+
+/// A message between two replicas' hosts.
+pub(super) struct Packet {
+    from: usize,
+    to: usize,
+    /// The simulated time.
+    sent_at: u64,
+    message: PeerMessage,
+}
 
 /// A scheduled event. One with a `boot` field is dropped if its host has restarted since.
 pub(super) enum Event {
@@ -32,11 +51,12 @@ pub(super) enum Event {
         host: usize,
         boot: u64,
     },
-    Deliver {
-        from: usize,
-        to: usize,
-        message: PeerMessage,
+    /// A mount looks after its read lease.
+    MountTick {
+        host: usize,
+        boot: u64,
     },
+    Deliver(Packet),
     Written {
         host: usize,
         boot: u64,
@@ -109,6 +129,12 @@ pub(super) enum Event {
     /// The ZooKeeper servers and clients act.
     ZooKeeperTurn,
     Fault,
+    LastingFault,
+    /// A host that was slow is cut off.
+    Isolation {
+        host: usize,
+    },
+    ExpiryCheck,
     Upgrade {
         host: usize,
         level: Level,
@@ -116,7 +142,8 @@ pub(super) enum Event {
     Start {
         host: usize,
     },
-    Resume {
+    /// An orderly stop takes its next step, if it can.
+    Stopping {
         host: usize,
         boot: u64,
     },
@@ -138,6 +165,13 @@ pub(super) struct World {
     pub observers: Observers,
     pub zookeeper: zookeeper::ZooKeeper,
     pub checker: Checker,
+    voters: Voters,
+    expiry: Expiry,
+    /// The latest simulated time since which a majority has answered any leader.
+    confirmed_at: u64,
+    plan: Plan,
+    /// Whether the faults of the plan have given way to one that lasts.
+    has_lasting_fault: bool,
     pub trace: Trace,
     pub counts: Counts,
     /// Changes that wait for a session, by request id.
@@ -148,7 +182,7 @@ pub(super) struct World {
 
 /// The time allowed for recovery after the last fault: old sessions expire, stale proposals time
 /// out and lagging replicas catch up.
-const RECOVERY: u64 = 2 * SESSION_TIMEOUT;
+const RECOVERY: u64 = 2 * SESSION_TIMEOUT_MAX;
 /// How long clients keep working after recovery, and then how long they have to finish.
 const FINAL_PHASE: u64 = 4 * SECOND;
 
@@ -170,7 +204,9 @@ fn play(world: &mut World, seed: u64, settings: &Settings) -> (Report, ZooKeeper
     }
     world.start_migrants();
     world.start_observers();
+    world.trace.record(0, format_args!("{:?}", world.plan));
     world.schedule(SECOND, Event::Fault);
+    world.schedule(SECOND, Event::ExpiryCheck);
     world.run_until(settings.length);
     world.end_faults();
     world.run_until(settings.length + RECOVERY);
@@ -221,8 +257,13 @@ impl World {
             migrants: Migrants::default(),
             observers: Observers::default(),
             zookeeper: zookeeper::ZooKeeper::default(),
-            workload: Workload::new(settings.replicas, settings.clients),
+            workload: Workload::new(settings.replicas, settings.clients, settings.observers > 0),
             checker: Checker::new(!settings.faults),
+            voters: Voters::default(),
+            expiry: Expiry::default(),
+            confirmed_at: 0,
+            plan: Plan::draw(&mut rng),
+            has_lasting_fault: false,
             trace: Trace::new(settings.keep_trace),
             counts: Counts::default(),
             awaiting: BTreeMap::new(),
@@ -251,19 +292,22 @@ impl World {
     }
 
     fn dispatch(&mut self, event: Event) {
-        if let Some(host) = self.host_of(&event)
-            && self.hosts[host].paused_until > self.now
-        {
-            let wait = self.hosts[host].paused_until - self.now;
-            return self.schedule(wait, event);
-        }
-        match event {
-            Event::Tick { host, boot } if self.is_up(host, boot) => {
-                self.tick_read_lease(host);
-                self.step(host, Input::Tick);
-                self.schedule(HEARTBEAT / 2, Event::Tick { host, boot });
+        if let Some(host) = self.host_of(&event) {
+            if self.hosts[host].paused_until > self.now {
+                return self.schedule(self.hosts[host].paused_until - self.now, event);
             }
-            Event::Deliver { from, to, message } => self.deliver(from, to, message),
+            if self.hosts[host].is_asleep && !matches!(event, Event::Stopping { .. }) {
+                return self.schedule(10 * super::MILLISECOND, event);
+            }
+        }
+        self.handle(event);
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Tick { host, boot } if self.is_up(host, boot) => self.on_tick_timer(host),
+            Event::MountTick { host, boot } if self.is_up(host, boot) => self.tick_mount(host),
+            Event::Deliver(packet) => self.deliver(packet),
             Event::Written { host, boot } if self.is_up(host, boot) => self.finish_write(host),
             Event::SnapshotWritten { host, boot, snapshot } if self.is_up(host, boot) => {
                 self.snapshot_written(host, snapshot);
@@ -310,9 +354,12 @@ impl World {
             Event::ObserverLink { link, event, .. } => self.serve_observer(link, event),
             Event::ZooKeeperTurn => self.step_zookeeper(),
             Event::Fault => self.inject_fault(),
+            Event::LastingFault => self.inject_lasting_fault(),
+            Event::Isolation { host } if !self.faults_ended => self.isolate(host),
             Event::Upgrade { host, level } => self.upgrade(host, level),
             Event::Start { host } => self.start(host),
-            Event::Resume { host, boot } if self.is_up(host, boot) => self.resume(host),
+            Event::ExpiryCheck => self.check_expiry(),
+            Event::Stopping { host, boot } if self.is_up(host, boot) => self.advance_stop(host),
             _ => {}
         }
     }
@@ -321,6 +368,8 @@ impl World {
     fn host_of(&self, event: &Event) -> Option<usize> {
         match event {
             Event::Tick { host, .. }
+            | Event::MountTick { host, .. }
+            | Event::Stopping { host, .. }
             | Event::Written { host, .. }
             | Event::SnapshotWritten { host, .. }
             | Event::SnapshotStored { host, .. }
@@ -330,7 +379,7 @@ impl World {
             | Event::ObserverLink { host, .. }
             | Event::Wake { host, .. }
             | Event::Visible { host, .. } => Some(*host),
-            Event::Deliver { to, .. } => Some(*to),
+            Event::Deliver(packet) => Some(packet.to),
             Event::SnapshotSent { from, .. } => Some(*from),
             Event::Turn { client, .. } => {
                 let host = self.workload.host_of(*client);
@@ -340,14 +389,21 @@ impl World {
             | Event::Observer { .. }
             | Event::ZooKeeperTurn
             | Event::Fault
+            | Event::LastingFault
+            | Event::Isolation { .. }
             | Event::Upgrade { .. }
             | Event::Start { .. }
-            | Event::Resume { .. } => None,
+            | Event::ExpiryCheck => None,
         }
     }
 
     pub fn is_up(&self, host: usize, boot: u64) -> bool {
         self.hosts[host].running.is_some() && self.hosts[host].boot == boot
+    }
+
+    /// Returns whether the host's process handles nothing at the moment.
+    pub fn is_paused(&self, host: usize) -> bool {
+        self.hosts[host].paused_until > self.now || self.hosts[host].is_asleep
     }
 
     pub fn start(&mut self, host: usize) {
@@ -356,8 +412,12 @@ impl World {
         }
         let founders = if host < self.settings.replicas { self.settings.replicas } else { 0 };
         self.choose_program(host);
-        let level = self.hosts[host].program.level;
-        self.trace.record(self.now, format_args!("h{host} starts, at level {level}"));
+        if self.rng.chance(250) {
+            self.hosts[host].timing = Timing::draw(&mut self.rng);
+        }
+
+        let (level, timing) = (self.hosts[host].program.level, self.hosts[host].timing);
+        self.trace.record(self.now, format_args!("h{host} starts, at level {level}, {timing:?}"));
         if let Err(reason) = self.hosts[host].start(self.now, founders, &mut self.rng) {
             if self.upgrade_if_too_old(host, &reason) {
                 return;
@@ -365,9 +425,14 @@ impl World {
             return self.checker.violation(self.now, format!("h{host}: {reason}"));
         }
         let boot = self.hosts[host].boot;
-        self.schedule(0, Event::Tick { host, boot });
+        self.schedule(0, Event::MountTick { host, boot });
         for (peer, incarnation) in self.hosts[host].seen_incarnations.clone() {
             self.step(host, Input::Met { peer, incarnation });
+        }
+
+        // A new mount caches nothing, and so shows what has been applied until now.
+        if let Some(running) = &mut self.hosts[host].running {
+            running.mount.set_visible(running.tree.zxid());
         }
         self.step(host, Input::Watches { client: ClientId::OWN, watches: true });
     }

@@ -1,19 +1,22 @@
 //! Runs the observers, and stands in for the threads and sockets between them and their replicas.
 //!
-//! A connection keeps its order. A lost packet or a cut link delays all that follows.
+//! A connection keeps its order. A lost packet, a hold or a cut link delays all that follows.
+//! What an old connection holds may arrive after its successor has opened.
 
+use super::plan::Fault;
 use super::{Event, World, projections};
 use crate::observer::shared::{Connection, Failover, Job, Shared};
 use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::replica::clients::observers::{Notice, may_propose};
 use crate::replica::{Answer, ClientId, Input};
-use crate::session::signals::BarrierId;
+use crate::session::signals::{BarrierId, Checkpoint, InterestReply};
+use crate::sim::env::connection::Delay;
 use crate::sim::env::network::Delivery;
-use crate::sim::host::SESSION_TIMEOUT;
+use crate::sim::env::timing::SESSION_TIMEOUT_MAX;
 use crate::sim::observer::{FIRST_HOST, ObserverHost, Turn, identity};
 use crate::sim::{MILLISECOND, SECOND};
 use crate::tree::projection::{Feed, Image, Piece, Viewer};
-use crate::tree::{ReplicaId, Tree, Zxid};
+use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
@@ -53,10 +56,19 @@ struct Link {
     failover: Arc<()>,
     /// The next entry to send, while the replica serves the connection.
     next: Option<Zxid>,
-    /// The arrival times of the last messages in both directions.
-    request_arrives_at: u64,
-    update_arrives_at: u64,
+    /// The index of the observer's tree, until it is sent a digest to compare that with.
+    unchecked: Option<Zxid>,
+    /// The session that the observer has last named on it.
+    session: Option<SessionId>,
+    /// For each [`Direction`], the time before which no further message arrives.
+    arrives_at: [u64; 2],
     heard_at: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Direction {
+    Requests,
+    Updates,
 }
 
 #[derive(Clone, Copy)]
@@ -153,6 +165,11 @@ impl World {
             self.observers.hosts.push(ObserverHost::new(number, &mut self.rng));
             self.schedule(SECOND, Event::Observer { number, event: ToObserver::Tick });
         }
+
+        if self.settings.observers > 0 {
+            let number = self.rng.below(self.settings.observers);
+            self.observers.hosts[number].renames = true;
+        }
     }
 
     pub fn step_observer(&mut self, number: usize, event: ToObserver) {
@@ -198,6 +215,9 @@ impl World {
             self.schedule(at - self.now, Event::Observer { number, event: ToObserver::Wake });
         }
         self.check_visibility(FIRST_HOST + number);
+        if self.observers.hosts[number].has_crashed {
+            self.disconnect(number);
+        }
 
         while let Some(&link) = self.observers.open.get(&number)
             && let Ok(event) = self.observers.links[link].sent.try_recv()
@@ -210,11 +230,15 @@ impl World {
     }
 
     fn inject_observer_fault(&mut self, number: usize) {
-        if !self.settings.faults || self.faults_ended || !self.rng.chance(10) {
+        if !self.settings.faults || self.faults_ended || !self.rng.chance(20) {
             return;
         }
 
-        let longest = if self.rng.chance(700) { SECOND } else { 2 * SESSION_TIMEOUT };
+        if self.rng.chance(500) {
+            return self.delay_observer(number);
+        }
+
+        let longest = if self.rng.chance(700) { SECOND } else { 2 * SESSION_TIMEOUT_MAX };
         let until = self.settings.length.min(self.now + self.rng.between(MILLISECOND, longest));
         let observer = &mut self.observers.hosts[number];
         let fault = match self.rng.below(4) {
@@ -229,12 +253,39 @@ impl World {
             2 => {
                 observer.paused_until = until;
                 observer.has_crashed = true;
+                let diverges = self.rng.chance(400) && observer.diverge_cache(&mut self.rng);
                 self.disconnect(number);
-                "is down"
+                if diverges { "is down, with a diverged cache," } else { "is down" }
             }
             _ => return self.disconnect(number),
         };
         self.trace.record(self.now, format_args!("h{} {fault} until {until}", FIRST_HOST + number));
+    }
+
+    /// Makes one direction of an observer's connections slow, or holds it on the current one.
+    fn delay_observer(&mut self, number: usize) {
+        let Some(&link) = self.observers.open.get(&number) else { return };
+        let direction = self.rng.one_of([Direction::Requests, Direction::Updates]);
+        let is_slow = self.injects(Fault::Slow) && self.rng.chance(500);
+        let draw = if is_slow { Delay::slow } else { Delay::hold };
+        let delay = draw(&mut self.rng, self.now, self.settings.length);
+
+        let host = FIRST_HOST + number;
+        self.trace.record(self.now, format_args!("h{host} has its {direction:?} {delay:?}"));
+        match delay {
+            Delay::Slow { .. } => {
+                self.observers.hosts[number].slow[direction as usize] = Some(delay)
+            }
+            Delay::Held { replaced_at, until } => {
+                if replaced_at < until {
+                    let event = ToObserver::Close { link };
+                    self.schedule(replaced_at - self.now, Event::Observer { number, event });
+                }
+
+                let arrives_at = &mut self.observers.links[link].arrives_at[direction as usize];
+                *arrives_at = until.max(*arrives_at);
+            }
+        }
     }
 
     /// Leaves a replica that is silent, or is suspect while another has a quorum, and connects.
@@ -245,7 +296,7 @@ impl World {
         }
 
         let host = self.rng.below(self.hosts.len());
-        let answers = self.now >= observer.cut_until.max(self.hosts[host].paused_until);
+        let answers = self.now >= observer.cut_until && !self.is_paused(host);
         let running = self.hosts[host].running.as_ref().filter(|_| answers);
         let can_connect = running.is_some();
 
@@ -293,8 +344,9 @@ impl World {
             sent,
             failover,
             next: None,
-            request_arrives_at: 0,
-            update_arrives_at: 0,
+            unchecked: None,
+            session: None,
+            arrives_at: [0; 2],
             heard_at: self.now,
         });
     }
@@ -308,21 +360,25 @@ impl World {
     }
 
     fn send_to_replica(&mut self, link: usize, event: ToReplica) {
-        let Link { host, request_arrives_at, .. } = self.observers.links[link];
-        let at = self.arrival(link).max(request_arrives_at);
-
-        self.observers.links[link].request_arrives_at = at;
+        let host = self.observers.links[link].host;
+        let at = self.arrival(link, Direction::Requests);
         self.schedule(at - self.now, Event::ObserverLink { host, link, event });
     }
 
-    fn arrival(&mut self, link: usize) -> u64 {
-        let Link { observer, host, .. } = self.observers.links[link];
-        let delay = match self.network.delivery(&mut self.rng, FIRST_HOST + observer, host) {
+    /// Returns when a message that is sent now arrives.
+    fn arrival(&mut self, link: usize, direction: Direction) -> u64 {
+        let (number, host) = self.observers.ends_of(link);
+        let delay = match self.network.delivery(&mut self.rng, self.now, FIRST_HOST + number, host)
+        {
             Delivery::Arrives(delays) => delays[0],
             Delivery::Lost | Delivery::Refused => RETRANSMISSION,
         };
 
-        self.now.max(self.observers.hosts[observer].cut_until) + delay
+        let observer = &self.observers.hosts[number];
+        let slow = observer.slow[direction as usize].and_then(|slow| slow.arrival(self.now));
+        let arrives_at = &mut self.observers.links[link].arrives_at[direction as usize];
+        *arrives_at = (slow.unwrap_or(self.now).max(observer.cut_until) + delay).max(*arrives_at);
+        *arrives_at
     }
 
     pub fn check_observers(&mut self) {
@@ -364,6 +420,8 @@ impl World {
             Request::Follow { after, session, .. } => {
                 let session = session.filter(|session| owns(*session));
                 self.observers.links[link].next = Some(after + 1);
+                self.observers.links[link].session = session;
+                self.observers.links[link].unchecked = Some(after).filter(|after| *after > 0);
                 if let Some(viewer) = projections::viewer(observer) {
                     let running = self.hosts[host].running.as_mut().expect("the replica runs");
                     running.replica.viewers.add(client, viewer, &running.tree);
@@ -377,31 +435,39 @@ impl World {
                     assert_ne!(may, Some(false), "{proposal:?}");
                     may.is_some()
                 });
+                for proposal in &proposals {
+                    if let Command::MoveSession { session, .. } = proposal.command {
+                        self.expiry.record_sign(session, self.now);
+                    }
+                }
                 Input::Relay { client, proposals }
             }
             Request::KeepAlive { session, .. } if !owns(session) => return,
-            Request::KeepAlive { session, sent } => Input::RelayKeepAlive { client, session, sent },
+            Request::KeepAlive { session, sent } => {
+                self.observers.links[link].session = Some(session);
+                self.expiry.record_sign(session, self.now);
+                Input::RelayKeepAlive { client, session, sent }
+            }
             Request::Visible { zxid } => Input::Visible { client, zxid },
             Request::Interest { id, as_of, marks } => Input::Interest { client, id, as_of, marks },
             Request::Barrier { id } => return self.relay_barrier(RelayedBarrier { link, id }),
             other => unreachable!("only the link thread sends {other:?}"),
         };
         self.step(host, input);
+        self.check_binding(link);
     }
 
     fn relay_barrier(&mut self, mut barrier: RelayedBarrier) {
         let host = self.observers.links[barrier.link].host;
-        let now = self.hosts[host].read_clock(self.now);
-        let replica = &mut self.hosts[host].running.as_mut().expect("the replica runs").replica;
-
         let id = FIRST_BARRIER + self.observers.barriers.len() as u64;
         let requested = BarrierId::decode(barrier.id);
         if !requested.has_lease {
-            replica.step(now, Input::Barrier { id });
-        } else if !replica.request_read_lease(now, client_of(barrier.link), id) {
-            barrier.id = BarrierId { has_lease: false, ..requested }.encode();
+            self.observers.barriers.push(barrier);
+            return self.step(host, Input::Barrier { id });
         }
 
+        let has_lease = self.request_read_lease(host, client_of(barrier.link), id);
+        barrier.id = BarrierId { has_lease, ..requested }.encode();
         self.observers.barriers.push(barrier);
         self.drain_effects(host);
     }
@@ -415,6 +481,32 @@ impl World {
 
     pub fn notify_observer(&mut self, client: ClientId, notice: Notice) {
         self.flush(link_of(client), Update::of_notice(notice));
+    }
+
+    pub fn close_superseded_links(&mut self, host: usize) {
+        let Some(running) = &mut self.hosts[host].running else { return };
+
+        for link in running.replica.take_superseded().map(link_of) {
+            self.observers.links[link].next = None;
+            self.send_to_observer(link, ToObserver::Close { link });
+        }
+    }
+
+    /// Checks that a session is not bound to `link` while a newer connection serves it. That one's
+    /// interest set would not learn of the inodes that the observer links.
+    fn check_binding(&mut self, link: usize) {
+        let Link { host, boot, session: Some(session), .. } = self.observers.links[link] else {
+            return;
+        };
+        let running = self.hosts[host].running.as_ref();
+        let bound = running.and_then(|running| running.replica.connection_of(session));
+
+        let is_served = |other: &&Link| other.next.is_some() && other.session == Some(session);
+        let mut newer = self.observers.links[link + 1..].iter().filter(is_served);
+        if bound == Some(client_of(link)) && newer.any(|it| (it.host, it.boot) == (host, boot)) {
+            let message = format!("h{host} binds session {session} to an old connection");
+            self.checker.violation(self.now, message);
+        }
     }
 
     fn send_status(&mut self, link: usize) {
@@ -454,17 +546,21 @@ impl World {
             return self.send_to_observer(link, ToObserver::Updates { link, updates });
         }
 
+        let checkpoint = Checkpoint { zxid: running.tree.zxid(), digest: running.tree.digest() };
+        let unchecked = &mut self.observers.links[link].unchecked;
+        let checkpoint = unchecked.take_if(|after| *after <= checkpoint.zxid).map(|_| {
+            InterestReply::Checkpoint(checkpoint).encode(|id, as_of| Update::Interest { id, as_of })
+        });
+
         let entries = Vec::from_iter((first..next).map(|zxid| self.observers.log[&zxid].clone()));
         let entries = (first < next).then_some(Update::Entries { first, entries });
-        let updates = entries.into_iter().chain(update).collect();
+        let updates = checkpoint.into_iter().chain(entries).chain(update).collect();
         self.send_to_observer(link, ToObserver::Updates { link, updates });
     }
 
     fn send_to_observer(&mut self, link: usize, event: ToObserver) {
-        let Link { observer: number, update_arrives_at, .. } = self.observers.links[link];
-        let at = self.arrival(link).max(update_arrives_at);
-
-        self.observers.links[link].update_arrives_at = at;
+        let number = self.observers.links[link].observer;
+        let at = self.arrival(link, Direction::Updates);
         self.schedule(at - self.now, Event::Observer { number, event });
     }
 }

@@ -1,7 +1,9 @@
 //! Gives every second observer a projection, and checks what it gets.
 
 use super::World;
-use crate::sim::layout::{self, EPHEMERAL, LOCK_FILES, LOG, MOVE, QUEUE, READY, REGISTERS};
+use crate::sim::layout::{
+    self, EPHEMERAL, LOCK_FILES, LOG, MOVE, QUEUE, READY, REGISTERS, RELEASES,
+};
 use crate::sim::observer::FIRST_HOST;
 use crate::tree::projection::Viewer;
 use crate::tree::{Subtrees, Tree, Zxid};
@@ -9,7 +11,8 @@ use std::sync::Arc;
 
 /// Returns what an observer reads, or `None` if it follows the log.
 pub(super) fn viewer(observer: usize) -> Option<Viewer> {
-    let mut paths = Vec::from_iter([READY, LOG, EPHEMERAL, MOVE[0], "zk"].map(String::from));
+    let mut paths =
+        Vec::from_iter([READY, LOG, EPHEMERAL, MOVE[0], RELEASES, "zk"].map(String::from));
     paths.extend((0..LOCK_FILES).map(layout::lock_file));
     paths.extend([layout::register(0), format!("lock/{QUEUE}")]);
 

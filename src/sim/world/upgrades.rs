@@ -12,7 +12,9 @@ const LEVEL_MAX: Level = 6;
 impl World {
     /// Picks the version that a host runs at its next start.
     pub fn choose_program(&mut self, host: usize) {
-        let (level, boot) = (self.hosts[host].program.level, self.hosts[host].boot);
+        let installed = self.hosts[host].upgrade.take().unwrap_or(FIRST_LEVEL);
+        let level = self.hosts[host].program.level.max(installed);
+        let boot = self.hosts[host].boot;
         let level = match self.rng.below(8) {
             chosen if boot == 0 => level + 1 + (chosen % 2) as Level,
             0 | 1 => level + 1,
@@ -40,11 +42,13 @@ impl World {
             return;
         }
         let newer = self.hosts[host].program.level.max(level);
-        self.hosts[host].program = program(newer);
-        if self.hosts[host].running.is_some() {
-            self.crash(host);
-            let away = self.rng.between(10 * MILLISECOND, SECOND / 4);
-            self.schedule(away, Event::Start { host });
+        self.hosts[host].upgrade = Some(newer);
+
+        if self.hosts[host].running.is_some() && self.rng.chance(300) {
+            self.kill(host);
+            self.restart_within(host, SECOND / 4);
+        } else {
+            self.begin_stop(host);
         }
     }
 
