@@ -1,10 +1,15 @@
-//! Runs the deterministic cluster simulator. `KEEPFS_SIM_SEEDS=N` runs N extra fixed seeds instead
-//! of one. `cargo run --features sim --example simulate -- SEED` prints the history of a failing
-//! seed.
+//! Runs the deterministic cluster simulator, and measures it by the missing rules that it notices.
+//! `KEEPFS_SIM_SEEDS=N` runs N further trials. A failure says how to print its history.
 
 use crate::support::seeds;
+use keepfs::sim::trials::{Rule, run_trial};
 use keepfs::sim::{Counts, Report, Settings, run, run_with_zookeeper};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
+
+/// CI runs the trials from seed 1 to this one.
+const LAST_OF_CI: u64 = 40;
+/// `tests/run --long` runs them up to this one.
+const LAST_OF_LONG: u64 = 400;
 
 /// Runs a seed twice, and asserts that it has no violations and replays identically.
 fn run_twice(seed: u64, settings: &Settings) -> Counts {
@@ -64,30 +69,10 @@ fn observers_read_and_lock_safely_under_faults() {
 }
 
 #[test]
-fn clusters_survive_fixed_seeds() {
-    let mut sum = Counts::default();
-    for seed in 29..=41 {
-        let replicas = [3, 5][seed as usize % 2];
-        let counts = run_twice(seed, &Settings { replicas, ..Settings::default() });
-        sum.crashes += counts.crashes;
-        sum.partitions += counts.partitions;
-        sum.sessions_ended += counts.sessions_ended;
-        sum.snapshots_restored += counts.snapshots_restored;
-        sum.held += counts.held;
-        sum.travelled += counts.travelled;
-        sum.guarded += counts.guarded;
-        sum.joined += counts.joined;
-        sum.left += counts.left;
-        sum.disks_lost += counts.disks_lost;
-        sum.raised += counts.raised;
-        sum.too_old += counts.too_old;
-        sum.disks_put_back += counts.disks_put_back;
+fn runs_with_faults_replay() {
+    for (seed, replicas) in [(30, 3), (31, 5)] {
+        run_twice(seed, &Settings { replicas, ..Settings::default() });
     }
-    assert!(sum.crashes > 10 && sum.partitions > 2 && sum.sessions_ended > 10, "{sum:?}");
-    assert!(sum.snapshots_restored > 3 && sum.held > 500 && sum.guarded > 200, "{sum:?}");
-    assert!(sum.joined > 2 && sum.left > 0 && sum.disks_lost > 2, "{sum:?}");
-    assert!(sum.disks_put_back > 2 && sum.travelled > 500, "{sum:?}");
-    assert!(sum.raised > 5 && sum.too_old > 1, "{sum:?}");
 }
 
 #[test]
@@ -118,30 +103,101 @@ fn zookeeper_clients_keep_their_guarantees_under_faults() {
     );
 }
 
-#[test]
-fn clusters_survive_the_seed_of_the_commit() {
-    seeds::each([], |seed| {
-        let replicas = [3, 5][seed as usize % 2];
-        run_twice(seed, &Settings { replicas, ..Settings::default() })
+fn pass_trial(seed: u64, keep_trace: bool) -> Report {
+    let report = seeds::run(seed, |seed| run_trial(seed, keep_trace));
+    assert!(
+        report.violations.is_empty(),
+        "seed {seed}: {:#?}\n\
+         replay: cargo run --features sim --example simulate -- {seed} --trials",
+        report.violations
+    );
+    report
+}
+
+/// Calls `test` with each item, on all cores.
+fn in_parallel<T>(items: impl Iterator<Item = T> + Send, test: impl Fn(T) + Sync) {
+    let items = Mutex::new(items);
+    let next = || items.lock().unwrap().next();
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| std::iter::from_fn(next).for_each(&test));
+        }
     });
 }
 
+/// What the traces of CI's trials must show, besides what [`Counts`] has.
+const MARKS: [&str; 13] = [
+    " is Held {",
+    " is Slow {",
+    "Requests Held {",
+    "Updates Slow {",
+    "is killed, unsynced",
+    "loses its power, unsynced",
+    "has stopped",
+    "has resumed its session",
+    " to let h1 lead",
+    " rests",
+    "a lasting fault",
+    "with a diverged cache",
+    "gets a late handshake",
+];
+
 #[test]
-fn clusters_survive_further_seeds() {
-    /// Above the seeds of the other tests.
-    const FIRST: u64 = 1000;
-    let end = FIRST + seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(1);
-    let next = AtomicU64::new(FIRST);
-    let settings = Settings::default();
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-                for seed in taken.take_while(|seed| *seed < end) {
-                    seeds::run(seed, |seed| assert_no_violations(&run(seed, &settings), &settings));
-                }
-            });
-        }
+fn clusters_survive_trials_with_every_kind_of_fault() {
+    let missing = Mutex::new(Vec::from(MARKS));
+    let counts = Mutex::new(Vec::new());
+    in_parallel(1..=LAST_OF_CI, |seed| {
+        let report = pass_trial(seed, true);
+        let is_shown = |mark: &str| report.lines.iter().any(|line| line.contains(mark));
+        missing.lock().unwrap().retain(|mark| !is_shown(mark));
+        counts.lock().unwrap().push(report.counts);
     });
+
+    let missing = missing.into_inner().unwrap();
+    assert!(missing.is_empty(), "no trace has {missing:?}");
+
+    let counts = counts.into_inner().unwrap();
+    let sum = |count: fn(&Counts) -> u64| counts.iter().map(count).sum::<u64>();
+    assert!(sum(|it| it.crashes) > 10 && sum(|it| it.partitions) > 2);
+    assert!(sum(|it| it.sessions_ended) > 10 && sum(|it| it.snapshots_restored) > 3);
+    assert!(sum(|it| it.held) > 500 && sum(|it| it.guarded) > 200);
+    assert!(sum(|it| it.joined) > 2 && sum(|it| it.left) > 0 && sum(|it| it.travelled) > 500);
+    assert!(sum(|it| it.disks_lost) > 2 && sum(|it| it.disks_put_back) > 2);
+    assert!(sum(|it| it.raised) > 5 && sum(|it| it.too_old) > 1);
+}
+
+#[test]
+fn clusters_survive_further_trials() {
+    let further = seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(0);
+    let last = seeds::sized(LAST_OF_CI, LAST_OF_LONG) + further;
+    in_parallel(LAST_OF_CI + 1..=last, |seed| drop(pass_trial(seed, false)));
+}
+
+#[test]
+fn clusters_survive_a_new_seed() {
+    pass_trial(seeds::fresh(), false);
+}
+
+/// Each rule is taken out in turn. The same seeds pass with all rules, in the tests above.
+#[test]
+fn every_rule_is_missed_when_it_is_taken_out() {
+    let caught = Mutex::new(Vec::new());
+
+    in_parallel(Rule::ALL.iter(), |rule| {
+        let violation = |seed| {
+            let violations = rule.without(|| run_trial(seed, false)).violations;
+            Some((seed, violations.into_iter().next()?))
+        };
+        let found = (1..=LAST_OF_LONG).find_map(violation);
+
+        let (seed, violation) = found.unwrap_or_else(|| panic!("no seed misses {rule:?}"));
+        println!("{rule:?}: seed {seed}, {violation}");
+        caught.lock().unwrap().push(seed);
+    });
+
+    let in_ci = caught.lock().unwrap().iter().filter(|seed| **seed <= LAST_OF_CI).count();
+    assert!(Rule::ALL.len() >= 12);
+    assert!(in_ci >= 10, "the seeds of CI catch only {in_ci} rules");
 }

@@ -7,6 +7,7 @@ use proptest::test_runner::{Config, RngSeed};
 use std::io::Write;
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 const OVERRIDE: &str = "KEEPFS_SEED";
 /// Stands in for the commit's seed in the shorter tiers, and outside a git checkout.
@@ -36,6 +37,15 @@ pub fn of_commit() -> u64 {
         let _ = std::io::stderr().write_all(line.as_bytes());
         seed
     })
+}
+
+/// Returns a seed that no earlier run has had, or the override, and prints it.
+pub fn fresh() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is set");
+    let seed = variable(OVERRIDE).unwrap_or(now.as_micros() as u64);
+
+    let _ = std::io::stderr().write_all(format!("{OVERRIDE}={seed} (a new one)\n").as_bytes());
+    seed
 }
 
 fn head() -> Option<u64> {
