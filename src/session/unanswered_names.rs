@@ -5,9 +5,9 @@
 //! hosts may see the new name already, and change what lies behind it. The mount does not show such
 //! a change before the reply.
 //!
-//! A reply waits only for the other mounts to show its own entry, so these waits form no cycle.
+//! Only earlier replies keep a reply's entry hidden, so such waits form no cycle.
 
-use crate::tree::{Attributes, Change, Ino, Kind, Tree, Zxid};
+use crate::tree::{Change, Ino, Tree, Zxid};
 use crate::util::rules::Rule;
 
 /// The applied entries that have given a name, and whose replies are still held.
@@ -39,7 +39,7 @@ impl UnansweredNames {
 
         for change in changes {
             if let Change::Added { ino, .. } | Change::Replaced { new: ino, .. } = *change {
-                let leads_on = tree.attributes(ino).is_some_and(|it| leads_to_others(&it, index));
+                let leads_on = tree.attributes(ino).is_some_and(|it| it.leads_to_others());
                 self.names.push(NewName { index, ino, first_hidden: leads_on.then_some(index) });
             }
         }
@@ -55,11 +55,6 @@ impl UnansweredNames {
         let hidden = self.names.iter().filter_map(|name| name.first_hidden);
         hidden.map(|index| index - 1).fold(invalidated, Zxid::min)
     }
-}
-
-/// Returns whether a path can go on from this inode at `index`. A new directory is empty.
-fn leads_to_others(inode: &Attributes, index: Zxid) -> bool {
-    inode.kind == Kind::Symlink || inode.is_directory() && inode.czxid < index
 }
 
 #[cfg(test)]

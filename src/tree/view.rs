@@ -126,6 +126,11 @@ impl Attributes {
         self.kind == Kind::File
     }
 
+    /// Returns whether a path can go on from this inode.
+    pub(crate) fn leads_to_others(&self) -> bool {
+        self.kind == Kind::Symlink || self.is_directory() && self.size > 0
+    }
+
     pub fn is_directory(&self) -> bool {
         self.kind == Kind::Directory
     }

@@ -104,12 +104,19 @@ struct ObserverCache {
     unconfirmed: Unconfirmed,
     /// The observer's last own entry, or the applied index when it connected.
     own: Zxid,
+    /// Its last own entry that it confirms only after the reply, which waits for the other hosts.
+    own_barrier: Zxid,
 }
 
 impl ObserverCache {
     /// Returns a cache that may have anything up to `index`.
     fn unknown(index: Zxid) -> ObserverCache {
-        ObserverCache { interest: None, unconfirmed: Unconfirmed::default(), own: index }
+        ObserverCache {
+            interest: None,
+            unconfirmed: Unconfirmed::default(),
+            own: index,
+            own_barrier: 0,
+        }
     }
 }
 
@@ -129,6 +136,12 @@ impl MountProgress {
 
         self.visible_entries.retain(|index| *index > visible);
         self.observer.iter_mut().for_each(|cache| cache.unconfirmed.confirm(visible));
+    }
+
+    /// Returns whether the time that an observer takes to confirm `index` shows that it is slow.
+    fn is_timed(&self, index: Zxid) -> bool {
+        let is_excused = |it: &ObserverCache| index == it.own || self.visible < it.own_barrier;
+        self.visible < index && !self.observer.as_ref().is_some_and(is_excused)
     }
 
     /// Makes an observer confirm everything up to `index`.
@@ -305,6 +318,10 @@ impl Coherence {
                 && (Rule::OwnEntriesAreUnconfirmed.holds() || Some(*client) != by)
             {
                 cache.unconfirmed.push(index, effect);
+                if effect == PathEffect::Any && by == Some(*client) {
+                    cache.own_barrier = index;
+                }
+
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }
@@ -355,7 +372,7 @@ impl Coherence {
     /// Takes the observers to ask for a confirmation, each with the index that it must reach.
     pub(super) fn take_confirm_requests(&mut self, now: u64) -> BTreeMap<ClientId, Zxid> {
         for (client, index) in &self.confirm_requests {
-            if self.mounts.get(client).is_some_and(|mount| mount.visible < *index) {
+            if self.mounts.get(client).is_some_and(|mount| mount.is_timed(*index)) {
                 self.delays.on_request(*client, *index, now);
             }
         }

@@ -86,20 +86,22 @@ fn deliver(near: &mut Coherence, peer: &mut Coherence, is_ordered: bool) -> [Vec
 const POLLED: Step = |it| it.write("/app/status", "up");
 const UNRELATED: Step = |it| it.write("/other/f", "x");
 const NEW_FILE: Step = |it| it.make("/app/new", NewNode::File, 0o644);
+const NEW_DIRECTORY: Step = |it| it.make("/app/new", NewNode::Directory, 0o755);
 
 #[test]
 fn a_write_passes_a_change_that_cannot_hide_it() {
     let removal: Step = |it| it.remove("/app/status");
     let rename: Step = |it| it.rename("/app/status", "/app/old");
 
-    for first in [POLLED, NEW_FILE, removal, rename] {
+    for first in [POLLED, NEW_FILE, NEW_DIRECTORY, removal, rename] {
         assert_eq!(second_waits([first, UNRELATED], Extent::Entry, false), [false; 2]);
     }
 }
 
 #[test]
 fn a_write_waits_for_a_change_to_its_file_or_to_a_path() {
-    let cases: [[Step; 2]; 5] = [
+    let cases: [[Step; 2]; 6] = [
+        [NEW_DIRECTORY, |it| it.make("/app/new/f", NewNode::File, 0o644)],
         [POLLED, POLLED],
         [NEW_FILE, |it| it.write("/app/new", "x")],
         [|it| it.rename("/other/f", "/app/status"), POLLED],
@@ -116,4 +118,34 @@ fn a_write_waits_for_a_change_to_its_file_or_to_a_path() {
 fn a_reply_that_stands_for_earlier_changes_waits_for_them() {
     assert_eq!(second_waits([POLLED, UNRELATED], Extent::Log, false), [true; 2]);
     assert_eq!(second_waits([POLLED, UNRELATED], Extent::Entry, true), [true; 2]);
+}
+
+#[test]
+fn an_observer_is_not_timed_while_its_own_reply_delays_its_confirmation() {
+    let mut it = Fixture::new();
+    it.make("/v2", NewNode::Directory, 0o755).unwrap();
+    it.make("/v2/f", NewNode::File, 0o644).unwrap();
+    let mut tree = it.tree.clone();
+
+    let mut replica = Coherence::new(READERS_REPLICA, u64::MAX);
+    replica.applied(tree.zxid());
+    replica.add_observer(READER, tree.zxid());
+
+    let mut is_timed_after = |replica: &mut Coherence, step: Step, by| {
+        step(&mut it).unwrap();
+        let (stamp, proposal) = entry::decode(it.log.last().unwrap(), LEVEL).unwrap();
+        let outcome = tree.apply(tree.zxid() + 1, stamp, &proposal);
+
+        replica.changed(&tree, by, &outcome.changes);
+        replica.applied(tree.zxid());
+        replica.mounts[&READER].is_timed(tree.zxid())
+    };
+    let write: Step = |it| it.write("/current/f", "x");
+
+    assert!(!is_timed_after(&mut replica, |it| it.rename("/v2", "/current"), Some(READER)));
+    assert!(!is_timed_after(&mut replica, write, None));
+
+    replica.record_local(READER, replica.applied, 0);
+    assert!(!is_timed_after(&mut replica, write, Some(READER)));
+    assert!(is_timed_after(&mut replica, write, None));
 }

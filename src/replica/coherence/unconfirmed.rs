@@ -3,9 +3,10 @@
 //! An entry that touches nothing in an observer's cache is visible there at once, if the observer's
 //! paths lead to the inodes that it has changed. An unconfirmed entry can alter that in two ways:
 //!
-//! * It has given a name to a file. Later changes to that file then wait for the observer too.
-//! * It has given a name to a directory or a symbolic link, or changed who may enter a directory.
-//!   All later entries then wait for it.
+//! * It has given a name to a *leaf*, such as a file or an empty directory. Later changes to that
+//!   leaf then wait for the observer too.
+//! * It has given a name to a symbolic link or a directory with entries, or changed who may enter a
+//!   directory. All later entries then wait for it.
 
 use crate::tree::{Change, Ino, Kind, Tree, Zxid};
 use std::collections::VecDeque;
@@ -17,13 +18,14 @@ const ENTRIES_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum PathEffect {
     None,
-    NamesFile(Ino),
+    NamesLeaf(Ino),
     Any,
 }
 
 impl PathEffect {
     pub fn of(tree: &Tree, changes: &[Change]) -> PathEffect {
         let is_file = |ino| tree.attributes(ino).is_some_and(|it| it.kind == Kind::File);
+        let is_leaf = |ino| tree.attributes(ino).is_some_and(|it| !it.leads_to_others());
         // A new entry changes its directory's times, which decide about no path.
         let has_new_entries = |ino| tree.attributes(ino).is_some_and(|it| it.pzxid == tree.zxid());
 
@@ -31,10 +33,10 @@ impl PathEffect {
         for change in changes {
             match *change {
                 Change::Added { ino, .. } | Change::Replaced { new: ino, .. } => {
-                    if !is_file(ino) || effect != PathEffect::None {
+                    if !is_leaf(ino) || effect != PathEffect::None {
                         return PathEffect::Any;
                     }
-                    effect = PathEffect::NamesFile(ino);
+                    effect = PathEffect::NamesLeaf(ino);
                 }
                 Change::Attributes { ino } if !is_file(ino) && !has_new_entries(ino) => {
                     return PathEffect::Any;
@@ -92,11 +94,11 @@ impl Unconfirmed {
         self.holds_back_all() || self.entries.binary_search_by_key(&index, |it| it.index).is_ok()
     }
 
-    /// Returns whether `changes` touch a file whose new name the observer may not show yet.
+    /// Returns whether `changes` touch a leaf whose new name the observer may not show yet.
     pub fn names_one_of(&self, changes: &[Change]) -> bool {
         self.entries.iter().any(|entry| match entry.effect {
-            PathEffect::NamesFile(file) => {
-                changes.iter().flat_map(Change::touched).any(|ino| ino == file)
+            PathEffect::NamesLeaf(leaf) => {
+                changes.iter().flat_map(Change::touched).any(|ino| ino == leaf)
             }
             PathEffect::None | PathEffect::Any => false,
         })
