@@ -39,7 +39,8 @@ impl Turn<'_> {
         self.shared.serving.ok_or(CloseReason::NotServing)?;
         // An attachment would end the gateway's absence, and with it the reaper's count.
         if !self.shared.is_attending {
-            return Err(Stop::Blocked);
+            let is_given_up = self.connection.has_input_ended;
+            return Err(if is_given_up { CloseReason::Finished.into() } else { Stop::Blocked });
         }
         if self.context.tree.is_lost_by_import(request.last_zxid_seen) {
             return Err(CloseReason::AheadOfImport(request.last_zxid_seen).into());
@@ -65,19 +66,15 @@ impl Turn<'_> {
     }
 
     /// Returns the answer that grants the request, still without the id of a new session.
-    ///
-    /// A resume does not shorten the timeout. The client may have given this handshake up, and rely
-    /// on what a server with other settings has granted.
     fn connect_response(
         &self,
         request: &ConnectRequest<'_>,
         new_password: Password,
     ) -> ConnectResponse {
         let settings = &self.shared.settings;
-        let asked = Duration::from_millis(request.timeout_ms.max(0) as u64);
-        let allowed = asked.clamp(settings.min_session_timeout, settings.max_session_timeout);
-        let timeout_ms =
-            self.timeout_of(request.session).unwrap_or(0).max(allowed.as_millis() as u32);
+        let timeout_ms = Duration::from_millis(request.timeout_ms.max(0) as u64)
+            .clamp(settings.min_session_timeout, settings.max_session_timeout)
+            .as_millis() as u32;
 
         ConnectResponse {
             timeout_ms,
@@ -89,7 +86,11 @@ impl Turn<'_> {
     }
 
     fn attach(&mut self, request: &ConnectRequest<'_>, new_password: Password) -> Result<(), Stop> {
-        let response = self.connect_response(request, new_password);
+        // A session keeps its timeout. The client may have given this handshake up, and rely on
+        // what a server with other settings has granted.
+        let mut response = self.connect_response(request, new_password);
+        response.timeout_ms = self.timeout_of(request.session).unwrap_or(response.timeout_ms);
+
         let ConnectResponse { session, timeout_ms, .. } = response;
         let caller = self.enqueue(Header::default(), Continuation::Attach(response))?;
 

@@ -59,9 +59,9 @@
 //!    the gateway's keepfs session counts as an absence.
 //!
 //! A gateway whose pulses are answered too late to be valid still times its sessions. One that has
-//! had no answer for 1.5 s cannot tell whether a quorum works, and leaves them to the reaper: its
-//! pulses carry no keep-alive, it does not end its absence, and handshakes wait. One that has
-//! closed its connections gives its sessions up.
+//! had no answer for the shortest validity among them cannot tell whether a quorum works, and
+//! leaves them to the reaper: its pulses carry no keep-alive, it does not end its absence, and
+//! handshakes wait. One that has closed its connections gives its sessions up.
 //!
 //! Every replica counts that time while it has a quorum, and the leader saves the count in the
 //! tree. Elections and restarts therefore only pause it. A gateway that starts to serve leaves the
@@ -310,6 +310,8 @@ impl Gateway {
     }
 
     fn attend_to_sessions(&mut self, context: Context<'_>, has_quorum: bool) {
+        self.presence.shortest_validity = self.shared.timers.shortest_validity();
+
         let Some(session) = self.shared.serving else {
             return self.presence.resign(context, &mut self.shared.outbox);
         };

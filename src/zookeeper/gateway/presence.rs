@@ -39,6 +39,8 @@ pub(super) struct Presence {
     proven_at: Option<Duration>,
     /// The time at which the last success arrived.
     answered_at: Option<Duration>,
+    /// The shortest [`pulse_validity`] among the gateway's sessions, if it has any.
+    pub shortest_validity: Option<Duration>,
     /// The last entry before the gateway began to serve. It has no connection of an earlier epoch.
     serving_since: Zxid,
     /// Whether it has yet to give up sessions of such epochs.
@@ -69,7 +71,7 @@ impl Presence {
 
     /// Returns whether the gateway times all its sessions.
     pub fn is_attending(&self, now: Duration) -> bool {
-        self.answer_age(now) < PULSE_VALIDITY_MIN
+        self.answer_age(now) < self.shortest_validity.unwrap_or(PULSE_VALIDITY_MIN)
     }
 
     pub fn pulse_if_due(&mut self, now: Duration, outbox: &mut Outbox) {

@@ -70,6 +70,11 @@ impl SessionTimers {
         self.timers.get(&session).map(|timer| timer.timeout)
     }
 
+    /// Returns for how long all timers run without an answer, or `None` if there are none.
+    pub fn shortest_validity(&self) -> Option<Duration> {
+        self.timers.values().map(|timer| timer.timeout).min().map(pulse_validity)
+    }
+
     /// Times the session if it is attached through the keepfs session `gateway`, and forgets it
     /// otherwise. Returns the connection that has lost it, if any.
     pub fn reconcile(

@@ -192,20 +192,42 @@ fn a_resumed_session_lasts_for_a_pulse_and_its_timeout() {
 }
 
 #[test]
-fn a_resume_at_a_server_with_other_settings_does_not_shorten_the_timeout() {
+fn a_session_keeps_its_timeout_at_a_server_with_other_settings() {
+    let granting = |seconds| {
+        let min_session_timeout = Duration::from_secs(seconds);
+        Gateway::new(Settings { min_session_timeout, ..Settings::default() }, None, CONNECTIONS_MAX)
+    };
+
+    for other in [4, 20] {
+        let mut host = Host::new();
+        host.gateway = granting(10);
+        let (_, session) = host.open();
+
+        host.gateway = granting(other);
+        let late = host.greet(session, 0);
+        host.finish_handshake(late);
+
+        host.wait(11_400);
+        assert!(host.is_alive(session), "{other}");
+        host.wait(300);
+        assert!(!host.is_alive(session), "{other}");
+    }
+}
+
+#[test]
+fn a_gateway_with_only_long_timeouts_keeps_itself_present_between_late_answers() {
     let mut host = Host::new();
-    let settings = Settings { min_session_timeout: Duration::from_secs(10), ..Settings::default() };
+    let settings = Settings { min_session_timeout: Duration::from_secs(40), ..Settings::default() };
     host.gateway = Gateway::new(settings, None, CONNECTIONS_MAX);
-    let (_, session) = host.open();
+    host.open();
+    host.answers_pulses = false;
 
-    host.gateway = Gateway::new(Settings::default(), None, CONNECTIONS_MAX);
-    let late = host.greet(session, 0);
-    host.finish_handshake(late);
-
-    host.wait(11_400);
-    assert!(host.is_alive(session));
-    host.wait(300);
-    assert!(!host.is_alive(session));
+    for (pause, sends_keep_alives) in [(2500, true), (1000, false)] {
+        host.wait(pause);
+        let before = host.keep_alives;
+        host.wait(1000);
+        assert_eq!(host.keep_alives > before, sends_keep_alives);
+    }
 }
 
 #[test]
