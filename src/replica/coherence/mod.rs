@@ -104,8 +104,8 @@ struct ObserverCache {
     unconfirmed: Unconfirmed,
     /// The observer's last own entry, or the applied index when it connected.
     own: Zxid,
-    /// Its last own entry that it confirms only after the reply, which waits for the other hosts.
-    own_barrier: Zxid,
+    /// An own entry that it confirms only after the reply, while that waits for the other hosts.
+    own_barrier: Option<Zxid>,
 }
 
 impl ObserverCache {
@@ -115,7 +115,7 @@ impl ObserverCache {
             interest: None,
             unconfirmed: Unconfirmed::default(),
             own: index,
-            own_barrier: 0,
+            own_barrier: None,
         }
     }
 }
@@ -140,7 +140,8 @@ impl MountProgress {
 
     /// Returns whether the time that an observer takes to confirm `index` shows that it is slow.
     fn is_timed(&self, index: Zxid) -> bool {
-        let is_excused = |it: &ObserverCache| index == it.own || self.visible < it.own_barrier;
+        let is_excused =
+            |it: &ObserverCache| index == it.own || Some(self.visible) < it.own_barrier;
         self.visible < index && !self.observer.as_ref().is_some_and(is_excused)
     }
 
@@ -319,7 +320,7 @@ impl Coherence {
             {
                 cache.unconfirmed.push(index, effect);
                 if effect == PathEffect::Any && by == Some(*client) {
-                    cache.own_barrier = index;
+                    cache.own_barrier = Some(index);
                 }
 
                 self.unsettled.insert(*client);

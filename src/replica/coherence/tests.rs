@@ -145,7 +145,11 @@ fn an_observer_is_not_timed_while_its_own_reply_delays_its_confirmation() {
     assert!(!is_timed_after(&mut replica, |it| it.rename("/v2", "/current"), Some(READER)));
     assert!(!is_timed_after(&mut replica, write, None));
 
-    replica.record_local(READER, replica.applied, 0);
+    let index = replica.applied - 1;
+    let result = PendingResult { id: 0, shows: Some(index), answer: Ok(Reply::Done) };
+    replica.hold((READER, SessionId(1)), index, Extent::Entry, result, 0);
+    assert_eq!(replica.take_deliverable(0, |_| true).len(), 1);
+
     assert!(!is_timed_after(&mut replica, write, Some(READER)));
     assert!(is_timed_after(&mut replica, write, None));
 }
