@@ -219,7 +219,10 @@ fn a_gateway_with_only_long_timeouts_keeps_itself_present_between_late_answers()
     let mut host = Host::new();
     let settings = Settings { min_session_timeout: Duration::from_secs(40), ..Settings::default() };
     host.gateway = Gateway::new(settings, None, CONNECTIONS_MAX);
+    // At this level the gateway gives up the fixture's session, whose timeout is short.
+    host.cluster = Fixture::new().at_level_4();
     host.open();
+    host.wait(600);
     host.answers_pulses = false;
 
     for (pause, sends_keep_alives) in [(2500, true), (1000, false)] {
