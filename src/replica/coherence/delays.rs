@@ -51,6 +51,15 @@ impl ObserverDelays {
         record.timed.get_or_insert(TimedRequest { index, sent: now });
     }
 
+    /// Restarts the time of a request that may have waited for the reply to the observer's own
+    /// entry at `index`. That wait is for the other hosts.
+    pub(super) fn on_reply(&mut self, client: ClientId, index: Zxid, now: u64) {
+        let timed = self.observers.get_mut(&client).and_then(|record| record.timed.as_mut());
+        if let Some(request) = timed.filter(|request| index <= request.index) {
+            request.sent = now;
+        }
+    }
+
     pub(super) fn on_confirmation(&mut self, client: ClientId, index: Zxid, now: u64) {
         if let Some(record) = self.observers.get_mut(&client)
             && let Some(request) = record.timed.take_if(|request| request.index <= index)
@@ -140,6 +149,21 @@ mod tests {
     fn only_an_observer_that_stays_late_is_reported() {
         let delay = |id, period| if id == 0 || (id == 1 && period % 3 == 0) { 120 } else { 1 };
         assert_eq!(reports(0, delay), [13, 0, 0]);
+    }
+
+    #[test]
+    fn an_observer_is_charged_only_for_the_time_after_its_own_earlier_reply() {
+        let delay_ms = |own_index| {
+            let client = ClientId(1);
+            let mut delays = ObserverDelays::default();
+            delays.on_request(client, 7, 0);
+            delays.on_reply(client, own_index, 100 * MS);
+            delays.on_confirmation(client, 7, 130 * MS);
+
+            delays.observers[&client].worst.unwrap() / MS
+        };
+
+        assert_eq!([delay_ms(6), delay_ms(8)], [30, 130]);
     }
 
     #[test]

@@ -104,19 +104,12 @@ struct ObserverCache {
     unconfirmed: Unconfirmed,
     /// The observer's last own entry, or the applied index when it connected.
     own: Zxid,
-    /// An own entry that it confirms only after the reply, while that waits for the other hosts.
-    own_barrier: Option<Zxid>,
 }
 
 impl ObserverCache {
     /// Returns a cache that may have anything up to `index`.
     fn unknown(index: Zxid) -> ObserverCache {
-        ObserverCache {
-            interest: None,
-            unconfirmed: Unconfirmed::default(),
-            own: index,
-            own_barrier: None,
-        }
+        ObserverCache { interest: None, unconfirmed: Unconfirmed::default(), own: index }
     }
 }
 
@@ -138,11 +131,10 @@ impl MountProgress {
         self.observer.iter_mut().for_each(|cache| cache.unconfirmed.confirm(visible));
     }
 
-    /// Returns whether the time that an observer takes to confirm `index` shows that it is slow.
+    /// Returns whether to time an observer's confirmation of `index`. Usually nobody waits for that
+    /// of its own entry.
     fn is_timed(&self, index: Zxid) -> bool {
-        let is_excused =
-            |it: &ObserverCache| index == it.own || Some(self.visible) < it.own_barrier;
-        self.visible < index && !self.observer.as_ref().is_some_and(is_excused)
+        self.visible < index && self.observer.as_ref().is_none_or(|cache| cache.own != index)
     }
 
     /// Makes an observer confirm everything up to `index`.
@@ -319,10 +311,6 @@ impl Coherence {
                 && (Rule::OwnEntriesAreUnconfirmed.holds() || Some(*client) != by)
             {
                 cache.unconfirmed.push(index, effect);
-                if effect == PathEffect::Any && by == Some(*client) {
-                    cache.own_barrier = Some(index);
-                }
-
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }

@@ -84,15 +84,8 @@ impl Coherence {
 
         waiting.into_iter().rev().for_each(|held| self.held.push_front(held));
         self.forget_answered_names();
-        delivered.iter().for_each(|reply| self.forget_own_barrier(reply));
+        delivered.iter().for_each(|reply| self.delays.on_reply(reply.client, reply.index, now));
         delivered
-    }
-
-    fn forget_own_barrier(&mut self, reply: &PendingReply) {
-        if let Some(cache) = self.mounts.get_mut(&reply.client).and_then(|it| it.observer.as_mut())
-        {
-            cache.own_barrier.take_if(|barrier| *barrier <= reply.index);
-        }
     }
 
     fn forget_answered_names(&mut self) {

@@ -119,37 +119,3 @@ fn a_reply_that_stands_for_earlier_changes_waits_for_them() {
     assert_eq!(second_waits([POLLED, UNRELATED], Extent::Log, false), [true; 2]);
     assert_eq!(second_waits([POLLED, UNRELATED], Extent::Entry, true), [true; 2]);
 }
-
-#[test]
-fn an_observer_is_not_timed_while_its_own_reply_delays_its_confirmation() {
-    let mut it = Fixture::new();
-    it.make("/v2", NewNode::Directory, 0o755).unwrap();
-    it.make("/v2/f", NewNode::File, 0o644).unwrap();
-    let mut tree = it.tree.clone();
-
-    let mut replica = Coherence::new(READERS_REPLICA, u64::MAX);
-    replica.applied(tree.zxid());
-    replica.add_observer(READER, tree.zxid());
-
-    let mut is_timed_after = |replica: &mut Coherence, step: Step, by| {
-        step(&mut it).unwrap();
-        let (stamp, proposal) = entry::decode(it.log.last().unwrap(), LEVEL).unwrap();
-        let outcome = tree.apply(tree.zxid() + 1, stamp, &proposal);
-
-        replica.changed(&tree, by, &outcome.changes);
-        replica.applied(tree.zxid());
-        replica.mounts[&READER].is_timed(tree.zxid())
-    };
-    let write: Step = |it| it.write("/current/f", "x");
-
-    assert!(!is_timed_after(&mut replica, |it| it.rename("/v2", "/current"), Some(READER)));
-    assert!(!is_timed_after(&mut replica, write, None));
-
-    let index = replica.applied - 1;
-    let result = PendingResult { id: 0, shows: Some(index), answer: Ok(Reply::Done) };
-    replica.hold((READER, SessionId(1)), index, Extent::Entry, result, 0);
-    assert_eq!(replica.take_deliverable(0, |_| true).len(), 1);
-
-    assert!(!is_timed_after(&mut replica, write, Some(READER)));
-    assert!(is_timed_after(&mut replica, write, None));
-}
