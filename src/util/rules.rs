@@ -35,8 +35,6 @@ rules! {
     PredecessorsLeasesAreAwaited,
     /// A replica waits out the read lease of an observer that has left.
     AbandonedLeasesAreAwaited,
-    /// Votes tell a new leader who may have a read lease.
-    VotesNameLeaseHolders,
     /// An observer gives up its read lease when it loses its connection.
     DisconnectRevokesLease,
     /// An observer confirms its own entries like any other.
@@ -57,6 +55,8 @@ rules! {
     SlowGatewayCounts,
     /// After a resume, a gateway waits as long as the reaper before it expires the session.
     ResumeWaitsForOldGateway,
+    /// A resumed session keeps its timeout.
+    ResumeKeepsTimeout,
     /// The reaper waits until an absent gateway's last pulse has run out.
     ReaperWaitsOutPulse,
 }

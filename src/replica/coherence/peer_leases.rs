@@ -12,7 +12,6 @@
 use crate::session::READ_LEASE;
 use crate::session::signals::{Holders, LeaseMark, RaftSignal, RoundId};
 use crate::tree::{ReplicaId, Zxid};
-use crate::util::rules::Rule;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,9 +91,7 @@ impl PeerLeases {
                     self.hear(holders, now + READ_LEASE);
                 }
             }
-            Some(RaftSignal::VoterKnows(holders)) if Rule::VotesNameLeaseHolders.holds() => {
-                self.hear(holders, now + READ_LEASE)
-            }
+            Some(RaftSignal::VoterKnows(holders)) => self.hear(holders, now + READ_LEASE),
             _ => {}
         }
 

@@ -47,6 +47,9 @@ pub(super) struct ObserverHost {
     pub has_crashed: bool,
     /// Whether its job makes releases current. Two such hosts would undo each other's renames.
     pub renames: bool,
+    /// The end of the last lease under which `current` could be looked up before the job's rename,
+    /// on its own clock. A name's TTL ends with that lease.
+    old_name_until: u64,
     /// The tree that the next daemon finds in its cache.
     cache: Option<Tree>,
     /// Whether the daemon's tree has entries that the cluster never had.
@@ -106,6 +109,7 @@ impl ObserverHost {
             paused_until: 0,
             has_crashed: false,
             renames: false,
+            old_name_until: 0,
             cache: None,
             is_diverged: false,
             cut_until: 0,
@@ -170,6 +174,7 @@ impl ObserverHost {
                 self.reads.load(file, &self.daemon);
             }
             self.reads.advance(&self.daemon, local, turn);
+            self.renew_old_name(local);
             if std::mem::take(&mut self.reads.has_passed_barrier) && self.is_diverged {
                 turn.violation("passes a barrier with a history that is not the cluster's");
             }
@@ -188,16 +193,29 @@ impl ObserverHost {
         }
     }
 
+    fn renew_old_name(&mut self, local: u64) {
+        let is_applied = self.job.switching_to.is_some_and(|release| {
+            let path = layout::current_release(&self.daemon.shared.tree.read());
+            path.is_some_and(|path| path[1] == release)
+        });
+
+        if !is_applied {
+            self.old_name_until = self.old_name_until.max(self.reads.leased_until(local));
+        }
+    }
+
     /// Returns whether its kernel would miss `write` on the path to the current release.
     pub fn follows_old_name(&self, write: PathWrite, now: u64) -> bool {
-        let path = self.reads.leased_path(self.clock.read(now).monotonic);
+        let local = self.clock.read(now).monotonic;
+        let path = self.reads.leased_path(local);
         let tree = self.daemon.shared.tree.read();
         let is_behind = tree.zxid() < write.at
             && path.last() != Some(&write.file)
             && layout::current_release(&tree).is_some_and(|current| current == path);
 
         // A kernel learns of its own rename from the reply.
-        is_behind || !path.is_empty() && self.job.switching_to == Some(write.release)
+        let has_old_name = !path.is_empty() && local < self.old_name_until;
+        is_behind || has_old_name && self.job.switching_to == Some(write.release)
     }
 
     fn note_session_lease(&self, local: u64, turn: &mut Turn<'_>) {

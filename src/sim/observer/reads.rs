@@ -132,6 +132,10 @@ impl Reads {
         self.lease.left(local) > 0 && self.cached.get(&file).is_some_and(is_old)
     }
 
+    pub fn leased_until(&self, local: u64) -> u64 {
+        local + self.lease.left(local)
+    }
+
     /// Returns the path that the kernel follows without asking, which may be empty.
     pub fn leased_path(&self, local: u64) -> &[Ino] {
         if self.lease.left(local) > 0 { &self.cached_path } else { &[] }

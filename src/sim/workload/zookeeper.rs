@@ -21,7 +21,9 @@ const PING_XID: i32 = -2;
 #[derive(Default)]
 pub(crate) struct ZooKeeperClient {
     number: usize,
-    /// The timeout of its sessions, in nanoseconds.
+    /// The timeout that it asks for, in nanoseconds.
+    asked_timeout: u64,
+    /// The one that it was last granted.
     pub timeout: u64,
     pub session: Option<SessionId>,
     password: Vec<u8>,
@@ -78,7 +80,7 @@ impl Findings<'_> {
 
 impl ZooKeeperClient {
     pub fn new(number: usize, timeout: u64) -> ZooKeeperClient {
-        ZooKeeperClient { number, timeout, ..ZooKeeperClient::default() }
+        ZooKeeperClient { number, asked_timeout: timeout, timeout, ..ZooKeeperClient::default() }
     }
 
     /// Abandons the requests of the last connection, and returns the handshake for a new one.
@@ -88,7 +90,7 @@ impl ZooKeeperClient {
         self.pending = [Pending { xid: 0, sent: now, kind: Kind::Handshake }].into();
         let (mut bytes, session) = (Vec::new(), self.session.unwrap_or(SessionId::NONE));
         Writer::new(&mut bytes).frame(|out| {
-            out.int(0).long(self.last_zxid as i64).int((self.timeout / MILLISECOND) as i32);
+            out.int(0).long(self.last_zxid as i64).int((self.asked_timeout / MILLISECOND) as i32);
             out.long(session.0 as i64).buffer(Some(&self.password))
         });
         bytes
@@ -170,7 +172,7 @@ impl ZooKeeperClient {
             return Ok(());
         };
         if kind == Kind::Handshake {
-            let (_timeout, session) = (frame.int()?, SessionId(frame.long()? as u64));
+            let (timeout_ms, session) = (frame.int()?, SessionId(frame.long()? as u64));
             let session = Some(session).filter(|id| *id != SessionId::NONE);
             findings.require(
                 self.session.is_none_or(|own| session == Some(own)),
@@ -178,6 +180,7 @@ impl ZooKeeperClient {
             );
             findings.counts.resumed += u64::from(self.session.is_some());
             (self.session, self.last_contact) = (session, sent);
+            self.timeout = self.asked_timeout.max(timeout_ms as u64 * MILLISECOND);
             self.password = frame.buffer()?.unwrap_or_default().into();
             return Ok(());
         }

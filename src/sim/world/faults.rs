@@ -9,6 +9,9 @@ use crate::sim::host::serialize;
 use crate::sim::rng::Rng;
 use crate::sim::{MILLISECOND, SECOND};
 
+/// A lasting fault takes the second half of a run, or all from this time on.
+const LASTING_FROM_MAX: u64 = 8 * SECOND;
+
 impl World {
     /// Injects one random fault and schedules the next. Injects nothing until the workload's files
     /// exist.
@@ -16,8 +19,12 @@ impl World {
         if self.faults_ended || !self.settings.faults {
             return;
         }
-        let is_second_half = self.now >= self.settings.length / 2 && self.workload.is_prepared();
-        if self.plan.ends_lasting && is_second_half && !self.settings.sleepers {
+        let is_late = self.now >= LASTING_FROM_MAX.min(self.settings.length / 2);
+        if self.plan.ends_lasting
+            && is_late
+            && self.workload.is_prepared()
+            && !self.settings.sleepers
+        {
             return self.prepare_lasting_fault();
         }
 

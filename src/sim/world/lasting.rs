@@ -1,4 +1,4 @@
-//! The second half of some runs: one fault that lasts, in a cluster that otherwise works.
+//! The end of some runs: one fault that lasts, in a cluster that otherwise works.
 //!
 //! Dead sessions must end meanwhile. Among frequent faults, a quorum seldom works for that long.
 

@@ -55,7 +55,7 @@ pub(in crate::sim) struct Plan {
     faults: Vec<Fault>,
     /// The longest time between two faults, in nanoseconds.
     gap_max: u64,
-    /// Whether the second half of the run has one lasting fault instead.
+    /// Whether the run ends with one lasting fault instead.
     pub ends_lasting: bool,
 }
 

@@ -6,6 +6,7 @@ use super::{Event, RECOVERY, World};
 use crate::replica::{Answer, ClientId};
 use crate::sim::env::connection::{Delay, HOLD_MAX};
 use crate::sim::host::program;
+use crate::sim::rng::Rng;
 use crate::sim::workload::context::Request;
 use crate::sim::workload::zookeeper::{Findings, ZooKeeperClient};
 use crate::sim::{MILLISECOND, SECOND, ZooKeeperCounts};
@@ -31,6 +32,8 @@ const EXPIRY_SLACK: u64 = 5 * SECOND;
 #[derive(Default)]
 pub(crate) struct ZooKeeper {
     servers: BTreeMap<usize, Server>,
+    /// Whether some servers grant longer timeouts than others.
+    settings_differ: bool,
     users: Vec<User>,
     late_handshakes: Vec<LateHandshake>,
     /// The latest sign of life from each session.
@@ -79,8 +82,9 @@ struct Link {
     id: ConnectionId,
 }
 
-fn settings() -> Settings {
-    Settings { min_session_timeout: Duration::from_secs(1), ..Settings::default() }
+fn settings(rng: &mut Rng, may_differ: bool) -> Settings {
+    let seconds = if may_differ { rng.one_of([1, 1, 4]) } else { 1 };
+    Settings { min_session_timeout: Duration::from_secs(seconds), ..Settings::default() }
 }
 
 impl ZooKeeper {
@@ -118,6 +122,7 @@ impl ZooKeeper {
 impl World {
     pub fn start_zookeeper(&mut self) {
         self.hosts.iter_mut().for_each(|host| host.program = program(ATTENDANCE_LEVEL));
+        self.zookeeper.settings_differ = self.rng.chance(300);
         for number in 0..CLIENTS {
             let client = ZooKeeperClient::new(number, self.rng.one_of([2, 2, 4]) * SECOND);
             self.zookeeper.users.push(User {
@@ -155,7 +160,11 @@ impl World {
         self.zookeeper.servers.retain(|at, server| *at != host || server.boot == boot);
         let server = self.zookeeper.servers.entry(host).or_insert_with(|| Server {
             boot,
-            gateway: Gateway::new(settings(), None, usize::MAX),
+            gateway: Gateway::new(
+                settings(&mut self.rng, self.zookeeper.settings_differ),
+                None,
+                usize::MAX,
+            ),
             reaper: Reaper::default(),
             next_tick: Duration::ZERO,
             calls: BTreeMap::new(),

@@ -7,6 +7,7 @@ use super::pipeline::Continuation;
 use super::turn::{CloseReason, Stop, Turn};
 use crate::tree::SessionId;
 use crate::tree::znodes::{ZnodeCommand, ZnodeError, ZnodeReply};
+use crate::util::rules::Rule;
 use crate::zookeeper::protocol::jute::Reader;
 use crate::zookeeper::protocol::request::{ConnectRequest, Header};
 use crate::zookeeper::protocol::response::ConnectResponse;
@@ -89,7 +90,8 @@ impl Turn<'_> {
         // A session keeps its timeout. The client may have given this handshake up, and rely on
         // what a server with other settings has granted.
         let mut response = self.connect_response(request, new_password);
-        response.timeout_ms = self.timeout_of(request.session).unwrap_or(response.timeout_ms);
+        let kept = self.timeout_of(request.session).filter(|_| Rule::ResumeKeepsTimeout.holds());
+        response.timeout_ms = kept.unwrap_or(response.timeout_ms);
 
         let ConnectResponse { session, timeout_ms, .. } = response;
         let caller = self.enqueue(Header::default(), Continuation::Attach(response))?;
