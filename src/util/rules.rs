@@ -57,8 +57,6 @@ rules! {
     ResumeWaitsForOldGateway,
     /// A resumed session keeps its timeout.
     ResumeKeepsTimeout,
-    /// The reaper waits until an absent gateway's last pulse has run out.
-    ReaperWaitsOutPulse,
 }
 
 #[cfg(not(feature = "testing"))]

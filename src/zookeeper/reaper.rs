@@ -52,7 +52,6 @@ use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::tree::znodes::{ATTENDANCE_LEVEL, Attachment, Attendance, ZnodeCommand};
 use crate::tree::{Ino, SessionId, Tree, Zxid};
 use crate::util::clock::wall_clock;
-use crate::util::rules::Rule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -204,9 +203,7 @@ impl Reaper {
         }
 
         let is_due = |gateway: SessionId, timeout_ms: u32| {
-            let timeout = Duration::from_millis(timeout_ms.into());
-            let limit =
-                if Rule::ReaperWaitsOutPulse.holds() { takeover_wait(timeout) } else { timeout };
+            let limit = takeover_wait(Duration::from_millis(timeout_ms.into()));
             self.counts.get(&gateway).is_some_and(|count| count.waited >= limit)
         };
         let due = tree.znodes().sessions().filter(|(_, it)| is_due(it.gateway, it.timeout_ms));
