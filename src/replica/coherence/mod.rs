@@ -104,12 +104,19 @@ struct ObserverCache {
     unconfirmed: Unconfirmed,
     /// The observer's last own entry, or the applied index when it connected.
     own: Zxid,
+    /// Its own unanswered entries that alter paths. It may confirm none from there until the reply.
+    own_barriers: BTreeSet<Zxid>,
 }
 
 impl ObserverCache {
     /// Returns a cache that may have anything up to `index`.
     fn unknown(index: Zxid) -> ObserverCache {
-        ObserverCache { interest: None, unconfirmed: Unconfirmed::default(), own: index }
+        ObserverCache {
+            interest: None,
+            unconfirmed: Unconfirmed::default(),
+            own: index,
+            own_barriers: BTreeSet::new(),
+        }
     }
 }
 
@@ -310,6 +317,10 @@ impl Coherence {
                 && (cache.interest.as_ref().is_none_or(is_touched) || names_one(cache))
                 && (Rule::OwnEntriesAreUnconfirmed.holds() || Some(*client) != by)
             {
+                if effect == PathEffect::Any && by == Some(*client) {
+                    cache.own_barriers.insert(index);
+                }
+
                 cache.unconfirmed.push(index, effect);
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);

@@ -84,8 +84,21 @@ impl Coherence {
 
         waiting.into_iter().rev().for_each(|held| self.held.push_front(held));
         self.forget_answered_names();
-        delivered.iter().for_each(|reply| self.delays.on_reply(reply.client, reply.index, now));
+        delivered.iter().for_each(|reply| self.release_own_barriers(reply, now));
         delivered
+    }
+
+    /// An observer's wait for such a reply is not its own delay.
+    fn release_own_barriers(&mut self, reply: &PendingReply, now: u64) {
+        let mount = self.mounts.get_mut(&reply.client);
+        let Some(cache) = mount.and_then(|mount| mount.observer.as_mut()) else { return };
+
+        while let Some(&index) = cache.own_barriers.first()
+            && index <= reply.index
+        {
+            cache.own_barriers.remove(&index);
+            self.delays.on_reply(reply.client, index, now);
+        }
     }
 
     fn forget_answered_names(&mut self) {

@@ -119,3 +119,50 @@ fn a_reply_that_stands_for_earlier_changes_waits_for_them() {
     assert_eq!(second_waits([POLLED, UNRELATED], Extent::Log, false), [true; 2]);
     assert_eq!(second_waits([POLLED, UNRELATED], Extent::Entry, true), [true; 2]);
 }
+
+/// Returns whether an observer is reported as slow if, in each period, it confirms another host's
+/// write right after the late reply to its own change.
+fn is_reported_after(own: [Step; 2]) -> bool {
+    const PERIOD: u64 = 200_000_000;
+
+    let mut it = Fixture::new();
+    it.make("/v1", NewNode::Directory, 0o755).unwrap();
+    ["/v1/f", "/g"].iter().for_each(|path| _ = it.make(path, NewNode::File, 0o644));
+    let mut tree = it.tree.clone();
+
+    let mut replica = Coherence::new(READERS_REPLICA, u64::MAX);
+    replica.applied(tree.zxid());
+    replica.add_observer(READER, tree.zxid());
+
+    let other: Step = |it| it.write("/g", "x");
+    let mut is_reported = false;
+    for period in 1..=20 {
+        let now = period * PERIOD;
+        for (step, by) in [(own[period as usize % 2], Some(READER)), (other, None)] {
+            step(&mut it).unwrap();
+            let (stamp, proposal) = entry::decode(it.log.last().unwrap(), LEVEL).unwrap();
+            let outcome = tree.apply(tree.zxid() + 1, stamp, &proposal);
+            replica.changed(&tree, by, &outcome.changes);
+            replica.applied(tree.zxid());
+        }
+
+        let index = tree.zxid() - 1;
+        let result = PendingResult { id: 0, shows: Some(index), answer: Ok(Reply::Done) };
+        replica.hold((READER, it.mount), index, Extent::Entry, result, now);
+        replica.take_confirm_requests(now);
+
+        let late = now + PERIOD / 2;
+        assert_eq!(replica.take_deliverable(late, |_| true).len(), 1);
+        replica.record_local(READER, tree.zxid(), late);
+        is_reported |= !replica.delays.tick(late, PERIOD).is_empty();
+    }
+    is_reported
+}
+
+#[test]
+fn only_the_reply_to_a_changed_path_excuses_a_late_confirmation() {
+    let write: Step = |it| it.write("/v1/f", "x");
+
+    assert!(is_reported_after([write, write]));
+    assert!(!is_reported_after([|it| it.rename("/v2", "/v1"), |it| it.rename("/v1", "/v2")]));
+}
