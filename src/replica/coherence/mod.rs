@@ -104,7 +104,7 @@ struct ObserverCache {
     unconfirmed: Unconfirmed,
     /// The observer's last own entry, or the applied index when it connected.
     own: Zxid,
-    /// Its own unanswered entries that alter paths. It may confirm none from there until the reply.
+    /// Its own unanswered entries that alter paths. It may hold confirmations back for a reply.
     own_barriers: BTreeSet<Zxid>,
 }
 
@@ -317,7 +317,7 @@ impl Coherence {
                 && (cache.interest.as_ref().is_none_or(is_touched) || names_one(cache))
                 && (Rule::OwnEntriesAreUnconfirmed.holds() || Some(*client) != by)
             {
-                if effect == PathEffect::Any && by == Some(*client) {
+                if effect != PathEffect::None && by == Some(*client) {
                     cache.own_barriers.insert(index);
                 }
 

@@ -165,4 +165,5 @@ fn only_the_reply_to_a_changed_path_excuses_a_late_confirmation() {
 
     assert!(is_reported_after([write, write]));
     assert!(!is_reported_after([|it| it.rename("/v2", "/v1"), |it| it.rename("/v1", "/v2")]));
+    assert!(!is_reported_after([|it| it.rename("/h", "/v1/f"), |it| it.rename("/v1/f", "/h")]));
 }
