@@ -291,7 +291,14 @@ impl World {
             && self.is_newest_leader(to)
             && self.lists_member(to, from)
         {
-            sessions.iter().for_each(|session| self.checker.record_keep_alive(self.now, *session));
+            // A late one, from the replica that a session has left, renews nothing.
+            let tree = &self.hosts[to].running.as_ref().expect("the leader runs").tree;
+            let sender = self.hosts[from].id;
+            for &session in sessions {
+                if tree.session(session).is_some_and(|view| view.replica == sender) {
+                    self.checker.record_keep_alive(self.now, session);
+                }
+            }
         }
         let from = self.hosts[from].id;
         self.step(to, Input::Received { from, message });

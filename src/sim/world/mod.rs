@@ -357,7 +357,13 @@ impl World {
             Event::LastingFault => self.inject_lasting_fault(),
             Event::Isolation { host } if !self.faults_ended => self.isolate(host),
             Event::Upgrade { host, level } => self.upgrade(host, level),
-            Event::Start { host } => self.start(host),
+            Event::Start { host } => {
+                self.start(host);
+                // A stop may have ended the requests that were made when the faults did.
+                if self.faults_ended {
+                    self.remove_lost_hosts();
+                }
+            }
             Event::ExpiryCheck => self.check_expiry(),
             Event::Stopping { host, boot } if self.is_up(host, boot) => self.advance_stop(host),
             _ => {}
