@@ -153,11 +153,6 @@ impl Relay {
 
     /// Writers wait out its read lease, so this is safe even if the observer still uses it.
     fn supersede(&mut self, coherence: &mut Coherence, client: ClientId) {
-        // A keep-alive can be handled after its connection has ended.
-        if !self.observers.contains(&client) {
-            return;
-        }
-
         self.remove_observer(coherence, client);
         self.superseded.insert(client);
         self.to_close.insert(client);
