@@ -153,7 +153,12 @@ pub fn fetch_all_from_peers(
     let is_deleted =
         |file: &FileKey| obsolete.contains(&file.1) || repository.store.ledger().is_removed(file);
     let mut count = 0;
+    let mut has_failed = false;
     for kind in kinds {
+        // Without the key, nothing would show later that an index lacks its packs.
+        if has_failed && repository.key().is_err() {
+            break;
+        }
         let files = inventories.iter().flat_map(Inventory::files).filter(|(of, _)| of == kind);
         for (kind, id) in files {
             // Check in this order: the ledger records a deletion before the file disappears.
@@ -163,7 +168,10 @@ pub fn fetch_all_from_peers(
                 }
                 match repository.fetch(*kind, *id) {
                     Ok(()) => count += 1,
-                    Err(error) => drop(problem.get_or_insert(error)),
+                    Err(error) => {
+                        has_failed = true;
+                        problem.get_or_insert(error);
+                    }
                 }
             }
         }
@@ -171,11 +179,37 @@ pub fn fetch_all_from_peers(
     (count, problem.map_or(Ok(()), Err))
 }
 
+/// Fetches the peers' indexes that this replica lacks, for a blob that it cannot find. That
+/// includes those which it has rolled back, but not those which it has deleted after a prune.
+///
+/// Returns their number. Fails if a peer is unreachable, or the disk has no room for one of them.
+pub fn fetch_unknown_indexes(repository: &Repository) -> Result<usize, Error> {
+    let store = &repository.store;
+    let obsolete = store.going().obsolete_indexes();
+    let is_pruned = |file: &FileKey| obsolete.contains(&file.1) && store.ledger().is_removed(file);
+    let (inventories, mut problem) = peer_inventories(repository);
+    let files = inventories.iter().flat_map(Inventory::files);
+
+    let mut count = 0;
+    for file in files.filter(|(kind, id)| *kind == FileKind::Index && !store.has(*kind, *id)) {
+        if is_pruned(file) {
+            continue;
+        }
+        match repository.fetch(file.0, file.1) {
+            Ok(()) => count += 1,
+            Err(error @ Error::File { .. }) => drop(problem.get_or_insert(error)),
+            // The peer's copy is damaged, or has just been deleted.
+            Err(error) => log::debug!("backup: {error}"),
+        }
+    }
+    problem.map_or(Ok(count), Err)
+}
+
 /// Fetches what may have kept `snapshot` from opening with `error`: its file, and the indexes that
 /// this replica does not know about. Unreachable peers are ignored.
 pub fn repair_for_reopening(repository: &Repository, snapshot: FileId, error: &Error) {
     log::debug!("backup: {error}; looking for what is missing or damaged");
-    let _ = fetch_all_from_peers(repository, &[FileKind::Index], None, &|| false);
+    let _ = fetch_unknown_indexes(repository);
     repository.heal([(FileKind::Snapshot, snapshot)]);
 }
 

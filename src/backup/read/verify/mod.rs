@@ -8,6 +8,7 @@ use crate::backup::catalog::Catalog;
 use crate::backup::file_id::{FileId, Hasher};
 use crate::backup::model::manifest::{Manifest, State, Verified, timestamp};
 use crate::backup::model::progress::ProgressTracker;
+use crate::backup::read::fetch::fetch_unknown_indexes;
 use crate::backup::repository::Repositories;
 use crate::backup::restore::{Depth, Frame, OpenedTarget, Target, TargetOpener};
 use crate::backup::transfer::peers::Peers;
@@ -122,7 +123,7 @@ impl Verifier {
         }
         let count = missing.files.max(lost.len() as u64);
         if count > 0 {
-            self.ensure_peers_reachable(target)?;
+            self.ensure_all_was_searched(target)?;
         }
         let mut report = Report {
             snapshot: opened.snapshot,
@@ -151,17 +152,17 @@ impl Verifier {
         }
     }
 
-    /// Fails unless every peer responds. Data cannot be declared lost while an unreachable peer may
-    /// have it.
-    fn ensure_peers_reachable(&self, target: &Target) -> Result<(), Error> {
+    /// Fails unless every peer responds, and this replica had all their indexes. Data cannot be
+    /// declared lost while another replica may have it.
+    fn ensure_all_was_searched(&self, target: &Target) -> Result<(), Error> {
         let repository = self.repositories.of_host(&target.node, &*self.catalog)?;
-        let inventories = repository.iter().flat_map(|repository| repository.inventories());
-        match inventories.filter_map(Result::err).next() {
-            None => Ok(()),
-            Some(error) => Err(Error::Backup(format!(
-                "not all of it can be read now, and an unreachable peer may have the rest: {error}"
-            ))),
-        }
+        let why = match repository.map_or(Ok(0), |it| fetch_unknown_indexes(&it)) {
+            Ok(0) => return Ok(()),
+            Ok(_) => "this replica lacked an index: try again".to_owned(),
+            Err(error @ Error::File { .. }) => format!("this replica lacks an index: {error}"),
+            Err(error) => format!("an unreachable peer may have the rest: {error}"),
+        };
+        Err(Error::Backup(format!("not all of it can be read now, and {why}")))
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::duplicate_blobs;
 use crate::backup::file_id::{FileId, FileKind};
+use crate::backup::read::fetch::fetch_unknown_indexes;
 use crate::backup::repository::Repository;
 use crate::backup::restic::index::{self, BlobKey};
 use crate::backup::restic::pack::{self, BlobBuffers};
@@ -30,6 +31,8 @@ pub struct BlobReader {
     locations: Vec<Location>,
     /// When each pack could last not be fetched.
     unavailable: Mutex<BTreeMap<FileId, Instant>>,
+    /// When the peers were last asked for further indexes.
+    asked_peers: Mutex<Option<Instant>>,
 }
 
 struct Location {
@@ -101,6 +104,7 @@ impl BlobReader {
             packs,
             locations,
             unavailable: Mutex::default(),
+            asked_peers: Mutex::default(),
         }
     }
 
@@ -132,13 +136,47 @@ impl BlobReader {
     /// Reads a blob into `buffers.bytes`.
     pub fn read_into(&self, blob: BlobKey, buffers: &mut BlobBuffers) -> Result<(), Error> {
         self.read_listed(blob, buffers).or_else(|error| {
-            // A prune or a backup may have stored the blob again since the indexes were read.
+            self.with_later_indexes(blob, |later| later.read_listed(blob, buffers))
+                .map_err(|_| error)
+        })
+    }
+
+    /// Like [`BlobReader::length`], but also looks in later indexes and in those of the peers.
+    pub fn find_length(&self, blob: BlobKey) -> Result<u32, Error> {
+        if self.locations(blob).next().is_some() {
+            return self.length(blob);
+        }
+        self.with_later_indexes(blob, |later| later.length(blob))
+    }
+
+    /// Runs `attempt` on the indexes that have arrived since this reader was made, because a prune
+    /// or a backup may have stored the blob again. If that fails, adds those of the peers.
+    fn with_later_indexes<T>(
+        &self,
+        blob: BlobKey,
+        mut attempt: impl FnMut(&BlobReader) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut run = || {
             let mut later = index::ids(&self.repository)?;
             later.retain(|id| !self.indexes.contains(id));
+            attempt(&BlobReader::within(&self.repository, later, &[blob]))
+        };
 
-            let reader = BlobReader::within(&self.repository, later, &[blob]);
-            reader.read_listed(blob, buffers).map_err(|_| error)
+        run().or_else(|_| {
+            self.ask_peers();
+            run()
         })
+    }
+
+    /// Fetches the indexes that only the peers have, unless that has just been tried.
+    fn ask_peers(&self) {
+        let mut asked = self.asked_peers.lock();
+        if asked.is_none_or(|at| at.elapsed() > RETRY_AFTER) {
+            if let Err(error) = fetch_unknown_indexes(&self.repository) {
+                log::debug!("backup: {error}");
+            }
+            *asked = Some(Instant::now());
+        }
     }
 
     /// Tries the local packs, then those of the peers, and then the remains of damaged ones.

@@ -119,7 +119,7 @@ impl SnapshotReader for OpenSnapshot {
     }
 
     fn length(&self, id: FileId) -> u64 {
-        self.blobs.length((false, id)).map_or(0, u64::from)
+        self.blobs.find_length((false, id)).map_or(0, u64::from)
     }
 }
 
