@@ -382,6 +382,7 @@ impl Wiring<'_> {
     fn mirror(&self, bucket: Arc<Bucket>) -> Mirror {
         Mirror {
             catalog: self.catalog.clone(),
+            engine: self.engine.clone(),
             peers: self.peers.clone(),
             repositories: self.repositories.clone(),
             placer: self.placer.clone(),

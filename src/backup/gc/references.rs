@@ -154,6 +154,20 @@ pub fn open(store: &Store, snapshot: FileId) -> io::Result<(File, u64)> {
     Ok((file, length))
 }
 
+/// Returns the files of a snapshot's list. Fails if the list is missing or damaged.
+pub fn read(store: &Store, snapshot: FileId) -> Result<BTreeSet<FileKey>, Error> {
+    let problem = |what| Error::Backup(format!("the reference list of {snapshot} is {what}"));
+    let hash = lists(store)?.remove(&snapshot).ok_or_else(|| problem("missing"))?;
+    let path = path(store, snapshot, hash);
+    let text = fs::read(&path).map_err(Error::file("read", &path))?;
+    if FileId::of(&text) != hash {
+        return Err(problem("damaged"));
+    }
+
+    let list = Inventory::read(&*text).map_err(Error::file("read", &path))?;
+    Ok(list.files().copied().collect())
+}
+
 /// Writes a list and returns its hash. `files` must be sorted and free of duplicates.
 fn write(store: &Store, snapshot: FileId, files: &[FileKey]) -> Result<FileId, Error> {
     let text = receipt::encode_file_list(files);

@@ -19,7 +19,7 @@ use super::references::References;
 use super::refetch::Refetcher;
 use super::reindex::Reindexer;
 use super::tombstones::{self, Tombstones};
-use crate::backup::catalog::{Catalog, newest_first};
+use crate::backup::catalog::{Catalog, newest_first, sidecar};
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::model::credentials::KeyFileKind;
@@ -29,8 +29,8 @@ use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::restic::uncache_indexes;
-use crate::backup::store::Residency;
 use crate::backup::store::ledger::FileKey;
+use crate::backup::store::{Residency, Store};
 use crate::error::Error;
 use crate::util::disk_reserve;
 use crate::util::threads::Shutdown;
@@ -218,6 +218,7 @@ impl Sweeper {
         }
         for snapshot in snapshots {
             log::info!("backup of {host}: removing snapshot {}", snapshot.short());
+            repository.store.forget_pending(*snapshot)?;
             repository.store.remove(FileKind::Snapshot, *snapshot)?;
         }
         self.tombstones.apply(host, &repository, &tombstoned, references)?;
@@ -242,7 +243,7 @@ impl Sweeper {
                 garbage.upcoming.insert(manifest.snapshot);
             }
         }
-        let local = store.counted()?.into_iter().map(|file| file.id);
+        let local = once_recorded(store)?.into_iter();
         garbage.snapshots.extend(local.filter(|id| !has_manifest(*id, &names)));
         let local = store.list(FileKind::Index)?.into_iter().map(|file| file.id);
         let obsolete = store.going().obsolete_indexes();
@@ -364,6 +365,20 @@ impl Sweeper {
 /// Returns whether this replica has the key and is a holder that keeps its copy.
 fn is_holder_with_key(repository: &Repository) -> bool {
     repository.key().is_ok() && repository.store.residency().current() == Residency::Stays
+}
+
+/// Returns the local snapshots that have or had a manifest. One that was never whole here is still
+/// in `pending/`, and only the sidecar tells it from that of a running backup.
+fn once_recorded(store: &Store) -> Result<Vec<FileId>, Error> {
+    let mut pending = store.pending()?;
+    if !pending.is_empty() {
+        let files = sidecar::names(store)?;
+        let names = files.iter().filter_map(|file| Some(sidecar::parse(file)?.0.to_owned()));
+        let names = Vec::from_iter(names);
+        pending.retain(|file| has_manifest(file.id, &names));
+    }
+
+    Ok(pending.into_iter().chain(store.counted()?).map(|file| file.id).collect())
 }
 
 /// Returns the ids of all local snapshot files, recorded or not.

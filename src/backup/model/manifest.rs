@@ -320,6 +320,11 @@ impl Manifest {
         self.state == State::Complete
     }
 
+    /// Returns whether every copy must have the snapshot: it is not bad, nor marked for deletion.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.state != State::Bad && self.going.is_none()
+    }
+
     /// Marks the snapshot for deletion regardless of the retention rules, unless it is held. An
     /// earlier mark keeps its time.
     pub(crate) fn mark_forgotten(&mut self, note: &Note) {

@@ -7,3 +7,4 @@ pub mod rebuild;
 pub(crate) mod reconciler;
 mod rotation;
 pub(crate) mod scrub;
+mod whole_snapshots;

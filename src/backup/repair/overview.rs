@@ -13,7 +13,7 @@ use crate::util::prometheus::Page;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// The interval between scans of a repository for its size and oldest verification.
@@ -41,6 +41,8 @@ pub struct NodeOverview {
     current_copies: Option<usize>,
     /// The state of this replica's copy.
     pub local: CopyStatus,
+    /// See [`ReconcileStatus::lacking`].
+    lacking: Arc<BTreeSet<String>>,
     surveyed: Option<Instant>,
 }
 
@@ -61,6 +63,8 @@ pub struct ReconcileStatus {
     pub holding: Residency,
     /// Whether the disk has no space for the missing files.
     pub is_full: bool,
+    /// The names of the snapshots that are not known to be whole here.
+    pub lacking: BTreeSet<String>,
 }
 
 /// A node's newest whole snapshot.
@@ -83,6 +87,11 @@ impl Overview {
 
     pub(crate) fn local_copy(&self, node: &str) -> Option<CopyStatus> {
         self.nodes.lock().get(node).map(|known| known.local.clone())
+    }
+
+    /// Returns the names of a node's snapshots that the reconciler has not found whole here.
+    pub(crate) fn lacking(&self, node: &str) -> Arc<BTreeSet<String>> {
+        self.nodes.lock().get(node).map(|known| known.lacking.clone()).unwrap_or_default()
     }
 
     /// Registers the callback that runs when the status of a local copy changes. Only the first
@@ -129,6 +138,7 @@ impl Overview {
         let mut overview = self.nodes.lock().get(node).cloned().unwrap_or_default();
         (overview.last_good, overview.failures) = last_good(catalog, node)?;
         overview.copies = status.copies;
+        overview.lacking = Arc::new(status.lacking.clone());
         let local = &mut overview.local;
         local.missing = status.missing;
         local.elsewhere = status.holding != Residency::Stays;

@@ -5,7 +5,7 @@
 
 use super::contents;
 use super::error::RequestError;
-use crate::backup::catalog::Catalog;
+use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::{Engine, ExternalSnapshot};
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::gc::prune::has_manifest;
@@ -131,7 +131,7 @@ impl Uploads {
     }
 
     /// Returns whether the snapshot is already committed, as when a client retries after a lost
-    /// response. If so, promotes a file that is still pending.
+    /// response. If so, a holder promotes a file that is still pending.
     fn is_committed(&self, node: &str, repository: &Repository, id: FileId) -> Result<bool, Error> {
         let (store, catalog) = (&repository.store, &self.catalog);
         if store.counts(id) || !store.has(FileKind::Snapshot, id) {
@@ -139,7 +139,9 @@ impl Uploads {
         }
         catalog.now()?;
         let is_committed = has_manifest(id, &catalog.snapshots(node)?);
-        if is_committed {
+        let me = self.committer.peers.me().name;
+        let manifest = newest_first(&**catalog, node)?.find(|(_, it)| it.snapshot == id);
+        if manifest.is_some_and(|(_, it)| it.holders.iter().any(|holder| holder.replica == me)) {
             store.promote(id)?;
         }
         Ok(is_committed)

@@ -5,7 +5,8 @@
 //! 1. A file gets its final name only when it is complete, durable and verified. The ledger tracks
 //!    whether that verification is still valid.
 //! 2. `snapshots/` contains only recorded snapshots. A snapshot file stays in `pending/` until its
-//!    manifest is committed, so an interrupted backup leaves no snapshot to clean up.
+//!    manifest is committed and all that it needs is here. An interrupted backup or repair thus
+//!    leaves no snapshot that restic cannot read.
 //! 3. Listing is strict: an unreadable directory is an error, never a shorter list. The files of a
 //!    directory that has disappeared count as missing and are fetched from peers.
 //! 4. Every write leaves free space for the Raft log on the same disk. Neither a large backup nor

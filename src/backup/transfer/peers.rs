@@ -67,7 +67,7 @@ pub struct Location {
 /// The status that a replica publishes about its copy of one node's repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyStatus {
-    /// The newest whole snapshot, if the replica has all of its files.
+    /// The newest whole snapshot, if the replica has all that it and the other kept ones need.
     pub snapshot: Option<String>,
     /// The number of expected files that are missing.
     pub missing: usize,

@@ -2,17 +2,20 @@
 //!
 //! A bucket is passive, so a replica uploads, scrubs and deletes on its behalf, in a
 //! [`BucketSync`]. Among the replicas that store the repository and have this bucket configured,
-//! the first by name that is up and can reach the bucket does the work. It syncs several
-//! nodes at once, and lets a long upload give way to those that wait.
+//! the first by name that is up and can reach the bucket does the work. If its own copy lacks
+//! something, the next one joins in. It syncs several nodes at once, and lets a long upload give
+//! way to those that wait.
 //!
 //! Backups never wait for the bucket, and it does not count toward a strategy's `copies`.
 
 mod locks;
+mod plan;
 mod sync;
 mod writer;
 
 use super::rotation::Rotation;
 use crate::backup::catalog::Catalog;
+use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, RepositoryFile};
 use crate::backup::metrics::Metrics;
 use crate::backup::repair::overview::Overview;
@@ -27,6 +30,7 @@ use crate::util::threads::{self, Shutdown};
 use crossbeam_channel::{Sender, unbounded};
 use locks::{ObjectLocks, Renewal};
 use parking_lot::Mutex;
+use plan::PlanState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,6 +47,7 @@ const WORKERS: usize = 8;
 /// The background task that keeps the bucket up to date.
 pub struct Mirror {
     pub catalog: Arc<dyn Catalog>,
+    pub engine: Arc<dyn Engine>,
     pub peers: Arc<dyn Peers>,
     pub repositories: Arc<Repositories>,
     pub placer: Arc<Placer>,
@@ -73,6 +78,7 @@ pub struct LastSync {
     /// The objects that it left in the bucket. Empty if it failed.
     objects: Vec<String>,
     locks: ObjectLocks,
+    plans: PlanState,
 }
 
 /// The local state whose change triggers a sync: the latest snapshot, all snapshots, and the
@@ -126,8 +132,8 @@ impl Mirror {
             let is_current = self.last.lock().get(&node).is_some_and(is_current);
             let files = self.last.lock().get(&node).map_or(0, |it| it.objects.len());
 
-            if is_passive || local.elsewhere || replicas.iter().any(|it| self.yields_to(it, &node))
-            {
+            let yields = || replicas.iter().any(|other| self.yields_to(other, &node, &local));
+            if is_passive || local.elsewhere || yields() {
                 self.last.lock().remove(&node);
                 local.bucket.inspect(|_| self.overview.set_bucket(&node, None));
             } else if local.bucket.is_none() {
@@ -213,9 +219,11 @@ impl Mirror {
     }
 
     /// Returns whether `other` takes precedence for mirroring `node`: it is up, mirrors to the same
-    /// bucket without errors, and sorts first by name.
-    fn yields_to(&self, other: &Location, node: &str) -> bool {
-        let bucket = other.has.get(node).and_then(|status| status.bucket.as_ref());
+    /// bucket without errors, sorts first by name, and its copy is whole if the `local` one is.
+    fn yields_to(&self, other: &Location, node: &str, local: &CopyStatus) -> bool {
+        let is_whole = |copy: &CopyStatus| copy.snapshot.is_some() && copy.missing == 0;
+        let copy = other.has.get(node).filter(|copy| is_whole(copy) || !is_whole(local));
+        let bucket = copy.and_then(|status| status.bucket.as_ref());
         let is_mirroring =
             bucket.is_some_and(|it| it.url == self.bucket.url() && it.problem.is_none());
         is_mirroring && other.is_here && other.peer.name < self.peers.me().name
@@ -230,6 +238,11 @@ impl Mirror {
         let Some(local) = &self.overview.local_copy(node).filter(|it| it.bucket.is_some()) else {
             return Ok(());
         };
+        // Without a quorum, the catalog may still have snapshots that were deleted.
+        if self.cluster.as_ref().is_some_and(|cluster| !cluster.status().quorum) {
+            return Ok(());
+        }
+
         let repository = self.repositories.existing(node, &*self.catalog)?;
         let store = &repository.store;
         let state = (local.snapshot.clone(), store.counted()?, sync::metadata_files(store)?);
@@ -242,13 +255,15 @@ impl Mirror {
             return Ok(());
         }
 
-        let locks = self.last.lock().remove(node).map(|last| last.locks).unwrap_or_default();
+        let before = self.last.lock().remove(node).filter(|it| it.repository == repository.id());
+        let (locks, plans) = before.map(|last| (last.locks, last.plans)).unwrap_or_default();
         let mut last = LastSync {
             repository: repository.id(),
             state,
             due: Instant::now(),
             objects: Vec::new(),
             locks,
+            plans,
         };
         let result = self.sync(node, &repository, local, &mut last);
 
@@ -263,11 +278,11 @@ impl Mirror {
     fn sync(
         &self,
         node: &str,
-        repository: &Repository,
+        repository: &Arc<Repository>,
         local: &CopyStatus,
         last: &mut LastSync,
     ) -> Result<Duration, Error> {
-        let sync = BucketSync::begin(self, repository)?;
+        let sync = BucketSync::begin(self, node, repository, local, &mut last.plans)?;
         let lost = sync.lost;
         if lost > 0 {
             let url = self.bucket.url();
@@ -277,7 +292,7 @@ impl Mirror {
             self.doubt_all(&error);
         }
 
-        let Some(Synced { verified, objects }) =
+        let Some(Synced { snapshot, verified, objects }) =
             sync.run(node, &|| self.queued.lock().len() > WORKERS)?
         else {
             return Ok(Duration::ZERO);
@@ -288,9 +303,19 @@ impl Mirror {
         };
         last.objects = objects;
 
-        let snapshot = local.snapshot.clone();
+        // Replicas of 0.1.7 and earlier take over only from one that reports a problem.
+        if local.full && local.snapshot.is_none() && !self.overview.lacking(node).is_empty() {
+            let me = self.peers.me().name;
+            return Err(Error::Backup(format!("{me} has no room for the snapshots to upload")));
+        }
+
+        let is_behind = snapshot != local.snapshot;
         self.overview
             .set_bucket(node, Some(BucketStatus { snapshot, verified, ..self.empty_status() }));
+
+        if is_behind {
+            return Ok(self.interval * ROUNDS_AFTER_FAILURE);
+        }
 
         // What removed objects may have gone on after the listing.
         let is_settled = lost == 0 && matches!(renewal, Renewal::Finished);

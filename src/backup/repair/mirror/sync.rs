@@ -6,11 +6,11 @@
 //!    that the object's tag is unchanged, and is saved in `REPOSITORY/bucket`. An archived object
 //!    cannot be read, and is accepted if its size is right. Missing objects are uploaded first, so
 //!    that an unreadable object does not delay them.
-//! 3. An object is deleted only after this replica's grace period, when it has deleted the file or
-//!    moved it to `spared/`. A file that is merely missing locally never causes a deletion.
-//! 4. It was obsolete before the local files were listed, so whatever replaces it is uploaded.
+//! 3. The plan says which objects are uploaded and deleted. Deletions come last, and in the
+//!    opposite order.
 
 use super::Mirror;
+use super::plan::{Plan, PlanState, Survey};
 use crate::backup::catalog::sidecar;
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::io::throttle::Throttled;
@@ -20,13 +20,15 @@ use crate::backup::repair::overview::format_day;
 use crate::backup::repository::Repository;
 use crate::backup::store::Store;
 use crate::backup::store::ledger::now;
+use crate::backup::transfer::peers::CopyStatus;
 use crate::backup::transfer::s3::{Bucket, Fetched, Tag, file_named, object, size_in};
 use crate::error::Error;
 use crate::util::test_points::Point;
 use crate::util::threads::Shutdown;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{Read, Write};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Name of the file in the repository's directory that records the verified objects.
@@ -49,12 +51,17 @@ pub struct BucketSync<'a> {
     listing: BTreeMap<String, Tag>,
     /// The verified objects, with their tag and the time of verification in seconds since 1970.
     verified: BTreeMap<String, (Tag, u64)>,
+    plan: Plan,
+    /// The paths of the files that the bucket must have, in upload order.
+    names: Vec<String>,
     /// The number of objects that were verified, are still needed, and are not listed.
     pub lost: usize,
 }
 
 /// The result of a sync.
 pub struct Synced {
+    /// The newest snapshot, if the bucket has all that it and the earlier ones need.
+    pub snapshot: Option<String>,
     /// The date of the oldest verification, or `None` if some object is archived or there are none.
     pub verified: Option<String>,
     /// The full names of the objects that the bucket has and must keep.
@@ -67,21 +74,67 @@ pub fn metadata_files(store: &Store) -> Result<Vec<String>, Error> {
     Ok(["config".to_owned()].into_iter().chain(keys).chain(sidecar::names(store)?).collect())
 }
 
+/// Returns the paths of the files that the bucket must have, in upload order. `metadata` are the
+/// local metadata files. A manifest follows its snapshot, and a revoked key does not come back.
+fn upload_order(
+    repository: &Repository,
+    plan: &Plan,
+    metadata: Vec<String>,
+    listing: &BTreeMap<String, Tag>,
+) -> Vec<String> {
+    let (mut manifests, mut names): (Vec<_>, Vec<_>) =
+        metadata.into_iter().partition(|name| sidecar::parse(name).is_some());
+    let revoked = revoked_keys(repository);
+    names.retain(|name| listing.contains_key(name) || !revoked.contains(name));
+
+    let snapshots = plan.kept.iter().filter(|(kind, _)| *kind == FileKind::Snapshot);
+    let snapshots = BTreeSet::from_iter(snapshots.map(|(_, id)| id.short()));
+    manifests.retain(|it| sidecar::parse(it).is_some_and(|it| snapshots.contains(short_id(it.0))));
+
+    names.extend(plan.kept.iter().map(|(kind, id)| kind.path(*id)));
+    names.extend(manifests);
+    names
+}
+
+/// Returns the start of the snapshot's id, with which the name of a manifest ends.
+fn short_id(manifest: &str) -> &str {
+    manifest.rsplit('-').next().unwrap_or_default()
+}
+
+fn revoked_keys(repository: &Repository) -> Vec<String> {
+    let revoked = repository.credentials.others.iter().filter(|key| key.of == KeyFileKind::Ended);
+    revoked.map(|key| format!("keys/{}", key.id)).collect()
+}
+
 impl<'a> BucketSync<'a> {
-    /// Lists the bucket, checks that this cluster is the repository's writer, and loads the
-    /// verification records that are still valid.
-    pub fn begin(mirror: &'a Mirror, repository: &'a Repository) -> Result<BucketSync<'a>, Error> {
+    /// Lists the bucket, checks that this cluster is the repository's writer, makes the plan, and
+    /// loads the verification records that are still valid.
+    pub fn begin(
+        mirror: &'a Mirror,
+        node: &str,
+        repository: &'a Arc<Repository>,
+        local: &CopyStatus,
+        plans: &mut PlanState,
+    ) -> Result<BucketSync<'a>, Error> {
         let Mirror { bucket, metrics, shutdown, scrub_period, .. } = mirror;
         let listing = bucket.list_current(repository.id())?;
         mirror.claim(repository.id(), &Vec::from_iter(listing.keys().map(String::as_str)))?;
+
+        let metadata = metadata_files(&repository.store)?;
+        let listed = listing.keys().filter_map(|name| file_named(name)).collect();
+        let survey = Survey::take(mirror, node, repository, listed)?;
+        let plan = survey.plan(local.snapshot.as_deref(), plans);
+        let names = upload_order(repository, &plan, metadata, &listing);
 
         // If the file is missing or invalid, every object is verified again.
         let json = fs::read(repository.store.root().join(VERIFIED_FILE)).unwrap_or_default();
         let mut verified: BTreeMap<String, (Tag, u64)> =
             serde_json::from_slice(&json).unwrap_or_default();
-        let is_needed = |name: &&String| repository.store.root().join(name).exists();
-        let lost = verified.keys().filter(|name| !listing.contains_key(*name)).filter(is_needed);
-        let lost = lost.count();
+        let is_lost = |name: &&String| {
+            let is_pruned = file_named(name).is_some_and(|it| plan.tombstoned.contains(&it));
+            verified.contains_key(*name) && !listing.contains_key(*name) && !is_pruned
+        };
+        let lost = names.iter().filter(is_lost).count();
 
         verified.retain(|name, (tag, at)| {
             let is_unchanged = |listed: &Tag| listed == tag.trim_start_matches(ARCHIVED);
@@ -95,6 +148,8 @@ impl<'a> BucketSync<'a> {
             repository,
             listing,
             verified,
+            plan,
+            names,
             lost,
         })
     }
@@ -107,8 +162,8 @@ impl<'a> BucketSync<'a> {
         others_wait: &dyn Fn() -> bool,
     ) -> Result<Option<Synced>, Error> {
         let store = &self.repository.store;
-        let obsolete = self.obsolete(&metadata_files(store)?);
-        let names = self.upload_order()?;
+        let names = std::mem::take(&mut self.names);
+        let obsolete = self.obsolete(&names);
         let (link, id) = (format!("node/{node}"), format!("{}\n", self.repository.id()));
         let linked = self.bucket.get_current(&link);
         if !matches!(linked, Ok(Fetched::Content(existing, _)) if existing == id) {
@@ -142,21 +197,7 @@ impl<'a> BucketSync<'a> {
 
         let stored = names.iter().filter(|name| self.verified.contains_key(*name));
         let objects = stored.map(|name| object(self.repository.id(), name)).chain([link]).collect();
-        Ok(Some(Synced { verified: oldest.map(format_day), objects }))
-    }
-
-    /// Returns the paths of all local files, in upload order. They are listed in reverse order, so
-    /// that no file references one created after the listing.
-    fn upload_order(&self) -> Result<Vec<String>, Error> {
-        let store = &self.repository.store;
-        let (manifests, mut names): (Vec<_>, Vec<_>) =
-            metadata_files(store)?.into_iter().partition(|name| sidecar::parse(name).is_some());
-        let files = [store.counted()?, store.list(FileKind::Index)?, store.list(FileKind::Pack)?];
-        let files =
-            files.iter().rev().flatten().filter(|file| !store.is_spared(file.kind, file.id));
-        names.extend(files.map(|file| file.kind.path(file.id)));
-        names.extend(manifests);
-        Ok(names)
+        Ok(Some(Synced { snapshot: self.plan.newest, verified: oldest.map(format_day), objects }))
     }
 
     /// Uploads the missing objects, then verifies unverified ones, then scrubs those verified
@@ -281,43 +322,38 @@ impl<'a> BucketSync<'a> {
         self.delete(obsolete)
     }
 
-    /// Spares an object whose local file has come back.
+    /// Stops at an object whose local file has come back, because it may need those that follow.
     fn delete(&self, obsolete: &[String]) -> Result<(), Error> {
         let root = self.repository.store.root();
-        for name in obsolete.iter().filter(|name| !root.join(name).exists()) {
+        for name in obsolete.iter().take_while(|name| !root.join(name).exists()) {
             Point::BucketStep.reach();
             self.bucket.remove(&object(self.repository.id(), name))?;
         }
         Ok(())
     }
 
-    /// Returns the objects whose local files were deleted, and revoked keys and outdated manifests.
-    /// Snapshots come first, packs last.
-    fn obsolete(&self, local: &[String]) -> Vec<String> {
-        let Repository { store, credentials, .. } = self.repository;
+    /// Returns the objects that the plan deletes, and revoked keys and outdated manifests.
+    /// Snapshots come first, packs last. `kept` are the paths that the bucket must have.
+    fn obsolete(&self, kept: &[String]) -> Vec<String> {
         let is_deleted =
-            |(kind, id)| store.ledger().is_removed(&(kind, id)) || store.is_spared(kind, id);
-        let is_removed = |name: &str| file_named(name).is_some_and(is_deleted);
+            |name: &str| file_named(name).is_some_and(|file| self.plan.deleted.contains(&file));
         let versions: BTreeMap<_, _> =
-            local.iter().filter_map(|name| sidecar::parse(name)).collect();
+            kept.iter().filter_map(|name| sidecar::parse(name)).collect();
         let is_outdated = |(manifest, changed): (&str, u64)| match versions.get(manifest) {
             Some(newest) => changed < *newest,
             None => {
-                let start =
-                    format!("snapshots/{}", manifest.rsplit('-').next().unwrap_or_default());
+                let start = format!("snapshots/{}", short_id(manifest));
                 let next = self.listing.range(start.clone()..).next();
-                next.is_none_or(|(name, _)| !name.starts_with(&start) || is_removed(name))
+                next.is_none_or(|(name, _)| !name.starts_with(&start) || is_deleted(name))
             }
         };
-        let revoked = credentials.others.iter().filter(|key| key.of == KeyFileKind::Ended);
-        let revoked: Vec<_> = revoked.map(|key| format!("keys/{}", key.id)).collect();
+        let revoked = revoked_keys(self.repository);
 
-        let gone = self.listing.keys().rev().filter(|name| !store.root().join(name).exists());
+        let root = self.repository.store.root();
         let is_obsolete = |name: &&String| {
-            is_removed(name)
-                || revoked.contains(name)
-                || sidecar::parse(name).is_some_and(is_outdated)
+            let is_stale = revoked.contains(name) || sidecar::parse(name).is_some_and(is_outdated);
+            is_deleted(name) || is_stale && !root.join(name).exists()
         };
-        gone.filter(is_obsolete).cloned().collect()
+        self.listing.keys().rev().filter(is_obsolete).cloned().collect()
     }
 }

@@ -2,23 +2,24 @@
 //! catalog. It runs on one thread.
 //!
 //! Each round visits the repositories that have changed or need work, and some of the others. It
-//! recomputes their placement. A holder fetches the files that it missed or lost, moves recorded
-//! snapshots out of `pending/`, and updates the sidecar. A copy that belongs on other replicas is
-//! evicted after the grace period.
+//! recomputes their placement. A holder fetches the files that it missed or lost, moves the
+//! recorded snapshots that it has whole out of `pending/`, and updates the sidecar. A copy that
+//! belongs on other replicas is evicted after the grace period.
 
 pub(crate) mod evict;
 mod pending_snapshots;
+mod snapshots;
 
 use self::evict::Evictor;
 use self::pending_snapshots::PendingSnapshots;
+use self::snapshots::Checks;
 use super::overview::{Overview, ReconcileStatus};
 use super::rotation::Rotation;
 use crate::backup::catalog::{Catalog, sidecar};
 use crate::backup::engine::Engine;
-use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
+use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::gc::references;
 use crate::backup::metrics::Metrics;
-use crate::backup::model::manifest::{Holder, Manifest, State};
 use crate::backup::passwords::Passwords;
 use crate::backup::read::browse::BrowseCache;
 use crate::backup::read::fetch::{count_lost_snapshots, fetch_all_from_peers, fetch_missing};
@@ -28,7 +29,6 @@ use crate::backup::store::Residency;
 use crate::backup::store::grace::GraceTimers;
 use crate::backup::transfer::peers::{Location, Peers};
 use crate::backup::transfer::placement::Placer;
-use crate::backup::transfer::receipt::Receipt;
 use crate::error::Error;
 use crate::util::threads::Shutdown;
 use parking_lot::Mutex;
@@ -74,6 +74,8 @@ pub struct Reconciler {
 pub struct ReconcilerState {
     /// The snapshots known to be complete on this disk: their ids, by node and snapshot name.
     present: BTreeMap<(String, String), FileId>,
+    /// What is known about the other snapshots, by repository.
+    checks: BTreeMap<FileId, Checks>,
     /// The nodes of the last round.
     hosts: Vec<String>,
     /// The catalog's version of each node whose last visit has left nothing to do.
@@ -119,6 +121,7 @@ impl ReconcilerState {
         let timers = GraceTimers::open(root.join("waits"));
         ReconcilerState {
             present: BTreeMap::new(),
+            checks: BTreeMap::new(),
             hosts: Vec::new(),
             settled: BTreeMap::new(),
             sizes: BTreeMap::new(),
@@ -278,18 +281,29 @@ impl Reconciler {
         let holding = self.evictor.residency(&repository, &placement)?;
         repository.store.residency().set(holding, repository.store.ledger());
         repository.store.pace().set_limits(&placement.bandwidths);
-        let mut status =
-            ReconcileStatus { missing: 0, copies: placement.copies, holding, is_full: false };
+        let mut status = ReconcileStatus {
+            missing: 0,
+            copies: placement.copies,
+            holding,
+            is_full: false,
+            lacking: BTreeSet::new(),
+        };
+        let names = self.catalog.snapshots(host)?;
         let has_keys = || repository.store.keys().is_ok_and(|keys| !keys.is_empty());
         let outcome = match holding {
             Residency::Elsewhere if !has_keys() => Ok(()),
             // A writer or an evicted copy left key files here. Keep them current: an old password
             // is revoked only when every replica with key files has the new one.
             Residency::Elsewhere => self.repositories.lay_out(host, &repository),
-            _ => self.repair(host, &repository, result, &mut status),
+            _ => self.repair(host, &repository, &names, result, &mut status),
         };
         status.is_full = outcome.as_ref().is_err_and(|error| error.errno() == libc::ENOSPC);
-        let has = |name: &str| self.state.present.contains_key(&(host.to_owned(), name.to_owned()));
+
+        let is_present =
+            |name: &str| self.state.present.contains_key(&(host.to_owned(), name.to_owned()));
+        status.lacking.extend(names.iter().filter(|name| !is_present(name)).cloned());
+        let has_all = !self.absent(host, &names).flatten().any(|manifest| manifest.is_kept());
+        let has = |name: &str| has_all && is_present(name);
         let updated = self.overview.refresh(
             &*self.catalog,
             host,
@@ -312,7 +326,8 @@ impl Reconciler {
     fn repair(
         &mut self,
         host: &str,
-        repository: &Repository,
+        repository: &Arc<Repository>,
+        names: &[String],
         result: &mut RoundResult,
         status: &mut ReconcileStatus,
     ) -> Result<(), Error> {
@@ -320,11 +335,12 @@ impl Reconciler {
         let laid_out = self.repositories.lay_out(host, repository);
         let laid_out =
             laid_out.and_then(|()| self.passwords.revoke_former_passwords(host, repository));
+        self.state.forget_all_but(host, names);
+        self.doubt_snapshots(host, repository, names)?;
+
         // Fetch the reference lists first: a manifest may be amended while the rest is fetched.
-        let names = self.catalog.snapshots(host)?;
-        self.state.forget_all_but(host, &names);
         let references =
-            references::fetch_missing_lists(&*self.catalog, &*self.peers, host, repository, &names);
+            references::fetch_missing_lists(&*self.catalog, &*self.peers, host, repository, names);
         let fetched = fetch_missing(repository, &*self.engine, &|| self.must_yield());
         repository.store.ledger().lose(fetched.lost.iter().copied());
         status.missing = fetched.missing;
@@ -336,7 +352,7 @@ impl Reconciler {
         }
         let mut outcome = laid_out.and(fetched.problem.map_or(Ok(()), Err)).and(references);
         let compared = self.state.next_comparison.get(&repository.id());
-        let mut fetched_all = !stays || compared.is_none_or(|at| *at < Instant::now());
+        let fetched_all = !stays || compared.is_none_or(|at| *at < Instant::now());
         // Skip this before the first snapshot: its files are being pushed and would arrive twice.
         if fetched_all && stays && !names.is_empty() {
             let compared = self.fetch_all(repository, None);
@@ -345,38 +361,28 @@ impl Reconciler {
             self.state.next_comparison.insert(repository.id(), Instant::now() + pause);
             outcome = outcome.and(compared);
         }
-        if !stays {
-            self.promote_recorded(host, repository, &names)?;
+
+        let was_whole = self.absent(host, names).next().is_none();
+        outcome = outcome.and(match stays {
+            true => self.fetch_and_admit(host, repository, names, fetched_all),
+            false => {
+                self.admit_local(host, repository, names)?;
+                self.fetch_prune_indexes(host, repository)
+            }
+        });
+        if self.is_turn_over() {
+            return outcome;
         }
-        let kept = self.state.present.len();
-        // A failure on one snapshot must not block the others.
-        for name in names.iter().filter(|_| stays) {
-            if self.is_turn_over() {
-                return outcome;
-            }
-            let key = (host.to_owned(), name.clone());
-            let present = self.state.present.get(&key);
-            if present.is_some_and(|snapshot| repository.store.counts(*snapshot)) {
-                continue;
-            }
-            match self.ensure_snapshot(repository, host, &key.1, &mut fetched_all) {
-                Ok(snapshot) => drop(self.state.present.insert(key, snapshot)),
-                Err(error) => outcome = outcome.and(Err(error)),
-            }
-        }
-        if self.state.present.len() > kept {
+        if !was_whole {
             status.missing = repository.store.missing(&[FileKind::Pack, FileKind::Index]).len();
         }
 
-        let lost = if stays { self.count_lost(host, repository, &names) } else { 0 };
+        let lost = if stays { self.count_lost(host, repository, names) } else { 0 };
         status.missing += lost;
         result.missing += lost;
         result.lost += lost;
 
-        outcome
-            .and(self.expire_pending(host, repository))
-            .and(self.fetch_prune_indexes(host, repository))
-            .and(self.write_sidecar(host, repository))
+        outcome.and(self.expire_pending(host, repository)).and(self.write_sidecar(host, repository))
     }
 
     fn expire_pending(&mut self, host: &str, repository: &Repository) -> Result<(), Error> {
@@ -389,12 +395,7 @@ impl Reconciler {
     /// Counts the retained snapshots that nobody has. The ledger does not expect their files if
     /// this replica has taken over from a lost one.
     fn count_lost(&self, host: &str, repository: &Repository, names: &[String]) -> usize {
-        let is_absent =
-            |name: &&String| !self.state.present.contains_key(&(host.into(), name.to_string()));
-        let read = |name: &String| Manifest::from_json(&self.catalog.manifest(host, name)?);
-
-        let retained =
-            names.iter().filter(is_absent).flat_map(read).filter(|it| it.going.is_none());
+        let retained = self.absent(host, names).flatten().filter(|it| it.going.is_none());
         count_lost_snapshots(repository, retained.map(|it| it.snapshot).collect())
     }
 
@@ -405,22 +406,6 @@ impl Reconciler {
         sidecar::write(store, &catalog.originals(host, &is_known)?)
     }
 
-    /// Promotes the local snapshot files that have a manifest among `names`.
-    fn promote_recorded(
-        &mut self,
-        host: &str,
-        repository: &Repository,
-        names: &[String],
-    ) -> Result<(), Error> {
-        for snapshot in repository.store.list(FileKind::Snapshot)? {
-            if let Some(name) = names.iter().find(|name| name.ends_with(&snapshot.id.short())) {
-                repository.store.promote(snapshot.id)?;
-                self.state.present.insert((host.to_owned(), name.clone()), snapshot.id);
-            }
-        }
-        Ok(())
-    }
-
     /// Fetches the indexes that prunes wrote, and adds their packs to the ledger.
     fn fetch_prune_indexes(&self, host: &str, repository: &Repository) -> Result<(), Error> {
         let Reconciler { catalog, engine, .. } = self;
@@ -429,6 +414,10 @@ impl Reconciler {
         let indexes = catalog.pruned(host)?.into_iter().flat_map(|pruned| pruned.indexes);
         for index in indexes.filter(|index| !obsolete.contains(&index.id)) {
             if !repository.store.has(index.kind, index.id) {
+                // Without the key, the index does not tell which packs belong to it.
+                if !has_key && repository.store.residency().current() == Residency::Stays {
+                    self.fetch_all(repository, repository.store.snapshots()?.first().copied())?;
+                }
                 repository.fetch(index.kind, index.id)?;
             }
             if has_key {
@@ -442,73 +431,5 @@ impl Reconciler {
     fn fetch_all(&self, repository: &Repository, snapshot: Option<FileId>) -> Result<(), Error> {
         let kinds = [FileKind::Pack, FileKind::Index];
         fetch_all_from_peers(repository, &kinds, snapshot, &|| self.must_yield()).1
-    }
-
-    /// Fetches the missing files of a recorded snapshot, promotes it, and returns its id.
-    ///
-    /// A missing file means that this replica was down or lost more than its ledger shows. It then
-    /// fetches everything that the peers have, at most once per round (`fetched_all`).
-    fn ensure_snapshot(
-        &self,
-        repository: &Repository,
-        host: &str,
-        name: &str,
-        fetched_all: &mut bool,
-    ) -> Result<FileId, Error> {
-        let manifest = Manifest::from_json(&self.catalog.manifest(host, name)?)?;
-        let snapshot = manifest.snapshot;
-        let obsolete = repository.store.going().obsolete_indexes();
-        let missing = |file: &&RepositoryFile| {
-            !repository.store.has(file.kind, file.id) && !obsolete.contains(&file.id)
-        };
-        if manifest.files.iter().any(|file| missing(&file)) {
-            if !std::mem::replace(fetched_all, true) {
-                log::info!("backup of {host}: fetching the files that this replica missed");
-                self.fetch_all(repository, Some(snapshot))?;
-            }
-            for file in manifest.files.iter().filter(missing) {
-                repository.fetch(file.kind, file.id)?;
-            }
-            log::info!("backup of {host}: fetched snapshot {}", snapshot.short());
-        }
-        // Reading an index makes the ledger expect each of its packs.
-        let indexes = manifest.files.iter().filter(|file| file.kind == FileKind::Index);
-        for index in indexes.filter(|it| repository.key().is_ok() && !obsolete.contains(&it.id)) {
-            self.engine.packs(repository, index.id)?;
-        }
-        repository.store.promote(snapshot)?;
-        if manifest.state == State::Pending {
-            self.join_holders(repository, host, &manifest)?;
-        }
-        Ok(snapshot)
-    }
-
-    /// Adds this replica to the holders of a snapshot that is waiting for more copies.
-    ///
-    /// Without the key the snapshot's packs are unknown, so the receipt covers all files that an
-    /// existing holder has.
-    fn join_holders(
-        &self,
-        repository: &Repository,
-        host: &str,
-        pending: &Manifest,
-    ) -> Result<(), Error> {
-        let replica = self.peers.me().name;
-        let is_holder = |of: &Manifest| of.holders.iter().any(|known| known.replica == replica);
-        if is_holder(pending) {
-            return Ok(());
-        }
-        self.fetch_all(repository, Some(pending.snapshot))?;
-        let mut files = repository.store.missing(&[FileKind::Pack, FileKind::Index]);
-        files.extend(repository.store.files()?);
-        let Receipt { at, verified } = repository.issue_receipt(&files)?;
-        let holder = Holder { replica: replica.clone(), at, verified };
-        let join = |manifest: &mut Manifest| {
-            if let Some(wanted) = manifest.wanted.filter(|_| !is_holder(manifest)) {
-                manifest.holders.push(holder.clone());
-                manifest.want(wanted);
-            }
-        };
-        self.catalog.amend(host, &pending.name(), &join).map(drop)
     }
 }

@@ -35,6 +35,11 @@ pub fn pack_bytes(world: &BackupCluster, replica: usize) -> u64 {
 /// Prunes repeatedly until nothing is left to do, as successive daily runs would.
 pub fn prune(world: &BackupCluster, replica: usize, rules: &[u8]) {
     world.settle();
+    prune_at_once(world, replica, rules);
+}
+
+/// Like [`prune`], without waiting until all replicas have the snapshots.
+fn prune_at_once(world: &BackupCluster, replica: usize, rules: &[u8]) {
     eventually("the prune has nothing left to do", || {
         let outcome = world.replicas[replica].backup.prune("web1", rules).unwrap();
         let repack = outcome.leaner.unwrap();
@@ -464,7 +469,8 @@ fn a_prune_frees_space_on_a_full_disk() {
     }
     let holders = |number: usize| world.manifests()[number].holders.len();
     assert_eq!((holders(1), holders(3)), (3, 2), "the third stream should not fit on c");
-    prune(&world, 0, KEEP_LAST_ONE);
+    world.run_rounds(Duration::ZERO);
+    prune_at_once(&world, 0, KEEP_LAST_ONE);
     eventually("c has the last snapshot", || {
         world.files(2, "snapshots").len() == 1 && pack_bytes(&world, 2) > 6 << 20
     });

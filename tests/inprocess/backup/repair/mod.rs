@@ -2,4 +2,5 @@
 
 mod damaged_files;
 mod false_indexes;
+mod hollow_copies;
 mod rebuild_catalog;
