@@ -103,6 +103,23 @@ fn a_replica_that_is_full_of_backups_catches_up() {
     run("replica", "full_replica");
 }
 
+/// B20, B23, B32
+#[test]
+fn every_copy_that_is_ok_restores_alone() {
+    if has_programs(&["restic"]) {
+        let variables = || format!("SEEDS={} STEPS={}", seeds::of_commit(), seeds::sized(1, 12));
+        run_on(&["replica"], "../backup/scenarios/random_copies", &variables);
+    }
+}
+
+/// B20, B32
+#[test]
+fn a_replica_that_was_away_takes_over_the_bucket() {
+    if has_programs(&["restic"]) {
+        run("replica", "bucket_takeover");
+    }
+}
+
 /// B32
 #[test]
 fn a_full_directory_makes_room() {

@@ -1,0 +1,22 @@
+# Helpers of the scenarios in which all three replicas have one directory as their bucket.
+. "$here/../backup/scenarios/common.sh"
+mount -m -t tmpfs none nas
+export KEEPFS_GRACE=1s KEEPFS_TREE_BACKUP=0s KEEPFS_BUCKET=$work/nas/keepfs
+at=p.data nodes=p/backup/node
+
+end() { kill "${pid[$1]}"; wait "${pid[$1]}"; unset "pid[$1]"; }
+begin() { if [ "$1" = h ]; then start; else launch "$1"; soon is_ready "$1"; fi; }
+in_bucket() { echo "nas/keepfs/repository/$(cat "nas/keepfs/node/$1")"; }
+files() { (cd "$1" && find data index snapshots -type f | sort); }
+# Prints the state of node $1 on the replica or bucket $2. `matrix` fails while any is behind.
+state() {
+    { backup matrix --json || :; } |
+        jq -r --arg node "$1" --arg copy "$2" \
+            '.[] | select(.node == $node) | (.copies + .buckets)[$copy].state'
+}
+is_ok() { [ "$(state "$1" "$2")" = ok ]; }
+# Runs stock restic on the directory $2, which is a copy of node $1.
+stock() {
+    [ -e "$1.password" ] || backup password "$1" >"$1.password"
+    timeout 30 restic -q --no-cache --no-lock -p "$1.password" -r "${@:2}"
+}
