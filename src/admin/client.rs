@@ -218,6 +218,16 @@ impl Daemon {
         self.call(verb, arguments, None)
     }
 
+    /// Like [`Daemon::request_stream`], for a daemon that writes at least once per
+    /// [`REPLY_TIMEOUT`].
+    pub(crate) fn request_events<T: DeserializeOwned>(
+        &self,
+        verb: Verb,
+        arguments: Value,
+    ) -> Result<(T, BodyReader), Error> {
+        self.call(verb, arguments, Some(REPLY_TIMEOUT))
+    }
+
     /// Sends a request to a local daemon and, once that accepts it, the data that `send` writes.
     /// Returns the stream that follows.
     pub(crate) fn upload(

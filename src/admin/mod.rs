@@ -35,6 +35,7 @@ pub(crate) use handlers::backup::{AssessedRow, ListedSnapshot};
 pub use handlers::backup::{JobResult, ReadHeader, StatusRow};
 pub use handlers::keys::{NewKeyReply, ResticLogin};
 pub use handlers::rebuild::RebuildHeader;
+pub(crate) use handlers::removal::RemovalEvent;
 pub use handlers::token::TokenRow;
 pub(crate) use handlers::tree::RestoreEvent;
 pub use handlers::verify::VerifyEvent;

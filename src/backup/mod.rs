@@ -35,7 +35,8 @@
 //! copies than its strategy asks for is `pending` until more holders have it.
 //!
 //! On every replica, the `Reconciler` compares the disk with the catalog and with the peers, and
-//! fetches missing files. One more copy can be kept in a *bucket*: on S3, or in a directory.
+//! fetches missing files. One more copy can be kept in a *bucket*: on S3, or in a directory. Before
+//! a replica is removed, a `Departure` hands over what only that replica has.
 //!
 //! # Verification
 //!
@@ -69,6 +70,7 @@
 
 pub(crate) mod access;
 pub mod catalog;
+pub(crate) mod departure;
 pub mod engine;
 mod error;
 mod excludes;

@@ -1,8 +1,8 @@
 //! Handlers for the `member.*` requests. Each waits until its change is committed and returns the
 //! resulting members.
 
-use super::{AdminError, AdminRequest, to_json};
-use crate::backup::run::status::files::BackupDir;
+use super::removal::{Removal, Succession};
+use super::{AdminError, AdminRequest, HandlerResult, to_json};
 use crate::cluster::{Cluster, MemberStatus};
 use crate::node::ReplicaId;
 use serde::Deserialize;
@@ -12,9 +12,13 @@ use serde_json::Value;
 struct MemberArguments {
     /// The member's name or id.
     member: String,
-    /// Whether to replace the member even if it is reachable.
+    /// Whether to replace the member even if it is reachable, and to give up the backups that it
+    /// cannot hand over.
     #[serde(default)]
     force: bool,
+    /// Whether the client reads a removal's events. Releases up to 0.1.7 ignore it.
+    #[serde(default)]
+    progress: bool,
 }
 
 #[derive(Deserialize)]
@@ -35,88 +39,51 @@ pub fn add(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 }
 
 /// Removes a member for good, or stops expecting a successor for one that is gone already.
-pub fn remove(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let MemberArguments { member: wanted, .. } = request.arguments()?;
+pub fn remove(request: &AdminRequest<'_>) -> HandlerResult {
+    let MemberArguments { member: wanted, force, progress } = request.arguments()?;
     let vacant = request.node.tree().vacancies();
-    let without = |name: &str| Vec::from_iter(vacant.iter().filter(|it| *it != name).cloned());
 
-    let (member, _) = match find_member(request) {
-        Err(_) if vacant.contains(&wanted) => {
-            record_vacancies(request, without(&wanted), None)?;
-            return list(request);
-        }
-        found => found?,
+    let (name, id) = match find_member(request) {
+        Err(_) if vacant.contains(&wanted) => (wanted, None),
+        found => found.map(|member| (member.name, Some(ReplicaId(member.id))))?,
     };
-
-    remove_and_record(request, &member, without(&member.name))
-        .inspect_err(|_| drop(record_vacancies(request, vacant, None)))
+    Removal::new(request, name, id, Succession::None, force).reply(progress)
 }
 
 /// Removes a member so that a new data directory can join under its name. Rejects this replica
 /// itself, and a reachable member unless `force` is set.
-pub fn replace(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let (member, force) = find_member(request)?;
-    let MemberStatus { name, .. } = &member;
-    if member.is_self {
+pub fn replace(request: &AdminRequest<'_>) -> HandlerResult {
+    let MemberArguments { force, progress, .. } = request.arguments()?;
+    let MemberStatus { id, name, is_self, reachable, .. } = find_member(request)?;
+    if is_self {
         return Err(AdminError::Refused(format!(
             "{name} is this replica and cannot replace itself: run the command on another replica"
         )));
     }
-    if member.reachable && !force {
+    if reachable && !force {
         return Err(AdminError::Refused(format!(
             "{name} is alive and has the data directory that the cluster knows: stop it first, \
              or use --force"
         )));
     }
 
-    let mut vacant = request.node.tree().vacancies();
-    vacant.retain(|other| other != name);
-    vacant.push(name.clone());
-    remove_and_record(request, &member, vacant)
-}
-
-/// The record comes first, so that the status is never OK in between. But a tree that refuses it
-/// must not prevent a repair.
-fn remove_and_record(
-    request: &AdminRequest<'_>,
-    member: &MemberStatus,
-    vacant: Vec<String>,
-) -> Result<Value, AdminError> {
-    if let Err(error) = record_vacancies(request, vacant, Some(member)) {
-        log::warn!("cannot record which replicas await a successor: {error}");
-    }
-
-    request.node.remove_member(ReplicaId(member.id))?;
-    list(request)
-}
-
-/// Records the vacancies that the cluster has once `leaving` is gone.
-fn record_vacancies(
-    request: &AdminRequest<'_>,
-    names: Vec<String>,
-    leaving: Option<&MemberStatus>,
-) -> Result<(), AdminError> {
-    let stays = |it: &&MemberStatus| !it.learner && leaving.is_none_or(|gone| gone.id != it.id);
-    let voters = request.node.status().members.iter().filter(stays).count();
-
-    Ok(BackupDir::new(request.cluster()).put_vacancies(names, voters)?)
+    Removal::new(request, name, Some(ReplicaId(id)), Succession::Expected, force).reply(progress)
 }
 
 pub fn transfer(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    let (member, _) = find_member(request)?;
+    let member = find_member(request)?;
     request.node.transfer_leadership(ReplicaId(member.id))?;
     list(request)
 }
 
-/// Returns the member that the request names, and its `force` flag. A name takes precedence over an
-/// id.
-fn find_member(request: &AdminRequest<'_>) -> Result<(MemberStatus, bool), AdminError> {
-    let MemberArguments { member: wanted, force } = request.arguments()?;
+/// Returns the member that the request names. A name takes precedence over an id.
+fn find_member(request: &AdminRequest<'_>) -> Result<MemberStatus, AdminError> {
+    let MemberArguments { member: wanted, .. } = request.arguments()?;
     let members = request.node.status().members;
     let by_name = members.iter().find(|member| member.name == wanted);
     let by_id = members.iter().find(|member| member.id.to_string() == wanted);
     match by_name.or(by_id) {
-        Some(member) => Ok((member.clone(), force)),
+        Some(member) => Ok(member.clone()),
         None => {
             let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
             let wanted = wanted.escape_debug();

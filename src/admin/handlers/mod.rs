@@ -10,6 +10,7 @@ mod lock;
 mod member;
 mod mount;
 pub(crate) mod rebuild;
+pub(crate) mod removal;
 mod snapshots;
 mod status;
 pub(crate) mod token;
@@ -97,6 +98,8 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::BackupVerify => return verify::verify(request).map(with_body),
         Verb::ExportZookeeper => return export::zookeeper(request).map(with_body),
         Verb::FollowCutOver => return cut_over::cut_over(request).map(with_body),
+        Verb::MemberRemove => return member::remove(request),
+        Verb::MemberReplace => return member::replace(request),
         Verb::TreeRestore => return tree::restore(request).map(with_body),
         Verb::TreeSave => return tree::save(request).map(with_body),
         Verb::BackupAccept => backup::accept(request),
@@ -131,8 +134,6 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::Locks => listing::locks(request),
         Verb::MemberAdd => member::add(request),
         Verb::MemberList => member::list(request),
-        Verb::MemberRemove => member::remove(request),
-        Verb::MemberReplace => member::replace(request),
         Verb::MemberTransfer => member::transfer(request),
         Verb::Mount => mount::mount(request),
         Verb::MountList => mount::list(request),

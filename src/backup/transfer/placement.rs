@@ -92,6 +92,11 @@ impl Placement {
         &self.order[..self.copies.min(self.order.len())]
     }
 
+    /// Returns all replicas, best candidate first.
+    pub(crate) fn ranking(&self) -> &[Peer] {
+        &self.order
+    }
+
     pub fn is_holder(&self, peer: &Peer) -> bool {
         self.holders().contains(peer)
     }

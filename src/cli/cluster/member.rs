@@ -1,12 +1,18 @@
 //! `keepfs member`: lists and changes the cluster's membership through the admin socket.
 
-use crate::admin::Verb;
+use crate::admin::{Daemon, RemovalEvent, Verb};
 use crate::cli::at::AtArgs;
+use crate::cli::print_error;
 use crate::cluster::MemberStatus;
 use crate::error::Error;
 use crate::mount::control::members_table;
 use serde_json::{Value, json};
+use std::io::BufRead;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// The pause between two lines on the progress of a hand-over.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// List, add, remove or replace replicas, or transfer the leadership.
 ///
@@ -48,11 +54,15 @@ enum MemberCommand {
     },
     /// Remove a replica from the cluster permanently.
     ///
-    /// The remaining replicas must have a quorum without it. If the replica is running, it stops
-    /// when it learns of its removal. Its data directory cannot be used again.
+    /// The remaining replicas must have a quorum without it. If the replica is running, it first
+    /// hands over the backups that only it has, and stops when it learns of its removal. Its data
+    /// directory cannot be used again.
     Remove {
         /// Name or id of the replica.
         member: String,
+        /// Remove the replica even if it has backups that it cannot hand over.
+        #[arg(long)]
+        force: bool,
     },
     /// Let a new data directory take over a dead replica's name.
     ///
@@ -62,7 +72,8 @@ enum MemberCommand {
     Replace {
         /// Name or id of the replica.
         member: String,
-        /// Replace the replica even if it is running. Its old data directory is abandoned.
+        /// Replace the replica even if it is running, or has backups that it cannot hand over. Its
+        /// old data directory is abandoned.
         #[arg(long)]
         force: bool,
     },
@@ -76,7 +87,11 @@ enum MemberCommand {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let (verb, arguments) = request(&args.what);
-    let members: Value = match args.at.daemon().and_then(|it| it.request(verb, arguments)) {
+    let send = |daemon: Daemon| match verb {
+        Verb::MemberRemove | Verb::MemberReplace => follow_removal(&daemon, verb, arguments),
+        _ => daemon.request(verb, arguments),
+    };
+    let members: Value = match args.at.daemon().and_then(send) {
         // The JSON cannot say that an observer does not know whether a member is reachable.
         Err(error) if matches!(args.what, MemberCommand::List) && !args.json => {
             crate::cli::print(&args.at.listing_or("members", error)?)?;
@@ -96,6 +111,37 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Requests a removal, prints its progress and its notes, and returns the resulting members.
+fn follow_removal(daemon: &Daemon, verb: Verb, arguments: Value) -> Result<Value, Error> {
+    let (reply, events): (Value, _) = daemon.request_events(verb, arguments)?;
+    // A daemon of an earlier release replies with the members.
+    if !reply.is_null() {
+        return Ok(reply);
+    }
+
+    let mut printed = None::<Instant>;
+    for line in events.lines().map_while(Result::ok) {
+        match serde_json::from_str(&line).map_err(|error| Error::Other(error.to_string()))? {
+            RemovalEvent::Progress(Some(activity))
+                if printed.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) =>
+            {
+                print_error(activity);
+                printed = Some(Instant::now());
+            }
+            RemovalEvent::Progress(_) => {}
+            RemovalEvent::Removed { members, notes } => {
+                notes.iter().for_each(print_error);
+                return Ok(members);
+            }
+            RemovalEvent::Failed(why) => return Err(Error::Other(why)),
+        }
+    }
+    Err(Error::Other(format!(
+        "the daemon at {daemon} has stopped answering: `keepfs member list` shows whether the \
+         replica was removed"
+    )))
+}
+
 /// Returns the name and arguments of the admin request for a subcommand.
 fn request(command: &MemberCommand) -> (Verb, Value) {
     match command {
@@ -103,9 +149,11 @@ fn request(command: &MemberCommand) -> (Verb, Value) {
         MemberCommand::Add { name, address } => {
             (Verb::MemberAdd, json!({"name": name, "address": address}))
         }
-        MemberCommand::Remove { member } => (Verb::MemberRemove, json!({ "member": member })),
+        MemberCommand::Remove { member, force } => {
+            (Verb::MemberRemove, json!({"member": member, "force": force, "progress": true}))
+        }
         MemberCommand::Replace { member, force } => {
-            (Verb::MemberReplace, json!({"member": member, "force": force}))
+            (Verb::MemberReplace, json!({"member": member, "force": force, "progress": true}))
         }
         MemberCommand::Transfer { member } => (Verb::MemberTransfer, json!({ "member": member })),
     }

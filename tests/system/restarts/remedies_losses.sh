@@ -31,7 +31,9 @@ recover all
 
 kill -INT "${pid[p]}"
 wait "${pid[p]}"
-soon keepfs member replace p
+is_refused() { ! keepfs member replace p 2>said && grep 'only copy of single@' said; }
+soon is_refused
+keepfs member replace p --force 2>&1 | grep 'warning: p may have the only copy of single@'
 rm -r p.data
 launch p
 soon grep held $nodes/single/paused
