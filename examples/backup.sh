@@ -1,6 +1,7 @@
 #!/bin/sh
-# Backs up a directory as a tar stream. The write returns once the snapshot is durable and verified
-# on this host and its peers. Then reads the backup back, from another mount if one is given.
+# Backs up a directory as a tar stream that other users cannot read. `store` returns once the
+# snapshot is durable and verified on this host and its peers. Then reads the backup back, from
+# another mount if one is given.
 #
 #   examples/backup.sh /mnt/k/a /etc           or, to read it back from b:
 #   examples/backup.sh /mnt/k/a /etc /mnt/k/b
@@ -12,7 +13,7 @@ other=${3:-$mount}
 
 host=$(hostname)
 mkdir -p "$mount/backup/node/$host"
-tar -C / -c "${what#/}" >"$mount/backup/node/$host/backup"
+keepfs backup store --at "$mount" "$host" -- tar -C / -c "${what#/}"
 
 # shellcheck disable=SC2012
 newest=$(ls -t "$mount/backup/node/$host/snapshots" | head -n 1)

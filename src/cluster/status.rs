@@ -108,6 +108,9 @@ pub(crate) struct BackupAdvice {
     pub remedy: String,
     /// Whether no intact copy is left.
     pub lost: bool,
+    /// Whether other users can read the cluster key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exposes_key: bool,
 }
 
 impl BackupAdvice {

@@ -3,7 +3,7 @@
 use super::gate;
 use crate::backup::catalog::Catalog;
 use crate::backup::model::manifest::{Manifest, Run, State, timestamp};
-use crate::backup::model::stored_text::{ACCEPTED, Marker};
+use crate::backup::model::stored_text::{ACCEPTED, CLUSTER_KEY, Marker};
 use crate::backup::restore::Target;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
@@ -32,7 +32,12 @@ pub fn accept(
     let note = format!("{ACCEPTED}{}, {}", peers.me().name, timestamp(catalog.now()?));
     let change = |manifest: &mut Manifest| {
         let Some(loss) = loss(manifest) else { return };
-        manifest.warning = Some(format!("{note}: {loss}"));
+        let mut warning = format!("{note}: {loss}");
+        if manifest.has_cluster_key() && !loss.contains(CLUSTER_KEY) {
+            warning = format!("{warning}; {CLUSTER_KEY}");
+        }
+
+        manifest.warning = Some(warning);
         manifest.going = None;
 
         if manifest.state == State::Suspect {

@@ -7,9 +7,6 @@ use zeroize::Zeroizing;
 /// How many of the key's digits identify it. `memmem` is fastest up to this length.
 const DIGITS: usize = 32;
 
-pub(super) const WARNING: &str = "it contains the cluster key, so whoever can read it can act as \
-                                  a replica: leave the key file out, and rotate the key";
-
 pub struct KeySearch {
     key: Zeroizing<String>,
     /// The end of the data so far, in which the key may have begun.

@@ -9,7 +9,7 @@
 
 use super::commit::{Committer, SnapshotCommit, StoreErrorChannel};
 use super::gate::Findings;
-use super::key_search::{self, KeySearch};
+use super::key_search::KeySearch;
 use super::sink::{Origin, Sink, StreamDigest, StreamEnd, StreamInput, StreamOp, WriterReply};
 use super::writer::Writer;
 use crate::backup::catalog::Catalog;
@@ -18,6 +18,7 @@ use crate::backup::error::error_text;
 use crate::backup::io::priority;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::manifest::Manifest;
+use crate::backup::model::stored_text::CLUSTER_KEY;
 use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::strategy::StorageOptions;
 use crate::cluster::streams::{StoredStream, StreamSink};
@@ -214,7 +215,7 @@ impl Stream {
     }
 
     fn findings(&self, digest: &StreamDigest, unpacked: Unpacked) -> Findings {
-        let key_warning = digest.has_cluster_key.then(|| key_search::WARNING.to_owned());
+        let key_warning = digest.has_cluster_key.then(|| CLUSTER_KEY.to_owned());
         let damage = unpacked.flaw.filter(|_| digest.content.defect().is_none());
         Findings {
             flaw: digest.flaw.clone().or(damage),

@@ -15,6 +15,10 @@ use std::collections::BTreeMap;
 /// Starts the `warning` of a snapshot that an operator has accepted.
 pub(crate) const ACCEPTED: &str = "accepted at ";
 
+/// In a manifest's `warning`: the stream has the cluster key.
+pub(crate) const CLUSTER_KEY: &str = "it contains the cluster key, so whoever can read it can act \
+                                      as a replica: leave the key file out, and rotate the key";
+
 /// A suffix that gives a stored text a meaning.
 #[derive(Clone, Copy)]
 pub(crate) struct Marker(&'static str);
@@ -180,7 +184,7 @@ pub(crate) fn report_fields(text: &str) -> Value {
         let key = key.replace(' ', "_");
         match key.as_str() {
             "problem" | "missing" | "stays" | "goes" | "appended" | "vanished" | "skipped_key"
-            | "skipped_mount" | "skipped_tagged" => {
+            | "skipped_keepfs" | "skipped_mount" | "skipped_tagged" => {
                 let values = object.entry(key).or_insert_with(|| json!([]));
                 values.as_array_mut().into_iter().for_each(|all| all.push(json!(value)));
             }

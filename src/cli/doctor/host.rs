@@ -166,7 +166,7 @@ fn to_finding(at: &Path, Problem { kind, severity, message, remedy }: Problem) -
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "room",
         Kind::Unreachable | Kind::Lagging | Kind::TooFewReplicas | Kind::Clone => "member",
         Kind::Clock => "clock",
-        Kind::KeyFile | Kind::KeyRotation => "key",
+        Kind::KeyFile | Kind::KeyRotation | Kind::KeyExposed => "key",
         Kind::LockHolder | Kind::UnsafeLock => "lock holder",
         Kind::UnsavedFile => "file",
         Kind::Job => "job",

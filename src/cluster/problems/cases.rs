@@ -18,6 +18,7 @@ following        status,doctor        following/digests "diverged"
 following        status,doctor        following/reason "refused"
 tree_full        status,doctor        full_tree ["locks"]
 backup_lost      doctor,data          alarms ["gone"]
+key_exposed      doctor,data          alarms ["key"]
 unreachable      doctor               members/0/reachable false
 unreachable      doctor               blocked_links [{"from":"a","to":"b"}]
 disk_stalled     doctor               stalled_disks [{"member":"b","data":"/d","seconds":3}]
@@ -59,7 +60,10 @@ const HEALTHY: &str = r#"{
     }, {
         "id": 3, "name": "d", "address": "", "learner": true, "is_self": false, "reachable": true
     }],
-    "backup_advice": [{"message": "gone", "remedy": "again", "lost": true}]
+    "backup_advice": [
+        {"message": "gone", "remedy": "again", "lost": true},
+        {"message": "key", "remedy": "chmod", "lost": false, "exposes_key": true}
+    ]
 }"#;
 
 pub(crate) struct Case {

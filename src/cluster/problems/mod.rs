@@ -41,7 +41,7 @@ pub(crate) struct Problem {
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Severity {
     Warning,
-    /// The users of this host are affected now, or data is lost.
+    /// The users of this host are affected now, or data is lost or exposed.
     Critical,
 }
 
@@ -59,6 +59,8 @@ pub(crate) enum Kind {
     Following,
     TreeFull,
     BackupLost,
+    /// Other users can read the cluster key in a backup.
+    KeyExposed,
     Unreachable,
     TooFewReplicas,
     Lagging,
@@ -165,7 +167,9 @@ impl Kind {
     }
 
     pub fn severity(self) -> Severity {
-        let is_critical = self.fails_readiness() || self.fails_status() || self == Kind::BackupLost;
+        let is_critical = self.fails_readiness()
+            || self.fails_status()
+            || matches!(self, Kind::BackupLost | Kind::KeyExposed);
         if is_critical { Severity::Critical } else { Severity::Warning }
     }
 
@@ -450,7 +454,11 @@ fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
 fn add_backups(found: &mut Vec<Problem>, full: &FullStatus) {
     for alarm in &full.status.alarms {
         let advice = full.backup_advice.iter().find(|advice| advice.message == *alarm);
-        let kind = if advice.is_some_and(|it| it.lost) { Kind::BackupLost } else { Kind::Backup };
+        let kind = match advice {
+            Some(it) if it.lost => Kind::BackupLost,
+            Some(it) if it.exposes_key => Kind::KeyExposed,
+            _ => Kind::Backup,
+        };
         let remedy = advice.map_or("read `keepfs backup status NODE`", |it| &it.remedy);
         found.push(kind.problem(format!("backup of {alarm}"), remedy));
     }

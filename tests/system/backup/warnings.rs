@@ -9,7 +9,8 @@ fn the_cluster_key_in_a_stream_and_a_password_in_a_command_are_reported() {
     let Some(runs) = BackupFixture::single_replica() else { return };
     let status = "$k backup status --allow-waiting --at $a";
 
-    runs.sh(&format!("tar c -C {} key > $a$n/backup", runs.cluster.replicas[0].data.display()));
+    let data = runs.cluster.replicas[0].data.display();
+    runs.sh(&format!("umask 077; tar c -C {data} key > $a$n/backup"));
     assert!(runs.sh(status).contains("it contains the cluster key"));
     runs.sh("tar c -C $s one > $a$n/backup");
     assert!(!runs.sh(status).contains("cluster key"));

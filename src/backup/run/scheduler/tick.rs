@@ -135,7 +135,8 @@ impl Scheduler {
         // coordinator, a change of it signals that the node's health may have changed.
         let is_judged = is_coordinator || self.is_mine(node);
         let names = ["host", "strategy", ABORTED, PAUSED].into_iter();
-        let names = names.chain(is_judged.then_some("status"));
+        // The mode of `backup` says who can read the node's streams.
+        let names = names.chain(["status", "backup"].into_iter().filter(|_| is_judged));
 
         let find = |name: &str| self.backup_dir.0.tree().lookup(node.directory, name.as_bytes());
         let mut inodes = Vec::from_iter(names.flat_map(find).chain([node.directory]));

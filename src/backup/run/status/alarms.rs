@@ -145,6 +145,7 @@ fn advice(node: &Node, message: String, remedy: Remedy) -> BackupAdvice {
         message,
         remedy: remedy.describe(&node.name),
         lost: remedy == Remedy::ReplaceData,
+        exposes_key: remedy == Remedy::ProtectKey,
     }
 }
 

@@ -97,6 +97,11 @@ impl NodeRecord {
     pub fn verdict(&self, now: Timestamp) -> Verdict {
         let mut review =
             Review { record: self, failures: Vec::new(), alarms: Vec::new(), notices: Vec::new() };
+        // The streams of a deleted node stay readable for the grace period.
+        if self.exposes_key {
+            let message = "other users can read the cluster key in one of its streams".into();
+            review.fail_with_alarm(ProblemKind::Snapshot, message, Remedy::ProtectKey);
+        }
         if !self.is_deleted {
             review.host();
             review.strategy();

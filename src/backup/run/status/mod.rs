@@ -6,6 +6,7 @@
 pub(crate) mod alarms;
 pub(crate) mod copies;
 mod expected_tasks;
+mod exposed_key;
 pub(crate) mod files;
 pub(crate) mod gauges;
 pub(crate) mod health;

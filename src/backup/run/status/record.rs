@@ -48,6 +48,8 @@ pub(crate) struct NodeRecord {
     pub report: OwnerReport,
     pub copies: Option<Copies>,
     pub key: KeyHolder,
+    /// Whether other users can read a stream that has the cluster key.
+    pub exposes_key: bool,
     /// The note in its `paused` file, if that exists.
     pub paused: Option<String>,
     pub is_deleted: bool,
@@ -203,6 +205,7 @@ impl Survey {
             report: owner.report,
             copies,
             key: self.key_holder(node),
+            exposes_key: backup_dir.exposes_key(node),
             paused: pause::note(backup_dir, node),
             is_deleted: pause::is_deleted(backup_dir, node),
             published_alarms: self.published_alarms.clone(),

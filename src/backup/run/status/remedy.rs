@@ -20,6 +20,8 @@ pub(crate) enum Remedy {
     ReachBucket,
     Prune,
     MakeRecoveryKey,
+    /// Other users can read the cluster key.
+    ProtectKey,
 }
 
 impl Remedy {
@@ -58,6 +60,10 @@ impl Remedy {
             }
             Remedy::ReachBucket => "check the bucket, its credentials and the network".into(),
             Remedy::Prune => format!("correct the cause, and run `keepfs backup prune {node}`"),
+            Remedy::ProtectKey => format!(
+                "give {directory}/backup in the tree the owner root and the mode 600, and then \
+                 replace the key with `keepfs key rotate`"
+            ),
             Remedy::MakeRecoveryKey => format!(
                 "on its host, run `keepfs backup key recovery-key {node}`, and store the result"
             ),

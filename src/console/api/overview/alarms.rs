@@ -44,7 +44,7 @@ impl Alarms {
     /// `lacks_backups` says that the page could not get its report of the backups.
     pub fn new(mut problems: Vec<Problem>, is_admin: bool, lacks_backups: bool) -> Alarms {
         let is_private = |problem: &mut Problem| {
-            !is_admin && matches!(problem.kind, Kind::Backup | Kind::BackupLost)
+            !is_admin && matches!(problem.kind, Kind::Backup | Kind::BackupLost | Kind::KeyExposed)
         };
         let private = Vec::from_iter(problems.extract_if(.., is_private));
         let message = format!("open backup alarms: {}", private.len());
@@ -68,7 +68,7 @@ impl Alarms {
 
 fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
     let page = match kind {
-        Kind::Backup | Kind::BackupLost | Kind::Recovery => Some(Page::Backups),
+        Kind::Backup | Kind::BackupLost | Kind::KeyExposed | Kind::Recovery => Some(Page::Backups),
         Kind::Job => Some(Page::Jobs),
         Kind::LockHolder => Some(Page::Locks),
         _ => None,
@@ -93,7 +93,7 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         Kind::Job | Kind::LockHolder | Kind::UnsafeLock | Kind::UnsavedFile => "job",
         Kind::Clock => "clock",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "limit",
-        Kind::Backup | Kind::BackupLost | Kind::Recovery => "backup",
+        Kind::Backup | Kind::BackupLost | Kind::KeyExposed | Kind::Recovery => "backup",
         Kind::Upgrade => "upgrade",
         Kind::Following => "following",
     };
