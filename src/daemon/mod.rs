@@ -38,7 +38,7 @@ use crate::mount::MountHandle;
 use crate::mount::keeper::Predecessors;
 use crate::node::{Node, Start, founders};
 use crate::tree::Program;
-use crate::util::panics;
+use crate::util::{daemon_directory, panics};
 use crossbeam_channel::{Receiver, never};
 use health::HealthMonitor;
 use http::HttpPort;
@@ -237,6 +237,8 @@ fn start_backup(settings: &Settings<'_>, node: &Node) -> Result<Arc<Backup>, Err
         bucket: check_settings::bucket(config)?.map(Arc::new),
         ..BackupConfig::default()
     };
+
+    daemon_directory::mark(node.data());
     let backup =
         Backup::start_with_key_file(replicas(node), node.data(), backup_config, node.key_file())?;
 

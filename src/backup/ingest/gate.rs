@@ -22,6 +22,8 @@ const BYTES_FACTOR: u64 = 10;
 /// Smaller sources vary too much to be judged by their size or by their number of entries.
 const BYTES_MIN: u64 = 10 << 10;
 pub const ENTRIES_MIN: u64 = 20;
+/// A stream has about the size of an accepted one if they differ by at most this factor.
+const ACCEPTED_FACTOR: u64 = 3;
 /// A snapshot that claims to be older than its upload by this much is taken for an old one.
 const BACKDATED_FROM: SignedDuration = SignedDuration::from_mins(5);
 
@@ -36,8 +38,6 @@ pub struct Findings {
     pub losses: Vec<Missed>,
     /// Whether the snapshot has its paths elsewhere than the manifest says.
     pub has_relative_paths: bool,
-    /// Whether a part of the source was removed, and the baseline is held for that.
-    pub is_reduced: bool,
     /// What a parser has found in a stream.
     pub content: Content,
     pub warnings: Vec<String>,
@@ -58,7 +58,7 @@ pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Resu
     let is_compared = !new.is_outsider() && !is_tree_node_name(new.host.as_bytes());
     let series = new.series();
     let mut before = None;
-    if is_compared && !found.is_reduced {
+    if is_compared {
         before = baseline(catalog, new, |it| it.series() == series)?;
     }
 
@@ -213,15 +213,20 @@ fn shrunk_since(new: &Manifest, before: &Manifest) -> Option<String> {
     Some(format!("the source has shrunk from {change} since {}", before.name()))
 }
 
-/// Returns whether an operator has accepted about as small a stream before. Full and incremental
-/// backups take turns, also in formats that keepfs cannot read.
+/// Returns whether an operator has accepted a stream of about this size before. Full and
+/// incremental backups take turns, also in formats that keepfs cannot read.
 fn is_accepted_size(catalog: &dyn Catalog, new: &Manifest) -> Result<bool, Error> {
     let accepted = baseline(catalog, new, |it| {
         it.warning.as_deref().is_some_and(|warning| warning.starts_with(ACCEPTED))
             && it.series() == new.series()
-            && shrunk_since(new, it).is_none()
+            && are_alike(new.bytes, it.bytes)
     });
     Ok(accepted?.is_some())
+}
+
+fn are_alike(size: u64, other: u64) -> bool {
+    let larger = size.max(other);
+    larger < BYTES_MIN || larger <= size.min(other).saturating_mul(ACCEPTED_FACTOR)
 }
 
 fn halved(new: &Manifest, before: &Manifest) -> Option<String> {

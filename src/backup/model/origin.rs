@@ -37,9 +37,35 @@ pub(crate) struct Scope {
     /// 0.1.4 do not record them.
     #[serde(default)]
     pub volumes: Vec<PathBuf>,
+    /// Those of `left_out` that are on another filesystem, except transient ones. Releases up to
+    /// 0.1.7 record neither them nor `emptied`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_filesystems: Vec<PathBuf>,
+    /// The named directories that had entries, all of which the patterns excluded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub emptied: Vec<PathBuf>,
 }
 
 impl Scope {
+    /// Returns why nothing at or below `path` was saved, if its filesystem or an emptied path is
+    /// the cause.
+    pub fn omission(&self, path: &Path) -> Option<String> {
+        for step in path.ancestors() {
+            let is_among = |paths: &[PathBuf]| paths.iter().any(|it| it == step);
+            if is_among(&self.emptied) {
+                return Some(format!("the excludes left out everything in {}", step.display()));
+            }
+            if is_among(&self.named) {
+                return None;
+            }
+            if is_among(&self.other_filesystems) {
+                let step = step.display();
+                return Some(format!("{step} was left out, because it is another filesystem"));
+            }
+        }
+        None
+    }
+
     /// Returns the file that was saved for `link`, one of the paths that the strategy has `asked`
     /// for. Returns `None` for any other path, and if wildcards hide which file it is.
     pub fn target_of(&self, asked: &[String], link: &Path) -> Option<&Path> {

@@ -17,6 +17,9 @@ pub(crate) struct Notes {
     pub keys: PathList,
     /// Directories on other filesystems, which were stored without their contents.
     pub other_filesystems: PathList,
+    /// Directories of keepfs daemons, which were left out.
+    #[serde(default)]
+    pub daemons: PathList,
     /// Directories of which only the file that tags them was stored.
     pub tagged: PathList,
     /// The entries that each exclude pattern matched.
@@ -36,12 +39,30 @@ pub(crate) struct Notes {
     /// All that was left out with its contents for another reason than a pattern.
     #[serde(skip)]
     pub left_out: Vec<PathBuf>,
+    /// Those among them that are on other filesystems.
+    #[serde(skip)]
+    pub mounts_left_out: Vec<PathBuf>,
     /// The size of each path that the strategy names.
     #[serde(skip)]
     pub extents: BTreeMap<PathBuf, Extent>,
+    /// The size of each mount that the walk entered, without the mounts in it.
+    #[serde(skip)]
+    pub mount_extents: BTreeMap<PathBuf, Extent>,
+    /// For each named directory that has entries, the best that has become of one.
+    #[serde(skip)]
+    pub contents: BTreeMap<PathBuf, Contents>,
 }
 
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+/// What the excludes do to an entry of a named directory, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Contents {
+    /// They would exclude it under any name.
+    Barred,
+    Excluded,
+    Kept,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Extent {
     pub entries: u64,
     pub bytes: u64,
@@ -57,13 +78,30 @@ impl std::iter::Sum for Extent {
 }
 
 impl Notes {
-    /// Counts an entry for each of the `named` paths that holds it.
+    /// Counts an entry for each of the `named` paths that holds it, and for its mount.
     pub fn count(&mut self, named: &[PathBuf], entry: &Path, bytes: u64) {
         for path in named.iter().filter(|path| entry.starts_with(path)) {
             let extent = self.extents.entry(path.clone()).or_default();
             extent.entries += 1;
             extent.bytes += bytes;
         }
+
+        let mount = entry.ancestors().find(|it| self.mount_extents.contains_key(*it));
+        if let Some(extent) = mount.and_then(|it| self.mount_extents.get_mut(it)) {
+            extent.entries += 1;
+            extent.bytes += bytes;
+        }
+    }
+
+    /// Notes a directory that is stored without its contents, because of its filesystem.
+    pub fn leave_out_mount(&mut self, path: &Path) {
+        self.other_filesystems.add(path);
+        self.mounts_left_out.push(path.to_owned());
+    }
+
+    /// Returns whether `path` is a named directory whose entries were all excluded.
+    pub fn is_emptied(&self, path: &Path) -> bool {
+        self.contents.get(path).is_some_and(|it| *it != Contents::Kept)
     }
 }
 

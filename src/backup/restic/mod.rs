@@ -65,6 +65,7 @@ use super::engine::{
 };
 use super::file_id::{FileId, FileKind, RepositoryFile};
 use super::model::credentials::{Credentials, KeyFile};
+use super::model::origin::Scope;
 use super::model::progress::ProgressTracker;
 use super::repository::Repository;
 use super::store::ledger::FileKey;
@@ -260,6 +261,12 @@ fn draft_snapshot(label: &Label, paths: &[PathBuf]) -> Result<SnapshotFile, Erro
 fn read_snapshot(repository: &Repository, id: FileId) -> Result<SnapshotFile, Error> {
     let ciphertext = repository.read(FileKind::Snapshot, id)?;
     clamp_times::parse_snapshot(&crypto::decrypt(repository.key()?, &ciphertext)?)
+}
+
+/// Returns the scope that a snapshot records. Does not load the index.
+pub(super) fn read_scope(repository: &Repository, id: FileId) -> Result<Option<Scope>, Error> {
+    let description = read_snapshot(repository, id)?.description;
+    Ok(description.and_then(|json| serde_json::from_str(&json).ok()))
 }
 
 /// Creates an unopened `rustic_core` repository without a local cache.

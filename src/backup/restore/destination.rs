@@ -2,6 +2,7 @@
 
 use crate::backup::model::entry::Entry;
 use crate::error::Error;
+use crate::util::daemon_directory;
 use rustix::fs::{CWD, Dir, Mode, OFlags, fchmod, fchown, fgetxattr, fremovexattr, fstat, openat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
@@ -48,6 +49,18 @@ pub fn prepare(directory: &Path) -> Result<(OwnedFd, Option<Entry>), Error> {
 pub(crate) fn check_unused(path: &Path) -> Result<(), Error> {
     let is_empty = || open_directory(path).and_then(|it| is_empty(&it)).unwrap_or(false);
     if path.symlink_metadata().is_err() || is_empty() { Ok(()) } else { Err(in_use(path)) }
+}
+
+/// Fails if `path` is, or is in, the directory of a keepfs daemon.
+pub(crate) fn check_outside_daemons(path: &Path) -> Result<(), Error> {
+    daemon_directory::around(path).map_or(Ok(()), |directory| Err(of_daemon(&directory)))
+}
+
+pub(super) fn of_daemon(directory: &Path) -> Error {
+    Error::Backup(format!(
+        "{} belongs to a keepfs daemon, and no restore writes into it: give another destination",
+        directory.display()
+    ))
 }
 
 fn in_use(path: &Path) -> Error {

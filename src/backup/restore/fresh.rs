@@ -44,6 +44,7 @@ impl Restore<'_> {
     /// Restores as [`restore`] does. It makes no dry run.
     pub fn fresh(self, from: &mut dyn Read, to: &Path) -> Result<Restored, Error> {
         assert!(!self.is_dry_run, "preparing the destination changes it");
+        destination::check_outside_daemons(to)?;
         let first = first_entry(from)?;
 
         let (placement, path) = match first.kind {

@@ -4,7 +4,7 @@
 //! directory, and follows no symbolic link. A file gets its name only when it is complete and
 //! synced, and no existing file is ever opened for writing.
 
-use super::destination::remove_acls;
+use super::destination::{check_outside_daemons, of_daemon, remove_acls};
 use super::overwrite::{self, Action, Overwrite};
 use super::restorer::{Digests, LinkSource, Placement, Restore, Restored, Restorer, first_entry};
 use super::sparse_writer::digest_on_disk;
@@ -12,6 +12,7 @@ use super::staged::{ITSELF, Staged, proc_path};
 use crate::backup::model::entry::{Entry, EntryKind};
 use crate::backup::model::manifest::Missed;
 use crate::error::Error;
+use crate::util::daemon_directory;
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
@@ -21,12 +22,16 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// The settings of a restore in place.
-pub(crate) struct InPlace {
+pub(crate) struct InPlace<'a> {
     pub overwrite: Overwrite,
     /// Whether existing directories keep their metadata under every rule.
     pub keeps_directories: bool,
     /// The saved directories above the destination, outermost first. Missing ones are created.
     pub parents: Vec<Entry>,
+    /// The directories of the running daemons. Those of releases up to 0.1.7 have no mark.
+    pub in_use: &'a [PathBuf],
+    /// Receives the directories of daemons that the snapshot has, and that were left alone.
+    pub spared: &'a mut Vec<PathBuf>,
 }
 
 impl Restore<'_> {
@@ -36,9 +41,16 @@ impl Restore<'_> {
         self,
         from: &mut dyn Read,
         to: &Path,
-        InPlace { overwrite, keeps_directories, parents: mut saved }: InPlace,
+        InPlace { overwrite, keeps_directories, parents: mut saved, in_use, spared }: InPlace<'_>,
     ) -> Result<Restored, Error> {
         assert!(to.is_absolute(), "{to:?} is resolved from the root");
+
+        check_outside_daemons(to)?;
+        let in_use = Vec::from_iter(in_use.iter().filter_map(|path| path.metadata().ok()));
+        let is_used = |path: &&Path| path.metadata().is_ok_and(|it| is_among(&it, &in_use));
+        if let Some(directory) = to.ancestors().find(is_used) {
+            return Err(of_daemon(directory));
+        }
 
         let mut outermost = to;
         let mut parents = Vec::new();
@@ -55,20 +67,23 @@ impl Restore<'_> {
 
         let directories = vec![Rc::new(directory)];
         let is_dry_run = self.is_dry_run;
-        let placement = AmongFiles { overwrite, keeps_directories, is_dry_run, directories };
+        let placement =
+            AmongFiles { overwrite, keeps_directories, is_dry_run, directories, in_use, spared };
         Restorer::new(self, placement, outermost.to_owned()).run(parents, first_entry(from)?, from)
     }
 }
 
-struct AmongFiles {
+struct AmongFiles<'a> {
     overwrite: Overwrite,
     keeps_directories: bool,
     is_dry_run: bool,
     /// The directory that holds the outermost entry, and those that were entered.
     directories: Vec<Rc<File>>,
+    in_use: Vec<Metadata>,
+    spared: &'a mut Vec<PathBuf>,
 }
 
-impl AmongFiles {
+impl AmongFiles<'_> {
     fn directory(&self) -> &Rc<File> {
         self.directories.last().expect("the outermost directory is never left")
     }
@@ -79,9 +94,20 @@ impl AmongFiles {
     }
 }
 
-impl Placement for AmongFiles {
+impl Placement for AmongFiles<'_> {
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action> {
         self.overwrite.decide(entry, &self.through_directory(path))
+    }
+
+    fn spares(&mut self, path: &Path) -> bool {
+        let at = self.through_directory(path);
+        let is_of_daemon = at.symlink_metadata().is_ok_and(|found| {
+            found.is_dir()
+                && (daemon_directory::has_mark(&at, found.ino()) || is_among(&found, &self.in_use))
+        });
+
+        self.spared.extend(is_of_daemon.then(|| path.to_owned()));
+        is_of_daemon
     }
 
     fn unchanged(&self, path: &Path, entry: &Entry) -> Option<Metadata> {
@@ -181,6 +207,10 @@ impl Placement for AmongFiles {
         File::open(proc_path(self.directory())).map_or(Ok(()), |it| it.sync_all())?;
         Ok(Vec::new())
     }
+}
+
+fn is_among(found: &Metadata, all: &[Metadata]) -> bool {
+    all.iter().any(|it| (it.dev(), it.ino()) == (found.dev(), found.ino()))
 }
 
 /// Opens an earlier name of a hard-linked entry, if it still is the same file.

@@ -16,6 +16,7 @@ use crate::backup::io::mount_points::Directory;
 use crate::backup::model::entry::{Entry, is_name};
 use crate::cluster::mounted_inode::MountedInode;
 use crate::error::Error;
+use crate::util::daemon_directory;
 use rustix::fs::{AtFlags, unlinkat};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -204,7 +205,7 @@ impl Sweeper<'_> {
 
         let itself = proc_path(&directory).join(".");
         let is_named = self.coverage.is_named(&place.saved);
-        if self.in_use.contains(&identity(&found)) || MountedInode::at(&itself).is_some() {
+        if self.is_of_daemon(&itself, &found) || MountedInode::at(&itself).is_some() {
             place.unsaved = Some(Unsaved::Keepfs);
         } else if place.unsaved != Some(Unsaved::Keepfs) {
             let is_foreign = !is_chosen
@@ -335,13 +336,18 @@ impl Sweeper<'_> {
         let is_for_fsck = name == super::destination::LOST_AND_FOUND
             && is_mount_point(&proc_path(above).join("."));
 
-        Ok(if self.in_use.contains(&identity(found)) {
+        Ok(if self.is_of_daemon(&at, found) {
             Some(Unsaved::Keepfs)
         } else if is_mounted || is_for_fsck {
             Some(Unsaved::OtherFilesystem)
         } else {
             (found.is_dir() && self.coverage.is_tagged(&at)).then_some(Unsaved::LeftOut)
         })
+    }
+
+    fn is_of_daemon(&self, path: &Path, found: &Metadata) -> bool {
+        self.in_use.contains(&identity(found))
+            || found.is_dir() && daemon_directory::has_mark(path, found.ino())
     }
 
     /// Handles the contents of the directory `found`. Returns whether all are gone.

@@ -20,6 +20,8 @@ pub(super) struct Layer<'a> {
     pub snapshot: &'a str,
     /// The paths that the snapshot backs up. They may have wildcards.
     pub roots: &'a [PathBuf],
+    /// The directories that it has without their contents.
+    pub unsaved: &'a [PathBuf],
     pub found: StoredEntry,
 }
 
@@ -62,7 +64,13 @@ impl MergedReader {
     /// empty.
     ///
     /// The recursion follows the snapshots' roots, so their length limits its depth.
-    pub fn merge(&mut self, path: &Path, layers: Vec<Layer<'_>>) -> Result<StoredEntry, Error> {
+    pub fn merge(&mut self, path: &Path, mut layers: Vec<Layer<'_>>) -> Result<StoredEntry, Error> {
+        // An empty mount point must not hide the files that another task has saved there.
+        let is_unsaved = |layer: &Layer<'_>| layer.unsaved.iter().any(|it| it == path);
+        if !layers.iter().all(is_unsaved) {
+            layers.retain(|layer| !is_unsaved(layer));
+        }
+
         let is_directory = layers[0].found.entry.is_directory();
         let owner = layers.iter().position(|it| !is_directory || !it.only_leads_through(path));
         let owner = owner.filter(|at| layers[*at].found.entry.is_directory() == is_directory);
@@ -88,7 +96,7 @@ impl MergedReader {
         for layer in &kept {
             for found in self.list_as_stored(&layer.found)? {
                 let below = by_name.entry(found.entry.name.clone()).or_default();
-                below.push(Layer { snapshot: layer.snapshot, roots: layer.roots, found });
+                below.push(Layer { found, ..*layer });
             }
         }
         let merge =

@@ -192,9 +192,11 @@ fn combine(
     let path = target.file_path().unwrap_or(Path::new("/"));
     let roots = trees.iter().map(|source| roots(source, path, merged));
     let roots = roots.collect::<Result<Vec<_>, _>>()?;
-    let layers = trees.iter().zip(&roots).map(|(source, roots)| Layer {
+    let unsaved = Vec::from_iter(trees.iter().map(|source| unsaved(source, merged)));
+    let layers = trees.iter().zip(&roots).zip(&unsaved).map(|((source, roots), unsaved)| Layer {
         snapshot: &source.name,
         roots,
+        unsaved,
         found: source.found.clone(),
     });
     let tree = (!trees.is_empty()).then(|| merged.merge(path, layers.collect())).transpose()?;
@@ -225,6 +227,16 @@ fn combine(
         used.into_iter().for_each(|used| used.file = Some(file.clone()));
     }
     Ok(merged.directory(top, entries))
+}
+
+/// Returns the directories that a snapshot has without any of their contents.
+fn unsaved(source: &Source, reader: &dyn SnapshotReader) -> Vec<PathBuf> {
+    let origin = reader.origin(source.manifest.snapshot).unwrap_or_default();
+    let scope = origin.scope.unwrap_or_default();
+
+    let leads_to_named = |path: &PathBuf| scope.named.iter().any(|it| it.starts_with(path));
+    let mounts = scope.other_filesystems.iter().filter(|path| !leads_to_named(path));
+    mounts.chain(&scope.emptied).cloned().collect()
 }
 
 /// Returns the paths that a snapshot backs up, as seen from `path` down.

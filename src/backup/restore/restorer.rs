@@ -66,6 +66,10 @@ pub(crate) struct Restore<'a> {
 pub(super) trait Placement {
     /// Decides on the saved `entry`, given what is at `path`.
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action>;
+    /// Returns whether what is at `path` stays as it is, with all that is in it.
+    fn spares(&mut self, _path: &Path) -> bool {
+        false
+    }
     /// Returns the metadata of an entry that is kept, if it is as it was saved.
     fn unchanged(&self, path: &Path, entry: &Entry) -> Option<Metadata>;
     /// Opens the socket or pipe at `path`, if `entry` is one too. A new one would have no listener.
@@ -294,8 +298,12 @@ impl<'a, P: Placement> Restorer<'a, P> {
             Some(OpenEntry::Planned) if is_name(&entry.name) => true,
             Some(_) => return Err(io::Error::other("its name is not a valid file name")),
         };
-        self.settings.owners.resolve(&mut entry);
         let path = &self.outcome.path;
+        if !is_planned && entry.is_directory() && self.placement.spares(path) {
+            return Ok(OpenEntry::Skipped);
+        }
+
+        self.settings.owners.resolve(&mut entry);
         let action =
             if is_planned { Action::Create } else { self.placement.decide(path, &entry)? };
 

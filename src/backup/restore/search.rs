@@ -64,6 +64,7 @@ struct PassedOver {
 struct Searcher<'a> {
     opener: &'a TargetOpener,
     target: &'a Target,
+    partial: Partial,
     reader: Option<Box<dyn SnapshotReader>>,
     sources: Vec<Source>,
     passed: Vec<PassedOver>,
@@ -103,6 +104,7 @@ fn search_among(
     let mut searcher = Searcher {
         opener,
         target,
+        partial,
         reader: None,
         sources: Vec::new(),
         passed: Vec::new(),
@@ -185,7 +187,22 @@ impl Searcher<'_> {
     /// Makes this snapshot the source of its series if it has the target.
     fn try_snapshot(&mut self, name: String, manifest: Manifest) -> Result<(), Error> {
         let series = manifest.series();
-        match self.find(&manifest) {
+        let found = self.find(&manifest);
+
+        // Neither an empty directory nor an older snapshot's files are what the user asks for.
+        if let Some(why) = found.as_ref().ok().and_then(|it| self.omission(&manifest, it.as_ref()))
+        {
+            let (node, path) = (&self.target.node, self.target.shown_path());
+            self.first_error.get_or_insert(Error::Backup(format!(
+                "{name} does not have the contents of {path}: {why}; name an earlier snapshot that \
+                 has them, as in {node}@SNAPSHOT:{path}"
+            )));
+            self.pass_over(series.clone(), Skipped::new(&name, why), true);
+            self.settled.insert(series);
+            return Ok(());
+        }
+
+        match found {
             Ok(Some(found)) => {
                 self.passed.retain(|passed| passed.skipped.snapshot != name);
                 if let Some(shrinkage) = manifest.unaccepted_shrinkage() {
@@ -213,6 +230,26 @@ impl Searcher<'_> {
         Ok(())
     }
 
+    /// Returns why a run has left out the target of a restore, which is absent or is `found`.
+    fn omission(&self, manifest: &Manifest, found: Option<&StoredEntry>) -> Option<String> {
+        let is_restore = self.partial == Partial::Used && manifest.run.is_some();
+        let path = self.target.file_path().filter(|_| is_restore)?;
+        let reader = self.reader.as_deref()?;
+
+        let is_empty = |it: &StoredEntry| {
+            it.entry.is_directory() && reader.list(it).is_ok_and(|entries| entries.is_empty())
+        };
+        if !found.is_none_or(is_empty) {
+            return None;
+        }
+
+        // Releases up to 0.1.7 do not record the reason.
+        let scope = reader.origin(manifest.snapshot).ok()?.scope?;
+        let is_left_out = found.is_some() && scope.left_out.iter().any(|it| it == path);
+        let unexplained = || is_left_out.then(|| "the run left them out".to_owned());
+        scope.omission(path).or_else(unexplained)
+    }
+
     /// Looks for the target in one snapshot. Loads the repository's index once, and again only if
     /// that fails: opening a snapshot fetches the indexes that it lacks from the peers.
     fn find(&mut self, manifest: &Manifest) -> Result<Option<StoredEntry>, Error> {
@@ -229,8 +266,9 @@ impl Searcher<'_> {
     }
 
     fn finish(self) -> Result<Search, Error> {
-        let Searcher { opener, target, reader: browsed, sources, passed, settled, first_error } =
-            self;
+        let Searcher {
+            opener, target, reader: browsed, sources, passed, settled, first_error, ..
+        } = self;
         let Some(reader) = browsed.filter(|_| !sources.is_empty()) else {
             return Err(first_error.unwrap_or_else(|| target.not_found(&*opener.catalog)));
         };

@@ -1,5 +1,6 @@
 //! The result of a task that stored a snapshot.
 
+use super::guards::dropped_directories::DroppedDirectories;
 use super::guards::expected_mounts::ExpectedMounts;
 use super::guards::expected_sizes::ExpectedSizes;
 use crate::backup::model::manifest::Manifest;
@@ -34,6 +35,7 @@ pub struct WalkFindings {
     pub notes: Notes,
     pub disks: ExpectedMounts,
     pub extents: ExpectedSizes,
+    pub dropped: DroppedDirectories,
 }
 
 impl TaskOutcome {

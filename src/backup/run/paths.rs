@@ -2,6 +2,7 @@
 //!
 //! Only [`scan`] looks at the files. It runs on the node's host, which may be an observer.
 
+use super::guards::dropped_directories::DroppedDirectories;
 use super::guards::expected_mounts::ExpectedMounts;
 use super::outcome::{TaskOutcome, WalkFindings};
 use super::progress::RunProgress;
@@ -18,7 +19,7 @@ use crate::backup::io::priority;
 use crate::backup::model::manifest::{Manifest, Missed, Note, Run, timestamp};
 use crate::backup::model::origin::Scope;
 use crate::backup::model::progress::ProgressTracker;
-use crate::backup::model::walk_notes::{Extent, Notes};
+use crate::backup::model::walk_notes::{Contents, Extent, Notes};
 use crate::backup::repository::Repository;
 use crate::backup::restic::write::filter;
 use crate::backup::restic::write::remote::BlobReceiver;
@@ -61,6 +62,9 @@ pub struct Scan {
     found: Vec<Extent>,
     warnings: Vec<String>,
     scope: Option<Scope>,
+    /// The paths that the excludes have emptied, probably by mistake.
+    #[serde(default)]
+    emptied: Vec<String>,
 }
 
 /// A function that makes an observer run [`scan`], and passes its blobs to the receiver.
@@ -116,31 +120,32 @@ impl PathBackup {
         let parent = plan.parent.filter(is_available);
         let (files, scan) = priority::in_background(|| archive(&recording, parent, pass))
             .inspect_err(|error| recording.roll_back(error))?;
+        let (dropped, unsaved) =
+            self.hold_for_dropped(&recording, &scan, base, last_of_task.as_ref())?;
         let Scan { mut run, notes, disks, absent_disk, found, mut warnings, .. } = scan;
         // The name and the paths select the series, so an observer's claims do not count.
         (run.strategy, run.paths) = (task.name.clone(), paths.clone());
         (run.reason, run.parent, run.read) = (plan.reason, plan.parent, tally.read());
         let mut extents = base.extents.get(&task.name).cloned().unwrap_or_default();
-        disks.absent().chain(&disks.removed).for_each(|it| extents.forget_above(Path::new(it)));
+        disks.absent().for_each(|it| extents.forget_above(Path::new(it)));
 
         let why = absent_disk.unwrap_or_default();
         let mut losses =
             Vec::from_iter(disks.absent().map(|it| Missed { path: it.clone(), why: why.clone() }));
         losses.extend(extents.update(&paths, &found, last_of_task.as_ref()));
-        let held = self.hold_for_removed(&disks, last_of_task.as_ref())?;
-        let is_reduced = held.is_some();
-        warnings.extend(held);
+        warnings.extend(self.hold_for_removed(&disks, last_of_task.as_ref())?);
+        warnings.extend(unsaved);
 
         progress.set_activity("copying to the other replicas".into());
         let manifest = recording.finish(&files.archived, files.tree, strategy.copies, |it| {
             it.kind = plan.kind;
             it.writer = host.to_owned();
             it.run = Some(run);
-            Findings { losses, is_reduced, warnings, ..Findings::default() }
+            Findings { losses, warnings, ..Findings::default() }
         })?;
         let missing_copies =
             strategy.copies.unwrap_or_default().saturating_sub(manifest.holders.len());
-        let findings = Some(WalkFindings { notes, disks, extents });
+        let findings = Some(WalkFindings { notes, disks, extents, dropped });
         let name = manifest.name();
         Ok(TaskOutcome { name, manifest, missing_copies, post_error: None, findings })
     }
@@ -153,13 +158,47 @@ impl PathBackup {
     ) -> Result<Option<String>, Error> {
         let Some((mount, last)) = disks.removed.first().zip(last) else { return Ok(None) };
         let name = last.name();
-        let note = Note { at: timestamp(self.catalog.now()?), by: self.committer.peers.me().name };
 
-        self.catalog.amend(&last.host, &name, &|manifest| {
+        self.hold(last)?;
+        Ok(Some(format!("the mount point {mount} is gone, so {name} is held until you release it")))
+    }
+
+    /// Holds the `last` snapshot if it has the files of a directory that `scan` has left out.
+    /// Returns all such directories, and their warnings.
+    fn hold_for_dropped(
+        &self,
+        recording: &SnapshotCommit,
+        scan: &Scan,
+        base: &Baseline,
+        last: Option<&Manifest>,
+    ) -> Result<(DroppedDirectories, Vec<String>), Error> {
+        let mut dropped = base.dropped.clone();
+        let Some((scope, last)) = scan.scope.as_ref().zip(last) else {
+            return Ok((dropped, Vec::new()));
+        };
+
+        let emptied = Vec::from_iter(scan.emptied.iter().map(PathBuf::from));
+        let unsaved = Vec::from_iter(scope.other_filesystems.iter().chain(&emptied));
+        dropped.retain(&unsaved, |name| {
+            let json = self.catalog.manifest(&last.host, name);
+            json.and_then(|json| Manifest::from_json(&json)).is_ok_and(|it| it.held.is_some())
+        });
+        if dropped.add(&unsaved, last, &*self.engine, &recording.repository) {
+            self.hold(last)?;
+        }
+
+        let warnings = dropped.warnings(scope).collect();
+        Ok((dropped, warnings))
+    }
+
+    fn hold(&self, snapshot: &Manifest) -> Result<(), Error> {
+        let note = Note { at: timestamp(self.catalog.now()?), by: self.committer.peers.me().name };
+        let hold = |manifest: &mut Manifest| {
             manifest.held.get_or_insert_with(|| note.clone());
             manifest.going = None;
-        })?;
-        Ok(Some(format!("the mount point {mount} is gone, so {name} is held until you release it")))
+        };
+
+        self.catalog.amend(&snapshot.host, &snapshot.name(), &hold).map(drop)
     }
 }
 
@@ -212,7 +251,7 @@ pub fn scan<T>(
     let stored = store(&selection)?;
     let mut notes = tally.notes().clone();
     sources.add_matches_to(&mut notes);
-    disks.after_walk(&selection, &notes);
+    disks.after_walk(&selection, &notes, Extent { entries: tally.entries(), bytes: tally.size() });
     let mut extents = selection.named.iter().map(|it| notes.extents.get(it));
     let found = sources
         .matches
@@ -220,6 +259,8 @@ pub fn scan<T>(
         .map(|matches| extents.by_ref().take(matches.len()).flatten().copied().sum::<Extent>());
     let mut warnings = excludes::warnings(&strategy.exclude, &notes);
     warnings.extend(strategy.paths.iter().filter_map(|path| without_contents(path)));
+    let emptied = Vec::from_iter(sources.matches.iter().flat_map(|it| emptied(it, &notes)));
+    warnings.extend(emptied_warning(&emptied));
     warnings.extend(sources.warnings);
     warnings.extend(notes.has_znode_acls.then(|| ZNODE_ACL_WARNING.to_owned()));
     let scan = Scan {
@@ -233,8 +274,28 @@ pub fn scan<T>(
         notes,
         disks,
         warnings,
+        emptied,
     };
     Ok((stored, scan))
+}
+
+/// Returns those `matches` of one `path` that the excludes have emptied. It is normal for one among
+/// several to have only files that are excluded by their names.
+fn emptied(matches: &[PathBuf], notes: &Notes) -> Vec<String> {
+    let are_all_emptied = matches.iter().all(|path| notes.is_emptied(path));
+    let is_barred = |path: &Path| notes.contents.get(path) == Some(&Contents::Barred);
+
+    matches.iter().filter(|path| are_all_emptied || is_barred(path)).map(|it| lossy(it)).collect()
+}
+
+fn emptied_warning(paths: &[String]) -> Option<String> {
+    let (first, others) = paths.split_first()?;
+    let more = match others.len() {
+        0 => String::new(),
+        more => format!(" (and {more} more)"),
+    };
+
+    Some(format!("the excludes leave out everything in {first}{more}"))
 }
 
 /// Returns the files that a strategy selects, without a parent snapshot.

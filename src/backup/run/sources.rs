@@ -11,7 +11,7 @@ use crate::backup::strategy::path_pattern::wildcard;
 use crate::backup::strategy::{ExcludeFile, Strategy, WalkSettings};
 use crate::error::Error;
 use crate::limits::STRATEGY_BYTES_MAX;
-use crate::util::{escape, input};
+use crate::util::{daemon_directory, escape, input};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -107,6 +107,7 @@ impl Sources {
             let used = |pattern: &str| excluded.entry(pattern.to_owned()).or_default().add(path);
             !(excludes.excludes(path, is_directory(path), used)
                 || is_virtual(path)
+                || daemon_directory::is_marked(path)
                 || rules.is_tagged(path))
         })?;
 

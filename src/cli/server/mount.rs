@@ -22,7 +22,7 @@ use crate::mount::{JobRegistry, Mount, MountConfig, MountHandle, Persistence};
 use crate::node::TOKEN_PREFIX;
 use crate::observer::state::{State, no_certificate};
 use crate::observer::{Observer, ObserverConfig, ObserverKind};
-use crate::util::{input, secret_file};
+use crate::util::{daemon_directory, input, secret_file};
 use crate::zookeeper::reaper::Reaper;
 use crate::zookeeper::{DeferredServer, Server};
 use crossbeam_channel::Receiver;
@@ -155,6 +155,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let observer_config = observer_config(args, config, &state, relaxed)?;
     let certificate = observer_config.certificate.clone();
     let observer = Observer::start_resuming(observer_config, kept.session())?;
+    // The cache comes first, because it may be in the state directory.
+    for directory in args.cache.as_deref().into_iter().chain([state.path()]) {
+        daemon_directory::mark_unless_shared(directory);
+    }
     let follower = observer.clone();
     let cloned = (state.is_cloned(&certificate) && args.backups).then(|| report_clone(&observer));
     let agent = (args.backups && cloned.is_none()).then(|| AgentConfig {

@@ -7,9 +7,11 @@ use crate::backup::io::mount_points::{
 };
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::progress::ProgressTracker;
+use crate::backup::model::walk_notes::Contents;
 use crate::backup::model::walk_rules::WalkRules;
 use crate::backup::transfer::s3::is_directory_bucket;
 use crate::error::Error;
+use crate::util::daemon_directory;
 use parking_lot::Mutex;
 use rustix::fs::makedev;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +23,9 @@ use std::sync::Arc;
 
 /// The size limit of a recorded [`Scope`], in bytes of JSON.
 const SCOPE_BYTES_MAX: usize = 1 << 20;
+
+/// A name that only a pattern for all names matches.
+const ANY_NAME: &str = "\u{1}";
 
 /// Virtual filesystems of the kernel, which hold nothing to back up.
 const VIRTUAL_FILESYSTEMS: [libc::c_long; 13] = [
@@ -40,7 +45,8 @@ const VIRTUAL_FILESYSTEMS: [libc::c_long; 13] = [
 ];
 
 /// Returns the filter for one of the selection's roots. It skips excluded entries, virtual
-/// filesystems and `backup_dir`, and records matches and mount points in `progress`.
+/// filesystems, the directories of daemons and `backup_dir`, and records matches and mount points
+/// in `progress`.
 pub(crate) fn for_root(
     selection: &Selection,
     root: &Path,
@@ -87,6 +93,8 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
     let mut volumes = BTreeSet::from_iter(above.chain(entered.filter(|path| !is_transient(path))));
     volumes.retain(|path| path.to_str().is_some() && is_volume(path));
 
+    let lasting = notes.mounts_left_out.iter().filter(|path| !is_transient(path));
+
     let scope = Scope {
         roots: selection.roots.iter().map(root).collect(),
         named: selection.named.iter().map(lossy).collect(),
@@ -96,6 +104,8 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
         left_out: notes.left_out.iter().map(lossy).collect(),
         filesystems: notes.mount_points.iter().chain(with_data).map(lossy).collect(),
         volumes: volumes.into_iter().collect(),
+        other_filesystems: lasting.map(lossy).collect(),
+        emptied: selection.named.iter().filter(|it| notes.is_emptied(it)).map(lossy).collect(),
     };
     serde_json::to_vec(&scope).is_ok_and(|json| json.len() <= SCOPE_BYTES_MAX).then_some(scope)
 }
@@ -162,7 +172,9 @@ impl Filter {
         let matched = |pattern: &str| {
             self.progress.notes().matches.entry(pattern.to_owned()).or_default().add(path)
         };
-        if self.excludes.excludes(path, is_directory, matched) {
+        let is_excluded = self.excludes.excludes(path, is_directory, matched);
+        self.note_contents(path, is_excluded);
+        if is_excluded {
             if self.excludes.is_reanchored(path, is_directory) {
                 self.progress.notes().reanchored.add(path);
             }
@@ -186,11 +198,29 @@ impl Filter {
             && let Ok(found) = cached_status(path)
             && self.is_other_filesystem(path, makedev(found.stx_dev_major, found.stx_dev_minor))
         {
-            self.progress.notes().other_filesystems.add(path);
+            self.progress.notes().leave_out_mount(path);
             self.progress.notes().left_out.push(path.to_owned());
             return Treatment::Untouched;
         }
         if self.skips_directory(path, inherited) { Treatment::Skipped } else { Treatment::Stored }
+    }
+
+    /// Notes what has become of `entry`, if it is directly in a named directory.
+    fn note_contents(&self, entry: &Path, is_excluded: bool) {
+        let Some(directory) = entry.parent().filter(|it| self.named.contains_key(*it)) else {
+            return;
+        };
+
+        let is_barred = || self.excludes.excludes(&directory.join(ANY_NAME), false, |_| ());
+        let contents = match is_excluded {
+            false => Contents::Kept,
+            true if is_barred() => Contents::Barred,
+            true => Contents::Excluded,
+        };
+
+        let mut notes = self.progress.notes();
+        let best = notes.contents.entry(directory.to_owned()).or_insert(contents);
+        *best = contents.max(*best);
     }
 
     fn skips_directory(&self, path: &Path, inherited: Option<Boundary>) -> bool {
@@ -199,9 +229,14 @@ impl Filter {
             return !leads_to_named() && self.skips_closed_mount(path);
         };
 
-        let is_skipped = self.backup_dir == Some((found.device, found.inode))
+        let mut is_skipped = self.backup_dir == Some((found.device, found.inode))
             || is_directory_bucket(path)
             || *self.devices.lock().entry(found.device).or_insert_with(|| is_virtual(path));
+        if !is_skipped && daemon_directory::has_mark(path, found.inode) {
+            self.progress.notes().daemons.add(path);
+            is_skipped = true;
+        }
+
         if !is_skipped
             && !self.named.contains_key(path)
             && let Some(boundary) = inherited.or_else(|| self.find_boundary(path, found.device))
@@ -218,6 +253,7 @@ impl Filter {
         } else if found.is_mount_point {
             self.progress.notes().mount_points.push(path.to_owned());
             self.progress.notes().mounts_without_files.push(path.to_owned());
+            self.progress.notes().mount_extents.entry(path.to_owned()).or_default();
         }
         is_skipped
     }
@@ -229,7 +265,7 @@ impl Filter {
         });
 
         if is_skipped {
-            self.progress.notes().other_filesystems.add(path);
+            self.progress.notes().leave_out_mount(path);
             self.progress.notes().left_out.push(path.to_owned());
         }
         is_skipped
@@ -243,7 +279,7 @@ impl Filter {
     /// Returns why the contents of a directory are left out, if they are, and notes it.
     fn find_boundary(&self, directory: &Path, device: u64) -> Option<Boundary> {
         if self.rules.settings.one_file_system && self.is_other_filesystem(directory, device) {
-            self.progress.notes().other_filesystems.add(directory);
+            self.progress.notes().leave_out_mount(directory);
             return Some(Boundary::OtherFilesystem);
         }
         self.rules.is_tagged(directory).then(|| {

@@ -8,6 +8,7 @@ use crate::backup::engine::Selection;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::restic::write::filter::{self, is_block_device};
 use crate::error::Error;
+use crate::util::daemon_directory;
 use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use std::collections::BTreeSet;
@@ -126,6 +127,12 @@ fn disk_walker(
 ) -> Walker {
     let (root, own_data) = (root.to_owned(), own_data.map(Path::to_owned));
     let walk = std::iter::once_with(move || {
+        if let Some(directory) = daemon_directory::around(&root).filter(|_| root.is_dir()) {
+            let why = "belongs to a keepfs daemon, and is never saved: remove this path";
+            tally.missed(&root, format!("{} {why}", directory.display()));
+            return Err(());
+        }
+
         let filter = filter::for_root(&selection, &root, own_data.as_deref(), &tally);
         filter.map(|it| DiskWalk::new(&root, it)).map_err(|error| tally.missed(&root, error))
     });

@@ -2,11 +2,12 @@
 
 use crate::backup::engine::Selection;
 use crate::backup::excludes::Excludes;
+use crate::backup::ingest::gate::ENTRIES_MIN;
 use crate::backup::io::mount_points::{
     is_mount_point, is_mounted_with_data, is_transient, is_volume, mount_point_of,
 };
 use crate::backup::model::manifest::Manifest;
-use crate::backup::model::walk_notes::Notes;
+use crate::backup::model::walk_notes::{Extent, Notes};
 use crate::backup::model::walk_rules::WalkRules;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 const TINY_BYTES_MAX: u64 = 32 << 10;
+/// Removed mounts are a small part of their source up to `1 / SMALL_DIVISOR` of it.
+const SMALL_DIVISOR: u64 = 10;
 
 /// The mount points in and above a task's paths, as its last run found them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,7 +28,10 @@ pub struct ExpectedMounts {
     /// Those of `mounted` whose filesystem holds next to nothing, like a container's token.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     tiny: BTreeSet<String>,
-    /// The disks that the last run no longer found, nor their mount points.
+    /// What a run has last saved from each of them. Releases up to 0.1.7 do not write it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    saved: BTreeMap<String, Extent>,
+    /// The small disks that the last run no longer found, nor their mount points.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) removed: Vec<String>,
 }
@@ -54,8 +60,8 @@ impl ExpectedMounts {
     }
 
     /// Adds the mount points that hold the roots and those in which the walk has found files. A
-    /// disk that was unmounted during the walk counts as absent.
-    pub(crate) fn after_walk(&mut self, selection: &Selection, notes: &Notes) {
+    /// disk that was unmounted during the walk counts as absent. The walk has found `total`.
+    pub(crate) fn after_walk(&mut self, selection: &Selection, notes: &Notes, total: Extent) {
         let above = selection.roots.iter().filter_map(|root| mount_point_of(root));
         for path in above.chain(notes.mount_points.iter().cloned()) {
             let is_new = is_volume(&path);
@@ -66,22 +72,30 @@ impl ExpectedMounts {
         self.mounted
             .retain(|path| !notes.mounts_without_files.iter().any(|it| it == Path::new(path)));
 
-        self.forget_removed(selection);
+        self.forget_removed(selection, total);
         self.tiny = self.mounted.iter().filter(|path| is_tiny(path)).cloned().collect();
+
+        self.saved.retain(|path, _| self.absent.contains_key(path));
+        let extent = |it: &String| Some((it.clone(), *notes.mount_extents.get(Path::new(it))?));
+        self.saved.extend(self.mounted.iter().filter_map(extent));
     }
 
-    /// Stops expecting the mounts whose directory is gone too. A disk that fails leaves it behind.
-    fn forget_removed(&mut self, selection: &Selection) {
-        self.absent.retain(|path, _| {
+    /// Stops expecting the mounts whose directory is gone too, if together they held a small part
+    /// of the source. A large one may be a volume of udisks or ZFS, which remove the directory.
+    fn forget_removed(&mut self, selection: &Selection, rest: Extent) {
+        let is_removed = |path: &&String| {
             let is_below = |root: &PathBuf| Path::new(path).starts_with(root) && root.exists();
-            let is_removed = selection.roots.iter().any(is_below)
-                && Path::new(path).try_exists().is_ok_and(|exists| !exists);
+            selection.roots.iter().any(is_below)
+                && Path::new(path).try_exists().is_ok_and(|exists| !exists)
+        };
+        let removed = self.absent.keys().filter(is_removed).cloned();
+        let (tiny, others): (Vec<_>, Vec<_>) = removed.partition(|it| self.tiny.contains(it));
 
-            if is_removed && !self.tiny.contains(path) {
-                self.removed.push(path.clone());
-            }
-            !is_removed
-        });
+        let part: Option<Extent> = others.iter().map(|it| self.saved.get(it).copied()).sum();
+        if part.is_some_and(|part| is_small(part, rest)) {
+            self.removed = others;
+        }
+        self.absent.retain(|path, _| !tiny.contains(path) && !self.removed.contains(path));
     }
 
     pub(crate) fn absent(&self) -> impl Iterator<Item = &String> {
@@ -106,6 +120,7 @@ impl ExpectedMounts {
             paths.iter().any(|path| path.starts_with(mount) || Path::new(mount).starts_with(path))
         };
         self.mounted.extend(former.mounted.iter().filter(|it| is_relevant(it)).cloned());
+        self.saved.extend(former.saved.clone().into_iter().filter(|(it, _)| is_relevant(it)));
         self.absent.extend(former.absent.clone().into_iter().filter(|(it, _)| is_relevant(it)));
     }
 
@@ -119,6 +134,14 @@ impl ExpectedMounts {
         };
         Some(format!("the mount point {first}{more} had data in an earlier run and {state} now"))
     }
+}
+
+/// Returns whether `part` is a small part of the source that it made up with `rest`.
+fn is_small(part: Extent, rest: Extent) -> bool {
+    let is_within = |part: u64, rest: u64| part <= part.saturating_add(rest) / SMALL_DIVISOR;
+
+    is_within(part.bytes, rest.bytes)
+        && (part.entries < ENTRIES_MIN || is_within(part.entries, rest.entries))
 }
 
 /// Some FUSE filesystems report no size at all.

@@ -12,6 +12,7 @@ use crate::backup::file_id::FileId;
 use crate::backup::ingest::acceptance::is_acceptable;
 use crate::backup::model::manifest::{self, Manifest, timestamp};
 use crate::backup::model::stored_text::Marker;
+use crate::backup::run::guards::dropped_directories::DroppedDirectories;
 use crate::backup::run::guards::expected_mounts::ExpectedMounts;
 use crate::backup::run::guards::expected_sizes::ExpectedSizes;
 use crate::backup::run::outcome::TaskOutcome;
@@ -160,6 +161,8 @@ pub struct Baseline {
     /// By the strategy's name, because each has its own excludes.
     #[serde(default)]
     pub extents: BTreeMap<String, ExpectedSizes>,
+    #[serde(default, skip_serializing_if = "DroppedDirectories::is_empty")]
+    pub dropped: DroppedDirectories,
 }
 
 /// A successful run and its snapshot.
@@ -328,6 +331,7 @@ impl History {
             task.strategy.exclude.iter().map(|exclude| (exclude.clone(), count(exclude))).collect();
         let base = self.subjects.entry(task.strategy.subject()).or_default();
         base.disks = findings.disks.clone();
+        base.dropped = findings.dropped.clone();
         base.extents.insert(task.name.clone(), findings.extents.clone());
         if is_good && manifest.kind == manifest::Kind::Full {
             base.full = Some(timestamp(began));

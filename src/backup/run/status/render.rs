@@ -63,11 +63,13 @@ pub fn run_report(trigger: &str, results: &[TaskResult]) -> String {
 }
 
 fn list_notes(text: &mut String, notes: &Notes) {
-    let Notes { appended, vanished, keys, other_filesystems, tagged, reanchored, .. } = notes;
+    let Notes { appended, vanished, keys, daemons, other_filesystems, tagged, reanchored, .. } =
+        notes;
     for (key, list) in [
         ("appended", appended),
         ("vanished", vanished),
         ("skipped key", keys),
+        ("skipped keepfs", daemons),
         ("skipped mount", other_filesystems),
         ("skipped tagged", tagged),
         ("skipped anchored", reanchored),

@@ -50,13 +50,21 @@ pub(super) fn run(
     args.create_directory(header, dest)?;
     let details = header.provenance.details.as_ref().filter(|_| args.in_place);
     let parents = details.map_or(Ok(Vec::new()), |details| details.receive_parents(body))?;
+    let daemons = if args.in_place { host::local_daemons(daemon) } else { Vec::new() };
+    let directories = Vec::from_iter(daemons.iter().map(|it| it.data.clone()));
+    let mut spared = Vec::new();
     let settings = InPlace {
+        in_use: &directories,
+        spared: &mut spared,
         overwrite: args.overwrite,
         keeps_directories: !args.include.is_empty(),
         // Elsewhere, a missing directory is more likely a typing error.
         parents: if is_original && !is_linked { parents } else { Vec::new() },
     };
     let restored = restore.in_place(body, &to, settings)?;
+    for directory in spared {
+        print_error(format!("{} is not restored: it belongs to keepfs", directory.display()));
+    }
     if args.in_place && !header.is_directory {
         warn_of_journals(&to);
     }
@@ -69,7 +77,15 @@ pub(super) fn run(
         }
         return Ok((restored, Vec::new()));
     };
-    let mode = match args.delete {
+    let mode = sweep_mode(args, &restored);
+    let in_use =
+        Vec::from_iter(daemons.into_iter().flat_map(|it| it.key.into_iter().chain([it.data])));
+    let sweep = Sweep { mode, sources, filter: &args.filter(), top: &top, in_use: &in_use };
+    Ok((restored, sweep.run(body, &to)?))
+}
+
+fn sweep_mode(args: &Args, restored: &Restored) -> SweepMode {
+    match args.delete {
         // A leftover may be the only copy of a file that could not be restored.
         true if !restored.missing.is_empty() => {
             print_error("nothing is deleted, because the restore is incomplete");
@@ -78,12 +94,7 @@ pub(super) fn run(
         true if args.dry_run => SweepMode::DryRun,
         true => SweepMode::Delete,
         false => SweepMode::Report,
-    };
-    let daemons = if args.delete { host::local_daemons(daemon) } else { Vec::new() };
-    let in_use =
-        Vec::from_iter(daemons.into_iter().flat_map(|it| it.key.into_iter().chain([it.data])));
-    let sweep = Sweep { mode, sources, filter: &args.filter(), top: &top, in_use: &in_use };
-    Ok((restored, sweep.run(body, &to)?))
+    }
 }
 
 fn scopes(header: &ReadHeader) -> impl Iterator<Item = &Scope> {

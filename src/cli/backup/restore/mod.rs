@@ -9,7 +9,7 @@ use crate::admin::{Daemon, ReadHeader, Verb};
 use crate::backup::model::entry::EntryKind;
 use crate::backup::restore::{
     Action, Frame, Holes, Output, Overwrite, Owners, Restore, RestoreFilter, RestoreOptions,
-    Wanted, receive,
+    Wanted, check_outside_daemons, receive,
 };
 use crate::backup::run::bytes;
 use crate::backup::run::status::pause::AfterRestore;
@@ -107,7 +107,10 @@ impl Args {
     /// Creates DEST if it is a new directory for a single file, except in a dry run.
     fn create_directory(&self, header: &ReadHeader, dest: &Path) -> Result<(), Error> {
         match self.needs_directory(header) && !self.dry_run {
-            true => std::fs::create_dir(dest).map_err(Error::file("create", dest)),
+            true => {
+                check_outside_daemons(dest)?;
+                std::fs::create_dir(dest).map_err(Error::file("create", dest))
+            }
             false => Ok(()),
         }
     }

@@ -109,6 +109,16 @@ backup accept cycle
 for size in large shrunk; do backup store cycle <from/$size; done
 backup status cycle
 
+# It covers no stream that is much larger or smaller than the accepted one.
+mkdir $nodes/sizes
+store() { head -c $1 /dev/zero | tr '\0' x | backup store sizes &>/dev/null; }
+store 2M; store 60K
+backup accept sizes
+for cell in 100K:ok 30K:ok 400K:failed 12K:failed; do
+    store 6M; store ${cell%:*}
+    equal "${cell%:*}:$(health sizes)" $cell
+done
+
 # An incremental archive of a source that has lost its files is no increment.
 mkdir $nodes/tar
 tar -g state -cf $nodes/tar/backup from

@@ -48,7 +48,8 @@ rm two/f
 never backup run twice
 equal "$(going twice) $(backup restore twice:$work/two/f -)" '0 newer'
 
-# A disk that is removed with its mount point fails nothing, but its last snapshot is held.
+# A small disk that is removed with its mount point fails nothing, but its last snapshot is held.
+seq 300000 >three/f
 mount -m -t tmpfs none three/usb
 seq 20000 >three/usb/f
 node removed "full path=$work/three keep='last 1'"
@@ -58,3 +59,21 @@ prints 'usb is gone' backup run removed
 backup run removed
 equal "$(going removed) $(grep -c ^warning $nodes/removed/run)" '1 0'
 backup restore removed:$work/three/usb/f - | cmp - <(seq 20000)
+
+# A large one is a loss, and so are several small ones together.
+for volumes in 1 12; do
+    for number in $(seq $volumes); do
+        mount -m -t tmpfs none three/tank/$number
+        seq $((240000 / volumes)) >three/tank/$number/f
+    done
+    node pool$volumes "full path=$work/three keep='last 1'"
+    backup run pool$volumes
+    umount three/tank/* && rm -r three/tank
+
+    for _ in 1 2; do fails_with 'is not mounted' backup run pool$volumes; done
+    backup prune pool$volumes
+    fails_with 'comes from the earlier' backup restore pool$volumes:$work/three pool$volumes
+    test -s pool$volumes/tank/1/f
+    backup accept pool$volumes
+    backup run pool$volumes
+done
