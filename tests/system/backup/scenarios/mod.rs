@@ -179,6 +179,36 @@ fn a_lost_path_leaves_the_others_current() {
     run("observer", "lost_paths");
 }
 
+/// B57
+#[test]
+fn the_replicas_move_to_new_hosts() {
+    run("replica", "new_hosts");
+}
+
+/// B57
+#[test]
+fn a_removal_takes_no_backup_along() {
+    run("replica", "removals");
+}
+
+/// B58
+#[test]
+fn runs_and_restores_leave_the_daemons_alone() {
+    run("observer", "daemon_directories");
+}
+
+/// B59
+#[test]
+fn a_directory_does_not_drop_out_in_silence() {
+    run("observer", "dropped_directories");
+}
+
+/// B60
+#[test]
+fn a_stored_key_that_others_can_read_is_critical() {
+    run("observer", "exposed_key");
+}
+
 /// B37, B43
 #[test]
 fn a_run_leaves_out_what_restic_does_and_touches_none_of_it() {
