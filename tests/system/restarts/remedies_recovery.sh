@@ -1,6 +1,9 @@
 # `keepfs recover --from` leaves one replica of three.
 . "$here/remedies.sh"
 echo kept >o/file
+# The first save may have begun before that write.
+is_saved() { keepfs backup restore .keepfs-tree - | grep -a kept; }
+soon is_saved
 soon test -s o/backup/node/.keepfs-tree/.saved
 kill -INT "${pid[@]}"
 wait "${pid[@]}"
