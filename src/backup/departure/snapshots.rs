@@ -3,7 +3,7 @@
 use super::{Departure, Outcome};
 use crate::backup::catalog::newest_first;
 use crate::backup::file_id::FileKind;
-use crate::backup::model::manifest::{Manifest, State};
+use crate::backup::model::manifest::{Holder, Manifest, State, timestamp};
 use crate::backup::repair::handover::{Files, Handover};
 use crate::backup::repair::overview::last_good;
 use crate::backup::repository::Repository;
@@ -24,6 +24,8 @@ struct Comparison<'a> {
     candidates: Vec<(&'a Peer, Files)>,
     /// Why the others have not.
     problems: Vec<String>,
+    /// Whether the last candidate that was tried has got all that it lacked.
+    is_whole: bool,
 }
 
 impl Departure {
@@ -54,7 +56,13 @@ impl Departure {
 
         // A replica that has just joined has not read the limits yet.
         repository.store.pace().set_limits(&self.catalog.terms(node)?.bandwidths);
+        let sole =
+            Vec::from_iter(snapshots.iter().filter(|it| comparison.sole.contains(&file(it))));
         if let Some(to) = self.copy(node, &handover, &leaver, &mut comparison) {
+            // After a failure, the files may be spread over several replicas.
+            if comparison.is_whole {
+                self.add_holder(node, &sole, &to)?;
+            }
             return Ok(Outcome::HandedTo(to));
         }
 
@@ -67,6 +75,33 @@ impl Departure {
 
         let problem = comparison.problems.pop();
         Ok(failure(endangered, problem.unwrap_or_else(|| "no replica that stays is up".into())))
+    }
+
+    /// Passes the leaving replica's receipts on to `to`, which now has all of its files. If `to`
+    /// dies before it reports its copy, the manifests then still show what it has.
+    fn add_holder(&self, node: &str, snapshots: &[&Manifest], to: &str) -> Result<(), Error> {
+        let at = timestamp(self.catalog.now()?);
+        let add = |manifest: &mut Manifest| {
+            let receipt = |name: &str| manifest.holders.iter().find(|it| it.replica == name);
+            let Some(former) = receipt(&self.name).filter(|_| receipt(to).is_none()) else {
+                return;
+            };
+
+            let holder = Holder { replica: to.to_owned(), at: at.clone(), ..former.clone() };
+            manifest.holders.push(holder);
+            if let Some(wanted) = manifest.wanted {
+                manifest.want(wanted);
+            }
+        };
+
+        for snapshot in snapshots {
+            self.progress.go_on()?;
+            // A prune may have removed it meanwhile.
+            if let Err(error) = self.catalog.amend(node, &snapshot.name(), &add) {
+                log::warn!("cannot record that {to} has {node}@{}: {error}", snapshot.name());
+            }
+        }
+        Ok(())
     }
 
     /// Decides without the files of the leaving replica, which cannot be listed for the reason
@@ -115,8 +150,12 @@ impl Departure {
         files: &Files,
         staying: &'a [Peer],
     ) -> Comparison<'a> {
-        let mut comparison =
-            Comparison { sole: files.clone(), candidates: Vec::new(), problems: Vec::new() };
+        let mut comparison = Comparison {
+            sole: files.clone(),
+            candidates: Vec::new(),
+            problems: Vec::new(),
+            is_whole: false,
+        };
 
         for peer in staying {
             if comparison.sole.is_empty() {
@@ -140,7 +179,7 @@ impl Departure {
         node: &str,
         handover: &Handover<'_>,
         from: &Peer,
-        Comparison { sole, candidates, problems }: &mut Comparison<'_>,
+        Comparison { sole, candidates, problems, is_whole }: &mut Comparison<'_>,
     ) -> Option<String> {
         for (to, lacking) in candidates.iter() {
             // The order is packs, indexes, snapshots: no file arrives before those that it needs.
@@ -155,6 +194,7 @@ impl Departure {
             });
             *self.activity.lock() = None;
 
+            *is_whole = copied.is_ok();
             problems.extend(copied.err().map(|error| error.to_string()));
             if sole.is_empty() {
                 return Some(to.name.clone());

@@ -24,7 +24,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 Examples:
   keepfs member list
   keepfs member replace web2       after web2 lost its disk; then start it with an empty one
-  keepfs member remove web3        remove web3 permanently, whether or not it is running
+  keepfs member remove web3        remove web3 permanently, after it has handed over its backups
   keepfs member transfer web1      make web1 the leader, for example before a reboot
   keepfs member list --at /var/lib/keepfs --json | jq '.[] | select(.reachable | not).name'")]
 pub struct Args {

@@ -38,6 +38,9 @@ grep 'warning: vault has no host now' said
 holds $nodes/vault/host h
 wait "${pid[h]}" || :
 rm -r h.data
+# The manifest names the receiver, in case that dies before it reports its copy.
+receiver=$(sed -n 's/.*single: handed over to //p' said)
+backup list single --json | jq -e ".[0].copies | any(. == \"$receiver\")"
 equal "$(backup restore single -) $(backup restore shared -)" '1 2'
 
 : force still saves what it can
