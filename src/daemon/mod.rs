@@ -238,7 +238,7 @@ fn start_backup(settings: &Settings<'_>, node: &Node) -> Result<Arc<Backup>, Err
         ..BackupConfig::default()
     };
 
-    daemon_directory::mark(node.data());
+    daemon_directory::mark(node.data(), daemon_directory::Purpose::Data);
     let backup =
         Backup::start_with_key_file(replicas(node), node.data(), backup_config, node.key_file())?;
 

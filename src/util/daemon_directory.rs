@@ -1,121 +1,165 @@
-//! Marks the data, state and cache directories of daemons, which runs and restores leave alone.
+//! Recognizes the files of daemons, which runs and restores leave alone.
 //!
-//! The mark is an empty file. Its name has the directory's inode number, so a copy of the directory
-//! is not marked, and a walk needs one `lstat` to find it. It outlasts the daemon, because a
-//! stopped replica must not be rolled back either.
+//! A daemon marks its directories with an empty file. Its name has the directory's inode number, so
+//! a copy of the directory is not marked. It outlasts the daemon, because a stopped replica must
+//! not be rolled back either.
+//!
+//! Any user can make such a file. So a mark counts only if none but the directory's owner can have
+//! made it, and it covers only that owner's entries under the names that keepfs uses there.
 
-use rustix::process::geteuid;
-use std::fs::{self, File};
-use std::io;
+use super::atomic_file;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-const PREFIX: &str = "keepfs-directory-";
+/// The write permission of group and others. An ACL that lets anybody else write sets the first.
+const OTHERS_WRITE: u32 = 0o022;
 
-/// What an observer keeps in its state and its cache directory.
-const OBSERVER_NAMES: [&str; 16] = [
-    "certificate",
-    "console.key",
-    "console.url",
-    "current",
-    "hooks",
-    "jobs",
-    "killed",
+const DATA_NAMES: [&str; 16] = [
+    "backup",
+    "control",
+    "history",
+    "identity",
+    "imported",
+    "keepfs.log",
+    "key",
+    "key-in-use",
     "lock",
     "log",
-    "lost+found",
-    "machine",
-    "mounts",
-    "refused",
-    "registered",
-    "replicas",
-    "spool",
+    "migration-key",
+    "pid",
+    "place",
+    "port",
+    "snapshots",
+    "starts",
 ];
-const OBSERVER_EXTENSIONS: [&str; 4] = ["journal", "new", "partial", "snapshot"];
+const STATE_NAMES: [&str; 7] =
+    ["certificate", "hooks", "lock", "log", "machine", "replicas", "spool"];
+/// What every daemon that serves a mount or a console keeps beside those.
+const SERVICE_NAMES: [&str; 7] =
+    ["console.key", "console.url", "jobs", "killed", "mounts", "refused", "registered"];
 
-/// Marks a replica's data directory. A failure, as on a full disk, does not stop the daemon.
-pub fn mark(directory: &Path) {
-    report(directory, set_mark(directory, true));
+const CACHE_EXTENSIONS: [&str; 3] = ["journal", "partial", "snapshot"];
+/// The name of a file with such an extension starts with at least this many hex digits.
+const CACHE_DIGITS_MIN: usize = 20;
+
+/// What a daemon uses a directory for.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    Data,
+    State,
+    Cache,
 }
 
-/// Marks a directory of an observer. Unlike a replica, an observer accepts one that has other
-/// files. That one gets no mark, because backups would then lack those files.
-pub fn mark_unless_shared(directory: &Path) {
-    let outcome = foreign_entry(directory).and_then(|foreign| {
-        if let Some(path) = &foreign {
-            log::warn!(
-                "{} is not a file of keepfs, so backups and restores may include all of {}: give \
-                 keepfs a directory of its own",
-                path.display(),
-                directory.display()
-            );
+impl Purpose {
+    const ALL: [Purpose; 3] = [Purpose::Data, Purpose::State, Purpose::Cache];
+
+    fn prefix(self) -> &'static str {
+        match self {
+            Purpose::Data => "keepfs-directory-",
+            Purpose::State => "keepfs-state-",
+            Purpose::Cache => "keepfs-cache-",
         }
-        set_mark(directory, foreign.is_none())
-    });
-    report(directory, outcome);
+    }
+
+    fn mark_name(self, directory: &Metadata) -> String {
+        format!("{}{}", self.prefix(), directory.ino())
+    }
+
+    /// Returns whether keepfs uses `name` in such a directory, if only for a temporary file.
+    fn uses(self, name: &str) -> bool {
+        let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
+        let is_name = |known: &&str| match extension {
+            atomic_file::EXTENSION => stem.split('.').next() == known.split('.').next(),
+            _ => name == *known,
+        };
+        let is_numbered =
+            || stem.bytes().take_while(u8::is_ascii_hexdigit).count() >= CACHE_DIGITS_MIN;
+
+        name.starts_with(self.prefix())
+            || match self {
+                Purpose::Data => DATA_NAMES.iter().chain(&SERVICE_NAMES).any(is_name),
+                Purpose::State => STATE_NAMES.iter().chain(&SERVICE_NAMES).any(is_name),
+                Purpose::Cache => {
+                    is_name(&"current") || CACHE_EXTENSIONS.contains(&extension) && is_numbered()
+                }
+            }
+    }
+
+    /// Returns the owner of `directory`, if it has a mark for this purpose that counts.
+    fn owner(self, directory: &Path) -> Option<u32> {
+        let found = directory.metadata().ok().filter(|it| it.mode() & OTHERS_WRITE == 0)?;
+        let mark = directory.join(self.mark_name(&found)).symlink_metadata().ok()?;
+
+        (mark.is_file() && mark.len() == 0 && mark.uid() == found.uid()).then_some(found.uid())
+    }
 }
 
-/// Returns whether `directory`, which has this inode number, belongs to a daemon. A mark does not
-/// count if another user has put it there, as anybody can in `/tmp`.
-pub fn has_mark(directory: &Path, inode: u64) -> bool {
-    let Ok(mark) = directory.join(name(inode)).symlink_metadata() else { return false };
-    let is_of_owner = || directory.metadata().is_ok_and(|it| it.uid() == mark.uid());
-
-    mark.is_file() && ([0, geteuid().as_raw()].contains(&mark.uid()) || is_of_owner())
+/// Marks a directory. A failure, as on a full disk, does not stop the daemon.
+pub fn mark(directory: &Path, purpose: Purpose) {
+    if let Err(error) = set_mark(directory, purpose) {
+        log::warn!("cannot mark {}, so backups may include it: {error}", directory.display());
+    }
 }
 
-/// Returns whether `path` leads to the directory of a daemon.
+/// Returns whether `path` leads to a directory that a daemon has marked.
 pub fn is_marked(path: &Path) -> bool {
-    path.metadata().is_ok_and(|found| found.is_dir() && has_mark(path, found.ino()))
+    Purpose::ALL.iter().any(|purpose| purpose.owner(path).is_some())
 }
 
-/// Returns the daemon's directory that `path` is, is in, or would be created in.
+/// Returns whether the entry `path` is a daemon's, or would be taken for one if it were created.
+/// For most names it makes no system call.
+pub fn is_reserved(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let Some((directory, name)) = path.parent().zip(name) else { return false };
+
+    let purposes = Purpose::ALL.into_iter().filter(|purpose| purpose.uses(name));
+    purposes.filter_map(|purpose| purpose.owner(directory)).any(|owner| {
+        match path.symlink_metadata() {
+            Ok(found) => found.uid() == owner,
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        }
+    })
+}
+
+/// Returns the daemon's entry that `path` is, is in, or would be created in.
 pub fn around(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
-    let real = path.ancestors().find_map(|it| it.canonicalize().ok())?;
+    let resolve = |above: &Path| {
+        let rest = path.strip_prefix(above).ok()?;
+        Some(PathBuf::from_iter(above.canonicalize().ok()?.components().chain(rest.components())))
+    };
+    let real = path.ancestors().find_map(resolve)?;
 
-    real.ancestors().find(|it| is_marked(it)).map(Path::to_owned)
+    real.ancestors().chain([&*path]).find(|it| is_reserved(it)).map(Path::to_owned)
 }
 
-fn name(inode: u64) -> String {
-    format!("{PREFIX}{inode}")
+/// Returns whether `directory` is a daemon's, and has no other files.
+pub fn has_nothing_else(directory: &Path) -> bool {
+    let is_own =
+        |entry: fs::DirEntry| entry.file_name() == "lost+found" || is_reserved(&entry.path());
+
+    is_marked(directory)
+        && directory.read_dir().is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(is_own)))
 }
 
 /// Also removes the marks that the directory has brought along from another place.
-fn set_mark(directory: &Path, is_marked: bool) -> io::Result<()> {
-    let own = name(directory.metadata()?.ino());
-    if is_marked {
-        File::options().append(true).create(true).mode(0o600).open(directory.join(&own))?;
+fn set_mark(directory: &Path, purpose: Purpose) -> io::Result<()> {
+    let own = purpose.mark_name(&directory.metadata()?);
+    match File::options().write(true).create_new(true).mode(0o600).open(directory.join(&own)) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
     }
 
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
-        if name.to_string_lossy().starts_with(PREFIX) && !(is_marked && name == *own) {
+        let number = name.to_str().and_then(|name| name.strip_prefix(purpose.prefix()));
+        if number.is_some_and(|it| it.parse::<u64>().is_ok()) && name != *own {
             fs::remove_file(directory.join(name))?;
         }
     }
-    Ok(())
-}
 
-fn foreign_entry(directory: &Path) -> io::Result<Option<PathBuf>> {
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let extension = path.extension().unwrap_or_default().to_string_lossy();
-
-        let is_own = name.starts_with(PREFIX)
-            || OBSERVER_NAMES.contains(&&*name)
-            || OBSERVER_EXTENSIONS.contains(&&*extension)
-            || is_marked(&path);
-        if !is_own {
-            return Ok(Some(path));
-        }
-    }
-    Ok(None)
-}
-
-fn report(directory: &Path, outcome: io::Result<()>) {
-    if let Err(error) = outcome {
-        log::warn!("cannot mark {}, so backups may include it: {error}", directory.display());
-    }
+    let why = "it must belong to the daemon's user, and nobody else may write to it";
+    purpose.owner(directory).map(drop).ok_or_else(|| io::Error::other(why))
 }

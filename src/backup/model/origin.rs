@@ -37,11 +37,11 @@ pub(crate) struct Scope {
     /// 0.1.4 do not record them.
     #[serde(default)]
     pub volumes: Vec<PathBuf>,
-    /// Those of `left_out` that are on another filesystem, except transient ones. Releases up to
-    /// 0.1.7 record neither them nor `emptied`.
+    /// Those of `left_out` that are on another filesystem. Releases up to 0.1.7 record neither them
+    /// nor `emptied`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_filesystems: Vec<PathBuf>,
-    /// The named directories that had entries, all of which the patterns excluded.
+    /// The named directories that had entries, and in which the patterns exclude any name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emptied: Vec<PathBuf>,
 }

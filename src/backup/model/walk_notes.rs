@@ -17,7 +17,7 @@ pub(crate) struct Notes {
     pub keys: PathList,
     /// Directories on other filesystems, which were stored without their contents.
     pub other_filesystems: PathList,
-    /// Directories of keepfs daemons, which were left out.
+    /// Files and directories of keepfs daemons, which were left out.
     #[serde(default)]
     pub daemons: PathList,
     /// Directories of which only the file that tags them was stored.
@@ -97,6 +97,12 @@ impl Notes {
     pub fn leave_out_mount(&mut self, path: &Path) {
         self.other_filesystems.add(path);
         self.mounts_left_out.push(path.to_owned());
+    }
+
+    /// Returns whether `path` is a named directory that has entries, and in which the excludes
+    /// leave out any name.
+    pub fn is_barred(&self, path: &Path) -> bool {
+        self.contents.get(path) == Some(&Contents::Barred)
     }
 
     /// Returns whether `path` is a named directory whose entries were all excluded.

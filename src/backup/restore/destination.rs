@@ -51,7 +51,7 @@ pub(crate) fn check_unused(path: &Path) -> Result<(), Error> {
     if path.symlink_metadata().is_err() || is_empty() { Ok(()) } else { Err(in_use(path)) }
 }
 
-/// Fails if `path` is, or is in, the directory of a keepfs daemon.
+/// Fails if `path` is, or is in, what belongs to a keepfs daemon.
 pub(crate) fn check_outside_daemons(path: &Path) -> Result<(), Error> {
     daemon_directory::around(path).map_or(Ok(()), |directory| Err(of_daemon(&directory)))
 }

@@ -28,9 +28,9 @@ pub(crate) struct InPlace<'a> {
     pub keeps_directories: bool,
     /// The saved directories above the destination, outermost first. Missing ones are created.
     pub parents: Vec<Entry>,
-    /// The directories of the running daemons. Those of releases up to 0.1.7 have no mark.
+    /// The directories of the running daemons. One without a mark is left alone as a whole.
     pub in_use: &'a [PathBuf],
-    /// Receives the directories of daemons that the snapshot has, and that were left alone.
+    /// Receives the entries of daemons that the snapshot has, and that were left alone.
     pub spared: &'a mut Vec<PathBuf>,
 }
 
@@ -46,7 +46,8 @@ impl Restore<'_> {
         assert!(to.is_absolute(), "{to:?} is resolved from the root");
 
         check_outside_daemons(to)?;
-        let in_use = Vec::from_iter(in_use.iter().filter_map(|path| path.metadata().ok()));
+        let unmarked = in_use.iter().filter(|path| !daemon_directory::is_marked(path));
+        let in_use = Vec::from_iter(unmarked.filter_map(|path| path.metadata().ok()));
         let is_used = |path: &&Path| path.metadata().is_ok_and(|it| is_among(&it, &in_use));
         if let Some(directory) = to.ancestors().find(is_used) {
             return Err(of_daemon(directory));
@@ -67,9 +68,23 @@ impl Restore<'_> {
 
         let directories = vec![Rc::new(directory)];
         let is_dry_run = self.is_dry_run;
-        let placement =
-            AmongFiles { overwrite, keeps_directories, is_dry_run, directories, in_use, spared };
-        Restorer::new(self, placement, outermost.to_owned()).run(parents, first_entry(from)?, from)
+        let placement = AmongFiles {
+            overwrite,
+            keeps_directories,
+            is_dry_run,
+            directories,
+            in_use,
+            spared: &mut *spared,
+        };
+        let restorer = Restorer::new(self, placement, outermost.to_owned());
+        let restored = restorer.run(parents, first_entry(from)?, from)?;
+
+        // Whoever names a daemon's directory asks for its files too.
+        let is_named = daemon_directory::is_marked(to);
+        match spared.iter().find(|path| is_named && path.parent() == Some(to)) {
+            Some(path) => Err(of_daemon(path)),
+            None => Ok(restored),
+        }
     }
 }
 
@@ -101,10 +116,9 @@ impl Placement for AmongFiles<'_> {
 
     fn spares(&mut self, path: &Path) -> bool {
         let at = self.through_directory(path);
-        let is_of_daemon = at.symlink_metadata().is_ok_and(|found| {
-            found.is_dir()
-                && (daemon_directory::has_mark(&at, found.ino()) || is_among(&found, &self.in_use))
-        });
+        let is_in_use = || at.symlink_metadata().is_ok_and(|it| is_among(&it, &self.in_use));
+        let is_of_daemon =
+            daemon_directory::is_reserved(&at) || !self.in_use.is_empty() && is_in_use();
 
         self.spared.extend(is_of_daemon.then(|| path.to_owned()));
         is_of_daemon
@@ -148,7 +162,10 @@ impl Placement for AmongFiles<'_> {
         self.directories.push(Rc::new(open_directory_in(self.directory(), name(path))?));
 
         // A directory above the saved paths may have no saved metadata.
-        let may_update = entry.owner.is_some() && !self.keeps_directories;
+        // A daemon could not use its directory with a former owner.
+        let may_update = entry.owner.is_some()
+            && !self.keeps_directories
+            && !daemon_directory::is_marked(&proc_path(self.directory()));
         let updates = action == Action::Create || action == Action::Replace && may_update;
         Ok(updates.then_some(entry))
     }

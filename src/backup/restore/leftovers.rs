@@ -205,7 +205,9 @@ impl Sweeper<'_> {
 
         let itself = proc_path(&directory).join(".");
         let is_named = self.coverage.is_named(&place.saved);
-        if self.is_of_daemon(&itself, &found) || MountedInode::at(&itself).is_some() {
+        if self.is_of_daemon(&proc_path(above).join(name), &found)
+            || MountedInode::at(&itself).is_some()
+        {
             place.unsaved = Some(Unsaved::Keepfs);
         } else if place.unsaved != Some(Unsaved::Keepfs) {
             let is_foreign = !is_chosen
@@ -346,8 +348,7 @@ impl Sweeper<'_> {
     }
 
     fn is_of_daemon(&self, path: &Path, found: &Metadata) -> bool {
-        self.in_use.contains(&identity(found))
-            || found.is_dir() && daemon_directory::has_mark(path, found.ino())
+        self.in_use.contains(&identity(found)) || daemon_directory::is_reserved(path)
     }
 
     /// Handles the contents of the directory `found`. Returns whether all are gone.

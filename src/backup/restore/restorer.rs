@@ -299,7 +299,7 @@ impl<'a, P: Placement> Restorer<'a, P> {
             Some(_) => return Err(io::Error::other("its name is not a valid file name")),
         };
         let path = &self.outcome.path;
-        if !is_planned && entry.is_directory() && self.placement.spares(path) {
+        if !is_planned && self.placement.spares(path) {
             return Ok(OpenEntry::Skipped);
         }
 

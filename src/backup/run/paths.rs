@@ -19,7 +19,7 @@ use crate::backup::io::priority;
 use crate::backup::model::manifest::{Manifest, Missed, Note, Run, timestamp};
 use crate::backup::model::origin::Scope;
 use crate::backup::model::progress::ProgressTracker;
-use crate::backup::model::walk_notes::{Contents, Extent, Notes};
+use crate::backup::model::walk_notes::{Extent, Notes};
 use crate::backup::repository::Repository;
 use crate::backup::restic::write::filter;
 use crate::backup::restic::write::remote::BlobReceiver;
@@ -127,7 +127,7 @@ impl PathBackup {
         (run.strategy, run.paths) = (task.name.clone(), paths.clone());
         (run.reason, run.parent, run.read) = (plan.reason, plan.parent, tally.read());
         let mut extents = base.extents.get(&task.name).cloned().unwrap_or_default();
-        disks.absent().for_each(|it| extents.forget_above(Path::new(it)));
+        disks.absent().chain(&disks.removed).for_each(|it| extents.forget_above(Path::new(it)));
 
         let why = absent_disk.unwrap_or_default();
         let mut losses =
@@ -163,8 +163,8 @@ impl PathBackup {
         Ok(Some(format!("the mount point {mount} is gone, so {name} is held until you release it")))
     }
 
-    /// Holds the `last` snapshot if it has the files of a directory that `scan` has left out.
-    /// Returns all such directories, and their warnings.
+    /// Holds the `last` snapshot if it has the files of a directory that `scan` has left out,
+    /// unless one is held for it already. Returns all such directories, and the warnings.
     fn hold_for_dropped(
         &self,
         recording: &SnapshotCommit,
@@ -179,7 +179,7 @@ impl PathBackup {
 
         let emptied = Vec::from_iter(scan.emptied.iter().map(PathBuf::from));
         let unsaved = Vec::from_iter(scope.other_filesystems.iter().chain(&emptied));
-        dropped.retain(&unsaved, |name| {
+        dropped.retain(|name| {
             let json = self.catalog.manifest(&last.host, name);
             json.and_then(|json| Manifest::from_json(&json)).is_ok_and(|it| it.held.is_some())
         });
@@ -187,7 +187,7 @@ impl PathBackup {
             self.hold(last)?;
         }
 
-        let warnings = dropped.warnings(scope).collect();
+        let warnings = dropped.warnings(&unsaved, scope);
         Ok((dropped, warnings))
     }
 
@@ -283,9 +283,12 @@ pub fn scan<T>(
 /// several to have only files that are excluded by their names.
 fn emptied(matches: &[PathBuf], notes: &Notes) -> Vec<String> {
     let are_all_emptied = matches.iter().all(|path| notes.is_emptied(path));
-    let is_barred = |path: &Path| notes.contents.get(path) == Some(&Contents::Barred);
 
-    matches.iter().filter(|path| are_all_emptied || is_barred(path)).map(|it| lossy(it)).collect()
+    matches
+        .iter()
+        .filter(|path| are_all_emptied || notes.is_barred(path))
+        .map(|it| lossy(it))
+        .collect()
 }
 
 fn emptied_warning(paths: &[String]) -> Option<String> {

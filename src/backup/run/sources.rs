@@ -107,7 +107,8 @@ impl Sources {
             let used = |pattern: &str| excluded.entry(pattern.to_owned()).or_default().add(path);
             !(excludes.excludes(path, is_directory(path), used)
                 || is_virtual(path)
-                || daemon_directory::is_marked(path)
+                || daemon_directory::is_reserved(path)
+                || daemon_directory::has_nothing_else(path)
                 || rules.is_tagged(path))
         })?;
 

@@ -155,9 +155,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let observer_config = observer_config(args, config, &state, relaxed)?;
     let certificate = observer_config.certificate.clone();
     let observer = Observer::start_resuming(observer_config, kept.session())?;
-    // The cache comes first, because it may be in the state directory.
-    for directory in args.cache.as_deref().into_iter().chain([state.path()]) {
-        daemon_directory::mark_unless_shared(directory);
+    daemon_directory::mark(state.path(), daemon_directory::Purpose::State);
+    if let Some(cache) = &args.cache {
+        daemon_directory::mark(cache, daemon_directory::Purpose::Cache);
     }
     let follower = observer.clone();
     let cloned = (state.is_cloned(&certificate) && args.backups).then(|| report_clone(&observer));

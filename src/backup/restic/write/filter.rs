@@ -45,7 +45,7 @@ const VIRTUAL_FILESYSTEMS: [libc::c_long; 13] = [
 ];
 
 /// Returns the filter for one of the selection's roots. It skips excluded entries, virtual
-/// filesystems, the directories of daemons and `backup_dir`, and records matches and mount points
+/// filesystems, the files of daemons and `backup_dir`, and records matches and mount points
 /// in `progress`.
 pub(crate) fn for_root(
     selection: &Selection,
@@ -93,8 +93,6 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
     let mut volumes = BTreeSet::from_iter(above.chain(entered.filter(|path| !is_transient(path))));
     volumes.retain(|path| path.to_str().is_some() && is_volume(path));
 
-    let lasting = notes.mounts_left_out.iter().filter(|path| !is_transient(path));
-
     let scope = Scope {
         roots: selection.roots.iter().map(root).collect(),
         named: selection.named.iter().map(lossy).collect(),
@@ -104,8 +102,8 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
         left_out: notes.left_out.iter().map(lossy).collect(),
         filesystems: notes.mount_points.iter().chain(with_data).map(lossy).collect(),
         volumes: volumes.into_iter().collect(),
-        other_filesystems: lasting.map(lossy).collect(),
-        emptied: selection.named.iter().filter(|it| notes.is_emptied(it)).map(lossy).collect(),
+        other_filesystems: notes.mounts_left_out.iter().map(lossy).collect(),
+        emptied: selection.named.iter().filter(|it| notes.is_barred(it)).map(lossy).collect(),
     };
     serde_json::to_vec(&scope).is_ok_and(|json| json.len() <= SCOPE_BYTES_MAX).then_some(scope)
 }
@@ -188,6 +186,11 @@ impl Filter {
             let is_stored = is_tag && inherited == Some(Boundary::Tagged);
             return if is_stored { Treatment::Stored } else { Treatment::Skipped };
         }
+        if daemon_directory::is_reserved(path) {
+            self.progress.notes().daemons.add(path);
+            self.progress.notes().left_out.push(path.to_owned());
+            return Treatment::Skipped;
+        }
         if !is_directory {
             self.progress.notes().mounts_without_files.retain(|mount| !path.starts_with(mount));
             return Treatment::Stored;
@@ -229,14 +232,9 @@ impl Filter {
             return !leads_to_named() && self.skips_closed_mount(path);
         };
 
-        let mut is_skipped = self.backup_dir == Some((found.device, found.inode))
+        let is_skipped = self.backup_dir == Some((found.device, found.inode))
             || is_directory_bucket(path)
             || *self.devices.lock().entry(found.device).or_insert_with(|| is_virtual(path));
-        if !is_skipped && daemon_directory::has_mark(path, found.inode) {
-            self.progress.notes().daemons.add(path);
-            is_skipped = true;
-        }
-
         if !is_skipped
             && !self.named.contains_key(path)
             && let Some(boundary) = inherited.or_else(|| self.find_boundary(path, found.device))

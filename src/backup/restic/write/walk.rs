@@ -127,7 +127,9 @@ fn disk_walker(
 ) -> Walker {
     let (root, own_data) = (root.to_owned(), own_data.map(Path::to_owned));
     let walk = std::iter::once_with(move || {
-        if let Some(directory) = daemon_directory::around(&root).filter(|_| root.is_dir()) {
+        let whole = || daemon_directory::has_nothing_else(&root).then(|| root.clone());
+        let of_daemon = daemon_directory::around(&root).or_else(whole);
+        if let Some(directory) = of_daemon.filter(|_| root.is_dir()) {
             let why = "belongs to a keepfs daemon, and is never saved: remove this path";
             tally.missed(&root, format!("{} {why}", directory.display()));
             return Err(());

@@ -2,7 +2,9 @@
 //! strategy has the same paths: one has got a filesystem of its own, or the excludes have emptied
 //! it.
 //!
-//! The last snapshot with their files is held. Runs warn for as long as that hold lasts.
+//! The last snapshot with their files is held, and only an operator releases it. Until then, runs
+//! that leave the directory out warn, and hold no further snapshot for it: its files may come and
+//! go every day.
 
 use crate::backup::engine::Engine;
 use crate::backup::model::manifest::Manifest;
@@ -12,27 +14,35 @@ use crate::backup::restic::read_scope;
 use crate::backup::restore::descend;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The most directories that are remembered. One is enough to keep a snapshot.
-const REMEMBERED_MAX: usize = 20;
+const REMEMBERED_MAX: usize = 200;
+/// The most directories of which a run warns.
+const WARNINGS_MAX: usize = 20;
 
-/// The name of the last snapshot that has the files, by directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct DroppedDirectories(BTreeMap<PathBuf, String>);
+pub struct DroppedDirectories(BTreeMap<PathBuf, Snapshots>);
+
+/// The names of snapshots that have a directory's files.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Snapshots {
+    held: String,
+    last: String,
+}
 
 impl DroppedDirectories {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Forgets the directories that are saved again, or whose snapshot an operator has released.
-    pub(crate) fn retain(&mut self, unsaved: &[&PathBuf], is_held: impl Fn(&str) -> bool) {
-        self.0.retain(|path, snapshot| unsaved.contains(&path) && is_held(snapshot));
+    /// Forgets the directories whose snapshot an operator has released.
+    pub(crate) fn retain(&mut self, is_held: impl Fn(&str) -> bool) {
+        self.0.retain(|_, snapshots| is_held(&snapshots.held));
     }
 
-    /// Adds those of `unsaved` that have files in `last`. Returns whether there are any.
+    /// Adds those of `unsaved` that have files in `last`. Returns whether `last` must be held.
     pub(crate) fn add(
         &mut self,
         unsaved: &[&PathBuf],
@@ -66,19 +76,34 @@ impl DroppedDirectories {
             });
         }
 
-        let room = REMEMBERED_MAX.saturating_sub(self.0.len());
-        self.0.extend(new.iter().take(room).map(|path| ((*path).clone(), last.name())));
-        !new.is_empty()
+        let needs_hold = new.iter().any(|path| !self.0.contains_key(*path));
+        for path in new {
+            if let Some(known) = self.0.get_mut(path) {
+                known.last = last.name();
+            } else if self.0.len() < REMEMBERED_MAX {
+                self.0.insert(path.clone(), Snapshots { held: last.name(), last: last.name() });
+            }
+        }
+        needs_hold
     }
 
-    pub(crate) fn warnings(&self, scope: &Scope) -> impl Iterator<Item = String> {
-        self.0.iter().map(|(path, snapshot)| {
-            let why = match scope.emptied.contains(path) {
-                true => "",
-                false => ", because it has a filesystem of its own now (add it as a `path`)",
+    /// Returns a warning for each of `unsaved` that had files.
+    pub(crate) fn warnings(&self, unsaved: &[&PathBuf], scope: &Scope) -> Vec<String> {
+        let warning = |(path, Snapshots { held, last }): (&PathBuf, &Snapshots)| {
+            let why = match scope.other_filesystems.contains(path) {
+                true => ", because it has a filesystem of its own now (add it as a `path`)",
+                false => "",
             };
-            let path = Path::display(path);
-            format!("{path} is no longer saved{why}, so {snapshot} is held until you release it")
-        })
+            let newer = match last == held {
+                true => String::new(),
+                false => format!("; hold {last} if you need its newer files"),
+            };
+
+            let path = path.display();
+            format!("{path} is no longer saved{why}, so {held} is held until you release it{newer}")
+        };
+
+        let dropped = self.0.iter().filter(|(path, _)| unsaved.contains(path));
+        dropped.take(WARNINGS_MAX).map(warning).collect()
     }
 }

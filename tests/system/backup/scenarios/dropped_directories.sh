@@ -52,3 +52,36 @@ for path in jobs jobs/f; do
 done
 equal "$(backup restore list@$last:$work/build/jobs/f -)" 1
 backup restore list:$work/build/void back
+
+: files that come and go hold one snapshot
+mkdir -p spool night/mnt
+touch spool/queue.lock night/mnt/placeholder
+node queue "full path=$work/etc path=$work/spool exclude=*.lock keep='last 1'"
+node night "full path=$work/night one_file_system=yes keep='last 1'"
+for _ in 1 2 3; do
+    echo job >spool/job
+    equal "$(warnings queue) $(warnings night)" '0 0'
+    rm spool/job
+    mount -t tmpfs none night/mnt
+    backup run queue
+    prints 'is no longer saved' backup run night
+    umount night/mnt
+done
+grep 'if you need its newer files' $nodes/night/run
+equal "$(going queue) $(going night)" '4 4'
+backup restore queue:$work/spool idle
+
+: the volumes of containers get a disk, unlike their routine mounts
+storage=host/containers/storage
+mkdir -p $storage/{volumes,overlay/1/merged}
+echo rows | tee host/f $storage/volumes/db >/dev/null
+node pods "full path=$work/host one_file_system=yes"
+backup run pods
+for number in 1 2; do
+    mount -m -t tmpfs none $storage/overlay/$number/merged
+    echo 1 >$storage/overlay/$number/merged/f
+done
+equal "$(warnings pods)" 0
+mount -t tmpfs none $storage/volumes
+prints 'volumes is no longer saved' backup run pods
+fails_with 'it is another filesystem' backup restore pods:$work/$storage/volumes volumes

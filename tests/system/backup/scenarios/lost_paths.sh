@@ -60,6 +60,17 @@ backup run removed
 equal "$(going removed) $(grep -c ^warning $nodes/removed/run)" '1 0'
 backup restore removed:$work/three/usb/f - | cmp - <(seq 20000)
 
+# That holds even if it was most of one path.
+mkdir -p home && seq 300000 >home/f && touch home/{1..400}
+mount -m -t tmpfs none media/stick
+for number in {1..30}; do seq 500 >media/stick/$number; done
+node stick "full path=$work/home path=$work/media"
+backup run stick
+mkdir media/other
+umount media/stick && rmdir media/stick
+prints 'stick is gone' backup run stick
+backup run stick
+
 # A large one is a loss, and so are several small ones together.
 for volumes in 1 12; do
     for number in $(seq $volumes); do
