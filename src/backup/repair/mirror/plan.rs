@@ -1,11 +1,14 @@
 //! Derives a bucket's contents from the catalog, so that any replica can take over from another.
 //!
 //! 1. A snapshot is uploaded only if it is in the catalog, and whole in what the bucket will have.
+//!    A bad one is uploaded with what is left of it.
 //! 2. An index is uploaded only with its packs. Data that a prune has dropped is not uploaded.
 //! 3. Nothing is deleted unless this replica supplies every snapshot that the catalog keeps.
 //! 4. An object is deleted only if this replica has no such file, and after a grace period that it
 //!    has measured itself: either for its own file, or for the object.
 //! 5. No index goes while a snapshot there may need it, and no pack while an index there lists it.
+//! 6. A snapshot goes only if this replica has deleted its own file. That the catalog lacks it
+//!    proves nothing: the catalog may have been set back, or restic may have written it.
 
 use super::Mirror;
 use crate::backup::catalog::newest_first;
@@ -40,6 +43,8 @@ pub struct Plan {
 #[derive(Default)]
 pub struct PlanState {
     timers: Option<GraceTimers>,
+    /// The bucket's snapshots of unknown origin, which the log has named.
+    unknown: BTreeSet<FileKey>,
     /// The local indexes that were obsolete or left out when `whole` was found.
     doubtful: BTreeSet<FileKey>,
     /// The snapshots that are whole without the indexes that are left out.
@@ -126,6 +131,9 @@ impl<'a> Survey<'a> {
             Err(_) => self.add_without_key(&mut kept, &mut whole),
         }
         kept.extend(whole.iter().map(|id| (FileKind::Snapshot, *id)));
+        let bad = self.manifests.iter().filter(|it| it.state == State::Bad && it.going.is_none());
+        let bad = bad.map(|it| (FileKind::Snapshot, it.snapshot));
+        kept.extend(bad.filter(|file| self.local.contains(file)));
 
         let is_whole = |it: &Manifest| whole.contains(&it.snapshot);
         let are_supplied = |all: &[Manifest]| all.iter().filter(|it| it.is_kept()).all(is_whole);
@@ -191,13 +199,18 @@ impl<'a> Survey<'a> {
     }
 
     /// Adds the packs and indexes to `kept`, except those that are pruned. Without the key, it is
-    /// unknown which packs an index lists. So if the local copy lacks anything, adds nothing and
-    /// empties `whole`.
+    /// unknown which packs an index lists. So if the local copy lacks anything that is not lost
+    /// everywhere, adds nothing and empties `whole`.
     fn add_without_key(&self, kept: &mut BTreeSet<FileKey>, whole: &mut BTreeSet<FileId>) {
         let me = self.mirror.peers.me().name;
+        let store = &self.repository.store;
+        let lost = store.ledger().lost();
+        let is_settled = |file: &FileKey| store.has(file.0, file.1) || lost.contains(file);
         let is_here = |it: &Manifest| {
             let has_receipt = it.holders.iter().any(|holder| holder.replica == me);
-            whole.contains(&it.snapshot) || has_receipt && !self.lacking.contains(&it.name())
+            whole.contains(&it.snapshot)
+                || has_receipt && !self.lacking.contains(&it.name())
+                || references::read(store, it.snapshot).is_ok_and(|it| it.iter().all(is_settled))
         };
         if !self.manifests.iter().filter(|it| it.is_kept()).all(is_here) {
             whole.clear();
@@ -214,7 +227,7 @@ impl<'a> Survey<'a> {
             if has_replacements && pruned.iter().all(is_obsolete) {
                 return true;
             }
-            references::read(&self.repository.store, *snapshot).is_ok_and(|list| {
+            references::read(store, *snapshot).is_ok_and(|list| {
                 // A tombstone may be older than a snapshot that needs the file again.
                 pruned.retain(|file| is_obsolete(file) || !list.contains(file));
                 has_replacements || !list.iter().any(is_obsolete)
@@ -241,18 +254,12 @@ impl<'a> Survey<'a> {
         };
         let surplus = self.listed.difference(&self.local).copied().filter(is_surplus);
         let (mut due, waiting): (BTreeSet<_>, BTreeSet<_>) = surplus.partition(has_waited);
+        let (unknown, waiting): (BTreeSet<_>, BTreeSet<_>) =
+            waiting.into_iter().partition(|(kind, _)| *kind == FileKind::Snapshot);
+        self.report_unknown(unknown, state);
 
         let open = || GraceTimers::open(store.root().join(TIMERS_FILE));
         let timers = state.timers.get_or_insert_with(open);
-        let running = timers.waiting();
-        for (_, id) in of_kind(&waiting, FileKind::Snapshot).filter(|it| !running.contains(&it.1)) {
-            log::warn!(
-                "backup: snapshot {} in {} is not in the catalog, and is deleted after the grace \
-                 period",
-                id.short(),
-                self.mirror.bucket.url()
-            );
-        }
         let ids = waiting.iter().map(|(_, id)| *id).collect();
         let expired = timers.advance(&ids, self.mirror.grace);
 
@@ -262,6 +269,22 @@ impl<'a> Survey<'a> {
             due.extend(waiting.into_iter().filter(|(_, id)| expired.contains(id)));
         }
         due
+    }
+
+    /// Logs each snapshot of unknown origin once.
+    fn report_unknown(&self, unknown: BTreeSet<FileKey>, state: &mut PlanState) {
+        for (_, id) in unknown.difference(&state.unknown) {
+            log::warn!(
+                "backup: snapshot {} in {}/repository/{} is not in the catalog. It is kept, and no \
+                 data is pruned there meanwhile. To adopt it, copy that directory to a replica \
+                 and run `keepfs backup rebuild-catalog --yes`. To remove it, or if restic wrote \
+                 it, run `restic forget` on it, after restoring what you need",
+                id.short(),
+                self.mirror.bucket.url(),
+                self.repository.id()
+            );
+        }
+        state.unknown = unknown;
     }
 
     /// Returns those of the `due` objects that no remaining object may need.
@@ -276,7 +299,8 @@ impl<'a> Survey<'a> {
         // The sweeper spares what a local snapshot needs, even if it is bad or has no manifest.
         let states = BTreeMap::from_iter(self.manifests.iter().map(|it| (it.snapshot, it.state)));
         let is_covered = |file: FileKey| match states.get(&file.1) {
-            Some(State::Bad) | None => self.repository.store.has(file.0, file.1),
+            Some(State::Bad) => self.repository.store.has(file.0, file.1),
+            None => self.local.contains(&file),
             Some(_) => whole.contains(&file.1),
         };
         if !of_kind(&staying, FileKind::Snapshot).all(is_covered) {

@@ -7,7 +7,8 @@
 //! 2. With the key: each blob of its trees is in a local pack that a local index lists.
 //! 3. Without the key: each file of its reference list is here, or what has replaced that file.
 //!
-//! The snapshots that an earlier process promoted are checked once more.
+//! The snapshots that an earlier process promoted are checked once more. A bad snapshot is promoted
+//! so that restic can read what is left of it, but is never reported or acknowledged.
 
 use super::Reconciler;
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
@@ -140,9 +141,21 @@ impl Reconciler {
             } else if manifest.is_kept() {
                 let problem = format!("this replica lacks part of snapshot {}", manifest.name());
                 outcome = outcome.and(Err(Error::Backup(problem)));
+            } else if manifest.state == State::Bad {
+                outcome = outcome.and(self.promote_bad(repository, manifest.snapshot));
             }
         }
         outcome
+    }
+
+    /// Promotes a bad snapshot whose file is here, without taking it for whole.
+    fn promote_bad(&mut self, repository: &Repository, snapshot: FileId) -> Result<(), Error> {
+        let store = &repository.store;
+        if store.has(FileKind::Snapshot, snapshot) && !store.counts(snapshot) {
+            self.state.checks.entry(repository.id()).or_default().unchecked.insert(snapshot);
+            store.promote(snapshot)?;
+        }
+        Ok(())
     }
 
     /// Returns those of the snapshots that the local files cover. A bad one is never among them.
@@ -271,7 +284,7 @@ impl Reconciler {
     ///
     /// A prune may have replaced some that no replica has kept. All packs and indexes of a replica
     /// with the key then stand in. That is one which has published tombstones for them, or else the
-    /// node's host, which marks the snapshot as bad if the files are lost.
+    /// node's host, provided that a prune is on record and the host reports no missing file.
     fn fetch_listed(
         &self,
         host: &str,
@@ -295,8 +308,13 @@ impl Reconciler {
         }
 
         let tombstones = tombstones::listed(&*self.catalog, host)?;
-        let judge =
-            self.catalog.terms(host)?.host.filter(|_| inventories.iter().all(Result::is_ok));
+        let may_be_pruned =
+            inventories.iter().all(Result::is_ok) && !self.catalog.pruned(host)?.is_empty();
+        let lacks_nothing = |name: &String| {
+            let replica = self.state.replicas.iter().find(|it| it.peer.name == *name);
+            replica.and_then(|it| it.has.get(host)).is_none_or(|copy| copy.missing == 0)
+        };
+        let judge = self.catalog.terms(host)?.host.filter(|it| may_be_pruned && lacks_nothing(it));
         for (peer, inventory) in peers.iter().zip(&inventories) {
             let has_pruned = tombstones.get(&peer.name).is_some_and(|it| replaced.is_subset(it));
             if let Ok(inventory) = inventory

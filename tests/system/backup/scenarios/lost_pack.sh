@@ -1,0 +1,31 @@
+# Every copy loses a pack of an old snapshot. Only `p` has the key, and `h` fills the bucket.
+. "$here/../backup/scenarios/copies.sh"
+for host in h o p; do end $host; begin $host; done
+store() { head -c "$1" /dev/urandom | backup store vault --json | jq -r .snapshot; }
+has_snapshot() { compgen -G "$1/snapshots/${2##*-}*" >/dev/null; }
+is_bad() { prints '"bad"' backup list vault --json; }
+catch_up_h() { echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU h.data/control; }
+
+node vault 'stream key=host keep="last 30"' p
+old=$(store 2M)
+for copy in h o $KEEPFS_BUCKET; do soon is_ok vault $copy; done
+pack=$(find p.data/backup/node/vault/data/ -type f -size +1000k -printf %f)
+end h
+find ?.data nas -name "$pack" -delete
+begin h
+
+# A fresh backup reaches the bucket. No copy is `ok` as long as the old one counts as sound.
+new=$(store 1M)
+soon has_snapshot "$(in_bucket vault)" "$new"
+stock vault "$(in_bucket vault)" dump ${new##*-} /backup >/dev/null
+catch_up_h
+if is_ok vault h; then is_bad || fail "h is ok without a pack"; fi
+
+# What is left of a bad snapshot is copied to a replica and a bucket that lack it.
+soon eval 'backup verify vault@$old; is_bad'
+end h
+rm {h.data/backup/node/vault,"$(in_bucket vault)"}/snapshots/${old##*-}*
+begin h
+soon has_snapshot h.data/backup/node/vault "$old"
+soon has_snapshot "$(in_bucket vault)" "$old"
+stock vault "$(in_bucket vault)" ls ${old##*-} | grep -x /backup
