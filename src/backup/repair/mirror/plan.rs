@@ -204,13 +204,13 @@ impl<'a> Survey<'a> {
     fn add_without_key(&self, kept: &mut BTreeSet<FileKey>, whole: &mut BTreeSet<FileId>) {
         let me = self.mirror.peers.me().name;
         let store = &self.repository.store;
-        let lost = store.ledger().lost();
-        let is_settled = |file: &FileKey| store.has(file.0, file.1) || lost.contains(file);
+        // The ledger forgets a file that nobody has, which must not hold up later snapshots.
+        let awaits_nothing = store.missing(&[FileKind::Pack, FileKind::Index]).is_empty();
         let is_here = |it: &Manifest| {
             let has_receipt = it.holders.iter().any(|holder| holder.replica == me);
             whole.contains(&it.snapshot)
                 || has_receipt && !self.lacking.contains(&it.name())
-                || references::read(store, it.snapshot).is_ok_and(|it| it.iter().all(is_settled))
+                || awaits_nothing && self.local.contains(&(FileKind::Snapshot, it.snapshot))
         };
         if !self.manifests.iter().filter(|it| it.is_kept()).all(is_here) {
             whole.clear();

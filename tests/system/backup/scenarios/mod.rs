@@ -123,7 +123,7 @@ fn a_replica_that_was_away_takes_over_the_bucket() {
 /// B32
 #[test]
 fn the_bucket_keeps_snapshots_of_unknown_origin() {
-    if has_programs(&["nc", "restic"]) {
+    if has_programs(&["restic"]) {
         run("replica", "unknown_snapshots");
     }
 }
@@ -131,7 +131,7 @@ fn the_bucket_keeps_snapshots_of_unknown_origin() {
 /// B23, B32
 #[test]
 fn a_lost_pack_is_not_hidden_and_stops_no_copy() {
-    if has_programs(&["nc", "restic"]) {
+    if has_programs(&["restic"]) {
         run("replica", "lost_pack");
     }
 }

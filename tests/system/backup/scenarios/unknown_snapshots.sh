@@ -56,6 +56,6 @@ stock web "$(in_bucket web)" check --read-data
 
 # It can be adopted, as the log says.
 echo 'stream keep="last 30"' >$nodes/web/strategy
-cp -r --update=none "$(in_bucket web)" h.data/backup/repository/
+cp -ru "$(in_bucket web)" h.data/backup/repository/
 backup rebuild-catalog --yes
 backup restore "web@$missed" - | cmp - missed
