@@ -6,15 +6,23 @@
 //!
 //! Any user can make such a file. So a mark counts only if none but the directory's owner can have
 //! made it, and it covers only that owner's entries under the names that keepfs uses there.
+//!
+//! Root's daemon on a user's directory makes a mark that covers root's entries too. That one holds
+//! its own name, because the user could rename any other file of root's.
 
 use super::atomic_file;
+use rustix::process::geteuid;
 use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The write permission of group and others. An ACL that lets anybody else write sets the first.
 const OTHERS_WRITE: u32 = 0o022;
+
+const ROOT: u32 = 0;
+/// The mode of root's mark in a user's directory. That user's restores must be able to read it.
+const ROOT_MARK_MODE: u32 = 0o644;
 
 const DATA_NAMES: [&str; 16] = [
     "backup",
@@ -43,6 +51,18 @@ const SERVICE_NAMES: [&str; 7] =
 const CACHE_EXTENSIONS: [&str; 3] = ["journal", "partial", "snapshot"];
 /// The name of a file with such an extension starts with at least this many hex digits.
 const CACHE_DIGITS_MIN: usize = 20;
+
+/// The users whose entries a mark covers.
+struct Owners {
+    of_directory: u32,
+    of_mark: u32,
+}
+
+impl Owners {
+    fn include(&self, uid: u32) -> bool {
+        uid == self.of_directory || uid == self.of_mark
+    }
+}
 
 /// What a daemon uses a directory for.
 #[derive(Clone, Copy)]
@@ -87,13 +107,34 @@ impl Purpose {
             }
     }
 
-    /// Returns the owner of `directory`, if it has a mark for this purpose that counts.
-    fn owner(self, directory: &Path) -> Option<u32> {
+    /// Returns whose entries are covered, if `directory` has a mark for this purpose that counts.
+    fn owners(self, directory: &Path) -> Option<Owners> {
         let found = directory.metadata().ok().filter(|it| it.mode() & OTHERS_WRITE == 0)?;
-        let mark = directory.join(self.mark_name(&found)).symlink_metadata().ok()?;
+        let name = self.mark_name(&found);
+        let path = directory.join(&name);
+        let mark = path.symlink_metadata().ok().filter(Metadata::is_file)?;
 
-        (mark.is_file() && mark.len() == 0 && mark.uid() == found.uid()).then_some(found.uid())
+        let counts = mark.len() == 0 && mark.uid() == found.uid()
+            || mark.uid() == ROOT && is_mark_of_root(&path, &name);
+        counts.then(|| Owners { of_directory: found.uid(), of_mark: mark.uid() })
     }
+}
+
+/// Returns whether `path` is a file of root's that holds just `name`. The directory's owner can
+/// replace it at any time, so the open file is judged.
+fn is_mark_of_root(path: &Path, name: &str) -> bool {
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    let Ok(mut file) = File::options().read(true).custom_flags(flags).open(path) else {
+        return false;
+    };
+
+    let fits = |it: Metadata| {
+        it.uid() == ROOT && it.mode() & OTHERS_WRITE == 0 && it.len() == name.len() as u64
+    };
+    let mut content = vec![0; name.len()];
+    file.metadata().is_ok_and(fits)
+        && file.read_exact(&mut content).is_ok()
+        && content == name.as_bytes()
 }
 
 /// Marks a directory. A failure, as on a full disk, does not stop the daemon.
@@ -105,20 +146,29 @@ pub fn mark(directory: &Path, purpose: Purpose) {
 
 /// Returns whether `path` leads to a directory that a daemon has marked.
 pub fn is_marked(path: &Path) -> bool {
-    Purpose::ALL.iter().any(|purpose| purpose.owner(path).is_some())
+    Purpose::ALL.iter().any(|purpose| purpose.owners(path).is_some())
 }
 
 /// Returns whether the entry `path` is a daemon's, or would be taken for one if it were created.
 /// For most names it makes no system call.
 pub fn is_reserved(path: &Path) -> bool {
+    is_covered(path, |_| true)
+}
+
+/// Like [`is_reserved`], for an entry that would be created with the owner `uid`.
+pub fn is_reserved_for(path: &Path, uid: Option<u32>) -> bool {
+    is_covered(path, |owners| uid.is_some_and(|uid| owners.include(uid)))
+}
+
+fn is_covered(path: &Path, if_missing: impl Fn(&Owners) -> bool) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     let Some((directory, name)) = path.parent().zip(name) else { return false };
 
     let purposes = Purpose::ALL.into_iter().filter(|purpose| purpose.uses(name));
-    purposes.filter_map(|purpose| purpose.owner(directory)).any(|owner| {
+    purposes.filter_map(|purpose| purpose.owners(directory)).any(|owners| {
         match path.symlink_metadata() {
-            Ok(found) => found.uid() == owner,
-            Err(error) => error.kind() == ErrorKind::NotFound,
+            Ok(found) => owners.include(found.uid()),
+            Err(error) => error.kind() == ErrorKind::NotFound && if_missing(&owners),
         }
     })
 }
@@ -146,10 +196,17 @@ pub fn has_nothing_else(directory: &Path) -> bool {
 
 /// Also removes the marks that the directory has brought along from another place.
 fn set_mark(directory: &Path, purpose: Purpose) -> io::Result<()> {
-    let own = purpose.mark_name(&directory.metadata()?);
-    match File::options().write(true).create_new(true).mode(0o600).open(directory.join(&own)) {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
+    let found = directory.metadata()?;
+    let own = purpose.mark_name(&found);
+    let path = directory.join(&own);
+    let user = geteuid().as_raw();
+    let is_valid = || purpose.owners(directory).is_some_and(|owners| owners.include(user));
+
+    if !is_valid() {
+        let content = if user == ROOT && found.uid() != ROOT { own.as_bytes() } else { &[] };
+        let mode = if content.is_empty() { atomic_file::PRIVATE } else { ROOT_MARK_MODE };
+        let temporary = path.with_extension(atomic_file::EXTENSION);
+        atomic_file::stage(temporary, mode, |file| file.write_all(content))?.commit(&path)?;
     }
 
     for entry in fs::read_dir(directory)? {
@@ -160,6 +217,6 @@ fn set_mark(directory: &Path, purpose: Purpose) -> io::Result<()> {
         }
     }
 
-    let why = "it must belong to the daemon's user, and nobody else may write to it";
-    purpose.owner(directory).map(drop).ok_or_else(|| io::Error::other(why))
+    let why = "only its owner may write to it, and the daemon must run as that user or as root";
+    if is_valid() { Ok(()) } else { Err(io::Error::other(why)) }
 }

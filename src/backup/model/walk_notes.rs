@@ -36,12 +36,15 @@ pub(crate) struct Notes {
     /// Those among them in which it has found only directories.
     #[serde(skip)]
     pub mounts_without_files: Vec<PathBuf>,
-    /// All that was left out with its contents for another reason than a pattern.
+    /// All that was left out with its contents for another reason than a pattern or a daemon.
     #[serde(skip)]
     pub left_out: Vec<PathBuf>,
     /// Those among them that are on other filesystems.
     #[serde(skip)]
     pub mounts_left_out: Vec<PathBuf>,
+    /// All the entries of `daemons`.
+    #[serde(skip)]
+    pub reserved: Vec<PathBuf>,
     /// The size of each path that the strategy names.
     #[serde(skip)]
     pub extents: BTreeMap<PathBuf, Extent>,

@@ -114,11 +114,12 @@ impl Placement for AmongFiles<'_> {
         self.overwrite.decide(entry, &self.through_directory(path))
     }
 
-    fn spares(&mut self, path: &Path) -> bool {
+    fn spares(&mut self, path: &Path, entry: &Entry) -> bool {
+        let uid = entry.owner.map(|(uid, _)| uid);
         let at = self.through_directory(path);
         let is_in_use = || at.symlink_metadata().is_ok_and(|it| is_among(&it, &self.in_use));
         let is_of_daemon =
-            daemon_directory::is_reserved(&at) || !self.in_use.is_empty() && is_in_use();
+            daemon_directory::is_reserved_for(&at, uid) || !self.in_use.is_empty() && is_in_use();
 
         self.spared.extend(is_of_daemon.then(|| path.to_owned()));
         is_of_daemon

@@ -67,7 +67,7 @@ pub(super) trait Placement {
     /// Decides on the saved `entry`, given what is at `path`.
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action>;
     /// Returns whether what is at `path` stays as it is, with all that is in it.
-    fn spares(&mut self, _path: &Path) -> bool {
+    fn spares(&mut self, _path: &Path, _entry: &Entry) -> bool {
         false
     }
     /// Returns the metadata of an entry that is kept, if it is as it was saved.
@@ -298,12 +298,12 @@ impl<'a, P: Placement> Restorer<'a, P> {
             Some(OpenEntry::Planned) if is_name(&entry.name) => true,
             Some(_) => return Err(io::Error::other("its name is not a valid file name")),
         };
+        self.settings.owners.resolve(&mut entry);
         let path = &self.outcome.path;
-        if !is_planned && self.placement.spares(path) {
+        if !is_planned && self.placement.spares(path, &entry) {
             return Ok(OpenEntry::Skipped);
         }
 
-        self.settings.owners.resolve(&mut entry);
         let action =
             if is_planned { Action::Create } else { self.placement.decide(path, &entry)? };
 

@@ -26,6 +26,7 @@ use crate::backup::restic::write::remote::BlobReceiver;
 use crate::backup::strategy::Strategy;
 use crate::backup::strategy::task::Task;
 use crate::error::Error;
+use crate::util::daemon_directory;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::os::unix::fs::FileTypeExt;
@@ -259,6 +260,7 @@ pub fn scan<T>(
         .map(|matches| extents.by_ref().take(matches.len()).flatten().copied().sum::<Extent>());
     let mut warnings = excludes::warnings(&strategy.exclude, &notes);
     warnings.extend(strategy.paths.iter().filter_map(|path| without_contents(path)));
+    warnings.extend(task.strategy.paths.iter().filter_map(|path| of_daemon(path)));
     let emptied = Vec::from_iter(sources.matches.iter().flat_map(|it| emptied(it, &notes)));
     warnings.extend(emptied_warning(&emptied));
     warnings.extend(sources.warnings);
@@ -344,6 +346,12 @@ fn without_contents(path: &Path) -> Option<String> {
     let why = "is a pipe, socket or character device: only its name is stored; use `command`";
     (kind.is_fifo() || kind.is_socket() || kind.is_char_device())
         .then(|| format!("{} {why}", path.display()))
+}
+
+/// Returns a warning if `path` leads to a directory that a daemon has marked.
+fn of_daemon(path: &Path) -> Option<String> {
+    let why = "is a keepfs daemon's directory, whose own files are never saved: name the others";
+    daemon_directory::is_marked(path).then(|| format!("{} {why}", path.display()))
 }
 
 fn lossy(path: &Path) -> String {

@@ -93,7 +93,7 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
     let mut volumes = BTreeSet::from_iter(above.chain(entered.filter(|path| !is_transient(path))));
     volumes.retain(|path| path.to_str().is_some() && is_volume(path));
 
-    let scope = Scope {
+    let mut scope = Scope {
         roots: selection.roots.iter().map(root).collect(),
         named: selection.named.iter().map(lossy).collect(),
         patterns: [&rules.patterns[..], &selection.exclude].concat(),
@@ -104,8 +104,15 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
         volumes: volumes.into_iter().collect(),
         other_filesystems: notes.mounts_left_out.iter().map(lossy).collect(),
         emptied: selection.named.iter().filter(|it| notes.is_barred(it)).map(lossy).collect(),
+        reserved: notes.reserved.iter().map(lossy).collect(),
     };
-    serde_json::to_vec(&scope).is_ok_and(|json| json.len() <= SCOPE_BYTES_MAX).then_some(scope)
+
+    // Any user can make reserved entries, so they must not cost the rest of the scope.
+    let fits = |it: &Scope| serde_json::to_vec(it).is_ok_and(|json| json.len() <= SCOPE_BYTES_MAX);
+    if !fits(&scope) {
+        scope.reserved.clear();
+    }
+    fits(&scope).then_some(scope)
 }
 
 /// Returns whether `path` is a block device or a link to one.
@@ -188,7 +195,7 @@ impl Filter {
         }
         if daemon_directory::is_reserved(path) {
             self.progress.notes().daemons.add(path);
-            self.progress.notes().left_out.push(path.to_owned());
+            self.progress.notes().reserved.push(path.to_owned());
             return Treatment::Skipped;
         }
         if !is_directory {

@@ -26,6 +26,10 @@ grep "^skipped keepfs = $work/var/data/log" $nodes/new/run
 
 node photos "full path=$work/var/data/photos"
 backup run photos
+never grep ^warning $nodes/{new,photos}/run
+node named "full path=$work/var/data"
+prints "var/data is a keepfs daemon's directory" backup run named
+equal "$(health named)" warning
 rm -r var/data/photos
 backup restore new:$work/var/data --in-place
 holds var/data/photos/p only
@@ -40,21 +44,65 @@ for path in data data/log; do
 done
 
 # A user's mark hides nobody else's files, and stops no restore of them.
-mkdir -p srv/{own,team,tmp}
-echo root | tee srv/{own,team,tmp}/{log,ledger} >/dev/null
-touch srv/team/empty
-chown 1000 srv/own srv/own/ledger
+mkdir -p srv/{own,team,tmp,blank,text}
+echo root | tee srv/{own,team,tmp,blank,text}/{log,ledger} >/dev/null
+touch srv/{team,blank}/empty
+chown 1000 srv/{own,blank,text} srv/own/ledger
 chgrp 500 srv/team && chmod 2775 srv/team
 chmod 1777 srv/tmp
 mark() { echo srv/$1/keepfs-directory-$(stat -c %i srv/$1); }
 as 1000 touch $(mark own) $(mark tmp)
 as 1000 mv srv/team/empty $(mark team)
+as 1000 mv srv/blank/empty $(mark blank)
+printf %s "$(basename $(mark text) | tr 0-9 1-90)" >srv/text/other
+as 1000 mv srv/text/other $(mark text)
 node users "full path=$work/srv"
 backup run users
 echo defaced | tee srv/*/{log,ledger} srv/own/extra >/dev/null
 backup restore users:$work/srv --in-place --delete
-equal "$(cat srv/*/{log,ledger} | xargs)" 'root root root root root root'
+equal "$(cat srv/*/{log,ledger} | grep -cx root)" 10
 never test -e srv/own/extra
+as 1000 rm -f srv/own/log
+backup restore users:$work/srv --in-place
+holds srv/own/log root
+
+# --delete spares what a run left out, even if the mark is no longer valid.
+as 1000 touch srv/own/history
+backup run users
+chmod g+w srv/own
+backup restore users:$work/srv --in-place --delete
+test -e srv/own/history
+chmod g-w srv/own
+
+# Thousands of reserved names stop neither --delete nor the guard for dropped directories.
+mkdir srv/db && echo rows >srv/db/f
+seq 300000 >srv/tmp/large
+seq -f srv/own/keepfs-directory-%0230g 4500 | as 1000 xargs touch
+node many "full path=$work/srv one_file_system=yes"
+backup run many
+touch srv/db/stale
+backup restore many:$work/srv --in-place --delete &>said
+never test -e srv/db/stale
+equal "$(ls srv/own | grep -c ^keepfs-)" 4501
+mount -t tmpfs none srv/db
+prints 'srv/db is no longer saved' backup run many
+
+# The mark of root's daemon in a user's directory covers the files of both.
+mkdir srv/lent
+chown 1000 srv/lent
+keepfs serve --name lent --data srv/lent --key key --listen 127.0.0.1:7004 \
+    --bootstrap lent=127.0.0.1:7004 >>lent.log 2>&1 &
+pid[lent]=$!
+soon test -s $(mark lent)
+as 1000 touch srv/lent/keepfs.log
+node lent "full path=$work/srv exclude=own"
+backup run lent
+equal "$(ls -A $nodes/lent/snapshots/latest/files$work/srv/lent)" ''
+kill -INT "${pid[lent]}"
+wait "${pid[lent]}"
+echo new >srv/lent/killed
+backup restore lent:$work/srv --in-place --delete
+holds srv/lent/killed new
 
 # Without the marks, a run saves what an earlier release did.
 marks=(var/{data,state,cache}/keepfs-*)
