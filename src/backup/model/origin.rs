@@ -44,10 +44,6 @@ pub(crate) struct Scope {
     /// The named directories that had entries, and in which the patterns exclude any name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emptied: Vec<PathBuf>,
-    /// The entries of daemons that were left out, or none if they are too many. A restore must not
-    /// delete them even if their mark no longer counts, as after a move to another disk.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) reserved: Vec<PathBuf>,
 }
 
 impl Scope {

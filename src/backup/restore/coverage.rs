@@ -114,7 +114,7 @@ impl<'a> Coverage<'a> {
 /// Returns whether `path` is behind a boundary of the walk. A named path below one was saved.
 fn is_left_out(scope: &Scope, path: &Path) -> bool {
     let mut steps = path.ancestors().take_while(|step| !scope.named.iter().any(|it| it == step));
-    steps.any(|step| scope.left_out.iter().chain(&scope.reserved).any(|boundary| boundary == step))
+    steps.any(|step| scope.left_out.iter().any(|boundary| boundary == step))
 }
 
 fn lossy(path: &Path) -> PathBuf {

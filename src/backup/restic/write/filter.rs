@@ -104,13 +104,15 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
         volumes: volumes.into_iter().collect(),
         other_filesystems: notes.mounts_left_out.iter().map(lossy).collect(),
         emptied: selection.named.iter().filter(|it| notes.is_barred(it)).map(lossy).collect(),
-        reserved: notes.reserved.iter().map(lossy).collect(),
     };
+
+    let without_reserved = scope.left_out.len();
+    scope.left_out.extend(notes.reserved.iter().map(lossy));
 
     // Any user can make reserved entries, so they must not cost the rest of the scope.
     let fits = |it: &Scope| serde_json::to_vec(it).is_ok_and(|json| json.len() <= SCOPE_BYTES_MAX);
     if !fits(&scope) {
-        scope.reserved.clear();
+        scope.left_out.truncate(without_reserved);
     }
     fits(&scope).then_some(scope)
 }
