@@ -12,9 +12,9 @@
 
 use super::atomic_file;
 use rustix::process::geteuid;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// The write permission of group and others. An ACL that lets anybody else write sets the first.
@@ -206,7 +206,12 @@ fn set_mark(directory: &Path, purpose: Purpose) -> io::Result<()> {
         let content = if user == ROOT && found.uid() != ROOT { own.as_bytes() } else { &[] };
         let mode = if content.is_empty() { atomic_file::PRIVATE } else { ROOT_MARK_MODE };
         let temporary = path.with_extension(atomic_file::EXTENSION);
-        atomic_file::stage(temporary, mode, |file| file.write_all(content))?.commit(&path)?;
+        let fill = |file: &mut File| {
+            // The umask must not narrow the mode.
+            file.set_permissions(Permissions::from_mode(mode))?;
+            file.write_all(content)
+        };
+        atomic_file::stage(temporary, mode, fill)?.commit(&path)?;
     }
 
     for entry in fs::read_dir(directory)? {

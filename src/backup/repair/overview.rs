@@ -2,7 +2,7 @@
 //! `/backup/matrix` report it.
 
 use crate::backup::catalog::Catalog;
-use crate::backup::file_id::FileKind;
+use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::model::manifest::{Manifest, timestamp};
 use crate::backup::repository::Repository;
 use crate::backup::store::Residency;
@@ -41,6 +41,8 @@ pub struct NodeOverview {
     current_copies: Option<usize>,
     /// The state of this replica's copy.
     pub local: CopyStatus,
+    /// A snapshot of unknown origin in the bucket that this replica uploads to.
+    pub(crate) unknown_in_bucket: Option<FileId>,
     /// See [`ReconcileStatus::lacking`].
     lacking: Arc<BTreeSet<String>>,
     surveyed: Option<Instant>,
@@ -50,7 +52,10 @@ impl NodeOverview {
     /// Returns whether the reports on the node are the same with `other`.
     pub(crate) fn has_state_of(&self, other: &NodeOverview) -> bool {
         let [own, others] = [self, other].map(|it| it.last_good.as_ref().map(|it| &it.manifest));
-        own == others && self.copies == other.copies && self.local == other.local
+        own == others
+            && self.copies == other.copies
+            && self.local == other.local
+            && self.unknown_in_bucket == other.unknown_in_bucket
     }
 }
 
@@ -102,7 +107,14 @@ impl Overview {
 
     /// Records the state of a node's copy in the bucket.
     pub fn set_bucket(&self, node: &str, bucket: Option<BucketStatus>) {
-        self.update(node, |known| known.local.bucket = bucket);
+        self.update(node, |known| {
+            known.unknown_in_bucket = known.unknown_in_bucket.filter(|_| bucket.is_some());
+            known.local.bucket = bucket;
+        });
+    }
+
+    pub(crate) fn set_unknown_in_bucket(&self, node: &str, snapshot: Option<FileId>) {
+        self.update(node, |known| known.unknown_in_bucket = snapshot);
     }
 
     fn update(&self, node: &str, change: impl FnOnce(&mut NodeOverview)) {
@@ -161,6 +173,7 @@ impl Overview {
         }
         self.update(node, |known| {
             overview.local.bucket = known.local.bucket.take();
+            overview.unknown_in_bucket = known.unknown_in_bucket;
             *known = NodeOverview { current_copies: known.current_copies, ..overview };
         });
         Ok(())

@@ -8,6 +8,7 @@
 //!
 //! Backups never wait for the bucket, and it does not count toward a strategy's `copies`.
 
+mod listed_manifests;
 mod locks;
 mod plan;
 mod sync;
@@ -292,7 +293,7 @@ impl Mirror {
             self.doubt_all(&error);
         }
 
-        let Some(Synced { snapshot, verified, objects }) =
+        let Some(Synced { snapshot, verified, objects, unknown }) =
             sync.run(node, &|| self.queued.lock().len() > WORKERS)?
         else {
             return Ok(Duration::ZERO);
@@ -302,6 +303,7 @@ impl Mirror {
             None => Renewal::Finished,
         };
         last.objects = objects;
+        self.overview.set_unknown_in_bucket(node, unknown);
 
         // Replicas of 0.1.7 and earlier take over only from one that reports a problem.
         if local.full && local.snapshot.is_none() && !self.overview.lacking(node).is_empty() {

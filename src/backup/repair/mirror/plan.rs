@@ -7,10 +7,12 @@
 //! 4. An object is deleted only if this replica has no such file, and after a grace period that it
 //!    has measured itself: either for its own file, or for the object.
 //! 5. No index goes while a snapshot there may need it, and no pack while an index there lists it.
-//! 6. A snapshot goes only if this replica has deleted its own file. That the catalog lacks it
-//!    proves nothing: the catalog may have been set back, or restic may have written it.
+//! 6. A snapshot goes only if the bucket has a manifest for it, and either this replica has deleted
+//!    its own file or that manifest is marked for deletion. That the catalog lacks it proves
+//!    nothing: the catalog may have been set back, or restic may have written it.
 
 use super::Mirror;
+use super::listed_manifests::{ListedManifests, Marks};
 use crate::backup::catalog::newest_first;
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::gc::prune::has_manifest;
@@ -20,6 +22,7 @@ use crate::backup::repair::whole_snapshots;
 use crate::backup::repository::Repository;
 use crate::backup::store::grace::GraceTimers;
 use crate::backup::store::ledger::FileKey;
+use crate::backup::transfer::s3::{Tag, file_named};
 use crate::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,6 +40,8 @@ pub struct Plan {
     pub tombstoned: BTreeSet<FileKey>,
     /// The newest snapshot of the local copy, if the bucket then has it and all kept before it.
     pub newest: Option<String>,
+    /// One of the bucket's snapshots of unknown origin, which keep all of its data from a prune.
+    pub unknown: Option<FileId>,
 }
 
 /// What the plans for one repository hand on to the next.
@@ -45,6 +50,7 @@ pub struct PlanState {
     timers: Option<GraceTimers>,
     /// The bucket's snapshots of unknown origin, which the log has named.
     unknown: BTreeSet<FileKey>,
+    marks: Marks,
     /// The local indexes that were obsolete or left out when `whole` was found.
     doubtful: BTreeSet<FileKey>,
     /// The snapshots that are whole without the indexes that are left out.
@@ -57,6 +63,7 @@ pub struct Survey<'a> {
     repository: &'a Arc<Repository>,
     /// The bucket's objects.
     listed: BTreeSet<FileKey>,
+    listed_manifests: ListedManifests<'a>,
     /// The local files that restic would see.
     local: BTreeSet<FileKey>,
     /// The names in the catalog, including those of unreadable manifests.
@@ -72,13 +79,13 @@ pub struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    /// Reads the current catalog, which thus knows of every snapshot in `listed`, and then lists
+    /// Reads the current catalog, which thus knows of every snapshot in `listing`, and then lists
     /// the local files.
     pub fn take(
         mirror: &'a Mirror,
         node: &str,
         repository: &'a Arc<Repository>,
-        listed: BTreeSet<FileKey>,
+        listing: &BTreeMap<String, Tag>,
     ) -> Result<Survey<'a>, Error> {
         let catalog = &*mirror.catalog;
         catalog.now()?;
@@ -104,7 +111,8 @@ impl<'a> Survey<'a> {
         Ok(Survey {
             mirror,
             repository,
-            listed,
+            listed: listing.keys().filter_map(|name| file_named(name)).collect(),
+            listed_manifests: ListedManifests::of(&mirror.bucket, repository.id(), listing.keys()),
             local,
             names,
             manifests,
@@ -147,7 +155,8 @@ impl<'a> Survey<'a> {
         let deleted = if may_delete { self.deletable(due, &kept, &whole) } else { BTreeSet::new() };
 
         let newest = from_newest.map(|all| all[0].name());
-        Plan { kept, deleted, tombstoned: self.tombstoned, newest }
+        let unknown = state.unknown.first().map(|(_, id)| *id);
+        Plan { kept, deleted, tombstoned: self.tombstoned, newest, unknown }
     }
 
     /// Returns the packs of an index, or `None` if this replica cannot read it from its own disk.
@@ -252,10 +261,15 @@ impl<'a> Survey<'a> {
                 || self.tombstoned.contains(&(kind, id));
             is_pruned && store.ledger().is_removed(&(kind, id)) || store.is_spared(kind, id)
         };
+        let is_unknown = |file: &FileKey| match *file {
+            (FileKind::Snapshot, id) if has_waited(file) => !self.listed_manifests.has(id),
+            (FileKind::Snapshot, id) => !self.listed_manifests.is_going(id, &mut state.marks),
+            _ => false,
+        };
         let surplus = self.listed.difference(&self.local).copied().filter(is_surplus);
-        let (mut due, waiting): (BTreeSet<_>, BTreeSet<_>) = surplus.partition(has_waited);
-        let (unknown, waiting): (BTreeSet<_>, BTreeSet<_>) =
-            waiting.into_iter().partition(|(kind, _)| *kind == FileKind::Snapshot);
+        let (unknown, surplus): (BTreeSet<_>, BTreeSet<_>) = surplus.partition(is_unknown);
+        let (mut due, waiting): (BTreeSet<_>, BTreeSet<_>) =
+            surplus.into_iter().partition(has_waited);
         self.report_unknown(unknown, state);
 
         let open = || GraceTimers::open(store.root().join(TIMERS_FILE));
@@ -276,9 +290,7 @@ impl<'a> Survey<'a> {
         for (_, id) in unknown.difference(&state.unknown) {
             log::warn!(
                 "backup: snapshot {} in {}/repository/{} is not in the catalog. It is kept, and no \
-                 data is pruned there meanwhile. To adopt it, copy that directory to a replica \
-                 and run `keepfs backup rebuild-catalog --yes`. To remove it, or if restic wrote \
-                 it, run `restic forget` on it, after restoring what you need",
+                 data is pruned there meanwhile",
                 id.short(),
                 self.mirror.bucket.url(),
                 self.repository.id()

@@ -10,6 +10,7 @@
 //!    opposite order.
 
 use super::Mirror;
+use super::listed_manifests::short_id;
 use super::plan::{Plan, PlanState, Survey};
 use crate::backup::catalog::sidecar;
 use crate::backup::file_id::{FileId, FileKind};
@@ -66,6 +67,8 @@ pub struct Synced {
     pub verified: Option<String>,
     /// The full names of the objects that the bucket has and must keep.
     pub objects: Vec<String>,
+    /// See [`Plan::unknown`].
+    pub unknown: Option<FileId>,
 }
 
 /// Returns the paths of the config, key and sidecar files, with manifests last.
@@ -96,11 +99,6 @@ fn upload_order(
     names
 }
 
-/// Returns the start of the snapshot's id, with which the name of a manifest ends.
-fn short_id(manifest: &str) -> &str {
-    manifest.rsplit('-').next().unwrap_or_default()
-}
-
 fn revoked_keys(repository: &Repository) -> Vec<String> {
     let revoked = repository.credentials.others.iter().filter(|key| key.of == KeyFileKind::Ended);
     revoked.map(|key| format!("keys/{}", key.id)).collect()
@@ -121,8 +119,7 @@ impl<'a> BucketSync<'a> {
         mirror.claim(repository.id(), &Vec::from_iter(listing.keys().map(String::as_str)))?;
 
         let metadata = metadata_files(&repository.store)?;
-        let listed = listing.keys().filter_map(|name| file_named(name)).collect();
-        let survey = Survey::take(mirror, node, repository, listed)?;
+        let survey = Survey::take(mirror, node, repository, &listing)?;
         let plan = survey.plan(local.snapshot.as_deref(), plans);
         let names = upload_order(repository, &plan, metadata, &listing);
 
@@ -197,7 +194,8 @@ impl<'a> BucketSync<'a> {
 
         let stored = names.iter().filter(|name| self.verified.contains_key(*name));
         let objects = stored.map(|name| object(self.repository.id(), name)).chain([link]).collect();
-        Ok(Some(Synced { snapshot: self.plan.newest, verified: oldest.map(format_day), objects }))
+        let Plan { newest, unknown, .. } = self.plan;
+        Ok(Some(Synced { snapshot: newest, verified: oldest.map(format_day), objects, unknown }))
     }
 
     /// Uploads the missing objects, then verifies unverified ones, then scrubs those verified

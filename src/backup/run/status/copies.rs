@@ -5,6 +5,7 @@
 
 use super::matrix::{Copy, CopyReports, Row};
 use crate::backup::catalog::Catalog;
+use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repair::overview::{NodeOverview, last_good};
 use crate::cluster::backups::CopyReport;
@@ -23,6 +24,8 @@ pub(crate) struct Copies {
     pub reported: Option<Row>,
     /// The error of each bucket to which nothing can be copied, by URL.
     pub bucket_errors: BTreeMap<String, String>,
+    /// A snapshot of unknown origin for each bucket that has one, by URL.
+    pub unknown_snapshots: BTreeMap<String, FileId>,
 }
 
 impl Copies {
@@ -49,6 +52,7 @@ impl Copies {
             newest: current.last_good.map(|good| good.manifest),
             reported: known.map(|known| reports.row(node, known)),
             bucket_errors: reports.bucket_errors(node),
+            unknown_snapshots: reports.unknown_snapshots(node),
         };
         copies.count_receipts(reports);
         Some(copies)

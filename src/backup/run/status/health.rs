@@ -349,6 +349,11 @@ impl Review<'_> {
         if let Some(why) = &record.report.prune_failure {
             self.advise(ProblemKind::Prune, format!("the last prune failed: {why}"), Remedy::Prune);
         }
+        for (url, snapshot) in record.copies.iter().flat_map(|it| &it.unknown_snapshots) {
+            let id = snapshot.short();
+            let message = format!("{url} is not pruned: its snapshot {id} is not in the catalog");
+            self.advise(ProblemKind::Prune, message, Remedy::AdoptSnapshot);
+        }
         if let Some(note) = &record.unreviewed {
             self.advise(ProblemKind::Unreviewed, note.clone(), Remedy::Review);
         }

@@ -38,6 +38,7 @@ fn healthy_node() -> NodeRecord {
         newest: Some(Manifest::from_json(MANIFEST).unwrap()),
         reported: None,
         bucket_errors: Default::default(),
+        unknown_snapshots: Default::default(),
     };
 
     NodeRecord {

@@ -5,6 +5,7 @@
 //! merges these files into the matrix.
 
 use super::files::BackupDir;
+use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::Verified;
 use crate::backup::repair::overview::NodeOverview;
 use crate::backup::transfer::peers::{BucketStatus, COPIES, CopyStatus, LOCATION};
@@ -111,6 +112,22 @@ pub struct Copy {
     pub verified: Option<String>,
 }
 
+/// What a replica publishes about one node.
+#[derive(Serialize, Deserialize)]
+struct NodeReport {
+    #[serde(flatten)]
+    copy: CopyStatus,
+    /// See [`NodeOverview::unknown_in_bucket`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unknown_in_bucket: Option<FileId>,
+}
+
+impl NodeReport {
+    fn of(overview: &NodeOverview) -> NodeReport {
+        NodeReport { copy: overview.local.clone(), unknown_in_bucket: overview.unknown_in_bucket }
+    }
+}
+
 /// Publishes the configured location of this replica, `me`.
 pub fn publish_location(backup_dir: &BackupDir, me: &str, location: &str) -> Result<(), Error> {
     let file = format!("{LOCATION}{me}");
@@ -131,7 +148,7 @@ pub fn publish(
     if all.is_empty() && backup_dir.read(Ino::BACKUP, &file).is_none() {
         return Ok(());
     }
-    let here: BTreeMap<_, _> = all.iter().map(|(node, overview)| (node, &overview.local)).collect();
+    let here = BTreeMap::from_iter(all.iter().map(|(node, it)| (node, NodeReport::of(it))));
     let json = serde_json::to_vec(&here).expect("it is plain data");
     backup_dir.put(Ino::BACKUP, &file, &json)?;
     match backup_dir.is_coordinator(me) {
@@ -155,7 +172,13 @@ struct ReplicaReport {
     is_active: bool,
     /// Whether its copies do not count. A dead replica is active until its session expires.
     is_away: bool,
-    nodes: BTreeMap<String, CopyStatus>,
+    nodes: BTreeMap<String, NodeReport>,
+}
+
+impl ReplicaReport {
+    fn copy(&self, node: &str) -> Option<&CopyStatus> {
+        self.nodes.get(node).map(|report| &report.copy)
+    }
 }
 
 impl CopyReports {
@@ -181,7 +204,7 @@ impl CopyReports {
 
     /// Returns what each replica reports about `node`.
     pub fn of(&self, node: &str) -> impl Iterator<Item = Option<&CopyStatus>> {
-        self.0.iter().map(move |report| report.nodes.get(node))
+        self.0.iter().map(move |report| report.copy(node))
     }
 
     pub fn is_away(&self, replica: &str) -> bool {
@@ -202,7 +225,7 @@ impl CopyReports {
         let is_newest = |held: &Option<String>| held.is_some() && *held == snapshot;
 
         let copy = |report: &ReplicaReport| {
-            let Some(here) = report.nodes.get(node) else {
+            let Some(here) = report.copy(node) else {
                 return Copy { state: "unknown".into(), verified: None };
             };
             let state = match here.missing {
@@ -241,11 +264,21 @@ impl CopyReports {
         mirrored.filter_map(|(it, _)| Some((it.url.clone(), it.problem.clone()?))).collect()
     }
 
+    /// Returns a snapshot of unknown origin for each of the node's buckets that has one, by URL.
+    pub fn unknown_snapshots(&self, node: &str) -> BTreeMap<String, FileId> {
+        let active = self.0.iter().filter(|report| report.is_active);
+        let reports = active.filter_map(|report| report.nodes.get(node));
+
+        reports
+            .filter_map(|it| Some((it.copy.bucket.as_ref()?.url.clone(), it.unknown_in_bucket?)))
+            .collect()
+    }
+
     /// Returns the state of each of the node's buckets, and whether its reporter is active.
     fn buckets(&self, node: &str) -> impl Iterator<Item = (&BucketStatus, bool)> {
         let mut buckets = BTreeMap::new();
         for report in &self.0 {
-            let Some(bucket) = report.nodes.get(node).and_then(|it| it.bucket.as_ref()) else {
+            let Some(bucket) = report.copy(node).and_then(|it| it.bucket.as_ref()) else {
                 continue;
             };
             // Another replica has taken over from one that is away.

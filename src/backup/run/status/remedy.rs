@@ -18,6 +18,8 @@ pub(crate) enum Remedy {
     ReplaceData,
     CompleteCopies,
     ReachBucket,
+    /// The bucket has a snapshot of unknown origin.
+    AdoptSnapshot,
     Prune,
     MakeRecoveryKey,
     /// Other users can read the cluster key.
@@ -59,6 +61,10 @@ impl Remedy {
                 "`keepfs backup matrix` names the replicas: start them, or free space there".into()
             }
             Remedy::ReachBucket => "check the bucket, its credentials and the network".into(),
+            Remedy::AdoptSnapshot => "restore what you need from it with restic, and run `restic \
+                 forget` on it; or, if keepfs wrote it, copy its repository to a replica and run \
+                 `keepfs backup rebuild-catalog --yes`"
+                .into(),
             Remedy::Prune => format!("correct the cause, and run `keepfs backup prune {node}`"),
             Remedy::ProtectKey => format!(
                 "give {directory}/backup in the tree the owner root and the mode 600, and then \

@@ -90,10 +90,13 @@ prints 'srv/db is no longer saved' backup run many
 # The mark of root's daemon in a user's directory covers the files of both.
 mkdir srv/lent
 chown 1000 srv/lent
+umask 077
 keepfs serve --name lent --data srv/lent --key key --listen 127.0.0.1:7004 \
     --bootstrap lent=127.0.0.1:7004 >>lent.log 2>&1 &
 pid[lent]=$!
+umask 022
 soon test -s $(mark lent)
+equal "$(stat -c %a $(mark lent))" 644
 as 1000 touch srv/lent/keepfs.log
 node lent "full path=$work/srv exclude=own"
 backup run lent

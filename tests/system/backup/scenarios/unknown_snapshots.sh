@@ -22,12 +22,33 @@ replace_last db
 replace_last db
 stock db "$(in_bucket db)" dump $own /first | cmp - first
 stock db "$(in_bucket db)" check --read-data
-grep -q "snapshot $own .* is not in the catalog" h.log
+soon prints "is not pruned: its snapshot $own is not in the catalog" backup status --verbose db
+equal "$(health db)" warning
 
 # Without it, the bucket is pruned again.
 rm "$(in_bucket db)/snapshots/$own"*
 soon eval 'backup prune db; [ "$(files "$(in_bucket db)")" = "$(files h.data/backup/node/db)" ]'
 stock db "$(in_bucket db)" check --read-data
+soon eval '[ "$(health db)" = ok ]'
+
+# A replica that has never had a pruned snapshot deletes it, if its manifest there is marked.
+node logs 'stream keep="last 30"' p
+soon has_copied logs "$(store logs content)"
+end h
+unseen=$(store logs content)
+soon has_copied logs "$(store logs content)"
+backup forget "logs@$unseen"
+soon eval 'grep -q going "$(in_bucket logs)/manifests/$unseen"@*'
+soon eval 'rm -rf unpruned; cp -a "$(in_bucket logs)" unpruned'
+soon eval 'backup prune logs; ! has_snapshot logs $unseen'
+begin h
+soon grep -q '"logs":{[^}]*"bucket":{[^}]*"snapshot":"' p/backup/.copies.h
+soon eval '! grep -q "\"bucket\"" p/backup/.copies.{o,p}'
+cp -rn unpruned/{data,index,snapshots} "$(in_bucket logs)"
+soon prints "snapshot ${unseen##*-} is not in the catalog" backup status --verbose logs
+cp -rn unpruned/manifests "$(in_bucket logs)"
+soon eval 'backup prune logs; ! has_snapshot logs $unseen'
+soon eval '[ "$(health logs)" = ok ]'
 
 # The cluster is recovered from a replica that has missed the newest snapshot.
 node web 'stream keep="last 1"' p
@@ -59,3 +80,14 @@ echo 'stream keep="last 30"' >$nodes/web/strategy
 cp -ru "$(in_bucket web)" h.data/backup/repository/
 backup rebuild-catalog --yes
 backup restore "web@$missed" - | cmp - missed
+soon eval '[ "$(health web)" != warning ]'
+
+# A snapshot of restic's stays in the bucket, although the replica deletes the copy that it has got.
+stock web "$(in_bucket web)" backup --stdin --stdin-filename first --tag own <first
+own=$(stock web "$(in_bucket web)" snapshots --tag own --json | jq -r '.[0].short_id')
+cp -ru "$(in_bucket web)" h.data/backup/repository/
+soon grep -q "removing snapshot $own" h.log
+echo 'stream keep="last 1"' >$nodes/web/strategy
+replace_last web
+replace_last web
+stock web "$(in_bucket web)" dump $own /first | cmp - first
