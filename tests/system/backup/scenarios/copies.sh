@@ -20,3 +20,7 @@ stock() {
     [ -e "$1.password" ] || backup password "$1" >"$1.password"
     timeout 30 restic -q --no-cache --no-lock -p "$1.password" -r "${@:2}"
 }
+# Stores random bytes in node $1 and in the file $2, and prints the snapshot's name.
+store_random() { head -c 100k /dev/urandom | tee "$2" | backup store "$1" --json | jq -r .snapshot; }
+is_uploaded() { compgen -G "$(in_bucket $1)/manifests/$2@*" >/dev/null; }
+is_in_bucket() { compgen -G "$(in_bucket $1)/snapshots/${2##*-}*" >/dev/null; }

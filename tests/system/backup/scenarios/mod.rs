@@ -128,6 +128,14 @@ fn the_bucket_keeps_snapshots_of_unknown_origin() {
     }
 }
 
+/// B32
+#[test]
+fn a_replica_that_missed_a_pruned_snapshot_deletes_it_from_the_bucket() {
+    if has_programs(&["restic"]) {
+        run("replica", "missed_snapshot");
+    }
+}
+
 /// B23, B32
 #[test]
 fn a_lost_pack_is_not_hidden_and_stops_no_copy() {
