@@ -325,6 +325,7 @@ impl Wiring<'_> {
                 repositories: self.repositories.clone(),
                 placer: self.placer.clone(),
                 write_locks: self.write_locks.clone(),
+                backup_dir: self.cluster.clone().map(BackupDir::new),
             },
             state: ReconcilerState::open(root),
         }

@@ -1,7 +1,8 @@
 //! Prepares the removal of a replica, so that it takes no backup along.
 //!
 //! 1. An ephemeral file in `/backup/orders` announces the removal. Of two removals that overlap, at
-//!    least one sees the other's file, and does not count on that replica.
+//!    least one sees the other's file, and does not count on that replica. No replica evicts a copy
+//!    meanwhile.
 //! 2. `snapshots` copies what only the replica has to one that stays. If that fails, or if the
 //!    replica alone has a key, the removal is refused unless it is forced.
 //! 3. `nodes` gives the replica's nodes another host, as far as any host can serve them.
@@ -269,15 +270,13 @@ impl Departure {
 
     /// Returns the replicas that are up and are not leaving. The node's future holders come first.
     fn staying(&self, node: &str, repository: Option<&Repository>) -> Result<Vec<Peer>, Error> {
-        let orders = self.backup_dir.list(Ino::BACKUP_ORDERS);
-        let announced =
-            orders.iter().filter_map(|(_, file)| file.strip_prefix(ANNOUNCEMENT)?.split_once('-'));
-        let leaving = BTreeSet::from_iter(announced.map(|(_, name)| name).chain([&*self.name]));
+        let mut leaving = announced(&self.backup_dir);
+        leaving.insert(self.name.clone());
 
         let members = self.members();
         let mut places = self.placer.places();
         places.retain(|place| {
-            !leaving.contains(&*place.peer.name)
+            !leaving.contains(&place.peer.name)
                 && members.iter().any(|it| it.id == place.peer.id.0 && is_up(it))
         });
 
@@ -294,6 +293,14 @@ impl Drop for Departure {
             self.backup_dir.remove_request(*ino);
         }
     }
+}
+
+/// Returns the names of the replicas whose removal is in progress.
+pub(crate) fn announced(backup_dir: &BackupDir) -> BTreeSet<String> {
+    let orders = backup_dir.list(Ino::BACKUP_ORDERS);
+    let parts = orders.iter().filter_map(|(_, it)| it.strip_prefix(ANNOUNCEMENT)?.split_once('-'));
+
+    parts.map(|(_, name)| name.to_owned()).collect()
 }
 
 fn is_up(member: &MemberStatus) -> bool {

@@ -3,7 +3,7 @@
 //!
 //! A rebuild only adds: snapshots already in the tree are unchanged. Manifests that this cluster
 //! did not sign are skipped and reported. A snapshot with data that no replica has is `bad` until
-//! the data returns, unless it was marked for deletion: that one is left out.
+//! the data returns.
 
 pub(crate) mod succession;
 
@@ -100,13 +100,6 @@ impl Backup {
     pub fn find_manifests(&self, catalog: &TreeCatalog) -> Result<Plan, Error> {
         let mut plan = self.rebuilder.plan(catalog)?;
         self.rebuilder.find_lost_tree(catalog, &mut plan)?;
-
-        // A sidecar can outlast a pruned snapshot, which is no loss.
-        for FoundRepository { imported, lost, .. } in &mut plan.repositories {
-            imported
-                .manifests
-                .retain(|_, it| it.going.is_none() || !lost.contains_key(&it.snapshot));
-        }
         Ok(plan)
     }
 

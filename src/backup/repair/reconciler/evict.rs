@@ -6,8 +6,11 @@
 //! replicas that query each other therefore both keep their copies.
 //!
 //! Files pending deletion must be confirmed too, because they may still be restored.
+//!
+//! Nothing is evicted while a replica is being removed, because the removal counts on every copy.
 
 use crate::backup::catalog::Catalog;
+use crate::backup::departure;
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::gc::prune::has_manifest;
@@ -16,6 +19,7 @@ use crate::backup::gc::tombstones;
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::write_lock::WriteLocks;
+use crate::backup::run::status::files::BackupDir;
 use crate::backup::store::Residency;
 use crate::backup::store::ledger::FileKey;
 use crate::backup::transfer::peers::{Peer, Peers};
@@ -32,6 +36,8 @@ pub struct Evictor {
     pub repositories: Arc<Repositories>,
     pub placer: Arc<Placer>,
     pub write_locks: Arc<WriteLocks>,
+    /// `None` under a custom catalog.
+    pub backup_dir: Option<BackupDir>,
 }
 
 impl Evictor {
@@ -94,7 +100,7 @@ impl Evictor {
             return Ok(false);
         }
         let Some(_guard) = self.write_locks.try_lock_gc(node) else { return Ok(false) };
-        if !self.evict_if_unchanged(node, repository, &snapshots)? {
+        if !self.evict_if_unchanged(node, repository, &snapshots, &placement)? {
             return Ok(false);
         }
         // Do not log if only files cached by readers were deleted.
@@ -109,13 +115,14 @@ impl Evictor {
         Ok(true)
     }
 
-    /// Deletes the local copy. Returns `false` instead if it is to be kept, as during a write, or
-    /// if its snapshots differ from `snapshots`.
+    /// Deletes the local copy. Returns `false` instead if it is to be kept, as during a write or
+    /// a removal, or if `snapshots` or the holders in `placement` have changed.
     fn evict_if_unchanged(
         &self,
         node: &str,
         repository: &Repository,
         snapshots: &[RepositoryFile],
+        placement: &Placement,
     ) -> Result<bool, Error> {
         let store = &repository.store;
         let _guard = store.going().receipts.write();
@@ -124,6 +131,16 @@ impl Evictor {
         {
             return Ok(false);
         }
+
+        // A removal that is announced after this point gets no receipt until the copy is gone. One
+        // that has ended has changed the holders, if it took one of them.
+        self.catalog.now()?;
+        let is_removing = self.backup_dir.iter().any(|it| !departure::announced(it).is_empty());
+        let current = self.placer.placement(node, repository.id(), None, self.placer.places())?;
+        if is_removing || current.holders() != placement.holders() {
+            return Ok(false);
+        }
+
         self.repositories.unlink(node, repository.id())?;
         store.leave().map(|()| true)
     }

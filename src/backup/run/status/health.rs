@@ -352,7 +352,7 @@ impl Review<'_> {
         for (url, snapshot) in record.copies.iter().flat_map(|it| &it.unknown_snapshots) {
             let id = snapshot.short();
             let message = format!("{url} is not pruned: its snapshot {id} is not in the catalog");
-            self.advise(ProblemKind::Prune, message, Remedy::AdoptSnapshot);
+            self.advise(ProblemKind::Prune, message, Remedy::ForgetInBucket);
         }
         if let Some(note) = &record.unreviewed {
             self.advise(ProblemKind::Unreviewed, note.clone(), Remedy::Review);

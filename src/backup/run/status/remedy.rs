@@ -19,7 +19,7 @@ pub(crate) enum Remedy {
     CompleteCopies,
     ReachBucket,
     /// The bucket has a snapshot of unknown origin.
-    AdoptSnapshot,
+    ForgetInBucket,
     Prune,
     MakeRecoveryKey,
     /// Other users can read the cluster key.
@@ -61,10 +61,9 @@ impl Remedy {
                 "`keepfs backup matrix` names the replicas: start them, or free space there".into()
             }
             Remedy::ReachBucket => "check the bucket, its credentials and the network".into(),
-            Remedy::AdoptSnapshot => "restore what you need from it with restic, and run `restic \
-                 forget` on it; or, if keepfs wrote it, copy its repository to a replica and run \
-                 `keepfs backup rebuild-catalog --yes`"
-                .into(),
+            Remedy::ForgetInBucket => {
+                "restore what you need from it with restic, and run `restic forget` on it".into()
+            }
             Remedy::Prune => format!("correct the cause, and run `keepfs backup prune {node}`"),
             Remedy::ProtectKey => format!(
                 "give {directory}/backup in the tree the owner root and the mode 600, and then \

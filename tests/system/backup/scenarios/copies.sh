@@ -24,3 +24,10 @@ stock() {
 store_random() { head -c 100k /dev/urandom | tee "$2" | backup store "$1" --json | jq -r .snapshot; }
 is_uploaded() { compgen -G "$(in_bucket $1)/manifests/$2@*" >/dev/null; }
 is_in_bucket() { compgen -G "$(in_bucket $1)/snapshots/${2##*-}*" >/dev/null; }
+# Stores a snapshot of node $1, and waits until it has pushed the one in `last` out of the bucket.
+replace_last() {
+    local node=$1 old=$last
+    last=$(store_random $node content)
+    soon is_uploaded $node "$last"
+    soon eval 'backup prune $node; ! is_in_bucket $node $old'
+}

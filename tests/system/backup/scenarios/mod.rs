@@ -130,6 +130,14 @@ fn the_bucket_keeps_snapshots_of_unknown_origin() {
 
 /// B32
 #[test]
+fn the_bucket_keeps_snapshots_of_stock_restic() {
+    if has_programs(&["restic"]) {
+        run("replica", "snapshot_of_restic");
+    }
+}
+
+/// B32
+#[test]
 fn a_replica_that_missed_a_pruned_snapshot_deletes_it_from_the_bucket() {
     if has_programs(&["restic"]) {
         run("replica", "missed_snapshot");
@@ -213,6 +221,12 @@ fn the_replicas_move_to_new_hosts() {
 #[test]
 fn a_removal_takes_no_backup_along() {
     run("replica", "removals");
+}
+
+/// B57
+#[test]
+fn no_copy_is_evicted_during_a_removal() {
+    run("replica", "removal_and_eviction");
 }
 
 /// B58
