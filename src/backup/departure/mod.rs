@@ -32,6 +32,8 @@ use std::time::{Duration, Instant};
 
 /// Starts the name of an announcement. A random word and the replica's name follow.
 const ANNOUNCEMENT: &str = "leaving-";
+const NOT_ANNOUNCED: &str = "the other replicas may have evicted copies meanwhile (the tree is \
+    full, or this replica has lost its session: try again)";
 /// How long to wait for a leader, as a change of members does.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_RETRY: Duration = Duration::from_millis(100);
@@ -112,6 +114,7 @@ impl Departure {
         }
         self.catch_up()?;
         self.announce()?;
+        let was_up = self.leaver().is_some();
 
         let keys = self.sole_keys()?;
         self.refuse_unless_forced(&keys)?;
@@ -119,7 +122,15 @@ impl Departure {
         let name = &self.name;
         let mut notes = Vec::new();
         let mut failures = Vec::new();
-        for (node, outcome) in self.hand_over_nodes()? {
+        let outcomes = self.hand_over_nodes()?;
+
+        // A replica that is down confirms no eviction, so a repair needs no announcement.
+        let may_be_evicted = !outcomes.is_empty() && (was_up || self.leaver().is_some());
+        if may_be_evicted && !self.is_announced()? {
+            failures.push(NOT_ANNOUNCED.to_owned());
+        }
+
+        for (node, outcome) in outcomes {
             match outcome {
                 Outcome::Unneeded => {}
                 Outcome::HandedTo(to) => notes.push(format!("{node}: handed over to {to}")),
@@ -256,6 +267,14 @@ impl Departure {
             other => log::warn!("cannot announce the removal of {}: {:?}", self.name, other.err()),
         }
         Ok(())
+    }
+
+    /// Returns whether the announcement was made, and has not ended with its session.
+    fn is_announced(&self) -> Result<bool, Error> {
+        self.catch_up()?;
+
+        let orders = self.backup_dir.list(Ino::BACKUP_ORDERS);
+        Ok(orders.iter().any(|(ino, _)| Some(ino) == self.announcement.get()))
     }
 
     fn members(&self) -> Vec<MemberStatus> {

@@ -17,6 +17,13 @@ is_member h
 holds $nodes/single/host h
 umount -l {o,p}.data/backup/repository/$repository
 
+: the tree has no room for the announcement, which stops evictions
+keepfs limits --at o.data --inodes 1000
+mkdir o/full
+seq -f o/full/%g 1000 | xargs touch 2>/dev/null || :
+fails_with 'may have evicted copies' member remove p
+rm -r o/full
+
 : it is down
 stop
 soon is_down h
