@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 /// Starts the name of an announcement. A random word and the replica's name follow.
 const ANNOUNCEMENT: &str = "leaving-";
 const NOT_ANNOUNCED: &str = "the other replicas may have evicted copies meanwhile (the tree is \
-    full, or this replica has lost its session: try again)";
+    full, or this replica has lost its session)";
 /// How long to wait for a leader, as a change of members does.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_RETRY: Duration = Duration::from_millis(100);
