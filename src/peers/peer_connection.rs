@@ -73,6 +73,7 @@ impl PeerConnection {
             self.is_recorded = true;
         }
         self.check(shared)?;
+        shared.record_message(self.id());
         Ok(messages)
     }
 
@@ -85,7 +86,13 @@ impl PeerConnection {
     ) -> io::Result<()> {
         shared.listener.record_activity(&self.hello)?;
         self.check(shared)?;
+
+        // A connection is also readable when it ends or times out, which is no sign of life.
         let read_result = self.frames.take_in();
+        if read_result.is_ok() || self.frames.has_frame()? {
+            shared.record_message(self.id());
+        }
+
         while self.frames.has_frame()? {
             self.read_message(messages)?;
         }
@@ -105,13 +112,12 @@ impl PeerConnection {
         Ok(())
     }
 
-    /// Checks that the peer's incarnation is still the member's, and records the time of contact.
+    /// Checks that the peer's incarnation is still the member's.
     fn check(&self, shared: &Shared) -> io::Result<()> {
         if !shared.has_current_incarnation(self.id(), &self.subject) {
             let text = format!("{} now has another data directory", self.subject.name);
             return Err(io::Error::other(text));
         }
-        shared.record_message(self.id());
         Ok(())
     }
 }
