@@ -196,7 +196,10 @@ impl OpenLock for MountedLock {
     }
 
     fn status_hint(&self) -> String {
-        format!("{}/.keepfs/status", self.mount.display())
+        match find_mount::root_mount(&self.mount) {
+            Some(root) => format!("{}/.keepfs/status", root.display()),
+            None => "`keepfs status` outside this service or container".into(),
+        }
     }
 
     fn is_ticket(&self) -> bool {
