@@ -3,6 +3,7 @@
 //! Viewers see all of them, because every user may read `.keepfs/sessions`.
 
 use super::filter::{Filter, Listing};
+use crate::cluster::health::observers::MissingObserver;
 use crate::cluster::jobs;
 use crate::console::call::Call;
 use crate::console::name::Name;
@@ -18,6 +19,7 @@ struct Sessions {
     replicas: Listing<Session>,
     observers: Listing<Session>,
     zookeeper: Listing<Session>,
+    missing_observers: Listing<MissingObserver>,
 }
 
 #[derive(Serialize)]
@@ -36,6 +38,9 @@ struct Session {
 /// `zookeeper`. Commands that run with `--cluster` count as observers. `filter` matches `host`,
 /// `via` and `id`. Viewers see all sessions.
 ///
+/// `missing_observers` lists up to 200 observers that are expected and have no session, with the
+/// `host`, `path` and `record` of `keepfs status --json`.
+///
 /// Fields of a session:
 ///
 /// - `id`: The id, in hexadecimal
@@ -46,7 +51,12 @@ struct Session {
 /// - `locks`, `ephemerals`: How many locks it holds or waits for, and how many ephemeral entries it
 ///   owns
 pub(super) fn list(call: &Call) -> Reply {
-    let (filter, tree) = (Filter::of(call)?, call.tree());
+    let filter = Filter::of(call)?;
+    let mut missing = call.cluster().activity().health.missing_observers;
+    missing.retain(|observer| filter.is_in(observer.host.as_bytes()));
+    let missing_observers = Listing::new(missing.into_iter(), SESSIONS_MAX, 0);
+
+    let tree = call.tree();
     let mut views = jobs::sessions(&tree);
     views.retain(|view| {
         filter.is_in(&view.host)
@@ -61,7 +71,7 @@ pub(super) fn list(call: &Call) -> Reply {
     let [replicas, observers, zookeeper] = [replicas, observers, zookeeper].map(|views| {
         Listing::new(views.into_iter().map(|view| describe(&tree, view)), SESSIONS_MAX, 0)
     });
-    reply::json(&Sessions { replicas, observers, zookeeper })
+    reply::json(&Sessions { replicas, observers, zookeeper, missing_observers })
 }
 
 fn describe(tree: &Tree, view: &SessionView) -> Session {

@@ -46,14 +46,35 @@ const KINDS = [
 ];
 
 export function sessionLists(lists, filter) {
+  const missing = lists.missing_observers;
   const matching = KINDS.filter(({ field }) => lists[field].total > 0);
-  const kinds = filter && matching.length > 0 ? matching : KINDS;
-  return kinds.map(({ field, noun, detail, empty }) => {
+  const hasMatch = matching.length > 0 || missing.total > 0;
+
+  // An observer that is only missing needs no new token.
+  const isReplaced = ({ field }) => (
+    field === 'observers' && lists.observers.total === 0 && missing.total > 0);
+  const kinds = (filter && hasMatch ? matching : KINDS).filter((kind) => !isReplaced(kind));
+
+  const sessions = kinds.map(({ field, noun, detail, empty }) => {
     const list = lists[field];
     const layout = { label: `${noun}s`, columns: columns(detail), key: (session) => session.id };
     return listing({ list, noun, filter, empty },
       h('div.session-table', table({ ...layout, rows: list.items })));
   });
+  return [missing.total > 0 && missingObservers(missing), sessions];
+}
+
+function missingObservers(list) {
+  const remedy = ({ record }) => [
+    'Start or reconnect it. If it is retired, remove ', h('code', record), ' in the tree.'];
+  const columns = [
+    { title: 'Host', cell: ({ host }) => h('strong', host) },
+    { title: 'Mount point', class: 'break', cell: ({ path }) => h('bdi', path) },
+    { title: 'Remedy', class: 'break', cell: remedy },
+  ];
+
+  return listing({ list, noun: 'missing observer' },
+    table({ label: 'missing observers', columns, rows: list.items, key: (it) => it.record }));
 }
 
 function columns(detail) {
