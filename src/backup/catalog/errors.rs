@@ -1,5 +1,6 @@
 //! Converts failed tree operations to file errors that keep their errno.
 
+use crate::backup::error::attempt_of;
 use crate::cluster::Failure;
 use crate::error::Error;
 use crate::tree::Refusal;
@@ -20,5 +21,9 @@ pub fn failed(attempt: &'static str, failure: Failure) -> Error {
 pub fn failed_at(path: &str, attempt: &'static str, failure: Failure) -> Error {
     let errno = failure.errno_by_name();
     let path = [Path::new("/backup/node"), Path::new(path)].iter().collect();
-    Error::File { attempt, path, source: io::Error::from_raw_os_error(errno) }
+    Error::File {
+        attempt: attempt_of(attempt, failure),
+        path,
+        source: io::Error::from_raw_os_error(errno),
+    }
 }

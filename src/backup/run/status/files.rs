@@ -2,6 +2,7 @@
 //! coordinate with each other.
 
 use crate::backup::catalog::text_files;
+use crate::backup::error::attempt_of;
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{self, Fault, parse_tasks};
 use crate::backup::transfer::peers::is_backup_running;
@@ -292,5 +293,5 @@ pub fn new_file(parent: Ino, name: &str, mode: u32) -> Create {
 
 fn write_error(failure: Failure) -> Error {
     let errno = failure.errno_by_name();
-    Error::file("write under", "/backup")(io::Error::from_raw_os_error(errno))
+    Error::file(attempt_of("write under", failure), "/backup")(io::Error::from_raw_os_error(errno))
 }
