@@ -1,7 +1,7 @@
 //! A host's throughput, latency, memory and health, as typed figures.
 
 use super::disk_stalls::DiskHealth;
-use super::health::Health;
+use super::health::{Health, HostFacts};
 use crate::tree::ReplicaId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +23,12 @@ pub struct Activity {
     pub round_trips: BTreeMap<ReplicaId, Duration>,
     /// The resident memory of the process.
     pub resident_bytes: u64,
+    /// The number of `changes` that the cluster has made or refused. The others found no quorum,
+    /// or have no known outcome.
+    pub(crate) decided: u64,
+    /// The sum of their latencies.
+    pub(crate) decision_time: Duration,
+    pub(crate) host: HostFacts,
     pub(crate) disks: DiskHealth,
     pub(crate) health: Health,
 }

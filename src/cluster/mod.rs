@@ -41,6 +41,7 @@
 #[doc(hidden)]
 pub mod activity;
 pub(crate) mod backup_files;
+mod backup_problems;
 pub(crate) mod backups;
 pub(crate) mod cache_control;
 #[doc(hidden)]
@@ -83,9 +84,9 @@ pub(crate) use crate::tree::jobs;
 
 pub use crate::session::{Answer, Failure};
 pub(crate) use crate::session::{READ_LEASE, read_lease};
+pub(crate) use backup_problems::{ALARMS_MAX, BackupAdvice, NodeProblems, UNHEALTHY};
 pub use event::Event;
 pub use limit_hits::LimitHits;
-pub(crate) use status::{ALARMS_MAX, BackupAdvice, UNHEALTHY};
 pub use status::{MemberStatus, ReachedLimit, Status};
 
 use crate::tree::{Batch, Command, Ino, Refusal, SessionId, Tree, Zxid};

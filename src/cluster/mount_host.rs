@@ -2,7 +2,7 @@
 //! released [`super::Cluster`] and [`super::CacheSubscriber`].
 
 use super::Failure;
-use super::health::Health;
+use super::health::HostFacts;
 use super::session_lease::SessionLease;
 use crate::tree::LockView;
 use parking_lot::Mutex;
@@ -58,7 +58,7 @@ pub(crate) trait HostedMount: Send + Sync {
     /// Returns whether the mount has had a current tree since its start, or needs none.
     fn is_ready(&self) -> bool;
 
-    fn report(&self, health: &mut Health);
+    fn report(&self, facts: &mut HostFacts);
 
     /// Renews what it reports of unsafe locks. May block.
     fn examine_locks(&self) {}

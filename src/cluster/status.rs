@@ -1,13 +1,8 @@
 //! The status that a replica or observer reports to operators.
 
-use crate::tree::{Ino, Tree};
-use crate::util::escape;
+use super::backup_problems;
+use crate::tree::Tree;
 use std::path::PathBuf;
-
-/// The maximum number of bytes read from each list of backup problems.
-pub(crate) const ALARMS_MAX: usize = 64 << 10;
-/// The file in `/backup` with the problems of nodes that are not alarms, one per line.
-pub(crate) const UNHEALTHY: &str = ".unhealthy";
 
 /// The status of one host and its view of the cluster, as shown by `.keepfs/status` and `keepfs
 /// status`. The field names are the keys of the JSON output.
@@ -63,63 +58,12 @@ pub struct Status {
 impl Status {
     /// Returns the lines of `/backup/alarms`.
     pub fn alarms(tree: &Tree) -> Vec<String> {
-        backup_file_lines(tree, "alarms")
+        backup_problems::alarms(tree)
     }
 
     /// Returns the value of the field `alarms`.
     pub(crate) fn backup_problems(tree: &Tree) -> Vec<String> {
-        let listed = [Status::alarms(tree), backup_file_lines(tree, UNHEALTHY)].concat();
-        if listed.is_empty() && !tree.has_all_of(b"/backup") { failing_nodes(tree) } else { listed }
-    }
-}
-
-/// Names the nodes whose `status` has a failure or an alarm, for a host that may not read the lists
-/// in `/backup`. The cause is left out, because a node can be private.
-fn failing_nodes(tree: &Tree) -> Vec<String> {
-    let is_bad = |line: &String| line == "health = failed" || line.starts_with("alarm = ");
-    let mut messages = Vec::new();
-
-    // The directory is absent if no node is in the host's subtrees.
-    let _ = tree.list(Ino::BACKUP_NODE, 0, &mut |node| {
-        if file_lines(tree, node.ino, "status").iter().any(is_bad) {
-            let name = escape::line(String::from_utf8_lossy(node.name));
-            messages.push(format!("{name}: the node's `status` has a failure or an alarm"));
-        }
-        true
-    });
-    messages
-}
-
-fn backup_file_lines(tree: &Tree, name: &str) -> Vec<String> {
-    file_lines(tree, Ino::BACKUP, name)
-}
-
-fn file_lines(tree: &Tree, directory: Ino, name: &str) -> Vec<String> {
-    let file = tree.lookup(directory, name.as_bytes());
-    let text = file.and_then(|ino| tree.read(ino, 0, ALARMS_MAX)).unwrap_or_default();
-    String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
-}
-
-/// What the coordinator adds to one of [`Status::alarms`]. One of an earlier release adds nothing,
-/// and leaves old advice in place, so advice counts only together with its message.
-#[derive(serde::Serialize, serde::Deserialize)]
-pub(crate) struct BackupAdvice {
-    pub message: String,
-    pub remedy: String,
-    /// Whether no intact copy is left.
-    pub lost: bool,
-    /// Whether other users can read the cluster key.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub exposes_key: bool,
-}
-
-impl BackupAdvice {
-    /// The file in `/backup`, with one JSON object per line.
-    pub const FILE: &str = ".advice";
-
-    pub fn read(tree: &Tree) -> Vec<BackupAdvice> {
-        let lines = backup_file_lines(tree, BackupAdvice::FILE);
-        lines.iter().flat_map(|line| serde_json::from_str(line)).collect()
+        backup_problems::messages(tree)
     }
 }
 

@@ -57,6 +57,7 @@ const ASSETS: &[Asset] = assets![
     "pages/overview.js",
     "pages/overview/members.js",
     "pages/overview/plot.js",
+    "pages/overview/verdict.js",
     "pages/tree.css",
     "pages/tree.js",
     "pages/tree/attributes.js",

@@ -62,24 +62,20 @@ impl MemberView {
         MemberView::fetch(dial, ReplicaId(leader.id)).ok()
     }
 
-    /// Replaces what `full` says of other hosts.
+    /// Adds to `full` what its host cannot know of the members.
     pub fn apply_to(&self, full: &mut FullStatus) {
-        full.status.members.clone_from(&self.members);
-        full.stalled_disks.clone_from(&self.stalled_disks);
+        if full.status.is_of_observer() {
+            let health = self.health.clone().unwrap_or_else(|| std::mem::take(&mut full.health));
+            full.health = Health { stalled_disks: self.stalled_disks.clone(), ..health };
+            full.status.members.clone_from(&self.members);
+            return;
+        }
 
-        let Some(shared) = self.health.clone() else { return };
-        let own = std::mem::take(&mut full.health);
-        full.health = Health {
-            full_tree: own.full_tree,
-            offline_mounts: own.offline_mounts,
-            signaled_processes: own.signaled_processes,
-            unsafe_locks: own.unsafe_locks,
-            unsaved_files: own.unsaved_files,
-            unstored_files: own.unstored_files,
-            open_drafts: own.open_drafts,
-            closed_listener: own.closed_listener,
-            ..shared
-        };
+        // A replica keeps its own view of the links, or it would miss a cut between two followers.
+        for member in &mut full.status.members {
+            let seen = self.members.iter().find(|it| it.id == member.id);
+            member.behind = member.behind.or(seen.and_then(|it| it.behind));
+        }
     }
 
     fn fetch(dial: &DialReplica, replica: ReplicaId) -> io::Result<MemberView> {

@@ -36,7 +36,7 @@ pub(super) struct Sample {
     time: String,
     /// Log entries of the whole cluster.
     entries_per_second: f64,
-    /// Changes that were submitted on this host.
+    /// Changes that were submitted on this host, and that the cluster has made or refused.
     changes_per_second: f64,
     change_seconds: Option<f64>,
     log_sync_seconds: Option<f64>,
@@ -63,13 +63,13 @@ impl Reading {
         let rate = |count: u64| count as f64 / (self.at - earlier.at).as_secs_f64();
         let mean = |sum: Duration, count| (count > 0).then(|| sum.as_secs_f64() / count as f64);
         let entries = if earlier.has_session { self.zxid.saturating_sub(earlier.zxid) } else { 0 };
-        let changes = new.changes.saturating_sub(old.changes);
+        let changes = new.decided.saturating_sub(old.decided);
         let syncs = new.log_syncs.saturating_sub(old.log_syncs);
         Sample {
             time: format!("{:.3}", jiff::Timestamp::now()),
             entries_per_second: rate(entries),
             changes_per_second: rate(changes),
-            change_seconds: mean(new.change_time.saturating_sub(old.change_time), changes),
+            change_seconds: mean(new.decision_time.saturating_sub(old.decision_time), changes),
             log_sync_seconds: mean(new.log_sync_time.saturating_sub(old.log_sync_time), syncs),
         }
     }
@@ -145,8 +145,8 @@ mod tests {
             zxid,
             has_session: true,
             activity: Activity {
-                changes,
-                change_time: Duration::from_millis(millis),
+                decided: changes,
+                decision_time: Duration::from_millis(millis),
                 ..Activity::default()
             },
         };

@@ -81,11 +81,12 @@ impl ServiceNotifier {
             let full = FullStatus::of(cluster);
             let mut status = summary(&full.status);
             if full.status.quorum {
-                status
-                    .extend(full.stalled_disks.iter().map(|it| format!("; {}", escape::line(it))));
+                status.extend(
+                    full.health.stalled_disks.iter().map(|it| format!("; {}", escape::line(it))),
+                );
             }
 
-            let offline = full.health.offline_mounts.iter();
+            let offline = full.host.offline_mounts.iter();
             status.extend(offline.map(|it| format!("; {}", escape::line(it))));
             if status != self.status {
                 self.send(&format!("STATUS={status}"));

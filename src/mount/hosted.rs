@@ -2,7 +2,7 @@
 
 use crate::cluster::clock;
 use crate::cluster::health::paths::{full_path, public_path};
-use crate::cluster::health::{Health, SignalEffect};
+use crate::cluster::health::{HostFacts, SignalEffect};
 use crate::cluster::kept_session::KeptSession;
 use crate::cluster::mount_host::HostedMount;
 use crate::mount::holdings::holders::Census;
@@ -148,8 +148,8 @@ impl HostedMount for MountCore {
         self.read_lease.is_ready()
     }
 
-    fn report(&self, health: &mut Health) {
-        health.offline_mounts.extend(self.read_lease.offline());
+    fn report(&self, facts: &mut HostFacts) {
+        facts.offline_mounts.extend(self.read_lease.offline());
 
         let is_shown = |action: &GuardAction| match action.signal.effect {
             SignalEffect::Stopped => true,
@@ -158,11 +158,11 @@ impl HostedMount for MountCore {
         };
         let path_of = |lock| Some(public_path(&self.cluster.tree(), lock));
         let actions = self.holdings_file().into_iter().flat_map(|file| file.actions());
-        health.signaled_processes.extend(actions.filter(is_shown).map(|it| it.describe(path_of)));
+        facts.signaled_processes.extend(actions.filter(is_shown).map(|it| it.describe(path_of)));
 
-        self.lock_hazards.report(health);
-        self.report_drafts(health);
-        self.report_spilled(health);
+        self.lock_hazards.report(facts);
+        self.report_drafts(facts);
+        self.report_spilled(facts);
     }
 
     fn examine_locks(&self) {

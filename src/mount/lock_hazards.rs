@@ -3,7 +3,7 @@
 //! The kernel keeps an `flock` on a directory to itself. And a lock belongs to an inode, so a new
 //! file under the same name has another.
 
-use crate::cluster::health::Health;
+use crate::cluster::health::HostFacts;
 use crate::cluster::health::paths::{full_path, public_path};
 use crate::cluster::health::unsafe_locks::{Hazard, LockHolder, UnsafeLock};
 use crate::mount::MountCore;
@@ -62,11 +62,11 @@ impl Findings {
 
 impl LockHazards {
     /// Adds the findings, unless another mount of this daemon has.
-    pub fn report(&self, health: &mut Health) {
+    pub fn report(&self, facts: &mut HostFacts) {
         for findings in [&self.replaced, &self.directories] {
             let mut new = findings.0.lock().clone();
-            new.retain(|lock| !health.unsafe_locks.contains(lock));
-            health.unsafe_locks.extend(new);
+            new.retain(|lock| !facts.unsafe_locks.contains(lock));
+            facts.unsafe_locks.extend(new);
         }
     }
 }

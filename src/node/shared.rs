@@ -221,7 +221,7 @@ impl Shared {
     /// Counts an answer in the metrics and in the limit hits. `submitted` is set for a change.
     pub fn record_answer(&self, answer: &Answer, submitted: Option<Instant>) {
         if let Some(submitted) = submitted {
-            self.published.metrics.host.changes.record(submitted.elapsed());
+            self.published.metrics.host.record_change(answer, submitted.elapsed());
         }
         self.published.metrics.record_answer(answer);
         if let Err(Failure::Refused(refusal)) = answer {

@@ -17,7 +17,7 @@ impl Counters {
     pub fn measure(self: &Arc<Self>, done: Done) -> Done {
         let (counters, submitted) = (Arc::clone(self), Instant::now());
         Box::new(move |answer| {
-            counters.host.changes.record(submitted.elapsed());
+            counters.host.record_change(&answer, submitted.elapsed());
             if !matches!(answer, Ok(_) | Err(Failure::Refused(_))) {
                 counters.failures.fetch_add(1, Ordering::Relaxed);
             }

@@ -6,7 +6,7 @@
 use crate::cluster::health::DiskSpace;
 use crate::cluster::health::unsaved_files::OpenDraft;
 use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, Kind, Problem, Verdict};
+use crate::cluster::problems::{self, Kind, Margin, Problem, Verdict};
 use crate::cluster::{MemberStatus, Status};
 use crate::limits;
 use crate::tree::{
@@ -42,7 +42,7 @@ pub(crate) fn full_status(full: &FullStatus) -> String {
     fields.push(("verdict", Verdict::of(&problems).word().into()));
 
     let mut text = pairs(&fields);
-    for Problem { kind, severity, message, remedy } in problems {
+    for Problem { kind, severity, message, remedy, .. } in problems {
         let line = match kind {
             Kind::NoQuorum => "this host cannot write".into(),
             // A member's row has the name as its second word.
@@ -61,39 +61,46 @@ pub(crate) fn full_status(full: &FullStatus) -> String {
 
 /// Renders the start of `keepfs status`: one line with the verdict, and then the problems.
 pub(crate) fn verdict(full: &FullStatus, problems: &[Problem]) -> String {
+    let causes = problems::related_to(problems);
+    let below = |cause| (0..problems.len()).filter(|it| causes[*it] == cause).collect::<Vec<_>>();
+    let item = |index: usize, indent: &str| {
+        let Problem { message, remedy, .. } = &problems[index];
+        format!("{indent}* {message}\n{indent}  -> {remedy}\n")
+    };
+
     let mut text = headline(full, problems) + "\n";
-    for Problem { message, remedy, .. } in problems {
-        let _ = writeln!(text, "  * {message}\n    -> {remedy}");
+    for index in below(None) {
+        text += &item(index, "  ");
+        text.extend(below(Some(index)).into_iter().map(|related| item(related, "    ")));
     }
     text
 }
 
+/// Renders the verdict, the number of problems and the margin. The console prints this line too.
 pub(crate) fn headline(full: &FullStatus, problems: &[Problem]) -> String {
-    let count = match problems.len() {
+    let related = problems::related_to(problems).into_iter().flatten().count();
+    let others = if related > 0 { format!(", and {related} related") } else { String::new() };
+
+    let count = match problems.len() - related {
         0 => String::new(),
-        1 => "1 problem; ".to_owned(),
-        count => format!("{count} problems; "),
+        1 => format!("1 problem{others}; "),
+        count => format!("{count} problems{others}; "),
     };
     format!("{}: {count}{}", Verdict::of(problems).word(), margin(full))
 }
 
 /// Says how far the cluster is from losing its quorum.
 fn margin(full: &FullStatus) -> String {
-    if !full.status.quorum {
-        return "this host cannot write".into();
-    }
-    if !full.knows_members() {
-        return "this observer reaches a quorum; only a replica's status covers the whole cluster"
-            .into();
-    }
-
-    let voters = Vec::from_iter(full.status.members.iter().filter(|member| !member.learner));
-    let working = crate::cluster::problems::working_voters(full);
-
-    let share = format!("{working} of {} replicas up", voters.len());
-    match working.saturating_sub(voters.len() / 2 + 1) {
-        0 => format!("{share}, and the next failure stops writes"),
-        spare => format!("{share}, and {spare} may fail"),
+    match Margin::of(full) {
+        Some(Margin { voters, working, spare: 0 }) => {
+            format!("{working} of {voters} replicas up, and the next failure stops writes")
+        }
+        Some(Margin { voters, working, spare }) => {
+            format!("{working} of {voters} replicas up, and {spare} may fail")
+        }
+        None if !full.status.quorum => "this host cannot write".into(),
+        None => "this observer reaches a quorum; only a replica's status covers the whole cluster"
+            .into(),
     }
 }
 
@@ -106,7 +113,7 @@ pub(crate) fn details(full: &FullStatus, is_verbose: bool) -> String {
 }
 
 fn fields(full: &FullStatus) -> Vec<(&'static str, String)> {
-    let FullStatus { status, history, following, health, .. } = full;
+    let FullStatus { status, history, host, tree, health } = full;
     let leader = match &status.leader {
         Some(leader) => format!("{leader} (for {})", age(status.leader_since_secs)),
         None => format!("none (for {})", age(status.leader_since_secs)),
@@ -138,8 +145,8 @@ fn fields(full: &FullStatus) -> Vec<(&'static str, String)> {
     ];
     lines.extend(history.iter().map(|reach| ("history", escape::line(reach))));
     lines.extend(free_space(&health.disks).map(|space| ("disk free", space)));
-    lines.extend(health.open_drafts.iter().map(|draft| ("open draft", open_draft(draft))));
-    lines.extend(following.iter().map(|following| ("following", following.to_string())));
+    lines.extend(host.open_drafts.iter().map(|draft| ("open draft", open_draft(draft))));
+    lines.extend(tree.following.iter().map(|following| ("following", following.to_string())));
     lines
 }
 

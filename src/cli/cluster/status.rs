@@ -125,6 +125,16 @@ impl Answer {
         Answer { at, status, problems, verdict }
     }
 
+    /// Judges the status that this process has gathered with `--cluster`.
+    fn of_cluster(status: FullStatus) -> Answer {
+        let mut answer = Answer::new("/".into(), Ok(status));
+
+        // This process only reads, and so has no session.
+        answer.problems.retain(|problem| problem.kind != Kind::NotServing);
+        answer.verdict = Verdict::of(&answer.problems);
+        answer
+    }
+
     fn has_failed(&self) -> bool {
         self.status.is_err() || self.problems.iter().any(|problem| problem.kind.fails_status())
     }
@@ -182,11 +192,7 @@ fn query(args: &Args) -> Result<Vec<Answer>, Error> {
         return Ok(vec![Answer::new(at.to_owned(), query_one(at))]);
     }
     if let Some(status) = args.site.cluster_status()? {
-        let mut answer = Answer::new("/".into(), Ok(status));
-        // This process only reads, and so has no session.
-        answer.problems.retain(|problem| problem.kind != Kind::NotServing);
-        answer.verdict = Verdict::of(&answer.problems);
-        return Ok(vec![answer]);
+        return Ok(vec![Answer::of_cluster(status)]);
     }
 
     let all = query_all();
@@ -236,7 +242,48 @@ fn query_all() -> Vec<(PathBuf, Result<FullStatus, Error>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::problems::cases::Case;
+    use crate::cluster::problems::cases::{self, Case};
+    use crate::console::member_view::MemberView;
+
+    /// Returns what a process with `--cluster` makes of the answers of the leader `replica`.
+    fn seen_from_afar(replica: &FullStatus) -> Answer {
+        let mut full = cases::with(&[
+            ("name", json!("far")),
+            ("role", json!("observer of a")),
+            ("quorum", json!(replica.status.quorum)),
+            ("members", json!([])),
+        ]);
+        full.take_tree_state(serde_json::from_value(json!(replica)).unwrap());
+
+        let view = json!({
+            "host": "a", "is_complete": true, "round_trips": {}, "health": replica.health,
+            "members": replica.status.members, "stalled_disks": replica.health.stalled_disks,
+        });
+        serde_json::from_value::<MemberView>(view).unwrap().apply_to(&mut full);
+        Answer::of_cluster(full)
+    }
+
+    #[test]
+    fn the_whole_cluster_has_the_margin_of_its_leader_and_its_problems() {
+        for case in Case::all() {
+            let answer = seen_from_afar(&case.full);
+            let headline = text::headline(answer.status.as_ref().unwrap(), &answer.problems);
+            assert!(headline.ends_with(case.margin()), "{headline}: {:?}", case.problem);
+
+            // What affects only the users of `a` is less or nothing to another host.
+            let expected = match case.problem.kind {
+                Kind::OwnDiskStalled => Some(Kind::DiskStalled),
+                Kind::OwnMountLost => Some(Kind::MountLost),
+                Kind::NotServing | Kind::Offline | Kind::ClosedListener | Kind::Upgrade => None,
+                Kind::LimitReached | Kind::LockHolder | Kind::UnsavedFile | Kind::UnsafeLock => {
+                    None
+                }
+                kind => Some(kind),
+            };
+            let found = Vec::from_iter(answer.problems.iter().map(|it| (it.kind, &it.message)));
+            assert_eq!(found, Vec::from_iter(expected.map(|kind| (kind, &case.problem.message))));
+        }
+    }
 
     #[test]
     fn the_status_reports_each_problem() {
@@ -244,6 +291,7 @@ mod tests {
             let text = text::verdict(&case.full, &problems::find(&case.full));
             let lines = Vec::from_iter(text.lines());
             assert!(lines[0].starts_with(&case.severity().to_uppercase()), "{text}");
+            assert!(lines[0].ends_with(case.margin()), "{text}");
             assert!(lines[1].ends_with(&case.problem.message), "{text}");
             assert!(lines[2].ends_with(&case.problem.remedy), "{text}");
 

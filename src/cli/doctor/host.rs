@@ -155,7 +155,7 @@ fn examine_cluster(at: &Path, full: &FullStatus) -> Vec<Finding> {
     [Finding { severity, ..verdict }].into_iter().chain(quorum).chain(problems).collect()
 }
 
-fn to_finding(at: &Path, Problem { kind, severity, message, remedy }: Problem) -> Finding {
+fn to_finding(at: &Path, Problem { kind, severity, message, remedy, .. }: Problem) -> Finding {
     let about = match kind {
         Kind::NoQuorum => "quorum",
         Kind::NotServing | Kind::Upgrade | Kind::Setting => "keepfs",

@@ -3,7 +3,7 @@
 use super::annotation::{Annotated, Annotation, SentSeparately};
 use super::snapshot_list::{Outcome, Source};
 use bincode::{Decode, Encode};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 /// The nodes, the least healthy first.
 #[derive(Clone, Encode, Decode, Serialize)]
@@ -26,6 +26,7 @@ pub(crate) struct NodeReport {
     /// The host that runs its backups.
     pub host: Option<String>,
     pub health: Health,
+    #[serde(serialize_with = "with_repetitions")]
     pub problems: Vec<Problem>,
     pub paused: bool,
     /// Whether only its host has the key (`key = host`).
@@ -41,6 +42,36 @@ pub(crate) struct NodeReport {
     pub runs: Vec<RunSummary>,
     /// Whether there are snapshots older than `runs`.
     pub runs_truncated: bool,
+}
+
+impl NodeReport {
+    /// Returns whether a replica has the newest snapshot, and only further copies are missing. The
+    /// problems must still have their details.
+    pub fn lacks_only_copies(&self) -> bool {
+        // After a while, an alarm has the same words as the notice.
+        let notices = || self.problems.iter().filter(|it| it.kind == ProblemKind::Copies);
+        let is_of_copies = |problem: &Problem| notices().any(|it| it.detail == problem.detail);
+
+        self.health == Health::Warning
+            && self.copies.iter().any(|copy| !copy.bucket && copy.state == "ok")
+            && self.problems.iter().all(is_of_copies)
+    }
+}
+
+/// Writes the problems, and marks the alarms that only repeat an earlier one. A viewer gets no
+/// details, and so sees an alarm only if it is the worst problem.
+fn with_repetitions<S: Serializer>(problems: &[Problem], to: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Marked<'a> {
+        #[serde(flatten)]
+        problem: &'a Problem,
+        repeated: bool,
+    }
+
+    to.collect_seq(problems.iter().enumerate().map(|(index, problem)| {
+        let is_known = problems[..index].iter().any(|earlier| earlier.detail == problem.detail);
+        Marked { problem, repeated: problem.kind == ProblemKind::Alarm && is_known }
+    }))
 }
 
 /// The verdict on a node, from worst to best.

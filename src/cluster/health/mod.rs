@@ -1,29 +1,34 @@
 //! Conditions that need an operator although the cluster can commit.
 //!
-//! A daemon's monitor (`daemon/health/`) observes them, and [`Health`] carries them to the status,
-//! where `problems` judges them.
+//! A daemon's monitor (`daemon/health/`) observes them, and the status carries them to `problems`,
+//! which judges them. They travel in three groups, by who can know them: [`HostFacts`],
+//! [`TreeFacts`], and the [`Health`] of all members. A report that asks several hosts takes each
+//! group whole from one of them, so a new field only needs the right group.
 
 pub(crate) mod failed_jobs;
 pub(crate) mod fingerprint;
 pub(crate) mod full_tree;
+mod host;
 pub(crate) mod observers;
 pub(crate) mod overdue_jobs;
 pub(crate) mod paths;
+mod tree;
 pub(crate) mod unsafe_locks;
 pub(crate) mod unsaved_files;
 
+pub(crate) use host::HostFacts;
+pub(crate) use tree::TreeFacts;
+
+use super::disk_stalls::DiskStall;
 use crate::util::prometheus::Page;
 use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
-use full_tree::FullTree;
 use observers::MissingObserver;
 use overdue_jobs::PeriodicJob;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use unsafe_locks::UnsafeLock;
-use unsaved_files::{OpenDraft, UnsavedFile, UnstoredFile};
 
 /// A disk is filling up if less than this share is free, and also less than [`AMPLE_BYTES`].
 const FREE_PERCENT_MIN: u64 = 10;
@@ -34,18 +39,21 @@ pub(crate) trait HealthSource: Send + Sync {
     /// Returns the latest findings, without waiting for a disk, a mount or the network.
     fn health(&self) -> Health;
 
+    /// Returns the findings that concern only this host, also without waiting.
+    fn host_facts(&self) -> HostFacts;
+
     /// Renews the findings ahead of their interval.
     #[cfg(feature = "testing")]
     fn renew(&self);
 }
 
-/// What one host knows. An observer knows nothing of the replicas' disks and mounts.
+/// What a monitor finds in the whole cluster: its replicas, observers and jobs. An observer knows
+/// nothing of the replicas' disks, links and mounts, and can ask the leader for this group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Health {
     pub disks: Vec<DiskSpace>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub full_tree: Vec<FullTree>,
+    pub stalled_disks: Vec<DiskStall>,
     /// On an observer, the ids of the members that its replica does not hear from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable_replicas: Vec<u64>,
@@ -57,16 +65,6 @@ pub(crate) struct Health {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub clones: BTreeSet<ClonedHost>,
     pub lost_mounts: Vec<LostMount>,
-    pub offline_mounts: Vec<OfflineMount>,
-    pub signaled_processes: Vec<SignaledProcess>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unsafe_locks: Vec<UnsafeLock>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unsaved_files: Vec<UnsavedFile>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unstored_files: Vec<UnstoredFile>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub open_drafts: Vec<OpenDraft>,
     pub wrong_key_files: Vec<WrongKeyFile>,
     /// The replicas that trust both keys of a rotation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -81,15 +79,10 @@ pub(crate) struct Health {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub overdue_jobs: Vec<PeriodicJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub closed_listener: Option<ClosedListener>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub old_ensemble: Option<OldEnsemble>,
     /// By replica, for those that have reported it.
     #[serde(skip)]
     pub listeners: BTreeMap<String, ListenerOffer>,
-    /// Whether one of `lost_mounts` is this daemon's.
-    #[serde(skip)]
-    pub is_own_mount_lost: bool,
     /// The names of all expected observers.
     #[serde(skip)]
     pub observers: Arc<BTreeSet<String>>,

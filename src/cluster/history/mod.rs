@@ -21,19 +21,15 @@ pub(crate) use rewinder::Rewinder;
 pub(crate) use undo::{CommandRow, Outside, Report, Undo};
 pub(crate) use when::When;
 
-use super::BackupAdvice;
 use super::activity::Activity;
 use super::disk_stalls::DiskStall;
-use super::following::FollowStatus;
 use super::graft::remarks::Remarks;
 use super::graft::{Step, Summary, current_tree, explain};
-use super::health::Health;
-use super::health::full_tree::FullTree;
+use super::health::{Health, HostFacts, TreeFacts};
 use super::{Cluster, Status};
 use crate::tree::history::{Focus, Past, Selection};
 use crate::tree::{Stamp, Tree, Zxid};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind};
 
@@ -80,33 +76,18 @@ impl fmt::Display for Reach {
     }
 }
 
-/// [`Status`], which is released and cannot gain fields, with the fields that came later.
+/// [`Status`], which is released and cannot gain fields, with the fields that came later. A new
+/// field belongs in one of the three groups. The JSON is flat.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct FullStatus {
     #[serde(flatten)]
     pub status: Status,
     #[serde(default)]
     pub history: Option<Reach>,
-    /// The path of the daemon's binary, if that was replaced after the daemon started.
-    #[serde(default)]
-    pub newer_binary: Option<String>,
-    #[serde(default)]
-    pub stalled_disks: Vec<DiskStall>,
-    /// Whether the cluster was made from a copy, for a trial.
-    #[serde(default)]
-    pub rehearsal: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub following: Option<FollowStatus>,
-    #[serde(default)]
-    pub tree_percent: BTreeMap<FullTree, u64>,
-    /// The former replicas whose places no voter has taken.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub vacancies: Vec<String>,
-    /// The snapshot of a lost cluster's tree, while it awaits its restore.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost_tree: Option<String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub backup_advice: Vec<BackupAdvice>,
+    #[serde(flatten)]
+    pub host: HostFacts,
+    #[serde(flatten)]
+    pub tree: TreeFacts,
     #[serde(flatten)]
     pub health: Health,
 }
@@ -118,44 +99,24 @@ impl FullStatus {
 
     pub fn of(cluster: &dyn Cluster) -> FullStatus {
         let history = cluster.history().and_then(HistoryStore::reach);
-        let newer_binary = crate::util::executable::replacement();
-        let Activity { disks, mut health, .. } = cluster.activity();
-        health.full_tree = FullTree::of(&cluster.tree());
+        let Activity { disks, mut host, mut health, .. } = cluster.activity();
+        host.newer_binary = crate::util::executable::replacement();
 
         let mut status = disks.amend(cluster.status());
-        status.mounted &= !health.is_own_mount_lost;
-        let following = FollowStatus::of(cluster);
+        status.mounted &= !host.is_own_mount_lost;
+        health.stalled_disks = disks.stalls;
 
-        let tree = cluster.tree();
-        FullStatus {
-            status,
-            history,
-            newer_binary,
-            stalled_disks: disks.stalls,
-            rehearsal: tree.is_rehearsal(),
-            following,
-            tree_percent: FullTree::percentages(&tree),
-            vacancies: tree.vacancies(),
-            lost_tree: tree.lost_tree(),
-            backup_advice: BackupAdvice::read(&tree),
-            health,
-        }
+        FullStatus { status, history, host, tree: TreeFacts::of(cluster), health }
     }
 
     /// Takes from a replica's status what a new process without the whole tree cannot know.
     pub fn take_tree_state(&mut self, other: FullStatus) {
-        self.status.applied = other.status.applied;
-        self.status.commit = other.status.commit;
-        self.status.digest = other.status.digest;
-        self.status.alarms = other.status.alarms;
-        self.status.leader_since_secs = other.status.leader_since_secs;
-        self.rehearsal = other.rehearsal;
-        self.following = other.following;
-        self.tree_percent = other.tree_percent;
-        self.vacancies = other.vacancies;
-        self.lost_tree = other.lost_tree;
-        self.backup_advice = other.backup_advice;
-        self.health.full_tree = other.health.full_tree;
+        let FullStatus { status, tree, history: _, host: _, health: _ } = other;
+        let Status { applied, commit, digest, alarms, leader_since_secs, .. } = status;
+        let own = self.status.clone();
+
+        self.status = Status { applied, commit, digest, alarms, leader_since_secs, ..own };
+        self.tree = tree;
     }
 
     /// Returns whether the members are listed as one of them sees them. An observer is connected
@@ -166,7 +127,7 @@ impl FullStatus {
 
     /// Returns the stall of this host's own disk.
     pub fn local_stall(&self) -> Option<&DiskStall> {
-        self.stalled_disks.iter().find(|stall| stall.member == self.status.name)
+        self.health.stalled_disks.iter().find(|stall| stall.member == self.status.name)
     }
 }
 
@@ -175,14 +136,8 @@ impl From<Status> for FullStatus {
         FullStatus {
             status,
             history: None,
-            newer_binary: None,
-            stalled_disks: Vec::new(),
-            rehearsal: false,
-            following: None,
-            tree_percent: BTreeMap::new(),
-            vacancies: Vec::new(),
-            lost_tree: None,
-            backup_advice: Vec::new(),
+            host: HostFacts::default(),
+            tree: TreeFacts::default(),
             health: Health::default(),
         }
     }

@@ -9,10 +9,10 @@ mod locks;
 
 pub(crate) use latency::LatencyHistogram;
 
-use super::Status;
 use super::activity::Activity;
 use super::health::HealthSource;
 use super::mount_host::HostedMounts;
+use super::{Answer, Failure, Status};
 use crate::tree::{Program, ReplicaId, Tree};
 use crate::util::memory::resident_bytes;
 use crate::util::prometheus::Page;
@@ -37,7 +37,9 @@ pub trait MetricSource: Send + Sync {
 /// The state behind the common metrics.
 pub(crate) struct HostMetrics {
     /// The times from the submission of a change to its answer.
-    pub changes: LatencyHistogram,
+    changes: LatencyHistogram,
+    /// The same for the changes that the cluster has made or refused.
+    decided: LatencyHistogram,
     pub mounts: HostedMounts,
     locks: LockMetrics,
     /// The start of this host, as time since the Unix epoch.
@@ -58,6 +60,7 @@ impl Default for HostMetrics {
     fn default() -> HostMetrics {
         HostMetrics {
             changes: LatencyHistogram::new(CHANGE_BOUNDS),
+            decided: LatencyHistogram::new(&[]),
             mounts: HostedMounts::default(),
             locks: LockMetrics::default(),
             started: UNIX_EPOCH.elapsed().unwrap_or_default(),
@@ -68,6 +71,14 @@ impl Default for HostMetrics {
 }
 
 impl HostMetrics {
+    /// Records the answer to a change, and the time that it took.
+    pub fn record_change(&self, answer: &Answer, took: Duration) {
+        self.changes.record(took);
+        if matches!(answer, Ok(_) | Err(Failure::Refused(_))) {
+            self.decided.record(took);
+        }
+    }
+
     pub fn add_source(&self, source: Weak<dyn MetricSource>) {
         let mut sources = self.sources.lock();
         sources.retain(|known| known.strong_count() > 0);
@@ -87,11 +98,15 @@ impl HostMetrics {
     /// Returns the activity of a host without a log.
     pub fn activity(&self, round_trips: BTreeMap<ReplicaId, Duration>) -> Activity {
         let source = self.health.lock().as_ref().and_then(Weak::upgrade);
-        let mut health = source.map(|source| source.health()).unwrap_or_default();
-        self.mounts.all().iter().for_each(|mount| mount.report(&mut health));
+        let health = source.as_ref().map(|source| source.health()).unwrap_or_default();
+        let mut host = source.map(|source| source.host_facts()).unwrap_or_default();
+        self.mounts.all().iter().for_each(|mount| mount.report(&mut host));
 
         Activity {
+            host,
             health,
+            decided: self.decided.count(),
+            decision_time: self.decided.sum(),
             changes: self.changes.count(),
             change_time: self.changes.sum(),
             round_trips,
@@ -112,9 +127,9 @@ impl HostMetrics {
         );
         page.gauge("start_time_seconds", "Unix time of the start.", self.started.as_secs());
         page.gauge("resident_memory_bytes", "Resident memory.", activity.resident_bytes);
-        let is_mounted = status.mounted && !activity.health.is_own_mount_lost;
+        let is_mounted = status.mounted && !activity.host.is_own_mount_lost;
         page.gauge("is_mounted", "1 while the tree is mounted here.", u8::from(is_mounted));
-        let is_offline = !activity.health.offline_mounts.is_empty();
+        let is_offline = !activity.host.offline_mounts.is_empty();
         page.gauge("is_offline", "1 while reads here may be stale or fail.", u8::from(is_offline));
         let can_commit = status.quorum && activity.disks.outage.is_none();
         page.gauge("has_quorum", "1 while changes can commit.", u8::from(can_commit));

@@ -3,20 +3,23 @@
 //! [`find`] turns a status into the one list of problems. `keepfs status`, `keepfs doctor`,
 //! `/readyz`, the metrics and the console only filter and print that list.
 
+mod relations;
 mod replicas;
 
-pub(crate) use replicas::working_voters;
+pub(crate) use relations::related_to;
+pub(crate) use replicas::{Margin, working_voters};
 
 use super::following::FollowStatus;
 use super::health::observers::MissingObserver;
-use super::health::{DifferingSetting, DiskSpace, LostMount};
+use super::health::{DifferingSetting, DiskSpace, LostMount, SignalEffect};
 use super::history::FullStatus;
-use super::{MemberStatus, Status};
+use super::{BackupAdvice, MemberStatus, Status};
 use crate::tree::LOST_TREE;
 use crate::util::escape;
 use crate::util::prometheus::Page;
 use crate::util::size::bytes;
 use crate::util::units::age;
+use relations::Awaited;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::fmt::Display;
@@ -35,6 +38,12 @@ pub(crate) struct Problem {
     pub severity: Severity,
     pub message: String,
     pub remedy: String,
+    /// The host whose absence this problem reports.
+    #[serde(skip)]
+    absent: Option<String>,
+    /// What this problem waits for, if another one may report that.
+    #[serde(skip)]
+    pub awaits: Option<Awaited>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -102,12 +111,13 @@ pub(crate) struct JudgedStatus<'a> {
     #[serde(flatten)]
     full: &'a FullStatus,
     verdict: Verdict,
+    margin: Option<Margin>,
     problems: &'a [Problem],
 }
 
 impl<'a> JudgedStatus<'a> {
     pub fn new(full: &'a FullStatus, problems: &'a [Problem]) -> JudgedStatus<'a> {
-        JudgedStatus { full, verdict: Verdict::of(problems), problems }
+        JudgedStatus { full, verdict: Verdict::of(problems), margin: Margin::of(full), problems }
     }
 }
 
@@ -179,13 +189,19 @@ impl Kind {
             severity: self.severity(),
             message: escape::line(message),
             remedy: escape::line(remedy),
+            absent: None,
+            awaits: None,
         }
     }
 }
 
 /// Returns all problems, the most urgent first.
 pub(crate) fn find(full: &FullStatus) -> Vec<Problem> {
-    let mut found = Vec::from_iter(of_writes(&full.status));
+    let mut found = match full.host.replica_stopped {
+        true => vec![no_quorum_with(&full.status, "check this replica's disk and its log")],
+        false => Vec::from_iter(of_writes(&full.status)),
+    };
+
     if full.knows_members() {
         found.extend(full.status.members.iter().flat_map(of_member));
     } else {
@@ -229,18 +245,20 @@ pub(crate) fn of_writes(status: &Status) -> Option<Problem> {
 }
 
 pub(crate) fn no_quorum(status: &Status) -> Problem {
-    let reason = status.reason.as_deref().unwrap_or("no leader is known");
     let remedy = if status.is_of_observer() {
         "check this host's network, and run `keepfs status` on a replica"
-    } else if status.members.len() > 1 && status.members.iter().all(|it| it.reachable)
-        || reason.contains(&std::io::Error::from_raw_os_error(libc::ENOSPC).to_string())
-    {
+    } else if status.members.len() > 1 && status.members.iter().all(|it| it.reachable) {
         "if this lasts, check the replicas' disks and logs"
     } else {
         "start or reconnect the missing replicas; if most are lost for good, read `keepfs recover \
          --help`"
     };
 
+    no_quorum_with(status, remedy)
+}
+
+fn no_quorum_with(status: &Status, remedy: &str) -> Problem {
+    let reason = status.reason.as_deref().unwrap_or("no leader is known");
     Kind::NoQuorum.problem(format!("no quorum: {reason}"), remedy)
 }
 
@@ -257,12 +275,13 @@ pub(crate) fn unreachable(member: &MemberStatus) -> Problem {
         false => format!("if its data is lost, run `keepfs member replace {name}`"),
     };
 
-    Kind::Unreachable.problem(
+    let problem = Kind::Unreachable.problem(
         format!("replica {name} is unreachable at {address}{}", heard.unwrap_or_default()),
         format!(
             "start it, or check its log and the network; {otherwise} on a replica with a quorum"
         ),
-    )
+    );
+    problem.of_absent(name).awaiting(Some(Awaited::Quorum))
 }
 
 fn of_member(member: &MemberStatus) -> Vec<Problem> {
@@ -287,7 +306,7 @@ fn of_member(member: &MemberStatus) -> Vec<Problem> {
 }
 
 fn add_membership(found: &mut Vec<Problem>, full: &FullStatus) {
-    for name in &full.vacancies {
+    for name in &full.tree.vacancies {
         found.push(Kind::TooFewReplicas.problem(
             format!("the former replica {name} has no successor that votes"),
             format!(
@@ -298,7 +317,7 @@ fn add_membership(found: &mut Vec<Problem>, full: &FullStatus) {
     }
 
     let voters = full.status.members.iter().filter(|member| !member.learner).count();
-    if voters == 2 && full.vacancies.is_empty() {
+    if voters == 2 && full.tree.vacancies.is_empty() {
         let message = "only two replicas vote, so writes need both";
         let remedy = "add a third replica: `keepfs init` prints the command for its host";
         found.push(Kind::TooFewReplicas.problem(message, remedy));
@@ -306,7 +325,7 @@ fn add_membership(found: &mut Vec<Problem>, full: &FullStatus) {
 }
 
 fn add_disks(found: &mut Vec<Problem>, full: &FullStatus) {
-    for stall in &full.stalled_disks {
+    for stall in &full.health.stalled_disks {
         let is_own = stall.member == full.status.name && !full.status.is_of_observer();
         let kind = if is_own { Kind::OwnDiskStalled } else { Kind::DiskStalled };
         let remedy = format!("check the device and the kernel log on {}", stall.member);
@@ -324,8 +343,9 @@ fn add_disks(found: &mut Vec<Problem>, full: &FullStatus) {
 }
 
 fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
-    for mount in &full.health.offline_mounts {
-        found.push(Kind::Offline.problem(mount, "reconnect this host to a quorum"));
+    for mount in &full.host.offline_mounts {
+        let problem = Kind::Offline.problem(mount, "reconnect this host to a quorum");
+        found.push(problem.awaiting(Some(Awaited::Quorum)));
     }
 
     for file in &full.health.wrong_key_files {
@@ -346,9 +366,12 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
         ));
     }
 
+    // An observer has these from the replica whose view of the members it has taken.
+    let lender = full.status.members.iter().find(|it| it.is_self && full.status.is_of_observer());
+    let reporter = lender.map_or(&full.status.name, |member| &member.name);
     for DifferingSetting { host, setting } in &full.health.differing_settings {
         found.push(Kind::Setting.problem(
-            format!("the setting {setting} differs between {} and {host}", full.status.name),
+            format!("the setting {setting} differs between {reporter} and {host}"),
             "give every replica the same value, and restart it",
         ));
     }
@@ -361,24 +384,25 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
     }
 
     for MissingObserver { host, path, record } in &full.health.missing_observers {
-        found.push(Kind::ObserverMissing.problem(
+        let problem = Kind::ObserverMissing.problem(
             format!("observer {host} ({path}) is missing"),
             format!("start or reconnect it; if it is retired, remove {record} in the tree"),
-        ));
+        );
+        found.push(problem.of_absent(host));
     }
 
     for clone in &full.health.clones {
         found.push(Kind::Clone.problem(clone, clone.remedy()));
     }
 
-    if let Some(path) = &full.newer_binary {
+    if let Some(path) = &full.host.newer_binary {
         let message = format!("a newer binary is waiting at {path}");
         found.push(Kind::Upgrade.problem(message, "restart this daemon to use it"));
     }
 }
 
 fn add_zookeeper(found: &mut Vec<Problem>, full: &FullStatus) {
-    if let Some(listener) = &full.health.closed_listener {
+    if let Some(listener) = &full.host.closed_listener {
         let remedy = "free the port, or give this host another one and restart it";
         found.push(Kind::ClosedListener.problem(listener, remedy));
     }
@@ -387,19 +411,19 @@ fn add_zookeeper(found: &mut Vec<Problem>, full: &FullStatus) {
         found.push(Kind::OldEnsemble.problem(ensemble, "disable ZooKeeper's service on its hosts"));
     }
 
-    if let Some(message) = full.following.as_ref().and_then(FollowStatus::problem) {
+    if let Some(message) = full.tree.following.as_ref().and_then(FollowStatus::problem) {
         let remedy = "if this lasts, check the ensemble and read the log of keepfs's leader";
         found.push(Kind::Following.problem(message, remedy));
     }
 }
 
 fn add_limits(found: &mut Vec<Problem>, full: &FullStatus) {
-    for limit in &full.health.full_tree {
+    for limit in &full.tree.full_tree {
         found.push(Kind::TreeFull.problem(limit, limit.remedy()));
     }
 
-    for (limit, percent) in &full.tree_percent {
-        if *percent >= NEARLY_FULL_PERCENT && !full.health.full_tree.contains(limit) {
+    for (limit, percent) in &full.tree.tree_percent {
+        if *percent >= NEARLY_FULL_PERCENT && !full.tree.full_tree.contains(limit) {
             let message = format!("the tree is at {percent}% of its limit on {}", limit.name());
             found.push(Kind::TreeFilling.problem(message, limit.remedy()));
         }
@@ -415,7 +439,7 @@ fn add_limits(found: &mut Vec<Problem>, full: &FullStatus) {
 }
 
 fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
-    let mut processes = Vec::from_iter(&full.health.signaled_processes);
+    let mut processes = Vec::from_iter(&full.host.signaled_processes);
     processes.sort_by_key(|it| (&it.lock, it.effect as u8, it.pid));
     for holders in
         processes.chunk_by(|one, next| one.lock == next.lock && one.effect == next.effect)
@@ -426,18 +450,21 @@ fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
             true => holders[0].to_string(),
             false => format!("{}; likewise {}", holders[0], others.join(", ")),
         };
-        found.push(Kind::LockHolder.problem(message, "check that its work gets done"));
+
+        let awaited = (holders[0].effect == SignalEffect::Stopped).then_some(Awaited::Quorum);
+        let problem = Kind::LockHolder.problem(message, "check that its work gets done");
+        found.push(problem.awaiting(awaited));
     }
 
-    for lock in &full.health.unsafe_locks {
+    for lock in &full.host.unsafe_locks {
         found.push(Kind::UnsafeLock.problem(lock, lock.remedy()));
     }
 
-    for file in &full.health.unsaved_files {
+    for file in &full.host.unsaved_files {
         let remedy = "write it again on this host; otherwise this warning ends after an hour";
         found.push(Kind::UnsavedFile.problem(file, remedy));
     }
-    for file in &full.health.unstored_files {
+    for file in &full.host.unstored_files {
         let remedy = "if it is a whole backup, rename it to `backup` on this host; or remove it";
         found.push(Kind::UnsavedFile.problem(file, remedy));
     }
@@ -452,18 +479,19 @@ fn add_work(found: &mut Vec<Problem>, full: &FullStatus) {
 }
 
 fn add_backups(found: &mut Vec<Problem>, full: &FullStatus) {
-    for alarm in &full.status.alarms {
-        let advice = full.backup_advice.iter().find(|advice| advice.message == *alarm);
+    let Status { alarms, level, .. } = &full.status;
+    for advice in BackupAdvice::current(&full.tree.backup_advice, alarms, *level) {
         let kind = match advice {
-            Some(it) if it.lost => Kind::BackupLost,
-            Some(it) if it.exposes_key => Kind::KeyExposed,
+            BackupAdvice { lost: true, .. } => Kind::BackupLost,
+            BackupAdvice { exposes_key: true, .. } => Kind::KeyExposed,
             _ => Kind::Backup,
         };
-        let remedy = advice.map_or("read `keepfs backup status NODE`", |it| &it.remedy);
-        found.push(kind.problem(format!("backup of {alarm}"), remedy));
+
+        let problem = kind.problem(format!("backup of {}", advice.message), advice.remedy);
+        found.push(problem.awaiting(advice.absent_host.map(Awaited::Host)));
     }
 
-    if let Some(snapshot) = &full.lost_tree {
+    if let Some(snapshot) = &full.tree.lost_tree {
         found.push(Kind::Recovery.problem(
             format!("the tree of the lost cluster is not restored: {snapshot}"),
             format!(
@@ -473,7 +501,7 @@ fn add_backups(found: &mut Vec<Problem>, full: &FullStatus) {
         ));
     }
 
-    if full.rehearsal {
+    if full.tree.rehearsal {
         let remedy = "delete it after the trial, and do not use it in production";
         found.push(Kind::Recovery.problem(FullStatus::REHEARSAL, remedy));
     }

@@ -2,9 +2,33 @@
 
 use super::{FullStatus, Kind, LAG_MAX, MemberStatus, Problem};
 use crate::cluster::health::BlockedLink;
+use serde::Serialize;
 
-/// Returns the number of voters that make progress and all reach each other.
-pub(crate) fn working_voters(full: &FullStatus) -> usize {
+/// How far the cluster is from losing its quorum.
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct Margin {
+    pub voters: usize,
+    /// The number of [`working_voters`].
+    pub working: usize,
+    /// How many of those may fail before writes stop.
+    pub spare: usize,
+}
+
+impl Margin {
+    /// Returns `None` if this host has no quorum, or does not know the state of the members.
+    pub fn of(full: &FullStatus) -> Option<Margin> {
+        if !full.status.quorum || !full.knows_members() {
+            return None;
+        }
+
+        let voters = full.status.members.iter().filter(|member| !member.learner).count();
+        let working = working_voters(full).len();
+        Some(Margin { voters, working, spare: working.saturating_sub(voters / 2 + 1) })
+    }
+}
+
+/// Returns the names of the voters that make progress and all reach each other.
+pub(crate) fn working_voters(full: &FullStatus) -> Vec<&String> {
     let works = |member: &&MemberStatus| {
         seems_to_work(full, member) && !full.health.stuck_replicas.contains(&member.name)
     };
@@ -17,14 +41,14 @@ pub(crate) fn working_voters(full: &FullStatus) -> usize {
         let ends = || links.iter().flat_map(|link| [&link.from, &link.to]);
         match ends().max_by_key(|name| ends().filter(|end| end == name).count()) {
             Some(worst) => names.retain(|name| *name != worst),
-            None => return names.len(),
+            None => return names,
         }
     }
 }
 
 /// Returns whether a member votes, and has no problem apart from those of this module.
 fn seems_to_work(full: &FullStatus, member: &MemberStatus) -> bool {
-    let is_stalled = full.stalled_disks.iter().any(|stall| stall.member == member.name);
+    let is_stalled = full.health.stalled_disks.iter().any(|stall| stall.member == member.name);
     let is_current = member.behind.is_none_or(|lag| lag <= LAG_MAX);
 
     member.reachable && !member.learner && !is_stalled && is_current
@@ -37,10 +61,11 @@ pub(super) fn add(found: &mut Vec<Problem>, full: &FullStatus) {
         let senders = Vec::from_iter(inbound.map(|BlockedLink { from, .. }| &**from)).join(", ");
 
         if !senders.is_empty() {
-            found.push(Kind::Unreachable.problem(
+            let problem = Kind::Unreachable.problem(
                 format!("connections from {senders} to replica {name} at {address} are blocked"),
                 "check the firewalls and the routes in that direction",
-            ));
+            );
+            found.push(problem.of_absent(name));
         } else if full.health.stuck_replicas.contains(name) && seems_to_work(full, member) {
             let message = format!("replica {name} answers, but applies no changes");
             found.push(Kind::Lagging.problem(message, "if this lasts, read its log"));

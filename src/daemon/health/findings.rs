@@ -7,7 +7,7 @@ use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
 use crate::cluster::health::{
     BlockedLink, ClonedHost, ClosedListener, DifferingSetting, DiskSpace, Health, HealthSource,
-    ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
+    HostFacts, ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
 };
 use crate::cluster::history::FullStatus;
 use crate::cluster::metrics::MetricSource;
@@ -168,16 +168,22 @@ impl HealthSource for Findings {
         self.refresh();
     }
 
+    fn host_facts(&self) -> HostFacts {
+        let closed_listener = match self.listener.as_ref().map(|it| it.lock().clone()) {
+            Some(ListenerState::Retrying(reason)) => {
+                Some(ClosedListener { host: self.name.clone(), reason })
+            }
+            _ => None,
+        };
+
+        let is_own_mount_lost = self.lost_mount().is_some();
+        HostFacts { closed_listener, is_own_mount_lost, ..HostFacts::default() }
+    }
+
     fn health(&self) -> Health {
         let mut health = self.scan.lock().health.clone();
-        health.is_own_mount_lost = self.lost_mount().is_some();
         health.clones.extend(self.clones());
         health.old_ensemble = self.old_ensemble.lock().clone();
-        if let Some(ListenerState::Retrying(reason)) =
-            self.listener.as_ref().map(|it| it.lock().clone())
-        {
-            health.closed_listener = Some(ClosedListener { host: self.name.clone(), reason });
-        }
 
         let mut reports = self.reports.lock();
         reports.retain(|_, received| received.at.elapsed() < REPORT_LIFETIME);

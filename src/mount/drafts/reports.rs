@@ -1,7 +1,7 @@
 //! Names the drafts that were dropped, and those that stay open, in the log and in the status.
 
 use super::draft::Draft;
-use crate::cluster::health::Health;
+use crate::cluster::health::HostFacts;
 use crate::cluster::health::paths::{Paths, full_path};
 use crate::cluster::health::unsaved_files::{OpenDraft, UnsavedFile};
 use crate::mount::MountCore;
@@ -68,14 +68,14 @@ impl MountCore {
         }
     }
 
-    pub(in crate::mount) fn report_drafts(&self, health: &mut Health) {
+    pub(in crate::mount) fn report_drafts(&self, facts: &mut HostFacts) {
         let mut unsaved = self.drafts.unsaved.lock();
         unsaved.retain(|it| it.at.elapsed() < UNSAVED_SHOWN_FOR);
-        health.unsaved_files.extend(unsaved.iter().map(|it| it.file.clone()));
+        facts.unsaved_files.extend(unsaved.iter().map(|it| it.file.clone()));
         drop(unsaved);
 
         let open = self.drafts.all().into_iter().filter_map(|draft| self.describe_open(&draft));
-        health.open_drafts.extend(open.take(OPEN_MAX));
+        facts.open_drafts.extend(open.take(OPEN_MAX));
     }
 
     fn describe_open(&self, draft: &Draft) -> Option<OpenDraft> {

@@ -30,7 +30,10 @@ pub fn activity(shared: &Shared) -> Activity {
     let reachable = members.iter().filter(|member| status::is_reachable(shared, member));
     let round_trips = reachable
         .filter_map(|member| Some((member.id, shared.services.peers.round_trip(member.id)?)));
-    let common = host.activity(round_trips.collect());
+
+    let mut common = host.activity(round_trips.collect());
+    common.host.replica_stopped = shared.failed().is_some();
+
     let disks = status::disk_health(shared);
     Activity { log_syncs: syncs.0.count(), log_sync_time: syncs.0.sum(), disks, ..common }
 }

@@ -3,7 +3,7 @@
 
 use super::{Daemon, Turn};
 use crate::cluster::Answer;
-use crate::cluster::health::Health;
+use crate::cluster::health::HostFacts;
 use crate::cluster::mount_host::HostedMount;
 use crate::observer::shared::Job;
 use crate::session::read_lease::{Admission, Barrier, LeaseState, Scope};
@@ -75,7 +75,7 @@ impl HostedMount for Revocation {
         true
     }
 
-    fn report(&self, _: &mut Health) {}
+    fn report(&self, _: &mut HostFacts) {}
 
     fn name_holders(&self, _: &mut [LockView]) {}
 }

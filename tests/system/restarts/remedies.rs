@@ -1,6 +1,9 @@
 //! Tests that each report names a problem's cause, and that the printed remedy ends it.
 
 use super::run_on;
+use crate::support::cluster::quoted;
+use crate::support::has_programs;
+use crate::system::releases::Release;
 
 #[test]
 fn a_missing_replica_is_a_problem_until_its_successor_votes() {
@@ -31,4 +34,29 @@ fn the_commands_in_errors_and_in_the_doctors_advice_work() {
 #[test]
 fn the_loss_of_every_copy_is_critical_until_nothing_needs_the_data() {
     run_on(&["replica"], "remedies_losses", &|| "KEEPFS_GRACE=1m".into());
+}
+
+#[test]
+fn the_console_and_the_status_give_one_verdict() {
+    if has_programs(&["curl"]) {
+        run_on(&["replica"], "one_verdict", &String::new);
+    }
+}
+
+#[test]
+fn a_lost_backup_is_critical_on_a_scoped_host() {
+    run_on(&["observer"], "scoped_losses", &|| "KEEPFS_GRACE=1m".into());
+}
+
+#[test]
+fn a_scoped_host_finds_a_loss_under_a_coordinator_of_0_1_7() {
+    let release = || format!("KEEPFS_GRACE=1m OLD={}", quoted(&Release::V0_1_7.program()));
+    if Release::V0_1_7.is_built() {
+        run_on(&["observer"], "scoped_losses_old", &release);
+    }
+}
+
+#[test]
+fn a_job_without_a_quorum_is_sent_to_a_status_that_exists() {
+    run_on(&["replica"], "status_hint", &|| "KEEPFS_OP_TIMEOUT=1s".into());
 }

@@ -114,9 +114,12 @@ impl Scheduler {
     pub(super) fn publish_alarms(&mut self, is_coordinator: bool) {
         let next = if is_coordinator {
             let alarms = self.alarms.get_or_insert_with(Publisher::default);
-            alarms.publish(&self.backup_dir, self.verdicts.values(), Timestamp::now())
+            alarms.publish(&self.backup_dir, &self.me, self.verdicts.values(), Timestamp::now())
         } else {
-            self.alarms.take().map_or(Ok(()), |it| it.resign(&self.backup_dir)).map(|()| None)
+            self.alarms
+                .take()
+                .map_or(Ok(()), |it| it.resign(&self.backup_dir, &self.me))
+                .map(|()| None)
         };
 
         self.agenda.next_alarm = next.unwrap_or_else(|error| {

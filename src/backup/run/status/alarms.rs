@@ -2,10 +2,12 @@
 //!
 //! The coordinator does it, because the host that should have made the backups may be down. It
 //! lists them in `/backup/alarms`, and runs the strategy's `notify` command once for each. Two
-//! more files give `keepfs status` the nodes' other problems, and the remedies.
+//! more files give `keepfs status` the nodes' other problems, and the remedies. Each node also gets
+//! a copy of its own problems (`node_problems`).
 
 use super::files::{BackupDir, Node};
 use super::health::{Alarm, Condition, Onset, Verdict};
+use super::node_problems;
 use super::remedy::Remedy;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::command::hook;
@@ -47,6 +49,7 @@ impl Publisher {
     pub fn publish<'a>(
         &mut self,
         backup_dir: &BackupDir,
+        me: &str,
         verdicts: impl Iterator<Item = &'a (Node, Verdict)>,
         now: Timestamp,
     ) -> Result<Option<Timestamp>, Error> {
@@ -55,8 +58,10 @@ impl Publisher {
         let mut alarms = Vec::new();
         let mut others = Vec::new();
         let mut later = Vec::new();
+        let mut by_node = Vec::new();
 
         for (node, verdict) in verdicts {
+            let mut own = Vec::new();
             for alarm in verdict.alarms.iter().chain(&verdict.pending) {
                 let begins = match alarm.onset {
                     Onset::At(begins) => begins,
@@ -80,36 +85,56 @@ impl Publisher {
                     log::error!("backup of {line}");
                     notify(backup_dir, node, alarm);
                 }
-                alarms.push(advice(node, line, alarm.remedy));
+                own.push(advice(node, verdict, line, alarm.remedy));
             }
-            others.extend(other_problem(backup_dir, node, verdict));
+
+            let other = other_problem(backup_dir, node, verdict);
+            alarms.extend(own.iter().cloned());
+            others.extend(other.clone());
+            own.extend(other);
+            by_node.push((node, own));
         }
 
-        // Readers see only the start of a long list, so a loss comes first.
-        others.sort_by_key(|it| !it.lost);
-        let message = |it: &BackupAdvice| format!("{}\n", it.message);
-        let json = |it: &BackupAdvice| format!("{}\n", serde_json::json!(it));
-
-        // No problem is seen without its advice, and no alarm is held up by it.
-        let all = others.iter().chain(&alarms).map(json);
-        let advised = write_list(backup_dir, BackupAdvice::FILE, &first_lines(all));
-        write_list(backup_dir, ALARMS, &String::from_iter(alarms.iter().map(message)))?;
-        write_list(backup_dir, UNHEALTHY, &first_lines(others.iter().map(message)))?;
-        advised?;
+        write_lists(backup_dir, &alarms, others)?;
+        for (node, problems) in by_node {
+            node_problems::write(backup_dir, me, node, problems)?;
+        }
         Ok(later.into_iter().min())
     }
 
-    /// Withdraws the list of unhealthy nodes, which a coordinator of an older release would never
-    /// update. A newer one writes it again.
-    pub fn resign(self, backup_dir: &BackupDir) -> Result<(), Error> {
-        write_list(backup_dir, UNHEALTHY, "")
+    /// Withdraws the records that a coordinator of an older release would never update. A newer one
+    /// writes them again.
+    pub fn resign(self, backup_dir: &BackupDir, me: &str) -> Result<(), Error> {
+        write_list(backup_dir, UNHEALTHY, "")?;
+        node_problems::withdraw(backup_dir, me)
     }
+}
+
+fn write_lists(
+    backup_dir: &BackupDir,
+    alarms: &[BackupAdvice],
+    mut others: Vec<BackupAdvice>,
+) -> Result<(), Error> {
+    let message = |it: &BackupAdvice| format!("{}\n", it.message);
+    let json = |it: &BackupAdvice| format!("{}\n", serde_json::json!(it));
+
+    // Readers see only the start of a long list, so what is critical comes first.
+    others.sort_by_key(|it| !it.lost);
+    let mut all = Vec::from_iter(alarms.iter().chain(&others));
+    all.sort_by_key(|it| !it.lost && !it.exposes_key);
+
+    // No problem is seen without its advice, and no alarm is held up by it.
+    let records = first_lines(all.into_iter().map(json));
+    let advised = write_list(backup_dir, BackupAdvice::FILE, &records);
+    write_list(backup_dir, ALARMS, &String::from_iter(alarms.iter().map(message)))?;
+    write_list(backup_dir, UNHEALTHY, &first_lines(others.iter().map(message)))?;
+    advised
 }
 
 /// Returns the worst problem of a node that is not an open alarm.
 fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Option<BackupAdvice> {
     let problem = |cause: &str, remedy| {
-        advice(node, escape::message(format!("{}: {cause}", node.name)), remedy)
+        advice(node, verdict, escape::message(format!("{}: {cause}", node.name)), remedy)
     };
 
     // The tree's node is made by its first backup, which is then under way.
@@ -140,8 +165,15 @@ fn has_public_status(backup_dir: &BackupDir, node: &Node) -> bool {
             .is_none_or(|ino| tree.has_mode_bits(ino, 0o044))
 }
 
-fn advice(node: &Node, message: String, remedy: Remedy) -> BackupAdvice {
+fn advice(node: &Node, verdict: &Verdict, message: String, remedy: Remedy) -> BackupAdvice {
+    let absent_host = match remedy {
+        Remedy::StartHost => verdict.host.clone(),
+        Remedy::CompleteCopies => verdict.absent_holder.clone(),
+        _ => None,
+    };
+
     BackupAdvice {
+        absent_host,
         message,
         remedy: remedy.describe(&node.name),
         lost: remedy == Remedy::ReplaceData,

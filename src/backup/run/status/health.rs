@@ -32,6 +32,10 @@ pub(crate) struct Verdict {
     pub notices: Vec<Finding>,
     /// How the node gets a first backup, if it is waiting or idle.
     pub first_backup: Remedy,
+    /// The name in the node's `host`.
+    pub host: Option<String>,
+    /// A replica that is away, if the node lacks no other copies than those of such replicas.
+    pub absent_holder: Option<String>,
 }
 
 pub(crate) struct Finding {
@@ -138,7 +142,24 @@ impl NodeRecord {
         } else {
             Health::Ok
         };
-        Verdict { health, failures, alarms, pending, notices, first_backup: self.first_backup() }
+        Verdict {
+            health,
+            failures,
+            alarms,
+            pending,
+            notices,
+            first_backup: self.first_backup(),
+            host: self.host.clone(),
+            absent_holder: self.absent_holder(),
+        }
+    }
+
+    fn absent_holder(&self) -> Option<String> {
+        let row = &self.copies.as_ref()?.row;
+        let away = Vec::from_iter(row.copies.iter().filter(|(_, copy)| copy.state == "away"));
+
+        let (name, _) = away.first().filter(|_| row.there() + away.len() >= row.wanted)?;
+        Some(name.to_string())
     }
 
     fn first_backup(&self) -> Remedy {
@@ -235,7 +256,8 @@ impl Review<'_> {
         let record = self.record;
         for TaskState { task, record } in &record.tasks {
             if let Some(why) = &record.failed {
-                self.fail(ProblemKind::Run, format!("{}: {why}", task.name), next_backup(task));
+                let remedy = if task.is_of_streams() { Remedy::Store } else { Remedy::RunAgain };
+                self.fail(ProblemKind::Run, format!("{}: {why}", task.name), remedy);
             }
             if let Some(warning) = &record.warning {
                 self.notice(ProblemKind::Snapshot, format!("{}: {warning}", task.name));

@@ -15,6 +15,7 @@ mod health_tests;
 pub(crate) mod history;
 mod host_errors;
 pub mod matrix;
+mod node_problems;
 mod observers;
 pub(crate) mod pause;
 pub(crate) mod record;

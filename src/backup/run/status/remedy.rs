@@ -12,6 +12,8 @@ pub(crate) enum Remedy {
     Review,
     Schedule,
     Run,
+    /// A run has failed, for any cause.
+    RunAgain,
     Store,
     Drill,
     /// No copy is intact.
@@ -50,6 +52,9 @@ impl Remedy {
                 "give it a task or a stream; to do without it, run `keepfs backup delete {node}`"
             ),
             Remedy::Run => format!("when its source is ready, run `keepfs backup run {node}`"),
+            Remedy::RunAgain => {
+                format!("correct the cause if it lasts, and run `keepfs backup run {node}`")
+            }
             Remedy::Store => "check the program that writes this backup, and run it again".into(),
             Remedy::Drill => format!("correct the cause, and run `keepfs backup drill {node}`"),
             Remedy::ReplaceData => format!(

@@ -7,6 +7,7 @@ use crate::console::call::Call;
 use crate::console::name::Name;
 use crate::console::reply::{self, Reply};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -14,13 +15,23 @@ struct ListQuery {
     node: Option<Name>,
 }
 
+#[derive(Serialize)]
+struct ListReply<T> {
+    #[serde(flatten)]
+    report: T,
+    lacking_copy: usize,
+}
+
 /// Returns up to 2,000 `nodes`, the least healthy first. `omitted` counts the others, including
 /// those hidden from a viewer. The optional parameter `node` filters the list by name.
+/// `lacking_copy` counts the listed nodes that have a good copy, and no other problem than a
+/// missing one.
 ///
 /// Fields of a node:
 ///
 /// - `name`, `host`, `paused`, `host_key`: `host_key` is true with `key = host`.
-/// - `health`, `problems`: See below. A problem has a `kind` and a `detail`.
+/// - `health`, `problems`: See below. A problem has a `kind` and a `detail`. An alarm is `repeated`
+///   if an earlier problem says the same.
 /// - `running`: `null`, or `activity` (updated every 5 s), `started` (`null` for a prune) and
 ///   `previous_seconds`, the duration of the last good run
 /// - `tasks`: Each has `source` (`strategy`, `paths`, `command`), `runnable`, `last_good`,
@@ -59,6 +70,9 @@ pub fn list(call: &Call) -> Reply {
     let only = only.as_ref().map(|node| params::name("node", node)).transpose()?;
     let mut report = call.host().backups.nodes()?;
     let NodeList { nodes, omitted } = &mut report.state;
+    let lacking = nodes.iter().filter(|node| report.stale.is_none() && node.lacks_only_copies());
+    let lacking = BTreeSet::from_iter(lacking.map(|node| node.name.clone()));
+
     if !call.is_admin() {
         let (tree, all) = (call.tree(), nodes.len());
         let are_shared_public = are_shared_strategies_public(&tree);
@@ -69,13 +83,15 @@ pub fn list(call: &Call) -> Reply {
         *omitted += all - nodes.len();
     }
     nodes.retain(|node| only.is_none_or(|name| node.name == name));
+    let lacking_copy = nodes.iter().filter(|node| lacking.contains(&node.name)).count();
+
     for node in nodes {
         node.name = Name::from(node.name.as_bytes()).to_string();
         if report.stale.is_some() {
             withdraw_ok(node);
         }
     }
-    reply::json(&report)
+    reply::json(&ListReply { report, lacking_copy })
 }
 
 /// Removes the claims that hold only while a report is current.

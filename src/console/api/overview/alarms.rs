@@ -1,6 +1,8 @@
 //! Presents the cluster's problems as the Overview's health and alarms.
 
-use crate::cluster::problems::{Kind, Problem, Severity};
+use crate::cluster::history::FullStatus;
+use crate::cluster::problems::{self, Kind, Margin, Problem, Severity, Verdict};
+use crate::report::text;
 use serde::Serialize;
 
 const BACKUP_REMEDY: &str = "run `keepfs backup status`";
@@ -8,6 +10,9 @@ const BACKUP_REMEDY: &str = "run `keepfs backup status`";
 #[derive(Serialize)]
 pub(super) struct Alarms {
     health: Health,
+    verdict: Verdict,
+    margin: Option<Margin>,
+    summary: String,
     alarms: Vec<Alarm>,
 }
 
@@ -28,6 +33,8 @@ struct Alarm {
     message: String,
     remedy: String,
     page: Option<Page>,
+    repeats_remedy: bool,
+    related_to: Option<usize>,
 }
 
 /// The page that has an alarm's details.
@@ -40,20 +47,23 @@ enum Page {
 }
 
 impl Alarms {
-    /// The problem of a backup may quote a command, so viewers get only their number.
     /// `lacks_backups` says that the page could not get its report of the backups.
-    pub fn new(mut problems: Vec<Problem>, is_admin: bool, lacks_backups: bool) -> Alarms {
-        let is_private = |problem: &mut Problem| {
-            !is_admin && matches!(problem.kind, Kind::Backup | Kind::BackupLost | Kind::KeyExposed)
-        };
-        let private = Vec::from_iter(problems.extract_if(.., is_private));
-        let message = format!("open backup alarms: {}", private.len());
-        problems.extend(private.first().map(|worst| worst.kind.problem(message, BACKUP_REMEDY)));
+    pub fn new(
+        full: &FullStatus,
+        mut problems: Vec<Problem>,
+        is_admin: bool,
+        lacks_backups: bool,
+    ) -> Alarms {
+        // A host without a quorum can have no current report, and has said so.
+        let lacks_backups = lacks_backups && full.status.quorum;
+        let unknown = Kind::Backup.problem("the state of the backups is unknown", BACKUP_REMEDY);
+        let unknown = Vec::from_iter(lacks_backups.then_some(unknown));
+        let summary = text::headline(full, &[&problems[..], &unknown].concat());
 
-        if lacks_backups {
-            let message = "the state of the backups is unknown";
-            problems.push(Kind::Backup.problem(message, BACKUP_REMEDY));
+        if !is_admin {
+            hide_backups(&mut problems);
         }
+        problems.extend(unknown);
 
         let health = if problems.iter().any(|problem| problem.kind.stops_writes()) {
             Health::Unavailable
@@ -62,11 +72,31 @@ impl Alarms {
         } else {
             Health::Degraded
         };
-        Alarms { health, alarms: problems.into_iter().map(alarm).collect() }
+
+        let verdict = Verdict::of(&problems);
+        let causes = problems::related_to(&problems);
+        let alarms = problems.into_iter().zip(causes).map(|(it, cause)| alarm(it, cause)).collect();
+        Alarms { health, verdict, margin: Margin::of(full), summary, alarms }
     }
 }
 
-fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
+/// Replaces the problems of backups by their number, because they may quote a command.
+fn hide_backups(problems: &mut Vec<Problem>) {
+    let is_private =
+        |it: &mut Problem| matches!(it.kind, Kind::Backup | Kind::BackupLost | Kind::KeyExposed);
+    let private = Vec::from_iter(problems.extract_if(.., is_private));
+    let Some(worst) = private.first() else { return };
+
+    let awaited =
+        worst.awaits.clone().filter(|_| private.iter().all(|it| it.awaits == worst.awaits));
+    let message = format!("open backup alarms: {}", private.len());
+    problems.push(worst.kind.problem(message, BACKUP_REMEDY).awaiting(awaited));
+}
+
+fn alarm(problem: Problem, related_to: Option<usize>) -> Alarm {
+    let repeats_remedy = problem.repeats_remedy();
+    let Problem { kind, severity, message, remedy, .. } = problem;
+
     let page = match kind {
         Kind::Backup | Kind::BackupLost | Kind::KeyExposed | Kind::Recovery => Some(Page::Backups),
         Kind::Job => Some(Page::Jobs),
@@ -97,24 +127,77 @@ fn alarm(Problem { kind, severity, message, remedy }: Problem) -> Alarm {
         Kind::Upgrade => "upgrade",
         Kind::Following => "following",
     };
-    Alarm { severity, kind, message, remedy, page }
+    Alarm { severity, kind, message, remedy, page, repeats_remedy, related_to }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::problems::{self, cases::Case};
+    use crate::cluster::problems::cases::{self, Case};
+    use crate::console::member_view::MemberView;
+    use serde_json::{Value, json};
+    use std::process::Command;
+
+    /// Returns the reply of a replica's console, whose leader sees the members as `leader` does.
+    fn reply(mut full: FullStatus, leader: &FullStatus, is_admin: bool) -> Value {
+        let view = json!({
+            "host": "x", "is_complete": true, "round_trips": {}, "health": leader.health,
+            "members": leader.status.members,
+        });
+        serde_json::from_value::<MemberView>(view).unwrap().apply_to(&mut full);
+
+        json!(Alarms::new(&full, problems::find(&full), is_admin, false))
+    }
 
     #[test]
     fn the_overview_shows_each_problem() {
         for case in Case::all() {
-            let shown = serde_json::json!(Alarms::new(problems::find(&case.full), true, false));
             let health = if case.fails("writes") { "unavailable" } else { "degraded" };
+            let severity = case.severity();
+            let shown = reply(case.full, &cases::with(&[]), true);
 
             assert_eq!(shown["health"], health, "{shown}");
-            assert_eq!(shown["alarms"][0]["severity"], case.severity(), "{shown}");
+            assert_eq!(shown["verdict"], severity, "{shown}");
+            assert_eq!(shown["alarms"][0]["severity"], severity, "{shown}");
             assert_eq!(shown["alarms"][0]["message"], case.problem.message);
             assert_eq!(shown["alarms"][0]["remedy"], case.problem.remedy);
+        }
+    }
+
+    #[test]
+    fn a_follower_learns_of_a_lag_from_the_leader() {
+        let leader = cases::with(&[("members/0/behind", json!(20_000))]);
+        let shown = reply(cases::with(&[]), &leader, true);
+
+        assert_eq!(shown["margin"], json!({"voters": 3, "working": 2, "spare": 0}));
+    }
+
+    /// Needs Node.js, so `.cargo/runner` keeps it out of the quick tier.
+    #[test]
+    fn the_rendered_page_has_the_first_line_of_the_status() {
+        let mut replies = Vec::new();
+        let mut expected = Vec::new();
+        for is_admin in [true, false] {
+            for case in Case::all() {
+                expected.push(text::headline(&case.full, &problems::find(&case.full)));
+                replies.push(reply(case.full, &cases::with(&[]), is_admin));
+            }
+        }
+
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("replies.json"), json!(replies).to_string()).unwrap();
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/console/verdict_text.mjs");
+        let output = Command::new("node").arg(script).current_dir(&directory).output();
+        let output = output.expect("Node.js is installed");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+        let pages: Vec<String> = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(pages.len(), expected.len());
+        for (page, headline) in pages.iter().zip(expected) {
+            let is_critical =
+                page.starts_with("Unavailable") || page.starts_with("Needs attention now");
+            assert!(page.contains(&headline), "{page} lacks {headline}");
+            assert_eq!(is_critical, headline.starts_with("CRITICAL"), "{page}");
         }
     }
 }

@@ -10,6 +10,8 @@ pub(super) struct BackupCounts {
     failed: usize,
     /// The nodes that lack a first backup.
     waiting: usize,
+    /// The nodes that would be ok if all their copies were there.
+    lacking_copy: usize,
 }
 
 impl BackupCounts {
@@ -23,6 +25,7 @@ impl BackupCounts {
             ok: count(Health::Ok),
             failed: count(Health::Failed),
             waiting: nodes.iter().filter(|node| node.health.is_waiting()).count(),
+            lacking_copy: nodes.iter().filter(|node| node.lacks_only_copies()).count(),
         })
     }
 }

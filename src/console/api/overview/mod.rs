@@ -52,6 +52,7 @@ struct Member<'a> {
     version: Option<&'a str>,
     /// `None` if this host cannot tell.
     reachable: Option<bool>,
+    impaired: bool,
     disk_stalled: bool,
     disk_free_bytes: Option<u64>,
     disk_filling: bool,
@@ -61,7 +62,8 @@ struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    fn new(member: &'a MemberStatus, view: &MemberView) -> Member<'a> {
+    fn new(member: &'a MemberStatus, view: &MemberView, full: &FullStatus) -> Member<'a> {
+        let works = problems::working_voters(full).contains(&&member.name);
         let round_trip = view.round_trips.get(&member.id);
         let disk = view.health.iter().flat_map(|it| &it.disks).find(|it| it.member == member.name);
         Member {
@@ -70,6 +72,7 @@ impl<'a> Member<'a> {
             learner: member.learner,
             version: member.version.as_deref(),
             reachable: (member.reachable || view.is_complete).then_some(member.reachable),
+            impaired: full.knows_members() && member.reachable && !member.learner && !works,
             disk_stalled: view.stalled_disks.iter().any(|stall| stall.member == member.name),
             disk_free_bytes: disk.map(|disk| disk.free_bytes),
             disk_filling: disk.is_some_and(|disk| disk.filling),
@@ -84,29 +87,38 @@ impl<'a> Member<'a> {
 ///
 /// - `health`: `healthy`; `degraded` with an open alarm; `unavailable` if this host cannot write or
 ///   is far behind
+/// - `verdict`, `margin`: As in `keepfs status --json`. The margin has the number of `voters`, of
+///   those that are `working`, and of those that are `spare`, and so may fail. It is `null` without
+///   a quorum, or if the state of the replicas is unknown.
+/// - `summary`: The first line of `keepfs status`
 /// - `alarms`: Each with a `severity` (`warning`, `critical`), a `message`, a `remedy`, and a
 ///   `kind`: `readiness`, `member`, `mount`, `disk`, `observer`, `job`, `clock`, `limit`, `backup`,
 ///   `following` or `upgrade`. `page` names the page with the details: `backups`, `jobs`, `locks`
-///   or null.
+///   or null. `related_to` is the index of the alarm below which the page lists it, or null.
+///   `repeats_remedy` says that the message has the remedy's commands.
 /// - `open_drafts`: The drafts that this host's status lists, each with `path`, `pid`, `command`
 ///   and `open_secs`
 /// - `host`, `observer`: The daemon's name, and whether it is an observer
 /// - `cluster`, `feature_level`, `term`: The cluster's id, feature level and Raft term
 /// - `leader`, `leader_seconds`: The leader's name, and the time since it became known or was lost
 /// - `members`: Each with `name`, `address`, `learner`, `version`, `reachable`, `disk_stalled`,
-///   `disk_free_bytes`, `disk_filling`, `lag_entries`, `round_trip_seconds` and `silent_seconds`
+///   `disk_free_bytes`, `disk_filling`, `lag_entries`, `round_trip_seconds` and `silent_seconds`.
+///   A voter is `impaired` if it is reachable, but does not count as working.
 /// - `members_seen_by`: The source of `members`: the leader, at most 5 seconds ago, or else this
 ///   host
 /// - `sessions`, `memory_bytes`: The number of sessions, ZooKeeper clients included; the daemon's
 ///   resident memory
 /// - `backups`: The number of backup `nodes`, and of those that are `ok`, `failed` and `waiting`
-///   for a first backup. Without a current report it is `null`, which is an alarm.
+///   for a first backup. `lacking_copy` counts those that have a good copy, and no other problem
+///   than a missing one. Without a current report it is `null`, which is an alarm if this host has
+///   a quorum.
 /// - `following`: While the cluster follows ZooKeeper, as in `keepfs status --json`; else `null`
 /// - `limits`: The tree's limits and usage, as in `.keepfs/limits.json`
 /// - `samples`: One for every 2 seconds of the last 10 minutes, the oldest first
 ///
 /// A sample has its `time`, the cluster's log `entries_per_second`, and this host's
-/// `changes_per_second`, mean `change_seconds` and mean `log_sync_seconds`.
+/// `changes_per_second`, mean `change_seconds` and mean `log_sync_seconds`. A change counts if the
+/// cluster has made or refused it, and not if it has failed for lack of a quorum.
 fn overview(call: &Call) -> Reply {
     let status = call.status();
     let activity = call.cluster().activity();
@@ -124,8 +136,8 @@ fn overview(call: &Call) -> Reply {
     let lacks_backups = backups.is_none() && call.cluster().tree().has_all_of(b"/backup");
 
     reply::json(&Overview {
-        alarms: Alarms::new(problems, call.is_admin(), lacks_backups),
-        open_drafts: &full.health.open_drafts,
+        alarms: Alarms::new(&full, problems, call.is_admin(), lacks_backups),
+        open_drafts: &full.host.open_drafts,
         host: &status.name,
         observer: status.is_of_observer(),
         cluster: status.cluster.as_deref(),
@@ -133,11 +145,11 @@ fn overview(call: &Call) -> Reply {
         term: status.term,
         leader: status.leader.as_deref(),
         leader_seconds: status.leader_since_secs,
-        members: view.members.iter().map(|member| Member::new(member, &view)).collect(),
+        members: view.members.iter().map(|member| Member::new(member, &view, &full)).collect(),
         members_seen_by: &view.host,
         sessions,
         backups,
-        following: full.following,
+        following: full.tree.following,
         memory_bytes: activity.resident_bytes,
         limits: rows::limits(&usage),
         samples,

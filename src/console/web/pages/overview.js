@@ -1,26 +1,19 @@
 // The Overview page: health, members, activity and alarms.
 
-import { get, pollError } from '../api.js';
+import { get } from '../api.js';
 import { h } from '../dom.js';
-import { bytes, count, duration, plural, sentence } from '../format.js';
-import { badge, card, icon, meter, prose, stat, table } from '../widgets.js';
+import { bytes, count, duration } from '../format.js';
+import { card, meter, stat, table } from '../widgets.js';
 import { memberDiagram, memberTable } from './overview/members.js';
 import { plot } from './overview/plot.js';
-
-const HEALTH = {
-  healthy: { tone: 'ok', title: 'Healthy' },
-  degraded: { tone: 'warn', title: 'Needs attention' },
-  unavailable: { tone: 'bad', title: 'Unavailable for writes' },
-  unknown: { tone: 'warn', title: 'Health unknown' },
-};
-const PAGES = { backups: '/backups', jobs: '/locks?tab=jobs', locks: '/locks' };
+import { verdictCard } from './overview/verdict.js';
 
 export default {
   title: 'Overview',
   load: () => get('overview'),
   render: (overview) => [
     h('h1.visually-hidden', 'Overview'),
-    health(overview),
+    verdictCard(overview),
     overview.following && following(overview.following),
     overview.open_drafts.length > 0 && openDrafts(overview.open_drafts),
     figures(overview),
@@ -30,48 +23,6 @@ export default {
       h('div.plots', plots(overview))),
   ],
 };
-
-function health(overview) {
-  const { tone, title } = HEALTH[pollError() ? 'unknown' : overview.health];
-  const { alarms, cluster } = overview;
-  return h('section.card',
-    h('div.health', { class: tone },
-      icon(tone),
-      h('div.health-text', h('h2', title), h('p.muted', summary(overview))),
-      cluster && h('p.health-cluster.muted.wide-only',
-        'Cluster ', h('code', { title: cluster }, cluster.slice(0, 8)), h('br'),
-        `Feature level ${overview.feature_level}`)),
-    alarms.length > 0 && h('ul.alarms', { 'aria-label': 'Open alarms' }, alarms.map(alarm)));
-}
-
-function summary({ alarms, members, health }) {
-  if (pollError()) return 'The figures below are from before the connection was lost.';
-  const open = alarms.length ? `${plural(alarms.length, 'open alarm')}.` : 'No open alarms.';
-  if (members.some((member) => member.reachable === null)) {
-    return `${open} The state of some replicas is unknown.`;
-  }
-  const voters = members.filter((member) => !member.learner);
-  const up = voters.filter((member) => member.reachable).length;
-  const working = voters.filter((member) => member.reachable && !member.disk_stalled).length;
-  const spare = working - (Math.floor(voters.length / 2) + 1);
-  const reachable = `${up} of ${plural(voters.length, 'replica')} reachable`;
-  if (spare < 0 || health === 'unavailable') return `${reachable}. ${open}`;
-  const margin = spare
-    ? `can tolerate ${plural(spare, 'failure')}`
-    : 'one more failure stops writes';
-  return `${reachable}; ${margin}. ${open}`;
-}
-
-function alarm({ severity, page, message, remedy }) {
-  const commands = remedy.match(/`[^`]+`/g);
-  const isRepeated = commands?.every((command) => message.includes(command));
-
-  return h('li',
-    severity === 'critical' ? badge('Critical', 'bad') : badge('Warning', 'warn'),
-    h('p.break', prose(sentence(message)),
-      page && [' ', h('a', { href: PAGES[page] }, `Show ${page}`)],
-      !isRepeated && [h('br'), h('span.muted', prose(sentence(remedy)))]));
-}
 
 function openDrafts(rows) {
   const columns = [
@@ -102,8 +53,14 @@ function following({ phase, behind, heard_secs_ago, digests }) {
 }
 
 function backupFigure(backups) {
-  if (!backups) return 'Unknown';
-  return backups.nodes ? `${count(backups.ok)} of ${count(backups.nodes)} ok` : 'None';
+  const link = h('a', { href: '/backups' }, 'Runs and copies');
+  if (!backups?.nodes) return stat('Backup nodes', backups ? 'None' : 'Unknown', link);
+
+  const { nodes, ok, lacking_copy: lacking } = backups;
+  const share = `${count(ok + lacking)} of ${count(nodes)}`;
+  if (lacking === 0) return stat('Backup nodes', `${share} ok`, link);
+  return stat('Backup nodes', `${share} saved`,
+    h('a', { href: '/backups' }, `${count(lacking)} with a missing copy`));
 }
 
 function figures({ leader, leader_seconds, term, sessions, backups, limits, memory_bytes }) {
@@ -113,7 +70,7 @@ function figures({ leader, leader_seconds, term, sessions, backups, limits, memo
     stat('Leader', h('div', { class: leader?.length > 12 && 'long-name' }, leader ?? 'None'),
       `for ${duration(leader_seconds)}, term ${count(term)}`),
     stat('Sessions', count(sessions), h('a', { href: '/locks?tab=sessions' }, 'Hosts and clients')),
-    stat('Backup nodes', backupFigure(backups), h('a', { href: '/backups' }, 'Runs and copies')),
+    backupFigure(backups),
     usage('Files and directories', limits.inodes_used, limits.inodes, count),
     usage('Tree size', limits.tree_bytes_used, limits.tree_bytes, bytes),
     stat('Memory', bytes(memory_bytes), 'resident on this host'));

@@ -3,7 +3,7 @@
 
 use super::SpooledBackups;
 use super::spill::is_marked;
-use crate::cluster::health::Health;
+use crate::cluster::health::HostFacts;
 use crate::cluster::health::paths::{full_path, public_path};
 use crate::cluster::health::unsaved_files::UnstoredFile;
 use crate::limits::{SPILLED_LISTED_MAX, SPILLED_PER_HOST_MAX, SPILLED_PER_NODE_MAX};
@@ -155,11 +155,11 @@ fn run(this: &Weak<SpooledBackups>) {
 
 impl MountCore {
     /// Names the newest of the files that are left, so that old ones hide no new failure.
-    pub(in crate::mount) fn report_spilled(&self, health: &mut Health) {
-        let room = SPILLED_LISTED_MAX.saturating_sub(health.unstored_files.len());
+    pub(in crate::mount) fn report_spilled(&self, facts: &mut HostFacts) {
+        let room = SPILLED_LISTED_MAX.saturating_sub(facts.unstored_files.len());
         for ino in self.view.spooled.left().into_iter().rev().take(room) {
             let path = public_path(&self.cluster.tree(), ino);
-            health.unstored_files.push(UnstoredFile { path });
+            facts.unstored_files.push(UnstoredFile { path });
         }
     }
 }

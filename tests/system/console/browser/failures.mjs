@@ -26,7 +26,7 @@ await run({
     const page = await login(hosts[0], 'viewer');
     await sh('mkdir -p $a/backup/node/database; echo dump > $a/backup/node/database/backup');
     const writer = background('while true; do date > $a/app.conf || true; sleep 0.1; done');
-    await shows(page, '3 of 3 replicas reachable');
+    await shows(page, 'OK: 3 of 3 replicas up, and 1 may fail');
     await shows(page, 'Healthy');
     await shows(page, 'in sync');
     await page.getByRole('img', { name: /^Throughput .* at most [\d.]*[1-9]/ }).waitFor();
@@ -44,7 +44,7 @@ await run({
     await leader.kill();
     assert.notEqual(await leaderOn(page, survivor), leader);
     await shows(page, `Replica ${leader.name} is unreachable`);
-    await shows(page, 'one more failure stops writes');
+    await shows(page, '2 of 3 replicas up, and the next failure stops writes');
     await shows(page, 'Needs attention');
     await shows(page, `keepfs member replace ${leader.name}`);
 
@@ -82,6 +82,8 @@ await run({
       await shows(page, text);
       await shows(banner(page), /no quorum/i);
     }
+    await page.getByText(/^\d+ related problems$/).click();
+    await shows(page, `Replica ${third.name} is unreachable`);
     await check(page, 'overview-no-quorum');
 
     await leader.start();

@@ -35,7 +35,7 @@ function render(report, params) {
     omitted > 0 && notice('info', `${plural(omitted, 'node')} not shown: ${reason}.`),
     omitted === 0 && nodes.every(({ name }) => name === TREE_NODE) &&
       card({}, emptyState(NO_NODES)),
-    nodes.length > 0 && [summary(nodes), nodesCard(shown), runningCard(shown)],
+    nodes.length > 0 && [summary(report), nodesCard(shown), runningCard(shown)],
     shown.length > 0 && [
       timelineCard(shown, params),
       copiesAndSchedule(shown),
@@ -51,7 +51,7 @@ function filterInput(params) {
   return h('input', { type: 'search', placeholder: label, 'aria-label': label, value, oninput });
 }
 
-function summary(nodes) {
+function summary({ nodes, lacking_copy: lackingCopy }) {
   const { ok = [], ...others } = Object.groupBy(nodes, (node) => node.health);
   const rest = Object.entries(others).map(([health, group]) => `${group.length}\u00a0${health}`);
   const finished = (node) => Date.parse(lastGood(node));
@@ -62,7 +62,8 @@ function summary(nodes) {
   const [next] = upcoming(nodes);
   const snapshots = nodes.reduce((sum, node) => sum + node.snapshots, 0);
   return h('div.stats',
-    stat('Nodes ok', `${count(ok.length)} of ${count(nodes.length)}`, rest.join(', ')),
+    stat(lackingCopy > 0 ? 'Nodes saved' : 'Nodes ok',
+      `${count(ok.length + lackingCopy)} of ${count(nodes.length)}`, rest.join(', ')),
     stat('Least recent backup', lacking ? 'never' : age, (lacking ?? oldest)?.name),
     stat('Next run', next ? dueTime(next) : '–', next?.node.name ?? 'nothing is scheduled'),
     stat('Snapshots', count(snapshots), `of ${plural(stored.length, 'node')}`));

@@ -65,12 +65,7 @@ export function staleNotice({ stale, as_of: asOf }) {
 
 export const isDamaged = (node) => node?.problems.some(({ kind }) => kind === 'damaged');
 
-// Leaves out the alarms that only repeat a failure. A viewer gets no details, and so sees an alarm
-// only if it is the worst problem.
-export function distinctProblems({ problems }) {
-  return problems.filter(({ kind, detail }, index) => (
-    kind !== 'alarm' || problems.findIndex((other) => other.detail === detail) === index));
-}
+export const distinctProblems = ({ problems }) => problems.filter(({ repeated }) => !repeated);
 
 // A stream that has shrunk is complete, but its task fails until an operator accepts it.
 export const judged = ({ outcome, unaccepted }) => (unaccepted ? 'not accepted' : outcome);

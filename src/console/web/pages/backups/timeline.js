@@ -17,7 +17,7 @@ const RANGES = [
 ];
 const LEGEND = {
   ok: 'complete',
-  warn: 'doubtful or pending',
+  warn: 'suspect or pending',
   bad: 'failed or bad',
   info: 'running',
   planned: 'scheduled',

@@ -26,7 +26,7 @@ function memberBox(member, { leader, host, observer }) {
   const isLeader = member.name === leader;
   const role = isLeader ? 'Leader' : member.learner ? 'Learner' : 'Follower';
   const problem = member.reachable === false ? 'Unreachable'
-    : member.disk_stalled && 'Disk stalled';
+    : member.disk_stalled ? 'Disk stalled' : member.impaired && 'Impaired';
   return h('div.member', { class: problem ? 'bad' : isLeader && 'info' },
     h('strong', icon(problem ? 'bad' : 'server'), ' ', member.name),
     h('span.muted', problem || role,
@@ -56,9 +56,10 @@ function freeSpace({ disk_free_bytes: free, disk_filling: isFilling }) {
   return isFilling ? badge(bytes(free), 'warn') : bytes(free);
 }
 
-function state({ reachable, disk_stalled: isStalled, silent_seconds: silent }) {
+function state({ reachable, impaired, disk_stalled: isStalled, silent_seconds: silent }) {
   if (reachable === null) return badge('Unknown');
   if (reachable && isStalled) return badge('Disk stalled', 'bad');
+  if (impaired) return badge('Impaired', 'bad');
   if (reachable) return badge('Up', 'ok');
   return badge(silent ? `Silent for ${duration(Math.round(silent))}` : 'Down', 'bad');
 }

@@ -1,0 +1,73 @@
+//! Gives each node a copy of its own problems, for the hosts that may read only that node.
+
+use super::files::{BackupDir, Node};
+use crate::backup::catalog::SNAPSHOTS;
+use crate::cluster::{BackupAdvice, NodeProblems};
+use crate::error::Error;
+use crate::tree::Command;
+
+/// Writes a node's file as the coordinator `me`, or removes it if there is no problem. Fails only
+/// if the cluster does not answer: one node's quota must not hold up the others.
+pub(super) fn write(
+    backup_dir: &BackupDir,
+    me: &str,
+    node: &Node,
+    problems: Vec<BackupAdvice>,
+) -> Result<(), Error> {
+    // `rmdir` removes a node without snapshots only if it has no file but the released ones.
+    let written = match problems.is_empty() || !has_snapshots(backup_dir, node) {
+        true => remove(backup_dir, node),
+        false => replace(backup_dir, me, node, problems),
+    };
+
+    match written {
+        Err(error) if !matches!(error.errno(), libc::EROFS | libc::ETIMEDOUT | libc::EIO) => {
+            log::debug!("backup of {}: {error}", node.name);
+            Ok(())
+        }
+        other => other,
+    }
+}
+
+/// Removes the files that `me` has written.
+pub(super) fn withdraw(backup_dir: &BackupDir, me: &str) -> Result<(), Error> {
+    for node in backup_dir.nodes() {
+        let found = NodeProblems::read(&backup_dir.0.tree(), node.directory);
+        if found.is_some_and(|it| it.replica == me) {
+            write(backup_dir, me, &node, Vec::new())?;
+        }
+    }
+    Ok(())
+}
+
+fn has_snapshots(backup_dir: &BackupDir, node: &Node) -> bool {
+    let tree = backup_dir.0.tree();
+    let directory = tree.lookup(node.directory, SNAPSHOTS.as_bytes());
+
+    directory.is_ok_and(|ino| tree.names(ino).next().is_some())
+}
+
+fn replace(
+    backup_dir: &BackupDir,
+    me: &str,
+    node: &Node,
+    problems: Vec<BackupAdvice>,
+) -> Result<(), Error> {
+    let records = NodeProblems::new(&backup_dir.0.tree(), me, problems);
+    let text = format!("{}\n", serde_json::json!(records));
+
+    let file = NodeProblems::file(&backup_dir.0.tree(), node.directory);
+    if file.is_none() {
+        remove(backup_dir, node)?;
+    }
+    backup_dir.put(node.directory, NodeProblems::FILE, text.as_bytes())
+}
+
+fn remove(backup_dir: &BackupDir, node: &Node) -> Result<(), Error> {
+    let name = NodeProblems::FILE.as_bytes();
+    if backup_dir.0.tree().lookup(node.directory, name).is_err() {
+        return Ok(());
+    }
+
+    backup_dir.submit(Command::Unlink { parent: node.directory, name: name.into() }).map(drop)
+}

@@ -1,0 +1,161 @@
+//! The problems of the backup nodes, as the coordinator records them in the tree.
+//!
+//! It writes the same records twice: all of them into `/backup/.advice`, and each node's own into
+//! that node, for the hosts whose subtrees lack `/backup`. The lists `alarms` and `.unhealthy` have
+//! only the messages.
+
+use crate::tree::{Ino, Kind, Level, Tree};
+use crate::util::escape;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The maximum number of bytes read from each list of backup problems.
+pub(crate) const ALARMS_MAX: usize = 64 << 10;
+/// The file in `/backup` with the problems of nodes that are not alarms, one per line.
+pub(crate) const UNHEALTHY: &str = ".unhealthy";
+/// From this feature level on, every replica's release keeps [`BackupAdvice::FILE`] current.
+const ADVICE_LEVEL: Level = 6;
+
+/// The record of one problem of a node.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct BackupAdvice {
+    pub message: String,
+    pub remedy: String,
+    /// Whether no intact copy is left.
+    pub lost: bool,
+    /// Whether other users can read the cluster key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exposes_key: bool,
+    /// The replica or observer whose return ends the problem.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub absent_host: Option<String>,
+}
+
+impl BackupAdvice {
+    /// The file in `/backup`, with one JSON object per line.
+    pub const FILE: &str = ".advice";
+
+    /// Returns the records that this host may read.
+    pub fn read(tree: &Tree) -> Vec<BackupAdvice> {
+        if !tree.has_all_of(b"/backup") {
+            return of_visible_nodes(tree);
+        }
+
+        let lines = file_lines(tree, Ino::BACKUP, BackupAdvice::FILE);
+        lines.iter().flat_map(|line| serde_json::from_str(line)).collect()
+    }
+
+    /// Returns the open problems. One of the `messages` that has no record, because the records are
+    /// too many or the coordinator is old, is a plain warning.
+    pub fn current(
+        records: &[BackupAdvice],
+        messages: &[String],
+        level: Level,
+    ) -> Vec<BackupAdvice> {
+        let mut current = records.to_vec();
+        if level < ADVICE_LEVEL {
+            // A coordinator of an earlier release leaves its predecessor's records in place.
+            current.retain(|record| messages.contains(&record.message));
+        }
+
+        let recorded = BTreeSet::from_iter(records.iter().map(|record| &record.message));
+        let others = messages.iter().filter(|message| !recorded.contains(message));
+        current.extend(others.cloned().map(BackupAdvice::plain));
+        current
+    }
+
+    fn plain(message: String) -> BackupAdvice {
+        let remedy = "read `keepfs backup status NODE`".to_owned();
+        BackupAdvice { message, remedy, lost: false, exposes_key: false, absent_host: None }
+    }
+}
+
+/// The records of one node, which are a file of JSON in its directory.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NodeProblems {
+    /// The coordinator that has written them.
+    pub replica: String,
+    /// Its version. An earlier release would not update the file, so the file counts only while
+    /// its writer runs this version.
+    version: Option<String>,
+    problems: Vec<BackupAdvice>,
+}
+
+impl NodeProblems {
+    pub const FILE: &str = ".problems";
+
+    pub fn new(tree: &Tree, replica: &str, problems: Vec<BackupAdvice>) -> NodeProblems {
+        NodeProblems { replica: replica.to_owned(), version: version_of(tree, replica), problems }
+    }
+
+    /// Returns a node's file, unless the user who owns the node has put something in its place.
+    pub fn file(tree: &Tree, node: Ino) -> Option<Ino> {
+        let file = tree.attributes(tree.lookup(node, NodeProblems::FILE.as_bytes()).ok()?)?;
+        (file.kind == Kind::File && file.uid == 0 && file.links == 1).then_some(file.ino)
+    }
+
+    /// Returns `None` if the node has no such records, or if nobody keeps them current.
+    pub fn read(tree: &Tree, node: Ino) -> Option<NodeProblems> {
+        let text = tree.read(NodeProblems::file(tree, node)?, 0, ALARMS_MAX).ok()?;
+        let found: NodeProblems = serde_json::from_slice(&text).ok()?;
+
+        (found.version == version_of(tree, &found.replica)).then_some(found)
+    }
+}
+
+fn version_of(tree: &Tree, replica: &str) -> Option<String> {
+    let member = tree.members().iter().find(|member| member.name == replica)?;
+    Some(tree.program(member.id)?.version.clone())
+}
+
+/// Returns the lines of `/backup/alarms`.
+pub(super) fn alarms(tree: &Tree) -> Vec<String> {
+    file_lines(tree, Ino::BACKUP, "alarms")
+}
+
+/// Returns the message of each problem that this host may read.
+pub(super) fn messages(tree: &Tree) -> Vec<String> {
+    let listed = [alarms(tree), file_lines(tree, Ino::BACKUP, UNHEALTHY)].concat();
+    if !listed.is_empty() || tree.has_all_of(b"/backup") {
+        return listed;
+    }
+
+    of_visible_nodes(tree).into_iter().map(|record| record.message).collect()
+}
+
+fn of_visible_nodes(tree: &Tree) -> Vec<BackupAdvice> {
+    let mut records = Vec::new();
+
+    // The directory is absent if no node is in the host's subtrees.
+    let _ = tree.list(Ino::BACKUP_NODE, 0, &mut |node| {
+        match NodeProblems::read(tree, node.ino) {
+            Some(found) => records.extend(found.problems),
+            None => records.extend(from_status(tree, node.ino, node.name)),
+        }
+        true
+    });
+    records
+}
+
+/// Judges a node by the released lines of its `status`. It has no records of its own before its
+/// first snapshot, and under a coordinator of 0.1.7 or earlier. The cause is left out, because a
+/// node can be private.
+fn from_status(tree: &Tree, node: Ino, name: &[u8]) -> Option<BackupAdvice> {
+    let lines = file_lines(tree, node, "status");
+    let has = |start: &str| lines.iter().any(|line| line.starts_with(start));
+    if !has("health = failed") && !has("alarm = ") {
+        return None;
+    }
+
+    let name = escape::line(String::from_utf8_lossy(name));
+    let lost = has("problem = no copy is intact");
+    let cause =
+        if lost { "no copy is intact" } else { "the node's `status` has a failure or an alarm" };
+    Some(BackupAdvice { lost, ..BackupAdvice::plain(format!("{name}: {cause}")) })
+}
+
+fn file_lines(tree: &Tree, directory: Ino, name: &str) -> Vec<String> {
+    let file = tree.lookup(directory, name.as_bytes());
+    let text = file.and_then(|ino| tree.read(ino, 0, ALARMS_MAX)).unwrap_or_default();
+    String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
+}
