@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 pub(crate) const ALARMS_MAX: usize = 64 << 10;
 /// The file in `/backup` with the problems of nodes that are not alarms, one per line.
 pub(crate) const UNHEALTHY: &str = ".unhealthy";
+/// The start of the message of a node whose backups are lost. Released `status` files have it.
+pub(crate) const NO_INTACT_COPY: &str = "no copy is intact";
 /// From this feature level on, every replica's release keeps [`BackupAdvice::FILE`] current.
 const ADVICE_LEVEL: Level = 6;
 
@@ -75,17 +77,51 @@ impl BackupAdvice {
 pub(crate) struct NodeProblems {
     /// The coordinator that has written them.
     pub replica: String,
-    /// Its version. An earlier release would not update the file, so the file counts only while
-    /// its writer runs this version.
     version: Option<String>,
+    /// What the node's `status` said then.
+    status: Option<Trouble>,
     problems: Vec<BackupAdvice>,
+}
+
+/// The worst that a node's `status` says, in any release.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Trouble {
+    /// A failure or an alarm.
+    Failing,
+    Lost,
+}
+
+impl Trouble {
+    fn of(tree: &Tree, node: Ino) -> Option<Trouble> {
+        let lines = file_lines(tree, node, "status");
+        let has = |start: &str| lines.iter().any(|line| line.starts_with(start));
+
+        if has(&format!("problem = {NO_INTACT_COPY}")) {
+            Some(Trouble::Lost)
+        } else {
+            (has("health = failed") || has("alarm = ")).then_some(Trouble::Failing)
+        }
+    }
 }
 
 impl NodeProblems {
     pub const FILE: &str = ".problems";
 
-    pub fn new(tree: &Tree, replica: &str, problems: Vec<BackupAdvice>) -> NodeProblems {
-        NodeProblems { replica: replica.to_owned(), version: version_of(tree, replica), problems }
+    pub fn new(tree: &Tree, node: Ino, replica: &str, problems: Vec<BackupAdvice>) -> NodeProblems {
+        let version = version_of(tree, replica);
+        let status = Trouble::of(tree, node);
+        NodeProblems { replica: replica.to_owned(), version, status, problems }
+    }
+
+    /// Keeps only the severity, for a node that has no room for more.
+    pub fn shortened(self, node: &str) -> NodeProblems {
+        let summary = BackupAdvice {
+            lost: self.problems.iter().any(|it| it.lost),
+            exposes_key: self.problems.iter().any(|it| it.exposes_key),
+            ..BackupAdvice::plain(escape::line(format!("{node}: it has a problem")))
+        };
+        NodeProblems { problems: vec![summary], ..self }
     }
 
     /// Returns a node's file, unless the user who owns the node has put something in its place.
@@ -94,12 +130,18 @@ impl NodeProblems {
         (file.kind == Kind::File && file.uid == 0 && file.links == 1).then_some(file.ino)
     }
 
-    /// Returns `None` if the node has no such records, or if nobody keeps them current.
+    /// Returns `None` if the node has no such records, or if they are out of date.
+    ///
+    /// A coordinator of an earlier release does not update them, and a scoped host cannot see who
+    /// coordinates. They therefore count only while their writer has the same version, and the
+    /// node's `status` says the same.
     pub fn read(tree: &Tree, node: Ino) -> Option<NodeProblems> {
         let text = tree.read(NodeProblems::file(tree, node)?, 0, ALARMS_MAX).ok()?;
         let found: NodeProblems = serde_json::from_slice(&text).ok()?;
 
-        (found.version == version_of(tree, &found.replica)).then_some(found)
+        let is_current = found.version == version_of(tree, &found.replica)
+            && found.status == Trouble::of(tree, node);
+        is_current.then_some(found)
     }
 }
 
@@ -141,16 +183,10 @@ fn of_visible_nodes(tree: &Tree) -> Vec<BackupAdvice> {
 /// first snapshot, and under a coordinator of 0.1.7 or earlier. The cause is left out, because a
 /// node can be private.
 fn from_status(tree: &Tree, node: Ino, name: &[u8]) -> Option<BackupAdvice> {
-    let lines = file_lines(tree, node, "status");
-    let has = |start: &str| lines.iter().any(|line| line.starts_with(start));
-    if !has("health = failed") && !has("alarm = ") {
-        return None;
-    }
+    let lost = Trouble::of(tree, node)? == Trouble::Lost;
 
     let name = escape::line(String::from_utf8_lossy(name));
-    let lost = has("problem = no copy is intact");
-    let cause =
-        if lost { "no copy is intact" } else { "the node's `status` has a failure or an alarm" };
+    let cause = if lost { NO_INTACT_COPY } else { "the node's `status` has a failure or an alarm" };
     Some(BackupAdvice { lost, ..BackupAdvice::plain(format!("{name}: {cause}")) })
 }
 

@@ -84,7 +84,9 @@ pub(crate) use crate::tree::jobs;
 
 pub use crate::session::{Answer, Failure};
 pub(crate) use crate::session::{READ_LEASE, read_lease};
-pub(crate) use backup_problems::{ALARMS_MAX, BackupAdvice, NodeProblems, UNHEALTHY};
+pub(crate) use backup_problems::{
+    ALARMS_MAX, BackupAdvice, NO_INTACT_COPY, NodeProblems, UNHEALTHY,
+};
 pub use event::Event;
 pub use limit_hits::LimitHits;
 pub use status::{MemberStatus, ReachedLimit, Status};

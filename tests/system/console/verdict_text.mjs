@@ -18,7 +18,11 @@ class Element {
 }
 
 globalThis.Node = Element;
+globalThis.location = new URL('http://localhost/');
+globalThis.history = { replaceState() {} };
+globalThis.addEventListener = () => {};
 globalThis.document = {
+  addEventListener() {},
   createElement: () => new Element(),
   createElementNS: () => new Element(),
   createTextNode: (textContent) => ({ textContent }),

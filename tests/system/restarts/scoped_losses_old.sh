@@ -1,29 +1,33 @@
-# The replica returns to the last release, which keeps no records in the nodes.
-nodes=o/backup/node
-kill -INT "${pid[h]}"
-wait "${pid[h]}"
-rm -r h.data
+# A replica of the last release, which keeps no records in the nodes, comes to coordinate.
+nodes=p/backup/node
 mkdir src $nodes/own
 echo data >src/file
-token=$(keepfs token --at o.data --read /backup/node/own)
-is_ready() { grep -qE "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json" && ls "$1"; }
-start
-has_verdict() { jq -e ".verdict == \"$1\"" h/.keepfs/status.json; }
-
 echo "full path=$work/src" >$nodes/own/strategy
-keepfs backup run own --at o.data
+soon keepfs backup run own --at p.data
+
+token=$(keepfs token --at o.data --read /backup/node/own)
+keepfs mount "$token" "$work/g" --name g --state g.data 2>g.log &
+soon test -e g/backup/node/own/status
+says() { grep "$1" g/.keepfs/status; }
+downgrade() {
+    kill "${pid[$1]}"
+    wait "${pid[$1]}"
+    RELEASE=$OLD launch "$1"
+    soon is_ready "$1"
+}
+downgrade o
+downgrade p
+
+: the writer of the records is down
 mv src away
-never keepfs backup run own --at o.data
-soon grep 'No such file' h/backup/node/own/.problems
-soon has_verdict warning
-
-kill "${pid[o]}"
-wait "${pid[o]}"
-RELEASE=$OLD launch o
-soon is_ready o
+soon keepfs backup status own --at p.data
+never keepfs backup run own --at p.data
+soon says 'own: .*No such file'
+crash
 mv away src
-soon keepfs backup run own --at o.data
-soon has_verdict ok
+soon is_ready p
+soon keepfs backup run own --at p.data
+soon not says 'backup of own'
 
-rm o.data/backup/node/own/data/*/*
-soon grep 'own: no copy is intact (CRITICAL)' h/.keepfs/status
+rm [op].data/backup/node/own/data/*/*
+soon says 'own: no copy is intact (CRITICAL)'

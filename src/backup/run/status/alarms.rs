@@ -23,6 +23,8 @@ use std::time::Duration;
 /// The file in `/backup` that lists the open alarms, one per line.
 const ALARMS: &str = "alarms";
 
+const PRIVATE_CAUSE: &str = "the node is private; `keepfs backup status` has the cause";
+
 /// How long a [`Condition`] may last before it is an alarm. Covers the restart of a host.
 const GRACE: SignedDuration = SignedDuration::from_mins(10);
 
@@ -91,6 +93,10 @@ impl Publisher {
             let other = other_problem(backup_dir, node, verdict);
             alarms.extend(own.iter().cloned());
             others.extend(other.clone());
+            if !own.is_empty() && !has_public_status(backup_dir, node) {
+                let message = escape::message(format!("{}: {PRIVATE_CAUSE}", node.name));
+                own.iter_mut().for_each(|alarm| alarm.message.clone_from(&message));
+            }
             own.extend(other);
             by_node.push((node, own));
         }
@@ -148,7 +154,7 @@ fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Opti
         .min_by_key(|it| it.remedy != Some(Remedy::ReplaceData))?;
     let cause = match node.name == TREE_NODE || has_public_status(backup_dir, node) {
         true => &worst.message,
-        false => "the node is private; `keepfs backup status` has the cause",
+        false => PRIVATE_CAUSE,
     };
     Some(problem(cause, worst.remedy?))
 }

@@ -9,6 +9,7 @@ use super::remedy::Remedy;
 use crate::backup::model::manifest::timestamp;
 use crate::backup::strategy::Strategy;
 use crate::backup::strategy::task::Task;
+use crate::cluster::NO_INTACT_COPY;
 use crate::cluster::backups::{Health, Problem, ProblemKind};
 use crate::tree::{UNREVIEWED, is_tree_node_name};
 use crate::util::escape;
@@ -338,7 +339,7 @@ impl Review<'_> {
         if row.is_damaged() {
             self.fail(
                 ProblemKind::Damaged,
-                format!("no copy is intact: {damage}"),
+                format!("{NO_INTACT_COPY}: {damage}"),
                 Remedy::ReplaceData,
             );
         } else if let Some(message) = has_damage.then_some(damage).or(too_few.clone()) {

@@ -21,7 +21,7 @@ pub(super) fn write(
     };
 
     match written {
-        Err(error) if !matches!(error.errno(), libc::EROFS | libc::ETIMEDOUT | libc::EIO) => {
+        Err(error) if is_refusal(&error) => {
             log::debug!("backup of {}: {error}", node.name);
             Ok(())
         }
@@ -40,6 +40,10 @@ pub(super) fn withdraw(backup_dir: &BackupDir, me: &str) -> Result<(), Error> {
     Ok(())
 }
 
+fn is_refusal(error: &Error) -> bool {
+    !matches!(error.errno(), libc::EROFS | libc::ETIMEDOUT | libc::EIO)
+}
+
 fn has_snapshots(backup_dir: &BackupDir, node: &Node) -> bool {
     let tree = backup_dir.0.tree();
     let directory = tree.lookup(node.directory, SNAPSHOTS.as_bytes());
@@ -53,14 +57,24 @@ fn replace(
     node: &Node,
     problems: Vec<BackupAdvice>,
 ) -> Result<(), Error> {
-    let records = NodeProblems::new(&backup_dir.0.tree(), me, problems);
-    let text = format!("{}\n", serde_json::json!(records));
-
     let file = NodeProblems::file(&backup_dir.0.tree(), node.directory);
     if file.is_none() {
         remove(backup_dir, node)?;
     }
-    backup_dir.put(node.directory, NodeProblems::FILE, text.as_bytes())
+
+    let records = NodeProblems::new(&backup_dir.0.tree(), node.directory, me, problems);
+    let put = |text: String| backup_dir.put(node.directory, NodeProblems::FILE, text.as_bytes());
+    let json = |records: &NodeProblems| format!("{}\n", serde_json::json!(records));
+
+    // If the node's quota refuses the text, the old one must not stay in force.
+    let mut written = put(json(&records));
+    if written.as_ref().is_err_and(is_refusal) {
+        written = put(json(&records.shortened(&node.name)));
+    }
+    if written.as_ref().is_err_and(is_refusal) {
+        written = put(String::new());
+    }
+    written
 }
 
 fn remove(backup_dir: &BackupDir, node: &Node) -> Result<(), Error> {

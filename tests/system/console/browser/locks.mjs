@@ -112,4 +112,13 @@ await run({
     assert.equal(await rowOf(page, 'report').getByRole('img').count(), 3);
     await check(page, 'locks-jobs');
   },
+
+  async 'an observer that has stopped is missing, and needs no new token'() {
+    const page = await login(replica, 'viewer', '/locks?tab=sessions');
+    await shows(page.getByRole('group', { name: 'observer sessions' }), /^b$/);
+    process.kill(observer.pid, 'SIGTERM');
+    await shows(page.getByRole('group', { name: 'missing observers' }), /^b$/);
+    await lacks(page, 'No observers');
+    await check(page, 'sessions-missing');
+  },
 });
