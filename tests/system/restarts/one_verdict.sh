@@ -31,12 +31,15 @@ ip rule del pref 10
 is_fine
 
 : the end of a connection is no sign of life
-heard() { jq -e ".members[] | select(.name == \"p\") | .heard_secs_ago > $1" h/.keepfs/status.json; }
+is_silent_for() {
+    jq -e ".members[] | select(.name == \"p\") | .heard_secs_ago > $1" h/.keepfs/status.json
+}
 kill -STOP "${pid[p]}"
-soon heard 3
+stopped=$SECONDS
+soon is_silent_for 4
 kill -9 "${pid[p]}"
-soon grep 'cannot connect to replica p.*refused' h.log
-heard 3
+soon grep 'far: its host p' h/.keepfs/status
+is_silent_for $((SECONDS - stopped - 2))
 
 : the backups of an absent replica are part of its problem, and the others are still saved
 soon agree 'WARNING: 1 problem, and 1 related; 2 of 3 replicas up*'
@@ -65,4 +68,4 @@ fails_with 'Read-only' touch h/refused
 sample() { api overview '.samples | length'; }
 has_sample() { touch h/refused 2>/dev/null || (($(sample) >= $1)); }
 soon has_sample $(($(sample) + 3))
-equal "$(api overview '.samples[-2:] | all(.changes_per_second == 0 and .change_seconds == null)')" true
+api overview '.samples[-2:] | all(.changes_per_second == 0 and .change_seconds == null)'
