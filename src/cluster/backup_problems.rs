@@ -116,10 +116,13 @@ impl NodeProblems {
 
     /// Keeps only the severity, for a node that has no room for more.
     pub fn shortened(self, node: &str) -> NodeProblems {
+        let lost = self.problems.iter().any(|it| it.lost);
+        let cause = if lost { NO_INTACT_COPY } else { "it has a problem" };
+
         let summary = BackupAdvice {
-            lost: self.problems.iter().any(|it| it.lost),
+            lost,
             exposes_key: self.problems.iter().any(|it| it.exposes_key),
-            ..BackupAdvice::plain(escape::line(format!("{node}: it has a problem")))
+            ..BackupAdvice::plain(escape::line(format!("{node}: {cause}")))
         };
         NodeProblems { problems: vec![summary], ..self }
     }

@@ -23,4 +23,4 @@ soon grep 'own: .*no good backup' h/.keepfs/status
 keepfs limits $nodes/own --size 64KiB
 never dd if=/dev/zero of=$nodes/own/notes bs=50 count=2000
 rm o.data/backup/node/own/data/*/*
-soon grep 'backup of own.*(CRITICAL)' h/.keepfs/status
+soon grep 'backup of own: no copy is intact.*(CRITICAL)' h/.keepfs/status
