@@ -72,6 +72,7 @@ impl MountCore {
 impl Mount {
     /// Updates waiters, orphans and process bindings for a batch. `session` is the mount's own.
     pub(super) fn dispatch_batch(&self, session: Option<SessionId>, batch: &Batch) {
+        self.core.note_root_attributes();
         self.ephemerals.follow(batch);
         for applied in &batch.applied {
             for change in &applied.changes {

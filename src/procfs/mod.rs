@@ -3,9 +3,9 @@
 //! A process that closes a keepfs file during `execve` holds its exec lock until the daemon
 //! replies. Reading anything that this lock guards (`stat io maps environ wchan stack auxv`, and
 //! the links `exe cwd root fd/N ns/*`) blocks unkillably until then. This module reads none of
-//! these, except in [`stat_of_exiting`], `stat_may_wait`, `program_of_opener` and
-//! [`system_call_may_wait`], which say when they are safe. A test enforces that no other module
-//! reads `/proc`.
+//! these, except in [`stat_of_exiting`], `stat_may_wait`, `program_of_opener`,
+//! `kernel_stack_may_wait` and [`system_call_may_wait`], which say when they are safe. A test
+//! enforces that no other module reads `/proc`.
 //!
 //! Ids are in the daemon's pid namespace, as in FUSE requests. Any thread id can stand for its
 //! process.
@@ -324,6 +324,14 @@ pub fn command_line_may_wait(id: u32) -> Vec<u8> {
 /// its process can then take the exec lock before this one has exited.
 pub fn system_call_may_wait(id: u32) -> Option<String> {
     read_text(&format!("/proc/{id}/syscall")).ok()
+}
+
+/// Returns the kernel functions in which a thread sleeps. Only the host's root may see them.
+///
+/// The thread must be waiting for a reply from this process, and not to a FLUSH. From Linux 5.7
+/// on, `execve` does not hold the exec lock while it resolves a path.
+pub(crate) fn kernel_stack_may_wait(id: u32) -> Option<String> {
+    read_text(&format!("/proc/{id}/stack")).ok()
 }
 
 /// Returns the path of a thread's executable.

@@ -11,6 +11,7 @@ mod notes;
 mod predecessor;
 pub(crate) mod process;
 mod protocol;
+mod root;
 mod stand_in;
 
 pub(super) use notes::Progress;
@@ -54,12 +55,14 @@ pub(super) struct Keeper {
 
 impl Keeper {
     /// Starts a keeper. Its socket in the directory `state` replaces that of the previous one.
-    /// `requests` is the descriptor from which this daemon reads.
+    /// `requests` is the descriptor from which this daemon reads. The keeper passes neither that
+    /// nor `root_note` to a successor.
     pub fn start(
         state: &Path,
         mount: &Description,
         shared: &Shared,
         requests: &File,
+        root_note: &File,
     ) -> io::Result<Keeper> {
         let directory = std::path::absolute(state.join(DIRECTORY))?;
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
@@ -71,7 +74,7 @@ impl Keeper {
         fs::set_permissions(&temporary, Permissions::from_mode(0o600))?;
 
         let (link, remote) = UnixStream::pair()?;
-        protocol::send_files(&link, &[requests])?;
+        protocol::send_files(&link, &[requests, root_note])?;
         Greeting { mount: mount.clone(), daemon: std::process::id(), patience_left: None }
             .send(&link, shared)?;
 

@@ -1,7 +1,9 @@
 //! The main loop of a keeper process.
 
 use super::protocol::{self, Contact, EXPIRE, Greeting, RETIRE, Shared};
+use super::root::Root;
 use super::stand_in::{REVIEW_INTERVAL, StandIn};
+use crate::mount::kernel::root_note::RootReplies;
 use crate::mount::kernel::{KernelNotifier, Pages};
 use crate::mount::pending::request_timeout;
 use crate::mount::saved::Closes;
@@ -46,6 +48,7 @@ struct KeeperProcess {
     daemon: Option<OwnedFd>,
     /// The descriptor from which the daemon reads. Its last close fails the requests in progress.
     unanswered: Option<File>,
+    root_note: Option<File>,
     /// Set once the daemon has left.
     stand_in: Option<StandIn>,
     socket: PathBuf,
@@ -66,7 +69,9 @@ pub(crate) fn run(socket: &Path) -> io::Result<()> {
     threads::detach("inherited files", move || drop(inherited))?;
 
     let link = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let unanswered = protocol::receive_files(&link)?.files.pop();
+    let mut files = protocol::receive_files(&link)?.files.into_iter();
+    let unanswered = files.next();
+    let root_note = files.next();
     let Contact { greeting, shared, stream: link } = Contact::receive(link)?;
     let listener = UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
@@ -76,6 +81,7 @@ pub(crate) fn run(socket: &Path) -> io::Result<()> {
         kernel: Arc::new(KernelNotifier::resume(device, Ino(greeting.mount.root), false)),
         daemon: processes::pidfd(greeting.daemon).ok(),
         unanswered,
+        root_note,
         stand_in: None,
         greeting,
         shared,
@@ -153,8 +159,8 @@ impl KeeperProcess {
         Ok(())
     }
 
-    /// Invalidates all attributes. The kernel needs those of a directory to use a name in it, so no
-    /// path leads to cached data any more.
+    /// Invalidates all attributes, and the root's listing. The kernel needs those of a directory to
+    /// use a name in it, so no path leads to cached data any more.
     fn start_waiting(&mut self, closes: Option<Closes>) -> io::Result<()> {
         let mount = &self.greeting.mount;
         let _ = self.kernel.invalidate_inode(Ino(mount.root), Pages::Keep);
@@ -162,7 +168,11 @@ impl KeeperProcess {
         let mut closes = closes.filter(|_| can_resend(&self.kernel));
         let waits = closes.as_mut().map(|closes| std::mem::take(&mut closes.time_left));
         let max_wait = mount.request_timeout.map(request_timeout::max_wait);
-        self.stand_in = Some(StandIn::new(&self.shared, max_wait, waits.unwrap_or_default())?);
+        let (done, invalidated) = bounded(0);
+        let replies = self.root_note.as_ref().and_then(RootReplies::read);
+        let root = replies.map(|replies| Root::new(replies, invalidated.clone()));
+        let waits = waits.unwrap_or_default();
+        self.stand_in = Some(StandIn::new(&self.shared, root, max_wait, waits)?);
 
         let patience = mount.patience.min(max_wait.unwrap_or(Duration::MAX));
         self.phase = Phase::Waiting { until: Instant::now() + patience, closes };
@@ -170,12 +180,14 @@ impl KeeperProcess {
         let invalidate = self.invalidation();
         let mut link = self.link.try_clone()?;
         let socket = self.socket.clone();
-        let (done, invalidated) = bounded(0);
+        let kernel = Arc::clone(&self.kernel);
+        let root = Ino(mount.root);
         self.invalidated = Some(invalidated);
 
         Ok(threads::detach("attributes", move || {
             invalidate();
             let _ = link.write_all(&[0]);
+            let _ = kernel.invalidate_inode(root, Pages::Invalidate);
             drop(done);
             exit_when_removed(&socket);
         })?)

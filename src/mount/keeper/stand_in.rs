@@ -1,15 +1,18 @@
 //! Answers FUSE requests while a mount has no daemon.
 //!
-//! At first that is only FLUSH. Each child of a process closes the descriptors that it inherits, so
-//! a script with an open file could otherwise run no command, not even the next daemon. Later every
-//! request fails with ENOTCONN, except the reads of open files: a shell would take a failed read
-//! for the end of its script. Nor does an unlock fail, because no program repeats one, or a
-//! blocking request for a lock, because scripts do not check it.
+//! At first those are only FLUSH and the questions about the [`Root`]. Each child of a process
+//! closes the descriptors that it inherits, so a script with an open file could otherwise run no
+//! command, not even the next daemon.
+//!
+//! Later every request fails with ENOTCONN, except the reads of open files: a shell would take a
+//! failed read for the end of its script. Nor does an unlock fail, because no program repeats one,
+//! or a blocking request for a lock, because scripts do not check it.
 //!
 //! The other requests are read and held, and the kernel resends them only for the successor. In
 //! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
+use super::root::{Purpose, Root};
 use crate::mount::LockStatus;
 use crate::mount::holdings::{HeldTicket, Holdings, LockKind, Place, Record};
 use crate::mount::journal::Journal;
@@ -20,6 +23,7 @@ use crate::mount::saved::Closes;
 use crate::procfs::processes::{self, is_being_killed};
 use crate::procfs::sighting::Sighting;
 use crate::tree::Ino;
+use fuser::INodeNo;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -33,8 +37,10 @@ const GETATTR: u32 = 3;
 const OPEN: u32 = 14;
 const READ: u32 = 15;
 const WRITE: u32 = 16;
+const STATFS: u32 = 17;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
+const OPENDIR: u32 = 27;
 const RELEASEDIR: u32 = 29;
 const SETLK: u32 = 32;
 const SETLKW: u32 = 33;
@@ -42,6 +48,7 @@ const CREATE: u32 = 35;
 const INTERRUPT: u32 = 36;
 const IOCTL: u32 = 39;
 const BATCH_FORGET: u32 = 42;
+const STATX: u32 = 52;
 /// The flag of a GETATTR that a read causes.
 const GETATTR_FH: u32 = 1;
 /// The sizes of `struct fuse_in_header` and `struct fuse_out_header`.
@@ -59,6 +66,7 @@ pub(super) struct StandIn {
     lookups: Table,
     readers: Table,
     holdings: Holdings,
+    root: Option<Root>,
     /// Whether reads and unlocks go on waiting when other requests fail. The kernel must resend.
     pub holds_reads: bool,
     /// Whether blocking requests for locks do so too.
@@ -84,6 +92,8 @@ struct Request {
     handle: u64,
     /// Valid for FLUSH.
     lock_owner: u64,
+    /// Valid for a GETATTR of the root.
+    purpose: Purpose,
     deadline: Option<Instant>,
 }
 
@@ -111,6 +121,10 @@ impl Request {
         self.is_read || self.unlock.is_some()
     }
 
+    fn asks_about_root(&self) -> bool {
+        self.ino.0 == INodeNo::ROOT.0 && matches!(self.opcode, GETATTR | STATFS | OPENDIR | STATX)
+    }
+
     fn is_late(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
@@ -125,6 +139,7 @@ impl Request {
 impl StandIn {
     pub fn new(
         shared: &Shared,
+        root: Option<Root>,
         max_wait: Option<Duration>,
         waits: TimeLeft,
     ) -> io::Result<StandIn> {
@@ -137,6 +152,7 @@ impl StandIn {
             lookups: Table::open(&shared.lookups)?,
             readers: Table::open(&shared.readers)?,
             holdings: Holdings::open(&shared.holdings),
+            root,
             holds_reads: false,
             keeps_waits: shared.holdings.header().keeps_waits,
             held: Vec::new(),
@@ -167,7 +183,8 @@ impl StandIn {
     }
 
     /// Reads the requests that a crashed daemon had not answered, which the kernel has put first.
-    /// Reads of open files, unlocks and waits in a queue are held. No other may be repeated.
+    /// Reads of open files, unlocks, waits in a queue and questions about the root carry on. No
+    /// other may be repeated.
     pub fn sort_out_resent(&mut self, closes: &Closes) {
         while let Some(length) = self.read() {
             let Some(mut request) = self.receive(length) else { continue };
@@ -179,7 +196,11 @@ impl StandIn {
                 return self.answer_or_hold(request, Some(closes));
             }
 
-            if request.outlasts_daemon() || self.is_queued(&request) || self.is_kept_wait(&request)
+            if request.asks_about_root() {
+                self.answer_or_hold(request, Some(closes));
+            } else if request.outlasts_daemon()
+                || self.is_queued(&request)
+                || self.is_kept_wait(&request)
             {
                 // Its age is unknown, so it may have no time left.
                 request.deadline = self.max_wait.map(|_| Instant::now());
@@ -289,6 +310,7 @@ impl StandIn {
             thread,
             handle: word(body, 0),
             lock_owner: word(body, 2),
+            purpose: Purpose::Undecided,
             deadline,
         })
     }
@@ -327,7 +349,31 @@ impl StandIn {
         true
     }
 
-    fn answer_or_hold(&mut self, request: Request, closes: Option<&Closes>) {
+    /// Answers a question about the root as the daemon last would have. Returns `false` if it must
+    /// wait.
+    fn answer_for_root(&self, request: &mut Request) -> bool {
+        let Some(root) = &self.root else { return false };
+        if request.opcode == GETATTR && request.purpose == Purpose::Undecided {
+            if !root.guards_nothing() {
+                return false;
+            }
+            request.purpose = Purpose::of(request.thread);
+        }
+
+        match (request.opcode, request.purpose) {
+            (GETATTR, Purpose::UsesRoot) => self.send(request, 0, &root.replies.attributes),
+            (STATFS, _) => self.send(request, 0, &root.replies.space),
+            // The kernel then does without them. It asks only once for each mount.
+            (OPENDIR | STATX, _) => self.send(request, libc::ENOSYS, &[]),
+            _ => return false,
+        }
+        true
+    }
+
+    fn answer_or_hold(&mut self, mut request: Request, closes: Option<&Closes>) {
+        if closes.is_some() && request.asks_about_root() && self.answer_for_root(&mut request) {
+            return;
+        }
         if closes.is_none() && self.record_unlock(&request) {
             return self.reply(&request, 0);
         }
@@ -372,9 +418,15 @@ impl StandIn {
             self.holdings.record_failed_write(request.handle);
         }
 
+        self.send(request, errno, &[]);
+    }
+
+    fn send(&self, request: &Request, errno: i32, body: &[u8]) {
+        let length = (OUT_HEADER_BYTES + body.len() as u32).to_ne_bytes();
         let id = request.id.to_ne_bytes();
-        let reply = [&OUT_HEADER_BYTES.to_ne_bytes(), &(-errno).to_ne_bytes(), &id[..]];
-        let _ = self.requests.write_all(&reply.concat());
+
+        let reply = [&length[..], &(-errno).to_ne_bytes(), &id, body];
+        let _ = (&self.requests).write_all(&reply.concat());
     }
 }
 

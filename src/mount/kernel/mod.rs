@@ -16,6 +16,7 @@ pub(crate) mod lookup_counts;
 mod mmap_pages;
 pub(crate) mod queue_lookups;
 mod referenced;
+pub(crate) mod root_note;
 pub(crate) mod unlinked_attrs;
 mod unlinked_pins;
 
@@ -67,6 +68,7 @@ pub struct KernelCache {
     pub unlinked: unlinked_pins::UnlinkedInodes,
     pub retries: estale_retries::EstaleRetries,
     pub queue_lookups: queue_lookups::QueueLookups,
+    pub(crate) root_note: root_note::RootNote,
 }
 
 /// The part of a [`KernelCache`] that is handed over. The lookup counts have their journal.
@@ -103,6 +105,7 @@ impl KernelCache {
             unlinked: Default::default(),
             retries: Default::default(),
             queue_lookups: Default::default(),
+            root_note: Default::default(),
         }
     }
 }

@@ -23,10 +23,10 @@
 //! The keeper invalidates all attributes. The kernel checks a directory's permissions before it
 //! uses a cached name, so every path then waits.
 //!
-//! The keeper answers the closes that have no effect, and holds the other requests. It answers
-//! EINTR to a caller that is being killed. When the successor is ready, it has the kernel resend
-//! the rest. It resends sparingly, because in many kernels a resend that races with a signal uses
-//! freed memory.
+//! The keeper answers the closes that have no effect and the questions about the root
+//! (`mount/keeper/root.rs`), and holds the other requests. It answers EINTR to a caller that is
+//! being killed. When the successor is ready, it has the kernel resend the rest. It resends
+//! sparingly, because in many kernels a resend that races with a signal uses freed memory.
 //!
 //! A resent request keeps its age, and a connection its request timeout. The keeper therefore
 //! enforces the deadlines of the waits, and passes them on (`mount/pending/request_timeout.rs`).
@@ -94,6 +94,7 @@ impl MountHandle {
             Ok(()) => log::info!("{point} waits for the next start; `keepfs stop` unmounts it"),
             Err(error) => log::warn!("{point}: cannot save its writers: {error}"),
         }
+        self.mount.core.note_root();
         persistent.keeper.leave(&self.mount.closes(&waiters));
         self.mount.core.cluster.made_visible(Zxid::MAX);
         std::mem::forget(self);

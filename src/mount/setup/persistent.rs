@@ -41,6 +41,7 @@ pub(super) struct Persistent {
     pub shared: Shared,
     pub keeper: Keeper,
     pub requests: Requests,
+    pub root_note: File,
     /// The tree at an earlier tick. It is noted as the progress once it is visible.
     pub next_progress: Option<Progress>,
     pub started: Instant,
@@ -95,9 +96,17 @@ impl Persistence {
             patience: self.patience,
             request_timeout: core.pending.deadlines.timeout(),
         };
-        let keeper = Keeper::start(&self.state, &description, &shared, &requests.file)?;
-        Ok((connection, Persistent::new(self, description, shared, keeper, requests)))
+        let root_note = start_root_note(mount)?;
+        let keeper = Keeper::start(&self.state, &description, &shared, &requests.file, &root_note)?;
+        Ok((connection, Persistent::new(self, description, shared, keeper, requests, root_note)))
     }
+}
+
+/// Returns the file from which this daemon's keepers answer for the root.
+pub(super) fn start_root_note(mount: &Mount) -> io::Result<File> {
+    let file = mount.core.cache.root_note.create()?;
+    mount.core.note_root();
+    Ok(file)
 }
 
 /// Returns what a successor must have in common with this daemon.
@@ -124,6 +133,7 @@ impl Persistent {
         shared: Shared,
         keeper: Keeper,
         requests: Requests,
+        root_note: File,
     ) -> Persistent {
         Persistent {
             settings,
@@ -131,6 +141,7 @@ impl Persistent {
             shared,
             keeper,
             requests,
+            root_note,
             next_progress: None,
             started: Instant::now(),
         }
@@ -144,6 +155,7 @@ impl Persistent {
                 &self.description,
                 &self.shared,
                 &self.requests.file,
+                &self.root_note,
             )?;
             std::mem::replace(&mut self.keeper, keeper).stop();
             log::warn!(
@@ -177,6 +189,7 @@ impl MountHandle {
 
         let Some(persistent) = &mut self.persistent else { return };
         persistent.note_progress(&self.mount);
+        self.mount.core.note_root();
 
         if persistent.started.elapsed() > RESEND_TIMEOUT {
             self.mount.locks.withdraw_inherited_waits();

@@ -1,6 +1,6 @@
 //! Takes over the mount that an earlier daemon has left with its keeper.
 
-use super::persistent::{Persistence, Persistent, Requests, fixed};
+use super::persistent::{Persistence, Persistent, Requests, fixed, start_root_note};
 use super::{Connection, MountHandle, attach, is_root, subtree};
 use crate::cluster::Cluster;
 use crate::cluster::mount_host::LostLock;
@@ -129,7 +129,9 @@ fn take_over(
         contact.expire()?;
     }
 
-    let keeper = Keeper::start(&settings.state, &description, &contact.shared, &requests.file)?;
+    let root_note = start_root_note(&mount)?;
+    let keeper =
+        Keeper::start(&settings.state, &description, &contact.shared, &requests.file, &root_note)?;
     let Retired { shared, time_left } = contact.retire()?;
     mount.core.pending.deadlines.start(description.request_timeout, time_left);
     let is_expired = shared.notes.is_expired();
@@ -161,7 +163,7 @@ fn take_over(
     }
 
     let sets_flags = settings.request.is_none() && is_root();
-    let persistent = Persistent::new(settings, description, shared, keeper, requests);
+    let persistent = Persistent::new(settings, description, shared, keeper, requests, root_note);
     mounted.persistent = Some(persistent);
     close_inherited(&mount)?;
     if sets_flags {
