@@ -161,19 +161,24 @@ impl Pause {
     }
 
     /// Pauses the members again, because `fg` or a move to another cgroup may have released one.
-    pub fn hold(&mut self) {
+    /// Returns those that it has killed because they were told to stop.
+    pub fn hold(&mut self) -> Vec<u32> {
         for pid in Vec::from_iter(self.members.keys().copied()) {
             self.add(pid);
         }
 
         // A paused process cannot handle SIGTERM, and would hold up a shutdown.
+        let mut killed = Vec::new();
         for (pid, member) in &mut self.members {
             let kill_at = member.kill_at.unwrap_or_else(|| Instant::now() + TERMINATION_GRACE);
             member.kill_at = processes::has_pending_sigterm(*pid).then_some(kill_at);
-            if member.kill_at.is_some_and(|at| at <= Instant::now()) {
-                let _ = pidfd_send_signal(&member.pidfd, Signal::KILL);
+            if member.kill_at.is_some_and(|at| at <= Instant::now())
+                && pidfd_send_signal(&member.pidfd, Signal::KILL).is_ok()
+            {
+                killed.push(*pid);
             }
         }
+        killed
     }
 
     pub fn is_over(&self) -> bool {

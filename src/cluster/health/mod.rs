@@ -166,6 +166,9 @@ pub(crate) struct SignaledProcess {
     /// Whether the freezer has paused it, and not SIGSTOP.
     #[serde(default)]
     pub frozen: bool,
+    /// Whether a kill is for a SIGTERM during the pause, and not for a lost lock.
+    #[serde(default)]
+    pub was_told_to_stop: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -189,6 +192,11 @@ impl fmt::Display for SignaledProcess {
                 write!(f, "is stopped until the cluster confirms {lock} (paused with {method})")
             }
             SignalEffect::Continued => write!(f, "continues: {lock} is confirmed"),
+            SignalEffect::Killed if self.was_told_to_stop => write!(
+                f,
+                "was killed: it got SIGTERM while it was paused, and the cluster did not confirm \
+                 {lock} in time for it to handle that"
+            ),
             SignalEffect::Killed => write!(f, "was killed because it has lost {lock}"),
             SignalEffect::Warned => {
                 write!(f, "is an interactive shell, and was warned about {lock}")

@@ -70,7 +70,7 @@ impl PausedHolders {
     /// Takes over what earlier guards have paused. The holders of another mount's locks count as
     /// those of [`SessionId::NONE`], and are killed.
     pub fn adopt(&mut self) {
-        for GuardAction { signal, cause } in self.holdings.actions() {
+        for GuardAction { signal, cause, .. } in self.holdings.actions() {
             let seen = Sighting { pid: signal.pid, at: Duration::from_nanos(signal.at) };
             // A guard of release 0.1.5 records no cause, and continues its own processes.
             if signal.effect == SignalEffect::Stopped && cause.session != SessionId::NONE {
@@ -132,10 +132,11 @@ impl PausedHolders {
     /// Carries out the verdict on each process, and returns what has changed.
     pub fn settle(&mut self, verdict_on: impl Fn(SessionId) -> Verdict) -> Vec<GuardAction> {
         let verdict_on = |it| if it == SessionId::NONE { Verdict::Kill } else { verdict_on(it) };
+        let mut told_to_stop = BTreeSet::new();
         self.pauses.retain(|session, pause| {
             match verdict_on(*session) {
                 Verdict::Run => pause.resume(),
-                Verdict::Stop => pause.hold(),
+                Verdict::Stop => told_to_stop.extend(pause.hold()),
                 Verdict::Kill => pause.kill(),
             }
             !pause.is_over()
@@ -143,11 +144,14 @@ impl PausedHolders {
 
         let mut changes = Vec::new();
         self.by_pid.retain(|&pid, holder| {
-            let verdict = verdict_on(holder.cause.session);
+            let was_told_to_stop = told_to_stop.contains(&pid);
+            let verdict =
+                if was_told_to_stop { Verdict::Kill } else { verdict_on(holder.cause.session) };
+
             if std::mem::replace(&mut holder.verdict, verdict) != verdict {
                 let effect = holder.announce(&self.point);
                 let signal = Signal { pid, name: holder.name.clone(), effect, at: clock::now() };
-                changes.push(GuardAction { signal, cause: holder.cause });
+                changes.push(GuardAction { signal, cause: holder.cause, was_told_to_stop });
             }
             verdict == Verdict::Stop
         });

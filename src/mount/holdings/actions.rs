@@ -10,6 +10,8 @@ use bincode::{Decode, Encode};
 pub(crate) struct GuardAction {
     pub signal: Signal,
     pub cause: Cause,
+    /// Whether a kill is for a SIGTERM during the pause, and not for a lost lock.
+    pub was_told_to_stop: bool,
 }
 
 /// The part of an action that release 0.1.5 has too.
@@ -30,11 +32,13 @@ pub(crate) struct Cause {
     pub method: Method,
 }
 
-/// The stored form of some actions. Release 0.1.5 ignores the causes, and writes none.
+/// The stored form of some actions. A release ignores the lists that it does not know, and leaves
+/// them empty: 0.1.5 has only the first, and 0.1.7 the first two.
 #[derive(Default, Encode, Decode)]
 pub(super) struct StoredActions {
     signals: Vec<Signal>,
     causes: Vec<Cause>,
+    told_to_stop: Vec<bool>,
 }
 
 impl StoredActions {
@@ -42,15 +46,18 @@ impl StoredActions {
         StoredActions {
             signals: actions.iter().map(|action| action.signal.clone()).collect(),
             causes: actions.iter().map(|action| action.cause).collect(),
+            told_to_stop: actions.iter().map(|action| action.was_told_to_stop).collect(),
         }
     }
 
     pub fn into_actions(self) -> Vec<GuardAction> {
         let unknown = Cause { session: SessionId::NONE, lock: None, method: Method::Signals };
         let causes = self.causes.into_iter().chain(std::iter::repeat(unknown));
+        let told_to_stop = self.told_to_stop.into_iter().chain(std::iter::repeat(false));
 
-        let both = self.signals.into_iter().zip(causes);
-        both.map(|(signal, cause)| GuardAction { signal, cause }).collect()
+        let all = self.signals.into_iter().zip(causes).zip(told_to_stop);
+        all.map(|((signal, cause), told)| GuardAction { signal, cause, was_told_to_stop: told })
+            .collect()
     }
 }
 
@@ -59,6 +66,7 @@ impl GuardAction {
     pub fn describe(self, path_of: impl FnOnce(Ino) -> Option<String>) -> SignaledProcess {
         let Signal { pid, name, effect, .. } = self.signal;
         let lock = self.cause.lock.and_then(path_of);
-        SignaledProcess { pid, name, effect, lock, frozen: self.cause.method == Method::Freezer }
+        let frozen = self.cause.method == Method::Freezer;
+        SignaledProcess { pid, name, effect, lock, frozen, was_told_to_stop: self.was_told_to_stop }
     }
 }
