@@ -10,6 +10,7 @@ use crate::node::check_reachable;
 use crate::peers::identity::Token;
 use std::iter;
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 pub(super) const KEY_PATH: &str = "/etc/keepfs.key";
@@ -157,7 +158,23 @@ fn default_address(token: Option<&Token>) -> Result<String, InitError> {
 fn source_address(peer: &str) -> Option<IpAddr> {
     peer.to_socket_addrs().ok()?.find_map(|peer| {
         let socket = UdpSocket::bind(if peer.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+        if peer.is_ipv6() {
+            prefer_stable_source(&socket);
+        }
+
         socket.connect(peer).ok()?;
         Some(socket.local_addr().ok()?.ip())
     })
+}
+
+/// With privacy extensions the kernel prefers a temporary address, which is gone after a reboot or
+/// a week. Each is derived from a stable address, which it chooses with this option.
+fn prefer_stable_source(socket: &UdpSocket) {
+    let preference = libc::IPV6_PREFER_SRC_PUBLIC;
+    let value = (&raw const preference).cast();
+    let length = size_of_val(&preference) as libc::socklen_t;
+    let option = libc::IPV6_ADDR_PREFERENCES;
+
+    // SAFETY: the descriptor is open, and `value` points to `length` bytes during the call.
+    unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_IPV6, option, value, length) };
 }
