@@ -87,11 +87,7 @@ fn check_unit(mount: &Path, unit: &Unit) -> Vec<Finding> {
 
     for dependent in ["RequiredBy", "BoundBy"].into_iter().flat_map(|list| unit.related(list)) {
         let message = format!("{} restarts whenever {name} does", dependent.0);
-        report(
-            Severity::Warning,
-            message,
-            "use After= and WantedBy=, or x-systemd.after= in fstab",
-        );
+        report(Severity::Warning, message, "use only After=, or x-systemd.after= in fstab");
     }
 
     for early in unit.related("Before").into_iter().filter(Unit::precedes_services) {

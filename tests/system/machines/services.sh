@@ -4,12 +4,14 @@ replicas web1
 observer web7
 on web1 mkdir -pm 1777 /keep/elect
 
-for name in app hardened; do
+for name in app hardened app-reload; do
     sed -e 's/=keepfs.service/=keepfs-mount.service/; s,^ReadWritePaths=,&/shared ,' \
         -e "s,/usr/local/bin/app,/shared/job $name," \
+        -e 's,systemctl try-reload-or-restart app,cp /keep/app.conf /shared,' \
         "$here/../../../examples/systemd/$name.service" >web7/etc/systemd/system/$name.service
 done
-on web7 systemctl -q enable --now app hardened
+on web7 systemctl -q enable --now app hardened app-reload
+push() { on web1 "echo $1 >/keep/app.conf"; soon grep -x $1 shared/app.conf; }
 both_run() { soon runs app; soon runs hardened; }
 both_run
 
@@ -21,6 +23,14 @@ on web7 systemctl start keepfs-mount
 both_run
 on web7 'systemctl stop keepfs-mount; systemctl start keepfs-mount'
 both_run
+push remounted
+
+# A service that an operator has stopped stays so over a restart of keepfs.
+on web7 'systemctl stop app; systemctl restart keepfs-mount; systemctl stop keepfs-mount'
+on web7 systemctl start keepfs-mount
+soon runs hardened
+on web7 "systemctl show -P ActiveState app | grep -xE 'inactive|failed'"
+on web7 systemctl start app
 
 # After a power cut, the observer's first start fails.
 power_off KILL web1
@@ -29,6 +39,7 @@ power_on web7
 soon on web7 'systemctl show -P NRestarts keepfs-mount | grep -v ^0'
 power_on web1
 both_run
+push late
 
 # During a cut, a paused unit is one problem, and can be stopped before systemd's timeout.
 on web7 systemd-run -qu plain flock /keep/plain.lck /shared/job plain

@@ -13,7 +13,7 @@ cgroup=/sys/fs/cgroup/system.slice/keepfs.service
 
 : everything has started, in order
 journalctl -b | fails grep 'ordering cycle'
-for unit in early keepfs app app-reload.path srv-extra.mount; do soon unit_has $unit ActiveState active; done
+for unit in early keepfs app app-reload old-reload.path srv-extra.mount; do soon unit_has $unit ActiveState active; done
 soon test -e /keep/cron-started
 soon test -s /keep/log
 ask_doctor
@@ -27,7 +27,7 @@ systemctl start keepfs-mount
 systemd-run -p DefaultDependencies=no flock /srv/web7/held.lck sleep infinity
 soon is_locked /keep/held.lck
 
-: programs, locks, an fstab mount and a path unit carry on over an upgrade
+: programs, locks, an fstab mount and watchers carry on over an upgrade
 app=$(systemctl show -P MainPID app)
 cd /srv/extra
 dpkg -i /root/keepfs_*-2_*.deb
@@ -42,9 +42,10 @@ head -n $lines log | cmp - <(seq $lines)
 unit_has app MainPID "$app"
 echo upgraded > app.conf
 soon grep upgraded /run/app.conf
+soon grep upgraded /run/old.conf
 
 : after a crash the working directory is intact, and nothing is left over
-systemctl stop app app-reload.path
+systemctl stop app app-reload old-reload.path
 sleep 600 &
 echo $! > $cgroup/cgroup.procs
 systemctl kill --kill-whom=main -s KILL keepfs
@@ -89,7 +90,7 @@ rm -r keepfs.service.d wrong.path
 systemctl daemon-reload
 
 : the shutdown finds the mounts in use, and must close the session of the observer
-systemctl start app app-reload.path
+systemctl start app app-reload old-reload.path
 systemd-run -p DefaultDependencies=no -p WorkingDirectory=/keep sleep infinity
 is_locked /keep/held.lck
 systemd-run --remain-after-exit -p After=keepfs.service -p Before=keepfs-mount.service \

@@ -6,7 +6,7 @@ printf '%s\n' 'op_timeout = "60s"' 'session_timeout = "120s"' | tee /etc/timeout
 echo 'web1 /srv/extra keepfs nofail,_netdev,x-systemd.after=keepfs.service' > /etc/fstab
 
 cd /etc/systemd/system
-for unit in app.service app-reload.path; do
+for unit in app.service app-reload.service; do
     sed -n "/^# $unit/,/^\`/{/^\`/!p}" /usr/share/doc/keepfs/docs/operations/restarts.md > $unit
 done
 
@@ -16,7 +16,12 @@ WorkingDirectory=/keep
 ExecStart=flock app.lck sh -ec 'exec >> log; n=0; while sleep 0.2; do echo $$((n += 1)); done'
 ExecStop=sh -ec 'touch stopped; echo app stopped before keepfs > /dev/console'
 END
-printf '%s\n' [Service] 'ExecStart=cp /keep/app.conf /run' > app-reload.service
+sed -i 's,systemctl try-reload-or-restart app,cp /keep/app.conf /run,' app-reload.service
+
+# The path unit that the manual of release 0.1.7 gave.
+printf '%s\n' [Unit] DefaultDependencies=no {Wants,After}=keepfs.service \
+    {Conflicts,Before}=shutdown.target [Path] PathChanged=/keep/app.conf > old-reload.path
+printf '%s\n' [Service] 'ExecStart=cp /keep/app.conf /run/old.conf' > old-reload.service
 
 # Like Debian's unit of that name, it does not mention keepfs.
 printf '%s\n' [Service] 'ExecStart=touch /keep/cron-started' > cron.service
@@ -42,6 +47,6 @@ ExecStart=/bin/bash /root/boot_checks.sh
 StandardOutput=file:/dev/console
 END
 
-systemctl enable keepfs app-reload.path
-systemctl add-wants multi-user.target {app,cron,early,boot_checks}.service
+systemctl enable keepfs app app-reload
+systemctl add-wants multi-user.target {cron,early,boot_checks}.service old-reload.path
 systemctl mask getty.target timers.target
