@@ -8,6 +8,7 @@ use super::state::{Phase, State};
 use super::{assets, dispatch, health, route};
 use crate::error::Error;
 use crate::http::{Certificate, Limits, Server};
+use crate::util::descriptors;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::Method;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 const LIMITS: Limits = Limits {
     connections: 1024,
+    kind: descriptors::Kind::Http,
     // Enough for a path of 4,096 bytes that are all escaped.
     header_bytes: 64 << 10,
     headers: 100,

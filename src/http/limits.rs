@@ -1,5 +1,6 @@
 //! The limits that a server imposes on its clients.
 
+use crate::util::descriptors;
 use std::time::Duration;
 
 /// Bounds on the connections, memory and time that clients can take. The size of a request body is
@@ -8,6 +9,8 @@ use std::time::Duration;
 pub(crate) struct Limits {
     /// Maximum number of open connections. Further ones are closed without a response.
     pub connections: usize,
+    /// What the connections count as in the budget of descriptors, which may allow fewer.
+    pub kind: descriptors::Kind,
     /// Maximum size of the request line and headers, in bytes. A larger request gets status 431.
     pub header_bytes: usize,
     /// Maximum number of headers. A request with more gets status 431.

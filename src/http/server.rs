@@ -3,12 +3,13 @@
 use super::certificate::Certificate;
 use super::connection;
 use super::limits::Limits;
+use crate::util::descriptors;
 use crate::util::threads::ThreadGroup;
 use axum::Router;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Runtime};
 use tokio::sync::Semaphore;
@@ -17,6 +18,8 @@ use tokio::sync::Semaphore;
 const WORKER_THREADS: usize = 2;
 /// The pause after `accept` fails, as it does when the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The least time between two warnings about refused connections.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping server waits for blocking handlers. Slower ones finish in the background.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -78,18 +81,27 @@ async fn accept(
 ) {
     let certificate = certificate.map(|certificate| Arc::new(Mutex::new(certificate)));
     let slots = Arc::new(Semaphore::new(limits.connections));
+    let mut warned_at = None::<Instant>;
     loop {
         let Ok((socket, client)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
+        let Some(share) = limits.kind.take() else {
+            if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                log::warn!("refusing HTTP client {client}: {}", descriptors::SPENT);
+                warned_at = Some(Instant::now());
+            }
+            continue;
+        };
+
         let served = connection::serve(socket, certificate.clone(), limits, router.clone());
         tokio::spawn(async move {
             if let Err(error) = served.await {
                 log::debug!("HTTP connection from {client} closed: {error}");
             }
-            drop(slot);
+            drop((slot, share));
         });
     }
 }

@@ -18,6 +18,7 @@ const WAIT: Duration = Duration::from_secs(60);
 /// Limits whose timeouts no test reaches.
 const LIMITS: Limits = Limits {
     connections: 8,
+    kind: crate::util::descriptors::Kind::Http,
     header_bytes: 1000,
     headers: 10,
     header_timeout: Duration::from_secs(3600),

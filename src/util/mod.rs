@@ -4,6 +4,7 @@ pub(crate) mod atomic_file;
 pub(crate) mod clock;
 pub mod cow_map;
 pub(crate) mod daemon_directory;
+pub(crate) mod descriptors;
 pub(crate) mod disk_reserve;
 pub(crate) mod escape;
 pub(crate) mod executable;

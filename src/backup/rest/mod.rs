@@ -21,6 +21,7 @@ use super::Backup;
 use crate::error::Error;
 use crate::http::{Certificate, Limits, Server, blocking};
 use crate::util::threads::Spawner;
+use crate::util::descriptors;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -33,6 +34,7 @@ use std::time::Duration;
 const LIMITS: Limits = Limits {
     // One restic process opens five.
     connections: 64,
+    kind: descriptors::Kind::Restic,
     header_bytes: 16 << 10,
     headers: 64,
     header_timeout: Duration::from_secs(10),

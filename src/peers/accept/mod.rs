@@ -17,6 +17,7 @@ use super::{PeerHandler, Shared, liveness_probe};
 use crate::error::Error;
 use crate::replica::PeerMessage;
 use crate::tree::ReplicaId;
+use crate::util::descriptors;
 use parking_lot::Mutex;
 use preauth::{FirstFrame, InboundConnection, Preauth};
 use rustix::process::{Resource, getrlimit};
@@ -178,12 +179,23 @@ fn serve(context: &Context, mut inbound: InboundConnection) -> io::Result<()> {
         }
         FirstFrame::Redeem(_) => return Err(invalid("the token is not from this cluster")),
     };
+    let share = match remote {
+        Remote::Replica(_) => None,
+        Remote::Mount(..) | Remote::Joining => {
+            let share = descriptors::Kind::Observer.take();
+            Some(
+                share
+                    .ok_or_else(|| io::Error::other(format!("refused: {}", descriptors::SPENT)))?,
+            )
+        }
+    };
+
     let slot = context.shared.listener.connections.insert(remote, inbound.wire.stream().clone());
     let slot = match slot {
         Err(_) if context.shared.stopping() => return Ok(()),
         slot => Arc::new(slot?),
     };
-    inbound.wire.set_reservation(slot.clone());
+    inbound.wire.set_reservation(Arc::new((slot.clone(), share)));
 
     let threads = &context.shared.threads;
     let context = context.clone();

@@ -1,9 +1,9 @@
 //! Inbound connections that have not authenticated yet. One thread polls all of them, and each has
 //! a small memory and time budget.
 //!
-//! Anyone can open connections at any rate. When the table is full, the oldest connection of the IP
-//! address with the most connections is evicted. A legitimate peer authenticates within
-//! milliseconds, so a flood does not lock it out.
+//! Anyone can open connections at any rate. When the table is full or the descriptors are spent,
+//! the oldest connection of the IP address with the most connections is evicted. A legitimate peer
+//! authenticates within milliseconds, so a flood does not lock it out.
 
 use crate::peers::handshake::{HELLO_TIMEOUT, Hello};
 use crate::peers::log_limit::LogLimiter;
@@ -11,6 +11,7 @@ use crate::peers::rpc::enroll::Redeem;
 use crate::peers::wire::framed::{announced, decode, invalid, kind};
 use crate::peers::wire::tls_stream::{TlsStream, tls_error};
 use crate::peers::wire::{frame, socket};
+use crate::util::descriptors::{self, Share};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustls::{ServerConfig, ServerConnection};
@@ -50,6 +51,7 @@ struct PendingConnection {
     received_bytes: usize,
     /// Decrypted bytes of the first frame.
     plaintext: Vec<u8>,
+    share: Option<Share>,
 }
 
 /// The frame with which a peer identifies itself.
@@ -170,6 +172,7 @@ impl Preauth {
                     accepted_at: Instant::now(),
                     received_bytes: 0,
                     plaintext: Vec::new(),
+                    share: descriptors::Kind::Handshake.take(),
                 }),
                 Err(error) => self.log.warn(closed_message(from, &error)),
             }
@@ -177,12 +180,14 @@ impl Preauth {
         Ok(())
     }
 
-    /// Adds a connection, evicting another if the table is full.
-    fn insert(&mut self, connection: PendingConnection) {
-        let limit = self.pending_max;
-        if self.pending.len() >= limit {
+    /// Adds a connection, evicting another if the table is full or it has got no share.
+    fn insert(&mut self, mut connection: PendingConnection) {
+        let count = self.pending.len();
+        if count >= self.pending_max || connection.share.is_none() && count > 0 {
             let evicted = self.pending.remove(self.eviction_candidate());
-            let text = format!("evicted: {limit} unauthenticated connections are open");
+            connection.share = connection.share.or(evicted.share);
+
+            let text = format!("evicted: {count} unauthenticated connections are open");
             self.log.warn(closed_message(evicted.from, &io::Error::other(text)));
         }
         self.pending.push(connection);

@@ -2,6 +2,7 @@
 
 use super::socket::{Hub, Socket};
 use crate::error::Error;
+use crate::util::descriptors::{self, Share};
 use crate::util::random;
 use crate::zookeeper::auth::Authenticator;
 use crate::zookeeper::auth::tls::Tls;
@@ -60,6 +61,12 @@ impl Listener {
     async fn accept(&self, hub: &Arc<Mutex<Hub>>, authenticator: &Authenticator) -> io::Result<()> {
         let (stream, mut address) = self.port.accept().await?;
         address.set_ip(address.ip().to_canonical());
+        let Some(share) = descriptors::Kind::ZooKeeper.take() else {
+            let why = descriptors::SPENT;
+            hub.lock().gateway.warn(format_args!("refusing ZooKeeper client {address}: {why}"));
+            return Ok(());
+        };
+
         stream.set_nodelay(true)?;
         let login = authenticator.connect(address.ip());
         let password = random::bytes().map_err(io::Error::other)?;
@@ -69,12 +76,20 @@ impl Listener {
         let client =
             Client { socket, stream, address, deadline: Instant::now() + UNATTACHED_TIMEOUT };
         match &self.security {
-            Security::Plain => tokio::spawn(client.socket.serve(client.stream)),
-            Security::Tls(tls) => tokio::spawn(serve_tls(client, tls.clone())),
-            Security::Either(tls) => tokio::spawn(serve_either(client, tls.clone())),
-        };
+            Security::Plain => spawn(share, client.socket.serve(client.stream)),
+            Security::Tls(tls) => spawn(share, serve_tls(client, tls.clone())),
+            Security::Either(tls) => spawn(share, serve_either(client, tls.clone())),
+        }
         Ok(())
     }
+}
+
+/// Runs a connection's task, and then gives back its descriptor.
+fn spawn(share: Share, serve: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(async move {
+        serve.await;
+        drop(share);
+    });
 }
 
 /// A connection that already counts toward the limits, and has not been read yet.

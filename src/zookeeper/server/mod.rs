@@ -20,12 +20,12 @@ use crate::cluster::pipelining::PipelinedCluster;
 use crate::error::Error;
 use crate::limits::ZOOKEEPER_SESSIONS_MAX;
 use crate::tree::ReplicaId;
+use crate::util::descriptors;
 use crate::util::threads::ThreadGroup;
 use driver::Driver;
 use listener::{Listener, Security};
 use metrics::Metrics;
 use parking_lot::Mutex;
-use rustix::process::{Resource, getrlimit};
 use socket::Hub;
 use std::sync::Arc;
 use tickets::Tickets;
@@ -93,9 +93,7 @@ impl Server {
     }
 }
 
-/// Returns the limit on connections. It leaves a quarter of the file descriptors to the rest of the
-/// daemon, which stops if it cannot open its log.
+/// Returns the limit on connections. Other listeners may leave room for fewer.
 fn connections_max() -> usize {
-    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    (descriptors / 4 * 3).min(ZOOKEEPER_SESSIONS_MAX as u64) as usize
+    descriptors::Kind::ZooKeeper.most().min(ZOOKEEPER_SESSIONS_MAX)
 }
