@@ -9,12 +9,12 @@ use super::{assets, dispatch, health, route};
 use crate::error::Error;
 use crate::http::{Certificate, Limits, Server};
 use crate::util::descriptors;
+use crate::util::host_names::OwnPort;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,8 +75,8 @@ impl Listener {
         let has_tls = certificate.is_some();
         let failed =
             |error| Error::Other(format!("http: cannot listen on {}: {error}", settings.address));
-        let socket = TcpListener::bind(&settings.address).map_err(failed)?;
-        let local = socket.local_addr().map_err(failed)?;
+        let port = OwnPort::bind(&settings.address).map_err(failed)?;
+        let local = port.socket().local_addr().map_err(failed)?;
         let is_loopback = local.ip().to_canonical().is_loopback();
         let host = match (local.ip().is_unspecified(), has_tls) {
             (false, _) => settings.host().to_owned(),
@@ -99,7 +99,7 @@ impl Listener {
             let state = attached.lock().clone();
             guard::with_security_headers(respond(&guard, state, request).await.into_response())
         });
-        let server = Server::start("http", socket, certificate, LIMITS, router).map_err(failed)?;
+        let server = Server::start("http", port, certificate, LIMITS, router).map_err(failed)?;
         let url = (has_tls || is_loopback || local.ip().is_unspecified()).then_some(url);
         Ok(Listener { slot, url, _server: server })
     }

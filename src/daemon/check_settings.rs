@@ -197,8 +197,8 @@ fn check_restic_address(config: &Config, address: &str) -> Result<(), String> {
         return Err(format!("restic_listen ({address}) is neither PORT nor HOST:PORT"));
     }
     let is_public =
-        address.to_socket_addrs().is_ok_and(|mut all| all.all(|it| !it.ip().is_loopback()));
-    if is_public && config.restic_certificate.is_none() {
+        || address.to_socket_addrs().is_ok_and(|mut all| all.all(|it| !it.ip().is_loopback()));
+    if config.restic_certificate.is_none() && is_public() {
         Err(format!(
             "restic_listen ({address}) is open to other hosts, which would send passwords \
              unencrypted: set restic_certificate, or listen on 127.0.0.1"

@@ -38,7 +38,7 @@ use crate::mount::MountHandle;
 use crate::mount::keeper::Predecessors;
 use crate::node::{Node, Start, founders};
 use crate::tree::Program;
-use crate::util::{daemon_directory, panics};
+use crate::util::{daemon_directory, host_names, panics};
 use crossbeam_channel::{Receiver, never};
 use health::HealthMonitor;
 use http::HttpPort;
@@ -73,6 +73,7 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
     let mut memory = HeapTrimmer::new();
     raise_fd_limit(&settings);
     let stop = signals::subscribe(settings.loader.is_some())?;
+    settings.current.data.iter().for_each(|data| host_names::recall(data));
     let port = HttpPort::open(&settings.http).or_else(|error| {
         // The port may belong to a daemon that runs with these settings already.
         DataDirectory::check_unused(&settings.current.node()?.data).and(Err(error))
@@ -134,6 +135,7 @@ fn run_once(
         Ok((Node::start_resuming(node, settings.history.limits(), kept.session())?, kept))
     });
     let (node, kept) = start.map_err(RunError::Fatal)?;
+    host_names::keep_in(node.data());
     if let Ok(Some(joined)) = DataDirectory::identity_in(node.data()) {
         logging::register_members(joined.members);
     }

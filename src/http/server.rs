@@ -4,6 +4,7 @@ use super::certificate::Certificate;
 use super::connection;
 use super::limits::Limits;
 use crate::util::descriptors;
+use crate::util::host_names::OwnPort;
 use crate::util::threads::ThreadGroup;
 use axum::Router;
 use parking_lot::Mutex;
@@ -35,11 +36,11 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts serving `router` on `listener`, with TLS if there is a certificate. All threads of
+    /// Starts serving `router` on `port`, with TLS if there is a certificate. All threads of
     /// the server are called `thread_name`.
     pub fn start(
         thread_name: &str,
-        listener: std::net::TcpListener,
+        port: OwnPort,
         certificate: Option<Certificate>,
         limits: Limits,
         router: Router,
@@ -54,12 +55,11 @@ impl Server {
             .max_blocking_threads(limits.connections)
             .enable_all()
             .build()?;
-        listener.set_nonblocking(true)?;
         let listener = {
             let _entered = runtime.enter();
-            TcpListener::from_std(listener)?
+            register(&port)?
         };
-        runtime.spawn(accept(listener, certificate, limits, router));
+        runtime.spawn(accept(port, listener, certificate, limits, router));
         Ok(Server { runtime: Some(runtime), _threads: threads })
     }
 }
@@ -72,9 +72,16 @@ impl Drop for Server {
     }
 }
 
+/// Returns the port's present socket as a part of the current runtime.
+fn register(port: &OwnPort) -> io::Result<TcpListener> {
+    port.socket().set_nonblocking(true)?;
+    TcpListener::from_std(port.socket().try_clone()?)
+}
+
 /// Spawns a task for each new connection, until the runtime shuts down.
 async fn accept(
-    listener: TcpListener,
+    port: OwnPort,
+    mut listener: TcpListener,
     certificate: Option<Certificate>,
     limits: Limits,
     router: Router,
@@ -85,6 +92,7 @@ async fn accept(
     loop {
         let Ok((socket, client)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            listener = register(&port).unwrap_or(listener);
             continue;
         };
         let Ok(slot) = slots.clone().try_acquire_owned() else { continue };

@@ -62,7 +62,7 @@ impl TestServer {
         let router = Router::new().fallback(move |request: Request| {
             blocking::handle(request, move |head, body| handle(head.uri.path(), body, &errors))
         });
-        let server = Server::start("test http", listener, None, limits, router).unwrap();
+        let server = Server::start("test http", listener.into(), None, limits, router).unwrap();
         TestServer { server, address, read_errors }
     }
 

@@ -17,6 +17,7 @@ use crate::peers::{ReadHalf, WriteHalf};
 use crate::session::signals::InterestReply;
 use crate::tree::ReplicaId;
 use crate::tree::projection::{Piece, PieceKind};
+use crate::util::host_names;
 use crate::util::threads::Shutdown;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
@@ -30,6 +31,8 @@ const SILENT_AFTER: Duration = Duration::from_secs(2);
 const INBOX_LENGTH_MAX: usize = 256;
 /// Maximum updates in one job for the driver.
 const BATCH_MAX: usize = 64;
+/// How often the link checks for replicas whose names it should resolve.
+const NAMES_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a search checks whether the observer stops.
 const POLL: Duration = Duration::from_millis(200);
 
@@ -214,8 +217,15 @@ impl Link {
         let mut silence = SilenceLimit::new(self.shared.config.session_timeout);
         let mut silent_for = Duration::ZERO;
         let mut is_first = true;
+        let mut names_checked_at = Instant::now();
 
         loop {
+            // The name servers may fail together with this replica.
+            if names_checked_at.elapsed() >= NAMES_INTERVAL {
+                host_names::refresh(&self.shared.replicas());
+                names_checked_at = Instant::now();
+            }
+
             let mut updates = Vec::new();
             let result = self.read_batch(incoming, &mut updates);
             if updates.is_empty()

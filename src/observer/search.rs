@@ -3,8 +3,8 @@
 use super::rejections::Rejections;
 use super::shared::Shared;
 use crate::peers::rpc::observer::{self, Rejection, ReplicaConnection};
-use crate::util::random;
 use crate::util::threads::{self, Shutdown};
+use crate::util::{host_names, random};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::Mutex;
 use std::io;
@@ -62,6 +62,7 @@ impl<T: Send + 'static> Search<T> {
         let rejections = Rejections::new(addresses.len(), members, shared.config.op_timeout);
         let ((sender, outcomes), (cancel, cancellation)) = (unbounded(), Shutdown::channel());
         let mut handshakes = Vec::new();
+        host_names::refresh(&addresses);
 
         for (position, address) in (0..).zip(addresses) {
             let (shared, sender) = (Arc::clone(shared), sender.clone());

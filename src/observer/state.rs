@@ -5,12 +5,14 @@
 //! DIR/certificate    the host's certificate and private key
 //! DIR/machine        the certificate's number, and a hash of the machine id that it belongs to
 //! DIR/replicas       the last known replica addresses, one HOST:PORT per line
+//! DIR/addresses      what the names among those last resolved to
 //! ```
 
 use crate::disk::permissions;
 use crate::error::Error;
 use crate::peers::identity::{MountCertificate, Token};
 use crate::peers::redeem_mount;
+use crate::util::host_names;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -51,7 +53,8 @@ pub struct State {
 }
 
 impl State {
-    /// Creates the directory if it is missing, and locks it.
+    /// Creates the directory if it is missing, and locks it. It then keeps the addresses of the
+    /// names that this process resolves.
     ///
     /// # Errors
     /// Another mount uses it.
@@ -70,6 +73,9 @@ impl State {
             }
             std::thread::sleep(LOCK_POLL_INTERVAL);
         }
+
+        host_names::recall(path);
+        host_names::keep_in(path);
         Ok(State { path: path.to_owned(), _lock: Some(lock) })
     }
 
@@ -118,6 +124,7 @@ impl State {
         name: &str,
     ) -> Result<(MountCertificate, Vec<String>), Error> {
         permissions::create_directory(path)?;
+        host_names::recall(path);
         let (file, mut state) = (path.join("lock"), State { path: path.to_owned(), _lock: None });
         let matches_token = |stored: &MountCertificate| {
             token.is_none_or(|token| stored.subject().incarnation == token.sealed.claims.id)

@@ -21,6 +21,7 @@ use super::wire::framed::{Frames, invalid, kind};
 use super::wire::socket;
 use super::wire::tls_stream::TlsStream;
 use crate::tree::ReplicaId;
+use crate::util::host_names;
 use crate::util::threads::{self, Shutdown, ThreadGroup};
 use parking_lot::{Condvar, Mutex};
 use sha2::{Digest as _, Sha256};
@@ -77,7 +78,8 @@ impl RelayServer {
     /// # Errors
     /// The address is in use, or is a wildcard address that other hosts cannot dial.
     pub fn start(listen: &str, certificate: &MountCertificate) -> io::Result<RelayServer> {
-        let socket = Arc::new(TcpListener::bind(listen)?);
+        // Others learn its address and not its name, so it need not follow that.
+        let socket = Arc::new(host_names::with_own(listen, |found| TcpListener::bind(found))?);
         socket.set_nonblocking(true)?;
         let (address, cache) = (socket.local_addr()?, Arc::<PayloadCache>::default());
         if address.ip().is_unspecified() {

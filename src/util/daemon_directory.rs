@@ -45,8 +45,16 @@ const DATA_NAMES: [&str; 16] = [
 const STATE_NAMES: [&str; 7] =
     ["certificate", "hooks", "lock", "log", "machine", "replicas", "spool"];
 /// What every daemon that serves a mount or a console keeps beside those.
-const SERVICE_NAMES: [&str; 7] =
-    ["console.key", "console.url", "jobs", "killed", "mounts", "refused", "registered"];
+const SERVICE_NAMES: [&str; 8] = [
+    "addresses",
+    "console.key",
+    "console.url",
+    "jobs",
+    "killed",
+    "mounts",
+    "refused",
+    "registered",
+];
 
 const CACHE_EXTENSIONS: [&str; 3] = ["journal", "partial", "snapshot"];
 /// The name of a file with such an extension starts with at least this many hex digits.

@@ -9,6 +9,7 @@ pub(crate) mod disk_reserve;
 pub(crate) mod escape;
 pub(crate) mod executable;
 pub mod fsync;
+pub(crate) mod host_names;
 pub(crate) mod input;
 pub mod mailbox;
 pub(crate) mod memory;

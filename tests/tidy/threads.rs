@@ -24,6 +24,8 @@ const DETACHING: &[&str] = &[
     "src/observer/fanout.rs",
     "src/observer/search.rs",
     // Lookups of names, which cannot be interrupted.
+    "src/util/host_names/mod.rs",
+    "src/util/host_names/own_port.rs",
     "src/zookeeper/members.rs",
     // One thread for the life of the process.
     "src/daemon/log_queue.rs",

@@ -20,13 +20,13 @@ pub use crate::compat::backup_rest::*;
 use super::Backup;
 use crate::error::Error;
 use crate::http::{Certificate, Limits, Server, blocking};
-use crate::util::threads::Spawner;
 use crate::util::descriptors;
+use crate::util::host_names::OwnPort;
+use crate::util::threads::Spawner;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use routes::RestHandler;
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The REST server's listening socket and optional TLS certificate.
 pub struct RestListener {
-    socket: TcpListener,
+    port: OwnPort,
     tls: Option<Certificate>,
 }
 
@@ -58,15 +58,15 @@ impl RestListener {
     pub fn bind(address: &str, certificate: Option<&Path>) -> Result<RestListener, Error> {
         let attempt = "serve restic at";
         let full = RestListener::full_address(address);
-        let socket = TcpListener::bind(&full).map_err(Error::network(attempt, &full))?;
-        let local = socket.local_addr().map_err(Error::network(attempt, &full))?;
+        let port = OwnPort::bind(&full).map_err(Error::network(attempt, &full))?;
+        let local = port.socket().local_addr().map_err(Error::network(attempt, &full))?;
         if certificate.is_none() && !local.ip().is_loopback() {
             return Err(Error::Configuration(format!(
                 "restic_listen = \"{address}\" is reachable from other hosts, which would send \
                  passwords unencrypted: set restic_certificate, or listen on 127.0.0.1"
             )));
         }
-        Ok(RestListener { socket, tls: certificate.map(load_certificate).transpose()? })
+        Ok(RestListener { port, tls: certificate.map(load_certificate).transpose()? })
     }
 
     /// Returns `HOST:PORT` for the argument of [`RestListener::bind`].
@@ -84,7 +84,7 @@ impl RestListener {
     /// Returns the server's base URL. A wildcard address is replaced by the host name.
     pub fn url(&self) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let local = self.socket.local_addr().expect("a listening socket has an address");
+        let local = self.port.socket().local_addr().expect("a listening socket has an address");
         if local.ip().is_unspecified() {
             let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
             format!("{scheme}://{}:{}", host.trim(), local.port())
@@ -112,7 +112,7 @@ fn start(handler: RestHandler, threads: &Spawner, listener: RestListener) -> Res
     let handler = Arc::new(handler);
     let router = Router::new().fallback(handle).with_state(handler.clone());
     let url = listener.url();
-    let server = Server::start("restic", listener.socket, listener.tls, LIMITS, router)
+    let server = Server::start("restic", listener.port, listener.tls, LIMITS, router)
         .map_err(Error::network("serve restic at", url))?;
     let shutdown = threads.shutdown().clone();
     let expire = move || {

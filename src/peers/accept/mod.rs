@@ -18,12 +18,13 @@ use crate::error::Error;
 use crate::replica::PeerMessage;
 use crate::tree::ReplicaId;
 use crate::util::descriptors;
+use crate::util::host_names::OwnPort;
 use parking_lot::Mutex;
 use preauth::{FirstFrame, InboundConnection, Preauth};
 use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use table::{ConnectionTable, MountUse, Slot};
@@ -41,7 +42,7 @@ const DUPLICATE_LIFETIME: Duration = Duration::from_secs(5);
 /// A replica's listening socket. It is bound before anything else is opened, so a second process
 /// with the same configuration fails immediately.
 pub struct Listener {
-    socket: TcpListener,
+    port: OwnPort,
     address: SocketAddr,
     state: Mutex<State>,
     /// The most files that this process may open.
@@ -95,14 +96,15 @@ impl Listener {
                 _ => source,
             },
         };
-        let socket = TcpListener::bind(listen).map_err(failed)?;
+        let port = OwnPort::bind(listen).map_err(failed)?;
+        let socket = port.socket();
         let address = socket.local_addr().map_err(failed)?;
         socket.set_nonblocking(true).map_err(failed)?;
-        rustix::net::listen(&socket, BACKLOG).map_err(|error| failed(error.into()))?;
+        rustix::net::listen(socket, BACKLOG).map_err(|error| failed(error.into()))?;
 
         let descriptors = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |it| it as usize);
         Ok(Listener {
-            socket,
+            port,
             address,
             state: Mutex::default(),
             descriptors,
@@ -131,7 +133,7 @@ impl Listener {
         self.connections.close();
 
         // The shutdown wakes the accept thread's `poll`.
-        let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Both);
+        let _ = rustix::net::shutdown(self.port.socket(), rustix::net::Shutdown::Both);
     }
 }
 
@@ -152,7 +154,8 @@ fn accept(context: &Context) {
     let listener = &context.shared.listener;
     let mut preauth = Preauth::new(listener.descriptors);
     while !context.shared.stopping() {
-        match preauth.wait(&listener.socket, || context.shared.credentials().server()) {
+        let socket = listener.port.socket();
+        match preauth.wait(socket, || context.shared.credentials().server()) {
             Ok(connections) => {
                 for connection in connections {
                     let from = connection.from;
@@ -161,7 +164,8 @@ fn accept(context: &Context) {
                     }
                 }
             }
-            Err(_) if context.shared.stopping() => {}
+            Err(_)
+                if context.shared.stopping() || !std::ptr::eq(socket, listener.port.socket()) => {}
             Err(error) => {
                 listener.log.warn(format_args!("cannot accept connections: {error}"));
                 std::thread::sleep(ACCEPT_RETRY_DELAY);

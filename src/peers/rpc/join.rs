@@ -7,8 +7,8 @@ use crate::peers::wire::framed::kind;
 use crate::peers::{Peers, replica_subject};
 use crate::replica::PeerMessage;
 use crate::tree::{Incarnation, Level, Member};
+use crate::util::host_names;
 use std::io;
-use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 /// Time for the cluster to elect a leader and commit the membership change.
@@ -59,7 +59,7 @@ pub fn join(
     };
     // A replica that answers may have no quorum, so each address of a name gets the whole request.
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for candidate in address.to_socket_addrs().map_err(failed)? {
+    for candidate in host_names::resolve(address).map_err(failed)? {
         match attempt(&candidate.to_string()) {
             Ok(joined) => return Ok(joined),
             // A member's answer explains more than a failed connection to the next address.

@@ -1,8 +1,9 @@
 //! TCP socket options and nonblocking I/O for both ends of a connection.
 
+use crate::util::host_names::Lookup;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, sendmsg, sockopt};
 use std::io::{self, IoSlice, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -16,29 +17,73 @@ const UNACKNOWLEDGED_MAX_MS: u32 = 3000;
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_PROBES: u32 = 3;
 
-/// Connects to any address that `HOST:PORT` resolves to. The name is resolved on every call.
+/// Connects to any address of `HOST:PORT`.
 pub fn dial(address: &str) -> io::Result<TcpStream> {
     dial_until(address, Ok)
 }
 
+/// Why one address of a name has failed.
+struct Failure {
+    address: SocketAddr,
+    was_connected: bool,
+    error: io::Error,
+}
+
 /// Connects to each address of `HOST:PORT` in turn, until `attempt` succeeds on a connection.
-/// If none does, the error of an attempt is preferred to that of a failed connection.
+///
+/// The known addresses come first, while the name is resolved. If none succeeds, the error of an
+/// attempt is preferred to that of a failed connection.
 pub fn dial_until<T>(
     address: &str,
     mut attempt: impl FnMut(TcpStream) -> io::Result<T>,
 ) -> io::Result<T> {
-    let mut unreachable = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    let mut failed = None;
-    for candidate in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&candidate, CONNECT_TIMEOUT) {
-            Ok(stream) => match prepare(&stream).and_then(|()| attempt(stream)) {
-                Ok(done) => return Ok(done),
-                Err(error) => failed = Some(error),
-            },
-            Err(error) => unreachable = error,
+    let lookup = Lookup::start(address)?;
+    let mut dial_new = |addresses: &[SocketAddr], failures: &mut Vec<Failure>| {
+        for &address in addresses {
+            if failures.iter().all(|failure| failure.address != address) {
+                match dial_one(address, &mut attempt) {
+                    Ok(done) => {
+                        lookup.note_success(address);
+                        return Some(done);
+                    }
+                    Err(failure) => failures.push(failure),
+                }
+            }
         }
+        None
+    };
+
+    let mut failures = Vec::new();
+    if let Some(done) = dial_new(lookup.known(), &mut failures) {
+        return Ok(done);
     }
-    Err(failed.unwrap_or(unreachable))
+
+    // Callers act on a refusal, some for good. One from an address that the name may have left
+    // can be a stranger's, so only its text is passed on.
+    let current = lookup.answer().map_err(|error| match failures.first() {
+        Some(Failure { address, error: known, .. }) => {
+            io::Error::other(format!("{known} at its last address {}; {error}", address.ip()))
+        }
+        None => error,
+    })?;
+    failures.retain(|failure| current.contains(&failure.address));
+    if let Some(done) = dial_new(&current, &mut failures) {
+        return Ok(done);
+    }
+
+    let failure = failures.into_iter().max_by_key(|failure| failure.was_connected);
+    let no_address = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    Err(failure.map_or_else(no_address, |failure| failure.error))
+}
+
+fn dial_one<T>(
+    address: SocketAddr,
+    attempt: impl FnOnce(TcpStream) -> io::Result<T>,
+) -> Result<T, Failure> {
+    let failed = |was_connected| move |error| Failure { address, was_connected, error };
+
+    let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map_err(failed(false))?;
+    prepare(&stream).and_then(|()| attempt(stream)).map_err(failed(true))
 }
 
 /// Extends a read buffer to `length` bytes. The pages of a new one stay untouched until data comes.

@@ -3,13 +3,14 @@
 use super::Server;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::util::host_names;
 use crate::util::threads::{Shutdown, ThreadGroup};
 use crate::zookeeper::auth::Authenticator;
 use crate::zookeeper::auth::tls::Tls;
 use crate::zookeeper::settings::Settings;
 use parking_lot::Mutex;
 use std::io::{self, ErrorKind};
-use std::net::{TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,15 +86,16 @@ fn check_can_open(settings: &Settings) -> Result<(), Error> {
     settings.tls.as_ref().map(Tls::load).transpose()?;
 
     for address in settings.address.iter().chain(settings.tls_only().map(|tls| &tls.address)) {
-        try_bind(address).map_err(Error::network("listen for ZooKeeper clients on", address))?;
+        host_names::with_own(address, try_bind)
+            .map_err(Error::network("listen for ZooKeeper clients on", address))?;
     }
     Ok(())
 }
 
 /// Binds and releases a port. One that is in use counts as a success.
-fn try_bind(address: &str) -> io::Result<()> {
+fn try_bind(addresses: &[SocketAddr]) -> io::Result<()> {
     let mut failure = io::Error::from(ErrorKind::AddrNotAvailable);
-    for candidate in address.to_socket_addrs()? {
+    for candidate in addresses {
         match TcpListener::bind(candidate) {
             Err(error) if error.kind() != ErrorKind::AddrInUse => failure = error,
             _ => return Ok(()),

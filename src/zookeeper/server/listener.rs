@@ -3,6 +3,7 @@
 use super::socket::{Hub, Socket};
 use crate::error::Error;
 use crate::util::descriptors::{self, Share};
+use crate::util::host_names::OwnPort;
 use crate::util::random;
 use crate::zookeeper::auth::Authenticator;
 use crate::zookeeper::auth::tls::Tls;
@@ -32,6 +33,7 @@ pub(super) enum Security {
 }
 
 pub(super) struct Listener {
+    own: OwnPort,
     port: TcpListener,
     security: Security,
 }
@@ -40,20 +42,26 @@ impl Listener {
     /// Binds `address`. The caller must have entered the runtime.
     pub fn bind(address: &str, security: Security) -> Result<Listener, Error> {
         let bind = || {
-            let port = std::net::TcpListener::bind(address)?;
-            rustix::net::listen(&port, BACKLOG)?;
-            port.set_nonblocking(true)?;
-            TcpListener::from_std(port)
+            let own = OwnPort::bind(address)?;
+            rustix::net::listen(own.socket(), BACKLOG)?;
+            io::Result::Ok(Listener { port: register(&own)?, own, security })
         };
-        let port = bind().map_err(Error::network("listen for ZooKeeper clients on", address))?;
-        Ok(Listener { port, security })
+        bind().map_err(Error::network("listen for ZooKeeper clients on", address))
     }
 
-    pub async fn run(self, hub: Arc<Mutex<Hub>>, authenticator: Authenticator) {
+    pub async fn run(mut self, hub: Arc<Mutex<Hub>>, authenticator: Authenticator) {
         loop {
             if let Err(error) = self.accept(&hub, &authenticator).await {
-                hub.lock().gateway.warn(format_args!("cannot accept a ZooKeeper client: {error}"));
+                // That is the error of the socket from which the port has moved.
+                if error.kind() != io::ErrorKind::InvalidInput {
+                    let gateway = &mut hub.lock().gateway;
+                    gateway.warn(format_args!("cannot accept a ZooKeeper client: {error}"));
+                }
+
                 sleep(ACCEPT_RETRY).await;
+                if let Ok(port) = register(&self.own) {
+                    self.port = port;
+                }
             }
         }
     }
@@ -82,6 +90,12 @@ impl Listener {
         }
         Ok(())
     }
+}
+
+/// Returns the port's present socket as a part of the current runtime.
+fn register(own: &OwnPort) -> io::Result<TcpListener> {
+    own.socket().set_nonblocking(true)?;
+    TcpListener::from_std(own.socket().try_clone()?)
 }
 
 /// Runs a connection's task, and then gives back its descriptor.
