@@ -3,7 +3,7 @@
 
 use crate::support::needs::needs;
 use crate::support::shell::try_sh;
-use crate::support::{KEEPFS, can_make_namespaces, can_mount, has_programs, is_root};
+use crate::support::{KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root};
 use std::time::Duration;
 
 const HOSTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/machines/hosts.sh");
@@ -41,4 +41,17 @@ fn services_return_after_an_outage_and_stop_during_one() {
 #[test]
 fn a_daemon_that_keeps_failing_gives_up_its_locks() {
     run("restart_loop");
+}
+
+/// K9.
+#[test]
+fn systemd_stays_free_to_start_a_daemon_that_has_crashed() {
+    if has_linux([6, 9]) {
+        run("main_process");
+    }
+}
+
+#[test]
+fn init_records_no_temporary_address() {
+    run("addresses");
 }

@@ -189,6 +189,39 @@ fn without_a_daemon_calls_fail_and_jobs_stop() {
     run("absence");
 }
 
+/// K6, K9.
+#[test]
+fn without_a_daemon_only_the_root_is_answered_for() {
+    if has_programs(&["fusermount3"]) {
+        run("root");
+    }
+}
+
+/// K1, K9, U4.
+#[test]
+fn a_keeper_that_answers_for_the_root_hands_over_to_0_1_7() {
+    if Release::V0_1_7.is_built() {
+        run_from(Some(Release::V0_1_7), "root_rollback");
+    }
+}
+
+/// L13.
+#[test]
+fn the_log_names_a_paused_holder_that_is_killed_after_sigterm() {
+    run("paused_stop");
+}
+
+/// C6, K2.
+#[test]
+fn a_cluster_outlives_its_name_server_and_follows_moved_names() {
+    run_on(&["observer"], "names", &String::new);
+}
+
+#[test]
+fn leaked_connections_leave_the_log_and_the_peers_their_descriptors() {
+    run_on(&["replica"], "descriptors", &String::new);
+}
+
 /// K1, K2, K5, K7, for `keepfs up` and an ordinary user.
 #[test]
 fn a_user_restarts_a_single_replica() {
