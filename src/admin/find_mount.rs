@@ -274,6 +274,12 @@ fn control_file_error(mount: &Path, error: io::Error) -> Error {
         )
     } else if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) {
         format!("{path} is not a keepfs mount; `grep fuse.keepfs /proc/mounts` lists the mounts")
+    } else if error.raw_os_error() == Some(libc::ESTALE) {
+        format!(
+            "the directory mounted at {path} was replaced, renamed or removed: run `umount {}` \
+             and mount it again",
+            escape::argument(mount)
+        )
     } else {
         format!("cannot read {path}/.keepfs: {error}")
     })

@@ -2,11 +2,13 @@
 
 use crate::cluster::clock;
 use crate::cluster::health::paths::{full_path, public_path};
+use crate::cluster::health::replaced_subtrees::ReplacedSubtree;
 use crate::cluster::health::{HostFacts, SignalEffect};
 use crate::cluster::kept_session::KeptSession;
 use crate::cluster::mount_host::HostedMount;
 use crate::mount::holdings::holders::Census;
 use crate::mount::holdings::{FileLock, GuardAction, HoldingsFile, LockKind};
+use crate::mount::setup::subtree::resolve_directory;
 use crate::mount::{MountCore, read_lease};
 use crate::procfs::open_files::FileSet;
 use crate::procfs::processes;
@@ -117,6 +119,17 @@ impl MountCore {
         }
     }
 
+    /// Returns `None` while mounting the same path again would give the same directory.
+    fn replaced_subtree(&self) -> Option<ReplacedSubtree> {
+        let subtree = self.view.subtree.as_ref()?;
+        let found = resolve_directory(&self.cluster.tree(), subtree).ok();
+
+        (found != Some(self.view.root)).then(|| ReplacedSubtree {
+            path: self.mountpoint.display().to_string(),
+            has_successor: found.is_some(),
+        })
+    }
+
     /// Returns the record of a whole-file lock that this mount holds through a descriptor.
     fn record_of(&self, view: &LockView) -> Option<FileLock> {
         view.token?;
@@ -150,6 +163,7 @@ impl HostedMount for MountCore {
 
     fn report(&self, facts: &mut HostFacts) {
         facts.offline_mounts.extend(self.read_lease.offline());
+        facts.replaced_subtrees.extend(self.replaced_subtree());
 
         let is_shown = |action: &GuardAction| match action.signal.effect {
             SignalEffect::Stopped => true,

@@ -204,6 +204,7 @@ pub struct Mount {
 pub(crate) struct MountCore {
     cluster: Arc<dyn Cluster>,
     view: Arc<view::View>,
+    mountpoint: PathBuf,
     handles: Arc<handles::Handles>,
     commands: commands::Commands,
     orphans: handles::orphans::Orphans,
@@ -317,6 +318,7 @@ impl MountCore {
         let in_flight = in_flight::InFlight::default();
 
         Ok(MountCore {
+            mountpoint: config.mountpoint.clone(),
             handles: Arc::default(),
             commands: Default::default(),
             orphans: Default::default(),

@@ -15,6 +15,8 @@ use fuser::{FileAttr, INodeNo};
 pub struct View {
     /// The mounted directory: the root of the tree or of a subtree.
     pub root: Ino,
+    /// The path that led to the subtree when it was mounted.
+    pub subtree: Option<String>,
     /// Files whose data is on the local disk. The tree has them as empty.
     pub spooled: Spool,
     /// See [`Options::direct_io`].
@@ -32,6 +34,7 @@ impl View {
     pub fn new(root: Ino, options: &Options) -> View {
         View {
             root,
+            subtree: options.subtree.clone(),
             spooled: Spool::default(),
             direct_io: options.direct_io,
             trusts_producers: options.trusts_producers(),

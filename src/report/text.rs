@@ -50,6 +50,7 @@ pub(crate) fn full_status(full: &FullStatus) -> String {
             Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing | Kind::TreeFull => {
                 format!("{message}; {remedy}")
             }
+            Kind::SubtreeReplaced => format!("{message}; {remedy}"),
             Kind::Upgrade => format!("{message}: {remedy}"),
             _ => message,
         };

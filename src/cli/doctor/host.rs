@@ -161,7 +161,7 @@ fn to_finding(at: &Path, Problem { kind, severity, message, remedy, .. }: Proble
         Kind::NotServing | Kind::Upgrade | Kind::Setting => "keepfs",
         Kind::OwnDiskStalled | Kind::DiskStalled | Kind::DiskFilling => "disk",
         Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing => "mount",
-        Kind::Offline => "reads",
+        Kind::Offline | Kind::SubtreeReplaced => "reads",
         Kind::ClosedListener | Kind::OldEnsemble | Kind::Following => "zookeeper",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "room",
         Kind::Unreachable | Kind::Lagging | Kind::TooFewReplicas | Kind::Clone => "member",

@@ -1,5 +1,6 @@
 //! The facts that only one host knows, and that concern only it.
 
+use super::replaced_subtrees::ReplacedSubtree;
 use super::unsafe_locks::UnsafeLock;
 use super::unsaved_files::{OpenDraft, UnsavedFile, UnstoredFile};
 use super::{ClosedListener, OfflineMount, SignaledProcess};
@@ -16,6 +17,8 @@ pub(crate) struct HostFacts {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replica_stopped: bool,
     pub offline_mounts: Vec<OfflineMount>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaced_subtrees: Vec<ReplacedSubtree>,
     pub signaled_processes: Vec<SignaledProcess>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsafe_locks: Vec<UnsafeLock>,

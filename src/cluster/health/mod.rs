@@ -12,6 +12,7 @@ mod host;
 pub(crate) mod observers;
 pub(crate) mod overdue_jobs;
 pub(crate) mod paths;
+pub(crate) mod replaced_subtrees;
 mod tree;
 pub(crate) mod unsafe_locks;
 pub(crate) mod unsaved_files;

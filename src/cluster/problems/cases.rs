@@ -30,6 +30,7 @@ disk_filling     - disks [{"member":"b","free_bytes":1,"size_bytes":99,"filling"
 key_file         - wrong_key_files [{"host":"b","path":"/key","reason":"empty"}]
 setting          - differing_settings [{"host":"b","setting":"bucket"}]
 mount_lost       - lost_mounts [{"host":"b","path":"/k"}]
+subtree_replaced - replaced_subtrees [{"path":"/k\n","has_successor":true}]
 observer_missing - missing_observers [{"host":"g","path":"/k\n","record":"/r"}]
 tree_filling     - tree_percent/bytes 90
 limit_reached    - reached [{"limit":"inodes","secs_ago":5,"says":"limited"}]

@@ -80,6 +80,7 @@ pub(crate) enum Kind {
     KeyRotation,
     Setting,
     MountLost,
+    SubtreeReplaced,
     ObserverMissing,
     Clone,
     TreeFilling,
@@ -346,6 +347,10 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
     for mount in &full.host.offline_mounts {
         let problem = Kind::Offline.problem(mount, "reconnect this host to a quorum");
         found.push(problem.awaiting(Some(Awaited::Quorum)));
+    }
+
+    for mount in &full.host.replaced_subtrees {
+        found.push(Kind::SubtreeReplaced.problem(mount, mount.remedy()));
     }
 
     for file in &full.health.wrong_key_files {

@@ -13,7 +13,7 @@ mod hand_over;
 mod mountpoint;
 pub(crate) mod persistent;
 pub(crate) mod seal;
-mod subtree;
+pub(super) mod subtree;
 mod take_over;
 
 use crate::cluster::Cluster;

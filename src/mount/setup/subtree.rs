@@ -32,7 +32,8 @@ pub fn find(cluster: &dyn Cluster, path: Option<&str>) -> Result<Ino, String> {
     })
 }
 
-fn resolve_directory(tree: &Tree, path: &str) -> Result<Ino, Refusal> {
+/// Returns the directory at `path`. Follows no symbolic link.
+pub fn resolve_directory(tree: &Tree, path: &str) -> Result<Ino, Refusal> {
     let names = path.split('/').filter(|name| !name.is_empty());
     let ino = names.map(str::as_bytes).try_fold(Ino::ROOT, |at, name| tree.lookup(at, name))?;
     // Only directories have a known parent.

@@ -87,8 +87,10 @@ fn obstacle(
         Some("the previous mount was unmounted")
     } else if shown.zip(cluster.tree().cluster()).is_some_and(|(old, new)| old != new) {
         Some("the previous mount shows another cluster and is replaced")
-    } else if kept.root != root.0 || kept.fixed != fixed(&config.options) {
+    } else if kept.fixed != fixed(&config.options) {
         Some("the previous mount has other options or another PID namespace, and is replaced")
+    } else if kept.root != root.0 {
+        Some("the previous mount has other options or a replaced `subtree`, and is replaced")
     } else {
         None
     })

@@ -65,3 +65,9 @@ fn a_scoped_host_finds_a_loss_under_a_coordinator_of_0_1_7() {
 fn a_job_without_a_quorum_is_sent_to_a_status_that_exists() {
     run_on(&["replica"], "status_hint", &|| "KEEPFS_OP_TIMEOUT=1s".into());
 }
+
+/// P1.
+#[test]
+fn a_mount_whose_directory_is_replaced_is_a_problem_until_it_is_mounted_again() {
+    run_on(&["observer"], "remedies_subtree", &String::new);
+}

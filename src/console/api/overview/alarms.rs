@@ -117,7 +117,7 @@ fn alarm(problem: Problem, related_to: Option<usize>) -> Alarm {
         | Kind::Clone
         | Kind::KeyRotation
         | Kind::KeyFile => "member",
-        Kind::OwnMountLost | Kind::MountLost | Kind::Offline => "mount",
+        Kind::OwnMountLost | Kind::MountLost | Kind::Offline | Kind::SubtreeReplaced => "mount",
         Kind::DiskFilling => "disk",
         Kind::ObserverMissing => "observer",
         Kind::Job | Kind::LockHolder | Kind::UnsafeLock | Kind::UnsavedFile => "job",
