@@ -36,6 +36,7 @@ pub use handlers::backup::{JobResult, ReadHeader, StatusRow};
 pub use handlers::keys::{NewKeyReply, ResticLogin};
 pub use handlers::rebuild::RebuildHeader;
 pub(crate) use handlers::removal::RemovalEvent;
+pub(crate) use handlers::rotation::CutOff;
 pub use handlers::token::TokenRow;
 pub(crate) use handlers::tree::RestoreEvent;
 pub use handlers::verify::VerifyEvent;

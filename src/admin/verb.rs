@@ -63,6 +63,7 @@ verbs! {
     FollowCutOver = "follow.cut_over",
     FollowReadiness = "follow.readiness",
     FollowView = "follow.view",
+    KeyCutOff = "key.cut_off",
     Limits = "limits",
     LockBreak = "lock.break",
     Locks = "locks",

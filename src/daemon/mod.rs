@@ -16,6 +16,7 @@ pub(crate) mod logging;
 pub(crate) mod loopback;
 pub(crate) mod malloc_trim;
 pub(crate) mod reload;
+pub(crate) mod renewal;
 mod sd_notify;
 pub(crate) mod signals;
 mod unused_limits;
@@ -162,6 +163,7 @@ fn serve(
     let _pid_file = PidFile::write(node.data())?;
     let backup = start_backup(settings, node)?;
     member_view::offer(node.bulk(), Arc::new(node.clone()));
+    renewal::offer(node);
     let http = port.attach(node.data(), || Ok(http::replica_host(node, &backup)))?;
     let mut zookeeper = ZooKeeperService::start(node, &backup, &settings.zookeeper)?;
     let is_persistent = settings.restarts.persistent_mount;

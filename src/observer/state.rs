@@ -87,10 +87,13 @@ impl State {
     pub fn certificate(&self) -> Result<Option<MountCertificate>, Error> {
         let path = self.path.join("certificate");
         match fs::read(&path) {
-            Ok(bytes) => MountCertificate::read(&bytes).map(Some).map_err(|error| Error::Damaged {
-                path,
-                problem: format!("{error}; remove it and mount with a new token"),
-            }),
+            Ok(bytes) => match MountCertificate::read(&bytes) {
+                Ok(certificate) => Ok(Some(certificate.stored_in(path))),
+                Err(error) => {
+                    let problem = format!("{error}; remove it and mount with a new token");
+                    Err(Error::Damaged { path, problem })
+                }
+            },
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(Error::file("read", path)(error)),
         }
@@ -109,7 +112,7 @@ impl State {
         let path = self.path.join("certificate");
         permissions::replace_file(&path, certificate.to_bytes())
             .map_err(Error::file("write", &path))?;
-        Ok(certificate)
+        Ok(certificate.stored_in(path))
     }
 
     /// Returns the stored certificate and replica addresses without keeping the lock, so any number

@@ -95,9 +95,9 @@ impl RelayServer {
             let _ = rustix::net::shutdown(&socket, rustix::net::Shutdown::Both);
         });
 
-        let tls = certificate.server();
+        let certificate = certificate.share();
         let served = Arc::clone(&cache);
-        threads.spawn("feeder", move || accept(&listener, &tls, &served))?;
+        threads.spawn("feeder", move || accept(&listener, &certificate, &served))?;
         Ok(RelayServer { address, cache, _threads: threads })
     }
 
@@ -117,12 +117,12 @@ impl RelayServer {
 }
 
 /// Serves each connection on a thread of its own until the relay stops, and then closes them.
-fn accept(listener: &TcpListener, tls: &Arc<rustls::ServerConfig>, cache: &Arc<PayloadCache>) {
+fn accept(listener: &TcpListener, certificate: &MountCertificate, cache: &Arc<PayloadCache>) {
     let shutdown = Shutdown::current();
     let mut preauth = Preauth::default();
     let mut open = Vec::<Weak<std::net::TcpStream>>::new();
     while !shutdown.is_stopping() {
-        let Ok(connections) = preauth.wait(listener, || tls.clone()) else {
+        let Ok(connections) = preauth.wait(listener, || certificate.server()) else {
             shutdown.sleep(PAYLOAD_TIMEOUT);
             continue;
         };

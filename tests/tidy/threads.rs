@@ -15,6 +15,7 @@ const DETACHING: &[&str] = &[
     "src/mount/keeper/process.rs",
     "src/mount/setup/hand_over.rs",
     "src/mount/setup/mountpoint.rs",
+    "src/peers/identity/mount_certificate.rs",
     "src/procfs/fd_scan.rs",
     // Reads from a pipe that a descendant of the user's command may keep open.
     "src/backup/read/verify/check_command.rs",

@@ -11,6 +11,7 @@ mod member;
 mod mount;
 pub(crate) mod rebuild;
 pub(crate) mod removal;
+pub(crate) mod rotation;
 mod snapshots;
 mod status;
 pub(crate) mod token;
@@ -129,6 +130,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::ExportActivity => export::activity(request),
         Verb::FollowReadiness => cut_over::readiness(request),
         Verb::FollowView => cut_over::view(request),
+        Verb::KeyCutOff => rotation::cut_off(request),
         Verb::Limits => limits::limits(request),
         Verb::LockBreak => lock::break_lock(request),
         Verb::Locks => listing::locks(request),

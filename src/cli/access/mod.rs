@@ -215,6 +215,11 @@ impl TargetArgs {
         self.cluster.is_some().then(|| Replicas { site: self }.status()).transpose()
     }
 
+    /// Returns the value of `--state`, unless a cluster is named too.
+    pub fn state_alone(&self) -> Option<&Path> {
+        self.state.as_deref().filter(|_| !self.is_remote())
+    }
+
     pub fn has_cluster(&self) -> bool {
         self.cluster.is_some()
     }

@@ -1,17 +1,23 @@
-//! `keepfs key`: generates and rotates the cluster key.
+//! `keepfs key`: generates and rotates the cluster key, and moves observers to a new one.
 
-use crate::admin::Daemon;
+use crate::admin::{CutOff, Daemon, Verb};
+use crate::cli::access::TargetArgs;
+use crate::cli::{print_error, print_line};
+use crate::daemon::renewal;
 use crate::disk::permissions;
 use crate::error::Error;
-use crate::peers::identity::{Keyring, Secret};
+use crate::observer::state::{State, no_certificate};
+use crate::peers::identity::{Keyring, Secret, SignerId};
 use crate::util::atomic_file::{self, PRIVATE};
 use crate::util::escape;
+use serde_json::json;
 use std::fs::{File, Permissions};
-use std::io::{self, ErrorKind};
+use std::io::{self, BufRead, ErrorKind, IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -19,6 +25,8 @@ use std::time::{Duration, Instant};
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// How long a step waits for the replicas to have equal keys.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest answer to a question that is read.
+const ANSWER_BYTES_MAX: u64 = 4096;
 
 /// Generate the key for a new cluster.
 ///
@@ -42,13 +50,15 @@ pub struct Args {
 #[derive(clap::Subcommand)]
 enum KeyCommand {
     Rotate(Rotate),
+    Renew(Renew),
 }
 
 /// Replace the key of a running cluster, in three steps.
 ///
 /// Each step modifies FILE. Copy the file to every host before the next step. Running replicas
 /// reload it within a second. Certificates of both keys are trusted until the last step, which
-/// makes the replicas reconnect. Observers then need fresh tokens.
+/// makes the replicas reconnect. Before it, run `keepfs key renew` on each observer. `finish`
+/// names those that it would cut off, and at a terminal it asks whether to go on.
 ///
 /// If a replica on this host uses FILE, a step is refused until the others have the one before it.
 #[derive(clap::Args)]
@@ -56,12 +66,29 @@ enum KeyCommand {
 Example:
   keepfs key rotate begin /etc/keepfs.key       then copy the file to every host
   keepfs key rotate switch /etc/keepfs.key      then copy it again
+  keepfs key renew                              on each observer
   keepfs key rotate finish /etc/keepfs.key      and once more")]
 struct Rotate {
     /// Step to perform.
     step: RotationStep,
     /// Key file to modify.
     file: PathBuf,
+}
+
+/// Move this observer to the new cluster key, during a rotation.
+///
+/// Run it on each observer between `keepfs key rotate begin` and `finish`, as the user who runs
+/// the observer. The host stays the same to the cluster, and nothing restarts: it keeps its
+/// locks, jobs, scope and backups.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  keepfs key renew                                     the observer that runs on this host
+  keepfs key renew --state /var/lib/keepfs/keep.mount  one that is stopped
+  keepfs key renew --cluster 10.0.0.1:7411             a host that uses --cluster")]
+struct Renew {
+    #[command(flatten)]
+    site: TargetArgs,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -75,8 +102,10 @@ enum RotationStep {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    if let Some(KeyCommand::Rotate(Rotate { step, file })) = &args.verb {
-        return rotate(*step, file);
+    match &args.verb {
+        Some(KeyCommand::Rotate(Rotate { step, file })) => return rotate(*step, file),
+        Some(KeyCommand::Renew(Renew { site })) => return renew(site),
+        None => {}
     }
     match &args.output {
         Some(path) => write_new(path)?,
@@ -87,7 +116,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         }
     }
 
-    crate::cli::print_error(
+    print_error(
         "made a new key, for a new cluster; to save the key of an existing one, copy its key file",
     );
     Ok(ExitCode::SUCCESS)
@@ -96,9 +125,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 fn rotate(step: RotationStep, path: &Path) -> Result<ExitCode, Error> {
     let keyring = Keyring::read(path)?;
     let next = match step {
-        RotationStep::Begin => keyring.begin(),
-        RotationStep::Switch => keyring.switch(),
-        RotationStep::Finish => keyring.finish(),
+        RotationStep::Begin => keyring.clone().begin(),
+        RotationStep::Switch => keyring.clone().switch(),
+        RotationStep::Finish => keyring.clone().finish(),
     };
     let next = next.map_err(|error| match error {
         Error::Configuration(reason) => {
@@ -110,18 +139,105 @@ fn rotate(step: RotationStep, path: &Path) -> Result<ExitCode, Error> {
     if !matches!(step, RotationStep::Begin) {
         check_copied(path)?;
     }
+    if matches!(step, RotationStep::Finish) && warn_of_cut_off(&keyring)? {
+        confirm()?;
+    }
     permissions::replace_file(path, next.to_text().as_bytes())
         .map_err(Error::file("write", path))?;
 
-    let then = |step| format!("then run `keepfs key rotate {step} {}`", escape::argument(path));
+    let command = |step| format!("`keepfs key rotate {step} {}`", escape::argument(path));
     let copy = "Copy the file to every replica";
-    crate::cli::print_line(match step {
-        RotationStep::Begin => format!("Added the new key. {copy}, {}.", then("switch")),
-        RotationStep::Switch => format!("Switched to the new key. {copy}, {}.", then("finish")),
+    print_line(match step {
+        RotationStep::Begin => {
+            format!("Added the new key. {copy}, then run {}.", command("switch"))
+        }
+        RotationStep::Switch => format!(
+            "Switched to the new key. {copy}. Before {}, run `keepfs key renew` on each observer.",
+            command("finish")
+        ),
         RotationStep::Finish => {
-            format!("Removed the old key. {copy}, and give each observer a fresh token.")
+            format!(
+                "Removed the old key. {copy}. An observer that was not renewed needs a fresh token."
+            )
         }
     });
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Names the hosts that lose their access with the second key of `keyring`. Returns whether there
+/// may be any.
+fn warn_of_cut_off(keyring: &Keyring) -> Result<bool, Error> {
+    let keys = keyring.trusted().iter().map(SignerId::of_key).collect::<Result<Vec<_>, _>>()?;
+    let ask = |daemon: &Daemon| -> Option<CutOff> {
+        daemon.request(Verb::KeyCutOff, json!({ "keys": keys })).ok().flatten()
+    };
+
+    let Some(CutOff { observers, unknown }) = Daemon::all().iter().find_map(ask) else {
+        print_error(
+            "cannot tell which observers this step cuts off: no replica of this cluster, of 0.1.8 \
+             or later, answers on this host",
+        );
+        return Ok(true);
+    };
+
+    if !observers.is_empty() {
+        print_error(format_args!(
+            "this step cuts off the observers that have not run `keepfs key renew`, and ends their \
+             jobs: {}",
+            escape::line(observers.join(", "))
+        ));
+    }
+    if !unknown.is_empty() {
+        print_error(format_args!(
+            "this step cuts off the commands with --cluster, or the clones, of these hosts, \
+             unless `keepfs key renew` has run for them: {}",
+            escape::line(unknown.join(", "))
+        ));
+    }
+    Ok(!observers.is_empty() || !unknown.is_empty())
+}
+
+/// Fails unless the user agrees. A script, or a user who cannot see the question, is not asked.
+fn confirm() -> Result<(), Error> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(());
+    }
+
+    print_error("remove the old key anyway? [y/N]");
+    let mut answer = String::new();
+    let read = io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer);
+    read.map_err(Error::file("read", "standard input"))?;
+
+    match &*answer.trim().to_lowercase() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Error::Other("the rotation is not finished; nothing was changed".into())),
+    }
+}
+
+fn renew(site: &TargetArgs) -> Result<ExitCode, Error> {
+    let daemon = match site.state_alone() {
+        Some(state) if !state.exists() => return Err(no_certificate(state)),
+        Some(state) => {
+            let (certificate, replicas) = State::visit(state, None, "")?;
+            Daemon::Remote(replicas, Arc::new(certificate))
+        }
+        None => site.tree_unless_at().daemon()?,
+    };
+
+    let Daemon::Remote(replicas, certificate) = daemon else {
+        // Another user's mount is taken for a data directory.
+        daemon.status()?;
+        let problem = "a replica needs no renewal: run this on an observer, or name its mount with \
+                       --at";
+        return Err(Error::Other(problem.into()));
+    };
+    if replicas.is_empty() {
+        return Err(Error::Other("no replica is known: name one with --cluster".into()));
+    }
+
+    renewal::renew(&replicas, &certificate)?;
+    let name = &certificate.subject().name;
+    print_line(format_args!("Renewed the certificate of {name}. It is valid under both keys."));
     Ok(ExitCode::SUCCESS)
 }
 

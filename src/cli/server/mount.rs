@@ -323,6 +323,7 @@ fn register(observer: &Observer, mount: &Path, cloned: Option<ClonedHost>) -> Re
         certificate: observer.certificate(),
         mount: mount.to_owned(),
         cloned,
+        sent_signers: Arc::default(),
         dial: Arc::new(move |service| caller.call(service)),
     };
 

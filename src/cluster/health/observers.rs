@@ -6,7 +6,7 @@
 use super::fingerprint::Fingerprint;
 use crate::cluster::Cluster;
 use crate::session::observer_name;
-use crate::tree::{Ino, Tree};
+use crate::tree::{Ino, OBSERVER_PREFIX, Tree};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -26,6 +26,10 @@ pub(crate) struct Record {
     /// The id of the token that it enrolled with.
     pub token: u64,
     pub mounted: bool,
+    /// The ids of the cluster keys under which its certificate is valid. A replica of a release
+    /// before 0.1.8 records none.
+    #[serde(default)]
+    pub signers: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -79,8 +83,28 @@ fn certificate_of(client: &[u8]) -> &[u8] {
 
 /// Returns whether the observer with this certificate has a session, and so is not missing.
 pub(crate) fn has_session(tree: &Tree, key: u64) -> bool {
+    session_count(tree, key) > 0
+}
+
+/// Returns the number of sessions under this certificate.
+pub(crate) fn session_count(tree: &Tree, key: u64) -> usize {
     let name = observer_name(key, None);
-    tree.sessions().iter().any(|it| certificate_of(&it.client) == &name[..])
+    tree.sessions().iter().filter(|it| certificate_of(&it.client) == &name[..]).count()
+}
+
+/// Returns the hosts with a session that no record describes. Its certificate has none, as with
+/// `--cluster`, or has a further session, as with a clone.
+pub(crate) fn unrecorded_hosts(tree: &Tree, expected: &[Expected]) -> BTreeSet<String> {
+    let names = Vec::from_iter(expected.iter().map(|it| observer_name(it.record.key, None)));
+    let mut unmatched = BTreeSet::from_iter(names.iter().map(|name| &name[..]));
+    let mut hosts = BTreeSet::new();
+
+    for session in tree.sessions().iter().filter(|it| it.client.starts_with(OBSERVER_PREFIX)) {
+        if !unmatched.remove(certificate_of(&session.client)) {
+            hosts.insert(String::from_utf8_lossy(&session.host).into_owned());
+        }
+    }
+    hosts
 }
 
 /// Returns a value that changes whenever the result of [`expected`] may.

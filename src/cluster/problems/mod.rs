@@ -367,7 +367,8 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
     } else if !full.health.rotating_key.is_empty() {
         found.push(Kind::KeyRotation.problem(
             format!("a key rotation is unfinished on {}", full.health.rotating_key.join(", ")),
-            "take the remaining steps of `keepfs key rotate`; until then, the old key is trusted",
+            "take the remaining steps of `keepfs key rotate`, and run `keepfs key renew` on each \
+             observer before the last; until then, the old key is trusted",
         ));
     }
 

@@ -1,7 +1,7 @@
 //! Keeps an observer's record in the tree up to date.
 //!
 //! A replica writes the record, because the observer's root may be squashed. It takes the name, the
-//! key and the token from the caller's certificate.
+//! key, the token and the signers from the caller's certificate.
 
 use super::findings::Findings;
 use crate::backup::run::status::files::{BackupDir, new_file};
@@ -9,11 +9,12 @@ use crate::cluster::Cluster;
 use crate::cluster::health::ClonedHost;
 use crate::cluster::health::observers::{self, DIRECTORY, RECORD_BYTES_MAX, RECORDS_MAX, Record};
 use crate::error::Error;
-use crate::peers::identity::{MountCertificate, Subject};
+use crate::peers::identity::{MountCertificate, SignerId, Subject};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, Dial, Endpoint, Json};
 use crate::tree::{Command, Create, Ino, NewNode};
 use crate::util::threads::ThreadGroup;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
@@ -41,13 +42,14 @@ enum MountState {
 }
 
 impl Request {
-    fn record(&self, caller: &Subject, key: u64) -> Record {
+    fn record(&self, caller: &Subject, key: u64, signers: &[SignerId]) -> Record {
         Record {
             host: caller.name.clone(),
             path: self.path.clone(),
             key,
             token: caller.incarnation,
             mounted: self.state == MountState::Mounted,
+            signers: signers.iter().map(|signer| signer.0.clone()).collect(),
         }
     }
 }
@@ -62,6 +64,9 @@ pub(crate) struct Registration {
     pub dial: Dial,
     /// Set if this host is a clone that was told to make backups.
     pub cloned: Option<ClonedHost>,
+    /// The signers at the last registration. They are not sent again while that is in vain: a
+    /// replica of an earlier release records none, and a running clone would overwrite them.
+    pub sent_signers: Arc<Mutex<Vec<SignerId>>>,
 }
 
 impl Registration {
@@ -99,8 +104,18 @@ impl Registration {
     /// Returns whether the record should be written now. That of another live observer stays, or
     /// two hosts with one name would overwrite each other forever.
     fn is_due(&self, state: MountState) -> bool {
-        let own = self.request(state).record(self.certificate.subject(), self.certificate.number());
-        let stays = |record: Record| {
+        let certificate = &self.certificate;
+        let signers = certificate.signers();
+        let own = self.request(state).record(certificate.subject(), certificate.number(), &signers);
+
+        let stays = |mut record: Record| {
+            let is_shared = || observers::session_count(&self.cluster.tree(), own.key) > 1;
+            if record.signers != own.signers
+                && *self.sent_signers.lock() == signers
+                && (record.signers.is_empty() || is_shared())
+            {
+                record.signers.clone_from(&own.signers);
+            }
             let is_same_file = record.host == own.host && record.path == own.path;
             let has_session = || observers::has_session(&self.cluster.tree(), record.key);
             record == own || is_same_file && record.key != own.key && has_session()
@@ -127,7 +142,11 @@ impl Registration {
     }
 
     fn send(&self, state: MountState) -> io::Result<()> {
-        SERVICE.call(&*self.dial, &Json(self.request(state)))?.map_err(io::Error::other)
+        let signers = self.certificate.signers();
+        SERVICE.call(&*self.dial, &Json(self.request(state)))?.map_err(io::Error::other)?;
+
+        *self.sent_signers.lock() = signers;
+        Ok(())
     }
 }
 
@@ -136,7 +155,8 @@ pub(super) fn accept(bulk: &Bulk, cluster: Arc<dyn Cluster>) {
     let files = BackupDir::new(cluster);
     let serve = move |mut call: Call| {
         let Json(request) = SERVICE.accept(&mut call)?;
-        let record = request.record(&call.subject()?, call.key()?);
+        let signers = SignerId::of_chain(call.chain());
+        let record = request.record(&call.subject()?, call.key()?, &signers);
 
         let outcome = match request.state {
             MountState::Mounted | MountState::Lost => write(&files, &record),

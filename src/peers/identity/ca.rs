@@ -75,8 +75,22 @@ impl Authority {
         subject: &Subject,
         key: &impl PublicKeyData,
     ) -> Result<CertificateDer<'static>, Error> {
+        self.sign_uri(subject.to_string(), key)
+    }
+
+    /// Issues a certificate that only states `uri`. It has the authority's own public key, so no
+    /// other host can connect with it.
+    pub fn sign_statement(&self, uri: String) -> Result<CertificateDer<'static>, Error> {
+        self.sign_uri(uri, &&self.key)
+    }
+
+    fn sign_uri(
+        &self,
+        uri: String,
+        key: &impl PublicKeyData,
+    ) -> Result<CertificateDer<'static>, Error> {
         let mut parameters = parameters("keepfs process");
-        let uri = subject.to_string().try_into().map_err(failed)?;
+        let uri = uri.try_into().map_err(failed)?;
         parameters.subject_alt_names = vec![SanType::URI(uri)];
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages =

@@ -7,7 +7,8 @@ use bincode::{Decode, Encode};
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
 use ring::digest::{SHA256, digest};
 use ring::signature::{ED25519, UnparsedPublicKey};
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use webpki::EndEntityCert;
 
 /// Domain separation prefix, so that no other signature by the key is a valid request.
 const CONTEXT: &[u8] = b"keepfs mount's key 1";
@@ -49,10 +50,20 @@ impl KeyRequest {
 
     /// Returns a hash of the public key.
     pub fn number(&self) -> u64 {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(&digest(&SHA256, &self.public).as_ref()[..8]);
-        u64::from_le_bytes(bytes)
+        public_key_number(&self.public)
     }
+}
+
+/// Returns the [`KeyRequest::number`] of the request from which `certificate` was made.
+pub(crate) fn request_number(certificate: &CertificateDer<'_>) -> Option<u64> {
+    let key_info = EndEntityCert::try_from(certificate).ok()?.subject_public_key_info();
+    key_info.last_chunk().map(public_key_number)
+}
+
+fn public_key_number(public: &[u8; 32]) -> u64 {
+    let mut bytes = [0; 8];
+    bytes.copy_from_slice(&digest(&SHA256, public).as_ref()[..8]);
+    u64::from_le_bytes(bytes)
 }
 
 impl PublicKeyData for KeyRequest {
@@ -111,6 +122,7 @@ mod tests {
             let replica = Credentials::new(keyring.clone(), subject).unwrap();
             replica.certify_mount(token.claims.id, "web1", &request).unwrap()
         });
+        assert_eq!(request_number(&first.certificate[..].into()), Some(request.number()));
         assert_eq!(first.number(), MountCertificate::new(&key, second).unwrap().number());
     }
 }

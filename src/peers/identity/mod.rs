@@ -10,6 +10,8 @@
 mod ca;
 mod crypto;
 mod csr;
+mod endorsement;
+mod mount_certificate;
 mod secret;
 mod tls;
 pub mod token;
@@ -18,10 +20,14 @@ pub mod token;
 pub use crate::compat::peers_identity::*;
 
 pub use crypto::SIGNATURE_BYTES;
+pub(crate) use csr::request_number;
 pub use csr::{JoinerKey, KeyRequest};
+pub(crate) use endorsement::{Renewal, SignerId};
+pub use mount_certificate::MountCertificate;
 pub use secret::{Keyring, Secret};
+pub(crate) use tls::MissedRotation;
 pub(super) use tls::READS_PIECES;
-pub use tls::{Credentials, MountCertificate, MountGrant, key_number, subject_of, token_client};
+pub use tls::{Credentials, MountGrant, key_number, subject_of, token_client};
 pub use token::Token;
 
 use std::fmt;

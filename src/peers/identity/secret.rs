@@ -205,6 +205,11 @@ impl Keyring {
         &self.trusted
     }
 
+    /// Returns the secrets that were trusted before a rotation, and no longer are.
+    pub(super) fn retired(&self) -> impl Iterator<Item = &Secret> {
+        self.retired.iter().filter(|secret| !self.trusted.contains(secret))
+    }
+
     /// Returns all secrets that may have encrypted data, including retired ones.
     pub fn known(&self) -> impl Iterator<Item = &Secret> {
         self.trusted.iter().chain(&self.retired)

@@ -4,28 +4,36 @@
 //! years off.
 
 use super::ca::{Authority, CertifiedKey, fingerprint};
-use super::csr::{JoinerKey, KeyRequest};
+use super::csr::KeyRequest;
+use super::endorsement;
 use super::{Keyring, Role, Subject};
 use crate::error::Error;
 use bincode::{Decode, Encode};
 use rustls::client::WantsClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, TrustAnchor, UnixTime,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName,
-    PeerIncompatible, ServerConfig, SignatureScheme, version,
+    OtherError, PeerIncompatible, ServerConfig, SignatureScheme, version,
 };
 use std::sync::Arc;
 use std::time::Duration;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
-use zeroize::Zeroizing;
 
-/// Size limit of a mount's stored certificate and key.
-const STORED_BYTES_MAX: usize = 64 << 10;
+/// The certificates that begin a replica's chain: its own, and that of its authority. During a
+/// rotation an endorsement follows. The authorities that it has retired come last.
+pub(super) const OWN_CERTIFICATES: usize = 2;
+
+/// Which end of a connection still has a key that the other end has retired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MissedRotation {
+    #[error("this host has missed a key rotation")]
+    Here,
+    #[error("the other side has missed a key rotation")]
+    There,
+}
 
 /// A replica's certificate and trusted authorities, as TLS client and server configurations.
 pub struct Credentials {
@@ -42,14 +50,21 @@ impl Credentials {
         let (certified, authority) = (issuer.certify(&subject)?, issuer.certificate().clone());
         let trusted =
             keyring.trusted().iter().map(Authority::derive_from).collect::<Result<Vec<_>, _>>()?;
-        let verifier = Verifier::new(trusted.iter().map(Authority::certificate))?;
+        let retired = keyring.retired().map(Authority::derive_from);
+        let retired = retired.map(|it| Ok(it?.certificate().clone()));
+        let retired = retired.collect::<Result<Vec<_>, Error>>()?;
+        let verifier = Verifier::new(trusted.iter().map(Authority::certificate), &retired)?;
+
         let CertifiedKey { certificate, key } = certified;
+        let endorsed = trusted[1..].iter().map(|other| endorsement::issue(other, &certificate));
+        let endorsements = endorsed.collect::<Result<Vec<_>, _>>()?;
+
         // The chain includes the CA, because a client with a token knows only the CA's fingerprint.
-        let chain = vec![certificate.clone(), authority];
+        let own: [_; OWN_CERTIFICATES] = [certificate.clone(), authority];
+        let chain = [&own[..], &endorsements, &retired].concat();
         let server = server(verifier.clone(), chain, key.clone_key())?;
-        let client =
-            client(verifier)?.with_client_auth_cert(vec![certificate], key).map_err(failed)?;
-        Ok(Credentials { keyring, subject, server, client: finish_client_config(client) })
+        let client = client_with(verifier, [vec![certificate], endorsements].concat(), key)?;
+        Ok(Credentials { keyring, subject, server, client })
     }
 
     pub fn keyring(&self) -> &Keyring {
@@ -73,9 +88,9 @@ impl Credentials {
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct MountGrant {
     /// The mount's certificate, in DER.
-    certificate: Vec<u8>,
+    pub(super) certificate: Vec<u8>,
     /// The cluster's CA certificates, in DER.
-    authorities: Vec<Vec<u8>>,
+    pub(super) authorities: Vec<Vec<u8>>,
 }
 
 impl MountGrant {
@@ -103,87 +118,12 @@ impl Credentials {
     }
 }
 
-/// A mount's certificate, private key and trusted authorities.
-pub struct MountCertificate {
-    subject: Subject,
-    number: u64,
-    server: Arc<ServerConfig>,
-    client: Arc<ClientConfig>,
-    encoded: Zeroizing<Vec<u8>>,
-}
-
 /// Returns a number derived from the certificate's fingerprint. It distinguishes mounts that
 /// enrolled with the same token and name, since each has its own key.
 pub fn key_number(certificate: &CertificateDer<'_>) -> u64 {
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&fingerprint(certificate)[..8]);
     u64::from_le_bytes(bytes)
-}
-
-impl MountCertificate {
-    /// Combines a mount's key with the certificate that the cluster issued for it.
-    ///
-    /// # Errors
-    /// The certificate is not for this key, or not for a mount.
-    pub fn new(key: &JoinerKey, grant: MountGrant) -> Result<MountCertificate, Error> {
-        let config = bincode::config::standard();
-        let encoded = bincode::encode_to_vec((key.to_der().secret_der(), grant), config);
-        MountCertificate::read(&Zeroizing::new(encoded.map_err(failed)?))
-    }
-
-    /// Parses the output of [`MountCertificate::to_bytes`].
-    ///
-    /// # Errors
-    /// The bytes are not a mount's certificate and key.
-    pub fn read(encoded: &[u8]) -> Result<MountCertificate, Error> {
-        let config = bincode::config::standard().with_limit::<STORED_BYTES_MAX>();
-        let ((key, grant), _): ((Vec<u8>, MountGrant), usize) =
-            bincode::decode_from_slice(encoded, config).map_err(failed)?;
-        let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key));
-        let certificate = CertificateDer::from(grant.certificate);
-        let subject = subject_of(Some(std::slice::from_ref(&certificate))).map_err(failed)?;
-        if subject.role != Role::Mount {
-            return Err(failed("the certificate is not for a mount"));
-        }
-        let number = key_number(&certificate);
-        let authorities: Vec<_> = grant.authorities.into_iter().map(CertificateDer::from).collect();
-        let verifier = Verifier::new(authorities.iter())?;
-        let server = server(verifier.clone(), vec![certificate.clone()], key.clone_key())?;
-        let client =
-            client(verifier)?.with_client_auth_cert(vec![certificate], key).map_err(failed)?;
-        let encoded = Zeroizing::new(encoded.to_vec());
-        Ok(MountCertificate {
-            subject,
-            number,
-            server,
-            client: finish_client_config(client),
-            encoded,
-        })
-    }
-
-    /// Returns the encoded certificate and private key. Store them in a file that only its owner
-    /// can read.
-    pub fn to_bytes(&self) -> &[u8] {
-        &self.encoded
-    }
-
-    /// Returns the TLS server configuration, used when this mount is a relay for other observers.
-    pub fn server(&self) -> Arc<ServerConfig> {
-        self.server.clone()
-    }
-
-    /// Returns the [`key_number`] of this certificate.
-    pub fn number(&self) -> u64 {
-        self.number
-    }
-
-    pub fn subject(&self) -> &Subject {
-        &self.subject
-    }
-
-    pub fn client(&self) -> Arc<ClientConfig> {
-        self.client.clone()
-    }
 }
 
 /// The ALPN protocol name by which a process signals that it accepts frames in pieces. Older
@@ -193,11 +133,11 @@ pub(in crate::peers) const READS_PIECES: &[u8] = b"keepfs-pieces";
 /// Returns the TLS client configuration for enrollment. It presents no certificate and trusts only
 /// the CA with the token's `fingerprint`.
 pub fn token_client(fingerprint: [u8; 32]) -> Result<Arc<ClientConfig>, Error> {
-    let verifier = Verifier::with_trust(Trust::Fingerprint(fingerprint));
+    let verifier = Arc::new(Verifier::with_trust(Trust::Fingerprint(fingerprint)));
     Ok(finish_client_config(client(verifier)?.with_no_client_auth()))
 }
 
-fn server(
+pub(super) fn server(
     verifier: Arc<Verifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -220,6 +160,15 @@ fn client(verifier: Arc<Verifier>) -> Result<ConfigBuilder<ClientConfig, WantsCl
         .map_err(failed)?
         .dangerous()
         .with_custom_certificate_verifier(verifier))
+}
+
+/// Returns the configuration of a client that presents `chain`.
+pub(super) fn client_with(
+    verifier: Arc<Verifier>,
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<Arc<ClientConfig>, Error> {
+    Ok(finish_client_config(client(verifier)?.with_client_auth_cert(chain, key).map_err(failed)?))
 }
 
 /// Completes a client configuration: no session resumption, no SNI, and the ALPN name.
@@ -256,10 +205,14 @@ fn provider() -> CryptoProvider {
     provider
 }
 
-/// A verifier that accepts only certificates issued by the cluster's authorities.
+/// A verifier that accepts only certificates issued or endorsed by the cluster's authorities.
 #[derive(Debug)]
-struct Verifier {
+pub(super) struct Verifier {
     trust: Trust,
+    /// The fingerprints of the authorities that are trusted, and of those that were. They only
+    /// explain a refusal.
+    current: Vec<[u8; 32]>,
+    retired: Vec<[u8; 32]>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -271,18 +224,35 @@ enum Trust {
 }
 
 impl Verifier {
-    fn new<'a>(
-        authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
+    pub fn new<'a>(
+        authorities: impl Iterator<Item = &'a CertificateDer<'static>> + Clone,
+        retired: &[CertificateDer<'static>],
     ) -> Result<Arc<Verifier>, Error> {
-        let anchors = authorities.map(|certificate| {
+        let anchors = authorities.clone().map(|certificate| {
             Ok(anchor_from_trusted_cert(certificate).map_err(failed)?.to_owned())
         });
-        Ok(Verifier::with_trust(Trust::Anchors(anchors.collect::<Result<_, Error>>()?)))
+
+        Ok(Arc::new(Verifier {
+            current: authorities.map(fingerprint).collect(),
+            retired: retired.iter().map(fingerprint).collect(),
+            ..Verifier::with_trust(Trust::Anchors(anchors.collect::<Result<_, Error>>()?))
+        }))
     }
 
-    fn with_trust(trust: Trust) -> Arc<Verifier> {
+    fn with_trust(trust: Trust) -> Verifier {
         let algorithms = ring::default_provider().signature_verification_algorithms;
-        Arc::new(Verifier { trust, algorithms })
+        Verifier { trust, current: Vec::new(), retired: Vec::new(), algorithms }
+    }
+
+    /// Explains why a replica with this rest of a chain has no trusted authority.
+    fn missed_rotation(&self, intermediates: &[CertificateDer<'_>]) -> Option<MissedRotation> {
+        let (authority, others) = intermediates.split_first()?;
+
+        if self.retired.contains(&fingerprint(authority)) {
+            return Some(MissedRotation::There);
+        }
+        let has_retired_own = others.iter().any(|it| self.current.contains(&fingerprint(it)));
+        has_retired_own.then_some(MissedRotation::Here)
     }
 
     /// Returns a fixed time within every certificate's validity period.
@@ -309,10 +279,18 @@ impl Verifier {
             }
         };
         let (all, now) = (self.algorithms.all, Verifier::verification_time());
-        EndEntityCert::try_from(certificate)
-            .and_then(|certificate| {
-                certificate.verify_for_usage(all, anchors, &[], now, usage, None, None)?;
-                Ok(())
+        let verify = |certificate: &CertificateDer<'_>| -> Result<(), webpki::Error> {
+            let certificate = EndEntityCert::try_from(certificate)?;
+            certificate.verify_for_usage(all, anchors, &[], now, usage, None, None).map(drop)
+        };
+        let is_endorsed = || {
+            endorsement::find(certificate, intermediates).into_iter().any(|it| verify(it).is_ok())
+        };
+
+        verify(certificate)
+            .or_else(|error| match error {
+                webpki::Error::UnknownIssuer if is_endorsed() => Ok(()),
+                other => Err(other),
             })
             .map_err(|error| match error {
                 webpki::Error::BadDer => CertificateError::BadEncoding.into(),
@@ -331,7 +309,13 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.check(certificate, intermediates, KeyUsage::server_auth())?;
+        let checked = self.check(certificate, intermediates, KeyUsage::server_auth());
+        checked.map_err(|error| match self.missed_rotation(intermediates) {
+            Some(missed) if error == CertificateError::UnknownIssuer.into() => {
+                CertificateError::Other(OtherError(Arc::new(missed))).into()
+            }
+            _ => error,
+        })?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -401,6 +385,6 @@ impl ClientCertVerifier for Verifier {
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> Error {
+pub(super) fn failed(error: impl std::fmt::Display) -> Error {
     Error::Other(format!("cannot set up TLS: {error}"))
 }

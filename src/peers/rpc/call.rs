@@ -10,6 +10,7 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use rustls::pki_types::CertificateDer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Cursor, ErrorKind, Read, Write};
@@ -108,6 +109,11 @@ impl Call {
     /// Returns the number of the other end's certificate.
     pub(crate) fn key(&self) -> io::Result<u64> {
         self.frames.wire().key()
+    }
+
+    /// Returns the certificates that the other end has presented, its own first.
+    pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
+        self.frames.wire().chain()
     }
 
     /// Returns the socket, whose shutdown interrupts a blocked read or write.

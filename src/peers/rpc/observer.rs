@@ -171,6 +171,7 @@ pub(crate) fn follow_with(
         greet_as_non_member(stream, address, &certificate.client(), Purpose::Observe)
     })?;
 
+    certificate.forget_retired(frames.wire().chain());
     let (speaking, hearing) = frames.split();
     Ok(ReplicaConnection { welcome, speaking, hearing })
 }

@@ -60,8 +60,11 @@
 //!
 //! An observer calls `observer-record` with a JSON string: its mount's `path`, and the `state`
 //! `mounted`, `lost` or `retired`. The replica writes or removes `/backup/.observers/HOST@CRC`,
-//! where `CRC` is the CRC-32 of the path. That file is JSON with `host`, `path`, `key`, `token` and
-//! `mounted`.
+//! where `CRC` is the CRC-32 of the path. That file is JSON with `host`, `path`, `key`, `token`,
+//! `mounted` and `signers`.
+//!
+//! An observer calls `renew-certificate` without a request. During a key rotation, it receives the
+//! certificates of both CAs, and an endorsement by each.
 //!
 //! Observers and replicas read the history's blocks through the call `history-select`. They send a
 //! `Selection` (`src/tree/history/keys.rs`), and receive blocks from its zxid backward, with at
@@ -94,6 +97,11 @@
 //! | ROLE | `replica` or `mount` |
 //! | INCARNATION | 16 hex digits; for a mount, the id of its token |
 //! | CLUSTER | 32 hex digits, or `-` during bootstrap or join |
+//!
+//! An endorsement is a certificate for a CA's own key, with the URI `keepfs-endorses:` and the
+//! SHA-256 of another certificate in hex. From 0.1.8 on, a peer's certificate is also accepted if
+//! its chain has an endorsement of it by a trusted CA. A listening replica's chain ends with the
+//! certificates of the CAs that it has retired.
 //!
 //! # Join tokens
 //!

@@ -2,9 +2,10 @@
 
 use super::pacer::Pacer;
 use super::socket;
-use crate::peers::identity::{Subject, key_number, subject_of};
+use crate::peers::identity::{MissedRotation, Subject, key_number, subject_of};
+use rustls::ClientConnection;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Connection, ServerConnection};
-use rustls::{ClientConnection, pki_types::ServerName};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -102,6 +103,11 @@ impl TlsStream {
     pub fn key(&self) -> io::Result<u64> {
         let certificate = self.tls.peer_certificates().and_then(<[_]>::first);
         certificate.map(key_number).ok_or_else(|| ErrorKind::PermissionDenied.into())
+    }
+
+    /// Returns the certificates that the peer has presented, its own first.
+    pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
+        self.tls.peer_certificates().unwrap_or_default()
     }
 
     pub fn stream(&self) -> &Arc<TcpStream> {
@@ -261,6 +267,8 @@ fn timed_out() -> io::Error {
 pub(crate) enum AuthenticationError {
     #[error("the other side's certificate is not of this cluster: do both have the same key?")]
     UnknownIssuer,
+    #[error("{0}: do both have the same key?")]
+    Rotated(MissedRotation),
     #[error("the other side's certificate was not issued by keepfs")]
     InvalidCertificate,
     #[error("the other side does not trust this host's certificate: do both have the same key?")]
@@ -270,6 +278,13 @@ pub(crate) enum AuthenticationError {
     /// The certificate is valid, but does not name a keepfs process.
     #[error("{0}")]
     InvalidSubject(String),
+}
+
+impl AuthenticationError {
+    /// Returns the cause of a failed connection, if it is one of these.
+    pub fn of(error: &io::Error) -> Option<&AuthenticationError> {
+        error.get_ref()?.downcast_ref()
+    }
 }
 
 impl From<AuthenticationError> for io::Error {
@@ -285,10 +300,16 @@ pub fn tls_error(error: rustls::Error) -> io::Error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             AuthenticationError::UnknownIssuer.into()
         }
-        rustls::Error::InvalidCertificate(_) => AuthenticationError::InvalidCertificate.into(),
-        rustls::Error::AlertReceived(AlertDescription::UnknownCA) => {
-            AuthenticationError::NotTrusted.into()
+        rustls::Error::InvalidCertificate(CertificateError::Other(cause)) => {
+            let missed = cause.0.downcast_ref::<MissedRotation>().copied();
+            missed
+                .map_or(AuthenticationError::InvalidCertificate, AuthenticationError::Rotated)
+                .into()
         }
+        rustls::Error::InvalidCertificate(_) => AuthenticationError::InvalidCertificate.into(),
+        rustls::Error::AlertReceived(
+            AlertDescription::UnknownCA | AlertDescription::CertificateUnknown,
+        ) => AuthenticationError::NotTrusted.into(),
         rustls::Error::NoCertificatesPresented => AuthenticationError::NoCertificate.into(),
         rustls::Error::InvalidMessage(_) => {
             io::Error::new(ErrorKind::InvalidData, "the data that the peer sent is not TLS")

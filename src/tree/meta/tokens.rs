@@ -227,6 +227,11 @@ impl Tree {
         self.tokens.records.get(&token).is_some_and(|token| token.authorized_mounts() > 0)
     }
 
+    /// Returns whether the log has recorded this use of `token`.
+    pub(crate) fn has_enrolled(&self, token: u64, joiner: u64) -> bool {
+        self.tokens.records.get(&token).is_some_and(|token| token.joiners.contains(&joiner))
+    }
+
     /// Returns the scope of a token, or `None` if it is unrestricted or unknown.
     pub(crate) fn token_scope(&self, token: u64) -> Option<&Scope> {
         self.tokens.scopes.get(token).map(|scope| &**scope)

@@ -2,7 +2,9 @@
 
 use crate::support::cluster::{Cluster, quoted};
 use crate::support::{KEEPFS, can_mount, eventually, free_address, key, shell};
-use keepfs::peers::identity::Token;
+use keepfs::peers::identity::{
+    Credentials, JoinerKey, Keyring, MountCertificate, Role, Subject, Token,
+};
 use keepfs::peers::redeem_mount;
 use keepfs::peers::rpc::bulk::fetch_as_mount;
 use std::fs;
@@ -86,6 +88,40 @@ fn the_key_is_rotated_under_write_load() {
         log_of(&cluster, 2).contains("do both have the same key?")
     });
     assert_eq!(cluster.sh("echo on > $a/h; cat $b/h"), "on");
+}
+
+/// P9
+#[test]
+fn only_a_certificate_that_was_enrolled_is_renewed() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let token: Token =
+        cluster.sh(&format!("{KEEPFS} token --at $a --role observer")).parse().unwrap();
+    let enrolled = redeem_mount(&token, "web1").unwrap();
+
+    // The same subject, signed with the cluster key behind the cluster's back.
+    let subject = Subject { role: Role::Replica, ..enrolled.subject().clone() };
+    let issuer = Credentials::new(Keyring::parse(key::KEY).unwrap(), subject).unwrap();
+    let own_key = JoinerKey::generate().unwrap();
+    let request = own_key.request(&token.sealed, "web1").unwrap();
+    let grant = issuer.certify_mount(token.sealed.claims.id, "web1", &request).unwrap();
+    let unrecorded = MountCertificate::new(&own_key, grant).unwrap();
+
+    let file = quoted(&cluster.replicas[0].data.join("key"));
+    cluster.sh(&format!("{KEEPFS} key rotate begin {file}"));
+    cluster.replicas[0].wait_for_log("changed; reloaded it");
+
+    let renew = |certificate: &MountCertificate| {
+        let state = tempfile::tempdir().unwrap();
+        fs::write(state.path().join("certificate"), certificate.to_bytes()).unwrap();
+        let flags = format!("--cluster {} --state {}", token.addresses[0], quoted(state.path()));
+        cluster.try_sh(&format!("{KEEPFS} key renew {flags}"), SOON)
+    };
+    let refused = renew(&unrecorded);
+    assert!(refused.code == Some(1) && refused.err.contains("was not enrolled"), "{refused:?}");
+    assert_eq!(renew(&enrolled).code, Some(0));
 }
 
 /// O5

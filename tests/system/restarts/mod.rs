@@ -2,6 +2,7 @@
 
 mod lock_faults;
 mod remedies;
+mod rotation;
 mod scoped_hosts;
 mod whole_files;
 

@@ -1,0 +1,85 @@
+//! Both ends of `keepfs key renew`, which moves an observer to the new key of a rotation.
+
+use crate::cluster::{Cluster, MemberStatus};
+use crate::error::Error;
+use crate::node::Node;
+use crate::peers::identity::{MountCertificate, Renewal, Role, request_number};
+use crate::peers::rpc::bulk;
+use crate::peers::rpc::call::{Call, Endpoint};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The reply is `None` from a replica that has only one key.
+const SERVICE: Endpoint<(), Result<Option<Renewal>, String>> =
+    Endpoint::new("renew-certificate", Duration::from_secs(5));
+/// The first release that accepts an endorsement.
+const FIRST_VERSION: [u32; 3] = [0, 1, 8];
+
+/// Stores the renewal of the first of `replicas` that has both keys.
+pub(crate) fn renew(replicas: &[String], certificate: &MountCertificate) -> Result<(), Error> {
+    let mut reasons = Vec::new();
+
+    for address in replicas {
+        let dial = |service: &str| bulk::call(std::slice::from_ref(address), certificate, service);
+        let reason = match SERVICE.call(dial, &()) {
+            Ok(Ok(Some(renewal))) => return certificate.renew(renewal),
+            Ok(Ok(None)) => "no rotation is under way there".to_owned(),
+            Ok(Err(refusal)) => refusal,
+            Err(error) => error.to_string(),
+        };
+        reasons.push(format!("{address}: {reason}"));
+    }
+
+    Err(Error::Other(format!(
+        "cannot renew the certificate: {}. That works between `keepfs key rotate begin` and \
+         `finish`, with replicas of 0.1.8 or later",
+        reasons.join("; ")
+    )))
+}
+
+/// Serves renewals on a replica.
+pub(super) fn offer(node: &Node) {
+    let replica = node.clone();
+    let serve = move |mut call: Call| {
+        call.set_timeout(Some(SERVICE.timeout))?;
+        let answer = answer(&replica, &call)?;
+        call.send(&answer)
+    };
+    node.bulk().offer_to_all(SERVICE.name, Arc::new(serve));
+}
+
+fn answer(node: &Node, call: &Call) -> io::Result<Result<Option<Renewal>, String>> {
+    let caller = call.subject()?;
+    let certificate = &call.chain()[0];
+
+    // Whoever has the old key can make a certificate, but only an enrollment puts it in the log.
+    // The first releases recorded the number of the request there.
+    let mut numbers = request_number(certificate).into_iter().chain([call.key()?]);
+    let has_enrolled = numbers.any(|number| node.tree().has_enrolled(caller.incarnation, number));
+    if caller.role != Role::Mount || !has_enrolled {
+        return Ok(Err("this certificate was not enrolled with a token".into()));
+    }
+
+    let keyring = node.bulk().keyring();
+    if keyring.trusted().len() == 1 {
+        return Ok(Ok(None));
+    }
+
+    let members = node.status().members;
+    let older = Vec::from_iter(members.iter().filter(|it| is_too_old(it)).map(|it| &*it.name));
+    if !older.is_empty() {
+        return Ok(Err(format!("upgrade keepfs on {} first", older.join(", "))));
+    }
+
+    log::info!("renewing the certificate of {}", caller.name);
+    Ok(Renewal::issue(keyring.trusted(), certificate).map(Some).map_err(|it| it.to_string()))
+}
+
+/// A member that has never run has declared no version.
+fn is_too_old(member: &MemberStatus) -> bool {
+    member.version.as_ref().is_some_and(|version| {
+        let numbers = version.split(['.', '-', '+']).map_while(|part| part.parse::<u32>().ok());
+        numbers.lt(FIRST_VERSION)
+    })
+}
