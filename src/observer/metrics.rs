@@ -3,7 +3,9 @@
 use super::shared::{Shared, Upstream};
 use super::status::{self, tree_age_secs};
 use crate::cluster::activity::Activity;
+use crate::cluster::health::{KeyDifference, OtherKey};
 use crate::cluster::metrics::HostState;
+use crate::session::signals::Silence;
 use crate::util::prometheus::Page;
 use std::sync::atomic::Ordering;
 
@@ -12,7 +14,13 @@ pub fn activity(shared: &Shared) -> Activity {
     let measure = |upstream: Upstream| Some((upstream.replica, upstream.writer.round_trip()?));
     let mut common = shared.metrics.host.activity(upstream.and_then(measure).into_iter().collect());
 
-    common.health.unreachable_replicas = shared.peers_down.lock().iter().map(|id| id.0).collect();
+    for (peer, silence) in shared.peers_down.lock().iter() {
+        common.health.unreachable_replicas.push(peer.0);
+        if *silence == Silence::MissedRotation {
+            let difference = KeyDifference::Older;
+            common.health.other_keys.push(OtherKey { member: peer.0, difference });
+        }
+    }
     Activity { disks: status::disk_health(shared), ..common }
 }
 

@@ -14,12 +14,13 @@ use crate::error::Error;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::WriteHalf;
 use crate::peers::rpc::observer::{Request, Standing, Update};
+use crate::session::signals::Silence;
 use crate::tree::projection::Wanted;
 use crate::tree::{Command, Ino, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, RwLock};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -46,7 +47,7 @@ pub struct Shared {
     /// The driver's latest view of the cluster, for the status.
     pub seen: Mutex<ClusterView>,
     /// The members that the followed replica does not hear from.
-    pub peers_down: Mutex<BTreeSet<ReplicaId>>,
+    pub peers_down: Mutex<BTreeMap<ReplicaId, Silence>>,
     /// Whether a replica has admitted this observer at least once.
     pub has_followed: AtomicBool,
     /// Whether the last entry, image or snapshot could not be used. Fetching it again is no

@@ -11,7 +11,7 @@
 use super::handshake::{HELLO_TIMEOUT, Purpose};
 use super::wire::framed::{self, Frames, kind};
 use super::wire::tcp_info;
-use super::wire::tls_stream::TlsStream;
+use super::wire::tls_stream::{AuthenticationError, TlsStream};
 use super::{PeerHandler, Shared, liveness_probe};
 use crate::error::Error;
 use crate::replica::PeerMessage;
@@ -39,6 +39,8 @@ pub struct Link {
     work: Condvar,
     /// The link for urgent messages; `None` in that link itself.
     urgent: Option<Arc<Link>>,
+    /// Set if the last dial has failed on a certificate.
+    key_refusal: Mutex<Option<AuthenticationError>>,
 }
 
 #[derive(Default)]
@@ -77,7 +79,13 @@ impl Link {
         urgent: Option<Arc<Link>>,
     ) -> Result<Arc<Link>, Error> {
         let name = if urgent.is_some() { format!("to-{peer}") } else { format!("urgent-{peer}") };
-        let link = Arc::new(Link { peer, urgent, outbox: Mutex::default(), work: Condvar::new() });
+        let link = Arc::new(Link {
+            peer,
+            urgent,
+            outbox: Mutex::default(),
+            work: Condvar::new(),
+            key_refusal: Mutex::default(),
+        });
         let threads = shared.threads.spawner();
         let dialer = Dialer { link: link.clone(), shared, handler, last_error: None };
         threads.spawn(&name, move || match dialer.link.urgent.clone() {
@@ -111,6 +119,10 @@ impl Link {
     pub(super) fn is_connected(&self) -> bool {
         let out = self.outbox.lock();
         out.stream.is_some() && out.error.is_none()
+    }
+
+    pub(super) fn key_refusal(&self) -> Option<AuthenticationError> {
+        self.key_refusal.lock().clone()
     }
 
     /// Tells an urgent link whether the main link is connected.
@@ -220,7 +232,11 @@ impl Dialer {
     fn run(mut self, urgent: &Link) {
         let mut backoff = BACKOFF_MIN;
         while !self.should_exit() {
-            match self.shared.connect(self.link.peer, Purpose::Messages) {
+            let dialed = self.shared.connect(self.link.peer, Purpose::Messages);
+            let refusal = dialed.as_ref().err().and_then(AuthenticationError::of);
+            *self.link.key_refusal.lock() = refusal.cloned();
+
+            match dialed {
                 Ok(frames) => {
                     info!("connected to replica {}", self.link.peer);
                     (self.last_error, backoff) = (None, BACKOFF_MIN);

@@ -63,6 +63,7 @@ use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use wire::framed::Frames;
+use wire::tls_stream::AuthenticationError;
 
 /// This replica's identity and its initial view of the cluster.
 #[derive(Clone, Debug)]
@@ -375,6 +376,11 @@ impl Peers {
     /// Returns whether `peer` has admitted this process, and its host acknowledges what is sent.
     pub(crate) fn can_send_to(&self, peer: ReplicaId) -> bool {
         self.shared.links.lock().get(&peer).is_some_and(|link| link.is_connected())
+    }
+
+    /// Returns why the last dial of `peer` has failed, if a certificate was the cause.
+    pub(crate) fn key_refusal(&self, peer: ReplicaId) -> Option<AuthenticationError> {
+        self.shared.links.lock().get(&peer)?.key_refusal()
     }
 
     /// Returns the members under whose id a second process has tried to connect, with its address.

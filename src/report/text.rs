@@ -47,6 +47,7 @@ pub(crate) fn full_status(full: &FullStatus) -> String {
             Kind::NoQuorum => "this host cannot write".into(),
             // A member's row has the name as its second word.
             Kind::Unreachable | Kind::Lagging => format!("the {message}"),
+            Kind::MissedRotation | Kind::OtherKey => format!("the {message}"),
             Kind::OwnMountLost | Kind::MountLost | Kind::ObserverMissing | Kind::TreeFull => {
                 format!("{message}; {remedy}")
             }

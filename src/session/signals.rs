@@ -164,6 +164,13 @@ pub(crate) struct Checkpoint {
     pub digest: u64,
 }
 
+/// Why a replica does not hear from a peer.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Silence {
+    Unexplained,
+    MissedRotation,
+}
+
 /// What a replica tells an observer with a reply to `Interest`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum InterestReply {
@@ -179,6 +186,8 @@ pub(crate) enum InterestReply {
     PeerUp(ReplicaId),
     /// It does not hear from this peer. At the start of a connection, all count as up.
     PeerDown(ReplicaId),
+    /// That is because the peer has missed a key rotation, until the next signal about it.
+    PeerMissedRotation(ReplicaId),
     /// The observer's tree must have this digest once it has reached this index.
     Checkpoint(Checkpoint),
 }
@@ -188,6 +197,7 @@ impl InterestReply {
     const MOVE_TO: u64 = u64::MAX - 1;
     const PEER_UP: u64 = u64::MAX - 2;
     const PEER_DOWN: u64 = u64::MAX - 3;
+    const PEER_MISSED_ROTATION: u64 = u64::MAX - 4;
     const CHECKPOINT: u64 = 1 << 63;
 
     pub fn decode(id: u64, as_of: Option<Zxid>) -> InterestReply {
@@ -196,6 +206,9 @@ impl InterestReply {
             (InterestReply::MOVE_TO, Some(replica)) => InterestReply::MoveTo(ReplicaId(replica)),
             (InterestReply::PEER_UP, Some(peer)) => InterestReply::PeerUp(ReplicaId(peer)),
             (InterestReply::PEER_DOWN, Some(peer)) => InterestReply::PeerDown(ReplicaId(peer)),
+            (InterestReply::PEER_MISSED_ROTATION, Some(peer)) => {
+                InterestReply::PeerMissedRotation(ReplicaId(peer))
+            }
             (InterestReply::CHECKPOINT.., Some(digest)) => {
                 let zxid = id - InterestReply::CHECKPOINT;
                 InterestReply::Checkpoint(Checkpoint { zxid, digest })
@@ -212,6 +225,9 @@ impl InterestReply {
             InterestReply::MoveTo(replica) => message(InterestReply::MOVE_TO, Some(replica.0)),
             InterestReply::PeerUp(peer) => message(InterestReply::PEER_UP, Some(peer.0)),
             InterestReply::PeerDown(peer) => message(InterestReply::PEER_DOWN, Some(peer.0)),
+            InterestReply::PeerMissedRotation(peer) => {
+                message(InterestReply::PEER_MISSED_ROTATION, Some(peer.0))
+            }
             InterestReply::Checkpoint(Checkpoint { zxid, digest }) => {
                 message(InterestReply::CHECKPOINT | zxid, Some(digest))
             }

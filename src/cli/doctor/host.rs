@@ -165,6 +165,7 @@ fn to_finding(at: &Path, Problem { kind, severity, message, remedy, .. }: Proble
         Kind::ClosedListener | Kind::OldEnsemble | Kind::Following => "zookeeper",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "room",
         Kind::Unreachable | Kind::Lagging | Kind::TooFewReplicas | Kind::Clone => "member",
+        Kind::MissedRotation | Kind::OtherKey => "member",
         Kind::Clock => "clock",
         Kind::KeyFile | Kind::KeyRotation | Kind::KeyExposed => "key",
         Kind::LockHolder | Kind::UnsafeLock => "lock holder",

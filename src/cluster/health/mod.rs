@@ -73,6 +73,9 @@ pub(crate) struct Health {
     /// The replicas that are at another step of a rotation than this one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing_keys: Vec<String>,
+    /// An observer is told only of those with an older key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_keys: Vec<OtherKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing_settings: Vec<DifferingSetting>,
     pub missing_observers: Vec<MissingObserver>,
@@ -217,6 +220,24 @@ pub(crate) type SharedSettings = BTreeMap<String, String>;
 pub(crate) struct DifferingSetting {
     pub host: String,
     pub setting: String,
+}
+
+/// A member that answers, but has no key in common with this replica.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct OtherKey {
+    /// Its id.
+    pub member: u64,
+    pub difference: KeyDifference,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum KeyDifference {
+    /// This replica has retired the member's key.
+    Older,
+    /// The member has retired this replica's key.
+    Newer,
+    Unrelated,
 }
 
 /// A key file that does not hold the cluster's key.

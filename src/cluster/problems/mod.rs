@@ -3,6 +3,7 @@
 //! [`find`] turns a status into the one list of problems. `keepfs status`, `keepfs doctor`,
 //! `/readyz`, the metrics and the console only filter and print that list.
 
+mod keys;
 mod relations;
 mod replicas;
 
@@ -71,6 +72,9 @@ pub(crate) enum Kind {
     /// Other users can read the cluster key in a backup.
     KeyExposed,
     Unreachable,
+    MissedRotation,
+    /// A replica has a key that no rotation explains.
+    OtherKey,
     TooFewReplicas,
     Lagging,
     DiskStalled,
@@ -171,10 +175,11 @@ impl Kind {
         )
     }
 
-    /// Returns whether `keepfs doctor` exits with 1. Scripts rely on that for these two warnings.
+    /// Returns whether `keepfs doctor` exits with 1. Scripts rely on that for these warnings.
     pub fn fails_doctor(self) -> bool {
         self.severity() == Severity::Critical
             || matches!(self, Kind::Unreachable | Kind::DiskStalled)
+            || matches!(self, Kind::MissedRotation | Kind::OtherKey)
     }
 
     pub fn severity(self) -> Severity {
@@ -204,11 +209,12 @@ pub(crate) fn find(full: &FullStatus) -> Vec<Problem> {
     };
 
     if full.knows_members() {
-        found.extend(full.status.members.iter().flat_map(of_member));
+        found.extend(full.status.members.iter().flat_map(|member| of_member(full, member)));
     } else {
         let is_down = |it: &&MemberStatus| full.health.unreachable_replicas.contains(&it.id);
-        found.extend(full.status.members.iter().filter(is_down).map(unreachable));
+        found.extend(full.status.members.iter().filter(is_down).map(|member| silent(full, member)));
     }
+    keys::amend(&mut found);
 
     replicas::add(&mut found, full);
     add_membership(&mut found, full);
@@ -285,12 +291,16 @@ pub(crate) fn unreachable(member: &MemberStatus) -> Problem {
     problem.of_absent(name).awaiting(Some(Awaited::Quorum))
 }
 
-fn of_member(member: &MemberStatus) -> Vec<Problem> {
+fn silent(full: &FullStatus, member: &MemberStatus) -> Problem {
+    keys::of_member(full, member).unwrap_or_else(|| unreachable(member))
+}
+
+fn of_member(full: &FullStatus, member: &MemberStatus) -> Vec<Problem> {
     let name = &member.name;
     let mut found = Vec::new();
 
     if !member.is_self && !member.reachable {
-        found.push(unreachable(member));
+        found.push(silent(full, member));
     } else if let Some(lag) = member.behind.filter(|lag| *lag > LAG_MAX) {
         let message = format!("replica {name} is {lag} log entries behind");
         found.push(Kind::Lagging.problem(message, "if this lasts, check its disk and its link"));

@@ -33,6 +33,7 @@ pub fn activity(shared: &Shared) -> Activity {
 
     let mut common = host.activity(round_trips.collect());
     common.host.replica_stopped = shared.failed().is_some();
+    common.health.other_keys = status::other_keys(shared);
 
     let disks = status::disk_health(shared);
     Activity { log_syncs: syncs.0.count(), log_sync_time: syncs.0.sum(), disks, ..common }

@@ -1,11 +1,14 @@
 //! Builds the status that a node reports to operators and observers.
 
 use crate::cluster::disk_stalls::{DiskHealth, DiskStall};
+use crate::cluster::health::{KeyDifference, OtherKey};
 use crate::cluster::{MemberStatus, Status};
 use crate::node::client_state::ClientState;
 use crate::node::clock;
 use crate::node::shared::Shared;
+use crate::peers::identity::MissedRotation;
 use crate::peers::rpc::observer::Standing;
+use crate::peers::wire::tls_stream::AuthenticationError;
 use crate::replica::ReplicaStatus;
 use crate::tree::{Member, Program, ReplicaId};
 use crate::util::escape;
@@ -118,6 +121,20 @@ pub(crate) fn unreachable_peers(shared: &Shared) -> BTreeSet<ReplicaId> {
     let members = shared.tree.read().members().to_vec();
     let peers = members.iter().filter(|member| member.id != shared.id);
     peers.filter(|peer| !is_reachable(shared, peer)).map(|peer| peer.id).collect()
+}
+
+/// Returns the members that answer, but have no key in common with this replica.
+pub(crate) fn other_keys(shared: &Shared) -> Vec<OtherKey> {
+    let examine = |peer: ReplicaId| {
+        let difference = match shared.services.peers.key_refusal(peer)? {
+            AuthenticationError::Rotated(MissedRotation::There) => KeyDifference::Older,
+            AuthenticationError::Rotated(MissedRotation::Here) => KeyDifference::Newer,
+            AuthenticationError::UnknownIssuer => KeyDifference::Unrelated,
+            _ => return None,
+        };
+        Some(OtherKey { member: peer.0, difference })
+    };
+    unreachable_peers(shared).into_iter().filter_map(examine).collect()
 }
 
 /// Returns the stalls of this replica and of those that report to it.

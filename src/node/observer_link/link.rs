@@ -12,10 +12,10 @@ use crate::peers::rpc::observer::{
 use crate::peers::wire::framed::{Expected, Frames, append, decode, invalid, kind};
 use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
-use crate::session::signals::{Checkpoint, InterestReply, Position};
+use crate::session::signals::{Checkpoint, InterestReply, Position, Silence};
 use crate::tree::projection::Wanted;
 use crate::tree::{MANY_HOSTS_LEVEL, ReplicaId, Zxid};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ struct Follower {
     unchecked: Option<Zxid>,
     status_due: Instant,
     /// The peers that the observer was told are unreachable.
-    peers_down: BTreeSet<ReplicaId>,
+    peers_down: BTreeMap<ReplicaId, Silence>,
 }
 
 enum Source {
@@ -181,7 +181,7 @@ impl Link {
             is_probe,
             unchecked: continues_log.then_some(after),
             status_due: turn.now,
-            peers_down: BTreeSet::new(),
+            peers_down: BTreeMap::new(),
         });
 
         let session = session.filter(|session| self.requests.owns(turn.shared, *session));
@@ -254,10 +254,25 @@ impl Follower {
     }
 
     /// Appends a frame for each peer that has gone or returned.
-    fn report_peers(&mut self, down: &BTreeSet<ReplicaId>, frames: &mut Vec<u8>) -> io::Result<()> {
-        let gone = down.difference(&self.peers_down).copied().map(InterestReply::PeerDown);
-        let back = self.peers_down.difference(down).copied().map(InterestReply::PeerUp);
-        for signal in gone.chain(back) {
+    fn report_peers(
+        &mut self,
+        down: &BTreeMap<ReplicaId, Silence>,
+        frames: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        let back = self.peers_down.keys().filter(|peer| !down.contains_key(peer));
+        let mut signals = Vec::from_iter(back.copied().map(InterestReply::PeerUp));
+
+        for (peer, silence) in down {
+            if self.peers_down.get(peer) != Some(silence) {
+                // Observers before 0.1.8 know only the first of these.
+                signals.push(InterestReply::PeerDown(*peer));
+                if *silence == Silence::MissedRotation {
+                    signals.push(InterestReply::PeerMissedRotation(*peer));
+                }
+            }
+        }
+
+        for signal in signals {
             append(
                 frames,
                 kind::UPDATE,

@@ -1,13 +1,15 @@
 //! What the connections share during one iteration of the event loop.
 
 use super::jobs::Jobs;
+use crate::cluster::health::KeyDifference;
 use crate::node::api::status;
 use crate::node::queues::Job;
 use crate::node::shared::Shared;
 use crate::peers::rpc::observer::{Update, update_frame};
 use crate::replica::Input;
+use crate::session::signals::Silence;
 use crate::tree::ReplicaId;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,7 +20,7 @@ pub(super) struct Turn<'a> {
     pub now: Instant,
     /// Empty until a connection needs it.
     status_frame: Vec<u8>,
-    unreachable_peers: Option<BTreeSet<ReplicaId>>,
+    unreachable_peers: Option<BTreeMap<ReplicaId, Silence>>,
 }
 
 impl<'a> Turn<'a> {
@@ -44,8 +46,16 @@ impl<'a> Turn<'a> {
         }
     }
 
-    pub fn unreachable_peers(&mut self) -> &BTreeSet<ReplicaId> {
-        self.unreachable_peers.get_or_insert_with(|| status::unreachable_peers(self.shared))
+    pub fn unreachable_peers(&mut self) -> &BTreeMap<ReplicaId, Silence> {
+        self.unreachable_peers.get_or_insert_with(|| {
+            let silent = status::unreachable_peers(self.shared).into_iter();
+            let mut peers = BTreeMap::from_iter(silent.map(|peer| (peer, Silence::Unexplained)));
+
+            let keys = status::other_keys(self.shared).into_iter();
+            let older = keys.filter(|key| key.difference == KeyDifference::Older);
+            peers.extend(older.map(|key| (ReplicaId(key.member), Silence::MissedRotation)));
+            peers
+        })
     }
 
     /// Returns the cluster's status as a frame.

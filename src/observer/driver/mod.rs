@@ -25,7 +25,7 @@ use crate::cluster::feed::{Reader, ReaderId};
 use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::peers::rpc::observer::{Request, Standing, Update};
-use crate::session::signals::{BarrierId, InterestReply, Position};
+use crate::session::signals::{BarrierId, InterestReply, Position, Silence};
 use crate::session::{Breaker, Client, UnansweredNames};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
@@ -339,7 +339,12 @@ impl Driver {
                 InterestReply::Answer { id, as_of } => self.handle_interest_reply(id, as_of),
                 InterestReply::Delays(delay) => self.handle_delay_report(delay),
                 InterestReply::PeerUp(peer) => _ = self.shared.peers_down.lock().remove(&peer),
-                InterestReply::PeerDown(peer) => _ = self.shared.peers_down.lock().insert(peer),
+                InterestReply::PeerDown(peer) => {
+                    self.shared.peers_down.lock().insert(peer, Silence::Unexplained);
+                }
+                InterestReply::PeerMissedRotation(peer) => {
+                    self.shared.peers_down.lock().insert(peer, Silence::MissedRotation);
+                }
                 InterestReply::Checkpoint(checkpoint) => self.handle_checkpoint(checkpoint),
                 InterestReply::MoveTo(_) => {}
             },

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::util::atomic_file::{self, PRIVATE};
 use crate::util::threads;
 use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, flock};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, ServerConfig};
 use std::fs::{self, File};
@@ -165,9 +166,10 @@ impl MountCertificate {
     /// Rewrites the file, under a lock on its directory. It keeps its owner.
     fn change(&self, edit: impl FnOnce(&mut Stored)) -> Result<(), Error> {
         let file = self.file.as_ref().ok_or_else(|| failed("the certificate has no file"))?;
-        let directory = file.parent().unwrap_or(Path::new("."));
+        let directory = file.parent().expect("the file is in a state directory");
         let lock = File::open(directory).map_err(Error::file("open", directory))?;
-        lock.lock().map_err(Error::file("lock", directory))?;
+        flock(&lock, FlockOperation::LockExclusive)
+            .map_err(|errno| Error::file("lock", directory)(errno.into()))?;
 
         let old = Zeroizing::new(fs::read(file).map_err(Error::file("read", file))?);
         let mut stored = Stored::decode(&old)?;

@@ -263,11 +263,11 @@ fn timed_out() -> io::Error {
 
 /// A reason why one side does not accept the other's certificate. It travels inside an I/O error of
 /// the kind `PermissionDenied`.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum AuthenticationError {
     #[error("the other side's certificate is not of this cluster: do both have the same key?")]
     UnknownIssuer,
-    #[error("{0}: do both have the same key?")]
+    #[error("{0}")]
     Rotated(MissedRotation),
     #[error("the other side's certificate was not issued by keepfs")]
     InvalidCertificate,

@@ -71,3 +71,10 @@ fn a_job_without_a_quorum_is_sent_to_a_status_that_exists() {
 fn a_mount_whose_directory_is_replaced_is_a_problem_until_it_is_mounted_again() {
     run_on(&["observer"], "remedies_subtree", &String::new);
 }
+
+#[test]
+fn a_replica_that_has_missed_a_rotation_is_reported_as_that_on_every_host() {
+    if has_programs(&["curl"]) {
+        run_on(&["replica"], "remedies_rotation", &String::new);
+    }
+}

@@ -116,6 +116,8 @@ fn alarm(problem: Problem, related_to: Option<usize>) -> Alarm {
         | Kind::TooFewReplicas
         | Kind::Clone
         | Kind::KeyRotation
+        | Kind::MissedRotation
+        | Kind::OtherKey
         | Kind::KeyFile => "member",
         Kind::OwnMountLost | Kind::MountLost | Kind::Offline | Kind::SubtreeReplaced => "mount",
         Kind::DiskFilling => "disk",

@@ -53,6 +53,7 @@ struct Member<'a> {
     /// `None` if this host cannot tell.
     reachable: Option<bool>,
     impaired: bool,
+    other_key: bool,
     disk_stalled: bool,
     disk_free_bytes: Option<u64>,
     disk_filling: bool,
@@ -73,6 +74,7 @@ impl<'a> Member<'a> {
             version: member.version.as_deref(),
             reachable: (member.reachable || view.is_complete).then_some(member.reachable),
             impaired: full.knows_members() && member.reachable && !member.learner && !works,
+            other_key: full.health.other_keys.iter().any(|key| key.member == member.id),
             disk_stalled: view.stalled_disks.iter().any(|stall| stall.member == member.name),
             disk_free_bytes: disk.map(|disk| disk.free_bytes),
             disk_filling: disk.is_some_and(|disk| disk.filling),
@@ -104,6 +106,7 @@ impl<'a> Member<'a> {
 /// - `members`: Each with `name`, `address`, `learner`, `version`, `reachable`, `disk_stalled`,
 ///   `disk_free_bytes`, `disk_filling`, `lag_entries`, `round_trip_seconds` and `silent_seconds`.
 ///   A voter is `impaired` if it is reachable, but does not count as working.
+///   `other_key` says that a member cannot connect, because it has another cluster key.
 /// - `members_seen_by`: The source of `members`: the leader, at most 5 seconds ago, or else this
 ///   host
 /// - `sessions`, `memory_bytes`: The number of sessions, ZooKeeper clients included; the daemon's

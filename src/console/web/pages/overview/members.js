@@ -25,7 +25,8 @@ export function memberDiagram(overview) {
 function memberBox(member, { leader, host, observer }) {
   const isLeader = member.name === leader;
   const role = isLeader ? 'Leader' : member.learner ? 'Learner' : 'Follower';
-  const problem = member.reachable === false ? 'Unreachable'
+  const problem = member.other_key ? 'Has another key'
+    : member.reachable === false ? 'Unreachable'
     : member.disk_stalled ? 'Disk stalled' : member.impaired && 'Impaired';
   return h('div.member', { class: problem ? 'bad' : isLeader && 'info' },
     h('strong', icon(problem ? 'bad' : 'server'), ' ', member.name),
@@ -56,7 +57,9 @@ function freeSpace({ disk_free_bytes: free, disk_filling: isFilling }) {
   return isFilling ? badge(bytes(free), 'warn') : bytes(free);
 }
 
-function state({ reachable, impaired, disk_stalled: isStalled, silent_seconds: silent }) {
+function state(member) {
+  const { reachable, impaired, disk_stalled: isStalled, silent_seconds: silent } = member;
+  if (member.other_key) return badge('Has another key', 'bad');
   if (reachable === null) return badge('Unknown');
   if (reachable && isStalled) return badge('Disk stalled', 'bad');
   if (impaired) return badge('Impaired', 'bad');
