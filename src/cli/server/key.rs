@@ -254,7 +254,12 @@ fn check_copied(path: &Path) -> Result<(), Error> {
     let began = Instant::now();
     loop {
         sleep(REPORT_DELAY);
-        let others = daemon.status()?.health.differing_keys.join(", ");
+        let full = daemon.status()?;
+        // The last report of a replica outlasts its stop.
+        let running = full.status.members.iter().filter(|member| member.reachable);
+        let differing = running.filter(|it| full.health.differing_keys.contains(&it.name));
+
+        let others = Vec::from_iter(differing.map(|it| it.name.as_str())).join(", ");
         if others.is_empty() {
             return Ok(());
         }

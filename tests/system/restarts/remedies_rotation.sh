@@ -14,6 +14,7 @@ is_only_problem() {
 }
 
 restart --http 7480
+soon grep 'disk free.* on p' o/.keepfs/status
 stop_p
 cp key p.key
 for step in begin switch finish; do rotate $step; done
