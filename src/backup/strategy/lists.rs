@@ -3,7 +3,7 @@
 //! Such a value is a valid name, so the parser accepts it and a stored strategy keeps its meaning.
 //! Only a new text is refused.
 
-use super::syntax::{self, PATH_KEYS, Setting, SyntaxError};
+use super::syntax::{self, Setting, SyntaxError};
 
 /// Returns the first setting in a strategy's text that looks like a list.
 pub(super) fn find_list(text: &[u8]) -> Option<SyntaxError> {
@@ -13,7 +13,7 @@ pub(super) fn find_list(text: &[u8]) -> Option<SyntaxError> {
         None => line.name_and_settings().ok().map(|(_, settings)| settings),
     });
 
-    let mut settings = settings.flatten().filter(|it| PATH_KEYS.contains(&it.key.as_str()));
+    let mut settings = settings.flatten().filter(|it| syntax::takes_path(&it.key));
     settings.find_map(|Setting { line, key, value }| {
         let separator = separator(&value)?;
         let why = format!(

@@ -27,6 +27,7 @@ mod settings;
 mod syntax;
 pub(crate) mod task;
 mod timeout;
+mod values;
 mod walk;
 
 #[doc(hidden)]

@@ -1,12 +1,9 @@
-//! The settings of a strategy: their names, descriptions and value parsers.
+//! The settings of a strategy. Each has one row, from which the parser, the syntax and the
+//! documentation take all that they know of it.
 
-use super::path_pattern;
 use super::task::Task;
-use super::{KeyOwner, Kind, Strategy, Timeouts, WalkSettings};
-use crate::limits::REPLICAS_MAX;
+use super::values;
 use crate::util::units::duration;
-use ignore::gitignore::GitignoreBuilder;
-use std::path::{Component, Path, PathBuf};
 
 /// The documentation of one setting.
 pub struct Key {
@@ -18,290 +15,319 @@ pub struct Key {
     pub repeats: bool,
 }
 
-/// All settings.
-pub const KEYS: &[Key] = &[
-    Key {
-        name: "kind",
-        example: "auto",
-        meaning: "full reads every file, increment only changed files; auto chooses between them",
-        repeats: false,
-    },
-    Key {
-        name: "path",
-        example: "/srv/app",
-        meaning: "a file or directory to back up, recursively; may have wildcards",
-        repeats: true,
-    },
-    Key {
-        name: "command",
-        example: "pg_dump app",
-        meaning: "a command whose output is backed up if it succeeds; instead of paths",
-        repeats: false,
-    },
-    Key {
-        name: "name",
-        example: "roles",
-        meaning: "replaces the strategy's name for this task, and names its dump in restores",
-        repeats: false,
-    },
-    Key {
-        name: "exclude",
-        example: "*.tmp",
-        meaning: "a name, pattern, or absolute or relative path to leave out",
-        repeats: true,
-    },
-    Key {
-        name: "exclude_file",
-        example: "/etc/backup.exclude",
-        meaning: "a file on the node's host with one exclude pattern per line",
-        repeats: true,
-    },
-    Key {
-        name: "exclude_syntax",
-        example: "restic",
-        meaning: "restic: read each exclude_file as restic does [default: keepfs]",
-        repeats: false,
-    },
-    Key {
-        name: "exclude_caches",
-        example: "yes",
-        meaning: "yes: leave out the contents of directories with a CACHEDIR.TAG [default: no]",
-        repeats: false,
-    },
-    Key {
-        name: "exclude_if_present",
-        example: ".nobackup",
-        meaning: "leave out the contents of directories that have a file of this name",
-        repeats: true,
-    },
-    Key {
-        name: "one_file_system",
-        example: "yes",
-        meaning: "yes: leave out the contents of filesystems mounted below a path [default: no]",
-        repeats: false,
-    },
-    Key {
-        name: "period",
-        example: "1d at 02:00",
-        meaning: "how often to run: 30m, 1d at 02:00, 1w at sun 02:00, or cron: 0 2 * * 1-5",
-        repeats: false,
-    },
-    Key {
-        name: "jitter",
-        example: "30m",
-        meaning: "the maximum delay added to each run; it differs between nodes",
-        repeats: false,
-    },
-    Key {
-        name: "lock",
-        example: super::DEFAULT_LOCK,
-        meaning: "the lock directory where runs wait for each other, or none",
-        repeats: false,
-    },
-    Key {
-        name: "copies",
-        example: "2",
-        meaning: "how many replicas hold the node's backups [default: 3, or a majority if more]",
-        repeats: false,
-    },
-    Key {
-        name: "bandwidth",
-        example: "10MiB/s, 22:00-06:00 unlimited",
-        meaning: "the rate limit for sending backups to other replicas, optionally by time of day",
-        repeats: false,
-    },
-    Key {
-        name: "keep",
-        example: "daily 7, weekly 4, within 2d",
-        meaning: "which snapshots to keep: last, hourly, daily, weekly, monthly, yearly, within \
+/// The declaration of one setting.
+pub(super) struct Row {
+    pub key: Key,
+    pub value: Value,
+    /// Whether it only limits a walk, so that in a `command` its name is an argument.
+    pub is_of_walk: bool,
+}
+
+/// The kind of a setting's value, with the way in which it gets into a task.
+pub(super) enum Value {
+    Switch(fn(&mut Task) -> &mut bool),
+    /// A shell command.
+    Command(fn(&mut Task) -> &mut Option<String>),
+    /// A file name or a pattern, in which blanks and `#` may occur.
+    Path(Setter),
+    /// Words that may contain `=`.
+    Rules(Setter),
+    Text(Setter),
+}
+
+/// Parses and stores a value. The error describes the valid values.
+type Setter = fn(&mut Task, &str) -> Result<(), String>;
+
+const ROWS: &[Row] = &[
+    row(
+        "kind",
+        "auto",
+        "full reads every file, increment only changed files; auto chooses between them",
+        Value::Text(|task, value| {
+            task.strategy.kind = values::kind(value)?;
+            Ok(())
+        }),
+    ),
+    row(
+        "path",
+        "/srv/app",
+        "a file or directory to back up, recursively; may have wildcards",
+        Value::Path(|task, value| {
+            task.strategy.paths.push(values::path(value)?);
+            Ok(())
+        }),
+    )
+    .repeatable(),
+    row(
+        "command",
+        "pg_dump app",
+        "a command whose output is backed up if it succeeds; instead of paths",
+        Value::Command(|task| &mut task.strategy.command),
+    ),
+    row(
+        "name",
+        "roles",
+        "replaces the strategy's name for this task, and names its dump in restores",
+        Value::Text(|task, value| {
+            super::name::check(value)?;
+            task.name = value.to_owned();
+            Ok(())
+        }),
+    ),
+    row(
+        "exclude",
+        "*.tmp",
+        "a name, pattern, or absolute or relative path to leave out",
+        Value::Path(|task, value| {
+            task.strategy.exclude.push(values::exclude(value)?);
+            Ok(())
+        }),
+    )
+    .repeatable(),
+    row(
+        "exclude_file",
+        "/etc/backup.exclude",
+        "a file on the node's host with one exclude pattern per line",
+        Value::Path(|task, value| task.walk.add_exclude_file(value)),
+    )
+    .repeatable()
+    .of_walk(),
+    row(
+        "exclude_syntax",
+        "restic",
+        "restic: read each exclude_file, and each `[...]`, as restic does [default: keepfs]",
+        Value::Text(|task, value| {
+            task.walk.has_restic_syntax = values::is_restic_syntax(value)?;
+            Ok(())
+        }),
+    )
+    .of_walk(),
+    row(
+        "exclude_caches",
+        "yes",
+        "yes: leave out the contents of directories with a CACHEDIR.TAG [default: no]",
+        Value::Switch(|task| &mut task.walk.exclude_caches),
+    )
+    .of_walk(),
+    row(
+        "exclude_if_present",
+        ".nobackup",
+        "leave out the contents of directories that have a file of this name",
+        Value::Path(|task, value| task.walk.add_tag(value)),
+    )
+    .repeatable()
+    .of_walk(),
+    row(
+        "one_file_system",
+        "yes",
+        "yes: leave out the contents of filesystems mounted below a path [default: no]",
+        Value::Switch(|task| &mut task.walk.one_file_system),
+    )
+    .of_walk(),
+    row(
+        "period",
+        "1d at 02:00",
+        "how often to run: 30m, 1d at 02:00, 1w at sun 02:00, or cron: 0 2 * * 1-5",
+        Value::Text(|task, value| {
+            task.strategy.period = Some(value.parse()?);
+            Ok(())
+        }),
+    ),
+    row(
+        "jitter",
+        "30m",
+        "the maximum delay added to each run; it differs between nodes",
+        Value::Text(|task, value| {
+            task.strategy.jitter = duration(value).map_err(|why| format!("jitter: {why}"))?;
+            Ok(())
+        }),
+    ),
+    row(
+        "lock",
+        super::DEFAULT_LOCK,
+        "the lock directory where runs wait for each other, or none",
+        Value::Path(|task, value| {
+            task.strategy.lock = values::lock(value)?;
+            Ok(())
+        }),
+    ),
+    row(
+        "copies",
+        "2",
+        "how many replicas hold the node's backups [default: 3, or a majority if more]",
+        Value::Text(|task, value| {
+            task.strategy.copies = Some(values::copies(value)?);
+            Ok(())
+        }),
+    ),
+    row(
+        "bandwidth",
+        "10MiB/s, 22:00-06:00 unlimited",
+        "the rate limit for sending backups to other replicas, optionally by time of day",
+        Value::Text(|task, value| {
+            task.strategy.bandwidth = Some(value.parse()?);
+            Ok(())
+        }),
+    ),
+    row(
+        "keep",
+        "daily 7, weekly 4, within 2d",
+        "which snapshots to keep: last, hourly, daily, weekly, monthly, yearly, within \
                  [default: all]",
-        repeats: false,
-    },
-    Key {
-        name: "alarm",
-        example: "26h",
-        meaning: "raise an alarm if the last good backup is older [default: based on the period]",
-        repeats: false,
-    },
-    Key {
-        name: "notify",
-        example: "mail -s \"$KEEPFS_ALARM\" root < /dev/null",
-        meaning: "a command that is run once when an alarm is raised",
-        repeats: false,
-    },
-    Key {
-        name: "drill",
-        example: "1w at sun 05:00",
-        meaning: "how often to read back a sample of the newest snapshot; all of it once a month",
-        repeats: false,
-    },
-    Key {
-        name: "check",
-        example: "pg_restore -l > /dev/null",
-        meaning: "a command that validates a drill's stream (on stdin) or MOUNT/$KEEPFS_FILES",
-        repeats: false,
-    },
-    Key {
-        name: "key",
-        example: "host",
-        meaning: "cluster: every replica can read the backups; host: only the one that runs them",
-        repeats: false,
-    },
-    Key {
-        name: "expand",
-        example: "tar",
-        meaning: "also store the members of a stream in this format as files",
-        repeats: false,
-    },
-    Key {
-        name: "compression",
-        example: "9",
-        meaning: "none, or a zstd level from 1 to 19; higher is smaller and slower [default: 1]",
-        repeats: false,
-    },
-    Key {
-        name: "before",
-        example: "zfs snapshot tank/srv@keepfs",
-        meaning: "a command before each run, under its lock; if it fails, so does the run",
-        repeats: false,
-    },
-    Key {
-        name: "after",
-        example: "zfs destroy tank/srv@keepfs",
-        meaning: "a command after each run, even a failed one; if it fails, so does the run",
-        repeats: false,
-    },
-    Key {
-        name: "failed",
-        example: "logger -p err \"$KEEPFS_ERROR\"",
-        meaning: "a command after each run that failed",
-        repeats: false,
-    },
-    Key {
-        name: "timeout",
-        example: "6h",
-        meaning: "the time limit of a run or hook, or none [default: 24h, 1h for a hook]",
-        repeats: false,
-    },
-    Key {
-        name: "verify",
-        example: "yes",
-        meaning: "yes: read the whole snapshot back before the run reports ok [default: no]",
-        repeats: false,
-    },
+        Value::Rules(|task, value| {
+            task.strategy.keep = values::keep(value)?;
+            Ok(())
+        }),
+    ),
+    row(
+        "alarm",
+        "26h",
+        "raise an alarm if the last good backup is older [default: based on the period]",
+        Value::Text(|task, value| {
+            task.strategy.alarm = Some(duration(value).map_err(|why| format!("alarm: {why}"))?);
+            Ok(())
+        }),
+    ),
+    row(
+        "notify",
+        "mail -s \"$KEEPFS_ALARM\" root < /dev/null",
+        "a command that is run once when an alarm is raised",
+        Value::Command(|task| &mut task.strategy.notify),
+    ),
+    row(
+        "drill",
+        "1w at sun 05:00",
+        "how often to read back a sample of the newest snapshot; all of it once a month",
+        Value::Text(|task, value| {
+            task.strategy.drill = Some(value.parse().map_err(|why| format!("drill: {why}"))?);
+            Ok(())
+        }),
+    ),
+    row(
+        "check",
+        "pg_restore -l > /dev/null",
+        "a command that validates a drill's stream (on stdin) or MOUNT/$KEEPFS_FILES",
+        Value::Command(|task| &mut task.strategy.check),
+    ),
+    row(
+        "key",
+        "host",
+        "cluster: every replica can read the backups; host: only the one that runs them",
+        Value::Text(|task, value| {
+            task.strategy.key = values::key_owner(value)?;
+            Ok(())
+        }),
+    ),
+    row(
+        "expand",
+        "tar",
+        "also store the members of a stream in this format as files",
+        Value::Text(|task, value| {
+            values::check_archive_format(value)?;
+            task.strategy.form.expands = true;
+            Ok(())
+        }),
+    ),
+    row(
+        "compression",
+        "9",
+        "none, or a zstd level from 1 to 19; higher is smaller and slower [default: 1]",
+        Value::Text(|task, value| {
+            task.strategy.form.compression = Some(values::compression(value)?);
+            Ok(())
+        }),
+    ),
+    row(
+        "before",
+        "zfs snapshot tank/srv@keepfs",
+        "a command before each run, under its lock; if it fails, so does the run",
+        Value::Command(|task| &mut task.strategy.before),
+    ),
+    row(
+        "after",
+        "zfs destroy tank/srv@keepfs",
+        "a command after each run, even a failed one; if it fails, so does the run",
+        Value::Command(|task| &mut task.strategy.after),
+    ),
+    row(
+        "failed",
+        "logger -p err \"$KEEPFS_ERROR\"",
+        "a command after each run that failed",
+        Value::Command(|task| &mut task.strategy.failed),
+    ),
+    row(
+        "timeout",
+        "6h",
+        "the time limit of a run or hook, or none [default: 24h, 1h for a hook]",
+        Value::Text(|task, value| {
+            task.timeouts = values::timeouts(value)?;
+            Ok(())
+        }),
+    ),
+    row(
+        "verify",
+        "yes",
+        "yes: read the whole snapshot back before the run reports ok [default: no]",
+        Value::Switch(|task| &mut task.strategy.verifies),
+    ),
 ];
+
+/// All settings.
+pub const KEYS: &[Key] = &{
+    let mut keys =
+        [const { Key { name: "", example: "", meaning: "", repeats: false } }; ROWS.len()];
+    let mut index = 0;
+    while index < ROWS.len() {
+        keys[index] = Key { ..ROWS[index].key };
+        index += 1;
+    }
+    keys
+};
+
+const fn row(
+    name: &'static str,
+    example: &'static str,
+    meaning: &'static str,
+    value: Value,
+) -> Row {
+    Row { key: Key { name, example, meaning, repeats: false }, value, is_of_walk: false }
+}
+
+impl Row {
+    pub fn named(name: &str) -> Option<&'static Row> {
+        ROWS.iter().find(|row| row.key.name == name)
+    }
+
+    const fn repeatable(mut self) -> Row {
+        self.key.repeats = true;
+        self
+    }
+
+    const fn of_walk(mut self) -> Row {
+        self.is_of_walk = true;
+        self
+    }
+}
 
 impl Task {
     /// Applies one setting. The error describes the valid values.
     pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        match key {
-            _ if value.is_empty() => return Err(format!("{key} has no value")),
-            "name" => self.name = super::name::check(value).map(|()| value.to_owned())?,
-            "timeout" => self.timeouts = timeout(value)?,
-            _ if WalkSettings::KEYS.contains(&key) => self.walk.set(key, value)?,
-            _ => self.strategy.set(key, value)?,
+        if value.is_empty() {
+            return Err(format!("{key} has no value"));
+        }
+
+        match Row::named(key).ok_or_else(|| unknown(key))?.value {
+            Value::Switch(field) => *field(self) = values::switch(key, value)?,
+            Value::Command(field) => *field(self) = Some(value.to_owned()),
+            Value::Path(set) | Value::Rules(set) | Value::Text(set) => set(self, value)?,
         }
         Ok(())
     }
 }
 
-impl Strategy {
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let word = value.to_lowercase();
-        let word = word.as_str();
-        match key {
-            "kind" => {
-                self.kind = Kind::named(word).ok_or_else(|| {
-                    format!("kind is full, increment or auto, not {}", value.escape_debug())
-                })?;
-            }
-            "path" => self.paths.push(parse_path(value)?),
-            "command" => self.command = Some(value.to_owned()),
-            "exclude" => {
-                path_pattern::check(value).map_err(|why| format!("exclude: {why}"))?;
-                let mut patterns = GitignoreBuilder::new("/");
-                patterns.add_line(None, value).map_err(|error| format!("exclude: {error}"))?;
-                self.exclude.push(value.to_owned());
-            }
-            "period" => self.period = Some(value.parse()?),
-            "jitter" => self.jitter = duration(value).map_err(|why| format!("jitter: {why}"))?,
-            "alarm" => {
-                self.alarm = Some(duration(value).map_err(|why| format!("alarm: {why}"))?);
-            }
-            "notify" => self.notify = Some(value.to_owned()),
-            "drill" => self.drill = Some(value.parse().map_err(|why| format!("drill: {why}"))?),
-            "check" => self.check = Some(value.to_owned()),
-            "expand" if word == "tar" => self.form.expands = true,
-            "expand" => return Err("expand supports only tar".into()),
-            "compression" => self.form.compression = Some(parse_compression(word)?),
-            "before" => self.before = Some(value.to_owned()),
-            "after" => self.after = Some(value.to_owned()),
-            "failed" => self.failed = Some(value.to_owned()),
-            "verify" if ["yes", "true", "on"].contains(&word) => self.verifies = true,
-            "verify" if ["no", "false", "off"].contains(&word) => self.verifies = false,
-            "verify" => {
-                return Err("verify is yes or no; use `drill` to verify on a schedule".into());
-            }
-            "lock" if word == "none" => self.lock = None,
-            "lock" if value.starts_with('/') => self.lock = Some(value.to_owned()),
-            "lock" => {
-                return Err("lock is a path in the tree, such as /backup/lock, or none".into());
-            }
-            "copies" => {
-                let copies =
-                    value.parse().ok().filter(|copies| (1..=REPLICAS_MAX).contains(copies));
-                let why = || format!("copies is a number from 1 to {REPLICAS_MAX}");
-                self.copies = Some(copies.ok_or_else(why)?);
-            }
-            "bandwidth" => self.bandwidth = Some(value.parse()?),
-            "keep" if word == "all" => self.keep = None,
-            "keep" => self.keep = Some(value.parse()?),
-            "key" if word == "cluster" => self.key = KeyOwner::Cluster,
-            "key" if word == "host" => self.key = KeyOwner::Host,
-            "key" => return Err(format!("key is cluster or host, not {}", value.escape_debug())),
-            _ => {
-                let known: Vec<_> = KEYS.iter().map(|key| key.name).collect();
-                let (key, known) = (key.escape_debug(), known.join(", "));
-                return Err(format!(
-                    "there is no key \"{key}\" among the known keys; these are: {known}"
-                ));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Parses a `timeout` value, which sets the limit for both the run and its hooks.
-fn timeout(value: &str) -> Result<Timeouts, String> {
-    if value.eq_ignore_ascii_case("none") {
-        return Ok(Timeouts { run: None, hook: None });
-    }
-    match duration(value).map_err(|why| format!("timeout: {why}"))? {
-        limit if limit.is_zero() => {
-            Err("timeout must be more than 0; for no limit, write `none`".into())
-        }
-        limit => Ok(Timeouts { run: Some(limit), hook: Some(limit) }),
-    }
-}
-
-fn parse_path(value: &str) -> Result<PathBuf, String> {
-    path_pattern::check(value).map_err(|why| format!("path: {why}"))?;
-
-    let path = Path::new(value);
-    let is_plain = |part| matches!(part, Component::RootDir | Component::Normal(_));
-    if !path.is_absolute() || !path.components().all(is_plain) {
-        return Err(format!(
-            "path must be absolute and without `..`, not {}",
-            value.escape_debug()
-        ));
-    }
-    Ok(path.components().collect())
-}
-
-fn parse_compression(value: &str) -> Result<i32, String> {
-    let level = value.parse().ok().filter(|level| (1..=19).contains(level));
-    let level = level.or((value == "none").then_some(0));
-    level.ok_or_else(|| "compression is none, or a number from 1 to 19".to_owned())
+fn unknown(key: &str) -> String {
+    let known = Vec::from_iter(KEYS.iter().map(|key| key.name)).join(", ");
+    format!("there is no key \"{}\" among the known keys; these are: {known}", key.escape_debug())
 }
 
 #[cfg(test)]

@@ -3,16 +3,9 @@
 //! A line is either one `key = value`, whose value runs to the end of the line, or a row of
 //! `key=value` words that are quoted as in a shell.
 
-use super::WalkSettings;
-use super::settings::KEYS;
+use super::settings::{Row, Value};
 use crate::limits::STRATEGY_BYTES_MAX;
 use crate::util::input::{self, BOM};
-
-/// Keys whose values are shell commands.
-const COMMAND_KEYS: [&str; 6] = ["command", "notify", "check", "before", "after", "failed"];
-/// Keys whose values are file names, in which blanks and `#` may occur.
-pub(super) const PATH_KEYS: [&str; 5] =
-    ["path", "exclude", "exclude_file", "exclude_if_present", "lock"];
 
 /// A syntax error.
 pub(super) struct SyntaxError {
@@ -71,15 +64,21 @@ pub(crate) fn host_name(text: &[u8]) -> Option<String> {
 }
 
 pub(super) fn is_key(word: &str) -> bool {
-    let word = key_name(word);
-    KEYS.iter().any(|key| key.name == word)
+    Row::named(&key_name(word)).is_some()
+}
+
+pub(super) fn takes_path(key: &str) -> bool {
+    Row::named(key).is_some_and(|row| matches!(row.value, Value::Path(_)))
+}
+
+fn takes_command(key: &str) -> bool {
+    Row::named(key).is_some_and(|row| matches!(row.value, Value::Command(_)))
 }
 
 /// Returns the key `exclude_file` also for `Exclude-File`.
 fn key_name(word: &str) -> String {
     let lower = word.to_lowercase();
-    let name = lower.replace('-', "_");
-    if WalkSettings::KEYS.contains(&name.as_str()) { name } else { lower }
+    Row::named(&lower.replace('-', "_")).map_or(lower, |row| row.key.name.to_owned())
 }
 
 impl Line<'_> {
@@ -94,7 +93,7 @@ impl Line<'_> {
             return Err(self.error("this is not `key = value`".into()));
         };
         let key = key_name(key.trim());
-        let is_command = COMMAND_KEYS.contains(&key.as_str());
+        let is_command = takes_command(&key);
         // In a command, `path=/a` is an argument, unless the command is one quoted word.
         if (!is_command || value.starts_with(['"', '\'']))
             && let Ok(row) = self.row(self.text)
@@ -107,7 +106,7 @@ impl Line<'_> {
             Some(inner) => inner,
             // Leave comments in a command to the shell.
             None if is_command => value.trim(),
-            None => without_comment(value, PATH_KEYS.contains(&key.as_str())),
+            None => without_comment(value, takes_path(&key)),
         };
         Ok(vec![Setting { line: self.number, key, value: value.to_owned() }])
     }
@@ -163,7 +162,7 @@ impl Line<'_> {
             return self.unescaped(split_word(written).0);
         }
         // `path=/a /b` may be one path or two, and `command=tar c /a exclude=b` one setting or two.
-        if PATH_KEYS.contains(&key) || (COMMAND_KEYS.contains(&key) && !is_last) {
+        if takes_path(key) || (takes_command(key) && !is_last) {
             let why = format!(
                 "this {key} has several words: put it in quotes, or each in its own key=value"
             );
@@ -189,9 +188,11 @@ impl Line<'_> {
 /// so that the key is reported, except in commands and `keep`, whose words may contain `=`.
 fn begins_setting(text: &str, current: &str) -> bool {
     // These keys do not apply to a command's output, so they are arguments of the command.
-    let is_argument = |key| current == "command" && WalkSettings::KEYS.contains(&&*key_name(key));
+    let is_of_walk = |key| Row::named(&key_name(key)).is_some_and(|row| row.is_of_walk);
+    let is_argument = |key| current == "command" && is_of_walk(key);
     let is_key = |key| is_key(key) && !is_argument(key);
-    let allows_equals = COMMAND_KEYS.contains(&current) || current == "keep";
+    let allows_equals = Row::named(current)
+        .is_some_and(|row| matches!(row.value, Value::Command(_) | Value::Rules(_)));
     let bare = split_word(text).0.split_once('=').map(|(key, _)| key.trim_matches(['"', '\'']));
     bare.is_some_and(is_key)
         || split_key(text).is_some_and(|(key, _)| !allows_equals || is_key(key))

@@ -1,5 +1,6 @@
 //! The settings that limit the walk of a task's paths, other than `exclude`.
 
+use super::values::invalid;
 use std::path::{Path, PathBuf};
 
 /// The most values of `exclude_file`, and of `exclude_if_present`, in one task.
@@ -17,41 +18,28 @@ pub(crate) struct WalkSettings {
 }
 
 impl WalkSettings {
-    pub(super) const KEYS: [&str; 5] = [
-        "one_file_system",
-        "exclude_caches",
-        "exclude_if_present",
-        "exclude_file",
-        "exclude_syntax",
-    ];
-
-    /// Applies one setting, and ignores keys that are not in [`Self::KEYS`].
-    pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let invalid = |expected: &str| format!("{key} is {expected}, not {}", value.escape_debug());
-        let switch = || match value.to_lowercase().as_str() {
-            "yes" | "true" | "on" | "1" => Ok(true),
-            "no" | "false" | "off" | "0" => Ok(false),
-            _ => Err(invalid("yes or no")),
-        };
-        match key {
-            "one_file_system" => self.one_file_system = switch()?,
-            "exclude_caches" => self.exclude_caches = switch()?,
-            "exclude_if_present" if Path::new(value).file_name() != Some(value.as_ref()) => {
-                return Err(invalid("a file name such as .nobackup"));
-            }
-            "exclude_if_present" => self.exclude_if_present.push(value.to_owned()),
-            "exclude_file" if value.starts_with('/') => self.exclude_file.push(value.into()),
-            "exclude_file" => return Err(invalid("an absolute path on the node's host")),
-            "exclude_syntax" => match value.to_lowercase().as_str() {
-                "keepfs" => self.has_restic_syntax = false,
-                "restic" => self.has_restic_syntax = true,
-                _ => return Err(invalid("keepfs or restic")),
-            },
-            _ => {}
+    pub(super) fn add_exclude_file(&mut self, path: &str) -> Result<(), String> {
+        const KEY: &str = "exclude_file";
+        if !path.starts_with('/') {
+            return Err(invalid(KEY, "an absolute path on the node's host", path));
         }
-        match self.exclude_file.len().max(self.exclude_if_present.len()) > VALUES_MAX {
-            true => Err(format!("{key} is given more than {VALUES_MAX} times")),
-            false => Ok(()),
-        }
+        push(KEY, &mut self.exclude_file, path.into())
     }
+
+    pub(super) fn add_tag(&mut self, name: &str) -> Result<(), String> {
+        const KEY: &str = "exclude_if_present";
+        if Path::new(name).file_name() != Some(name.as_ref()) {
+            return Err(invalid(KEY, "a file name such as .nobackup", name));
+        }
+        push(KEY, &mut self.exclude_if_present, name.to_owned())
+    }
+}
+
+fn push<T>(key: &str, values: &mut Vec<T>, value: T) -> Result<(), String> {
+    if values.len() == VALUES_MAX {
+        return Err(format!("{key} is given more than {VALUES_MAX} times"));
+    }
+
+    values.push(value);
+    Ok(())
 }

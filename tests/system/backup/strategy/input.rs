@@ -138,3 +138,18 @@ fn inputs_have_limits_and_pasted_tokens_work() {
     runs.sh("$k lock --timeout 1m30s --grace 500ms $a/lck true
         mkdir $a/e; $k role $a/e ephemeral --lease 5m; $k role $a/e | grep -- '--lease 300'");
 }
+
+#[test]
+fn all_switches_take_the_same_words() {
+    let switches = keepfs::backup::strategy::KEYS.iter().filter(|key| key.example == "yes");
+    assert_eq!(switches.clone().count(), 3);
+
+    for key in switches {
+        let takes = |word: &str| {
+            let text = format!("{} = {word}", key.name);
+            keepfs::backup::strategy::check_strategy("x", text.as_bytes()).is_ok()
+        };
+        assert!(["yes", "No", "TRUE", "false", "on", "off", "1", "0"].into_iter().all(takes));
+        assert!(!["2", "y", "1d"].into_iter().any(takes));
+    }
+}
