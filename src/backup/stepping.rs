@@ -12,6 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Backup {
+    /// Does what `keepfs backup accept NODE` does.
+    pub fn accept_newest(&self, node: &str) -> Result<Vec<String>, Error> {
+        self.accept(&node.parse().map_err(Error::Backup)?)
+    }
+
     /// Adds `elapsed` to every running grace timer. Then runs one round of the reconciler and one
     /// of the sweeper, on the calling thread.
     pub fn run_rounds(&self, elapsed: Duration) -> Result<(), Error> {

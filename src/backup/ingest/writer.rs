@@ -55,7 +55,7 @@ impl Writer {
 
     /// Returns whether this writer may have written `last`, the node's newest own stream.
     fn may_follow(&self, last: &Manifest, attribution: Attribution) -> bool {
-        // An earlier release did not record who sent the stream. A rebuild drops the attribution.
+        // An earlier release did not record who sent the stream. Its rebuild drops that, too.
         let is_unknown = !attribution.attributed && !last.rebuilt && last.writer == last.receiver();
         is_unknown || last.writer == self.name
     }

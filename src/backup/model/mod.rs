@@ -2,6 +2,7 @@
 
 pub mod credentials;
 pub mod entry;
+pub(crate) mod extra_fields;
 pub mod manifest;
 pub(crate) mod origin;
 pub(crate) mod owner_names;

@@ -1,7 +1,7 @@
 //! Which snapshots a snapshot may displace: those of its [`Group`] that have no better [`Rank`].
 
 use super::manifest::{Kind, Manifest, Missed, Run, State};
-use super::stored_text::{CLUSTER_KEY, Marker};
+use super::stored_text::{CLUSTER_KEY, Marker, ResticOrigin};
 use crate::backup::strategy::RESTIC;
 use crate::backup::strategy::path_pattern::{overlaps, wildcard};
 use std::path::Path;
@@ -45,9 +45,8 @@ impl Manifest {
 
     /// Returns the host name that a restic client has stated, or `None` if another wrote it.
     pub(crate) fn restic_host(&self) -> Option<&str> {
-        let origin = &self.run.as_ref().filter(|run| run.strategy == RESTIC)?.reason;
-        let after_program = || origin.split_once(" on ").map_or("", |(_, host)| host);
-        Some(origin.strip_prefix("on ").unwrap_or_else(after_program))
+        let run = self.run.as_ref().filter(|run| run.strategy == RESTIC)?;
+        Some(ResticOrigin::host(&run.reason))
     }
 
     /// Returns whether a writer has brought the snapshot, rather than a task.

@@ -2,8 +2,8 @@
 //!
 //! Releases before feature level 4 kept some state only in the wording of their reports. Those
 //! reports are still in users' trees, and older replicas write them during an upgrade. A manifest
-//! also has markers at the end of a text field: older replicas drop fields that they do not
-//! know when they amend it, and its released type has no room for more.
+//! also has markers in its text fields, which all releases read. Add none: a new fact is an
+//! [extra field](super::extra_fields).
 //!
 //! Every string here is part of the storage format. Do not reword it.
 
@@ -60,6 +60,24 @@ impl Marker {
 
     pub fn is_set(self, text: &str) -> bool {
         self.strip(text).is_some()
+    }
+}
+
+/// The `run.reason` of a restic client's snapshot, which names its program and its host.
+pub(crate) struct ResticOrigin;
+
+impl ResticOrigin {
+    /// Returns the text. Older clients state no `program`.
+    pub fn encode(program: &str, host: &str) -> String {
+        match program {
+            "" => format!("on {host}"),
+            program => format!("by {program} on {host}"),
+        }
+    }
+
+    pub fn host(text: &str) -> &str {
+        let after_program = || text.split_once(" on ").map_or("", |(_, host)| host);
+        text.strip_prefix("on ").unwrap_or_else(after_program)
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// contain a space.
 const OUTSIDER_PREFIX: &str = "stream@";
 
-/// The field of a stored manifest that [`Manifest`], a released type, cannot hold.
+/// The [extra fields](super::extra_fields) of a stored manifest that this release reads.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Attribution {
     /// Whether `writer` is the host that the data came from. Earlier releases recorded the replica

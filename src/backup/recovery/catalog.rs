@@ -84,7 +84,10 @@ impl CatalogUpdate<'_> {
         for (name, version) in self.catalog.originals(node, &|_, _| true)?.versions {
             let is_changed = found.versions.get(&name).is_some_and(|stored| *stored > version);
             if let Some(later) = imported.manifests.get(&name).filter(|_| is_changed) {
-                self.catalog.amend(node, &name, &|manifest| *manifest = later.clone())?;
+                self.catalog.amend_stored(node, &name, &|manifest, extra| {
+                    manifest.clone_from(later);
+                    extra.clone_from(&found.extra_fields[&name]);
+                })?;
             }
         }
         Ok(())

@@ -5,6 +5,7 @@ use super::blobs::BlobReader;
 use crate::backup::engine::{Archived, ArchivedFiles, ExternalSnapshot};
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::is_name;
+use crate::backup::model::stored_text::ResticOrigin;
 use crate::backup::repository::Repository;
 use crate::backup::restic::index::BlobKey;
 use crate::backup::restic::{clamp_times, file_id, read_snapshot, referenced_files};
@@ -30,10 +31,7 @@ pub fn inspect(
         files: ArchivedFiles { archived, tree: file_id(&file.tree) },
         started: file.time.timestamp(),
         paths: file.paths.iter().cloned().collect(),
-        by: match &*file.program_version {
-            "" => format!("on {}", file.hostname),
-            program => format!("by {program} on {}", file.hostname),
-        },
+        by: ResticOrigin::encode(&file.program_version, &file.hostname),
         parent: file.parent.as_ref().map(|parent| file_id(parent)),
         entries: size.entries,
     })

@@ -1,12 +1,14 @@
 //! Rebuilding the catalog in a new cluster that has only the backup disks of the old one.
 
-use crate::inprocess::backup::harness::cluster::{bytes, eventually};
+use crate::inprocess::backup::harness::cluster::{bytes, eventually, wait};
 use crate::inprocess::backup::real_replicas::{
     Replica, free_addresses, read, register, start, write,
 };
 use keepfs::backup::catalog::{Catalog, NewSnapshot};
 use keepfs::backup::model::manifest::{Manifest, Note, State};
 use keepfs::backup::repair::rebuild::{Action, Step};
+use keepfs::cluster::streams::StreamStore;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -79,6 +81,50 @@ fn snapshots_of_the_same_second_keep_their_order() {
     rebuild(&replicas[0], true);
     assert_eq!(replicas[0].catalog().snapshots("web1").unwrap(), names);
     assert_eq!(read(&replicas[0]), [12]);
+}
+
+/// B24: no change of a manifest drops what a later release has added to it.
+#[test]
+fn a_manifest_keeps_its_unknown_fields() {
+    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let replicas = bootstrap(old.path());
+    register(&replicas[0].node, "web1");
+    write(&replicas[0], b"data");
+
+    let reason = "it has shrunk. If that is intended, run `keepfs backup accept` for this node";
+    let mut later = manifests(&replicas[0]).remove(0);
+    later.finished = "2099-01-01T00:00:00Z".into();
+    later.state = State::Suspect;
+    later.reason = Some(reason.into());
+    let name = later.name();
+    let fields = r#"{ "novel": {"a": [1, null]}, "held": null,"#;
+    let manifest = String::from_utf8(later.to_json()).unwrap().replacen('{', fields, 1).into();
+    let recorded = NewSnapshot { name: name.clone(), size: None, manifest };
+    assert!(replicas[0].catalog().record("web1", recorded).is_ok());
+
+    let check = |replica: &Replica, changed: &str| {
+        let stored = replica.catalog().manifest("web1", &name).unwrap();
+        let stored: Value = serde_json::from_slice(&stored).unwrap();
+        assert!(!stored[changed].is_null(), "{changed}: {stored}");
+        assert_eq!(stored["novel"], json!({"a": [1, null]}), "{changed}");
+    };
+    let backup = &replicas[0].backup;
+    backup.hold("web1", &name).unwrap();
+    check(&replicas[0], "held");
+    backup.accept_newest("web1").unwrap();
+    check(&replicas[0], "warning");
+    wait(|done| backup.order("web1", "verify", name.as_bytes(), done)).unwrap();
+    check(&replicas[0], "verified");
+
+    let is_last = |file: &PathBuf| {
+        fs::read_to_string(file).is_ok_and(|it| it.contains("novel") && it.contains("\"lost\""))
+    };
+    eventually("the sidecar is current", || sidecar_manifests(old.path(), "a").iter().any(is_last));
+    drop(replicas);
+    let replicas = bootstrap(new.path());
+    move_disk("a", old.path(), new.path());
+    rebuild(&replicas[0], true);
+    check(&replicas[0], "rebuilt");
 }
 
 /// B24: a snapshot whose packs are lost is rebuilt as bad.
