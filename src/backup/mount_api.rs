@@ -8,9 +8,10 @@ use super::ingest::writer::Writer;
 use super::model::manifest::{Manifest, State};
 use super::model::stored_text::Marker;
 use super::run::status::gauges::HealthGauges;
+use super::run::{ReplyDone, RunReply, as_errno};
 use super::strategy::{StorageOptions, fault_in};
 use crate::cluster::metrics::MetricSource;
-use crate::cluster::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::cluster::streams::{RESTORE, StreamDone, StreamSink, StreamSource, StreamStore};
 use crate::tree::Tree;
 use std::io;
 use std::time::Duration;
@@ -37,6 +38,20 @@ impl Backup {
     /// replica it connects.
     pub(crate) fn begin_for_login(&self, node: &str) -> io::Result<Box<dyn StreamSink>> {
         self.begin_stream(node, Origin::Writer, Writer::entitled(LOGIN_WRITER))
+    }
+
+    /// Requests a run, prune, drill or restore, as a write to the node's `file` does.
+    pub(crate) fn request_job(&self, node: &str, file: &str, request: &str, done: ReplyDone) {
+        let request = request.trim();
+        match &self.runs {
+            _ if request.is_empty() => done(RunReply::refused(
+                libc::EINVAL,
+                "the task's name is empty; omit it to run all",
+            )),
+            Some(runs) if file == RESTORE => runs.restore(node, request, done),
+            Some(runs) => runs.forward(node, file, request, done),
+            None => done(RunReply::refused(libc::ENOTSUP, "the backup scheduler is not running")),
+        }
     }
 
     /// Returns how the node's strategy wants streams to be stored.
@@ -80,9 +95,7 @@ impl StreamStore for Backup {
         let request = std::str::from_utf8(text).map(str::trim).unwrap_or_default();
         match &self.runs {
             Some(runs) if file == "verify" => runs.verify(name, request, done),
-            _ if request.is_empty() => done(Err(io::Error::from_raw_os_error(libc::EINVAL))),
-            Some(runs) if file == "restore" => runs.restore(name, request, done),
-            Some(runs) if file == "hold" => {
+            Some(runs) if file == "hold" && !request.is_empty() => {
                 let (runs, name, request) = (runs.clone(), name.to_owned(), request.to_owned());
                 let hold = move || {
                     let held = runs.hold(&name, &request).map(drop);
@@ -95,8 +108,7 @@ impl StreamStore for Backup {
                     log::error!("{error}");
                 }
             }
-            Some(runs) => runs.ask(name, file, request, done),
-            None => done(Err(io::Error::from_raw_os_error(libc::ENOTSUP))),
+            _ => self.request_job(name, file, request, as_errno(done)),
         }
     }
 

@@ -11,10 +11,8 @@ use crate::backup::restore::{
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::status::pause::{note_restore, set_paused};
 use crate::backup::run::status::summary::{Assessment, faults_of};
-use crate::backup::run::{ALL_TASKS, RELEASE};
-use crate::cluster::streams::{StreamStore, wait};
-use crate::error::errno_of;
-use crate::util::escape;
+use crate::backup::run::{ALL_TASKS, RELEASE, RunReply, last};
+use crate::util::{escape, oneshot};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -147,8 +145,12 @@ pub(crate) struct AssessedRow {
 pub struct JobResult {
     /// The errno of the failure, or 0 on success.
     pub errno: i32,
-    /// The report from the node's `run`, `prune` or `drill` file.
+    /// The request's report, as the node's `run`, `prune` or `drill` file has got it.
     pub text: String,
+    /// The reason of a request that has failed without a report. `text` then repeats it, for
+    /// releases up to 0.1.7.
+    #[serde(default)]
+    pub refusal: Option<String>,
 }
 
 /// The reply to `backup.read`, which describes the snapshot whose frames follow.
@@ -326,14 +328,24 @@ pub fn restored(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 fn run_job(request: &AdminRequest<'_>, file: &str, job: JobArguments) -> Result<Value, AdminError> {
     let JobArguments { host, what } = job;
 
-    let result = wait(|done| request.backup.order(&host, file, what.as_bytes(), done));
-    let errno = result.map_or_else(|error| errno_of(&error), |()| 0);
-    if errno == libc::ENOENT {
-        return Err(AdminError::UnknownNode(host));
-    }
-    let text =
-        crate::backup::run::last(Arc::new(request.node.clone()), &host, file).unwrap_or_default();
-    to_json(JobResult { errno, text })
+    let ended = oneshot::call(|done| request.backup.request_job(&host, file, &what, done));
+    let reply = ended.recv().unwrap_or_else(|_| RunReply::stopping());
+    let errno = reply.errno;
+
+    let text = match (reply.has_run(), reply.report) {
+        (_, Some(report)) => report,
+        (true, None) => last(Arc::new(request.node.clone()), &host, file).unwrap_or_default(),
+        (false, None) if errno == libc::ENOENT => return Err(AdminError::UnknownNode(host)),
+        (false, None) => {
+            let why = escape::line(reply.why);
+            return to_json(JobResult {
+                errno,
+                text: format!("failed: {why}\n"),
+                refusal: Some(why),
+            });
+        }
+    };
+    to_json(JobResult { errno, text, refusal: None })
 }
 
 /// Returns the errors in the strategies of one node or of all, one message each.

@@ -4,7 +4,7 @@ use super::cache::ReportCache;
 use super::protocol::{NextChunk, Reply, Request, SERVICE};
 use crate::cluster::backups::{
     Annotated, Annotation, BackupError, Backups, CompareQuery, Comparison, Content, Download,
-    FilePage, NodeList, Report, SnapshotList,
+    FilePage, NodeList, Report, RestoreDone, SnapshotList,
 };
 use crate::cluster::snapshots::Snapshot;
 use crate::peers::rpc::call::{Call, Dial, Json};
@@ -55,6 +55,10 @@ impl Backups for RemoteBackups {
     fn start(&self, node: &str, strategy: &str) -> Result<(), BackupError> {
         let request = Request::Start { node: node.into(), strategy: strategy.into() };
         receive(&mut open(&self.dial, &request)?)
+    }
+
+    fn restore(&self, _: &str, _: &str, done: RestoreDone) {
+        done(Err(BackupError::Forbidden("on an observer, use `keepfs backup restore`".into())));
     }
 }
 

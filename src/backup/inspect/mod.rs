@@ -24,9 +24,10 @@ use super::Backup;
 use super::run::status::files::BackupDir;
 use crate::cluster::backups::{
     BackupError, Backups, CompareQuery, Comparison, Content, Download, FilePage, NodeList, Report,
-    SnapshotList,
+    RestoreDone, SnapshotList,
 };
 use crate::cluster::snapshots::Snapshot;
+use crate::cluster::streams::RESTORE;
 use cache::ReportCache;
 use parking_lot::Mutex;
 use snapshots::Reporter;
@@ -83,5 +84,10 @@ impl Backups for Backup {
     fn start(&self, node: &str, strategy: &str) -> Result<(), BackupError> {
         let _starting = self.inspection.starting.lock();
         start::request(self, &self.scheduled_dir()?, node, strategy)
+    }
+
+    fn restore(&self, node: &str, request: &str, done: RestoreDone) {
+        let done = Box::new(|reply| done(start::restore_result(reply)));
+        self.request_job(node, RESTORE, request, done);
     }
 }

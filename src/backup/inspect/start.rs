@@ -1,12 +1,13 @@
-//! Requests a run as a write to `run` does, without waiting for its end.
+//! Requests a run as a write to `run` does, without waiting for its end, and words the result of
+//! a restore.
 
 use super::errors::no_node;
+use crate::backup::Backup;
 use crate::backup::run::status::files::{BackupDir, Node};
-use crate::backup::run::status::history::{HISTORY, History};
+use crate::backup::run::status::history::History;
 use crate::backup::run::status::record::OwnerView;
-use crate::backup::run::{is_run_requested, select_tasks};
+use crate::backup::run::{RunReply, is_run_requested, select_tasks};
 use crate::cluster::backups::BackupError;
-use crate::cluster::streams::StreamStore;
 use crate::util::{escape, oneshot};
 use crossbeam_channel::RecvTimeoutError;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn request(
-    store: &dyn StreamStore,
+    backup: &Backup,
     backup_dir: &BackupDir,
     node: &str,
     strategy: &str,
@@ -24,20 +25,31 @@ pub fn request(
     backup_dir.catch_up()?;
     let node = backup_dir.node(node).ok_or_else(|| no_node(node))?;
     check(backup_dir, &node, strategy)?;
-    let history = || backup_dir.read(node.directory, HISTORY);
-    let (before, began) = (history(), Instant::now());
-    let ended = oneshot::call(|done| store.order(&node.name, "run", strategy.as_bytes(), done));
+
+    let began = Instant::now();
+    let ended = oneshot::call(|done| backup.request_job(&node.name, "run", strategy, done));
     while !is_run_requested(backup_dir, &node) {
         let why = match ended.recv_timeout(POLL_INTERVAL) {
-            Ok(Err(error)) if history() == before => format!("cannot start the backup: {error}"),
-            // The run has already ended, and the node's report has its result.
-            Ok(_) => break,
+            // The node's report has the result.
+            Ok(reply) if reply.has_run() => break,
+            Ok(reply) => format!("cannot start the backup: {}", escape::message(reply.why)),
             Err(RecvTimeoutError::Timeout) if began.elapsed() < COMMIT_TIMEOUT => continue,
             Err(_) => "the request is not confirmed: the backup may still start".to_owned(),
         };
         return Err(BackupError::Unavailable(why));
     }
     Ok(())
+}
+
+/// Returns the result of a restore as the console shows it.
+pub fn restore_result(reply: RunReply) -> Result<(), BackupError> {
+    let why = format!("the restore failed: {}", escape::line(&reply.why));
+    match reply.errno {
+        0 => Ok(()),
+        errno if reply.has_run() || errno == libc::EINVAL => Err(BackupError::Invalid(why)),
+        libc::ENOENT => Err(BackupError::NotFound(why)),
+        _ => Err(BackupError::Unavailable(why)),
+    }
 }
 
 /// Fails if the node's host would reject the request, or could not take it up now.

@@ -70,11 +70,12 @@ use std::path::{Path, PathBuf};
 pub use crate::util::size::bytes;
 pub(super) use job::select_tasks;
 pub(crate) use preview::{ExcludePreview, TaskPreview, next_runs};
+pub(crate) use requests::forwarded::ALL_TASKS;
 pub(super) use requests::forwarded::is_run_requested;
-pub(crate) use requests::forwarded::{ALL_TASKS, CANCEL};
 use requests::forwarded::{DRILL, PRUNE, RUN};
 use requests::holds;
 pub(crate) use requests::holds::RELEASE;
+pub(crate) use requests::reply::{ReplyDone, RunReply, as_errno};
 use requests::restore;
 use requests::verify;
 use scheduler::watch;
@@ -222,8 +223,13 @@ impl Runs {
     /// Sends the request `argument`, written to a node's `run`, `prune` or `drill`, to the node's
     /// owner. Calls `done` when the work has finished, or with EINVAL for any other `file`.
     pub fn ask(&self, node: &str, file: &str, argument: &str, done: StreamDone<()>) {
+        self.forward(node, file, argument, as_errno(done));
+    }
+
+    /// Like [`Runs::ask`], but `done` gets the whole reply.
+    pub(super) fn forward(&self, node: &str, file: &str, argument: &str, done: ReplyDone) {
         let Some(file) = [RUN, PRUNE, DRILL].into_iter().find(|known| *known == file) else {
-            return done(Err(io::Error::from_raw_os_error(libc::EINVAL)));
+            return done(RunReply::refused(libc::EINVAL, format!("{file} takes no request")));
         };
         self.send(Message::Request {
             node: node.to_owned(),
@@ -319,7 +325,7 @@ impl Runs {
     }
 
     /// Restores files of `node` on this host. `request` has the form `[SNAPSHOT][:PATH] DEST`.
-    pub(super) fn restore(&self, node: &str, request: &str, done: StreamDone<()>) {
+    pub(super) fn restore(&self, node: &str, request: &str, done: ReplyDone) {
         let (opener, peers, backup_dir) =
             (self.opener.clone(), self.peers.clone(), self.backup_dir.clone());
         let (node_name, request) = (node.to_owned(), request.to_owned());
@@ -358,11 +364,12 @@ impl Runs {
     }
 
     fn send(&self, message: Message) {
-        if let Err(unsent) = self.sender.send(message)
-            && let Message::Request { done, .. } | Message::Checked { done, .. } =
-                unsent.into_inner()
-        {
-            done(Err(io::Error::from_raw_os_error(libc::ESHUTDOWN)));
+        match self.sender.send(message).map_err(|unsent| unsent.into_inner()) {
+            Err(Message::Request { done, .. }) => done(RunReply::stopping()),
+            Err(Message::Checked { done, .. }) => {
+                done(Err(io::Error::from_raw_os_error(libc::ESHUTDOWN)))
+            }
+            _ => {}
         }
     }
 

@@ -23,7 +23,6 @@ pub(super) use restore::progress_bar;
 use super::access::TargetArgs;
 use crate::admin::{Daemon, JobResult, Verb};
 use crate::backup::model::stored_text::report_fields;
-use crate::backup::run::CANCEL;
 use crate::error::Error;
 use names::NodeArg;
 use serde_json::json;
@@ -370,7 +369,7 @@ fn run_job(
 
     let (result, _): (JobResult, _) =
         report::with_progress(daemon, node, || daemon.request_stream(verb, arguments))?;
-    if let Some(why) = refusal(&result, argument) {
+    if let Some(why) = result.refusal {
         return Err(Error::Other(why));
     }
 
@@ -380,17 +379,4 @@ fn run_job(
     };
     super::print(text.as_bytes())?;
     Ok(result.errno == 0)
-}
-
-/// Returns why a request has failed without a report of its own. The text is then an earlier job's.
-fn refusal(result: &JobResult, argument: Option<&str>) -> Option<String> {
-    match (result.errno, argument.map(str::trim)) {
-        (0, _) => None,
-        (libc::EINVAL, Some("")) => Some("the task's name is empty; omit it to run all".into()),
-        (libc::EINVAL, Some(CANCEL)) => Some("there is no run to cancel".into()),
-        (errno, _) if result.text.lines().last().is_none_or(|line| line == "ok") => {
-            Some(format!("the request has failed: {}", std::io::Error::from_raw_os_error(errno)))
-        }
-        _ => None,
-    }
 }

@@ -38,7 +38,12 @@ pub(crate) trait Backups: Send + Sync {
     fn download(&self, of: &Snapshot, content: &Content) -> Result<Download, BackupError>;
     /// Requests a run of a strategy or kind. Returns once the request is committed.
     fn start(&self, node: &str, strategy: &str) -> Result<(), BackupError>;
+    /// Restores files onto this host, as a write of `request` to the node's `restore` does.
+    fn restore(&self, node: &str, request: &str, done: RestoreDone);
 }
+
+/// Receives the result of a restore.
+pub(crate) type RestoreDone = Box<dyn FnOnce(Result<(), BackupError>) + Send>;
 
 /// The state of something at one time.
 #[derive(Clone, Encode, Decode, Serialize)]

@@ -368,3 +368,24 @@ fn the_page_works_in_a_browser() {
     let Some(browser) = Browser::acquire() else { return };
     browser.run("backups.mjs", &mut start_cluster(1));
 }
+
+#[test]
+fn a_restore_that_fails_gives_its_own_reason() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = start_cluster(1);
+    let api = cluster.console(0, Role::Admin);
+    let directory = sh(&cluster, "mkdir $n/db; echo dump > $n/db/backup; touch taken; pwd");
+    let restore = |node: &str, snapshot: &str, to: &str| {
+        let to = format!("{directory}/{to}");
+        let request = json!({"host": "a", "node": node, "snapshot": snapshot, "to": to});
+        api.post("backups/restore", request)
+    };
+
+    restore("db", "latest", "taken").expect(400, "taken");
+    restore("db", "2001-01-01", "new").expect(400, "2001-01-01");
+    restore("absent", "latest", "new").expect(404, "no backup node absent");
+    assert_eq!(restore("db", "latest", "new").ok()["finished"], true);
+    assert_eq!(sh(&cluster, "cat new"), "dump");
+}

@@ -4,16 +4,15 @@
 //! reply into it. The request therefore survives a restart of the owner. It is deleted when the
 //! requester's session ends.
 
+use super::reply::{ReplyDone, RunReply};
 use crate::backup::model::manifest::timestamp;
 use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::strategy::Kind;
-use crate::cluster::streams::StreamDone;
 use crate::error::Error;
 use crate::tree::Ino;
 use crate::util::escape;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use std::io;
 use std::time::{Duration, Instant};
 
 /// The control files of a node that request a run, a prune and a drill.
@@ -49,18 +48,15 @@ impl RunRequest {
     pub fn selector(&self) -> &str {
         if self.all_tasks { ALL_TASKS } else { &self.what }
     }
+
+    /// Returns the request as a report names it.
+    pub fn trigger(&self) -> String {
+        format!("{}, at {}", self.what, self.by)
+    }
 }
 
 fn run() -> String {
     RUN.to_owned()
-}
-
-/// The owner's reply to a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunReply {
-    /// 0 on success.
-    pub errno: i32,
-    pub why: String,
 }
 
 /// This host's requests that have no reply yet.
@@ -76,7 +72,7 @@ struct PendingRequest {
     file: &'static str,
     /// The time since which the node's owner has been inactive.
     owner_absent_since: Option<Instant>,
-    done: StreamDone<()>,
+    done: ReplyDone,
 }
 
 impl PendingRequests {
@@ -89,10 +85,8 @@ impl PendingRequests {
     }
 
     /// Sends a request to the node's owner. Calls `done` with the reply.
-    pub fn submit(&mut self, node: &str, file: &'static str, argument: &str, done: StreamDone<()>) {
-        let Some(node) = self.backup_dir.node(node) else {
-            return done(Err(io::Error::from_raw_os_error(libc::ENOENT)));
-        };
+    pub fn submit(&mut self, node: &str, file: &'static str, argument: &str, done: ReplyDone) {
+        let Some(node) = self.backup_dir.node(node) else { return done(RunReply::no_node(node)) };
         match self.post(&node, file, argument) {
             Ok(ino) => self.pending.push(PendingRequest {
                 ino,
@@ -103,7 +97,7 @@ impl PendingRequests {
             }),
             Err(error) => {
                 log::warn!("backup of {}: cannot request {argument}: {error}", node.name);
-                done(Err(io::Error::from_raw_os_error(error.errno())));
+                done(RunReply::refused_for(&error));
             }
         }
     }
@@ -134,10 +128,7 @@ impl PendingRequests {
                 None => self.pending.push(request),
                 Some(answer) => {
                     self.backup_dir.remove_request(request.ino);
-                    (request.done)(match answer.errno {
-                        0 => Ok(()),
-                        errno => Err(io::Error::from_raw_os_error(errno)),
-                    });
+                    (request.done)(answer);
                 }
             }
         }
@@ -147,8 +138,8 @@ impl PendingRequests {
     /// request is still pending.
     fn poll_reply(&self, request: &mut PendingRequest) -> Option<RunReply> {
         let Some(text) = self.backup_dir.content(request.ino) else {
-            let why = "the session that made the request has ended".to_owned();
-            return Some(RunReply { errno: libc::EIO, why });
+            let why = "the session that made the request has ended";
+            return Some(RunReply::refused(libc::EIO, why));
         };
         if let Ok(RunRequest { answer: Some(answer), .. }) = serde_json::from_slice(&text) {
             return Some(answer);
@@ -178,13 +169,13 @@ impl PendingRequests {
         {
             log::warn!("backup of {}: {error}", request.node.name);
         }
-        Some(RunReply { errno: libc::EHOSTDOWN, why })
+        Some(RunReply::refused(libc::EHOSTDOWN, why).with_report(text))
     }
 
     /// Fails all pending requests with ESHUTDOWN.
     pub fn fail_all(&mut self) {
         for request in self.pending.drain(..) {
-            (request.done)(Err(io::Error::from_raw_os_error(libc::ESHUTDOWN)));
+            (request.done)(RunReply::stopping());
         }
     }
 }
@@ -207,9 +198,15 @@ pub fn is_run_requested(backup_dir: &BackupDir, node: &Node) -> bool {
 pub fn reply(backup_dir: &BackupDir, ino: Ino, answer: RunReply) -> Result<(), Error> {
     let Some(text) = backup_dir.content(ino) else { return Ok(()) };
     let Ok(mut request) = serde_json::from_slice::<RunRequest>(&text) else { return Ok(()) };
-    request.answer = Some(answer);
-    match backup_dir.overwrite(ino, &serde_json::to_vec(&request).expect("an order is plain data"))
-    {
+    let mut write = |answer| {
+        request.answer = Some(answer);
+        backup_dir.overwrite(ino, &serde_json::to_vec(&request).expect("an order is plain data"))
+    };
+
+    // A request that stays unanswered runs again, so a report for which there is no room must go.
+    let mut brief = answer.clone();
+    let has_report = brief.report.take().is_some();
+    match write(answer).or_else(|error| if has_report { write(brief) } else { Err(error) }) {
         Err(error) if error.errno() != libc::ENOENT => Err(error),
         _ => Ok(()),
     }

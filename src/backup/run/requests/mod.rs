@@ -3,5 +3,6 @@
 pub(crate) mod forwarded;
 pub(crate) mod holds;
 mod local;
+pub(crate) mod reply;
 pub(crate) mod restore;
 pub(crate) mod verify;

@@ -2,6 +2,7 @@
 //! is written.
 
 use super::local::run_with_progress;
+use super::reply::RunReply;
 use crate::backup::error::error_text;
 use crate::backup::restore::{
     Depth, Holes, Output, Owners, Provenance, Restore, RestoreOptions, Restored, Target,
@@ -53,26 +54,28 @@ impl RestoreRequest {
     }
 }
 
-/// Runs a restore and writes its report. Fails with EINVAL if the request is malformed, and with
-/// EIO if the restore is incomplete.
+/// Runs a restore and writes its report. The errno is EINVAL if the request is malformed, and EIO
+/// if the restore is incomplete.
 pub fn run(
     opener: &Arc<TargetOpener>,
     peers: &dyn Peers,
     backup_dir: &BackupDir,
     node: &str,
     request_text: &str,
-) -> io::Result<()> {
-    let failed = |error: Error| io::Error::from_raw_os_error(error.errno());
-    let node = backup_dir.node(node).ok_or(io::ErrorKind::NotFound)?;
+) -> RunReply {
+    let Some(node) = backup_dir.node(node) else { return RunReply::no_node(node) };
     let host = peers.me().name;
     let request = match RestoreRequest::parse(&node.name, request_text) {
         Ok(request) => request,
         Err(why) => {
             let text = render::failure_report(request_text, &why);
-            backup_dir.replace_inode(node.directory, RESTORE, text.as_bytes()).map_err(failed)?;
-            return Err(io::Error::from_raw_os_error(libc::EINVAL));
+            return match backup_dir.replace_inode(node.directory, RESTORE, text.as_bytes()) {
+                Ok(_) => RunReply::refused(libc::EINVAL, why),
+                Err(error) => RunReply::refused_for(&error),
+            };
         }
     };
+
     let written = Arc::<AtomicU64>::default();
     let describe = || format!("{} written", bytes(written.load(Ordering::Relaxed)));
     let (shared, counter) = (opener.clone(), written.clone());
@@ -85,15 +88,18 @@ pub fn run(
         .unwrap_or_else(|error| (Err(error), Owners::default()));
 
     let text = render::restore_report(&host, request_text, &result, &owners);
-    backup_dir.put(node.directory, RESTORE, text.as_bytes()).map_err(failed)?;
+    if let Err(error) = backup_dir.put(node.directory, RESTORE, text.as_bytes()) {
+        return RunReply::refused_for(&error);
+    }
+
     match result {
-        Ok((provenance, restored)) if restored.missing.is_empty() && provenance.is_complete() => {
-            Ok(())
-        }
-        Ok(_) => Err(io::Error::from_raw_os_error(libc::EIO)),
+        Ok((provenance, restored)) => match render::restore_problem(&provenance, &restored) {
+            None => RunReply::ended(0, String::new()),
+            Some(why) => RunReply::ended(libc::EIO, why),
+        },
         Err(error) => {
             log::error!("backup of {}: not restored: {}", node.name, error_text(&error));
-            Err(failed(error))
+            RunReply::ended(error.errno(), error_text(&error))
         }
     }
 }

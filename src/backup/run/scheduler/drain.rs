@@ -3,8 +3,8 @@
 use super::node_state::NodeState;
 use super::{Message, Scheduler};
 use crate::backup::run::after_hooks::DRAIN_TIMEOUT;
+use crate::backup::run::requests::reply::RunReply;
 use crossbeam_channel::Receiver;
-use std::io;
 use std::time::Instant;
 
 impl Scheduler {
@@ -27,9 +27,7 @@ impl Scheduler {
                 Message::RunFinished { node, .. } if !self.backup_dir.0.has_quorum() => {
                     self.owned.remove(&node);
                 }
-                Message::Request { done, .. } => {
-                    done(Err(io::Error::from_raw_os_error(libc::ESHUTDOWN)));
-                }
+                Message::Request { done, .. } => done(RunReply::stopping()),
                 // A canceled drill says nothing about its snapshot.
                 Message::DrillFinished(_) => {}
                 message => self.handle(message),

@@ -5,9 +5,10 @@ use crate::backup::error::error_text;
 use crate::backup::model::manifest::timestamp;
 use crate::backup::read::verify::VerifyOptions;
 use crate::backup::run::deadline::Deadline;
-use crate::backup::run::requests::forwarded::{CANCEL, RunReply, RunRequest};
+use crate::backup::run::requests::forwarded::{CANCEL, RunRequest};
+use crate::backup::run::requests::reply::RunReply;
 use crate::backup::run::scheduler::drill::{self, DrillResult};
-use crate::backup::run::scheduler::node_state::{ActiveJob, reply_all};
+use crate::backup::run::scheduler::node_state::ActiveJob;
 use crate::backup::run::status::files::Node;
 use crate::backup::run::status::history::HISTORY;
 use crate::backup::run::status::{render, task_status};
@@ -63,7 +64,7 @@ impl Scheduler {
                         CANCEL => "no drill is running".to_owned(),
                         what => format!("write `yes`, not {}", what.escape_debug()),
                     };
-                    reply_all(&self.backup_dir, &[*ino], &RunReply { errno: libc::EINVAL, why });
+                    self.refuse(node, *ino, request, why);
                 }
             }
         }
@@ -115,10 +116,7 @@ impl Scheduler {
             Ok(_) => owned.drilling = Some(job),
             Err(error) => {
                 log::error!("{error}");
-                job.finish(
-                    &self.backup_dir,
-                    &RunReply { errno: libc::EAGAIN, why: error.to_string() },
-                );
+                job.finish(&self.backup_dir, &RunReply::refused(libc::EAGAIN, error.to_string()));
             }
         }
         owned.flush(&self.backup_dir, node);
@@ -129,9 +127,8 @@ impl Scheduler {
     pub(super) fn finish_drill(&mut self, drilled: &DrillResult) {
         let Some(owned) = self.owned.get_mut(&drilled.node) else { return };
         owned.record_drill(drilled);
-        owned
-            .pending_writes
-            .insert("drill", render::verify_report(&self.me, &drilled.result).into_bytes());
+        let report = render::verify_report(&self.me, &drilled.result);
+        owned.pending_writes.insert("drill", report.clone().into_bytes());
         if let Some(node) = self.backup_dir.node(&drilled.node) {
             owned.flush(&self.backup_dir, &node);
         }
@@ -146,6 +143,6 @@ impl Scheduler {
             Some(node) => self.drill_next(&node, std::mem::take(&mut job.requests)),
             None => owned.drill_queue.clear(),
         }
-        job.finish(&self.backup_dir, &RunReply { errno, why });
+        job.finish(&self.backup_dir, &RunReply::ended(errno, why).with_report(report));
     }
 }

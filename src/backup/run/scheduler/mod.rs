@@ -24,9 +24,8 @@ use super::after_hooks::AfterHooks;
 use super::agent::Agents;
 use super::job::{Job, TaskRunner, select_tasks};
 use super::lock::RunLocks;
-use super::requests::forwarded::{
-    CANCEL, DRILL, PRUNE, PendingRequests, RUN, RunReply, RunRequest,
-};
+use super::requests::forwarded::{CANCEL, DRILL, PRUNE, PendingRequests, RUN, RunRequest};
+use super::requests::reply::{ReplyDone, RunReply};
 use super::status::files::{BackupDir, Node};
 use super::status::health::Verdict;
 use super::status::history::HISTORY;
@@ -74,7 +73,7 @@ pub enum Message {
         /// `run`, `prune` or `drill`.
         file: &'static str,
         argument: String,
-        done: StreamDone<()>,
+        done: ReplyDone,
     },
     RunFinished {
         node: String,
@@ -355,24 +354,31 @@ impl Scheduler {
     /// Starts a requested run or prune of an idle node, or refuses it.
     fn handle_request(&mut self, node: &Node, tasks: &[Task], ino: Ino, order: &RunRequest) {
         let selected = match pause::refusal(&self.backup_dir, node) {
-            _ if order.what == CANCEL => Err("nothing runs".to_owned()),
+            _ if order.what == CANCEL => Err("there is no run to cancel".to_owned()),
             Some(why) => Err(why),
             None if order.file == PRUNE => return self.handle_prune_request(node, ino, order),
             None => select_tasks(tasks.to_vec(), order.selector()),
         };
 
-        let trigger = format!("{}, at {}", order.what, order.by);
-        let why = match selected {
-            Ok(tasks) => return self.start_run(node, tasks, trigger, vec![ino]),
-            Err(why) => why,
-        };
-
-        if let Some(owned) = self.owned.get_mut(&node.name).filter(|_| order.what != CANCEL) {
-            let file = if order.file == PRUNE { PRUNE } else { RUN };
-            owned.pending_writes.insert(file, render::failure_report(&trigger, &why).into_bytes());
-            owned.flush(&self.backup_dir, node);
+        match selected {
+            Ok(tasks) => self.start_run(node, tasks, order.trigger(), vec![ino]),
+            Err(why) => self.refuse(node, ino, order, why),
         }
-        reply_all(&self.backup_dir, &[ino], &RunReply { errno: libc::EINVAL, why });
+    }
+
+    /// Answers a request that starts nothing. Its writer gets only the errno, so the control file
+    /// gets the reason. A cancel leaves the last report there.
+    fn refuse(&mut self, node: &Node, ino: Ino, request: &RunRequest, why: String) {
+        let mut reply = RunReply::refused(libc::EINVAL, why);
+        if let Some(owned) = self.owned.get_mut(&node.name).filter(|_| request.what != CANCEL) {
+            let file = [PRUNE, DRILL].into_iter().find(|it| *it == request.file).unwrap_or(RUN);
+            let report = render::failure_report(&request.trigger(), &reply.why);
+            owned.pending_writes.insert(file, report.clone().into_bytes());
+            owned.flush(&self.backup_dir, node);
+            reply = reply.with_report(report);
+        }
+
+        reply_all(&self.backup_dir, &[ino], &reply);
     }
 
     /// Records the start of a run in the history and spawns its thread.
@@ -421,22 +427,25 @@ impl Scheduler {
             owned.history.record_end(task, *began, *ended, result);
         }
         owned.pending_writes.insert(HISTORY, owned.history.to_json());
-        owned.pending_writes.insert("run", render::run_report(&running.trigger, done).into_bytes());
+        let report = render::run_report(&running.trigger, done);
+        owned.pending_writes.insert("run", report.clone().into_bytes());
         owned.status_written_at = None;
         let problem = done.iter().find_map(|done| match &done.result {
             Ok(outcome) => outcome.complaint().map(|why| (libc::EIO, why)),
             Err(error) => Some((error.errno(), error.to_string())),
         });
         let canceled = running.progress.tally.reason().is_some();
-        let (errno, why) = match problem {
-            Some((_, why)) if canceled => (libc::ECANCELED, why),
-            Some(problem) => problem,
-            None if done.is_empty() => (libc::EAGAIN, "no thread could be started".to_owned()),
-            None => (0, String::new()),
+        let reply = match problem {
+            Some((_, why)) if canceled => RunReply::ended(libc::ECANCELED, why).with_report(report),
+            Some((errno, why)) => RunReply::ended(errno, why).with_report(report),
+            None if done.is_empty() => {
+                RunReply::refused(libc::EAGAIN, "no thread could be started")
+            }
+            None => RunReply::ended(0, String::new()).with_report(report),
         };
 
         // An observer's data passes through this replica's disk, and another may have room.
-        if errno == libc::ENOSPC && self.backup_dir.0.tree().members().len() > 1 {
+        if reply.errno == libc::ENOSPC && self.backup_dir.0.tree().members().len() > 1 {
             owned.agent().inspect(|agent| agent.dismiss());
         }
 
@@ -446,6 +455,6 @@ impl Scheduler {
                 self.tick_node(&node, None);
             }
         }
-        running.finish(&self.backup_dir, &RunReply { errno, why });
+        running.finish(&self.backup_dir, &reply);
     }
 }

@@ -4,7 +4,8 @@ use super::drill::DrillResult;
 use super::prune_state::PruneState;
 use crate::backup::run::agent::AgentHandle;
 use crate::backup::run::progress::RunProgress;
-use crate::backup::run::requests::forwarded::{self, CANCEL, RunReply, RunRequest};
+use crate::backup::run::requests::forwarded::{self, CANCEL, RunRequest};
+use crate::backup::run::requests::reply::RunReply;
 use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::run::status::history::{HISTORY, History, INTERRUPTED};
 use crate::backup::run::status::render;
@@ -82,7 +83,7 @@ impl ActiveJob {
     pub fn finish(self, backup_dir: &BackupDir, reply: &RunReply) {
         reply_all(backup_dir, &self.requests, reply);
         // A cancel request succeeds however the job has ended.
-        reply_all(backup_dir, &self.cancels, &RunReply { errno: 0, why: String::new() });
+        reply_all(backup_dir, &self.cancels, &RunReply::ended(0, String::new()));
     }
 }
 

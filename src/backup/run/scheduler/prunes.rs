@@ -13,8 +13,9 @@ use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::run::job::{WriteGuard, confirm_owner};
 use crate::backup::run::lock::RunLocks;
 use crate::backup::run::progress::RunProgress;
-use crate::backup::run::requests::forwarded::{RunReply, RunRequest};
-use crate::backup::run::scheduler::node_state::{ActiveJob, reply_all};
+use crate::backup::run::requests::forwarded::RunRequest;
+use crate::backup::run::requests::reply::RunReply;
+use crate::backup::run::scheduler::node_state::ActiveJob;
 use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::strategy::DEFAULT_LOCK;
 use crate::backup::strategy::task::Task;
@@ -54,15 +55,14 @@ impl Scheduler {
     pub(super) fn handle_prune_request(&mut self, node: &Node, ino: Ino, request: &RunRequest) {
         let refusal = match &*request.what {
             YES | PLAN => {
-                let trigger = format!("{}, at {}", request.what, request.by);
                 let mode =
                     if request.what == PLAN { PruneMode::DryRun } else { PruneMode::Reclaim };
-                return self.start_prune(node, mode, trigger, vec![ino]);
+                return self.start_prune(node, mode, request.trigger(), vec![ino]);
             }
 
             what => format!("write `yes` or `plan`, not {}", what.escape_debug()),
         };
-        reply_all(&self.backup_dir, &[ino], &RunReply { errno: libc::EINVAL, why: refusal });
+        self.refuse(node, ino, request, refusal);
     }
 
     /// Starts a due prune. Without a `keep` rule or a forgotten snapshot it ends at once.
@@ -164,45 +164,51 @@ impl Scheduler {
             Err(_) => (head, format!("failed: {why}")),
         };
         (owned.prune.plan_inputs, owned.status_written_at) = (None, None);
-        if let Some(node) = self.backup_dir.node(name) {
-            self.publish_plan(&node);
-        }
-        running.finish(&self.backup_dir, &RunReply { errno, why });
+
+        let mut reply = RunReply::ended(errno, why);
+        reply.report = self.backup_dir.node(name).and_then(|node| self.publish_plan(&node));
+        running.finish(&self.backup_dir, &reply);
     }
 
     /// Writes the retention plan to the node's `prune` if the rules or the manifests have changed.
-    pub(super) fn publish_plan(&mut self, node: &Node) {
+    /// Returns the new text.
+    pub(super) fn publish_plan(&mut self, node: &Node) -> Option<String> {
         let rules = self.retention_rules(node);
-        let Some(state) = self.owned.get(&node.name).map(|owned| &owned.prune) else { return };
+        let state = &self.owned.get(&node.name)?.prune;
         let same_rules = state.plan_inputs.as_ref().is_some_and(|(before, _)| *before == rules);
         let wait = state.next_plan_at.and_then(|at| at.checked_duration_since(Instant::now()));
         if let Some(wait) = wait.filter(|_| same_rules) {
-            return self.agenda.visit_at(&node.name, Timestamp::now() + wait);
+            self.agenda.visit_at(&node.name, Timestamp::now() + wait);
+            return None;
         }
 
         let inputs = (rules, self.last_change(node));
-        let Some(owned) = self.owned.get_mut(&node.name) else { return };
+        let owned = self.owned.get_mut(&node.name)?;
         if owned.prune.plan_inputs.as_ref() == Some(&inputs) {
-            return;
+            return None;
         }
 
         let has_new_report = owned.prune.plan_inputs.is_none() && !owned.prune.report.1.is_empty();
         let trusted = self.backup_dir.trusted_hosts(node);
         let candidates = match candidates(&*self.catalog, &node.name, &trusted) {
-            Ok(candidates) if candidates.is_empty() && !has_new_report => return,
+            Ok(candidates) if candidates.is_empty() && !has_new_report => return None,
             Ok(candidates) => candidates,
-            Err(error) => return log::warn!("backup of {}: {error}", node.name),
+            Err(error) => {
+                log::warn!("backup of {}: {error}", node.name);
+                return None;
+            }
         };
         owned.prune.next_plan_at =
             Some(Instant::now() + PLAN_DELAY_PER_SNAPSHOT * candidates.len() as u32);
         let (head, end) = &owned.prune.report;
         let plan = RetentionPlan::new(&inputs.0, candidates).render();
         let end = if end.is_empty() { String::new() } else { format!("\n{end}\n") };
-        let text = format!("{head}{plan}{end}");
-        match self.backup_dir.put(node.directory, "prune", text.trim_start().as_bytes()) {
+        let text = format!("{head}{plan}{end}").trim_start().to_owned();
+        match self.backup_dir.put(node.directory, "prune", text.as_bytes()) {
             Ok(()) => owned.prune.plan_inputs = Some(inputs),
             Err(error) => log::warn!("backup of {}: {error}", node.name),
         }
+        Some(text)
     }
 }
 

@@ -126,13 +126,21 @@ pub fn restore_report(
     for missing in restored.missing.iter().take(MISSING_MAX) {
         line(&mut text, "missing", format!("{}: {}", missing.path, missing.why));
     }
-    match restored.problem() {
-        None if provenance.is_complete() => text + "\nok\n",
-        None if provenance.skipped.iter().any(|it| it.gap.is_some()) => {
-            text + "\nfailed: a file was busy or unreadable during its backup\n"
-        }
-        None => text + "\nfailed: a snapshot cannot be read\n",
+    match restore_problem(provenance, restored) {
+        None => text + "\nok\n",
         Some(problem) => text + &format!("\nfailed: {problem}\n"),
+    }
+}
+
+/// Returns why a restore that has ended is incomplete, if it is.
+pub(crate) fn restore_problem(provenance: &Provenance, restored: &Restored) -> Option<String> {
+    match restored.problem() {
+        None if provenance.is_complete() => None,
+        None if provenance.skipped.iter().any(|it| it.gap.is_some()) => {
+            Some("a file was busy or unreadable during its backup".into())
+        }
+        None => Some("a snapshot cannot be read".into()),
+        problem => problem,
     }
 }
 

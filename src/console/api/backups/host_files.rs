@@ -109,14 +109,9 @@ pub fn restore(call: &Call) -> Reply {
     let request = format!("{} {}", word("path", &source)?, word("to", &to)?);
     let report = format!("/backup/node/{node}/restore");
     let is_finished = call.logged(format_args!("restore of {node}: {request}"), || {
-        let streams = &call.host().streams;
-        let ended = oneshot::call(|done| streams.order(node, "restore", request.as_bytes(), done));
+        let ended = oneshot::call(|done| call.host().backups.restore(node, &request, done));
         match ended.recv_timeout(RESTORE_WAIT) {
-            Ok(Ok(())) => Ok(true),
-            Ok(Err(error)) => Err(match read(call, &report).rsplit_once("\nfailed: ") {
-                Some((_, why)) => ApiError::Invalid(format!("the restore failed: {}", why.trim())),
-                None => error.into(),
-            }),
+            Ok(result) => result.map(|()| true).map_err(ApiError::from),
             Err(RecvTimeoutError::Timeout) => Ok(false),
             Err(_) => Err(ApiError::Internal("the restore was aborted; see the log".into())),
         }
