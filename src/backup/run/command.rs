@@ -77,7 +77,7 @@ impl CommandBackup {
             sink.abort(&error_text(&error));
             return Err(error);
         }
-        progress.set_activity("copying to the other replicas".into());
+        progress.finish_reading();
         let kept = wait(|done| sink.finish(done));
         let kept = kept.map_err(Error::file("store the output of", command))?;
         self.outcome(node, kept, task.strategy.copies)

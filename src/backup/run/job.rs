@@ -8,7 +8,7 @@ use super::lock::RunLocks;
 use super::outcome::TaskOutcome;
 use super::outcome::TaskResult;
 use super::paths::{PathBackup, RemoteScan};
-use super::progress::RunProgress;
+use super::progress::{COPYING, RunProgress};
 use super::requests::forwarded::ALL_TASKS;
 use super::status::files::{BackupDir, Node};
 use super::status::history::History;
@@ -21,13 +21,18 @@ use crate::backup::strategy::task::Task;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
 use crate::util::test_points::Point;
-use crate::util::threads::Shutdown;
+use crate::util::threads::{self, Shutdown};
+use crossbeam_channel::{bounded, select_biased};
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which a run checks whether the abandoned hooks have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const SNAPSHOT_VARIABLE: &str = "KEEPFS_SNAPSHOT";
+
+/// The result of storing one task.
+type Stored = Result<TaskOutcome, Error>;
 
 /// The parts with which every job stores and checks its snapshots.
 pub struct TaskRunner {
@@ -91,16 +96,19 @@ impl Job {
             return Err(Error::Backup("another host runs the backups of this node now".into()));
         }
 
-        self.record_after_hook(task)?;
+        self.record_after_hook(task, &after_command(task))?;
         Point::RunBegun.reach();
         let deadline = Deadline::after(task.timeouts.run);
-        let stored = self.hook(task, &strategy.before, &[]).and_then(|()| {
-            let (job, task) = (self.clone(), task.clone());
-            deadline.run(&progress.tally, move || job.store(&task))
-        });
-        Point::RunStored.reach();
-        let name = stored.as_ref().map_or("", |outcome| &outcome.name);
-        let after = self.run_after_hook(task, name);
+        let (stored, after) = match self.hook(task, &strategy.before, &[]) {
+            Ok(()) if has_early_after(task) => self.store_beside_after(task, deadline),
+            before => {
+                let stored = before.and_then(|()| self.store_until(task, deadline));
+                let name = stored.as_ref().map_or("", |outcome| &outcome.name);
+                let after = self.run_after_hook(task, &after_command(task), name);
+                (stored, after)
+            }
+        };
+
         let after = after.inspect_err(|error| log::error!("backup of {}: {error}", node.name));
         let mut outcome = stored.map_err(blame_shutdown)?;
         let verify_error =
@@ -109,15 +117,71 @@ impl Job {
         Ok(outcome)
     }
 
-    /// Has the node's host record the task's `after` hook, once those of earlier runs have ended.
-    fn record_after_hook(&self, task: &Task) -> Result<(), Error> {
+    fn store_until(self: &Arc<Self>, task: &Task, deadline: Deadline) -> Stored {
+        let job = self.clone();
+        let task = task.clone();
+        let stored = deadline.run(&self.progress.tally, move || job.store(&task));
+
+        Point::RunStored.reach();
+        stored
+    }
+
+    /// Stores the task on another thread, and runs `after` once the source is read or the run has
+    /// failed. Neither the hook nor the copies wait for the other. Returns the results of both.
+    fn store_beside_after(
+        self: &Arc<Self>,
+        task: &Task,
+        deadline: Deadline,
+    ) -> (Stored, Result<(), Error>) {
+        let (listener, is_read) = bounded(1);
+        let (sender, ended) = bounded(1);
+        self.progress.set_read_listener(Some(listener));
+
+        let job = self.clone();
+        let own_task = task.clone();
+        let store = move || drop(sender.send(job.store_until(&own_task, deadline)));
+        let spawned = threads::spawn_child("backup store", store).map_err(Error::from);
+        let died = |_| Err(Error::Backup("the worker thread died: see the log".into()));
+        let run_after = || self.run_after_hook(task, &task.strategy.after, "");
+
+        let results = select_biased! {
+            recv(is_read) -> _ => {
+                self.await_copies(task, run_after(), || ended.recv().unwrap_or_else(died))
+            }
+            recv(ended) -> stored => {
+                (spawned.and_then(|()| stored.unwrap_or_else(died)), run_after())
+            }
+        };
+        self.progress.set_read_listener(None);
+        results
+    }
+
+    /// Waits for the snapshot of a task whose `after` has run. A crash must still run `failed`.
+    fn await_copies(
+        &self,
+        task: &Task,
+        after: Result<(), Error>,
+        wait: impl FnOnce() -> Stored,
+    ) -> (Stored, Result<(), Error>) {
+        let no_op = no_op_command(task);
+        let recorded = self.record_after_hook(task, &no_op);
+        self.progress.set_activity(COPYING.into());
+
+        let stored = wait();
+        let released = recorded.and_then(|()| self.run_after_hook(task, &no_op, ""));
+        (stored, after.and(released))
+    }
+
+    /// Has the node's host record `command` as the task's `after` hook, once those of earlier runs
+    /// have ended.
+    fn record_after_hook(&self, task: &Task, command: &Option<String>) -> Result<(), Error> {
         while self.agent.is_none() && self.runner.after_hooks.has_abandoned() {
             self.progress.set_activity("waiting for the hook of an interrupted run".into());
             self.progress.tally.go_on()?;
             std::thread::sleep(POLL_INTERVAL);
         }
 
-        let Some(command) = after_command(task) else { return Ok(()) };
+        let Some(command) = command.clone() else { return Ok(()) };
         let node = &self.node.name;
         let hook = AfterHook {
             node: node.clone(),
@@ -134,9 +198,13 @@ impl Job {
     }
 
     /// Runs the hook that [`Job::record_after_hook`] has recorded.
-    fn run_after_hook(&self, task: &Task, snapshot: &str) -> Result<(), Error> {
-        let command = &after_command(task);
-        let snapshot = ("KEEPFS_SNAPSHOT", snapshot);
+    fn run_after_hook(
+        &self,
+        task: &Task,
+        command: &Option<String>,
+        snapshot: &str,
+    ) -> Result<(), Error> {
+        let snapshot = (SNAPSHOT_VARIABLE, snapshot);
         match (command, &self.agent) {
             (None, _) => Ok(()),
             (_, Some(_)) => self.hook(task, command, &[snapshot, Hook::ANNOUNCED]),
@@ -209,8 +277,17 @@ impl Job {
 
 /// Returns the task's `after` hook. With only `failed` it is a no-op, whose record carries that.
 fn after_command(task: &Task) -> Option<String> {
-    let no_op = task.strategy.failed.as_ref().map(|_| ":".to_owned());
-    task.strategy.after.clone().or(no_op)
+    task.strategy.after.clone().or_else(|| no_op_command(task))
+}
+
+fn no_op_command(task: &Task) -> Option<String> {
+    task.strategy.failed.as_ref().map(|_| ":".to_owned())
+}
+
+/// Returns whether `after` runs as soon as the source is read. There is no snapshot then, so a
+/// command that asks for its name waits.
+fn has_early_after(task: &Task) -> bool {
+    task.strategy.after.as_ref().is_some_and(|command| !command.contains(SNAPSHOT_VARIABLE))
 }
 
 /// Names the daemon's stop as the cause of a failure. A stream that it aborts reports only EIO.

@@ -121,6 +121,8 @@ impl PathBackup {
         let parent = plan.parent.filter(is_available);
         let (files, scan) = priority::in_background(|| archive(&recording, parent, pass))
             .inspect_err(|error| recording.roll_back(error))?;
+        progress.finish_reading();
+
         let (dropped, unsaved) =
             self.hold_for_dropped(&recording, &scan, base, last_of_task.as_ref())?;
         let Scan { mut run, notes, disks, absent_disk, found, mut warnings, .. } = scan;
@@ -137,7 +139,6 @@ impl PathBackup {
         warnings.extend(self.hold_for_removed(&disks, last_of_task.as_ref())?);
         warnings.extend(unsaved);
 
-        progress.set_activity("copying to the other replicas".into());
         let manifest = recording.finish(&files.archived, files.tree, strategy.copies, |it| {
             it.kind = plan.kind;
             it.writer = host.to_owned();

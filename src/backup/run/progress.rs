@@ -4,6 +4,7 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::error::Error;
 use crate::tree::Ino;
 use crate::util::size::bytes;
+use crossbeam_channel::Sender;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +12,17 @@ use std::time::Duration;
 /// The interval at which a run checks whether a concurrent stream has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The activity of a run whose source is read.
+pub(crate) const COPYING: &str = "copying to the other replicas";
+
 /// A run's counters, current activity and lock ticket.
 #[derive(Default)]
 pub struct RunProgress {
     pub tally: Arc<ProgressTracker>,
     activity: Mutex<String>,
     ticket: Mutex<Option<Ino>>,
+    /// Set while the current task's `after` hook waits for its source to be read.
+    read_listener: Mutex<Option<Sender<()>>>,
 }
 
 impl RunProgress {
@@ -30,6 +36,18 @@ impl RunProgress {
 
     pub fn set_activity(&self, activity: String) {
         *self.activity.lock() = activity;
+    }
+
+    pub(crate) fn set_read_listener(&self, listener: Option<Sender<()>>) {
+        *self.read_listener.lock() = listener;
+    }
+
+    /// Records that the task no longer needs its source.
+    pub(crate) fn finish_reading(&self) {
+        self.set_activity(COPYING.into());
+        if let Some(listener) = self.read_listener.lock().take() {
+            let _ = listener.try_send(());
+        }
     }
 
     /// Records the run's lock ticket. The scheduler stops the run if the ticket disappears.

@@ -246,7 +246,7 @@ const ROWS: &[Row] = &[
     row(
         "after",
         "zfs destroy tank/srv@keepfs",
-        "a command after each run, even a failed one; if it fails, so does the run",
+        "a command once the source is read, or the run has failed; if it fails, so does the run",
         Value::Command(|task| &mut task.strategy.after),
     ),
     row(
