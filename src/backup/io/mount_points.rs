@@ -27,6 +27,23 @@ const TRANSIENT_PLACES: [&str; 12] = [
     "/tmp/.mount_",
 ];
 
+/// Virtual filesystems of the kernel, which hold nothing to back up.
+const VIRTUAL_FILESYSTEMS: [libc::c_long; 13] = [
+    libc::AUTOFS_SUPER_MAGIC,
+    libc::BPF_FS_MAGIC,
+    libc::CGROUP2_SUPER_MAGIC,
+    libc::CGROUP_SUPER_MAGIC,
+    libc::DEBUGFS_MAGIC,
+    libc::DEVPTS_SUPER_MAGIC,
+    libc::HUGETLBFS_MAGIC,
+    libc::NSFS_MAGIC,
+    libc::PROC_SUPER_MAGIC,
+    libc::SECURITYFS_MAGIC,
+    libc::SELINUX_MAGIC,
+    libc::SYSFS_MAGIC,
+    libc::TRACEFS_MAGIC,
+];
+
 /// The identity of a directory.
 pub(crate) struct Directory {
     pub device: u64,
@@ -106,4 +123,18 @@ pub(crate) fn is_mounted_with_data(path: &Path) -> bool {
 /// Returns whether the filesystem at `path` has no data of its own that could go missing.
 fn is_view(path: &Path) -> bool {
     rustix::fs::statfs(path).is_ok_and(|found| VIEWS.contains(&(found.f_type as libc::c_long)))
+}
+
+/// Returns whether `root` is on a kernel virtual filesystem or on keepfs, whose tree is already
+/// replicated.
+pub(crate) fn is_virtual(root: &Path) -> bool {
+    let Ok(filesystem) = rustix::fs::statfs(root) else { return false };
+    let kind = filesystem.f_type as libc::c_long;
+    VIRTUAL_FILESYSTEMS.contains(&kind)
+        || kind == libc::FUSE_SUPER_MAGIC && root.join(".keepfs/status").exists()
+}
+
+/// Returns whether a filesystem is mounted at `path` whose contents no backup has.
+pub(crate) fn is_unsaved_mount(path: &Path) -> bool {
+    closed_mount(path).is_some() || is_mount_point(path) && is_virtual(path)
 }

@@ -44,6 +44,10 @@ pub(crate) struct Scope {
     /// The named directories that had entries, and in which the patterns exclude any name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emptied: Vec<PathBuf>,
+    /// The mount points that were stored as empty directories, with metadata that is not their own.
+    /// Releases up to 0.1.7 do not record them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placeholders: Vec<PathBuf>,
 }
 
 impl Scope {

@@ -42,6 +42,9 @@ pub(crate) struct Notes {
     /// Those among them that are on other filesystems.
     #[serde(skip)]
     pub mounts_left_out: Vec<PathBuf>,
+    /// The mount points that were stored as empty directories.
+    #[serde(skip)]
+    pub placeholders: Vec<PathBuf>,
     /// All the entries of `daemons`.
     #[serde(skip)]
     pub reserved: Vec<PathBuf>,

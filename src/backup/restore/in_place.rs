@@ -9,11 +9,13 @@ use super::overwrite::{self, Action, Overwrite};
 use super::restorer::{Digests, LinkSource, Placement, Restore, Restored, Restorer, first_entry};
 use super::sparse_writer::digest_on_disk;
 use super::staged::{ITSELF, Staged, proc_path};
+use crate::backup::io::mount_points::{cached_status, is_unsaved_mount};
 use crate::backup::model::entry::{Entry, EntryKind};
 use crate::backup::model::manifest::Missed;
 use crate::error::Error;
 use crate::util::daemon_directory;
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read};
@@ -30,6 +32,9 @@ pub(crate) struct InPlace<'a> {
     pub parents: Vec<Entry>,
     /// The directories of the running daemons. One without a mark is left alone as a whole.
     pub in_use: &'a [PathBuf],
+    /// The places of the mount points that were saved as empty directories, as lossy text. Those
+    /// that exist stay as they are.
+    pub placeholders: BTreeSet<String>,
     /// Receives the entries of daemons that the snapshot has, and that were left alone.
     pub spared: &'a mut Vec<PathBuf>,
 }
@@ -41,10 +46,18 @@ impl Restore<'_> {
         self,
         from: &mut dyn Read,
         to: &Path,
-        InPlace { overwrite, keeps_directories, parents: mut saved, in_use, spared }: InPlace<'_>,
+        settings: InPlace<'_>,
     ) -> Result<Restored, Error> {
         assert!(to.is_absolute(), "{to:?} is resolved from the root");
 
+        let InPlace {
+            overwrite,
+            keeps_directories,
+            parents: mut saved,
+            in_use,
+            placeholders,
+            spared,
+        } = settings;
         check_outside_daemons(to)?;
         let unmarked = in_use.iter().filter(|path| !daemon_directory::is_marked(path));
         let in_use = Vec::from_iter(unmarked.filter_map(|path| path.metadata().ok()));
@@ -74,6 +87,7 @@ impl Restore<'_> {
             is_dry_run,
             directories,
             in_use,
+            placeholders,
             spared: &mut *spared,
         };
         let restorer = Restorer::new(self, placement, outermost.to_owned());
@@ -95,6 +109,7 @@ struct AmongFiles<'a> {
     /// The directory that holds the outermost entry, and those that were entered.
     directories: Vec<Rc<File>>,
     in_use: Vec<Metadata>,
+    placeholders: BTreeSet<String>,
     spared: &'a mut Vec<PathBuf>,
 }
 
@@ -123,6 +138,18 @@ impl Placement for AmongFiles<'_> {
 
         self.spared.extend(is_of_daemon.then(|| path.to_owned()));
         is_of_daemon
+    }
+
+    fn is_placeholder(&self, path: &Path) -> bool {
+        let at = self.through_directory(path);
+        let exists = || !cached_status(&at).is_err_and(|it| it.kind() == ErrorKind::NotFound);
+
+        // A snapshot may have no record of them.
+        if self.placeholders.contains(&*path.to_string_lossy()) {
+            exists()
+        } else {
+            is_unsaved_mount(&at)
+        }
     }
 
     fn unchanged(&self, path: &Path, entry: &Entry) -> Option<Metadata> {

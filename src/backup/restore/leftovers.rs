@@ -12,7 +12,7 @@ use super::patterns::Patterns;
 use super::restorer::{component, first_entry, next_frame};
 use super::select::RestoreFilter;
 use super::staged::proc_path;
-use crate::backup::io::mount_points::Directory;
+use crate::backup::io::mount_points::{Directory, is_unsaved_mount};
 use crate::backup::model::entry::{Entry, is_name};
 use crate::cluster::mounted_inode::MountedInode;
 use crate::error::Error;
@@ -222,6 +222,11 @@ impl Sweeper<'_> {
     }
 
     fn end(&mut self, level: Level) {
+        // The snapshot has only the mount point of `/proc` and the like.
+        if level.names.is_empty() && is_unsaved_mount(&proc_path(&level.directory).join(".")) {
+            return;
+        }
+
         if let Err(error) = self.sweep_level(&level) {
             self.fail(&level.place, &error);
         }

@@ -70,6 +70,10 @@ pub(super) trait Placement {
     fn spares(&mut self, _path: &Path, _entry: &Entry) -> bool {
         false
     }
+    /// Returns whether an empty directory only stands for the one at `path`, which stays as it is.
+    fn is_placeholder(&self, _path: &Path) -> bool {
+        false
+    }
     /// Returns the metadata of an entry that is kept, if it is as it was saved.
     fn unchanged(&self, path: &Path, entry: &Entry) -> Option<Metadata>;
     /// Opens the socket or pipe at `path`, if `entry` is one too. A new one would have no listener.
@@ -233,7 +237,7 @@ impl<'a, P: Placement> Restorer<'a, P> {
             self.apply(Frame::Entry(entry))?;
         }
         while self.open.len() > depth {
-            self.apply(next_frame(from)?)?;
+            self.apply_next(from)?;
         }
         for _ in 0..depth {
             self.apply(Frame::End)?;
@@ -247,6 +251,26 @@ impl<'a, P: Placement> Restorer<'a, P> {
             restored.missing.extend(wrong);
         }
         Ok(restored)
+    }
+
+    /// Applies the next frame, and for a directory also those up to the first that is no directory.
+    /// Only the frame after a directory's shows whether that is empty.
+    fn apply_next(&mut self, from: &mut dyn Read) -> Result<(), Error> {
+        let mut frame = next_frame(from)?;
+        while let Frame::Entry(directory) = &frame
+            && directory.is_directory()
+        {
+            let following = next_frame(from)?;
+            let is_entered = matches!(self.open.last(), Some(OpenEntry::Directory(_)));
+            if following == Frame::End
+                && is_entered
+                && self.placement.is_placeholder(&self.outcome.path.join(component(directory)))
+            {
+                return Ok(());
+            }
+            self.apply(std::mem::replace(&mut frame, following))?;
+        }
+        self.apply(frame)
     }
 
     /// Applies one frame. Fails only on an error that ends the restore.

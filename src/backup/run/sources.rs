@@ -3,10 +3,9 @@
 
 use super::requests::restore::is_in_keepfs;
 use crate::backup::excludes::Excludes;
-use crate::backup::io::mount_points::cached_status;
+use crate::backup::io::mount_points::{cached_status, is_virtual};
 use crate::backup::model::walk_notes::{Notes, PathList};
 use crate::backup::model::walk_rules::WalkRules;
-use crate::backup::restic::write::filter::is_virtual;
 use crate::backup::strategy::path_pattern::wildcard;
 use crate::backup::strategy::{ExcludeFile, Strategy, WalkSettings};
 use crate::error::Error;

@@ -3,7 +3,8 @@
 use crate::backup::engine::Selection;
 use crate::backup::excludes::{Excludes, real_path};
 use crate::backup::io::mount_points::{
-    Directory, cached_status, closed_mount, is_empty, is_transient, is_volume, mount_point_of,
+    Directory, cached_status, closed_mount, is_empty, is_mount_point, is_transient, is_virtual,
+    is_volume, mount_point_of,
 };
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::progress::ProgressTracker;
@@ -26,23 +27,6 @@ const SCOPE_BYTES_MAX: usize = 1 << 20;
 
 /// A name that only a pattern for all names matches.
 const ANY_NAME: &str = "\u{1}";
-
-/// Virtual filesystems of the kernel, which hold nothing to back up.
-const VIRTUAL_FILESYSTEMS: [libc::c_long; 13] = [
-    libc::AUTOFS_SUPER_MAGIC,
-    libc::BPF_FS_MAGIC,
-    libc::CGROUP2_SUPER_MAGIC,
-    libc::CGROUP_SUPER_MAGIC,
-    libc::DEBUGFS_MAGIC,
-    libc::DEVPTS_SUPER_MAGIC,
-    libc::HUGETLBFS_MAGIC,
-    libc::NSFS_MAGIC,
-    libc::PROC_SUPER_MAGIC,
-    libc::SECURITYFS_MAGIC,
-    libc::SELINUX_MAGIC,
-    libc::SYSFS_MAGIC,
-    libc::TRACEFS_MAGIC,
-];
 
 /// Returns the filter for one of the selection's roots. It skips excluded entries, virtual
 /// filesystems, the files of daemons and `backup_dir`, and records matches and mount points
@@ -103,6 +87,7 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
         filesystems: notes.mount_points.iter().chain(with_data).map(lossy).collect(),
         volumes: volumes.into_iter().collect(),
         other_filesystems: notes.mounts_left_out.iter().map(lossy).collect(),
+        placeholders: notes.placeholders.iter().map(lossy).collect(),
         emptied: selection.named.iter().filter(|it| notes.is_barred(it)).map(lossy).collect(),
     };
 
@@ -198,7 +183,7 @@ impl Filter {
         if daemon_directory::is_reserved(path) {
             self.progress.notes().daemons.add(path);
             self.progress.notes().reserved.push(path.to_owned());
-            return Treatment::Skipped;
+            return if is_directory { self.skipped_directory(path) } else { Treatment::Skipped };
         }
         if !is_directory {
             self.progress.notes().mounts_without_files.retain(|mount| !path.starts_with(mount));
@@ -214,7 +199,20 @@ impl Filter {
             self.progress.notes().left_out.push(path.to_owned());
             return Treatment::Untouched;
         }
-        if self.skips_directory(path, inherited) { Treatment::Skipped } else { Treatment::Stored }
+        if self.skips_directory(path, inherited) {
+            self.skipped_directory(path)
+        } else {
+            Treatment::Stored
+        }
+    }
+
+    /// Keeps the directory of a mount point, so that a restored system can mount there again. One
+    /// that hides a named path stays out, because that path is missing.
+    fn skipped_directory(&self, path: &Path) -> Treatment {
+        let hides_named = self.named.keys().any(|named| named.starts_with(path));
+        let is_mounted = is_mount_point(path) || closed_mount(path).is_some();
+
+        if is_mounted && !hides_named { Treatment::Untouched } else { Treatment::Skipped }
     }
 
     /// Notes what has become of `entry`, if it is directly in a named directory.
@@ -294,13 +292,4 @@ impl Filter {
             Boundary::Tagged
         })
     }
-}
-
-/// Returns whether `root` is on a kernel virtual filesystem or on keepfs, whose tree is already
-/// replicated.
-pub(crate) fn is_virtual(root: &Path) -> bool {
-    let Ok(filesystem) = rustix::fs::statfs(root) else { return false };
-    let kind = filesystem.f_type as libc::c_long;
-    VIRTUAL_FILESYSTEMS.contains(&kind)
-        || kind == libc::FUSE_SUPER_MAGIC && root.join(".keepfs/status").exists()
 }

@@ -107,6 +107,7 @@ impl Walk {
             Found::OnDisk(Visited::Entry(path)) => describer.entry(path),
             Found::OnDisk(Visited::MountPoint(path)) => {
                 let node = disk_node::mount_point(&path).ok()?;
+                describer.tally.notes().placeholders.push(path.clone());
                 describer.admit(Entry { path, node, open: None })
             }
             Found::OnDisk(Visited::Unlisted(path, error)) => {

@@ -11,6 +11,7 @@ use crate::backup::restore::{
 use crate::cli::print_error;
 use crate::cluster::mounted_inode::MountedInode;
 use crate::error::Error;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
@@ -55,6 +56,7 @@ pub(super) fn run(
     let mut spared = Vec::new();
     let settings = InPlace {
         in_use: &directories,
+        placeholders: placeholders(header, &top, &to),
         spared: &mut spared,
         overwrite: args.overwrite,
         keeps_directories: !args.include.is_empty(),
@@ -95,6 +97,15 @@ fn sweep_mode(args: &Args, restored: &Restored) -> SweepMode {
         true => SweepMode::Delete,
         false => SweepMode::Report,
     }
+}
+
+/// Returns where the skipped mount points below `top` go, if that is restored as `to`.
+fn placeholders(header: &ReadHeader, top: &Path, to: &Path) -> BTreeSet<String> {
+    let top = top.to_string_lossy();
+    let saved = scopes(header).flat_map(|scope| &scope.placeholders);
+
+    let below = saved.filter_map(|path| path.strip_prefix(&*top).ok());
+    below.map(|path| to.join(path).to_string_lossy().into_owned()).collect()
 }
 
 fn scopes(header: &ReadHeader) -> impl Iterator<Item = &Scope> {
