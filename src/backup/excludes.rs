@@ -5,6 +5,7 @@
 
 use crate::backup::model::origin::{Root, Scope};
 use crate::backup::model::walk_notes::Notes;
+use crate::backup::model::walk_rules::WalkRules;
 use crate::backup::strategy::{ExcludeFile, path_pattern};
 use crate::error::Error;
 use crate::util::panics::contained;
@@ -20,36 +21,39 @@ pub(crate) struct Excludes {
 }
 
 impl Excludes {
-    /// `named` holds all paths of the strategy, including those nested in `root`. The patterns
-    /// `from_files` come first, and their matches are not reported.
+    /// `named` holds all paths of the strategy, including those nested in `root`. The patterns of
+    /// the exclude files in `walk` come first, and their matches are not reported.
     pub fn new(
-        from_files: &[String],
+        walk: &WalkRules,
         patterns: &[String],
         root: &Path,
         named: &[PathBuf],
     ) -> Result<Excludes, Error> {
         let root = Root { path: root.to_owned(), real: real_path(root) };
-        Excludes::compile(from_files, patterns, &root, named)
+        Excludes::compile(walk, patterns, &root, named)
     }
 
     /// Compiles the patterns as a recorded walk did, whatever is on this host's disk.
     pub fn of_scope(scope: &Scope, root: &Root) -> Result<Excludes, Error> {
-        Excludes::compile(&scope.patterns, &[], root, &scope.named)
+        let walk = WalkRules { patterns: scope.patterns.clone(), ..WalkRules::default() };
+        Excludes::compile(&walk, &[], root, &scope.named)
     }
 
     fn compile(
-        from_files: &[String],
+        walk: &WalkRules,
         patterns: &[String],
         root: &Root,
         named: &[PathBuf],
     ) -> Result<Excludes, Error> {
         let (mut all, mut each) = (Vec::new(), Vec::new());
         let mut absolute = Vec::new();
-        for (index, pattern) in from_files.iter().chain(patterns).enumerate() {
-            path_pattern::check(pattern).map_err(Error::Backup)?;
+        let from_files = walk.patterns.iter().map(|it| (it.clone(), None));
+        let own = patterns.iter().map(|it| (walk.translate(it), Some(it)));
+        for (pattern, written) in from_files.chain(own) {
+            path_pattern::check(&pattern).map_err(Error::Backup)?;
 
             let (sign, body) =
-                pattern.strip_prefix('!').map_or(("", &**pattern), |rest| ("!", rest));
+                pattern.strip_prefix('!').map_or(("", &*pattern), |rest| ("!", rest));
             let normal = normalized(body);
             let rules = match body.starts_with(ExcludeFile::ABSOLUTE) {
                 true => vec![normal.clone()],
@@ -61,8 +65,8 @@ impl Excludes {
                 false => rules.clone(),
             };
             absolute.extend(strict.iter().map(|rule| format!("{sign}{rule}")));
-            if index >= from_files.len() {
-                each.push((pattern.clone(), compile(&rules)?));
+            if let Some(written) = written {
+                each.push((written.clone(), compile(&rules)?));
             }
             all.extend(rules.iter().map(|rule| format!("{sign}{rule}")));
         }
@@ -190,26 +194,32 @@ pub(crate) fn warnings(patterns: &[String], notes: &Notes) -> Vec<String> {
         .iter()
         .filter(|unmatched| !notes.matches.contains_key(*unmatched))
         .filter_map(warning)
-        .chain(anchor_warning(notes))
+        .chain(anchor_warnings(notes))
         .collect()
 }
 
-/// Names what an exclude file has removed, although restic and borg would have saved it.
-pub(crate) fn anchor_warning(notes: &Notes) -> Option<String> {
-    const NAMED_MAX: usize = 5;
-    let is_inline = |path| notes.matches.values().any(|list| list.first.contains(path));
-    let paths = notes.reanchored.first.iter().filter(|path| !is_inline(*path));
-    let paths = Vec::from_iter(paths.map(|path| path.to_string_lossy()));
-    if paths.is_empty() {
-        return None;
-    }
+/// Names what a pattern has removed, although restic and borg would have saved it.
+pub(crate) fn anchor_warnings(notes: &Notes) -> Vec<String> {
+    let is_own = |path: &&PathBuf| notes.matches.values().any(|list| list.first.contains(path));
+    let (own, from_files): (Vec<_>, Vec<_>) = notes.reanchored.first.iter().partition(is_own);
 
-    let named = paths[..paths.len().min(NAMED_MAX)].join(", ");
+    let of_files = anchor_warning("exclude_file", &from_files, "set");
+    let of_own = anchor_warning("exclude", &own, "move it to an exclude_file with");
+    of_files.into_iter().chain(of_own).collect()
+}
+
+fn anchor_warning(key: &str, paths: &[&PathBuf], remedy: &str) -> Option<String> {
+    const NAMED_MAX: usize = 5;
+    let named = Vec::from_iter(paths.iter().take(NAMED_MAX).map(|path| path.to_string_lossy()));
     let more = if paths.len() > NAMED_MAX { " and more" } else { "" };
-    Some(format!(
-        "an exclude_file leaves out {named}{more}, because its `/NAME` applies in each path: write \
-         `./NAME` if that is meant, or else set exclude_syntax=restic"
-    ))
+
+    (!paths.is_empty()).then(|| {
+        format!(
+            "an {key} leaves out {}{more}, because its `/NAME` applies in each path: write \
+             `./NAME` if that is meant, or else {remedy} exclude_syntax=restic",
+            named.join(", ")
+        )
+    })
 }
 
 #[cfg(test)]
@@ -220,7 +230,7 @@ mod tests {
     fn is_excluded(paths: &str, patterns: &str, entry: &str) -> bool {
         let named = Vec::from_iter(paths.split(' ').map(PathBuf::from));
         let patterns = Vec::from_iter(patterns.split(' ').map(str::to_owned));
-        let excludes = Excludes::new(&[], &patterns, &named[0], &named).unwrap();
+        let excludes = Excludes::new(&WalkRules::default(), &patterns, &named[0], &named).unwrap();
         excludes.excludes(Path::new(entry.trim_end_matches('/')), entry.ends_with('/'), |_| ())
     }
 

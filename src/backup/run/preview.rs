@@ -145,7 +145,7 @@ impl TaskPreview {
             exclude.matches = Some(list.count);
         }
 
-        self.warnings.extend(excludes::anchor_warning(&notes));
+        self.warnings.extend(excludes::anchor_warnings(&notes));
         match searched {
             Ok(warnings) => {
                 self.warnings =

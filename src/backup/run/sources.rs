@@ -101,7 +101,7 @@ impl Sources {
         }
         let Sources { rules, excluded, .. } = self;
         // Anchored patterns are relative to each match, so here they count only as absolute ones.
-        let excludes = Excludes::new(&rules.patterns, exclude, Path::new("/"), &[])?;
+        let excludes = Excludes::new(rules, exclude, Path::new("/"), &[])?;
         let found = search(pattern, &base, &mut |path| {
             let used = |pattern: &str| excluded.entry(pattern.to_owned()).or_default().add(path);
             !(excludes.excludes(path, is_directory(path), used)

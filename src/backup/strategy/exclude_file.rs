@@ -3,7 +3,7 @@
 //! Messages name a line by its number only. Every user can read them, but maybe not the file.
 
 use super::path_pattern;
-use super::{Fault, syntax};
+use super::{Fault, restic_pattern, syntax};
 use ignore::gitignore::GitignoreBuilder;
 
 /// The patterns of an exclude file, and the first line that probably does not work as intended.
@@ -16,11 +16,11 @@ pub(crate) struct ExcludeFile {
 impl ExcludeFile {
     /// Starts a pattern that is anchored only at the root directory. Snapshots record their
     /// patterns, and earlier releases read this as `/`: their restores then delete less, not more.
-    pub const ABSOLUTE: &str = "//.//";
+    pub const ABSOLUTE: &str = restic_pattern::ABSOLUTE;
 
     /// Like [`ExcludeFile::parse`], for a file that was written for restic.
     pub fn parse_restic(text: &[u8]) -> Result<ExcludeFile, Fault> {
-        ExcludeFile::parse_with(text, from_restic)
+        ExcludeFile::parse_with(text, restic_pattern::from_line)
     }
 
     /// Parses a file. Skips empty lines and comments, and trims the other lines.
@@ -45,24 +45,6 @@ impl ExcludeFile {
         }
         Ok(file)
     }
-}
-
-/// Translates a pattern of restic. It ignores a trailing slash, knows no braces, and lets a
-/// negation apply to all that is below its match.
-fn from_restic(pattern: &str) -> Vec<String> {
-    let negated = pattern.strip_prefix('!');
-    let body = negated.unwrap_or(pattern);
-    let anywhere = (!body.starts_with('/')).then_some("**");
-
-    let names = Vec::from_iter(body.split('/').filter(|name| !["", "."].contains(name)));
-    if names.is_empty() {
-        return Vec::new();
-    }
-
-    let glob = Vec::from_iter(anywhere.into_iter().chain(names)).join("/");
-    let glob = glob.replace("$$", "$").replace('{', "[{]").replace('}', "[}]");
-    let glob = format!("{}{glob}", ExcludeFile::ABSOLUTE);
-    if negated.is_some() { vec![format!("!{glob}"), format!("!{glob}/**")] } else { vec![glob] }
 }
 
 /// Returns a hint if the pattern is written in the syntax of another program.

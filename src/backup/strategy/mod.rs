@@ -23,6 +23,7 @@ mod password;
 pub(crate) mod path_pattern;
 mod period;
 mod released;
+pub(crate) mod restic_pattern;
 mod settings;
 mod syntax;
 pub(crate) mod task;

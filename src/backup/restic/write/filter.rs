@@ -39,7 +39,7 @@ pub(crate) fn for_root(
 ) -> Result<Filter, Error> {
     let rules = progress.walk_rules();
     let filter = Filter {
-        excludes: Excludes::new(&rules.patterns, &selection.exclude, root, &selection.named)?,
+        excludes: Excludes::new(&rules, &selection.exclude, root, &selection.named)?,
         rules,
         named: selection
             .named
@@ -77,10 +77,11 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
     let mut volumes = BTreeSet::from_iter(above.chain(entered.filter(|path| !is_transient(path))));
     volumes.retain(|path| path.to_str().is_some() && is_volume(path));
 
+    let own_patterns = selection.exclude.iter().map(|it| rules.translate(it));
     let mut scope = Scope {
         roots: selection.roots.iter().map(root).collect(),
         named: selection.named.iter().map(lossy).collect(),
-        patterns: [&rules.patterns[..], &selection.exclude].concat(),
+        patterns: rules.patterns.iter().cloned().chain(own_patterns).collect(),
         exclude_caches: rules.settings.exclude_caches,
         exclude_if_present: rules.settings.exclude_if_present.clone(),
         left_out: notes.left_out.iter().map(lossy).collect(),

@@ -157,10 +157,8 @@ fn is_optional(path: &Path, selection: &Selection, rules: &WalkRules) -> bool {
     let holds_named = selection.named.iter().any(|named| named.starts_with(path));
     selection.roots.iter().filter(|root| path.starts_with(root)).any(|root| {
         let steps = Vec::from_iter(path.ancestors().take_while(|step| step != root));
-        let is_excluded =
-            Excludes::new(&rules.patterns, &selection.exclude, root, &selection.named).is_ok_and(
-                |excludes| steps.iter().any(|step| excludes.excludes(step, true, |_| ())),
-            );
+        let is_excluded = Excludes::new(rules, &selection.exclude, root, &selection.named)
+            .is_ok_and(|excludes| steps.iter().any(|step| excludes.excludes(step, true, |_| ())));
 
         // Only the search for a tag touches the mount, so it comes last.
         let is_tagged = || steps.iter().rev().any(|step| rules.is_tagged(step));

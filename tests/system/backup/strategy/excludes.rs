@@ -13,13 +13,13 @@ fn excludes_are_previewed_and_applied_and_mistyped_ones_are_warned_of() {
     let Some(runs) = BackupFixture::single_replica() else { return };
     runs.sh("touch $s/{absolute,real,x.tmp} $s/sub/{nested,absolute}; ln -s $s $s.link
         printf '%s\n' \"path = $s.link\" \"path = $s.link/sub\" 'period = 0 2 29 2 *' \
-            \"exclude = $s.link/absolute\" \"exclude = $s/real\" 'exclude = /nested' \
+            \"exclude = $s.link/absolute\" \"exclude = $s/real\" 'exclude = ./nested' \
             'exclude = *.tmp' 'exclude = x.tmp' 'exclude = *.bak' 'exclude = tpyo' \
             > $a/backup/strategy/own
         echo own > $a$n/strategy");
     let check = runs.sh("$k backup check --at $a");
     assert_eq!(check.matches("-02-29 02:00").count(), 3, "{check}");
-    assert!(check.contains("exclude /nested matches 1: /"), "{check}");
+    assert!(check.contains("exclude ./nested matches 1: /"), "{check}");
     assert!(check.contains("exclude *.bak matches nothing"), "{check}");
     assert_eq!(runs.sh("$k backup check --json --at $a"), "[]");
     let counts = "$k backup check web --json --at $a | jq -c '[.tasks[0].excludes[].matches]'";
