@@ -83,7 +83,7 @@ pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Resu
     }
 
     let mut losses = found.losses;
-    losses.extend(emptied_paths(catalog, new)?);
+    losses.extend(emptied_paths(catalog, new, &mut warnings)?);
     if let Some(run) = &mut new.run {
         losses.retain(|loss| !run.lacks(&loss.path));
         if total_loss.is_none() && !found.has_relative_paths {
@@ -98,6 +98,7 @@ pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Resu
     if let Some(before) = &before {
         match shrunk_since(new, before) {
             None => size_warning = halved(new, before),
+            Some(_) if !is_same_host(before, new) => size_warning = Some(smaller_host(new, before)),
             Some(change) if !found.may_shrink => loss = loss.or(Some(change)),
             Some(_) if is_accepted_size(catalog, new)? => {}
             Some(change) => size_warning = Some(Marker::SOURCE_LOSS.set(&change)),
@@ -168,22 +169,47 @@ fn baseline(
     })
 }
 
+/// Returns whether `before` can prove that `new` has shrunk. Another restic host's cannot: the
+/// new host may just be smaller. Its snapshots have their own group, so they displace nothing.
+fn is_same_host(before: &Manifest, new: &Manifest) -> bool {
+    before.restic_host() == new.restic_host()
+}
+
+fn smaller_host(new: &Manifest, other: &Manifest) -> String {
+    format!(
+        "the first snapshot of host {} is much smaller than {} of host {}: if they are of one \
+         source, check it, and give restic a fixed --host",
+        new.restic_host().unwrap_or_default(),
+        other.name(),
+        other.restic_host().unwrap_or_default()
+    )
+}
+
 /// Returns whether `before` holds more than the `empty` snapshot.
 fn has_content(before: &Manifest, empty: &Manifest) -> bool {
     let is_marked = before.warning.as_deref().is_some_and(|it| Marker::EMPTY.is_in(it));
     !is_marked && before.bytes > 0 && before.sha256 != empty.sha256
 }
 
-/// Returns the paths that are empty directories, and were not in their baseline.
-fn emptied_paths(catalog: &dyn Catalog, new: &Manifest) -> Result<Vec<Missed>, Error> {
+/// Returns the paths that are empty directories, and were not in their baseline. If that is another
+/// host's, it only adds to the `warnings`.
+fn emptied_paths(
+    catalog: &dyn Catalog,
+    new: &Manifest,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Missed>, Error> {
     let mut losses = Vec::new();
     for path in new.run.iter().flat_map(|run| &run.empty) {
         let has_path = |it: &Manifest| it.run.as_ref().is_some_and(|run| run.paths.contains(path));
-        let before = baseline(catalog, new, has_path)?.and_then(|it| it.run);
+        let had_files = |it: &Manifest| it.run.iter().any(|run| !run.empty.contains(path));
+        let Some(before) = baseline(catalog, new, has_path)?.filter(had_files) else { continue };
 
-        if before.is_some_and(|before| !before.empty.contains(path)) {
+        if is_same_host(&before, new) {
             let why = format!("nothing is left in {path}; its disk may not be mounted");
             losses.push(Missed { path: path.clone(), why });
+        } else {
+            warnings
+                .push(format!("{path} is empty on this new host, but not in {}", before.name()));
         }
     }
     Ok(losses)

@@ -152,9 +152,10 @@ fn restic_status(task: &Task, snapshots: Vec<(String, Manifest)>) -> TaskRecord 
 
     let mut record = from_manifests(task, failed.into_iter().chain(others));
     if passing >= PASSING_NAMES_MIN && task.strategy.keep.is_some() {
+        let own = record.warning.take().map(|it| it + "; ").unwrap_or_default();
         record.warning = Some(format!(
-            "`keep` applies to each host name, and the last {passing} snapshots all have different \
-             ones: if they are of one source, give restic a fixed --host"
+            "{own}`keep` applies to each host name, and the last {passing} snapshots all have \
+             different ones: if they are of one source, give restic a fixed --host"
         ));
     }
     record

@@ -71,11 +71,11 @@ done
 for way in run restic spool; do
     for fault in emptied shrunk blank; do check $way $fault; done
 done
-for fault in truncated shrunk; do check container $fault; done
+check container truncated
 
 # The next good snapshot ends the failure, although it has yet another host name.
-cell=container-shrunk
-cp from/large $cell.d/data
+cell=container-truncated
+cp from/small $cell.d/data
 by_container
 backup status $cell
 

@@ -52,3 +52,20 @@ rm other/f
 as_client app backup srv other
 as_client app backup --host pod2 other
 equal "$(backup accept app | wc -l)" 2
+
+# A new host may be small, or have an empty directory. That only warns, and displaces nothing.
+node fleet 'restic keep="last 1"'
+# Backs up both directories as host $1, and expects the health $2 and the words $3 in the status.
+from_host() {
+    as_client fleet backup --host $1 "$work/srv" "$work/other"
+    equal "$1 $(health fleet)" "$1 $2"
+    prints "$3" backup status fleet --verbose || fail "$(backup status fleet --verbose)"
+}
+seq 20000 | tee srv/f >other/f
+as_client fleet backup --host large "$work/srv" "$work/other"
+echo 1 | tee srv/f >other/f
+from_host small warning 'host small is much smaller'
+rm other/f
+from_host bare warning "$work/other is empty on this new host"
+equal "$(going fleet)" 0
+from_host large failed "nothing is left in $work/other"
