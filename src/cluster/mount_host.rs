@@ -1,9 +1,9 @@
 //! What the mounts of this crate and their replica or observer need from each other, beyond the
 //! released [`super::Cluster`] and [`super::CacheSubscriber`].
 
-use super::Failure;
 use super::health::HostFacts;
 use super::session_lease::SessionLease;
+use super::{Cluster, Failure};
 use crate::tree::LockView;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -40,7 +40,18 @@ pub(crate) trait MountHost {
     /// Fails this host's pending changes and barriers, as if they had timed out.
     fn fail_pending(&self);
 
+    /// See [`is_clone`].
+    fn is_clone(&self) -> bool {
+        false
+    }
+
     fn mounts(&self) -> &HostedMounts;
+}
+
+/// Returns whether this host is a clone whose original runs. Its backups would take the place of
+/// the original's, so it makes none. The caller must not hold the tree.
+pub(crate) fn is_clone(cluster: &dyn Cluster) -> bool {
+    cluster.mount_host().is_some_and(|host| host.0.is_clone())
 }
 
 /// A mount, as its host sees it.

@@ -52,6 +52,7 @@
 //! is the only writer of the tree. A third thread writes the cache, if there is one.
 
 mod cache;
+mod clones;
 mod counters;
 mod download;
 pub(crate) mod driver;
@@ -372,7 +373,7 @@ impl Drop for Running {
 fn session_client(config: &ObserverConfig, kept: Option<KeptSession>) -> Result<Client, Error> {
     let seed = u64::from_le_bytes(random::bytes()?);
     let process = match config.guest {
-        ObserverKind::Process => seed,
+        ObserverKind::Process => seed & !clones::MOUNT_BITS,
         _ => state::instance_id(&config.data),
     };
     let host = config.certificate.subject().name.as_bytes().into();

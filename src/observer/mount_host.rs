@@ -31,6 +31,10 @@ impl MountHost for Observer {
         self.running.shared.send_job(Job::FailPending);
     }
 
+    fn is_clone(&self) -> bool {
+        self.has_original()
+    }
+
     fn mounts(&self) -> &HostedMounts {
         &self.running.shared.metrics.host.mounts
     }

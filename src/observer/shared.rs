@@ -16,7 +16,7 @@ use crate::peers::WriteHalf;
 use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::session::signals::Silence;
 use crate::tree::projection::Wanted;
-use crate::tree::{Command, Ino, ReplicaId, SessionId, Tree, Zxid};
+use crate::tree::{Command, Ino, Name, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -39,6 +39,8 @@ pub struct Shared {
     /// Whether the driver was already woken to read `visible`.
     is_wakeup_pending: AtomicBool,
     pub mounted: AtomicBool,
+    /// The name of this mount's client, if its certificate belongs to another machine id.
+    pub(super) yielding_as: OnceLock<Name>,
     pub interest: InterestSet,
     pub limit_hits: LimitHits,
     pub metrics: Arc<Counters>,
@@ -223,6 +225,7 @@ impl Shared {
             visible: AtomicU64::new(zxid),
             is_wakeup_pending: AtomicBool::new(false),
             mounted: AtomicBool::new(false),
+            yielding_as: OnceLock::new(),
             interest: InterestSet::default(),
             limit_hits: LimitHits::default(),
             metrics: Arc::default(),

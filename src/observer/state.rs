@@ -145,7 +145,7 @@ impl State {
 
     /// Returns whether `certificate` belongs to another machine. It belongs to the first that asks
     /// and has a machine id.
-    pub(crate) fn is_cloned(&self, certificate: &MountCertificate) -> bool {
+    pub(crate) fn is_of_other_machine(&self, certificate: &MountCertificate) -> bool {
         let machine_id = fs::read("/etc/machine-id").unwrap_or_default();
         let Ok(machine_id) = hex::decode(machine_id.trim_ascii()) else { return false };
         if machine_id.is_empty() {

@@ -7,6 +7,7 @@ use crate::backup::read::browse::{ListingCache, describe};
 use crate::backup::run::agent;
 use crate::backup::strategy::fault_in;
 use crate::cluster::Cluster;
+use crate::cluster::mount_host::is_clone;
 use crate::cluster::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
@@ -47,6 +48,10 @@ impl Remote {
     }
 
     fn sink(&self, node: &str, is_directory: bool) -> io::Result<Box<dyn StreamSink>> {
+        if is_clone(&*self.cluster) {
+            return Err(Errno::NOTSUP.into());
+        }
+
         let begin = Request::Begin { node: node.to_owned(), is_directory };
         Ok(Box::new(RemoteSink::start(Connection::open(&self.dial, &begin)?.0)?))
     }

@@ -7,7 +7,6 @@ use crate::backup::run::agent::{Agent, AgentConfig};
 use crate::cli::access::base_observer_config;
 use crate::cli::refused_mount;
 use crate::cluster::Cluster;
-use crate::cluster::health::ClonedHost;
 use crate::config::{self, Config, DEFAULT_FILE, Flags};
 use crate::daemon::health::{HealthMonitor, Registration};
 use crate::daemon::http::{HttpPort, HttpService};
@@ -160,8 +159,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         daemon_directory::mark(cache, daemon_directory::Purpose::Cache);
     }
     let follower = observer.clone();
-    let cloned = (state.is_cloned(&certificate) && args.backups).then(|| report_clone(&observer));
-    let agent = (args.backups && cloned.is_none()).then(|| AgentConfig {
+    if state.is_of_other_machine(&certificate) && args.backups {
+        observer.yield_to_original();
+    }
+    let agent = args.backups.then(|| AgentConfig {
         cluster: Arc::new(observer.clone()),
         replicas: Box::new(move || follower.replicas()),
         mount: mount.clone(),
@@ -174,17 +175,15 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial));
     mount_config.snapshots = Some(backups.clone());
     mount_config.roll = Some(JobRegistry::within(state.path()));
-    if cloned.is_none() {
-        mount_config.streams = Some(backups.clone());
-        mount_config.spool = Some(state.path().join("spool"));
-    }
+    mount_config.streams = Some(backups.clone());
+    mount_config.spool = Some(state.path().join("spool"));
     let mut current_options = mount_config.options.clone();
     let apply_settings = |new: &Config| {
         served_mounts::update_flags(&mount, &mut current_options, self::options(args, new)?)
     };
     let http = port.attach(state.path(), || observer_host(&observer, backups, state.path()));
     let outcome = http.and_then(|http| {
-        let services = Services { mount_config, predecessor: kept.primary, agent, cloned, http };
+        let services = Services { mount_config, predecessor: kept.primary, agent, http };
         serve(services, &state, &observer, &stop, &mut settings, apply_settings)
     });
     if let Err(error) = &outcome {
@@ -307,23 +306,15 @@ fn listen(observer: &Observer, settings: &Settings<'_>) -> Result<Option<Deferre
     DeferredServer::start(Arc::new(observer.clone()), listener, false, open).map(Some)
 }
 
-fn report_clone(observer: &Observer) -> ClonedHost {
-    let original = observer.certificate().subject().name.clone();
-    let clone = ClonedHost { machine: config::host_name(), original, is_replica: false };
-
-    log::warn!("{clone}: {}", clone.remedy());
-    clone
-}
-
 /// Tells the cluster to expect this observer at `mount`.
-fn register(observer: &Observer, mount: &Path, cloned: Option<ClonedHost>) -> Registration {
+fn register(observer: &Observer, mount: &Path) -> Registration {
     let caller = observer.clone();
     let registration = Registration {
         cluster: Arc::new(observer.clone()),
         certificate: observer.certificate(),
         mount: mount.to_owned(),
-        cloned,
         sent_signers: Arc::default(),
+        machine: config::host_name(),
         dial: Arc::new(move |service| caller.call(service)),
     };
 
@@ -336,14 +327,13 @@ struct Services {
     mount_config: MountConfig,
     predecessor: Option<Predecessor>,
     agent: Option<AgentConfig>,
-    cloned: Option<ClonedHost>,
     http: HttpService,
 }
 
 /// Waits for the tree, mounts it, and serves until a stop signal, an unmount or a fatal error.
 /// `apply_settings` applies reloaded settings to the mount.
 fn serve(
-    Services { mount_config, predecessor, agent, cloned, http }: Services,
+    Services { mount_config, predecessor, agent, http }: Services,
     state: &State,
     observer: &Observer,
     stop: &Receiver<i32>,
@@ -353,14 +343,16 @@ fn serve(
     let memory = &mut HeapTrimmer::new();
     let mut is_reload_due = false;
     let patience = predecessor.as_ref().and_then(Predecessor::time_left).unwrap_or(Duration::MAX);
-    while !observer.wait_until_ready_within(POLL_INTERVAL, patience)? {
+    while !observer.wait_until_ready_within(POLL_INTERVAL, patience)?
+        || predecessor.is_none() && !observer.outwait_previous_boot(POLL_INTERVAL)
+    {
         match stop.try_recv() {
             Ok(signal) if settings.is_reload_signal(signal) => is_reload_due = true,
             Ok(_) => return Ok(()),
             Err(_) => {}
         }
     }
-    let registration = register(observer, &mount_config.mountpoint, cloned);
+    let registration = register(observer, &mount_config.mountpoint);
     let listener = listen(observer, settings)?;
     let mut reaper = listener.is_none().then(Reaper::default);
     let mut mounted = start_mount(observer, state, settings, mount_config, predecessor)?;

@@ -8,6 +8,7 @@ use crate::backup::run::status::files::{BackupDir, new_file};
 use crate::cluster::Cluster;
 use crate::cluster::health::ClonedHost;
 use crate::cluster::health::observers::{self, DIRECTORY, RECORD_BYTES_MAX, RECORDS_MAX, Record};
+use crate::cluster::mount_host::is_clone;
 use crate::error::Error;
 use crate::peers::identity::{MountCertificate, SignerId, Subject};
 use crate::peers::rpc::bulk::Bulk;
@@ -62,27 +63,33 @@ pub(crate) struct Registration {
     /// The mount point, as the user has named it.
     pub mount: PathBuf,
     pub dial: Dial,
-    /// Set if this host is a clone that was told to make backups.
-    pub cloned: Option<ClonedHost>,
     /// The signers at the last registration. They are not sent again while that is in vain: a
     /// replica of an earlier release records none, and a running clone would overwrite them.
     pub sent_signers: Arc<Mutex<Vec<SignerId>>>,
+    /// This machine's host name.
+    pub machine: String,
 }
 
 impl Registration {
     /// Registers a new observer before it mounts, so that it is missed however soon it dies. After
     /// a failure, the monitor tries again.
     pub fn announce(&self) {
-        if self.cloned.is_none() && self.is_due(MountState::Mounted) {
+        if !is_clone(&*self.cluster) && self.is_due(MountState::Mounted) {
             let _ = self.send_briefly(MountState::Mounted);
         }
     }
 
     /// Has the record written if it is absent or outdated.
     pub(super) fn update(&self, findings: &Findings) -> io::Result<()> {
-        if let Some(clone) = &self.cloned {
-            findings.add_clone(clone.clone());
-            return CLONE_SERVICE.call(&*self.dial, &clone.machine);
+        if is_clone(&*self.cluster) {
+            let original = self.certificate.subject().name.clone();
+            let clone = ClonedHost { machine: self.machine.clone(), original, is_replica: false };
+            if !findings.clones().contains(&clone) {
+                log::warn!("{clone}: {}", clone.remedy());
+            }
+
+            findings.add_clone(clone);
+            return CLONE_SERVICE.call(&*self.dial, &self.machine);
         }
 
         let state = findings.lost_mount().map_or(MountState::Mounted, |_| MountState::Lost);
@@ -91,7 +98,7 @@ impl Registration {
 
     /// Has the record removed.
     pub(super) fn withdraw(self) -> io::Result<()> {
-        if self.cloned.is_some() {
+        if is_clone(&*self.cluster) {
             return Ok(());
         }
         if !self.cluster.has_quorum() {

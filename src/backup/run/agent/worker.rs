@@ -6,6 +6,7 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::after_hooks::{AfterHooks, DRAIN_TIMEOUT};
 use crate::backup::run::status::files::BackupDir;
 use crate::cluster::Cluster;
+use crate::cluster::mount_host::is_clone;
 use crate::error::Error;
 use crate::peers::identity::MountCertificate;
 use crate::peers::rpc::bulk;
@@ -29,6 +30,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long `after` hooks wait for canceled steps. Longer than a command can ignore SIGTERM.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(11);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const CLONE: &str = "another host uses this host's certificate";
 
 pub struct AgentConfig {
     pub cluster: Arc<dyn Cluster>,
@@ -109,7 +111,10 @@ impl Worker {
         let mut logged = BTreeMap::new();
         for turn in first.. {
             let replicas = (self.config.replicas)();
-            if let Some(address) = replicas.get(turn % replicas.len().max(1)) {
+            if self.is_clone() {
+                let _ = answered.try_send(());
+                self.abandon_runs(CLONE);
+            } else if let Some(address) = replicas.get(turn % replicas.len().max(1)) {
                 let connected = self.connect(address, answered).inspect(|_| {
                     log::info!("backup: the replica at {address} schedules this host's backups");
                     logged.clear();
@@ -128,6 +133,10 @@ impl Worker {
                 return;
             }
         }
+    }
+
+    fn is_clone(&self) -> bool {
+        is_clone(&*self.config.cluster)
     }
 
     /// Cancels the steps in progress, and runs the `after` hooks that no replica will ask for.
@@ -169,6 +178,7 @@ impl Worker {
     ) -> io::Result<Infallible> {
         while !self.threads.shutdown().is_stopping() {
             match call.receive()? {
+                _ if self.is_clone() => return Err(io::Error::other(CLONE)),
                 Instruction::Wait => call.send(&())?,
                 Instruction::Refused(why) => return Err(io::Error::other(why)),
                 Instruction::Run { node, step } => {

@@ -14,6 +14,7 @@ pub(crate) mod state;
 mod turns;
 mod worker;
 
+use crate::cluster::mount_host::is_clone;
 use crate::cluster::streams::{StreamDone, StreamStore};
 use crate::limits::{SPOOLED_PER_HOST_MAX, SPOOLED_PER_NODE_MAX};
 use crate::mount::backup::{is_backup_name, is_loose_name};
@@ -235,7 +236,8 @@ impl SpooledBackups {
         if let Some(guard) = existing.and_then(|backup| backup.begin_change()) {
             return Ok(guard);
         }
-        let spool = self.spool.as_ref().ok_or(Refusal::NotPermitted)?;
+        let spool = self.spool.as_ref().filter(|_| !is_clone(&*self.core.cluster));
+        let spool = spool.ok_or(Refusal::NotPermitted)?;
         let tree = self.core.cluster.tree();
         if existing.is_none() && !is_empty(&tree, directory) {
             let path =
