@@ -282,3 +282,31 @@ fn an_observer_leaves_a_full_replica() {
 fn a_run_without_a_name_has_all_tasks() {
     run("replica", "all_tasks");
 }
+
+#[test]
+fn a_request_gets_its_own_result() {
+    run("observer", "own_results");
+}
+
+/// B26, B35
+#[test]
+fn the_after_hook_does_not_wait_for_the_copies() {
+    run("observer", "early_after");
+}
+
+#[test]
+fn a_skipped_mount_leaves_its_directory() {
+    run("observer", "mount_points");
+}
+
+#[test]
+fn patterns_for_restic_mean_what_they_do_there() {
+    if has_programs(&["restic"]) {
+        run("observer", "restic_patterns");
+    }
+}
+
+#[test]
+fn a_new_machine_id_alone_makes_no_clone() {
+    run("observer", "machine_ids");
+}
