@@ -46,12 +46,9 @@ pub fn node(path: &Path) -> io::Result<Node> {
     Ok(Node::new_node(path.file_name().unwrap_or_default(), node_type, meta))
 }
 
-/// Describes a mount point without asking its filesystem, which may hang. A user's own mount
-/// reveals nothing, and is described like the directory that holds it.
+/// Describes a mount point without asking its filesystem, which may hang.
 pub fn mount_point(path: &Path) -> io::Result<Node> {
-    let like_parent =
-        |error: io::Error| mount_points::cached_status(&path.parent().ok_or(error)?.join(""));
-    let found = mount_points::cached_status(path).or_else(like_parent)?;
+    let found = mount_points::cached_status(path)?;
     let meta = Metadata {
         mode: Some(go_mode(&NodeType::Dir, found.stx_mode.into())),
         mtime: Timestamp::new(found.stx_mtime.tv_sec, found.stx_mtime.tv_nsec as i32).ok(),

@@ -208,12 +208,12 @@ impl Filter {
     }
 
     /// Keeps the directory of a mount point, so that a restored system can mount there again. One
-    /// that hides a named path stays out, because that path is missing.
+    /// that hides a named path stays out, because that path is missing. So does a user's own mount,
+    /// which reveals no owner or mode.
     fn skipped_directory(&self, path: &Path) -> Treatment {
         let hides_named = self.named.keys().any(|named| named.starts_with(path));
-        let is_mounted = is_mount_point(path) || closed_mount(path).is_some();
 
-        if is_mounted && !hides_named { Treatment::Untouched } else { Treatment::Skipped }
+        if is_mount_point(path) && !hides_named { Treatment::Untouched } else { Treatment::Skipped }
     }
 
     /// Notes what has become of `entry`, if it is directly in a named directory.

@@ -21,8 +21,8 @@ for host in o h; do
 
         backup restore $name:$work/root $name
         equal "$(find $name -mindepth 1 -printf '%P\n' | sort | xargs)" \
-            'etc etc/f home home/remote keep proc sys'
-        equal "$(stat -c %a $name/proc) $(stat -c %u $name/home/remote)" '555 1000'
+            'etc etc/f home keep proc sys'
+        equal "$(stat -c %a $name/proc)" 555
         fails_with 'does not have the contents' backup restore $name:$work/root/proc none
 
         echo 2 | tee root/etc/{f,new} >/dev/null
