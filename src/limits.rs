@@ -191,6 +191,12 @@ pub(crate) const SPOOLED_PER_NODE_MAX: usize = 64;
 pub(crate) const SPOOLED_PER_HOST_MAX: usize = 1024;
 /// The most threads that watch and store those directories. Further directories take turns.
 pub(crate) const SPOOL_THREADS_MAX: usize = 32;
+/// The most files of a `backup` directory that the manifest of its snapshot lists.
+pub(crate) const DELIVERY_NAMES_MAX: usize = 256;
+/// That list is within this many bytes from the start of the archive.
+pub(crate) const DELIVERY_LIST_BYTES_MAX: usize = 32 << 10;
+/// The most snapshots of a node among which the gate and the status compare deliveries.
+pub(crate) const DELIVERIES_COMPARED_MAX: usize = 500;
 
 /// The size of a pack in a backup repository, in bytes. It is fixed because several packs are in
 /// memory while a stream is written; restic's default grows with the repository.

@@ -46,6 +46,7 @@ pub(crate) mod backups;
 pub(crate) mod cache_control;
 #[doc(hidden)]
 pub mod clock;
+pub(crate) mod delivered_files;
 pub(crate) mod disk_stalls;
 mod event;
 pub mod feed;

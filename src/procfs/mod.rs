@@ -39,7 +39,6 @@ pub(crate) mod pipes;
 pub mod processes;
 pub(crate) mod producers;
 pub(crate) mod programs;
-pub(crate) mod script_output;
 pub(crate) mod shells;
 pub(crate) mod sighting;
 pub(crate) mod submounts;

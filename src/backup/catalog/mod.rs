@@ -5,6 +5,7 @@
 
 mod access;
 mod copy_policy;
+pub(crate) mod deliveries;
 mod errors;
 mod import;
 mod latest_stream;

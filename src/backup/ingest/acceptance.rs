@@ -1,7 +1,8 @@
 //! Lets an operator accept a snapshot whose source seems to have lost its data.
 
 use super::gate;
-use crate::backup::catalog::Catalog;
+use crate::backup::catalog::{Catalog, deliveries};
+use crate::backup::model::delivery::open_failures;
 use crate::backup::model::manifest::{Manifest, Run, State, timestamp};
 use crate::backup::model::stored_text::{ACCEPTED, CLUSTER_KEY, Marker};
 use crate::backup::restore::Target;
@@ -56,6 +57,16 @@ pub fn accept(
     for (name, _) in selected.into_iter().filter(|(_, it)| is_acceptable(it)) {
         let amended = catalog.amend(&target.node, &name, &change)?;
         accepted.extend((!is_acceptable(&amended) && amended.is_usable()).then_some(name));
+    }
+
+    // A later delivery of other files does not stand for these.
+    if target.is_latest() {
+        let recent = deliveries::recent(catalog, &target.node)?;
+        for failed in open_failures(&recent).filter(|it| is_acceptable(&it.manifest)) {
+            let name = failed.manifest.name();
+            catalog.amend(&target.node, &name, &change)?;
+            accepted.push(name);
+        }
     }
     Ok(accepted)
 }

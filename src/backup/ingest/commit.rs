@@ -15,6 +15,7 @@ use crate::backup::catalog::{Catalog, NewSnapshot, RecordError, sidecar};
 use crate::backup::engine::{Archived, Engine, WriteObserver};
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::gc::references;
+use crate::backup::model::delivery::DeliveryFacts;
 use crate::backup::model::manifest::{Holder, Kind, Manifest, Packs, State, timestamp};
 use crate::backup::model::writer::Attribution;
 use crate::backup::repository::Repositories;
@@ -202,11 +203,11 @@ impl SnapshotCommit {
             going: None,
         };
         let findings = describe(&mut manifest);
-        gate::admit(&*catalog, &mut manifest, findings)
+        let delivery = gate::admit(&*catalog, &mut manifest, findings)
             .or_else(|error| repository.store.forget_pending(id).and(Err(error)))?;
         manifest.want(placement.wanted);
         Point::SnapshotCopied.reach();
-        record(&*catalog, &repository, &manifest)?;
+        record(&*catalog, &repository, &manifest, delivery)?;
         Point::SnapshotRecorded.reach();
 
         Recorded::store_on_holders(&*catalog, &peers, &repository, &manifest, self.straggler)?;
@@ -337,10 +338,11 @@ fn record(
     catalog: &dyn Catalog,
     repository: &Repository,
     manifest: &Manifest,
+    delivery: Option<DeliveryFacts>,
 ) -> Result<(), Error> {
     let node = &manifest.host;
     let size = becomes_latest(catalog, manifest)?.then_some(manifest.bytes);
-    let json = Attribution { attributed: true }.to_json(manifest);
+    let json = Attribution { attributed: true }.to_json(manifest, delivery);
     let snapshot = NewSnapshot { name: manifest.name(), size, manifest: json };
     match catalog.record(node, snapshot) {
         Ok(()) => Ok(()),

@@ -4,26 +4,20 @@
 //! A snapshot is compared with the *baseline*: the newest earlier one of its source that has lost
 //! nothing. After a loss, later snapshots therefore stay suspect until one is accepted.
 
-use crate::backup::catalog::{Catalog, newest_first};
+use super::delivery_size::{Comparison, NewDelivery};
+use crate::backup::catalog::{Catalog, deliveries, newest_first};
+use crate::backup::model::delivery::DeliveryFacts;
 use crate::backup::model::manifest::{Kind, Manifest, Missed, Run, State, timestamp};
-use crate::backup::model::stored_text::{ACCEPTED, Marker};
+use crate::backup::model::shrinkage::{are_alike, shrinkage};
+use crate::backup::model::stored_text::Marker;
 use crate::backup::model::walk_notes::Extent;
 use crate::backup::truncation::Content;
+use crate::cluster::delivered_files::DeliveredFiles;
 use crate::error::Error;
 use crate::tree::is_tree_node_name;
 use crate::util::size::bytes;
 use jiff::{SignedDuration, Timestamp};
 
-/// A source has shrunk drastically if less than `1 / SHRINK_FACTOR` of it is left.
-pub const SHRINK_FACTOR: u64 = 5;
-/// The factor for a drop in bytes alone. It is larger, because one big temporary file can dominate
-/// the size.
-const BYTES_FACTOR: u64 = 10;
-/// Smaller sources vary too much to be judged by their size or by their number of entries.
-const BYTES_MIN: u64 = 10 << 10;
-pub const ENTRIES_MIN: u64 = 20;
-/// A stream has about the size of an accepted one if they differ by at most this factor.
-const ACCEPTED_FACTOR: u64 = 3;
 /// A snapshot that claims to be older than its upload by this much is taken for an old one.
 const BACKDATED_FROM: SignedDuration = SignedDuration::from_mins(5);
 
@@ -45,10 +39,17 @@ pub struct Findings {
     pub claimed: Option<Timestamp>,
     /// Whether a stream that has only shrunk stays complete, because no `keep` rule applies to it.
     pub may_shrink: bool,
+    /// The files of a `backup` directory, unless the mount is of an earlier release.
+    pub delivered: Option<DeliveredFiles>,
 }
 
-/// Sets the time, state, reason and warning of a new snapshot.
-pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Result<(), Error> {
+/// Sets the time, state, reason and warning of a new snapshot. Returns what the manifest of a
+/// delivery must also record.
+pub fn admit(
+    catalog: &dyn Catalog,
+    new: &mut Manifest,
+    found: Findings,
+) -> Result<Option<DeliveryFacts>, Error> {
     assert!(new.is_complete() && new.reason.is_none(), "only the gate judges a new snapshot");
     if let Some(claimed) = found.claimed {
         set_time(catalog, new, claimed)?;
@@ -95,14 +96,17 @@ pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Resu
 
     let mut loss = losses.into_iter().next().map(|it| it.why).or(total_loss);
     let mut size_warning = None;
-    if let Some(before) = &before {
-        match shrunk_since(new, before) {
-            None => size_warning = halved(new, before),
-            Some(_) if !is_same_host(before, new) => size_warning = Some(smaller_host(new, before)),
-            Some(change) if !found.may_shrink => loss = loss.or(Some(change)),
-            Some(_) if is_accepted_size(catalog, new)? => {}
-            Some(change) => size_warning = Some(Marker::SOURCE_LOSS.set(&change)),
+    let (delivery, size) = compare_size(catalog, new, before.as_ref(), found.delivered.as_ref())?;
+
+    let other_host = before.as_ref().filter(|it| !is_same_host(it, new));
+    match size.loss {
+        None => size_warning = size.warning,
+        Some(_) if other_host.is_some() => {
+            size_warning = other_host.map(|it| smaller_host(new, it))
         }
+        Some(change) if !found.may_shrink => loss = loss.or(Some(change)),
+        Some(_) if is_accepted_size(catalog, new)? => {}
+        Some(change) => size_warning = Some(Marker::SOURCE_LOSS.set(&change)),
     }
 
     let flaw = join(found.flaw.into_iter().chain(found.content.defect()));
@@ -112,7 +116,38 @@ pub fn admit(catalog: &dyn Catalog, new: &mut Manifest, found: Findings) -> Resu
         size_warning = None;
     }
     new.warning = join(warnings.iter().map(|it| Marker::SOURCE_LOSS.unset(it)).chain(size_warning));
-    Ok(())
+    Ok(delivery)
+}
+
+/// How a snapshot has become smaller.
+struct SizeChange {
+    loss: Option<String>,
+    warning: Option<String>,
+}
+
+/// Compares a snapshot with its baseline, or a delivery that lists its `files` with the others.
+fn compare_size(
+    catalog: &dyn Catalog,
+    new: &Manifest,
+    before: Option<&Manifest>,
+    files: Option<&DeliveredFiles>,
+) -> Result<(Option<DeliveryFacts>, SizeChange), Error> {
+    let plain = SizeChange {
+        loss: before.and_then(|before| shrunk_since(new, before)),
+        warning: before.and_then(|before| halved(new, before)),
+    };
+    let Some((files, finished)) = files.zip(new.finished_at()) else { return Ok((None, plain)) };
+
+    let earlier = deliveries::recent(catalog, &new.host)?;
+    let delivery = NewDelivery::new(files, finished, &earlier);
+    if before.is_none_or(|it| !it.directory) {
+        return Ok((Some(delivery.facts), plain));
+    }
+
+    let found = delivery.compare();
+    let loss = found.as_ref().and_then(Comparison::loss);
+    let warning = found.and_then(|it| less_than_half(it.now, it.before, &it.since));
+    Ok((Some(delivery.facts), SizeChange { loss, warning }))
 }
 
 fn join(parts: impl IntoIterator<Item = String>) -> Option<String> {
@@ -215,20 +250,6 @@ fn emptied_paths(
     Ok(losses)
 }
 
-/// Describes the change if a source has become drastically smaller.
-pub(crate) fn shrinkage(before: Extent, now: Extent) -> Option<String> {
-    if before.bytes >= BYTES_MIN && now.bytes < before.bytes / BYTES_FACTOR {
-        Some(format!("{} to {}", bytes(before.bytes), bytes(now.bytes)))
-    } else if before.entries >= ENTRIES_MIN
-        && now.entries < before.entries / SHRINK_FACTOR
-        && now.bytes < before.bytes / 2
-    {
-        Some(format!("{} entries to {}", before.entries, now.entries))
-    } else {
-        None
-    }
-}
-
 fn shrunk_since(new: &Manifest, before: &Manifest) -> Option<String> {
     let extent = |of: &Manifest| Extent {
         entries: of.run.as_ref().map_or(0, |run| run.entries),
@@ -243,22 +264,19 @@ fn shrunk_since(new: &Manifest, before: &Manifest) -> Option<String> {
 /// incremental backups take turns, also in formats that keepfs cannot read.
 fn is_accepted_size(catalog: &dyn Catalog, new: &Manifest) -> Result<bool, Error> {
     let accepted = baseline(catalog, new, |it| {
-        it.warning.as_deref().is_some_and(|warning| warning.starts_with(ACCEPTED))
-            && it.series() == new.series()
-            && are_alike(new.bytes, it.bytes)
+        it.is_accepted() && it.series() == new.series() && are_alike(new.bytes, it.bytes)
     });
     Ok(accepted?.is_some())
 }
 
-fn are_alike(size: u64, other: u64) -> bool {
-    let larger = size.max(other);
-    larger < BYTES_MIN || larger <= size.min(other).saturating_mul(ACCEPTED_FACTOR)
+fn halved(new: &Manifest, before: &Manifest) -> Option<String> {
+    less_than_half(new.bytes, before.bytes, &before.name())
 }
 
-fn halved(new: &Manifest, before: &Manifest) -> Option<String> {
-    (new.bytes < before.bytes / 2).then(|| {
-        let [now, previous] = [new.bytes, before.bytes].map(bytes);
-        format!("{now} are less than half of the {previous} that {} has", before.name())
+fn less_than_half(now: u64, before: u64, snapshot: &str) -> Option<String> {
+    (now < before / 2).then(|| {
+        let [now, previous] = [now, before].map(bytes);
+        format!("{now} are less than half of the {previous} that {snapshot} has")
     })
 }
 

@@ -13,6 +13,7 @@ use crate::backup::metrics::Metrics;
 use crate::backup::truncation::{Content, TruncationChecker};
 use crate::cluster::streams::{StoredStream, StreamDone, StreamSink};
 use crate::error::Error;
+use crate::limits::DELIVERY_LIST_BYTES_MAX;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, Sender, select_biased};
 use parking_lot::Mutex;
@@ -106,6 +107,8 @@ pub struct StreamDigest {
     pub flaw: Option<String>,
     pub content: Content,
     pub has_cluster_key: bool,
+    /// The first bytes, in which a `backup` directory lists its files.
+    pub start: Vec<u8>,
     /// `None` while the stream is open.
     pub end: Option<StreamEnd>,
 }
@@ -229,6 +232,8 @@ impl StreamInput {
             let mut witness = self.digest.lock();
             witness.bytes += length;
             witness.digest.update(&data);
+            let room = DELIVERY_LIST_BYTES_MAX - witness.start.len();
+            witness.start.extend_from_slice(&data[..room.min(data.len())]);
             witness.has_cluster_key |= self.key_search.take_if(|it| it.finds(&data)).is_some();
         }
         self.checker.write(&data);

@@ -21,6 +21,7 @@ use crate::backup::model::manifest::Manifest;
 use crate::backup::model::stored_text::CLUSTER_KEY;
 use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::strategy::StorageOptions;
+use crate::cluster::delivered_files::DeliveredFiles;
 use crate::cluster::streams::{StoredStream, StreamSink};
 use crate::error::Error;
 use crate::peers::rpc::bulk::Bulk;
@@ -217,11 +218,13 @@ impl Stream {
     fn findings(&self, digest: &StreamDigest, unpacked: Unpacked) -> Findings {
         let key_warning = digest.has_cluster_key.then(|| CLUSTER_KEY.to_owned());
         let damage = unpacked.flaw.filter(|_| digest.content.defect().is_none());
+        let is_delivery = self.origin == Origin::Directory;
         Findings {
             flaw: digest.flaw.clone().or(damage),
             content: digest.content.clone(),
             warnings: key_warning.into_iter().chain(unpacked.warning).collect(),
             may_shrink: !self.guards_size,
+            delivered: is_delivery.then(|| DeliveredFiles::from_archive(&digest.start)).flatten(),
             ..Findings::default()
         }
     }

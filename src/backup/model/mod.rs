@@ -1,6 +1,7 @@
 //! The plain data types of backups. Nothing here does I/O.
 
 pub mod credentials;
+pub(crate) mod delivery;
 pub mod entry;
 pub(crate) mod extra_fields;
 pub mod manifest;
@@ -8,6 +9,7 @@ pub(crate) mod origin;
 pub(crate) mod owner_names;
 pub mod progress;
 pub(crate) mod rank;
+pub(crate) mod shrinkage;
 pub(crate) mod stored_text;
 #[cfg(test)]
 mod stored_text_tests;

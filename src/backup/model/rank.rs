@@ -1,7 +1,7 @@
 //! Which snapshots a snapshot may displace: those of its [`Group`] that have no better [`Rank`].
 
 use super::manifest::{Kind, Manifest, Missed, Run, State};
-use super::stored_text::{CLUSTER_KEY, Marker, ResticOrigin};
+use super::stored_text::{ACCEPTED, CLUSTER_KEY, Marker, ResticOrigin};
 use crate::backup::strategy::RESTIC;
 use crate::backup::strategy::path_pattern::{overlaps, wildcard};
 use std::path::Path;
@@ -87,6 +87,10 @@ impl Manifest {
     pub(crate) fn unaccepted_shrinkage(&self) -> Option<&str> {
         let warning = self.warning.as_deref().filter(|_| self.is_stream() && self.is_whole())?;
         Marker::SOURCE_LOSS.strip(warning)
+    }
+
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.warning.as_deref().is_some_and(|warning| warning.starts_with(ACCEPTED))
     }
 
     pub(crate) fn has_cluster_key(&self) -> bool {

@@ -3,6 +3,7 @@
 //! Any host can write a stream to any node. A stream from a host that the node does not belong to
 //! is an *outsider's*. It has a series of its own, and is read only when it is named.
 
+use super::delivery::DeliveryFacts;
 use super::manifest::{Manifest, to_json};
 use serde::{Deserialize, Serialize};
 
@@ -24,16 +25,18 @@ impl Attribution {
         serde_json::from_slice(manifest).unwrap_or_default()
     }
 
-    /// Serializes `manifest` with this field, in the form that is signed.
-    pub fn to_json(self, manifest: &Manifest) -> Vec<u8> {
+    /// Serializes `manifest` with this field and those of a `delivery`, in the form that is signed.
+    pub fn to_json(self, manifest: &Manifest, delivery: Option<DeliveryFacts>) -> Vec<u8> {
         #[derive(Serialize)]
         struct Stored<'a> {
             #[serde(flatten)]
             manifest: &'a Manifest,
             #[serde(flatten)]
             attribution: Attribution,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            delivery: Option<DeliveryFacts>,
         }
-        to_json(&Stored { manifest, attribution: self })
+        to_json(&Stored { manifest, attribution: self, delivery })
     }
 }
 

@@ -30,6 +30,7 @@ mod in_place;
 mod leftovers;
 mod merged;
 mod metadata;
+mod overlay;
 mod overwrite;
 mod owners;
 mod patterns;

@@ -3,6 +3,7 @@
 use super::details::{Details, Wanted, WithOwnerNames};
 use super::dumps::Dump;
 use super::merged::{Layer, MergedReader};
+use super::overlay::Overlay;
 use super::search::{Partial, Search, Skipped, Source, search};
 use super::target::Target;
 use super::{Holes, OpenedTarget, TargetOpener, gaps};
@@ -52,6 +53,17 @@ pub(crate) struct UsedSnapshot {
     pub bytes: u64,
 }
 
+impl UsedSnapshot {
+    fn of(source: &Source) -> UsedSnapshot {
+        UsedSnapshot {
+            snapshot: source.name.clone(),
+            series: source.manifest.series(),
+            file: None,
+            bytes: source.manifest.bytes,
+        }
+    }
+}
+
 impl Provenance {
     /// Returns false if a snapshot that should have been used cannot be read.
     pub fn is_complete(&self) -> bool {
@@ -98,33 +110,34 @@ impl TargetOpener {
     ) -> Result<(OpenedTarget, Provenance), Error> {
         let dumps_only = (output == Output::File && target.path.is_none())
             .then(|| search(self, target, Manifest::is_one_file, Partial::Skipped));
-        let Search { mut sources, mut skipped, reader: mut browsed } = match dumps_only {
+        let Search { mut sources, mut earlier, mut skipped, reader: mut browsed } = match dumps_only
+        {
             Some(found) if found.is_ok() || target.has_dumps(&*self.catalog) => found?,
             _ => search(self, target, |_| true, Partial::Used)?,
         };
         skip_retired_dumps(target, &mut sources, &mut skipped, tasks);
         if wanted.is_some() {
             let named = WithOwnerNames(browsed);
-            sources.iter_mut().try_for_each(|source| named.add_to(source, target))?;
+            sources
+                .iter_mut()
+                .chain(&mut earlier)
+                .try_for_each(|source| named.add_to(source, target))?;
             browsed = Box::new(named);
         }
 
-        let used = |source: &Source| UsedSnapshot {
-            snapshot: source.name.clone(),
-            series: source.manifest.series(),
-            file: None,
-            bytes: source.manifest.bytes,
-        };
-        let used = sources.iter().map(used).collect();
+        let used = sources.iter().map(UsedSnapshot::of).collect();
         let mut provenance = Provenance { used, skipped, ..Provenance::default() };
         let (found, reader): (StoredEntry, Box<dyn SnapshotReader>) = match &mut sources[..] {
-            [only] if !target.is_beside_gaps(&only.manifest) => (only.found.clone(), browsed),
+            [only] if earlier.is_empty() && !target.is_beside_gaps(&only.manifest) => {
+                (only.found.clone(), browsed)
+            }
             several => {
                 let mut merged = MergedReader::new(browsed);
                 for source in several.iter_mut().filter(|it| target.is_beside_gaps(&it.manifest)) {
                     let gaps = gaps::fill(&*self.catalog, target, source, &mut merged)?;
                     provenance.skipped.extend(gaps);
                 }
+                add_deliveries(several, &earlier, &mut merged, &mut provenance);
                 (combine(target, several, &mut merged, &mut provenance)?, Box::new(merged))
             }
         };
@@ -138,7 +151,7 @@ impl TargetOpener {
         }
 
         let is_used = |it: &&Source| provenance.used.iter().any(|used| used.snapshot == it.name);
-        let used: Vec<_> = sources.iter().filter(is_used).collect();
+        let used: Vec<_> = sources.iter().chain(&earlier).filter(is_used).collect();
         provenance.details = match wanted {
             Some(Wanted::InPlace) => Some(Details::new(target, &used, &*self.catalog, &*reader)?),
             Some(Wanted::OwnerNames) => Some(Details::default()),
@@ -154,6 +167,23 @@ impl TargetOpener {
             OpenedTarget { snapshot: name, manifest, found, reader, holes: Holes::AsData },
             provenance,
         ))
+    }
+}
+
+/// Adds the files of the `earlier` deliveries to the one among `sources`.
+fn add_deliveries(
+    sources: &mut [Source],
+    earlier: &[Source],
+    merged: &mut MergedReader,
+    provenance: &mut Provenance,
+) {
+    let Some(newest) = sources.iter_mut().find(|it| it.is_delivered_directory()) else { return };
+    let Overlay { used, unreadable, .. } = Overlay::apply(merged, newest, earlier);
+    provenance.skipped.extend(unreadable);
+
+    for source in earlier.iter().filter(|it| used.contains(&it.name)) {
+        provenance.used.push(UsedSnapshot::of(source));
+        merged.used.insert(source.name.clone());
     }
 }
 

@@ -5,8 +5,10 @@ use super::selector::Selector;
 use super::target::Target;
 use crate::backup::catalog::newest_first;
 use crate::backup::engine::SnapshotReader;
+use crate::backup::model::delivery::Delivery;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::Manifest;
+use crate::cluster::delivered_files::SeenNames;
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +29,13 @@ impl Skipped {
     pub(super) fn new(snapshot: &str, why: String) -> Skipped {
         Skipped { snapshot: snapshot.to_owned(), why, unreadable: false, gap: None }
     }
+
+    pub(super) fn unreadable(snapshot: &str, error: &Error) -> Skipped {
+        Skipped {
+            unreadable: true,
+            ..Skipped::new(snapshot, format!("it cannot be read: {error}"))
+        }
+    }
 }
 
 /// A snapshot that has the target.
@@ -34,6 +43,13 @@ pub(super) struct Source {
     pub name: String,
     pub manifest: Manifest,
     pub found: StoredEntry,
+}
+
+impl Source {
+    /// Returns whether the target is a directory in a good snapshot of a `backup` directory.
+    pub fn is_delivered_directory(&self) -> bool {
+        self.manifest.directory && self.manifest.is_whole() && self.found.entry.is_directory()
+    }
 }
 
 /// What a search does with a snapshot that lacks only a few named entries.
@@ -48,6 +64,8 @@ pub(super) enum Partial {
 pub(super) struct Search {
     /// The snapshots that have the target, newest first. Never empty.
     pub sources: Vec<Source>,
+    /// The deliveries that add files to the one among `sources`, newest first.
+    pub earlier: Vec<Source>,
     pub skipped: Vec<Skipped>,
     /// A reader for all of `sources`.
     pub reader: Box<dyn SnapshotReader>,
@@ -157,7 +175,10 @@ fn search_among(
             searcher.pass_over(series, Skipped::new(&name, why), true);
         }
     }
-    searcher.finish()
+
+    let is_merged = partial == Partial::Used && !target.names_a_snapshot();
+    let earlier = if is_merged { searcher.earlier_deliveries()? } else { Vec::new() };
+    searcher.finish(earlier)
 }
 
 /// Opens a snapshot, which loads the repository's index.
@@ -220,14 +241,62 @@ impl Searcher<'_> {
             Err(locked @ Error::Locked(_)) => return Err(locked),
             // An older snapshot is no substitute: this one may have newer data.
             Err(error) => {
-                let why = format!("it cannot be read: {error}");
-                let skipped = Skipped { snapshot: name, why, unreadable: true, gap: None };
-                self.pass_over(series.clone(), skipped, true);
+                self.pass_over(series.clone(), Skipped::unreadable(&name, &error), true);
                 self.settled.insert(series);
                 self.first_error.get_or_insert(error);
             }
         }
         Ok(())
+    }
+
+    /// Returns the deliveries shortly before the one that was found, if they may have other files.
+    fn earlier_deliveries(&mut self) -> Result<Vec<Source>, Error> {
+        let catalog = &*self.opener.catalog;
+        let node = &self.target.node;
+        let newest = self.sources.iter().find(|it| it.is_delivered_directory());
+        let Some(newest) = newest.map(|it| it.name.clone()) else { return Ok(Vec::new()) };
+
+        let names = catalog.snapshots(node)?.into_iter().rev().skip_while(|it| *it != newest);
+        let mut all =
+            names.filter_map(|it| Delivery::from_json(&catalog.manifest(node, &it).ok()?));
+        let Some(newest) = all.next() else { return Ok(Vec::new()) };
+        let mut seen = SeenNames::default();
+        newest.files().iter().for_each(|files| seen.add(files));
+
+        let series = newest.manifest.series();
+        let mut earlier = Vec::new();
+        for delivery in all.take_while(|it| it.is_near(newest.finished)) {
+            let manifest = &delivery.manifest;
+            let is_repeated = delivery.files().is_some_and(|it| it.count > 0 && seen.cover(it));
+            if is_repeated || manifest.series() != series || manifest.is_forgotten() {
+                continue;
+            }
+
+            let name = manifest.name();
+            if !manifest.is_whole() {
+                let why = format!("it is {}", manifest.complaint().unwrap_or_default());
+                self.pass_over(series.clone(), Skipped::new(&name, why), true);
+                continue;
+            }
+
+            if delivery.files().is_some_and(|it| it.listed.iter().any(|file| seen.continues(file)))
+            {
+                let why = "its part of a file that was appended to later".to_owned();
+                self.pass_over(series.clone(), Skipped::new(&name, why), true);
+            }
+
+            delivery.files().iter().for_each(|files| seen.add(files));
+            match self.find(manifest) {
+                Ok(Some(found)) => {
+                    earlier.push(Source { name, manifest: delivery.manifest, found })
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    self.pass_over(series.clone(), Skipped::unreadable(&name, &error), true)
+                }
+            }
+        }
+        Ok(earlier)
     }
 
     /// Returns why a run has left out the target of a restore, which is absent or is `found`.
@@ -265,7 +334,7 @@ impl Searcher<'_> {
         self.target.locate(reader, reader.root(), manifest)
     }
 
-    fn finish(self) -> Result<Search, Error> {
+    fn finish(self, earlier: Vec<Source>) -> Result<Search, Error> {
         let Searcher {
             opener, target, reader: browsed, sources, passed, settled, first_error, ..
         } = self;
@@ -273,6 +342,6 @@ impl Searcher<'_> {
             return Err(first_error.unwrap_or_else(|| target.not_found(&*opener.catalog)));
         };
         let passed = passed.into_iter().filter(|it| it.is_notable || settled.contains(&it.series));
-        Ok(Search { sources, skipped: passed.map(|it| it.skipped).collect(), reader })
+        Ok(Search { sources, earlier, skipped: passed.map(|it| it.skipped).collect(), reader })
     }
 }

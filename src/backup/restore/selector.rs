@@ -41,6 +41,10 @@ impl Period {
         Period { first: Timestamp::UNIX_EPOCH, ..self }
     }
 
+    pub fn is_one_second(self) -> bool {
+        self.first.as_second() == self.last.as_second()
+    }
+
     pub fn starts_after(self, time: Timestamp) -> bool {
         self.first > time
     }

@@ -141,6 +141,15 @@ impl Target {
         self.selector().is_ok_and(|selector| selector == Selector::Latest)
     }
 
+    /// Returns whether it means one snapshot: by its name, its id, or its second.
+    pub(super) fn names_a_snapshot(&self) -> bool {
+        match self.selector() {
+            Ok(Selector::Latest) => false,
+            Ok(Selector::Period(period)) => period.is_one_second(),
+            _ => true,
+        }
+    }
+
     /// Returns the name of the dump that it selects.
     pub(crate) fn dump(&self) -> Option<&str> {
         self.path.as_deref().filter(|path| path.is_relative()).and_then(Path::to_str)

@@ -5,6 +5,7 @@
 
 mod plan;
 mod rule;
+mod whole_days;
 
 pub use plan::{RetentionPlan, candidates, policy_for};
 #[cfg(test)]

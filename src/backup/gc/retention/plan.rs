@@ -1,7 +1,8 @@
 //! Applies the `keep` policies of a node's tasks to its snapshots, series by series.
 
-use super::rule::{Candidate, Decision, decide};
-use crate::backup::catalog::Catalog;
+use super::rule::{Candidate, Contents, Decision, decide};
+use crate::backup::catalog::{Catalog, deliveries};
+use crate::backup::model::delivery::{Delivery, evidence_of_failures};
 use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::rank::Group;
 use crate::backup::model::writer::is_outsider_series;
@@ -43,9 +44,10 @@ pub fn candidates(
     let mut gaps = OpenGaps::default();
 
     for name in catalog.snapshots(node)?.into_iter().rev() {
-        let manifest = catalog.manifest(node, &name).and_then(|json| Manifest::from_json(&json));
-        let manifest = match manifest {
-            Ok(manifest) => manifest,
+        let read =
+            catalog.manifest(node, &name).and_then(|json| Ok((Manifest::from_json(&json)?, json)));
+        let (manifest, json) = match read {
+            Ok(read) => read,
             Err(error) => {
                 log::debug!(
                     "backup of {node}: keeping {name}, whose manifest cannot be read: {error}"
@@ -70,11 +72,27 @@ pub fn candidates(
             is_forgotten: manifest.is_forgotten() && held.is_none(),
             held: held.or(gaps.close(&manifest).then_some("last with a missing path")),
             needs_previous: manifest.is_incremental_stream(),
+            contents: if manifest.directory { contents(&json) } else { Contents::WholeSource },
         });
+    }
+
+    if found.iter().any(|it| it.contents != Contents::WholeSource) {
+        let evidence = evidence_of_failures(&deliveries::recent(catalog, node)?);
+        for candidate in found.iter_mut().filter(|it| evidence.contains(&it.name)) {
+            candidate.held.get_or_insert("its files have failed to arrive again");
+        }
     }
 
     found.reverse();
     Ok(found)
+}
+
+fn contents(manifest: &[u8]) -> Contents {
+    Delivery::from_json(manifest).map_or(Contents::WholeSource, |it| Contents::Delivery {
+        files: it.files().cloned(),
+        night_bytes: it.night_bytes(),
+        is_accepted: it.manifest.is_accepted(),
+    })
 }
 
 /// The gaps of each group's newest usable snapshot, until an earlier one has their paths.

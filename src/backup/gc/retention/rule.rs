@@ -9,11 +9,17 @@
 //!   complete.
 //! - The newest snapshot and the newest complete snapshot are always kept.
 //! - An incremental archive keeps the ones before it, back to a complete full one.
+//! - A selected snapshot of a `backup` directory keeps the others of its day, and those that a
+//!   restore reads with it, unless their names all recur.
 
+use super::whole_days::{Part, Parts};
 use crate::backup::model::rank::{Group, Rank};
 use crate::backup::strategy::{Keep, Per};
+use crate::cluster::delivered_files::DeliveredFiles;
 use jiff::{Timestamp, Zoned};
 use std::collections::BTreeSet;
+
+const WITHIN: &str = "within";
 
 /// The properties of a snapshot that retention depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +37,15 @@ pub struct Candidate {
     pub held: Option<&'static str>,
     /// Whether it holds only what has changed since the one before.
     pub needs_previous: bool,
+    pub contents: Contents,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Contents {
+    #[default]
+    WholeSource,
+    /// What was in a `backup` directory at one time, and its files if they are known.
+    Delivery { files: Option<DeliveredFiles>, night_bytes: u64, is_accepted: bool },
 }
 
 /// A snapshot and the reasons to keep it. Without a reason, it is removed.
@@ -63,11 +78,16 @@ pub fn decide(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Decisi
     match keep {
         None => all.iter().for_each(|index| add_reason(Some(index), "no rule")),
         Some(keep) => {
-            for rank in BTreeSet::from_iter(candidates.iter().map(|it| it.rank)) {
-                let mut rivals = all.clone();
-                rivals.retain(|index| candidates[*index].rank <= rank);
-                for (index, why) in by_rule(keep, &candidates, &rivals) {
-                    add_reason(Some(&index).filter(|it| candidates[**it].rank == rank), why);
+            let parts = parts(keep, &candidates, &all);
+            let mut selected = select(keep, &candidates, &all, &parts);
+            let large = parts.last_of_their_size().into_iter();
+            selected.extend(large.map(|it| (it, "last of its size")));
+            selected.iter().for_each(|(index, why)| add_reason(Some(index), why));
+
+            let newest = all.first().into_iter().chain(complete).copied();
+            for (index, why) in companions(&parts, &selected, newest.collect()) {
+                if reasons[index].is_empty() {
+                    reasons[index].push(why);
                 }
             }
         }
@@ -85,13 +105,78 @@ pub fn decide(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Decisi
     named.map(|(candidate, reasons)| Decision { name: candidate.name, reasons }).collect()
 }
 
+/// Returns the deliveries among the candidates at `indexes`.
+fn parts<'a>(keep: &Keep, candidates: &'a [Candidate], indexes: &[usize]) -> Parts<'a> {
+    let zone = keep.zone();
+    let part = |index: &usize| {
+        let Candidate { at, rank, contents, .. } = &candidates[*index];
+        let Contents::Delivery { ref files, night_bytes, is_accepted } = *contents else {
+            return None;
+        };
+        let day = at.to_zoned(zone.clone()).date();
+        Some((
+            *index,
+            Part { at: *at, day, rank: *rank, is_accepted, night_bytes, files: files.as_ref() },
+        ))
+    };
+    Parts(indexes.iter().filter_map(part).collect())
+}
+
+/// Applies the policy to each rank, among the candidates of at least that rank.
+fn select(
+    keep: &Keep,
+    candidates: &[Candidate],
+    indexes: &[usize],
+    parts: &Parts<'_>,
+) -> Vec<(usize, &'static str)> {
+    let beside_failures = parts.beside_failures();
+    let rank_of = |index: &usize| match beside_failures.contains(index) {
+        true => candidates[*index].rank.max(Rank::Partial),
+        false => candidates[*index].rank,
+    };
+
+    let mut selected = Vec::new();
+    for rank in BTreeSet::from_iter(indexes.iter().map(rank_of)) {
+        let rivals = Vec::from_iter(indexes.iter().copied().filter(|it| rank_of(it) <= rank));
+        let kept = by_rule(keep, candidates, &rivals, parts);
+        selected.extend(kept.into_iter().filter(|(index, _)| rank_of(index) == rank));
+    }
+    selected
+}
+
+/// Returns the deliveries that stay with the `selected` and the `newest` ones, with the reason.
+fn companions(
+    parts: &Parts<'_>,
+    selected: &[(usize, &'static str)],
+    newest: BTreeSet<usize>,
+) -> Vec<(usize, &'static str)> {
+    let mut anchors = newest.clone();
+    anchors.extend(selected.iter().map(|(index, _)| *index));
+    let of_days = parts.of_days(&anchors).into_iter().map(|it| (it, "day is kept"));
+
+    // A snapshot that stands for a time must restore as it did. `within` keeps its predecessors.
+    let mut ends = newest;
+    ends.extend(selected.iter().filter(|(_, why)| *why != WITHIN).map(|(index, _)| *index));
+    let of_windows = ends.into_iter().flat_map(|it| parts.of_window(it));
+
+    of_days.chain(of_windows.map(|it| (it, "restored with a later one"))).collect()
+}
+
 /// Applies the policy to the candidates at `indexes`, which are ordered newest first. Returns the
 /// index of each kept one with the name of the rule.
-fn by_rule(keep: &Keep, candidates: &[Candidate], indexes: &[usize]) -> Vec<(usize, &'static str)> {
+fn by_rule(
+    keep: &Keep,
+    candidates: &[Candidate],
+    indexes: &[usize],
+    parts: &Parts<'_>,
+) -> Vec<(usize, &'static str)> {
     let zone = keep.zone();
     let time = |index: &usize| candidates[*index].at.to_zoned(zone.clone());
     let mut kept = Vec::new();
     for (per, count) in &keep.counts {
+        let runs = (*per == Per::Snapshot).then(|| parts.last_of_runs(indexes));
+        let indexes = runs.as_deref().unwrap_or(indexes);
+
         let (mut left, mut last) = (*count, None);
         for (position, index) in indexes.iter().enumerate() {
             let key = period_key(*per, position, &time(index));
@@ -105,7 +190,7 @@ fn by_rule(keep: &Keep, candidates: &[Candidate], indexes: &[usize]) -> Vec<(usi
     }
     let since = indexes.first().and_then(|newest| keep.since(&time(newest)));
     let recent = indexes.iter().filter(|index| since.is_some_and(|at| candidates[**index].at > at));
-    kept.extend(recent.map(|index| (*index, "within")));
+    kept.extend(recent.map(|index| (*index, WITHIN)));
     kept
 }
 
@@ -131,6 +216,7 @@ fn period_key(per: Per, position: usize, at: &Zoned) -> (i64, i64, i64, i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::delivered_files::DeliveredFile;
 
     /// Parses a candidate: `2024-03-01T12` is complete, and the prefixes `~`, `-`, `<` and `!` mean
     /// doubtful, partial, backdated and held.
@@ -138,6 +224,7 @@ mod tests {
         let time = text.trim_start_matches(['~', '-', '<', '!']);
         Candidate {
             needs_previous: false,
+            contents: Contents::WholeSource,
             name: text.to_owned(),
             group: Group { series: "x".to_owned(), writer: None },
             at: format!("{time}:00:00Z").parse().unwrap(),
@@ -235,6 +322,54 @@ mod tests {
         assert_eq!(kept("last 1", &all).len(), all.len());
         assert_eq!(kept("last 1", &["<2024-01-01T00", "2024-01-02T00"]), ["2024-01-02T00"]);
         assert_eq!(kept("last 1", &["-2024-01-01T00", "-2024-01-02T00"]), ["-2024-01-02T00"]);
+    }
+
+    /// Returns the kept deliveries, oldest first. Each is a day and an hour of January, and its
+    /// files, or `?` if its manifest lists none.
+    fn kept_deliveries(rule: &str, all: &str) -> String {
+        let delivery = |text: &str| {
+            let (time, names) = text.split_once(':').unwrap();
+            let (rank, time) = time.split_at(time.len() - "01T00".len());
+            let files = names.bytes().map(|name| DeliveredFile::new(&[name], 1, false));
+            let files = (names != "?").then(|| DeliveredFiles::new(files.collect()));
+
+            let plain = candidate(&format!("{rank}2024-01-{time}"));
+            Candidate {
+                name: text.to_owned(),
+                contents: Contents::Delivery { files, night_bytes: 0, is_accepted: false },
+                ..plain
+            }
+        };
+
+        let decisions =
+            decide(Some(&rule.parse().unwrap()), all.split(' ').map(delivery).collect());
+        let kept = decisions.into_iter().rev().filter(|it| !it.reasons.is_empty());
+        Vec::from_iter(kept.map(|it| it.name)).join(" ")
+    }
+
+    #[test]
+    fn a_kept_day_of_deliveries_is_kept_whole() {
+        for (rule, all, left) in [
+            ("daily 1", "01T02:a 02T01:b 02T02:c 02T23:d", "02T01:b 02T02:c 02T23:d"),
+            ("daily 1", "02T01:a 02T02:ab 02T03:b 02T04:b", "02T02:ab 02T04:b"),
+            ("last 1", "02T01:a 02T02:b 02T03:a 02T04:b", "02T03:a 02T04:b"),
+            (
+                "last 2",
+                "01T02:a 02T01:a 02T02:b 03T01:a 03T02:b",
+                "02T01:a 02T02:b 03T01:a 03T02:b",
+            ),
+            ("last 2", "02T01:a 02T02:a 02T03:a", "02T02:a 02T03:a"),
+            ("last 1", "01T11:a 01T23:b 02T00:c", "01T23:b 02T00:c"),
+            ("daily 1 timezone Asia/Tokyo", "01T14:a 01T16:b 02T14:c", "01T16:b 02T14:c"),
+            // An earlier release has written or amended these.
+            ("daily 1", "01T02:? 02T01:? 02T02:a 02T03:?", "02T01:? 02T02:a 02T03:?"),
+            // A failed delivery repeats no good one, and its day displaces no whole day.
+            ("daily 1", "01T02:a 02T01:a 02T02:b ~02T03:a", "01T02:a 02T01:a 02T02:b ~02T03:a"),
+            ("daily 1", "01T02:a ~02T02:a 02T03:b ~03T02:a 03T03:b", "01T02:a ~03T02:a 03T03:b"),
+            ("daily 1", "01T02:a ~02T02:a 02T03:b 02T04:a", "02T03:b 02T04:a"),
+        ] {
+            assert_eq!(kept_deliveries(rule, all), left, "{rule}: {all}");
+        }
     }
 
     #[test]

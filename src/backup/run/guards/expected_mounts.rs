@@ -2,11 +2,11 @@
 
 use crate::backup::engine::Selection;
 use crate::backup::excludes::Excludes;
-use crate::backup::ingest::gate::ENTRIES_MIN;
 use crate::backup::io::mount_points::{
     is_mount_point, is_mounted_with_data, is_transient, is_volume, mount_point_of,
 };
 use crate::backup::model::manifest::Manifest;
+use crate::backup::model::shrinkage::ENTRIES_MIN;
 use crate::backup::model::walk_notes::{Extent, Notes};
 use crate::backup::model::walk_rules::WalkRules;
 use jiff::Timestamp;

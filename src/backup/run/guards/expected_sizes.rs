@@ -1,7 +1,7 @@
 //! Detects one path that has lost its data while the other paths of its strategy have not.
 
-use crate::backup::ingest::gate::{ENTRIES_MIN, SHRINK_FACTOR, shrinkage};
 use crate::backup::model::manifest::{Manifest, Missed};
+use crate::backup::model::shrinkage::{ENTRIES_MIN, SHRINK_FACTOR, shrinkage};
 use crate::backup::model::walk_notes::Extent;
 use crate::backup::strategy::path_pattern::covers;
 use jiff::Timestamp;

@@ -6,12 +6,14 @@
 use super::expected_tasks::RECENT_SNAPSHOTS;
 use super::files::{BackupDir, Node};
 use super::history::{History, LastGood, TaskRecord, parse_time};
-use crate::backup::catalog::{Catalog, SNAPSHOTS, newest_first};
+use crate::backup::catalog::{Catalog, SNAPSHOTS, deliveries, newest_first};
 use crate::backup::error::error_text;
+use crate::backup::model::delivery::open_failures;
 use crate::backup::model::manifest::{Manifest, timestamp};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{RESTIC, STREAM};
 use crate::error::Error;
+use crate::limits::DELIVERIES_COMPARED_MAX;
 use crate::tree::Ino;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +107,9 @@ impl TaskStatuses<'_> {
         if task.name == RESTIC {
             return Ok(restic_status(task, all.filter(|(_, it)| it.is_made_by(task)).collect()));
         }
+        let is_delivered = self.has_deliveries(task);
         let mut record = match self.catalog.latest(&self.node.name)? {
+            None if is_delivered => from_manifests(task, all),
             None => TaskRecord::default(),
             Some(latest) if self.manifest(&latest)?.series() == STREAM => from_manifests(task, all),
             Some(_) if *task == Task::of_streams() => {
@@ -122,7 +126,48 @@ impl TaskStatuses<'_> {
             record.ended = Some(timestamp(at));
             record.failed = Some(format!("no snapshot was stored: {why}"));
         }
+
+        if is_delivered {
+            self.add_delivery_failure(&mut record)?;
+        }
         Ok(record)
+    }
+
+    /// Returns whether the node's newest written stream came from a `backup` directory that is in
+    /// use. It is not if it is gone, and a strategy without a line for streams has taken over.
+    fn has_deliveries(&self, task: &Task) -> bool {
+        let is_expected = self.has_backup_entry() || *task != Task::of_streams();
+        let count = if is_expected { RECENT_SNAPSHOTS } else { 1 };
+
+        let all = newest_first(self.catalog, &self.node.name).into_iter().flatten();
+        all.take(count).find(|(_, it)| it.series() == STREAM).is_some_and(|(_, it)| it.directory)
+    }
+
+    fn has_backup_entry(&self) -> bool {
+        self.backup_dir.0.tree().lookup(self.node.directory, b"backup").is_ok()
+    }
+
+    /// Records that the `backup` directory is missing, or a failure that good deliveries of other
+    /// files have followed.
+    fn add_delivery_failure(&self, record: &mut TaskRecord) -> Result<(), Error> {
+        if !self.has_backup_entry() {
+            record.failed = Some("its `backup` directory is missing: make it again".into());
+        }
+        if record.failed.is_some() {
+            return Ok(());
+        }
+
+        let recent = deliveries::recent(self.catalog, &self.node.name)?;
+        if let Some(failed) = open_failures(&recent).next() {
+            let name = failed.manifest.name();
+            let why = complaint(&failed.manifest).unwrap_or_default();
+            record.failed = Some(format!(
+                "{name} stays a failure until its files arrive again, or `keepfs backup forget` \
+                 drops it; it is {why}"
+            ));
+            record.ended = Some(failed.manifest.finished.clone());
+        }
+        Ok(())
     }
 
     fn manifest(&self, snapshot: &str) -> Result<Manifest, Error> {
@@ -165,8 +210,7 @@ fn restic_status(task: &Task, snapshots: Vec<(String, Manifest)>) -> TaskRecord 
 fn from_manifests(task: &Task, snapshots: impl Iterator<Item = (String, Manifest)>) -> TaskRecord {
     let mut record = TaskRecord::default();
     for (name, manifest) in snapshots.filter(|(_, manifest)| manifest.is_made_by(task)) {
-        let shrunk = manifest.unaccepted_shrinkage().and(manifest.warning.as_ref());
-        match manifest.complaint().or(shrunk.map(|why| format!("much smaller: {why}"))) {
+        match complaint(&manifest) {
             Some(why) => {
                 record.failed.get_or_insert(format!("{name} is {why}"));
                 record.ended.get_or_insert(manifest.finished);
@@ -180,6 +224,12 @@ fn from_manifests(task: &Task, snapshots: impl Iterator<Item = (String, Manifest
     record
 }
 
+/// Returns why a snapshot is no good backup.
+fn complaint(manifest: &Manifest) -> Option<String> {
+    let shrunk = manifest.unaccepted_shrinkage().and(manifest.warning.as_ref());
+    manifest.complaint().or(shrunk.map(|why| format!("much smaller: {why}")))
+}
+
 /// Returns the inodes whose changes can affect [`TaskStatuses::get`].
 pub fn inodes_to_watch(backup_dir: &BackupDir, catalog: &dyn Catalog, node: &Node) -> Vec<Ino> {
     let Ok(snapshots) = backup_dir.0.tree().lookup(node.directory, SNAPSHOTS.as_bytes()) else {
@@ -188,6 +238,10 @@ pub fn inodes_to_watch(backup_dir: &BackupDir, catalog: &dyn Catalog, node: &Nod
     let names = catalog.shared_snapshots(&node.name).unwrap_or_default();
 
     let tree = backup_dir.0.tree();
-    let newest = names.iter().rev().take(RECENT_SNAPSHOTS);
+    let backup = tree.lookup(node.directory, b"backup").ok().and_then(|it| tree.attributes(it));
+    let is_delivered = backup.is_some_and(|it| it.is_directory());
+    let count = if is_delivered { DELIVERIES_COMPARED_MAX } else { RECENT_SNAPSHOTS };
+
+    let newest = names.iter().rev().take(count);
     newest.flat_map(|name| tree.lookup(snapshots, name.as_bytes())).chain([snapshots]).collect()
 }

@@ -1,13 +1,15 @@
 //! Serializes a spooled backup as a tar stream.
 
+use crate::cluster::delivered_files::{DeliveredFile, DeliveredFiles};
 use crate::cluster::tar_header::{self, PaxRecord};
 use crate::mount::backup::spool::files::Spool;
-use crate::tree::{Attributes, Ino, Name, Tree};
+use crate::tree::{Attributes, Ino, Kind, Name, Tree};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use tar::{Builder, EntryType};
 
 /// One directory entry of a spooled backup.
@@ -16,6 +18,28 @@ pub struct ArchiveEntry {
     pub name: Name,
     pub path: PathBuf,
     pub attributes: Attributes,
+}
+
+impl ArchiveEntry {
+    /// Returns whether it is anything that an archive can hold, other than a directory.
+    pub fn is_file(&self) -> bool {
+        !matches!(self.attributes.kind, Kind::Directory | Kind::Socket)
+    }
+}
+
+/// Returns whether there is anything but directories in or below `directory`.
+pub fn has_files(tree: &Tree, directory: Ino) -> bool {
+    let mut pending = vec![directory];
+    while let Some(next) = pending.pop() {
+        if tree.attributes(next).is_some_and(|it| !it.is_directory()) {
+            return true;
+        }
+        let _ = tree.list(next, 0, &mut |entry| {
+            pending.push(entry.ino);
+            true
+        });
+    }
+    false
 }
 
 /// Lists a directory recursively, parents before children and sorted by name.
@@ -53,10 +77,11 @@ pub fn write(
 ) -> io::Result<()> {
     let mut tar = Builder::new(output);
     let mut first_names = BTreeMap::new();
+    let mut comment = Some(list_files(spool, items).to_comment());
     for ArchiveEntry { path, attributes, .. } in items {
         let Attributes { ino, kind, mode, uid, gid, rdev, .. } = *attributes;
         let Some(mut header) = tar_header::header(kind, mode, uid, gid, rdev)? else { continue };
-        let pax = pax_records(tree, attributes);
+        let pax = Vec::from_iter(comment.take().into_iter().chain(pax_records(tree, attributes)));
         tar.append_pax_extensions(pax.iter().map(|(key, value)| (&**key, &**value)))?;
         let first = *first_names.entry(ino).or_insert(path);
         if first != path {
@@ -77,6 +102,16 @@ pub fn write(
         }
     }
     tar.into_inner()?.flush()
+}
+
+fn list_files(spool: &Spool, items: &[ArchiveEntry]) -> DeliveredFiles {
+    let describe = |item: &ArchiveEntry| {
+        let spooled = spool.get(item.attributes.ino);
+        let bytes = spooled.as_ref().map_or(0, |it| it.size());
+        let is_appended = spooled.is_some_and(|it| it.is_appended.load(Ordering::Relaxed));
+        DeliveredFile::new(item.path.as_os_str().as_bytes(), bytes, is_appended)
+    };
+    DeliveredFiles::new(items.iter().filter(|it| it.is_file()).map(describe).collect())
 }
 
 /// Returns the PAX records for data that the header cannot hold: exact mtime, symlink target and

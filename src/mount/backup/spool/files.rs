@@ -29,6 +29,8 @@ pub struct SpoolFile {
     pub size: AtomicU64,
     /// Whether it lacks a write since it was last emptied.
     pub(crate) is_flawed: AtomicBool,
+    /// Whether it was last opened for writing with `O_APPEND` while it was empty.
+    pub(crate) is_appended: AtomicBool,
     /// Whether it is spilled, and nobody seems to be working on it.
     pub(super) is_left: AtomicBool,
 }
@@ -109,7 +111,13 @@ impl Spool {
 impl SpoolFile {
     pub(super) fn new(ino: Ino, directory: &Path) -> SpoolFile {
         let path = directory.join(ino.0.to_string());
-        SpoolFile { path, size: 0.into(), is_flawed: false.into(), is_left: false.into() }
+        SpoolFile {
+            path,
+            size: 0.into(),
+            is_flawed: false.into(),
+            is_appended: false.into(),
+            is_left: false.into(),
+        }
     }
 
     pub(crate) fn directory(&self) -> &Path {

@@ -4,9 +4,10 @@
 //! Names, owners, modes and timestamps are stored in the tree as usual. File data is spooled on
 //! this host's disk instead, so files can have any size and be written in any order. Once the
 //! copying processes have exited, a thread streams the files to the backup store as a tar archive.
-//! It deletes them when the snapshot is stored.
+//! It deletes them when the snapshot is stored. Their directories stay while their script runs.
 
 mod archive;
+mod directories;
 pub(crate) mod files;
 pub(in crate::mount) mod spill;
 mod spill_watch;
@@ -20,6 +21,7 @@ use crate::limits::{SPOOLED_PER_HOST_MAX, SPOOLED_PER_NODE_MAX};
 use crate::mount::backup::{is_backup_name, is_loose_name};
 use crate::mount::{Caller, MountConfig, MountCore};
 use crate::tree::{Command, Ino, NewNode, Refusal, Reply, Tree};
+use directories::ScriptWork;
 use files::SpoolFile;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -40,6 +42,8 @@ pub(crate) struct SpooledBackups {
     /// start.
     spool: Option<PathBuf>,
     active: Mutex<BTreeMap<Ino, Arc<SpooledBackup>>>,
+    /// By `backup` directory. Shared with the operations in flight.
+    scripts: Arc<Mutex<BTreeMap<Ino, ScriptWork>>>,
     /// Whether all snapshots stored since the last `commit` are complete, per directory.
     all_complete: Mutex<BTreeMap<Ino, bool>>,
     /// The files in the tree that were not let outgrow it since they were last emptied.
@@ -60,6 +64,7 @@ impl SpooledBackups {
             store: config.streams.clone(),
             spool,
             active: Mutex::default(),
+            scripts: Arc::default(),
             all_complete: Mutex::default(),
             cut: Mutex::default(),
             turns: Mutex::default(),
@@ -90,6 +95,8 @@ impl SpooledBackups {
 pub struct SpoolOperation {
     guard: BusyGuard,
     creates_file: bool,
+    /// Where to record the directory that the command makes, if it makes one.
+    scripts: Option<Arc<Mutex<BTreeMap<Ino, ScriptWork>>>>,
     /// The inode that may lose its last link through the command.
     unlinked: Option<Ino>,
 }
@@ -100,6 +107,10 @@ impl SpoolOperation {
         if let (true, Reply::Created { ino, .. }) = (self.creates_file, reply) {
             core.view.spooled.add(*ino, self.guard.spool());
         }
+        if let (Some(scripts), Reply::Created { ino, .. }) = (&self.scripts, reply) {
+            scripts.lock().entry(self.guard.0.directory).or_default().note_directory(*ino);
+        }
+
         let is_deleted =
             |ino: &Ino| core.cluster.tree().attributes(*ino).is_none_or(|it| it.links == 0);
         core.view.spooled.mark_unlinked(self.unlinked.filter(is_deleted));
@@ -198,35 +209,55 @@ impl SpooledBackups {
         if let Some(tracking_guard) = guard.as_ref().and_then(|it| it.0.begin_change()) {
             self.core.pending.pool.run(move || tracking_guard.0.add_writer(caller.pid));
         }
-        let creates_file = matches!(command, Command::Create(it) if it.node == NewNode::File);
-        Ok(guard.map(|at_work| SpoolOperation { guard: at_work, creates_file, unlinked }))
+        if let Some(directory) = directory.filter(|_| adds) {
+            self.scripts.lock().entry(directory).or_default().note_addition(caller.pid);
+        }
+
+        let creates = |node| matches!(command, Command::Create(it) if it.node == node);
+        let creates_file = creates(NewNode::File);
+        let scripts = creates(NewNode::Directory).then(|| Arc::clone(&self.scripts));
+        Ok(guard.map(|guard| SpoolOperation { guard, creates_file, scripts, unlinked }))
     }
 
     /// Handles a write to a node's `commit` file: `done` runs once the files copied through this
-    /// mount are in a snapshot.
+    /// mount are in a snapshot, and their directories are gone.
     ///
     /// An `fsync` of the directory cannot serve this purpose, because the kernel would hold the
     /// directory lock meanwhile.
     ///
     /// # Errors
     /// EBUSY if the files belong to another mount. See also [`SpooledBackups::take_result`].
-    pub(crate) fn commit(&self, node: &str, done: StreamDone<()>) {
+    pub(crate) fn commit(self: &Arc<Self>, node: &str, done: StreamDone<()>) {
         let tree = self.core.cluster.tree();
         let found = tree.at_path(format!("/backup/node/{node}/backup").as_bytes());
         let Some(directory) = found.and_then(|ino| backup_directory_of(&tree, ino)) else {
             return done(Err(Errno::NOTDIR.into()));
         };
         drop(tree);
-        if let Some(backup) = self.for_directory(directory) {
+
+        let active = self.for_directory(directory);
+        if let Some(backup) = &active {
             let mut state = backup.state.lock();
             if !state.is_finished {
                 state.commit_requested_at = Some(state.changes);
                 return state.waiting.push(done);
             }
-        } else if !is_empty(&self.core.cluster.tree(), directory) {
-            return done(Err(Errno::BUSY.into()));
         }
-        done(self.take_result(directory).map_err(Into::into));
+
+        let has_leftovers = match active {
+            Some(_) => self.scripts.lock().get(&directory).is_some_and(ScriptWork::has_directories),
+            None => !is_empty(&self.core.cluster.tree(), directory),
+        };
+        if !has_leftovers {
+            self.scripts.lock().entry(directory).and_modify(ScriptWork::end);
+            return done(self.take_result(directory).map_err(Into::into));
+        }
+
+        // A backup without files removes the directories.
+        let Ok(guard) = self.join(directory) else { return done(Err(Errno::BUSY.into())) };
+        let mut state = guard.0.state.lock();
+        state.commit_requested_at = Some(state.changes);
+        state.waiting.push(done);
     }
 
     /// Joins the active backup into `directory`, or starts a new one.
@@ -239,7 +270,7 @@ impl SpooledBackups {
         let spool = self.spool.as_ref().filter(|_| !is_clone(&*self.core.cluster));
         let spool = spool.ok_or(Refusal::NotPermitted)?;
         let tree = self.core.cluster.tree();
-        if existing.is_none() && !is_empty(&tree, directory) {
+        if existing.is_none() && archive::has_files(&tree, directory) {
             let path =
                 String::from_utf8_lossy(&tree.path(directory).unwrap_or_default()).into_owned();
             log::warn!(

@@ -5,7 +5,6 @@ use crate::cluster::streams::StreamDone;
 use crate::procfs;
 use crate::procfs::processes::{self, CloseCause};
 use crate::procfs::producers::Producers;
-use crate::procfs::script_output::Script;
 use crate::procfs::shells::is_shell;
 use crate::tree::Ino;
 use parking_lot::Mutex;
@@ -20,8 +19,6 @@ use std::time::{Duration, Instant};
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// Idle time after which a writer that is still running is no longer waited for.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(600);
-/// The longest wait for the next file that the script is writing elsewhere.
-const NEXT_FILE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
 /// The start of the links in a spool that name its writers. Each points to the scope of its pid.
 const WRITER_PREFIX: &str = "writer-";
@@ -36,8 +33,6 @@ pub struct SpooledBackup {
     pub state: Mutex<SpoolState>,
     /// The producers, and the pids of those that write here directly. Locked while `/proc` is read.
     producers: Mutex<(Producers, BTreeSet<u32>)>,
-    /// The script of the first writer.
-    script: Mutex<Option<Script>>,
 }
 
 /// The mutable state of a spooled backup.
@@ -85,7 +80,6 @@ impl SpooledBackup {
             spool,
             state: Mutex::new(state),
             producers: Mutex::default(),
-            script: Mutex::default(),
         })
     }
 
@@ -104,8 +98,6 @@ impl SpooledBackup {
     /// exit status. Shells are exempt, because they move on to other commands. May block on
     /// processes.
     pub fn add_writer(&self, thread: u32) {
-        self.script.lock().get_or_insert_with(|| Script::of(thread));
-
         let (producers, writers) = &mut *self.producers.lock();
         let process = (!writers.contains(&thread)).then(|| processes::process_of(thread)).flatten();
         match process {
@@ -154,10 +146,6 @@ impl SpooledBackup {
     /// [`SpoolState::changes`] and the reason why the backup may be incomplete, if any. A `commit`
     /// declares the copy complete.
     pub fn poll_complete(&self, trusts_producers: bool) -> Option<(u64, Option<String>)> {
-        if self.awaits_next_file() {
-            return None;
-        }
-
         let (producers, _) = &mut *self.producers.lock();
         producers.set_trusting(trusts_producers);
         let writer = producers.writer();
@@ -180,19 +168,6 @@ impl SpooledBackup {
     pub(super) fn poll_idle(&self) -> Option<(u64, Option<String>)> {
         let state = self.state.lock();
         (state.busy_count == 0).then(|| (state.changes, state.flaw.clone()))
-    }
-
-    /// Returns whether the script has lately been writing a file that it may move here next. In a
-    /// snapshot of its own, that one would displace these.
-    fn awaits_next_file(&self) -> bool {
-        let state = self.state.lock();
-        let is_waiting = state.busy_count == 0
-            && state.commit_requested_at != Some(state.changes)
-            && state.last_activity.elapsed() < NEXT_FILE_TIMEOUT;
-        drop(state);
-
-        is_waiting
-            && self.script.lock().as_mut().is_some_and(|it| it.writes_another_file(QUIET_PERIOD))
     }
 }
 

@@ -5,6 +5,7 @@
 //! files change while they are being stored.
 
 use super::archive::{self, ArchiveEntry};
+use super::directories::ScriptWork;
 use super::state::SpooledBackup;
 use super::{SpooledBackups, backup_directory_of};
 use crate::cluster::streams::{StreamSink, wait};
@@ -24,35 +25,63 @@ use std::time::{Duration, Instant};
 
 /// Delay before retrying after a failure, unless a `commit` arrives sooner.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
+/// The interval at which the scripts of remaining directories are checked.
+const SCRIPT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Size of each write to the store.
 const WRITE_CHUNK_BYTES: usize = 256 << 10;
 /// The flaw recorded for a spooled backup that an earlier daemon left unfinished.
 const INTERRUPTED: &str = "keepfs was stopped before it was stored";
+const NO_FILE: &str = "only directories were made in `backup`, and no file";
 
 /// The progress of one backup toward its snapshot.
 pub(super) struct Worker {
     backup: Arc<SpooledBackup>,
-    has_begun: bool,
-    /// The time of the next attempt after a failure.
+    phase: Phase,
+    /// The time of the next attempt after a failure, or of the next look at the scripts.
     due: Instant,
+}
+
+enum Phase {
+    New,
+    Copying,
+    /// The files are stored, and directories remain for their scripts.
+    AwaitingScripts,
 }
 
 impl Worker {
     pub fn new(backup: &Arc<SpooledBackup>) -> Worker {
-        Worker { backup: Arc::clone(backup), has_begun: false, due: Instant::now() }
+        Worker { backup: Arc::clone(backup), phase: Phase::New, due: Instant::now() }
     }
 
-    /// Stores the backup if it is complete, and breaks once it is stored. May block.
-    pub fn step(&mut self, spool: &SpooledBackups) -> ControlFlow<()> {
+    /// Does the next piece of work, and breaks when there is none left. May block.
+    pub fn step(&mut self, spool: &Arc<SpooledBackups>) -> ControlFlow<()> {
         let backup = &self.backup;
-        if !std::mem::replace(&mut self.has_begun, true) {
-            // The directory lets a restarted daemon find this backup. If creating it fails, writing
-            // the first file fails too.
-            let _ = files::make_directory(&backup.spool);
-            backup.add_earlier_writers();
-            return ControlFlow::Continue(());
+        match self.phase {
+            Phase::New => {
+                // The directory lets a restarted daemon find this backup. If creating it fails,
+                // writing the first file fails too.
+                let _ = files::make_directory(&backup.spool);
+                backup.add_earlier_writers();
+                self.phase = Phase::Copying;
+            }
+            Phase::Copying => {
+                if self.store_if_complete(spool).is_break() {
+                    spool.watch_scripts(self.backup.directory)?;
+                    self.phase = Phase::AwaitingScripts;
+                }
+            }
+            Phase::AwaitingScripts if Instant::now() >= self.due => {
+                self.due = Instant::now() + SCRIPT_POLL_INTERVAL;
+                return spool.poll_scripts(backup.directory);
+            }
+            Phase::AwaitingScripts => {}
         }
+        ControlFlow::Continue(())
+    }
 
+    /// Breaks once the backup is stored.
+    fn store_if_complete(&mut self, spool: &SpooledBackups) -> ControlFlow<()> {
+        let backup = &self.backup;
         spool.core.view.spooled.sweep();
         let is_due = Instant::now() >= self.due || !backup.state.lock().waiting.is_empty();
         let Some((changes, flaw)) = is_due.then(|| spool.poll(backup)).flatten() else {
@@ -105,6 +134,39 @@ impl SpooledBackups {
         self.resume_spilled();
     }
 
+    /// Continues if directories remain and no other worker watches their scripts.
+    fn watch_scripts(&self, directory: Ino) -> ControlFlow<()> {
+        let mut scripts = self.scripts.lock();
+        match scripts.get_mut(&directory).filter(|it| it.has_directories() && !it.is_watched) {
+            Some(work) => work.is_watched = true,
+            None => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Has the remaining directories removed when their scripts have ended. Breaks if none is left.
+    fn poll_scripts(self: &Arc<Self>, directory: Ino) -> ControlFlow<()> {
+        let exists = is_backup_directory(&self.core.cluster.tree(), directory);
+        let mut scripts = self.scripts.lock();
+        let work = scripts.entry(directory).or_default();
+        if !exists || !work.has_directories() {
+            work.is_watched = false;
+            return ControlFlow::Break(());
+        }
+
+        let has_ended = !work.goes_on();
+        drop(scripts);
+
+        // A backup without files removes them. After a failure, the next poll tries again.
+        if has_ended
+            && self.for_directory(directory).is_none()
+            && !archive::has_files(&self.core.cluster.tree(), directory)
+        {
+            drop(self.join(directory));
+        }
+        ControlFlow::Continue(())
+    }
+
     /// Polls a backup. One that has lost its directory and has no file waits for no writer. The
     /// tree may be too old to tell that of an earlier daemon's.
     fn poll(&self, backup: &SpooledBackup) -> Option<(u64, Option<String>)> {
@@ -138,7 +200,7 @@ impl SpooledBackups {
         if !is_backup_directory(&tree, backup.directory) && local_files.is_disjoint(&in_tree) {
             all.clear();
         }
-        self.all_complete.lock().retain(|directory, _| tree.attributes(*directory).is_some());
+        self.forget_removed();
 
         let is_local = |it: &ArchiveEntry| {
             it.attributes.kind != Kind::File || local_files.contains(&it.attributes.ino)
@@ -151,8 +213,18 @@ impl SpooledBackups {
         let elsewhere = |it: &ArchiveEntry| format!("{} was written elsewhere", it.path.display());
         let removed =
             || (!local_files.is_subset(&in_tree)).then(|| "files were removed elsewhere".into());
+
+        // Without a file, a snapshot only records that a writer or a whole script has failed.
+        let mut has_ended = self.have_scripts_ended(backup, changes);
+        let is_delivery = items.iter().any(ArchiveEntry::is_file)
+            || flaw.as_deref().is_some_and(|it| it != INTERRUPTED) && !items.is_empty();
+        let is_fruitless = !is_delivery
+            && has_ended
+            && self.scripts.lock().get(&backup.directory).is_some_and(|it| it.is_fruitless(&items));
         let flaw = flaw.or(others.first().map(elsewhere)).or_else(removed);
-        if let (Some(streams), false) = (&self.store, items.is_empty()) {
+        let flaw = flaw.or(is_fruitless.then(|| NO_FILE.to_owned()));
+
+        if let (Some(streams), true) = (&self.store, is_delivery || is_fruitless) {
             let node =
                 node_name(&self.core.cluster.tree(), backup.directory).ok_or(Errno::STALE)?;
             let mut sink = streams.begin_directory(&node)?;
@@ -169,17 +241,62 @@ impl SpooledBackups {
         } else if flaw.is_some() {
             self.all_complete.lock().insert(backup.directory, false);
         }
+
+        if is_delivery {
+            self.scripts.lock().entry(backup.directory).or_default().note_delivery();
+            has_ended = self.have_scripts_ended(backup, changes);
+        }
         items.extend(others.into_iter().filter(|it| has_leftovers && it.attributes.size == 0));
-        self.remove_staged_files(backup, changes, &items)
+        self.clear_directory(backup, changes, items, has_ended)
+    }
+
+    /// Drops the records of directories that no longer exist.
+    fn forget_removed(&self) {
+        let mut scripts = self.scripts.lock();
+        let mut all_complete = self.all_complete.lock();
+        let tree = self.core.cluster.tree();
+
+        all_complete.retain(|directory, _| tree.attributes(*directory).is_some());
+        scripts.retain(|directory, _| tree.attributes(*directory).is_some());
+        scripts.values_mut().for_each(|work| work.retain(&tree));
+    }
+
+    /// Returns whether no script needs its directories after the change count `changes`.
+    fn have_scripts_ended(&self, backup: &SpooledBackup, changes: u64) -> bool {
+        let is_committed = backup.state.lock().commit_requested_at == Some(changes);
+        is_committed
+            || !self.scripts.lock().get_mut(&backup.directory).is_some_and(ScriptWork::goes_on)
+    }
+
+    /// Removes the stored files among `items`, and the directories if their script `has_ended`.
+    fn clear_directory(
+        &self,
+        backup: &Arc<SpooledBackup>,
+        changes: u64,
+        mut items: Vec<ArchiveEntry>,
+        has_ended: bool,
+    ) -> io::Result<()> {
+        let is_committed = backup.state.lock().commit_requested_at == Some(changes);
+        let removes_all = is_committed || backup.node.is_none();
+
+        let mut scripts = self.scripts.lock();
+        let work = scripts.entry(backup.directory).or_default();
+        items.retain(|it| {
+            !it.attributes.is_directory() || has_ended && (removes_all || work.may_remove(it))
+        });
+        drop(scripts);
+
+        self.remove_staged_files(backup, changes, &items, has_ended)
     }
 
     /// Deletes the stored entries from the tree, and then their spool files. Fails with EAGAIN if
-    /// the backup has changed since it was stored.
+    /// the backup has changed since it was stored. `has_ended` says that of its scripts.
     fn remove_staged_files(
         &self,
         backup: &Arc<SpooledBackup>,
         changes: u64,
         items: &[ArchiveEntry],
+        has_ended: bool,
     ) -> io::Result<()> {
         let session = self.core.cluster.wait_for_session().map_err(|_| Errno::ROFS)?;
         let (sender, receiver) = unbounded();
@@ -188,6 +305,10 @@ impl SpooledBackups {
             return Err(Errno::AGAIN.into());
         }
         state.is_finished = true;
+        if has_ended {
+            self.scripts.lock().entry(backup.directory).and_modify(ScriptWork::end);
+        }
+
         // Submit under the lock, so that the next backup's entries follow these deletions in the
         // log.
         for ArchiveEntry { parent, name, attributes, .. } in items.iter().rev() {
@@ -208,10 +329,15 @@ impl SpooledBackups {
         // The invalidator skips this mount's own changes, but these did not come from the
         // kernel. Invalidate them here.
         if let Some(kernel) = self.core.channel.kernel.get() {
-            for item in items.iter().filter(|item| item.parent == backup.directory) {
+            let removed = BTreeSet::from_iter(items.iter().map(|item| item.attributes.ino));
+            let mut remaining = BTreeSet::from([backup.directory]);
+            for item in items.iter().filter(|item| !removed.contains(&item.parent)) {
                 let _ = kernel.invalidate_entry(item.parent, &item.name);
+                remaining.insert(item.parent);
             }
-            let _ = kernel.invalidate_inode(backup.directory, Pages::Invalidate);
+            for directory in remaining {
+                let _ = kernel.invalidate_inode(directory, Pages::Invalidate);
+            }
         }
         if unconfirmed > 0 {
             let mut state = backup.state.lock();

@@ -113,6 +113,13 @@ impl SpooledBackups {
                 Ok(open) => HandleKind::Spooled(Arc::new(open)),
                 Err(errno) => return reply.error(errno),
             };
+            if let HandleKind::Spooled(open) = &kind
+                && open.busy.is_some()
+                && open.spooled.size() == 0
+            {
+                open.spooled.is_appended.store(flags & libc::O_APPEND != 0, Ordering::Relaxed);
+            }
+
             let mut handle = Handle::new(ino, flags, this.core.cluster.session(), kind);
             handle.opener = caller.pid;
             this.authorize(caller, &mut handle);

@@ -199,10 +199,34 @@ fn only_a_truncation_makes_a_writer_of_a_read_write_open() {
     }
 }
 
-/// B27
+/// B27, B61
 #[test]
-fn the_dumps_of_one_script_make_one_snapshot() {
+fn the_dumps_of_one_script_are_restored_together() {
     run("observer", "several_dumps");
+}
+
+/// B19, B61
+#[test]
+fn the_nights_of_a_backup_directory_are_kept_whole() {
+    if has_programs(&["faketime", "nc"]) {
+        run("observer", "delivery_nights");
+    }
+}
+
+/// B34, B62
+#[test]
+fn a_good_delivery_hides_no_failed_one() {
+    if has_programs(&["faketime", "nc"]) {
+        run("observer", "delivery_failures");
+    }
+}
+
+/// B7, B27, B62
+#[test]
+fn a_script_keeps_its_directories() {
+    if has_programs(&["faketime", "nc"]) {
+        run("observer", "script_directories");
+    }
 }
 
 /// B15, B34

@@ -7,7 +7,7 @@ declare -A scripts=(
     [commits]='for db in a b c; do set commits $db; . ./dump; done; echo >h/backup/node/commits/commit'
     [nested]='for db in a b c; do timeout 60 sh dump nested $db; done'
     [xargs]='echo a b c | xargs -n 1 sh dump xargs'
-    # This one is not waited for, although it has a log and keeps writing a file.
+    # This one has a log, and keeps writing a file until it sees its snapshot.
     [polls]='exec >log; for db in a b c; do echo $db >h/backup/node/polls/backup/$db; done
         until ls h/backup/node/polls/snapshots >seen 2>&1; do sleep 0.1; done'
 )
@@ -22,5 +22,5 @@ for script in $running; do soon is_gone $script; wait $script; done
 for name in "${!scripts[@]}"; do
     soon test -e $nodes/$name/snapshots/latest/files/c
     backup restore $name back-$name
-    equal "$name $(count $name) $(cat back-$name/* | xargs)" "$name 1 a b c"
+    equal "$name $(cat back-$name/* | xargs)" "$name a b c"
 done

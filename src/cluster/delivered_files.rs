@@ -1,0 +1,222 @@
+//! The list of the files in one *delivery*: a snapshot of a `backup` directory.
+//!
+//! The mount makes the list and sends it as a comment at the start of the archive, which tar and
+//! earlier releases ignore. The manifest keeps it. Names are hashed, which bounds their size.
+
+use super::tar_header::PaxRecord;
+use crate::limits::DELIVERY_NAMES_MAX;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
+
+const COMMENT_KEY: &str = "comment";
+const COMMENT_PREFIX: &str = "keepfs files ";
+/// A delivery is repeated only if at most this fraction of it is in files that were continued.
+const CONTINUED_DIVISOR: u64 = 10;
+
+/// The hash of one or more paths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct NameHash(u64);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeliveredFiles {
+    /// The number of entries other than directories.
+    pub count: usize,
+    /// Their total size.
+    pub bytes: u64,
+    /// Of all their names.
+    pub names: NameHash,
+    /// Those whose names have the lowest hashes, in that order.
+    pub listed: Vec<DeliveredFile>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct DeliveredFile {
+    pub name: NameHash,
+    pub bytes: u64,
+    /// Whether it was opened to append. It may then continue a file of an earlier snapshot.
+    pub is_appended: bool,
+}
+
+impl DeliveredFile {
+    pub fn new(path: &[u8], bytes: u64, is_appended: bool) -> DeliveredFile {
+        DeliveredFile { name: NameHash::of(path), bytes, is_appended }
+    }
+}
+
+impl DeliveredFiles {
+    pub fn new(mut files: Vec<DeliveredFile>) -> DeliveredFiles {
+        let count = files.len();
+        let bytes = files.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
+        let names = NameHash::of_set(files.iter().map(|it| it.name).collect());
+
+        files.sort_by_key(|it| it.name);
+        files.truncate(DELIVERY_NAMES_MAX);
+        DeliveredFiles { count, bytes, names, listed: files }
+    }
+
+    pub fn to_comment(&self) -> PaxRecord {
+        let json = serde_json::to_string(self).expect("a list of files is plain data");
+        (COMMENT_KEY.to_owned(), format!("{COMMENT_PREFIX}{json}").into_bytes())
+    }
+
+    /// Reads the list from the first bytes of an archive. Returns `None` if it has no valid one.
+    pub fn from_archive(start: &[u8]) -> Option<DeliveredFiles> {
+        let mut archive = tar::Archive::new(start);
+        let mut first = archive.entries().ok()?.raw(true).next()?.ok()?;
+        let record = first.pax_extensions().ok()??.next()?.ok()?;
+
+        let json = record.value().ok()?.strip_prefix(COMMENT_PREFIX)?;
+        let files: DeliveredFiles = serde_json::from_str(json).ok()?;
+        let is_valid = record.key() == Ok(COMMENT_KEY)
+            && files.listed.len() == files.count.min(DELIVERY_NAMES_MAX);
+        is_valid.then_some(files)
+    }
+
+    pub fn lists_all(&self) -> bool {
+        self.listed.len() == self.count
+    }
+
+    /// Returns whether all files were opened to append, as a log is.
+    pub fn are_appended(&self) -> bool {
+        self.listed.iter().all(|it| it.is_appended)
+    }
+}
+
+/// The names in a number of deliveries.
+#[derive(Default)]
+pub(crate) struct SeenNames {
+    replaced: BTreeSet<NameHash>,
+    appended: BTreeSet<NameHash>,
+    sets: BTreeSet<NameHash>,
+}
+
+impl SeenNames {
+    pub fn add(&mut self, files: &DeliveredFiles) {
+        for file in &files.listed {
+            let names = if file.is_appended { &mut self.appended } else { &mut self.replaced };
+            names.insert(file.name);
+        }
+        self.sets.insert(files.names);
+    }
+
+    /// Returns whether each name of `files` is known to be among them.
+    pub fn contain(&self, files: &DeliveredFiles) -> bool {
+        let is_seen = |it: &DeliveredFile| self.replaced.contains(&it.name) || self.continues(it);
+        self.sets.contains(&files.names) || files.lists_all() && files.listed.iter().all(is_seen)
+    }
+
+    /// Returns whether they make `files` unnecessary.
+    ///
+    /// A file that was only appended to has no later copy. That is tolerated for a small share of a
+    /// delivery, such as a log beside a dump.
+    pub fn cover(&self, files: &DeliveredFiles) -> bool {
+        self.contain(files)
+            && total(files, |it| self.continues(it)) <= files.bytes / CONTINUED_DIVISOR
+    }
+
+    /// Returns the size of those `files` that they are not known to replace.
+    pub fn other_bytes(&self, files: &DeliveredFiles) -> u64 {
+        match self.contain(files) {
+            true => total(files, |it| self.continues(it)),
+            false => {
+                files.bytes.saturating_sub(total(files, |it| self.replaced.contains(&it.name)))
+            }
+        }
+    }
+
+    /// Returns whether they have only later parts of `file`.
+    pub fn continues(&self, file: &DeliveredFile) -> bool {
+        self.appended.contains(&file.name) && !self.replaced.contains(&file.name)
+    }
+}
+
+/// Returns the size of the listed `files` that are counted.
+fn total(files: &DeliveredFiles, is_counted: impl Fn(&DeliveredFile) -> bool) -> u64 {
+    files.listed.iter().filter(|it| is_counted(it)).map(|it| it.bytes).fold(0, u64::saturating_add)
+}
+
+impl NameHash {
+    fn of(bytes: &[u8]) -> NameHash {
+        let digest = Sha256::digest(bytes);
+        NameHash(u64::from_be_bytes(std::array::from_fn(|at| digest[at])))
+    }
+
+    fn of_set(all: BTreeSet<NameHash>) -> NameHash {
+        NameHash::of(&Vec::from_iter(all.into_iter().flat_map(|it| it.0.to_be_bytes())))
+    }
+}
+
+impl From<NameHash> for String {
+    fn from(hash: NameHash) -> String {
+        format!("{:016x}", hash.0)
+    }
+}
+
+impl TryFrom<String> for NameHash {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<NameHash, String> {
+        u64::from_str_radix(&text, 16).map(NameHash).map_err(|_| format!("{text:?} is no hash"))
+    }
+}
+
+impl From<DeliveredFile> for String {
+    fn from(DeliveredFile { name, bytes, is_appended }: DeliveredFile) -> String {
+        let mode = if is_appended { " appended" } else { "" };
+        format!("{} {bytes}{mode}", String::from(name))
+    }
+}
+
+impl TryFrom<String> for DeliveredFile {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<DeliveredFile, String> {
+        let mut words = text.split(' ').map(str::to_owned);
+        let mut next = || words.next().unwrap_or_default();
+
+        let name = next().try_into()?;
+        let bytes = next().parse().map_err(|_| format!("{text:?} has no size"))?;
+        Ok(DeliveredFile { name, bytes, is_appended: next() == "appended" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(names: impl IntoIterator<Item = impl ToString>) -> DeliveredFiles {
+        let file = |name: String| DeliveredFile::new(name.as_bytes(), u64::MAX, false);
+        DeliveredFiles::new(names.into_iter().map(|it| file(it.to_string())).collect())
+    }
+
+    #[test]
+    fn names_beyond_the_list_are_covered_only_by_the_same_set() {
+        let mut seen = SeenNames::default();
+        seen.add(&files(0..DELIVERY_NAMES_MAX));
+        assert!(seen.cover(&files(1..DELIVERY_NAMES_MAX)));
+        assert!(!seen.cover(&files(1..=DELIVERY_NAMES_MAX)));
+
+        seen.add(&files(0..9000));
+        assert!(seen.cover(&files(0..9000)));
+        assert!(!seen.cover(&files(0..9001)));
+    }
+
+    #[test]
+    fn the_longest_list_is_read_from_the_start_of_an_archive() {
+        let all = files(0..9000);
+        let (key, value) = all.to_comment();
+        let mut builder = tar::Builder::new(Vec::new());
+        builder.append_pax_extensions([(&*key, &*value)]).unwrap();
+
+        let archive = builder.into_inner().unwrap();
+        assert!(
+            archive.len() + " appended".len() * DELIVERY_NAMES_MAX
+                <= crate::limits::DELIVERY_LIST_BYTES_MAX
+        );
+        assert_eq!(DeliveredFiles::from_archive(&archive), Some(all));
+        assert_eq!(DeliveredFiles::from_archive(&archive[..900]), None);
+    }
+}
