@@ -2,9 +2,12 @@
 //! the catalog of backups. A few *replicas* keep one tree of files in memory and replicate it with
 //! Raft. Any number of *observers* follow the tree without voting. Both can mount it with FUSE.
 //!
-//! Most users need only the `keepfs` program, which the manual in `docs/` describes. Use this crate
-//! to run a replica, an observer or a mount inside your own program, or to use the tree without
-//! FUSE.
+//! Most programs do not need this crate. **To take a lock, call `flock` on a file in a mount**. The
+//! manual in `docs/` describes the `keepfs` program, which makes the mount.
+//!
+//! Use this crate to run a replica, an observer or a mount inside your own program, or to use the
+//! tree without FUSE. `examples/lock.rs` enrolls a host that has no mount, takes a lock, reads its
+//! fencing token and unlocks.
 //!
 //! # Which module to use
 //!

@@ -1,8 +1,13 @@
-//! Runs each shell example against a real cluster.
+//! Runs each shell example, and that of a lock in Rust, against a real cluster.
+
+#[path = "../../../examples/lock.rs"]
+#[allow(dead_code, reason = "its `main` only reads the arguments")]
+mod lock;
 
 use crate::support::cluster::Cluster;
 use crate::support::is_root;
 use crate::support::{KEEPFS, can_mount, eventually, has_programs};
+use std::cell::RefCell;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -316,4 +321,28 @@ fn a_lost_host_is_restored_on_another() {
     let script = "$x/lost_host.sh $a web1 $out a && diff -r $out $out.was";
     let output = cluster.sh(&with_examples(&cluster, "app", script));
     assert!(output.ends_with("is back, and backed up from a"), "{output}");
+}
+
+#[test]
+fn a_rust_program_holds_a_lock_against_flock() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let token = cluster.sh(&format!("{KEEPFS} token --role observer --at $a"));
+    let token = token.trim().parse().unwrap();
+    let state = cluster.dir.path().join("state");
+    let try_flock = || cluster.sh("flock -n $a/job.lck echo free || echo busy");
+
+    let fencing_tokens = RefCell::new(Vec::new());
+    for _ in 0..2 {
+        let job = |fencing_token| {
+            assert_eq!(try_flock(), "busy");
+            fencing_tokens.borrow_mut().push(fencing_token);
+        };
+        lock::run(&token, &state, Path::new("/job.lck"), &job).unwrap();
+        assert_eq!(try_flock(), "free");
+    }
+
+    assert!(matches!(fencing_tokens.borrow()[..], [first, second] if first < second));
 }
