@@ -7,4 +7,5 @@ pub(crate) mod gate;
 mod key_search;
 pub(crate) mod sink;
 pub(crate) mod stream;
+mod stream_hash;
 pub(crate) mod writer;

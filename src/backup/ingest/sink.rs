@@ -8,7 +8,7 @@
 //! really delivered and how the stream ended.
 
 use super::key_search::KeySearch;
-use crate::backup::file_id::{FileId, Hasher};
+use super::stream_hash::StreamHash;
 use crate::backup::metrics::Metrics;
 use crate::backup::truncation::{Content, TruncationChecker};
 use crate::cluster::streams::{StoredStream, StreamDone, StreamSink};
@@ -102,7 +102,7 @@ impl StreamSink for Sink {
 #[derive(Default)]
 pub struct StreamDigest {
     pub bytes: u64,
-    digest: Hasher,
+    pub hash: StreamHash,
     /// The reason why the stream may be incomplete.
     pub flaw: Option<String>,
     pub content: Content,
@@ -121,13 +121,6 @@ pub enum StreamEnd {
     Broken(Error),
 }
 
-impl StreamDigest {
-    /// Returns the SHA-256 of all bytes delivered so far.
-    pub fn digest(&self) -> FileId {
-        self.digest.clone().finish()
-    }
-}
-
 /// The engine's end of a stream.
 pub struct StreamInput {
     host: String,
@@ -138,7 +131,7 @@ pub struct StreamInput {
     metrics: Arc<Metrics>,
     checker: TruncationChecker,
     key_search: Option<KeySearch>,
-    current: Vec<u8>,
+    current: Arc<Vec<u8>>,
     /// The number of bytes of `current` that the engine has read.
     consumed: usize,
     /// The offset at which the next write must start.
@@ -171,7 +164,7 @@ impl StreamInput {
             metrics,
             checker: TruncationChecker::start(),
             key_search,
-            current: Vec::new(),
+            current: Arc::default(),
             consumed: 0,
             next_offset: 0,
             started: now,
@@ -205,10 +198,10 @@ impl StreamInput {
                 let why = format!("non-sequential write at offset {offset}, expected {expected}");
                 self.abort(Error::Backup(why))
             }
-            StreamOp::Write { data, done, .. } => {
-                self.accept(data, done);
-                Ok(true)
-            }
+            StreamOp::Write { data, done, .. } => match self.accept(Arc::new(data), done) {
+                Ok(()) => Ok(true),
+                Err(error) => self.abort(error),
+            },
             StreamOp::MarkSuspect(why) => {
                 self.digest.lock().flaw = Some(why);
                 self.refill()
@@ -224,16 +217,16 @@ impl StreamInput {
         }
     }
 
-    fn accept(&mut self, data: Vec<u8>, done: WriterReply<u32>) {
+    fn accept(&mut self, data: Arc<Vec<u8>>, done: WriterReply<u32>) -> Result<(), Error> {
         let length = data.len() as u64;
         // Reply first, so that the writer prepares its next write in parallel.
         done.succeed(length as u32);
         {
             let mut witness = self.digest.lock();
             witness.bytes += length;
-            witness.digest.update(&data);
             let room = DELIVERY_LIST_BYTES_MAX - witness.start.len();
             witness.start.extend_from_slice(&data[..room.min(data.len())]);
+            witness.hash.update(data.clone())?;
             witness.has_cluster_key |= self.key_search.take_if(|it| it.finds(&data)).is_some();
         }
         self.checker.write(&data);
@@ -246,6 +239,7 @@ impl StreamInput {
             let rate = mib as f64 / self.started.elapsed().as_secs_f64();
             log::info!("backup of {host}: {mib} MiB so far, {rate:.1} MiB/s");
         }
+        Ok(())
     }
 
     fn abort(&mut self, error: Error) -> io::Result<bool> {

@@ -193,7 +193,8 @@ impl Stream {
         };
         let archived = check_archived(archived, &mut stream_digest.lock(), &commit)
             .inspect_err(|error| commit.roll_back(error))?;
-        let digest = stream_digest.lock().digest();
+        let hash = std::mem::take(&mut stream_digest.lock().hash);
+        let digest = hash.finish().inspect_err(|error| commit.roll_back(error))?;
         let is_outsider = self.writer.is_outsider(&*self.ingest.catalog, &self.host)?;
         let manifest = commit.finish(&archived, digest, None, |draft| {
             let unpacked = archived.unpacked.clone().unwrap_or_default();
