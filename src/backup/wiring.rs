@@ -4,6 +4,7 @@
 //! no reference cycle. The two callbacks to the scheduler hold only the sender of its inbox.
 
 use super::catalog::Catalog;
+use super::departure;
 use super::engine::Engine;
 use super::engine::catch_panics::CatchPanics;
 use super::gc::mark_bad::LossTracker;
@@ -305,6 +306,8 @@ impl Wiring<'_> {
     }
 
     fn reconciler(&self, root: &Path, passwords: Arc<Passwords>) -> Reconciler {
+        let backup_dir = self.cluster.clone().map(BackupDir::new);
+
         Reconciler {
             catalog: self.catalog.clone(),
             engine: self.engine.clone(),
@@ -325,7 +328,7 @@ impl Wiring<'_> {
                 repositories: self.repositories.clone(),
                 placer: self.placer.clone(),
                 write_locks: self.write_locks.clone(),
-                backup_dir: self.cluster.clone().map(BackupDir::new),
+                is_removing: Box::new(move || backup_dir.iter().any(departure::is_in_progress)),
             },
             state: ReconcilerState::open(root),
         }

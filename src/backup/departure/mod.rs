@@ -314,8 +314,12 @@ impl Drop for Departure {
     }
 }
 
+pub(super) fn is_in_progress(backup_dir: &BackupDir) -> bool {
+    !announced(backup_dir).is_empty()
+}
+
 /// Returns the names of the replicas whose removal is in progress.
-pub(crate) fn announced(backup_dir: &BackupDir) -> BTreeSet<String> {
+fn announced(backup_dir: &BackupDir) -> BTreeSet<String> {
     let orders = backup_dir.list(Ino::BACKUP_ORDERS);
     let parts = orders.iter().filter_map(|(_, it)| it.strip_prefix(ANNOUNCEMENT)?.split_once('-'));
 

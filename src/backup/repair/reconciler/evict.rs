@@ -10,7 +10,6 @@
 //! Nothing is evicted while a replica is being removed, because the removal counts on every copy.
 
 use crate::backup::catalog::Catalog;
-use crate::backup::departure;
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::gc::prune::has_manifest;
@@ -19,7 +18,6 @@ use crate::backup::gc::tombstones;
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::write_lock::WriteLocks;
-use crate::backup::run::status::files::BackupDir;
 use crate::backup::store::Residency;
 use crate::backup::store::ledger::FileKey;
 use crate::backup::transfer::peers::{Peer, Peers};
@@ -36,8 +34,8 @@ pub struct Evictor {
     pub repositories: Arc<Repositories>,
     pub placer: Arc<Placer>,
     pub write_locks: Arc<WriteLocks>,
-    /// `None` under a custom catalog.
-    pub backup_dir: Option<BackupDir>,
+    /// Returns whether the removal of a replica is announced.
+    pub is_removing: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Evictor {
@@ -135,7 +133,7 @@ impl Evictor {
         // A removal that is announced after this point gets no receipt until the copy is gone. One
         // that has ended has changed the holders, if it took one of them.
         self.catalog.now()?;
-        let is_removing = self.backup_dir.iter().any(|it| !departure::announced(it).is_empty());
+        let is_removing = (self.is_removing)();
         let current = self.placer.placement(node, repository.id(), None, self.placer.places())?;
         if is_removing || current.holders() != placement.holders() {
             return Ok(false);
