@@ -98,12 +98,8 @@ pub fn admit(
     let mut size_warning = None;
     let (delivery, size) = compare_size(catalog, new, before.as_ref(), found.delivered.as_ref())?;
 
-    let other_host = before.as_ref().filter(|it| !is_same_host(it, new));
     match size.loss {
         None => size_warning = size.warning,
-        Some(_) if other_host.is_some() => {
-            size_warning = other_host.map(|it| smaller_host(new, it))
-        }
         Some(change) if !found.may_shrink => loss = loss.or(Some(change)),
         Some(_) if is_accepted_size(catalog, new)? => {}
         Some(change) => size_warning = Some(Marker::SOURCE_LOSS.set(&change)),
@@ -120,9 +116,22 @@ pub fn admit(
 }
 
 /// How a snapshot has become smaller.
+#[derive(Default)]
 struct SizeChange {
     loss: Option<String>,
     warning: Option<String>,
+}
+
+impl SizeChange {
+    /// A new restic host that is smaller than another has lost nothing.
+    fn between(before: &Manifest, new: &Manifest) -> SizeChange {
+        match shrunk_since(new, before) {
+            Some(_) if !is_same_host(before, new) => {
+                SizeChange { loss: None, warning: Some(smaller_host(new, before)) }
+            }
+            loss => SizeChange { loss, warning: halved(new, before) },
+        }
+    }
 }
 
 /// Compares a snapshot with its baseline, or a delivery that lists its `files` with the others.
@@ -132,10 +141,7 @@ fn compare_size(
     before: Option<&Manifest>,
     files: Option<&DeliveredFiles>,
 ) -> Result<(Option<DeliveryFacts>, SizeChange), Error> {
-    let plain = SizeChange {
-        loss: before.and_then(|before| shrunk_since(new, before)),
-        warning: before.and_then(|before| halved(new, before)),
-    };
+    let plain = before.map(|it| SizeChange::between(it, new)).unwrap_or_default();
     let Some((files, finished)) = files.zip(new.finished_at()) else { return Ok((None, plain)) };
 
     let earlier = deliveries::recent(catalog, &new.host)?;
