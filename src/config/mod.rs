@@ -143,7 +143,7 @@ settings! {
     location: Option<String> = None, example "\"paris/rack3\"";
     /// Where to keep an additional copy of all backups: an S3-compatible bucket, as
     /// `https://HOST/BUCKET[/PREFIX]`, or the absolute path of a directory on another disk. Give
-    /// every replica the same value. Default: none.
+    /// every replica the same bucket, but a directory only to those with its disk. Default: none.
     bucket: Option<String> = None, example "\"https://s3.example.org/backups/keepfs\"";
     /// The file with the credentials for `bucket`. It must have mode 0640 or less, and the lines
     /// AWS_ACCESS_KEY_ID=..., AWS_SECRET_ACCESS_KEY=... and AWS_REGION=... Default: the environment
