@@ -8,6 +8,7 @@ use super::archive::{self, ArchiveEntry};
 use super::directories::ScriptWork;
 use super::state::SpooledBackup;
 use super::{SpooledBackups, backup_directory_of};
+use crate::cluster::mount_host::is_clone;
 use crate::cluster::streams::{StreamSink, wait};
 use crate::cluster::{Answer, Failure};
 use crate::mount::backup::node_name;
@@ -114,6 +115,11 @@ impl SpooledBackups {
     /// Resumes the spooled backups that an earlier daemon left unfinished. Nothing in the spool
     /// keeps the mount from starting.
     pub(in crate::mount) fn resume(self: &Arc<Self>) {
+        // A clone's spool is a copy, and the names in the tree are those of its original.
+        if is_clone(&*self.core.cluster) {
+            return;
+        }
+
         let number = |name: std::ffi::OsString| name.to_str()?.split('.').next()?.parse().ok();
         for leftover in self.spool.iter().flat_map(fs::read_dir).flatten().flatten() {
             let Some(directory) = number(leftover.file_name()).map(Ino) else { continue };

@@ -65,3 +65,31 @@ soon stream copy
 runs_on copy
 soon not is_reported
 retire copy
+
+# An image from the middle of a delivery leaves the original's next one alone.
+observe h
+exec 8>h/backup/node/files/backup/first
+cp -a h.data image.data 2>/dev/null || :
+exec 8>&-
+rm image.data/spool/*/*/*
+deliver h
+
+mkdir -p h/backup/node/files/backup/later
+rm go
+sh -c "echo dump; touch begun; $until_go" >h/backup/node/files/backup/second &
+writer=$!
+soon test -e begun
+boot 4
+unshare --mount sh -c "umount -l $work/h
+    exec keepfs mount --name h --state image.data --backups $token $work/h" >image.log 2>&1 &
+image=$!
+soon grep -x ready image.log
+never nsenter --mount --target $image sh -c "echo >$work/h/backup/node/files/commit"
+kill $image
+wait $image
+equal "$(ls o/backup/node/files/backup | xargs)" 'later second'
+touch go
+wait $writer
+deliver h
+backup restore files:/second second
+holds second dump
