@@ -16,9 +16,9 @@ use super::accept::preauth::{FirstFrame, InboundConnection, Preauth};
 use super::handshake::{HELLO_TIMEOUT, Purpose, TurnedAway, Welcome, handshake_as_non_member};
 use super::identity::MountCertificate;
 use super::rpc::observer::Digest;
+use super::wire::dial::dial;
 use super::wire::frame::HEADER_BYTES;
 use super::wire::framed::{Frames, invalid, kind};
-use super::wire::socket;
 use super::wire::tls_stream::TlsStream;
 use crate::tree::ReplicaId;
 use crate::util::host_names;
@@ -178,7 +178,7 @@ pub struct RelayClient(Frames);
 impl RelayClient {
     /// Connects to the relay at `address`.
     pub fn by(address: &str, certificate: &MountCertificate) -> io::Result<RelayClient> {
-        let wire = TlsStream::dial(socket::dial(address)?, certificate.client(), HELLO_TIMEOUT)?;
+        let wire = TlsStream::dial(dial(address)?, certificate.client(), HELLO_TIMEOUT)?;
         handshake_as_non_member(wire, Purpose::Observe).map(|(frames, _)| RelayClient(frames))
     }
 

@@ -9,8 +9,8 @@
 
 use super::Shared;
 use super::identity::{Role, Subject};
+use super::wire::dial::dial_until;
 use super::wire::framed::{Frames, kind};
-use super::wire::socket;
 use super::wire::tls_stream::TlsStream;
 use crate::replica::{IncarnationCheck, PeerMessage};
 use crate::tree::{Member, ReplicaId, Zxid};
@@ -158,7 +158,7 @@ impl Shared {
 
     /// Dials `member`, which may have been removed, and performs the handshake.
     pub(super) fn dial(&self, member: &Member, purpose: Purpose) -> io::Result<Frames> {
-        let (wire, subject) = socket::dial_until(&member.address, |stream| {
+        let (wire, subject) = dial_until(&member.address, |stream| {
             let wire = TlsStream::dial(stream, self.credentials().client(), HELLO_TIMEOUT)?;
             let subject = wire.subject()?;
             if subject.role != Role::Replica || subject.name != member.name {
@@ -381,7 +381,7 @@ pub fn connect_as_non_member(
     client: Arc<ClientConfig>,
     purpose: Purpose,
 ) -> io::Result<(Frames, Welcome)> {
-    socket::dial_until(address, |stream| greet_as_non_member(stream, address, &client, purpose))
+    dial_until(address, |stream| greet_as_non_member(stream, address, &client, purpose))
 }
 
 /// Like [`connect_as_non_member`], on a socket that is connected to `address`.

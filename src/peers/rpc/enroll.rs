@@ -10,8 +10,8 @@ use crate::peers::identity::{
     JoinerKey, KeyRequest, Keyring, MountCertificate, MountGrant, Role, Token, is_name,
     token_client,
 };
+use crate::peers::wire::dial::dial_until;
 use crate::peers::wire::framed::{Frames, invalid, kind};
-use crate::peers::wire::socket;
 use crate::peers::wire::tls_stream::TlsStream;
 use crate::peers::{PeerHandler, Shared};
 use bincode::{Decode, Encode};
@@ -91,7 +91,7 @@ fn enroll<'a>(token: &'a Token, name: &str, joiner: Enrollee) -> Result<(&'a str
     let redeem = Redeem { sealed: token.sealed.clone(), name: name.to_owned(), joiner };
     let present_token = |address: &str| -> io::Result<Grant> {
         let handshake = |stream| TlsStream::dial(stream, config.clone(), HELLO_TIMEOUT);
-        let wire = socket::dial_until(address, handshake)?;
+        let wire = dial_until(address, handshake)?;
         if wire.subject()?.role != Role::Replica {
             return Err(invalid("the peer is not a replica"));
         }

@@ -5,8 +5,8 @@ use super::call::Endpoint;
 use crate::peers::handshake::{Purpose, Reason, TurnedAway, Welcome, greet_as_non_member};
 use crate::peers::identity::MountCertificate;
 use crate::peers::wire::backlog::Priority;
+use crate::peers::wire::dial::dial_until;
 use crate::peers::wire::framed::{Frames, append, kind};
-use crate::peers::wire::socket;
 use crate::peers::wire::split::{ReadHalf, WriteHalf};
 use crate::peers::wire::tls_stream::AuthenticationError;
 use crate::replica::Mark;
@@ -166,7 +166,7 @@ pub(crate) fn follow_with(
     certificate: &MountCertificate,
     on_connect: &dyn Fn(&TcpStream),
 ) -> io::Result<ReplicaConnection> {
-    let (frames, welcome) = socket::dial_until(address, |stream| {
+    let (frames, welcome) = dial_until(address, |stream| {
         on_connect(&stream);
         greet_as_non_member(stream, address, &certificate.client(), Purpose::Observe)
     })?;

@@ -129,6 +129,7 @@
 //! reason for a refusal.
 
 pub(crate) mod backlog;
+pub(crate) mod dial;
 mod fragments;
 pub mod frame;
 pub mod framed;

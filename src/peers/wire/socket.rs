@@ -1,14 +1,11 @@
 //! TCP socket options and nonblocking I/O for both ends of a connection.
 
-use crate::util::host_names::Lookup;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, sendmsg, sockopt};
 use std::io::{self, IoSlice, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-/// Connect timeout. A live host answers within milliseconds, and callers retry.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// `TCP_USER_TIMEOUT`: the connection fails if data stays unacknowledged this long. This detects a
 /// dead host even while the send buffer has room. After a partition, a new connection is then
 /// dialed without waiting for TCP's backoff.
@@ -16,75 +13,6 @@ const UNACKNOWLEDGED_MAX_MS: u32 = 3000;
 /// Idle time and interval of TCP keep-alive probes, which close an idle connection to a dead host.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_PROBES: u32 = 3;
-
-/// Connects to any address of `HOST:PORT`.
-pub fn dial(address: &str) -> io::Result<TcpStream> {
-    dial_until(address, Ok)
-}
-
-/// Why one address of a name has failed.
-struct Failure {
-    address: SocketAddr,
-    was_connected: bool,
-    error: io::Error,
-}
-
-/// Connects to each address of `HOST:PORT` in turn, until `attempt` succeeds on a connection.
-///
-/// The known addresses come first, while the name is resolved. If none succeeds, the error of an
-/// attempt is preferred to that of a failed connection.
-pub fn dial_until<T>(
-    address: &str,
-    mut attempt: impl FnMut(TcpStream) -> io::Result<T>,
-) -> io::Result<T> {
-    let lookup = Lookup::start(address)?;
-    let mut dial_new = |addresses: &[SocketAddr], failures: &mut Vec<Failure>| {
-        for &address in addresses {
-            if failures.iter().all(|failure| failure.address != address) {
-                match dial_one(address, &mut attempt) {
-                    Ok(done) => {
-                        lookup.note_success(address);
-                        return Some(done);
-                    }
-                    Err(failure) => failures.push(failure),
-                }
-            }
-        }
-        None
-    };
-
-    let mut failures = Vec::new();
-    if let Some(done) = dial_new(lookup.known(), &mut failures) {
-        return Ok(done);
-    }
-
-    // Callers act on a refusal, some for good. One from an address that the name may have left
-    // can be a stranger's, so only its text is passed on.
-    let current = lookup.answer().map_err(|error| match failures.first() {
-        Some(Failure { address, error: known, .. }) => {
-            io::Error::other(format!("{known} at its last address {}; {error}", address.ip()))
-        }
-        None => error,
-    })?;
-    failures.retain(|failure| current.contains(&failure.address));
-    if let Some(done) = dial_new(&current, &mut failures) {
-        return Ok(done);
-    }
-
-    let failure = failures.into_iter().max_by_key(|failure| failure.was_connected);
-    let no_address = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    Err(failure.map_or_else(no_address, |failure| failure.error))
-}
-
-fn dial_one<T>(
-    address: SocketAddr,
-    attempt: impl FnOnce(TcpStream) -> io::Result<T>,
-) -> Result<T, Failure> {
-    let failed = |was_connected| move |error| Failure { address, was_connected, error };
-
-    let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map_err(failed(false))?;
-    prepare(&stream).and_then(|()| attempt(stream)).map_err(failed(true))
-}
 
 /// Extends a read buffer to `length` bytes. The pages of a new one stay untouched until data comes.
 pub(super) fn extend_buffer(buffer: &mut Vec<u8>, length: usize) {

@@ -19,7 +19,7 @@ done
 soon getent hosts a.test
 
 replica() {
-    keepfs serve --name $1 --data $1.data --key key --listen $1.test:7411 --http $1.test:7480 \
+    keepfs serve --name $1 --data $1.data --key ${key:-key} --listen $1.test:7411 --http $1.test:7480 \
         --zookeeper $1.test:2181 --mount "$work/$1" "${@:2}" >>$1.log 2>&1 & pid[$1]=$!
 }
 observer() { keepfs mount --name w --state w.data "$token" "$work/w" >>w.log 2>&1 & pid[w]=$!; }
@@ -131,3 +131,16 @@ soon keepfs status --check c
 keepfs token revoke --at a.data "$token"
 soon is_gone "${pid[w]}"
 wait "${pid[w]}" && fail "the observer has exited with 0" || equal $? 3
+
+: a missed rotation is reported without a name server
+touch silent
+end TERM c
+cp key c.key
+has_loaded() { [ "$(cat a.log b.log | grep -c 'changed; reloaded it')" = $1 ]; }
+loads=0
+for step in begin switch finish; do
+    soon keepfs key rotate $step key </dev/null
+    soon has_loaded $((loads += 2))
+done
+key=c.key replica c
+soon eval 'keepfs status a | grep "replica c has missed a key rotation"'
