@@ -3,12 +3,14 @@
 
 # Runs `finish` at a terminal, and types $1.
 finish_typing() {
-    python3 -c 'import os, subprocess, sys
+    python3 -c 'import contextlib, os, subprocess, sys
 keyboard, terminal = os.openpty()
 os.write(keyboard, sys.argv[1].encode() + b"\n")
 code = subprocess.run(sys.argv[2:], stdin=terminal, stderr=terminal).returncode
-os.set_blocking(keyboard, False)
-print(os.read(keyboard, 65536).decode())
+os.close(terminal)
+# The output arrives late, and EIO follows its end.
+with contextlib.suppress(OSError):
+    while text := os.read(keyboard, 65536): sys.stdout.buffer.write(text)
 sys.exit(code)' "$1" keepfs key rotate finish key >step.log
 }
 client() { keepfs "$@" --cluster 127.0.0.1:7002 --state client; }
