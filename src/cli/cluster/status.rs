@@ -275,9 +275,8 @@ mod tests {
                 Kind::OwnDiskStalled => Some(Kind::DiskStalled),
                 Kind::OwnMountLost => Some(Kind::MountLost),
                 Kind::NotServing | Kind::Offline | Kind::ClosedListener | Kind::Upgrade => None,
-                Kind::LimitReached | Kind::LockHolder | Kind::UnsavedFile | Kind::UnsafeLock => {
-                    None
-                }
+                Kind::LimitReached | Kind::LockHolder | Kind::SubtreeReplaced => None,
+                Kind::UnsavedFile | Kind::UnsafeLock => None,
                 kind => Some(kind),
             };
             let found = Vec::from_iter(answer.problems.iter().map(|it| (it.kind, &it.message)));
