@@ -27,6 +27,8 @@ pub(crate) struct DeliveredFiles {
     pub bytes: u64,
     /// Of all their names.
     pub names: NameHash,
+    /// Of all their names without numbers, so that it stays the same if they have dates.
+    pub undated: NameHash,
     /// Those whose names have the lowest hashes, in that order.
     pub listed: Vec<DeliveredFile>,
 }
@@ -47,14 +49,14 @@ impl DeliveredFile {
 }
 
 impl DeliveredFiles {
-    pub fn new(mut files: Vec<DeliveredFile>) -> DeliveredFiles {
+    pub fn new(mut files: Vec<DeliveredFile>, undated: NameHash) -> DeliveredFiles {
         let count = files.len();
         let bytes = files.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
-        let names = NameHash::of_set(files.iter().map(|it| it.name).collect());
+        let names = NameHash::of_all(files.iter().map(|it| it.name).collect());
 
         files.sort_by_key(|it| it.name);
         files.truncate(DELIVERY_NAMES_MAX);
-        DeliveredFiles { count, bytes, names, listed: files }
+        DeliveredFiles { count, bytes, names, undated, listed: files }
     }
 
     pub fn to_comment(&self) -> PaxRecord {
@@ -144,8 +146,18 @@ impl NameHash {
         NameHash(u64::from_be_bytes(std::array::from_fn(|at| digest[at])))
     }
 
-    fn of_set(all: BTreeSet<NameHash>) -> NameHash {
+    fn of_all(mut all: Vec<NameHash>) -> NameHash {
+        all.sort();
         NameHash::of(&Vec::from_iter(all.into_iter().flat_map(|it| it.0.to_be_bytes())))
+    }
+
+    /// Hashes `paths` without their numbers of two or more digits.
+    pub fn undated<'a>(paths: impl IntoIterator<Item = &'a [u8]>) -> NameHash {
+        let of_path = |path: &[u8]| {
+            let runs = path.chunk_by(|one, next| one.is_ascii_digit() && next.is_ascii_digit());
+            NameHash::of(&Vec::from_iter(runs.filter(|it| it.len() == 1).map(|it| it[0])))
+        };
+        NameHash::of_all(paths.into_iter().map(of_path).collect())
     }
 }
 
@@ -189,7 +201,16 @@ mod tests {
 
     fn files(names: impl IntoIterator<Item = impl ToString>) -> DeliveredFiles {
         let file = |name: String| DeliveredFile::new(name.as_bytes(), u64::MAX, false);
-        DeliveredFiles::new(names.into_iter().map(|it| file(it.to_string())).collect())
+        let all = names.into_iter().map(|it| file(it.to_string())).collect();
+        DeliveredFiles::new(all, NameHash::undated([]))
+    }
+
+    #[test]
+    fn only_long_numbers_are_taken_for_dates() {
+        let undated = |paths: &str| NameHash::undated(paths.split(' ').map(str::as_bytes));
+        assert_eq!(undated("2031-12/db1.31 www"), undated("www 2032-01/db1.01"));
+        assert_ne!(undated("db1.31"), undated("db2.31"));
+        assert_ne!(undated("db.30 db.31"), undated("db.31"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Decides whether a delivery has shrunk.
 //!
 //! The delivery before it may be another job's, or another part of the same script's. So it is
-//! compared with the last one of the same names, and its night with earlier nights.
+//! compared with an earlier one of the same names, and its night with earlier deliveries.
 
 use crate::backup::model::delivery::{Delivery, DeliveryFacts};
 use crate::backup::model::shrinkage::{BYTES_MIN, has_shrunk, shrinkage};
@@ -17,6 +17,8 @@ pub(super) struct Comparison {
     pub now: u64,
     pub before: u64,
     pub since: String,
+    /// Whether a loss may only mean that the rest of the night is still to come.
+    pub may_be_early: bool,
 }
 
 impl Comparison {
@@ -49,7 +51,7 @@ impl<'a> NewDelivery<'a> {
         }
 
         NewDelivery {
-            facts: DeliveryFacts { files: files.clone(), night_bytes },
+            facts: DeliveryFacts { files: files.clone(), night_bytes, is_early: false },
             finished,
             earlier,
         }
@@ -57,54 +59,76 @@ impl<'a> NewDelivery<'a> {
 
     /// Returns a comparison that shows a loss, or else one that may deserve a warning.
     pub fn compare(&self) -> Option<Comparison> {
-        let all = [self.with_same_names(), self.with_last_day(), self.with_former_size()];
+        let all = [self.with_own_job(), self.with_last_day(), self.with_former_size()];
         let all = all.into_iter().flatten().filter(|it| it.before >= BYTES_MIN);
         all.min_by_key(|it| it.loss().is_none())
     }
 
-    /// Returns the good deliveries with their positions, back to the last one that was accepted.
-    fn baselines(&self) -> impl Iterator<Item = (usize, &'a Delivery)> {
+    /// Returns the earlier deliveries, back to the last one that was accepted.
+    fn since_accepted(&self) -> &'a [Delivery] {
         let accepted = self.earlier.iter().position(|it| it.manifest.is_accepted());
-        let all = self.earlier.iter().enumerate().take(accepted.map_or(usize::MAX, |at| at + 1));
-        all.filter(|(_, it)| it.is_good())
+        accepted.map_or(self.earlier, |at| &self.earlier[..=at])
     }
 
-    /// Compares it with the last delivery of exactly the same names, unless it only appends.
-    fn with_same_names(&self) -> Option<Comparison> {
+    fn baselines(&self) -> impl Iterator<Item = &'a Delivery> {
+        self.since_accepted().iter().filter(|it| it.is_good())
+    }
+
+    /// Compares it with an earlier delivery of the same files, unless it only appends.
+    fn with_own_job(&self) -> Option<Comparison> {
         let own = Some(&self.facts.files).filter(|it| !it.are_appended())?;
-        let (_, last) = self.baselines().find(|(_, it)| it.has_names_of(own))?;
+
+        // Numbers also tell the parts of one night apart, so only the smallest match counts.
+        let with_other_dates = || {
+            let old = self.baselines().filter(|it| !it.is_near(self.finished));
+            let alike = old.filter(|it| it.files().is_some_and(|it| it.undated == own.undated));
+            last_day(alike).into_iter().min_by_key(|it| it.bytes())
+        };
+
+        let other = self.baselines().find(|it| it.has_names_of(own)).or_else(with_other_dates)?;
+        let since = other.manifest.name();
+        Some(Comparison { now: own.bytes, before: other.bytes(), since, may_be_early: false })
+    }
+
+    /// Compares its night so far with the smallest step of the last day. A night that has as much
+    /// as the largest delivery has not shrunk, because a frequent job may have had a break.
+    fn with_last_day(&self) -> Option<Comparison> {
+        let all = self.since_accepted().iter().skip_while(|it| !it.is_good());
+        let steps = last_day(all.filter(|it| it.is_good() || it.may_be_early()));
+
+        let smallest = steps.iter().min_by_key(|it| it.night_bytes())?;
+        let largest = steps.iter().map(|it| it.bytes()).max()?;
         Some(Comparison {
-            now: own.bytes,
-            before: last.files()?.bytes,
-            since: last.manifest.name(),
+            now: self.facts.night_bytes,
+            before: smallest.night_bytes().min(largest),
+            since: smallest.manifest.name(),
+            may_be_early: self.facts.files.are_appended(),
         })
     }
 
-    /// Compares its night so far with the smallest step of the last day.
-    fn with_last_day(&self) -> Option<Comparison> {
-        let end = self.baselines().next()?.1.finished;
-        let all = self.baselines().map(|(_, it)| it);
-
-        let day = all.take_while(|it| end.duration_since(it.finished) <= ROUTINE);
-        day.min_by_key(|it| it.night_bytes()).map(|it| self.with_night_of(it))
-    }
-
-    /// Compares its night with the last one that was much larger, if a whole small one has passed.
-    /// This finds a missing dump that should have followed a small first step.
+    /// Compares its night with the last delivery that was much larger, if a whole small night has
+    /// passed. This finds a missing dump that should have followed a small first step.
     fn with_former_size(&self) -> Option<Comparison> {
-        let mut largest = self.facts.night_bytes;
-        for (at, delivery) in self.baselines() {
-            if has_shrunk(delivery.night_bytes(), largest) {
+        let now = self.facts.night_bytes;
+        let mut largest = now;
+
+        for (at, other) in self.since_accepted().iter().enumerate().filter(|(_, it)| it.is_good()) {
+            let before = other.bytes();
+            if has_shrunk(before, largest) {
                 let has_lasted = !self.earlier[..at].last()?.is_near(self.finished);
-                return has_lasted.then(|| self.with_night_of(delivery));
+                let since = other.manifest.name();
+                return has_lasted.then_some(Comparison { now, before, since, may_be_early: true });
             }
-            largest = largest.max(delivery.night_bytes());
+            largest = largest.max(other.night_bytes());
         }
         None
     }
+}
 
-    fn with_night_of(&self, other: &Delivery) -> Comparison {
-        let since = other.manifest.name();
-        Comparison { now: self.facts.night_bytes, before: other.night_bytes(), since }
-    }
+/// Returns the newest of `all`, and those of the [`ROUTINE`] before it.
+fn last_day<'a>(mut all: impl Iterator<Item = &'a Delivery>) -> Vec<&'a Delivery> {
+    let Some(newest) = all.next() else { return Vec::new() };
+    let rest = all.take_while(|it| newest.finished.duration_since(it.finished) <= ROUTINE);
+
+    [newest].into_iter().chain(rest).collect()
 }

@@ -95,9 +95,11 @@ pub fn admit(
     }
 
     let mut loss = losses.into_iter().next().map(|it| it.why).or(total_loss);
-    let mut size_warning = None;
-    let (delivery, size) = compare_size(catalog, new, before.as_ref(), found.delivered.as_ref())?;
+    let flaw = join(found.flaw.into_iter().chain(found.content.defect()));
+    let (mut delivery, size) = compare_size(catalog, new, before.as_ref(), found.delivered)?;
+    delivery.iter_mut().for_each(|it| it.is_early &= flaw.is_none() && loss.is_none());
 
+    let mut size_warning = None;
     match size.loss {
         None => size_warning = size.warning,
         Some(change) if !found.may_shrink => loss = loss.or(Some(change)),
@@ -105,7 +107,6 @@ pub fn admit(
         Some(change) => size_warning = Some(Marker::SOURCE_LOSS.set(&change)),
     }
 
-    let flaw = join(found.flaw.into_iter().chain(found.content.defect()));
     new.reason = reason(new.run.as_ref(), flaw, loss);
     if new.reason.is_some() {
         new.state = State::Suspect;
@@ -139,21 +140,23 @@ fn compare_size(
     catalog: &dyn Catalog,
     new: &Manifest,
     before: Option<&Manifest>,
-    files: Option<&DeliveredFiles>,
+    files: Option<DeliveredFiles>,
 ) -> Result<(Option<DeliveryFacts>, SizeChange), Error> {
     let plain = before.map(|it| SizeChange::between(it, new)).unwrap_or_default();
     let Some((files, finished)) = files.zip(new.finished_at()) else { return Ok((None, plain)) };
 
     let earlier = deliveries::recent(catalog, &new.host)?;
-    let delivery = NewDelivery::new(files, finished, &earlier);
+    let delivery = NewDelivery::new(&files, finished, &earlier);
     if before.is_none_or(|it| !it.directory) {
         return Ok((Some(delivery.facts), plain));
     }
 
     let found = delivery.compare();
     let loss = found.as_ref().and_then(Comparison::loss);
+    let is_early = loss.is_some() && found.as_ref().is_some_and(|it| it.may_be_early);
     let warning = found.and_then(|it| less_than_half(it.now, it.before, &it.since));
-    Ok((Some(delivery.facts), SizeChange { loss, warning }))
+
+    Ok((Some(DeliveryFacts { is_early, ..delivery.facts }), SizeChange { loss, warning }))
 }
 
 fn join(parts: impl IntoIterator<Item = String>) -> Option<String> {

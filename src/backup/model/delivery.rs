@@ -20,6 +20,9 @@ pub(crate) struct DeliveryFacts {
     pub files: DeliveredFiles,
     /// The size of the distinct files in it and in the good deliveries of the [`WINDOW`] before it.
     pub night_bytes: u64,
+    /// Whether it has failed only because the rest of its night had not arrived yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_early: bool,
 }
 
 impl DeliveryFacts {
@@ -63,6 +66,16 @@ impl Delivery {
         self.manifest.is_baseline()
     }
 
+    /// Returns whether any good delivery after it makes up for it, if it has failed.
+    pub fn may_be_early(&self) -> bool {
+        self.facts.as_ref().is_none_or(|it| it.is_early)
+    }
+
+    /// Returns the size of its files, or that of its archive if they are not known.
+    pub fn bytes(&self) -> u64 {
+        self.files().map_or(self.manifest.bytes, |it| it.bytes)
+    }
+
     pub fn night_bytes(&self) -> u64 {
         self.facts.as_ref().map_or(self.manifest.bytes, |it| it.night_bytes)
     }
@@ -95,7 +108,9 @@ pub(crate) fn evidence_of_failures(all: &[Delivery]) -> Vec<String> {
 
 fn is_made_up_for(failed: &Delivery, later: &[Delivery], earlier: &[Delivery]) -> bool {
     let good = || later.iter().filter(|it| it.is_good());
-    let Some(files) = failed.files() else { return good().next().is_some() };
+    let Some(files) = failed.files().filter(|_| !failed.may_be_early()) else {
+        return good().next().is_some();
+    };
 
     // Dated or new names never come again, and those beyond a list cannot be found in a larger one.
     let is_routine =

@@ -216,7 +216,7 @@ fn period_key(per: Per, position: usize, at: &Zoned) -> (i64, i64, i64, i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::delivered_files::DeliveredFile;
+    use crate::cluster::delivered_files::{DeliveredFile, NameHash};
 
     /// Parses a candidate: `2024-03-01T12` is complete, and the prefixes `~`, `-`, `<` and `!` mean
     /// doubtful, partial, backdated and held.
@@ -331,7 +331,8 @@ mod tests {
             let (time, names) = text.split_once(':').unwrap();
             let (rank, time) = time.split_at(time.len() - "01T00".len());
             let files = names.bytes().map(|name| DeliveredFile::new(&[name], 1, false));
-            let files = (names != "?").then(|| DeliveredFiles::new(files.collect()));
+            let files = DeliveredFiles::new(files.collect(), NameHash::undated([]));
+            let files = (names != "?").then_some(files);
 
             let plain = candidate(&format!("{rank}2024-01-{time}"));
             Candidate {

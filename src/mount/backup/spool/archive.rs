@@ -1,6 +1,6 @@
 //! Serializes a spooled backup as a tar stream.
 
-use crate::cluster::delivered_files::{DeliveredFile, DeliveredFiles};
+use crate::cluster::delivered_files::{DeliveredFile, DeliveredFiles, NameHash};
 use crate::cluster::tar_header::{self, PaxRecord};
 use crate::mount::backup::spool::files::Spool;
 use crate::tree::{Attributes, Ino, Kind, Name, Tree};
@@ -111,7 +111,10 @@ fn list_files(spool: &Spool, items: &[ArchiveEntry]) -> DeliveredFiles {
         let is_appended = spooled.is_some_and(|it| it.is_appended.load(Ordering::Relaxed));
         DeliveredFile::new(item.path.as_os_str().as_bytes(), bytes, is_appended)
     };
-    DeliveredFiles::new(items.iter().filter(|it| it.is_file()).map(describe).collect())
+
+    let files = items.iter().filter(|it| it.is_file());
+    let undated = NameHash::undated(files.clone().map(|it| it.path.as_os_str().as_bytes()));
+    DeliveredFiles::new(files.map(describe).collect(), undated)
 }
 
 /// Returns the PAX records for data that the header cannot hold: exact mtime, symlink target and

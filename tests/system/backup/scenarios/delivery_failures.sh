@@ -1,7 +1,7 @@
 # Routines that lose a dump while their other deliveries succeed. The node fails until the dump is
 # back, and no prune takes its last good version.
 . "$here/../backup/scenarios/nights.sh"
-at_once='broken shrunk second thinned apart audit stopped'
+at_once='broken shrunk second dated thinned apart audit stopped'
 # Only a night that is over shows that its last dumps are missing.
 later='missing most'
 directories 'daily 1' $at_once $later retried accepted forgotten
@@ -12,12 +12,13 @@ routines() {
     cron broken "$2 | cat >crm-\$DATE; pause; dump 50 >shop-\$DATE" \
         shrunk "dump $1 >db-\$DATE; pause; dump 400 >www-\$DATE" \
         second "dump 400 >www; pause; dump $1 >db" \
+        dated "dump 400 >www-\$DATE; pause; dump $1 >db-\$DATE" \
         thinned "cp -r $work/tree .; pause; dump 400 >other" \
         apart "$2 | cat >crm" \
         audit "dump $1 >>audit_log.sql" \
         stopped "((night == 3)) || $2 | cat >crm; pause; dump 50 >shop" \
         missing "echo start >>log; pause; (($1 < 400)) || dump 400 >db; pause; echo done >>log" \
-        most "dump 20 >a; (($1 < 400)) || for db in b c; do pause; dump 150 >\$db; done" "${@:3}"
+        most "dump 20 >a; (($1 < 400)) || for db in b c; do pause; dump 250 >\$db; done" "${@:3}"
     set_clock $night 15
     cron apart 'dump 50 >shop'
 }
@@ -53,8 +54,8 @@ routines 1 broken accepted 'dump 1 >db; pause; dump 400 >www'
 prune 3 $at_once $later
 has_failed $at_once $later
 is_ok accepted
-for file in broken:/crm-$(day 1) shrunk:/db-$(day 1) {second,missing}:/db thinned:/tree/z \
-    {apart,stopped}:/crm audit:/audit_log.sql most:/b; do
+for file in broken:/crm-$(day 1) {shrunk,dated}:/db-$(day 1) {second,missing}:/db \
+    thinned:/tree/z {apart,stopped}:/crm audit:/audit_log.sql most:/b; do
     rm -f file
     backup restore $file file >/dev/null 2>&1 || fail "$file is pruned"
     equal "$file $(head -n 1 file)" "$file 1"
@@ -63,12 +64,12 @@ done
 set_clock 4 2
 fill
 routines 400 'dump 50'
-is_ok $at_once missing
+is_ok $at_once $later
 
-# The small first step of `most` could not know that the dumps were back.
+# A small first step is still known, although it has failed for two nights.
 set_clock 5 2
-cron most 'dump 20 >a; pause; dump 300 >b'
-is_ok most
+cron most 'dump 20 >a' missing 'echo start >>log'
+is_ok $later
 
 # One `accept` is enough for names that rotate, and for a small job long after a large one.
 directories 'daily 7' rotating distant

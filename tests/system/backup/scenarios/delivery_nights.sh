@@ -71,3 +71,19 @@ grep -q 'from 2 snapshots' restore.out
 
 # tar takes the list of files for a comment.
 equal "$(tar tf $nodes/jobs/snapshots/latest/stream 2>&1)" "www-$(day 4).tar"
+
+# A frequent job has a break, and a script gains a first step that writes a log.
+directories 'daily 2' frequent grown
+set_clock 5 2
+cron grown 'dump 400 >db'
+for hour in {02..41}; do
+    ((10#$hour % 10 != 2)) || set_clock 5 $((10#$hour))
+    dump 20 >$nodes/frequent/backup/$hour
+    echo >$nodes/frequent/commit
+done
+for n in 8 9; do
+    set_clock $n 12
+    cron frequent 'dump 20 >$DATE' grown 'echo start >>log; pause; dump 400 >db'
+    is_ok frequent grown
+done
+equal "$(restored grown)" 'db=9 log=start'
