@@ -9,6 +9,7 @@
 //! after the main one and closes with it. While it is down, the main link carries its messages.
 
 use super::handshake::{HELLO_TIMEOUT, Purpose};
+use super::wire::dial::unconfirmed_rotation;
 use super::wire::framed::{self, Frames, kind};
 use super::wire::tcp_info;
 use super::wire::tls_stream::{AuthenticationError, TlsStream};
@@ -233,7 +234,9 @@ impl Dialer {
         let mut backoff = BACKOFF_MIN;
         while !self.should_exit() {
             let dialed = self.shared.connect(self.link.peer, Purpose::Messages);
-            let refusal = dialed.as_ref().err().and_then(AuthenticationError::of);
+            let error = dialed.as_ref().err();
+            let refusal =
+                error.and_then(|it| AuthenticationError::of(it).or(unconfirmed_rotation(it)));
             *self.link.key_refusal.lock() = refusal.cloned();
 
             match dialed {

@@ -4,7 +4,7 @@ use super::socket::prepare;
 use super::tls_stream::AuthenticationError;
 use crate::util::host_names::Lookup;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// Connect timeout. A live host answers within milliseconds, and callers retry.
@@ -20,6 +20,16 @@ struct Failure {
     address: SocketAddr,
     was_connected: bool,
     error: io::Error,
+}
+
+/// A failure at an address that the name may have left. Callers act on a refusal, some for good,
+/// and this hides one that can be a stranger's.
+#[derive(Debug, thiserror::Error)]
+#[error("{error} at its last address {address}; {lookup}")]
+struct Unconfirmed {
+    error: io::Error,
+    address: IpAddr,
+    lookup: io::Error,
 }
 
 /// Connects to each address of `HOST:PORT` in turn, until `attempt` succeeds on a connection.
@@ -66,16 +76,18 @@ pub fn dial_until<T>(
 }
 
 /// Returns the error for a name whose `lookup` has failed, after the `failure` of its last address.
-///
-/// Callers act on a refusal, some for good. One from an address that the name may have left can be
-/// a stranger's, so only its text is passed on. No stranger shares a key, old or new.
 fn unresolved(lookup: io::Error, failure: Option<Failure>) -> io::Error {
     let Some(Failure { address, error, .. }) = failure else { return lookup };
+    io::Error::other(Unconfirmed { error, address: address.ip(), lookup })
+}
 
-    match AuthenticationError::of(&error) {
-        Some(AuthenticationError::Rotated(_)) => error,
-        _ => io::Error::other(format!("{error} at its last address {}; {lookup}", address.ip())),
-    }
+/// Returns the missed rotation that `error` has met at a name's last address. It is good enough for
+/// a report, but not for a decision.
+pub(crate) fn unconfirmed_rotation(error: &io::Error) -> Option<&AuthenticationError> {
+    let unconfirmed: &Unconfirmed = error.get_ref()?.downcast_ref()?;
+    let refusal = AuthenticationError::of(&unconfirmed.error);
+
+    refusal.filter(|it| matches!(it, AuthenticationError::Rotated(_)))
 }
 
 fn dial_one<T>(
@@ -86,4 +98,24 @@ fn dial_one<T>(
 
     let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map_err(failed(false))?;
     prepare(&stream).and_then(|()| attempt(stream)).map_err(failed(true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peers::identity::MissedRotation;
+
+    #[test]
+    fn a_refusal_at_an_unconfirmed_address_is_never_final() {
+        let rotated = AuthenticationError::Rotated(MissedRotation::Here);
+
+        for (refusal, is_reported) in [(rotated, true), (AuthenticationError::NotTrusted, false)] {
+            let address = ([127, 0, 0, 1], 7411).into();
+            let failure = Failure { address, was_connected: true, error: refusal.into() };
+            let error = unresolved(io::ErrorKind::TimedOut.into(), Some(failure));
+
+            assert!(AuthenticationError::of(&error).is_none());
+            assert_eq!(unconfirmed_rotation(&error).is_some(), is_reported);
+        }
+    }
 }
