@@ -1,7 +1,8 @@
 //! Per-node locks that keep backups and garbage collection apart on this replica.
 //!
 //! A repository has one writer or one garbage collector at a time, never both: the writer may
-//! already have deduplicated against the files that the collector would delete.
+//! already have deduplicated against the files that the collector would delete. A prune excludes
+//! both.
 
 use crate::error::Error;
 use crossbeam_channel::Sender;
@@ -22,12 +23,17 @@ struct Nodes {
     writing: BTreeMap<String, Option<Sender<Error>>>,
     /// The nodes whose files are being deleted.
     collecting: BTreeSet<String>,
+    /// The nodes that are being pruned.
+    pruning: BTreeSet<String>,
     /// The node of each [`GcPause`].
     paused: Vec<String>,
 }
 
 /// A garbage collection lock on one node. Writers wait until it is dropped.
 pub struct GcGuard<'a>(&'a WriteLocks, &'a str);
+
+/// A prune's lock on one node. Writers wait until it is dropped.
+pub(crate) struct PruneGuard<'a>(&'a WriteLocks, &'a str);
 
 /// Keeps garbage collection away from one node until it is dropped. Writers are not affected.
 pub(crate) struct GcPause<'a>(&'a WriteLocks, &'a str);
@@ -58,8 +64,14 @@ impl WriteLocks {
             && nodes.writing.insert(node.to_owned(), Some(abort)).is_none()
     }
 
-    /// Blocks until no garbage collection runs for `node`.
+    /// Blocks until neither a garbage collection nor a prune runs for `node`.
     pub fn wait(&self, node: &str) {
+        self.gc_finished.wait_while(&mut self.nodes.lock(), |nodes| {
+            nodes.collecting.contains(node) || nodes.pruning.contains(node)
+        });
+    }
+
+    fn wait_for_gc(&self, node: &str) {
         self.gc_finished
             .wait_while(&mut self.nodes.lock(), |nodes| nodes.collecting.contains(node));
     }
@@ -76,15 +88,30 @@ impl WriteLocks {
     /// Waits for the node's running garbage collection, and lets no other start.
     pub(crate) fn pause_gc<'a>(&'a self, node: &'a str) -> GcPause<'a> {
         self.nodes.lock().paused.push(node.to_owned());
-        self.wait(node);
+        self.wait_for_gc(node);
         GcPause(self, node)
     }
 
-    /// Locks the node for garbage collection. Returns `None` if it has a writer, a pause or another
-    /// collector.
+    /// Locks the node for a prune, once its garbage collection has ended. Returns `None` if it has
+    /// a writer or another prune.
+    pub(crate) fn try_lock_prune<'a>(&'a self, node: &'a str) -> Option<PruneGuard<'a>> {
+        let mut nodes = self.nodes.lock();
+        if nodes.writing.contains_key(node) || !nodes.pruning.insert(node.to_owned()) {
+            return None;
+        }
+        drop(nodes);
+
+        self.wait_for_gc(node);
+        Some(PruneGuard(self, node))
+    }
+
+    /// Locks the node for garbage collection. Returns `None` if it has a writer, a prune, a pause
+    /// or another collector.
     pub fn try_lock_gc<'a>(&'a self, node: &'a str) -> Option<GcGuard<'a>> {
         let mut nodes = self.nodes.lock();
-        let is_used = nodes.writing.contains_key(node) || nodes.paused.iter().any(|it| it == node);
+        let is_used = nodes.writing.contains_key(node)
+            || nodes.pruning.contains(node)
+            || nodes.paused.iter().any(|it| it == node);
         let is_free = !is_used && nodes.collecting.insert(node.to_owned());
         is_free.then(|| GcGuard(self, node))
     }
@@ -93,6 +120,13 @@ impl WriteLocks {
 impl Drop for GcGuard<'_> {
     fn drop(&mut self) {
         self.0.nodes.lock().collecting.remove(self.1);
+        self.0.gc_finished.notify_all();
+    }
+}
+
+impl Drop for PruneGuard<'_> {
+    fn drop(&mut self) {
+        self.0.nodes.lock().pruning.remove(self.1);
         self.0.gc_finished.notify_all();
     }
 }
@@ -122,6 +156,28 @@ mod tests {
 
         drop(second);
         assert!(locks.try_lock_gc("web1").is_some());
+    }
+
+    /// B4
+    #[test]
+    fn a_writer_waits_for_a_prune_and_is_not_rejected() {
+        let locks = WriteLocks::default();
+        let prune = locks.try_lock_prune("web1").unwrap();
+        assert!(locks.try_lock_prune("web1").is_none() && locks.try_lock_gc("web1").is_none());
+        assert!(locks.try_add_writer("web1"));
+
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| locks.wait("web1"));
+            while !locks.gc_finished.notify_one() {
+                assert!(!writer.is_finished());
+                std::thread::yield_now();
+            }
+            drop(prune);
+        });
+
+        assert!(locks.try_lock_prune("web1").is_none());
+        locks.remove_writer("web1");
+        assert!(locks.try_lock_prune("web1").is_some());
     }
 
     /// B4

@@ -10,7 +10,7 @@ use crate::backup::gc::prune_budget::DeferredRepack;
 use crate::backup::gc::retention::{RetentionPlan, candidates};
 use crate::backup::model::manifest::{Packs, timestamp};
 use crate::backup::repository::write_lock::WriteLocks;
-use crate::backup::run::job::{WriteGuard, confirm_owner};
+use crate::backup::run::job::confirm_owner;
 use crate::backup::run::lock::RunLocks;
 use crate::backup::run::progress::RunProgress;
 use crate::backup::run::requests::forwarded::RunRequest;
@@ -231,7 +231,13 @@ impl PruneJob {
             let plan = pruner.estimate(&node.name, rules, &trusted)?;
             return Ok(plan.map(|leaner| format_sizes(&leaner)).unwrap_or_default());
         }
-        let _claim = WriteGuard::acquire(write_locks, &node.name, progress)?;
+
+        let _claim = loop {
+            match write_locks.try_lock_prune(&node.name) {
+                Some(claim) => break claim,
+                None => progress.wait_for_stream()?,
+            }
+        };
         let (Outcome { going, back, gone, leaner }, deferred) =
             pruner.prune(&node.name, rules, &trusted, *mode == PruneMode::Reclaim)?;
         let mut text = String::new();
