@@ -110,16 +110,20 @@ impl<'a> NewDelivery<'a> {
     /// passed. This finds a missing dump that should have followed a small first step.
     fn with_former_size(&self) -> Option<Comparison> {
         let now = self.facts.night_bytes;
-        let mut largest = now;
+        let all = self.since_accepted();
 
-        for (at, other) in self.since_accepted().iter().enumerate().filter(|(_, it)| it.is_good()) {
+        for (at, other) in all.iter().enumerate().filter(|(_, it)| it.is_good()) {
             let before = other.bytes();
-            if has_shrunk(before, largest) {
-                let has_lasted = !self.earlier[..at].last()?.is_near(self.finished);
+            let is_small = |bytes| has_shrunk(before, bytes);
+            // Those shortly after it have its size in their nights.
+            let later = &all[..at];
+            let later = &later[..later.partition_point(|it| !it.is_near(other.finished))];
+
+            if is_small(now) && later.iter().all(|it| !it.is_good() || is_small(it.night_bytes())) {
+                let has_lasted = !later.last()?.is_near(self.finished);
                 let since = other.manifest.name();
                 return has_lasted.then_some(Comparison { now, before, since, may_be_early: true });
             }
-            largest = largest.max(other.night_bytes());
         }
         None
     }
