@@ -13,6 +13,8 @@ const COMMENT_KEY: &str = "comment";
 const COMMENT_PREFIX: &str = "keepfs files ";
 /// A delivery is repeated only if at most this fraction of it is in files that were continued.
 const CONTINUED_DIVISOR: u64 = 10;
+const DAYS_AND_MONTHS: &str = "monday tuesday wednesday thursday friday saturday sunday january \
+    february march april may june july august september october november december";
 
 /// The hash of one or more paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,7 +29,7 @@ pub(crate) struct DeliveredFiles {
     pub bytes: u64,
     /// Of all their names.
     pub names: NameHash,
-    /// Of all their names without numbers, so that it stays the same if they have dates.
+    /// Of all their names without dates.
     pub undated: NameHash,
     /// Those whose names have the lowest hashes, in that order.
     pub listed: Vec<DeliveredFile>,
@@ -151,14 +153,22 @@ impl NameHash {
         NameHash::of(&Vec::from_iter(all.into_iter().flat_map(|it| it.0.to_be_bytes())))
     }
 
-    /// Hashes `paths` without their numbers of two or more digits.
+    /// Hashes `paths` without the words that can be part of a date.
     pub fn undated<'a>(paths: impl IntoIterator<Item = &'a [u8]>) -> NameHash {
+        let class = |byte: &u8| (byte.is_ascii_digit(), byte.is_ascii_alphabetic());
         let of_path = |path: &[u8]| {
-            let runs = path.chunk_by(|one, next| one.is_ascii_digit() && next.is_ascii_digit());
-            NameHash::of(&Vec::from_iter(runs.filter(|it| it.len() == 1).map(|it| it[0])))
+            let words = path.chunk_by(|one, next| class(one) == class(next));
+            NameHash::of(&Vec::from_iter(words.filter(|it| !is_of_date(it)).flatten().copied()))
         };
+
         NameHash::of_all(paths.into_iter().map(of_path).collect())
     }
+}
+
+/// Returns whether `word` has two or more digits, or names a day or a month.
+fn is_of_date(word: &[u8]) -> bool {
+    let mut names = DAYS_AND_MONTHS.split(' ').flat_map(|name| [name, &name[..3]]);
+    matches!(word, [b'0'..=b'9', _, ..]) || names.any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
 }
 
 impl From<NameHash> for String {
@@ -206,9 +216,11 @@ mod tests {
     }
 
     #[test]
-    fn only_long_numbers_are_taken_for_dates() {
+    fn long_numbers_days_and_months_are_taken_for_dates() {
         let undated = |paths: &str| NameHash::undated(paths.split(' ').map(str::as_bytes));
         assert_eq!(undated("2031-12/db1.31 www"), undated("www 2032-01/db1.01"));
+        assert_eq!(undated("db-Sunday-31Jan.gz"), undated("db-mon-01February.gz"));
+        assert_ne!(undated("db-monitor"), undated("db-sunset"));
         assert_ne!(undated("db1.31"), undated("db2.31"));
         assert_ne!(undated("db.30 db.31"), undated("db.31"));
     }

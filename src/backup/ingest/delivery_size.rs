@@ -70,22 +70,30 @@ impl<'a> NewDelivery<'a> {
         accepted.map_or(self.earlier, |at| &self.earlier[..=at])
     }
 
-    fn baselines(&self) -> impl Iterator<Item = &'a Delivery> {
-        self.since_accepted().iter().filter(|it| it.is_good())
+    /// Returns those that are good, or were only the small beginning of a good night.
+    fn steps(&self) -> impl Iterator<Item = &'a Delivery> {
+        let all = self.since_accepted();
+        let is_step = move |(at, step): &(usize, &Delivery)| {
+            let mut rest = all[..*at].iter().rev().take_while(|it| it.is_near(step.finished));
+            step.is_good() || step.may_be_early() && rest.any(Delivery::is_good)
+        };
+
+        all.iter().enumerate().filter(is_step).map(|(_, step)| step)
     }
 
     /// Compares it with an earlier delivery of the same files, unless it only appends.
     fn with_own_job(&self) -> Option<Comparison> {
         let own = Some(&self.facts.files).filter(|it| !it.are_appended())?;
+        let same = self.steps().find(|it| it.has_names_of(own));
 
-        // Numbers also tell the parts of one night apart, so only the smallest match counts.
-        let with_other_dates = || {
-            let old = self.baselines().filter(|it| !it.is_near(self.finished));
-            let alike = old.filter(|it| it.files().is_some_and(|it| it.undated == own.undated));
+        // Numbers also tell the parts of one night apart, and an earlier release has recorded no
+        // names. So only the smallest possible match counts.
+        let other = same.or_else(|| {
+            let old = self.steps().filter(|it| !it.is_near(self.finished));
+            let alike = old.filter(|it| it.files().is_none_or(|it| it.undated == own.undated));
             last_day(alike).into_iter().min_by_key(|it| it.bytes())
-        };
+        })?;
 
-        let other = self.baselines().find(|it| it.has_names_of(own)).or_else(with_other_dates)?;
         let since = other.manifest.name();
         Some(Comparison { now: own.bytes, before: other.bytes(), since, may_be_early: false })
     }
@@ -93,8 +101,7 @@ impl<'a> NewDelivery<'a> {
     /// Compares its night so far with the smallest step of the last day. A night that has as much
     /// as the largest delivery has not shrunk, because a frequent job may have had a break.
     fn with_last_day(&self) -> Option<Comparison> {
-        let all = self.since_accepted().iter().skip_while(|it| !it.is_good());
-        let steps = last_day(all.filter(|it| it.is_good() || it.may_be_early()));
+        let steps = last_day(self.steps());
 
         let smallest = steps.iter().min_by_key(|it| it.night_bytes())?;
         let largest = steps.iter().map(|it| it.bytes()).max()?;

@@ -12,7 +12,7 @@ routines() {
     cron broken "$2 | cat >crm-\$DATE; pause; dump 50 >shop-\$DATE" \
         shrunk "dump $1 >db-\$DATE; pause; dump 400 >www-\$DATE" \
         second "dump 400 >www; pause; dump $1 >db" \
-        dated "dump 400 >www-\$DATE; pause; dump $1 >db-\$DATE" \
+        dated "dump 400 >www-\$DATE; pause; dump $1 >db-\$DATE-\$DAY" \
         thinned "cp -r $work/tree .; pause; dump 400 >other" \
         apart "$2 | cat >crm" \
         audit "dump $1 >>audit_log.sql" \
@@ -54,8 +54,8 @@ routines 1 broken accepted 'dump 1 >db; pause; dump 400 >www'
 prune 3 $at_once $later
 has_failed $at_once $later
 is_ok accepted
-for file in broken:/crm-$(day 1) {shrunk,dated}:/db-$(day 1) {second,missing}:/db \
-    thinned:/tree/z {apart,stopped}:/crm audit:/audit_log.sql most:/b; do
+for file in broken:/crm-$(day 1) shrunk:/db-$(day 1) {second,missing}:/db \
+    dated:/db-$(day 1)-$(date -ud $(day 1) +%a) thinned:/tree/z {apart,stopped}:/crm audit:/audit_log.sql most:/b; do
     rm -f file
     backup restore $file file >/dev/null 2>&1 || fail "$file is pruned"
     equal "$file $(head -n 1 file)" "$file 1"
