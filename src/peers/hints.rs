@@ -5,6 +5,7 @@
 //! name, the data directory and the cluster of the replica that answers.
 
 use super::Peers;
+use super::wire::dial::unconfirmed_rotation;
 use crate::tree::Member;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ impl Hints {
             dial(&moved).map_err(|hinted| match recorded.kind() {
                 // The caller acts on the reason for a refusal, so that error stays as it is.
                 ErrorKind::PermissionDenied => recorded,
+                _ if unconfirmed_rotation(&recorded).is_some() => recorded,
                 kind => io::Error::new(kind, format!("{recorded}; at {}: {hinted}", moved.address)),
             })
         })

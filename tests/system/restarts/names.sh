@@ -144,3 +144,8 @@ for step in begin switch finish; do
 done
 key=c.key replica c
 soon eval 'keepfs status a | grep "replica c has missed a key rotation"'
+
+: also by a replica that has a fallback address for it
+end TERM a
+replica a --bootstrap a=a.test:7411,b=b.test:7411,c=127.0.0.1:1
+soon eval 'keepfs status a | grep "replica c has missed a key rotation"'
