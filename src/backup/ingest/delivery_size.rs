@@ -73,12 +73,7 @@ impl<'a> NewDelivery<'a> {
     /// Returns those that are good, or were only the small beginning of a good night.
     fn steps(&self) -> impl Iterator<Item = &'a Delivery> {
         let all = self.since_accepted();
-        let is_step = move |(at, step): &(usize, &Delivery)| {
-            let mut rest = all[..*at].iter().rev().take_while(|it| it.is_near(step.finished));
-            step.is_good() || step.may_be_early() && rest.any(Delivery::is_good)
-        };
-
-        all.iter().enumerate().filter(is_step).map(|(_, step)| step)
+        all.iter().enumerate().filter(|(at, _)| is_step(all, *at)).map(|(_, step)| step)
     }
 
     /// Compares it with an earlier delivery of the same files, unless it only appends.
@@ -86,16 +81,27 @@ impl<'a> NewDelivery<'a> {
         let own = Some(&self.facts.files).filter(|it| !it.are_appended())?;
         let same = self.steps().find(|it| it.has_names_of(own));
 
-        // Numbers also tell the parts of one night apart, and an earlier release has recorded no
-        // names. So only the smallest possible match counts.
-        let other = same.or_else(|| {
+        // Numbers also tell the parts of one night apart, so only the smallest match counts.
+        let with_other_dates = || {
             let old = self.steps().filter(|it| !it.is_near(self.finished));
-            let alike = old.filter(|it| it.files().is_none_or(|it| it.undated == own.undated));
+            let alike = old.filter(|it| it.files().is_some_and(|it| it.undated == own.undated));
             last_day(alike).into_iter().min_by_key(|it| it.bytes())
-        })?;
+        };
 
+        let other = same.or_else(with_other_dates).or_else(|| self.before_inherited_failure())?;
         let since = other.manifest.name();
         Some(Comparison { now: own.bytes, before: other.bytes(), since, may_be_early: false })
+    }
+
+    /// Returns the baseline of a failure on the last day of an earlier release. That has recorded
+    /// no names, so any unknown job may be the one that has failed.
+    fn before_inherited_failure(&self) -> Option<&'a Delivery> {
+        let all = self.since_accepted();
+        let newest = all.iter().position(|it| it.facts.is_none())?;
+
+        let count = last_day(all[newest..].iter()).len();
+        let failed = (newest..newest + count).find(|at| !is_step(all, *at))?;
+        all[failed..].iter().find(|it| it.is_good())
     }
 
     /// Compares its night so far with the smallest step of the last day. A night that has as much
@@ -109,7 +115,8 @@ impl<'a> NewDelivery<'a> {
             now: self.facts.night_bytes,
             before: smallest.night_bytes().min(largest),
             since: smallest.manifest.name(),
-            may_be_early: self.facts.files.are_appended(),
+            // An earlier release has joined some steps into one delivery.
+            may_be_early: self.facts.files.are_appended() || smallest.facts.is_none(),
         })
     }
 
@@ -134,6 +141,14 @@ impl<'a> NewDelivery<'a> {
         }
         None
     }
+}
+
+/// Returns whether the delivery `at` is good, or was only the small beginning of a good night.
+fn is_step(all: &[Delivery], at: usize) -> bool {
+    let step = &all[at];
+    let mut rest = all[..at].iter().rev().take_while(|it| it.is_near(step.finished));
+
+    step.is_good() || step.may_be_early() && rest.any(Delivery::is_good)
 }
 
 /// Returns the newest of `all`, and those of the [`ROUTINE`] before it.
