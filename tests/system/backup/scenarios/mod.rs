@@ -1,7 +1,9 @@
 //! Tests that what was confirmed comes back. Each scenario is a script beside this file.
 
+use crate::support::cluster::quoted;
 use crate::support::zookeeper::has_kazoo;
 use crate::support::{has_programs, seeds};
+use crate::system::releases::Release;
 use crate::system::restarts::run_on;
 
 fn run(kind: &str, scenario: &str) {
@@ -218,6 +220,15 @@ fn the_nights_of_a_backup_directory_are_kept_whole() {
 fn a_good_delivery_hides_no_failed_one() {
     if has_programs(&["faketime", "nc"]) {
         run("observer", "delivery_failures");
+    }
+}
+
+/// B34
+#[test]
+fn deliveries_keep_their_verdict_through_an_upgrade() {
+    if has_programs(&["faketime", "nc"]) && Release::V0_1_7.is_built() {
+        let release = || format!("RELEASE={}", quoted(&Release::V0_1_7.program()));
+        run_on(&["observer"], "../backup/scenarios/delivery_upgrade", &release);
     }
 }
 

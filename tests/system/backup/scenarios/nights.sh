@@ -6,7 +6,7 @@ cat >bin/shifted <<EOF
 #!/bin/sh
 export LD_PRELOAD='/usr/\$LIB/faketime/libfaketimeMT.so.1' FAKETIME_TIMESTAMP_FILE=$work/clock
 export FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1
-TZ=UTC KEEPFS_GRACE=1h exec keepfs "\$@"
+TZ=UTC KEEPFS_GRACE=1h exec "\${PROGRAM:-keepfs}" "\$@"
 EOF
 chmod +x bin/shifted
 RELEASE=shifted relaunch
