@@ -39,6 +39,12 @@ fn files(world: &BackupCluster, replica: usize) -> BTreeSet<FileKey> {
 /// Makes `a` delete all its packs and indexes and record them as pruned. Returns once the other
 /// replicas have processed the record, which they show by deleting an unreferenced pack.
 fn record_false_prune(world: &BackupCluster) {
+    // A list that a replica makes later would name the unreferenced pack, and protect it.
+    let snapshots = world.manifests().len();
+    eventually("the other replicas have their reference lists", || {
+        (1..3).all(|at| world.files(at, "needs").len() >= snapshots)
+    });
+
     world.replicas[0].backup.stop();
     let mut removed = Vec::from_iter(files(world, 0));
     for file in ["data", "index"].into_iter().flat_map(|at| world.files(0, at)) {
@@ -129,7 +135,7 @@ fn a_snapshot_without_a_reference_list_protects_all_files() {
         .amend("web1", &world.manifests()[0].name(), &|manifest| manifest.needs = None)
         .unwrap();
     world.network.down.lock().unwrap().clear();
-    eventually("c catches up", || files(&world, 2) == all && world.files(2, "needs").len() == 1);
+    eventually("c catches up", || files(&world, 2) == all);
     record_false_prune(&world);
     assert_eq!(files(&world, 2), all);
 }
@@ -155,9 +161,6 @@ fn a_later_switch_to_a_host_key_deletes_nothing() {
         Ok(())
     };
     world.catalog.change_credentials("web1", &make_host_only).unwrap();
-    eventually("the other replicas have a reference list", || {
-        (1..3).all(|at| world.files(at, "needs").len() == 1)
-    });
     record_false_prune(&world);
     (1..3).for_each(|at| assert_eq!(files(&world, at), all));
 }
