@@ -34,6 +34,7 @@ impl Comparison {
 pub(super) struct NewDelivery<'a> {
     pub facts: DeliveryFacts,
     finished: Timestamp,
+    /// Back to the last one that was accepted.
     earlier: &'a [Delivery],
 }
 
@@ -45,16 +46,19 @@ impl<'a> NewDelivery<'a> {
 
         let near = earlier.iter().take_while(|it| it.is_near(finished));
         for delivery in near.filter(|it| it.is_good()) {
-            let more = delivery.files().map_or(delivery.manifest.bytes, |it| seen.other_bytes(it));
+            let more = delivery.files().map_or(delivery.bytes(), |it| seen.other_bytes(it));
             night_bytes = night_bytes.saturating_add(more);
             delivery.files().iter().for_each(|files| seen.add(files));
         }
 
-        NewDelivery {
-            facts: DeliveryFacts { files: files.clone(), night_bytes, is_early: false },
-            finished,
-            earlier,
-        }
+        let accepted = earlier.iter().position(|it| it.manifest.is_accepted());
+        let earlier = accepted.map_or(earlier, |at| &earlier[..=at]);
+        let oldest = unmatched(earlier).last();
+        let matched_before = oldest.map_or(0, |it| it.delivery.finished.as_second());
+
+        let files = files.clone();
+        let facts = DeliveryFacts { files, night_bytes, is_early: false, matched_before };
+        NewDelivery { facts, finished, earlier }
     }
 
     /// Returns a comparison that shows a loss, or else one that may deserve a warning.
@@ -64,15 +68,9 @@ impl<'a> NewDelivery<'a> {
         all.min_by_key(|it| it.loss().is_none())
     }
 
-    /// Returns the earlier deliveries, back to the last one that was accepted.
-    fn since_accepted(&self) -> &'a [Delivery] {
-        let accepted = self.earlier.iter().position(|it| it.manifest.is_accepted());
-        accepted.map_or(self.earlier, |at| &self.earlier[..=at])
-    }
-
     /// Returns those that are good, or were only the small beginning of a good night.
     fn steps(&self) -> impl Iterator<Item = &'a Delivery> {
-        let all = self.since_accepted();
+        let all = self.earlier;
         all.iter().enumerate().filter(|(at, _)| is_step(all, *at)).map(|(_, step)| step)
     }
 
@@ -96,7 +94,7 @@ impl<'a> NewDelivery<'a> {
     /// Returns the baseline of a failure on the last day of an earlier release. That has recorded
     /// no names, so any unknown job may be the one that has failed.
     fn before_inherited_failure(&self) -> Option<&'a Delivery> {
-        let all = self.since_accepted();
+        let all = self.earlier;
         let newest = all.iter().position(|it| it.facts.is_none())?;
 
         let count = last_day(all[newest..].iter()).len();
@@ -124,23 +122,50 @@ impl<'a> NewDelivery<'a> {
     /// passed. This finds a missing dump that should have followed a small first step.
     fn with_former_size(&self) -> Option<Comparison> {
         let now = self.facts.night_bytes;
-        let all = self.since_accepted();
+        let has_lasted =
+            |it: &Unmatched<'_>| it.first_small.is_some_and(|it| !it.is_near(self.finished));
 
-        for (at, other) in all.iter().enumerate().filter(|(_, it)| it.is_good()) {
-            let before = other.bytes();
-            let is_small = |bytes| has_shrunk(before, bytes);
-            // Those shortly after it have its size in their nights.
-            let later = &all[..at];
-            let later = &later[..later.partition_point(|it| !it.is_near(other.finished))];
-
-            if is_small(now) && later.iter().all(|it| !it.is_good() || is_small(it.night_bytes())) {
-                let has_lasted = !later.last()?.is_near(self.finished);
-                let since = other.manifest.name();
-                return has_lasted.then_some(Comparison { now, before, since, may_be_early: true });
-            }
-        }
-        None
+        let lasting = unmatched(self.earlier).filter(has_lasted);
+        let other = lasting.map(|it| it.delivery).find(|it| has_shrunk(it.bytes(), now))?;
+        let since = other.manifest.name();
+        Some(Comparison { now, before: other.bytes(), since, may_be_early: true })
     }
+}
+
+/// A good delivery that is drastically larger than all good nights after its own, and than all good
+/// deliveries that have replaced it.
+struct Unmatched<'a> {
+    delivery: &'a Delivery,
+    /// The first delivery after its own night, if there is one.
+    first_small: Option<&'a Delivery>,
+}
+
+/// Returns the unmatched deliveries. Both are ordered newest first. Of an earlier release, only the
+/// last good one counts: its prunes have left no record of the others' matches.
+fn unmatched(all: &[Delivery]) -> impl Iterator<Item = Unmatched<'_>> {
+    let newest = all.iter().find_map(|it| it.facts.as_ref());
+    let from = newest.map_or(0, |it| it.matched_before);
+    let inherited = all.iter().position(|it| it.is_good() && it.facts.is_none());
+
+    let open = all.iter().take_while(move |it| it.finished.as_second() >= from).enumerate();
+    let open =
+        open.filter(move |(at, it)| it.is_good() && it.facts.is_some() || inherited == Some(*at));
+
+    open.filter_map(|(at, delivery)| {
+        let later = &all[..at];
+        let is_matched = later.iter().any(|it| is_match(delivery, it));
+        let first_small = later.iter().rfind(|it| !it.is_near(delivery.finished));
+        (!is_matched).then_some(Unmatched { delivery, first_small })
+    })
+}
+
+fn is_match(earlier: &Delivery, later: &Delivery) -> bool {
+    let size = match later.is_near(earlier.finished) {
+        // Its night can include the earlier one, so it counts only if it replaces that.
+        true => earlier.files().filter(|it| later.has_names_of(it)).map(|_| later.bytes()),
+        false => Some(later.night_bytes()),
+    };
+    later.is_good() && size.is_some_and(|it| !has_shrunk(earlier.bytes(), it))
 }
 
 /// Returns whether the delivery `at` is good, or was only the small beginning of a good night.

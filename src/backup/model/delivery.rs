@@ -23,10 +23,14 @@ pub(crate) struct DeliveryFacts {
     /// Whether it has failed only because the rest of its night had not arrived yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_early: bool,
+    /// Each good delivery before this Unix time has been followed by a night or a replacement with
+    /// a tenth of its size. The manifests that show this may be pruned.
+    #[serde(default)]
+    pub matched_before: i64,
 }
 
 impl DeliveryFacts {
-    pub fn of(manifest: &[u8]) -> Option<DeliveryFacts> {
+    fn of(manifest: &[u8]) -> Option<DeliveryFacts> {
         #[derive(Deserialize)]
         struct Stored {
             delivery: DeliveryFacts,
@@ -106,16 +110,40 @@ pub(crate) fn evidence_of_failures(all: &[Delivery]) -> Vec<String> {
     snapshots
 }
 
+/// Returns the newest good delivery of each file that has come again after a failure. Without them,
+/// that failure would be open again. `all` is ordered newest first.
+pub(crate) fn evidence_of_recoveries(all: &[Delivery]) -> Vec<String> {
+    let mut routines = BTreeSet::new();
+    let mut snapshots = Vec::new();
+
+    for (at, failed) in all.iter().enumerate().filter(|(_, it)| !it.is_good()) {
+        let files = failed.files().filter(|it| is_routine(it, &all[at..]));
+        let Some(files) = files.filter(|it| routines.insert(it.names)) else { continue };
+
+        let mut missing = BTreeSet::from_iter(files.listed.iter().map(|it| it.name));
+        for later in all[..at].iter().filter(|it| it.is_good()) {
+            let listed = later.files().into_iter().flat_map(|it| &it.listed);
+            if listed.filter(|it| missing.remove(&it.name)).count() > 0 {
+                snapshots.push(later.manifest.name());
+            }
+        }
+    }
+    snapshots
+}
+
+/// Returns whether these names can be expected again. Dated or new names never come again, and
+/// those beyond a list cannot be found in a larger one.
+fn is_routine(files: &DeliveredFiles, earlier: &[Delivery]) -> bool {
+    files.lists_all() && earlier.iter().any(|it| it.is_good() && it.has_names_of(files))
+}
+
 fn is_made_up_for(failed: &Delivery, later: &[Delivery], earlier: &[Delivery]) -> bool {
     let good = || later.iter().filter(|it| it.is_good());
     let Some(files) = failed.files().filter(|_| !failed.may_be_early()) else {
         return good().next().is_some();
     };
 
-    // Dated or new names never come again, and those beyond a list cannot be found in a larger one.
-    let is_routine =
-        files.lists_all() && earlier.iter().any(|it| it.is_good() && it.has_names_of(files));
-    if !is_routine && good().any(|it| !it.is_near(failed.finished)) {
+    if !is_routine(files, earlier) && good().any(|it| !it.is_near(failed.finished)) {
         return true;
     }
 

@@ -2,7 +2,7 @@
 
 use super::rule::{Candidate, Contents, Decision, decide};
 use crate::backup::catalog::{Catalog, deliveries};
-use crate::backup::model::delivery::{Delivery, evidence_of_failures};
+use crate::backup::model::delivery::{Delivery, evidence_of_failures, evidence_of_recoveries};
 use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::rank::Group;
 use crate::backup::model::writer::is_outsider_series;
@@ -77,14 +77,19 @@ pub fn candidates(
     }
 
     if found.iter().any(|it| it.contents != Contents::WholeSource) {
-        let evidence = evidence_of_failures(&deliveries::recent(catalog, node)?);
-        for candidate in found.iter_mut().filter(|it| evidence.contains(&it.name)) {
-            candidate.held.get_or_insert("its files have failed to arrive again");
-        }
+        let recent = deliveries::recent(catalog, node)?;
+        hold(&mut found, &evidence_of_failures(&recent), "its files have failed to arrive again");
+        hold(&mut found, &evidence_of_recoveries(&recent), "ends a failure");
     }
 
     found.reverse();
     Ok(found)
+}
+
+fn hold(candidates: &mut [Candidate], names: &[String], why: &'static str) {
+    for candidate in candidates.iter_mut().filter(|it| names.contains(&it.name)) {
+        candidate.held.get_or_insert(why);
+    }
 }
 
 fn contents(manifest: &[u8]) -> Contents {

@@ -83,6 +83,7 @@ pub fn decide(keep: Option<&Keep>, mut candidates: Vec<Candidate>) -> Vec<Decisi
             let large = parts.last_of_their_size().into_iter();
             selected.extend(large.map(|it| (it, "last of its size")));
             selected.iter().for_each(|(index, why)| add_reason(Some(index), why));
+            add_reason(parts.last_accepted().as_ref(), "last accepted");
 
             let newest = all.first().into_iter().chain(complete).copied();
             for (index, why) in companions(&parts, &selected, newest.collect()) {

@@ -86,6 +86,13 @@ impl Parts<'_> {
         found
     }
 
+    /// Returns the newest accepted delivery, unless it is the oldest. The gate does not look behind
+    /// it, and would otherwise compare with the earlier ones again.
+    pub fn last_accepted(&self) -> Option<usize> {
+        let (index, _) = self.0.iter().find(|(_, it)| it.is_accepted)?;
+        self.0.range(index + 1..).next().map(|_| *index)
+    }
+
     /// Returns the deliveries beside which another has failed for good. They must not displace the
     /// last nights that have its files.
     pub fn beside_failures(&self) -> BTreeSet<usize> {

@@ -3,7 +3,7 @@
 . "$here/../backup/scenarios/nights.sh"
 at_once='broken shrunk second dated thinned apart audit stopped'
 # Only a night that is over shows that its last dumps are missing.
-later='missing most'
+later='missing third most'
 directories 'daily 1' $at_once $later retried accepted forgotten
 mkdir tree
 
@@ -18,6 +18,8 @@ routines() {
         audit "dump $1 >>audit_log.sql" \
         stopped "((night == 3)) || $2 | cat >crm; pause; dump 50 >shop" \
         missing "echo start >>log; pause; (($1 < 400)) || dump 400 >db; pause; echo done >>log" \
+        third "echo start >>log; pause; dump 20 >conf; pause
+            (($1 < 400)) || { dump 400 >db; pause; dump 50 >www; }" \
         most "dump 20 >a; (($1 < 400)) || for db in b c; do pause; dump 250 >\$db; done" "${@:3}"
     set_clock $night 15
     cron apart 'dump 50 >shop'
@@ -54,7 +56,7 @@ routines 1 broken accepted 'dump 1 >db; pause; dump 400 >www'
 prune 3 $at_once $later
 has_failed $at_once $later
 is_ok accepted
-for file in broken:/crm-$(day 1) shrunk:/db-$(day 1) {second,missing}:/db \
+for file in broken:/crm-$(day 1) shrunk:/db-$(day 1) {second,missing,third}:/db \
     dated:/db-$(day 1)-$(date -ud $(day 1) +%a) thinned:/tree/z {apart,stopped}:/crm audit:/audit_log.sql most:/b; do
     rm -f file
     backup restore $file file >/dev/null 2>&1 || fail "$file is pruned"

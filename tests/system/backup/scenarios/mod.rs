@@ -223,6 +223,14 @@ fn a_good_delivery_hides_no_failed_one() {
     }
 }
 
+/// B34, B62
+#[test]
+fn a_prune_fails_no_node_whose_deliveries_are_good() {
+    if has_programs(&["faketime", "nc"]) {
+        run("observer", "delivery_verdicts");
+    }
+}
+
 /// B34
 #[test]
 fn deliveries_keep_their_verdict_through_an_upgrade() {
