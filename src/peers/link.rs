@@ -50,7 +50,7 @@ struct Outbox {
     queued_bytes: usize,
     /// `Some` while connected, except while the link's thread is writing, which excludes other
     /// writers. It buffers bytes that did not fit in the socket, and sends those first.
-    wire: Option<TlsStream>,
+    wire: Option<Box<TlsStream>>,
     /// The connection's socket, available even while the link's thread is writing.
     stream: Option<Arc<TcpStream>>,
     /// Whether the link's thread must do the next write.
@@ -302,7 +302,7 @@ impl Dialer {
     /// fails or the link closes.
     fn pump(&self, mut frames: Frames) -> io::Result<()> {
         frames.set_timeout(Some(HELLO_TIMEOUT))?;
-        let wire = frames.into_wire();
+        let wire = Box::new(frames.into_wire());
         let mut out = self.link.outbox.lock();
         out.stream = Some(wire.stream().clone());
         if let Ok(address) = wire.stream().peer_addr() {

@@ -70,8 +70,9 @@ impl Replica {
         }
         self.outbox.effects.wants_snapshot = self.ctx.raw.store().take_snapshot_request();
         self.stopped = self.outbox.effects.fatal.is_some();
-        let effects = std::mem::take(&mut self.outbox.effects);
-        (!effects.is_empty()).then_some(effects)
+
+        let effects = &mut self.outbox.effects;
+        (!effects.is_empty()).then(|| std::mem::take(effects))
     }
 
     /// Sends offers as the leader, or commits what was offered as a follower.

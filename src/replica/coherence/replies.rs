@@ -67,8 +67,12 @@ impl Coherence {
         };
         let on_peers = self.peers.values().filter(|peer| peer.in_sync).map(last_acked).min();
         let due = self.held.partition_point(|held| on_peers.is_none_or(|last| held.index <= last));
-        let due = Vec::from_iter(self.held.drain(..due));
+        if due == 0 {
+            self.forget_answered_names();
+            return Vec::new();
+        }
 
+        let due = Vec::from_iter(self.held.drain(..due));
         let mut blocked = BTreeSet::new();
         let (waiting, delivered): (Vec<_>, Vec<_>) = due.into_iter().partition(|held| {
             let waits = blocked.contains(&held.client)
@@ -152,6 +156,10 @@ impl Coherence {
     /// Tells the peers whose changes have become visible here.
     pub(crate) fn notify_peers(&mut self, outbox: &mut Outbox) {
         let zxid = self.visible_index();
+        if self.awaited.is_empty() {
+            return;
+        }
+
         let served = self.awaited.partition_point(|awaited| awaited.index <= zxid);
         for peer in BTreeSet::from_iter(self.awaited.drain(..served).map(|it| it.origin)) {
             outbox.send(peer, PeerMessage::Visible { zxid });
