@@ -26,9 +26,8 @@ pub enum Load {
 /// The resident memory of each server in MiB, from lowest to highest.
 pub struct Footprint {
     pub load: Load,
-    pub loaded: Vec<f64>,
-    /// After a full garbage collection, where there is a collector.
-    pub collected: Vec<f64>,
+    /// A JVM has collected its garbage first.
+    pub resident: Vec<f64>,
 }
 
 impl Load {
@@ -57,12 +56,11 @@ impl Load {
         };
         create_znodes(&addresses, znodes)?;
         let mut clients = open_sessions(&addresses, sessions)?;
-        let loaded = resident_mib(&servers);
         servers.collect_garbage()?;
-        let collected = resident_mib(&servers);
+        let resident = resident_mib(&servers);
         // A server that had dropped connections would look smaller.
         clients.iter_mut().try_for_each(|client| client.try_call(&Request::Ping).map(drop))?;
-        Ok(Footprint { load: self, loaded, collected })
+        Ok(Footprint { load: self, resident })
     }
 }
 

@@ -62,8 +62,7 @@ impl Table<'_> {
             rows.push(Row { label, decimals: 0, columns });
         }
         for index in 0..self.columns[0].footprints.len() {
-            rows.push(self.memory_row(index, "MiB per server", |it| &it.loaded));
-            rows.push(self.memory_row(index, "MiB after a full GC", |it| &it.collected));
+            rows.push(self.memory_row(index));
         }
         let ratios: Vec<Row> = rows.iter().map(|row| row.divided_by(self.baseline)).collect();
         let cpu = |workload: &Workload| self.row(*workload, "us", 1, Samples::cpu_micros);
@@ -110,10 +109,10 @@ impl Table<'_> {
     }
 
     /// Returns a row with one figure for each server, in place of each round.
-    fn memory_row(&self, index: usize, unit: &str, sizes: fn(&Footprint) -> &[f64]) -> Row {
-        let label = format!("{}: {unit}", self.columns[0].footprints[index].load.label());
+    fn memory_row(&self, index: usize) -> Row {
+        let label = format!("{}: MiB per server", self.columns[0].footprints[index].load.label());
         let footprints = self.columns.iter().map(|column| column.footprints.get(index));
-        let columns = footprints.map(|footprint| footprint.map(sizes).unwrap_or_default().to_vec());
+        let columns = footprints.map(|it| it.map(|it| it.resident.clone()).unwrap_or_default());
         Row { label, decimals: 0, columns: columns.collect() }
     }
 
