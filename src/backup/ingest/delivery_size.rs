@@ -34,12 +34,18 @@ impl Comparison {
 pub(super) struct NewDelivery<'a> {
     pub facts: DeliveryFacts,
     finished: Timestamp,
+    archive_bytes: u64,
     /// Back to the last one that was accepted.
     earlier: &'a [Delivery],
 }
 
 impl<'a> NewDelivery<'a> {
-    pub fn new(files: &DeliveredFiles, finished: Timestamp, earlier: &'a [Delivery]) -> Self {
+    pub fn new(
+        files: &DeliveredFiles,
+        finished: Timestamp,
+        archive_bytes: u64,
+        earlier: &'a [Delivery],
+    ) -> Self {
         let mut seen = SeenNames::default();
         let mut night_bytes = files.bytes;
         seen.add(files);
@@ -58,7 +64,7 @@ impl<'a> NewDelivery<'a> {
 
         let files = files.clone();
         let facts = DeliveryFacts { files, night_bytes, is_early: false, matched_before };
-        NewDelivery { facts, finished, earlier }
+        NewDelivery { facts, finished, archive_bytes, earlier }
     }
 
     /// Returns a comparison that shows a loss, or else one that may deserve a warning.
@@ -87,8 +93,9 @@ impl<'a> NewDelivery<'a> {
         };
 
         let other = same.or_else(with_other_dates).or_else(|| self.before_inherited_failure())?;
+        let now = comparable_size(own.bytes, self.archive_bytes, other);
         let since = other.manifest.name();
-        Some(Comparison { now: own.bytes, before: other.bytes(), since, may_be_early: false })
+        Some(Comparison { now, before: other.bytes(), since, may_be_early: false })
     }
 
     /// Returns the baseline of a failure on the last day of an earlier release. That has recorded
@@ -110,7 +117,7 @@ impl<'a> NewDelivery<'a> {
         let smallest = steps.iter().min_by_key(|it| it.night_bytes())?;
         let largest = steps.iter().map(|it| it.bytes()).max()?;
         Some(Comparison {
-            now: self.facts.night_bytes,
+            now: comparable_size(self.facts.night_bytes, self.archive_bytes, smallest),
             before: smallest.night_bytes().min(largest),
             since: smallest.manifest.name(),
             // An earlier release has joined some steps into one delivery.
@@ -121,15 +128,21 @@ impl<'a> NewDelivery<'a> {
     /// Compares its night with the last delivery that was much larger, if a whole small night has
     /// passed. This finds a missing dump that should have followed a small first step.
     fn with_former_size(&self) -> Option<Comparison> {
-        let now = self.facts.night_bytes;
+        let now = |other| comparable_size(self.facts.night_bytes, self.archive_bytes, other);
         let has_lasted =
             |it: &Unmatched<'_>| it.first_small.is_some_and(|it| !it.is_near(self.finished));
 
         let lasting = unmatched(self.earlier).filter(has_lasted);
-        let other = lasting.map(|it| it.delivery).find(|it| has_shrunk(it.bytes(), now))?;
+        let other = lasting.map(|it| it.delivery).find(|it| has_shrunk(it.bytes(), now(*it)))?;
         let since = other.manifest.name();
-        Some(Comparison { now, before: other.bytes(), since, may_be_early: true })
+        Some(Comparison { now: now(other), before: other.bytes(), since, may_be_early: true })
     }
+}
+
+/// Returns the size to compare with `other`. An earlier release has recorded only the size of its
+/// archive, which for small files is many times that of their contents.
+fn comparable_size(file_bytes: u64, archive_bytes: u64, other: &Delivery) -> u64 {
+    if other.facts.is_some() { file_bytes } else { file_bytes.max(archive_bytes) }
 }
 
 /// A good delivery that is drastically larger than all good nights after its own, and than all good
@@ -163,7 +176,7 @@ fn is_match(earlier: &Delivery, later: &Delivery) -> bool {
     let size = match later.is_near(earlier.finished) {
         // Its night can include the earlier one, so it counts only if it replaces that.
         true => earlier.files().filter(|it| later.has_names_of(it)).map(|_| later.bytes()),
-        false => Some(later.night_bytes()),
+        false => Some(comparable_size(later.night_bytes(), later.manifest.bytes, earlier)),
     };
     later.is_good() && size.is_some_and(|it| !has_shrunk(earlier.bytes(), it))
 }

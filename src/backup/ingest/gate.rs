@@ -146,7 +146,7 @@ fn compare_size(
     let Some((files, finished)) = files.zip(new.finished_at()) else { return Ok((None, plain)) };
 
     let earlier = deliveries::recent(catalog, &new.host)?;
-    let delivery = NewDelivery::new(&files, finished, &earlier);
+    let delivery = NewDelivery::new(&files, finished, new.bytes, &earlier);
     if before.is_none_or(|it| !it.directory) {
         return Ok((Some(delivery.facts), plain));
     }
