@@ -29,6 +29,7 @@ pub mod server;
 pub mod shell;
 pub mod stepping;
 pub mod system;
+pub mod threads;
 pub mod transcript;
 pub mod watcher;
 pub mod zookeeper;

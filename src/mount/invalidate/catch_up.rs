@@ -4,6 +4,7 @@
 //! first request is served. Those that wait for a request finish afterward, and only then does the
 //! watermark move: no lock is granted over a stale cache.
 
+use super::entries::dropped;
 use super::plan::{InvalidationPlan, PlanContext};
 use super::{Invalidator, invalidate_once};
 use crate::mount::Mount;
@@ -91,11 +92,13 @@ impl Invalidator {
         let mut plan = self.plan_inodes(&gap, &tree);
 
         match &name_events {
-            Some(events) => plan.names.extend(events.iter().flat_map(Event::places).cloned()),
+            Some(events) => {
+                plan.names.extend(dropped(events.iter().flat_map(Event::places).cloned()))
+            }
             None => self.plan_unknown_names(&tree, &mut plan),
         }
         if let Some(saved) = &gap.saved {
-            plan.names.extend(saved.stale_entries.iter().cloned());
+            plan.names.extend(dropped(saved.stale_entries.iter().cloned()));
             plan.inodes.extend(saved.stale_pages.iter().map(|ino| (*ino, Pages::Invalidate)));
         }
 
@@ -157,9 +160,10 @@ impl Invalidator {
         }
 
         for directory in directories {
-            plan.names.extend(tree.names(directory).map(|name| (directory, name.into())));
+            plan.names.extend(dropped(tree.names(directory).map(|name| (directory, name.into()))));
             // Removed names are unknown, but are dropped with their directory's own entry.
-            plan.names.extend(tree.place(directory).map(|(parent, name)| (parent, name.into())));
+            let own_entry = tree.place(directory).map(|(parent, name)| (parent, name.into()));
+            plan.names.extend(dropped(own_entry));
         }
     }
 

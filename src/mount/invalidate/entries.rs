@@ -1,11 +1,11 @@
 //! The thread that invalidates directory entries. It is separate because it may block on a
 //! directory lock.
 
-use crate::mount::kernel::KernelNotifier;
+use crate::mount::kernel::{Dentry, KernelNotifier};
 use crate::tree::{Ino, Name};
 use crate::util::threads::Spawner;
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,14 @@ use std::time::Duration;
 const WAIT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The entries of one batch, as directory and name.
-pub type EntrySet = BTreeSet<(Ino, Name)>;
+pub(super) type EntrySet = BTreeMap<(Ino, Name), Dentry>;
+
+/// Marks each of `entries` to be dropped.
+pub(super) fn dropped(
+    entries: impl IntoIterator<Item = (Ino, Name)>,
+) -> impl Iterator<Item = ((Ino, Name), Dentry)> {
+    entries.into_iter().map(|entry| (entry, Dentry::Drop))
+}
 
 /// The handle of the entry thread, which ends when this is dropped.
 pub struct EntryInvalidator {
@@ -31,8 +38,8 @@ impl EntryInvalidator {
         let (done_tx, done) = unbounded();
         threads.spawn_blocking("mount-names", move || {
             for names in batches {
-                for (directory, name) in names {
-                    if let Err(error) = kernel.invalidate_entry(directory, &name) {
+                for ((directory, name), dentry) in names {
+                    if let Err(error) = kernel.invalidate_dentry(directory, &name, dentry) {
                         log::debug!("cannot invalidate an entry in directory {directory}: {error}");
                     }
                 }
@@ -45,7 +52,7 @@ impl EntryInvalidator {
     }
 
     /// Queues a batch.
-    pub fn enqueue(&mut self, names: EntrySet) {
+    pub(super) fn enqueue(&mut self, names: EntrySet) {
         if self.work.send(names).is_ok() {
             self.unfinished += 1;
         }

@@ -30,7 +30,7 @@ use crate::mount::kernel::{KernelNotifier, Pages, WasCached};
 use crate::mount::{Mount, inotify};
 use crate::procfs::submounts::Submounts;
 use crate::tree::{Applied, Batch, Change, Ino, Kind, Notice, SessionId, Tree, Zxid};
-use entries::EntryInvalidator;
+use entries::{EntryInvalidator, dropped};
 use indeterminate::IndeterminateOps;
 use parking_lot::{Mutex, RwLock};
 use plan::{InvalidationPlan, PlanContext};
@@ -326,10 +326,10 @@ impl Invalidator {
         }
         if !plan.uncacheable_dirs.is_empty() && self.invalidate_all_entries().is_err() {
             // Invalidating a directory's own entry also drops the entries in it.
-            self.invalidate_entries(plan.uncacheable_dirs);
+            self.invalidate_entries(dropped(plan.uncacheable_dirs).collect());
         }
         let directories = &self.mount.core.cache.dir_locks;
-        plan.names.retain(|(directory, _)| !directories.stays_contested(*directory));
+        plan.names.retain(|(directory, _), _| !directories.stays_contested(*directory));
         if !plan.names.is_empty() {
             self.invalidate_entries(plan.names);
         }
@@ -363,7 +363,7 @@ impl Invalidator {
             .core
             .cache
             .dir_locks
-            .begin_invalidation(names.iter().map(|(directory, _)| *directory));
+            .begin_invalidation(names.keys().map(|(directory, _)| *directory));
         let idle = self.entries.is_idle();
         if is_unlocked && idle {
             self.entries.enqueue(names);
@@ -403,7 +403,7 @@ impl Invalidator {
     fn invalidate_top_level(&mut self) {
         let (names, root) =
             (self.mount.core.cache.inodes.take_root_names(), self.mount.core.view.root);
-        self.invalidate_entries(names.into_iter().map(|name| (root, name)).collect());
+        self.invalidate_entries(dropped(names.into_iter().map(|name| (root, name))).collect());
     }
 
     /// Handles the inodes that were unlinked in the log entries that a Raft snapshot skipped.

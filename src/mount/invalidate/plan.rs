@@ -1,8 +1,9 @@
 //! Computation of the invalidations that a batch of changes requires.
 
-use crate::mount::kernel::Pages;
+use super::entries::EntrySet;
 use crate::mount::kernel::attr::may_cache_entries;
 use crate::mount::kernel::lookup_counts::LookupCounts;
+use crate::mount::kernel::{Dentry, Pages};
 use crate::tree::{Change, Ino, Kind, Name, Tree};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct InvalidationPlan {
     /// The inodes whose attributes are invalidated, and whether their pages are too.
     pub inodes: BTreeMap<Ino, Pages>,
-    pub names: BTreeSet<(Ino, Name)>,
+    pub(super) names: EntrySet,
     /// The entries of directories whose role no longer allows their contents to be cached.
     pub uncacheable_dirs: BTreeSet<(Ino, Name)>,
 }
@@ -32,12 +33,17 @@ impl InvalidationPlan {
                 self.add_znode_listing(*ino, context);
             }
             Change::Data { ino, .. } | Change::Stored { ino, .. } => self.add_data(*ino, context),
-            Change::Added { parent, name, ino } | Change::Removed { parent, name, ino } => {
-                self.add_entry(*parent, name, context);
+            // The invalidation can come late, when something is mounted on the new name.
+            Change::Added { parent, name, ino } => {
+                self.add_entry(*parent, name, Dentry::Expire, context);
+                self.add_attributes(*ino, context);
+            }
+            Change::Removed { parent, name, ino } => {
+                self.add_entry(*parent, name, Dentry::Drop, context);
                 self.add_attributes(*ino, context);
             }
             Change::Replaced { parent, name, old, new } => {
-                self.add_entry(*parent, name, context);
+                self.add_entry(*parent, name, Dentry::Drop, context);
                 self.add_attributes(*old, context);
                 self.add_attributes(*new, context);
             }
@@ -119,13 +125,16 @@ impl InvalidationPlan {
         }
     }
 
-    fn add_entry(&mut self, parent: Ino, name: &Name, context: &PlanContext<'_>) {
+    fn add_entry(&mut self, parent: Ino, name: &Name, dentry: Dentry, context: &PlanContext<'_>) {
         if !context.inodes.is_held(parent) {
             return;
         }
         self.add_data(parent, context);
         if may_cache_entries(context.tree, parent) {
-            self.names.insert((parent, name.clone()));
+            let planned = self.names.entry((parent, name.clone())).or_insert(dentry);
+            if dentry == Dentry::Drop {
+                *planned = Dentry::Drop;
+            }
         }
     }
 
@@ -208,9 +217,22 @@ mod tests {
     #[test]
     fn a_remote_create_invalidates_the_entry_and_the_listing() {
         let plan = plan(&inodes(), false, added(PARENT));
-        assert_eq!(plan.names, BTreeSet::from([(PARENT, b"f"[..].into())]));
+        assert_eq!(plan.names, EntrySet::from([((PARENT, b"f"[..].into()), Dentry::Expire)]));
         let expected = BTreeMap::from([(PARENT, Pages::Invalidate), (FILE, Pages::Keep)]);
         assert_eq!(plan.inodes, expected);
+    }
+
+    #[test]
+    fn a_name_that_a_batch_removes_is_dropped_in_any_order() {
+        let tree = Tree::new();
+        let context = PlanContext { tree: &tree, inodes: &inodes() };
+        let removed = Change::Removed { parent: PARENT, name: b"f"[..].into(), ino: FILE };
+
+        for changes in [[&added(PARENT), &removed], [&removed, &added(PARENT)]] {
+            let mut plan = InvalidationPlan::default();
+            changes.iter().for_each(|change| plan.add_remote(change, &context));
+            assert_eq!(Vec::from_iter(plan.names.into_values()), [Dentry::Drop]);
+        }
     }
 
     #[test]
@@ -233,7 +255,7 @@ mod tests {
         let inodes = inodes();
         inodes.count_lookup(Ino::BACKUP_LOCK);
         let plan = plan(&inodes, true, added(Ino::BACKUP_LOCK));
-        assert_eq!(plan.names, BTreeSet::new());
+        assert_eq!(plan.names, EntrySet::new());
         assert!(plan.inodes.contains_key(&Ino::BACKUP_LOCK));
     }
 }

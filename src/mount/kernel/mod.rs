@@ -42,6 +42,9 @@ const INC_EPOCH: i32 = 8;
 /// Available since Linux 6.18.
 const PRUNE: i32 = 9;
 
+/// A flag of `INVAL_ENTRY`. Before Linux 6.2 it is ignored, and the entry is dropped.
+const EXPIRE_ONLY: u32 = 1;
+
 /// The size of `struct fuse_out_header`: length, notification code, and zero in place of a request
 /// id.
 const HEADER_BYTES: usize = 16;
@@ -131,6 +134,15 @@ pub enum Pages {
     Invalidate,
 }
 
+/// What an invalidation does to a cached entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dentry {
+    /// The kernel looks the name up again, and keeps the entry if that finds the same inode.
+    Expire,
+    /// The kernel forgets the entry and all below it, and detaches what is mounted there.
+    Drop,
+}
+
 /// Whether the kernel had the object that a notification named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WasCached {
@@ -192,9 +204,24 @@ impl KernelNotifier {
     /// Invalidates a positive or negative entry. Blocks on the directory's lock, which operations
     /// in the directory hold until they are answered.
     pub fn invalidate_entry(&self, directory: Ino, name: &[u8]) -> io::Result<WasCached> {
+        self.invalidate_dentry(directory, name, Dentry::Drop)
+    }
+
+    /// Like [`KernelNotifier::invalidate_entry`], with a choice of the effect.
+    pub(crate) fn invalidate_dentry(
+        &self,
+        directory: Ino,
+        name: &[u8],
+        dentry: Dentry,
+    ) -> io::Result<WasCached> {
+        let flags = match dentry {
+            Dentry::Expire => EXPIRE_ONLY,
+            Dentry::Drop => 0,
+        };
         let mut body = [0; 16];
         body[..8].copy_from_slice(&self.node(directory));
         body[8..12].copy_from_slice(&(name.len() as u32).to_ne_bytes());
+        body[12..].copy_from_slice(&flags.to_ne_bytes());
 
         let send = || self.send(INVAL_ENTRY, [&body, name, &[0]]);
         self.entries.pass(|| (directory, name.into()), send).unwrap_or(Ok(WasCached::Yes))

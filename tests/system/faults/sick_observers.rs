@@ -2,6 +2,7 @@
 
 use crate::support::cluster::{Cluster, Replica, Settings};
 use crate::support::needs::needs;
+use crate::support::threads::{StoppedThread, thread_id};
 use crate::support::zookeeper::{Client, Mode, start_cluster_as};
 use crate::support::{KEEPFS, can_mount, eventually};
 use rustix::fs::Dir;
@@ -130,48 +131,6 @@ fn an_observer_whose_cache_hangs_keeps_working() {
 
     let script = "echo 1 > $a/f; flock $b/f cat $b/f; echo 2 > $b/f; flock $a/f cat $a/f";
     assert_eq!(cluster.sh(script), "1\n2");
-}
-
-fn thread_id(host: &Replica, name: &str) -> libc::pid_t {
-    let mut tasks = fs::read_dir(format!("/proc/{}/task", host.pid())).unwrap().flatten();
-    let task = tasks.find(|task| {
-        fs::read_to_string(task.path().join("comm")).is_ok_and(|comm| comm.trim().ends_with(name))
-    });
-    task.expect(name).file_name().to_str().unwrap().parse().unwrap()
-}
-
-/// Keeps one thread of a daemon stopped until it is dropped.
-struct StoppedThread(libc::pid_t);
-
-impl StoppedThread {
-    fn new(thread: libc::pid_t) -> Option<StoppedThread> {
-        // SAFETY: these requests access no memory, and `waitpid` accepts a null status.
-        let is_stopped = unsafe {
-            libc::ptrace(libc::PTRACE_SEIZE, thread, 0usize, 0usize) == 0
-                && libc::ptrace(libc::PTRACE_INTERRUPT, thread, 0usize, 0usize) == 0
-                && libc::waitpid(thread, std::ptr::null_mut(), libc::__WALL) == thread
-        };
-        is_stopped.then(|| StoppedThread(thread))
-    }
-
-    /// Lets the thread run until it enters `writev`. In a wait, it could be handed a mutex.
-    fn run_to_writev(&self) {
-        let current_call = || fs::read_to_string(format!("/proc/{}/syscall", self.0)).unwrap();
-        while !current_call().starts_with(&format!("{} ", libc::SYS_writev)) {
-            // SAFETY: this request accesses no memory, and `waitpid` accepts a null status.
-            unsafe {
-                assert_eq!(libc::ptrace(libc::PTRACE_SYSCALL, self.0, 0usize, 0usize), 0);
-                libc::waitpid(self.0, std::ptr::null_mut(), libc::__WALL);
-            }
-        }
-    }
-}
-
-impl Drop for StoppedThread {
-    fn drop(&mut self) {
-        // SAFETY: this request accesses no memory.
-        unsafe { libc::ptrace(libc::PTRACE_DETACH, self.0, 0usize, 0usize) };
-    }
 }
 
 /// C6: an observer that cannot deliver a grant loses its place in the queue, and rejoins by itself.

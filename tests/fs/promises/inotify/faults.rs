@@ -6,9 +6,11 @@ use super::{names, shared};
 use crate::support::cluster::Replica;
 use crate::support::dice::Rng;
 use crate::support::is_root;
+use crate::support::needs::needs;
 use crate::support::seeds;
+use crate::support::threads::{StoppedThread, thread_id};
 use crate::support::watcher::{EVENT_TIMEOUT, Watcher};
-use crate::support::{can_mount, eventually, has_programs, send};
+use crate::support::{can_mount, eventually, has_linux, has_programs, send};
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -197,6 +199,32 @@ fn submounts_stay_mounted() {
         watcher.expect_events(&["CREATE end"]);
         assert!(cluster.path(1, &watched).join("d/kept").exists(), "round {round}");
     }
+}
+
+/// On a busy host, a new name may be invalidated only after something is mounted on it.
+#[test]
+fn a_submount_survives_the_late_invalidation_of_its_name() {
+    if !can_mount() || !has_programs(&["mount"]) || !is_root() || !has_linux([6, 2]) {
+        return;
+    }
+    let cluster = HOST.cluster(2);
+    let (_, local) = shared(&cluster, "late");
+    // Beside a submount, names are invalidated one by one.
+    cluster.sh("mkdir $b/late/first; mount -t tmpfs none $b/late/first");
+
+    let names = StoppedThread::new(thread_id(&cluster.replicas[1], "mount-names"));
+    if !needs("ptrace", names.is_some()) {
+        return;
+    }
+    cluster.sh("mkdir $a/late/d; mount -t tmpfs none $b/late/d; touch $b/late/d/kept");
+    cluster.sh("rmdir $a/late/first");
+    drop(names);
+
+    // The thread works in order, so it has passed `d` once it has dropped `first`.
+    eventually("the mount on the removed directory is detached", EVENT_TIMEOUT, || {
+        !fs::read_to_string("/proc/self/mountinfo").unwrap().contains("/late/first")
+    });
+    assert!(local.join("d/kept").exists(), "the submount was detached");
 }
 
 /// A read-only mount reports the writes of other hosts.
