@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Counts the instructions that three replicas execute for one replacement of a file on a follower.
 
-Usage, as root: benches/instructions.py KEEPFS [EARLIER_KEEPFS]. It prints Markdown. Unlike a time,
-a count hardly depends on what else the machine does. Each is the lowest of several rounds, because
-timers add work to some.
+Usage, as root: benches/instructions.py KEEPFS [EARLIER_KEEPFS]. It prints Markdown. Each count
+is the lowest of several rounds, because timers add work to some. Run it on an idle machine: beside
+a build, all rounds can have a quarter more.
 
 It needs a valgrind that knows `pidfd_open`: 3.27 does, and Debian 12's 3.19 does not. A release
 before 0.1.8 must be built with rustix's feature `use-libc-auxv`.
