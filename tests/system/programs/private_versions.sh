@@ -67,6 +67,8 @@ for path in ATOMIC, Path("o/atomic/f"):
                 os.fchown(file.fileno(), 0, GROUP)
                 os.fchmod(file.fileno(), 0o640)
                 file.write(b"secret")
+                # A draft's write does not wait until `o` has learned of it. This change does.
+                PLAIN.touch()
                 print(file=reader.stdin, flush=True)
                 expect(reader.stdout.read(6), "public")
                 reader.wait()
