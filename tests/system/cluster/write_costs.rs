@@ -132,13 +132,13 @@ fn replacing_a_file_has_bounded_costs() {
     std::fs::create_dir(&directory).unwrap();
     let file = directory.join("file");
 
-    let bounds = [(Syncs, 3.5), (Sends, 11.0), (FuseRequests, 7.5), (Allocations, 400.0)];
+    let bounds = [(Syncs, 3.5), (Sends, 10.0), (FuseRequests, 7.5), (Allocations, 300.0)];
     counted.check("open, write and close", &bounds, || {
         (0..LONE_WRITES).for_each(|_| std::fs::write(&file, DATA).unwrap());
         LONE_WRITES
     });
 
-    let bounds = [(Syncs, 3.5), (Sends, 11.0), (FuseRequests, 8.5), (Allocations, 400.0)];
+    let bounds = [(Syncs, 3.5), (Sends, 10.0), (FuseRequests, 8.5), (Allocations, 300.0)];
     counted.check("echo x > f", &bounds, || {
         shell::sh(&format!("for _ in {{1..{LONE_WRITES}}}; do echo x > {}; done", file.display()));
         LONE_WRITES
@@ -150,7 +150,7 @@ fn writing_a_znode_has_bounded_costs() {
     let Some(counted) = CountedCluster::start() else { return };
     let mut client = counted.client();
 
-    let bounds = [(Syncs, 3.5), (Sends, 11.0), (Allocations, 400.0)];
+    let bounds = [(Syncs, 3.5), (Sends, 10.0), (Allocations, 300.0)];
     counted.check("setData", &bounds, || set_data(&mut client, 1, LONE_WRITES));
 
     let bounds = [(Syncs, 0.06), (Sends, 0.2), (Allocations, 72.0)];
