@@ -7,6 +7,28 @@
 //!
 //! Only released paths are listed, by name, so that a new item does not appear under an old path.
 //! The `api` test fails to compile if one is missing. Code in this crate uses the current paths.
+//!
+//! # Words in released names
+//!
+//! New names use the standard term in place of each of these.
+//!
+//! - `aside`: Temporary files of atomic writes
+//! - `attentive`: In sync
+//! - `bell`, `rouse`: Waker, wake
+//! - `deserted`: The peer's process has exited
+//! - `doubt`: In backups: mark as suspect or unverified. In a replica: rollback recovery.
+//! - `form`: Storage options
+//! - `found`, `founding`, `founders`: Bootstrap, initial members
+//! - `guest`: Kind of observer
+//! - `heal`: Repair
+//! - `host`, in a manifest or the catalog: Backup node
+//! - `order`: A request written to a control file
+//! - `pledge`: Early acknowledgment, which only older releases give
+//! - `revive`: Reindex
+//! - `roll`: Job registry
+//! - `slim`: Repack and rewrite indexes
+//! - `spared`: An index that is retained for a reference list
+//! - `Stranger`: A peer with an unexpected incarnation
 
 /// Released names in `keepfs`.
 pub mod root {

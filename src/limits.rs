@@ -2,6 +2,39 @@
 //!
 //! A constant that ends in `_DEFAULT` is the default of a setting in [`crate::config::Config`]. The
 //! others are fixed, and scripts and peers may rely on them.
+//!
+//! # Queue bounds
+//!
+//! - Peer messages for the driver: Read on demand. A connection's first messages wait while the
+//!   inbox has 4,096 jobs.
+//! - Local requests: One per waiting caller; 4,096 in flight per session
+//! - Log writes: 256 MiB uncommitted; 256 appends of 1 MiB in flight from a leader
+//! - Messages for a peer: 4,096 or 128 MiB. The peer then counts as unreachable.
+//! - Raft snapshots to write or install: One each
+//! - Early votes, digest votes, clock readings: A few per member
+//! - Undo records: 128 MiB more than the tree's size. The history then starts anew.
+//! - History requests of a mount: 4 per user and 16 in all, and 16 for root (EBUSY); 32 lines of
+//!   output each
+//! - Lines for standard error: 1 MiB. Further lines are dropped and counted.
+//! - Membership requests: 64 on the leader
+//! - Entries whose visibility peers await: 65,536. The heartbeat reports those that were dropped.
+//! - Entries for observers: 8 MiB for all. One that is further behind gets 256 KiB of the log at a
+//!   time.
+//! - Incomplete requests of observers: 256 MiB for all. The connection with the most is closed.
+//! - Replies for an observer: 16,384. Its connection is then closed.
+//! - An observer's requests behind a large one: 128 MiB. It then reconnects.
+//! - The change feed: 524,288 changes. A slower mount invalidates its whole cache.
+//! - Orphans to release, names to invalidate: The contents of the batches taken from the feed
+//! - ZooKeeper's and HTTP's requests: See `docs/reference/zookeeper.md` and
+//!   `docs/reference/api/README.md`
+//! - inotify events: 65,536 watched ones plus four per inode, and as many whose watchers are not
+//!   known yet. Beyond that, those of one file are merged, and then the oldest are dropped.
+//! - Pending FUSE replies, stream steps, backup reads: One per open kernel request; 64 snapshot
+//!   lookups at once
+//! - Unfinished copies into `backup` directories: 64 per node and 1,024 per mount (EBUSY), which
+//!   share 32 threads with the directories that stay for a script
+//! - Backup reports, snapshot downloads: One refresh for each of 17 cached reports; 8 per replica
+//! - Cached snapshot listings: 65,536 entries, or the one listing being read
 
 #[doc(hidden)]
 pub use crate::compat::limits::*;

@@ -9,8 +9,10 @@
 //! These words after `--` select another benchmark. Add `--help` for its options.
 //!
 //! * `fleet`: a thousand observers without mounts, beside ZooKeeper or through restarts.
+//!   `--rolling 5` restarts all replicas five times.
 //! * `tree-size`: a scoped host and `cat --cluster`, in a small and in a large tree.
-//! * `soak`: memory and disk space under a mixed load, through many compactions of the log.
+//! * `soak`: memory and disk space under a mixed load, through many compactions of the log. It
+//!   fails if a peak grows by a tenth in the last third.
 
 #[path = "../speed/cpu.rs"]
 #[allow(dead_code)]

@@ -3,6 +3,11 @@
 //! It writes the same records twice: all of them into `/backup/.advice`, and each node's own into
 //! that node, for the hosts whose subtrees lack `/backup`. The lists `alarms` and `.unhealthy` have
 //! only the messages.
+//!
+//! `node/NAME/.problems` is JSON: the node's lines of `.advice` as `problems`, the `replica` and
+//! `version` that wrote them, and what the node's `status` said then: `failing`, `lost` or `null`.
+//! It exists while the node has a snapshot and a problem. It counts only if root owns it, and while
+//! that version and that `status` are unchanged.
 
 use crate::tree::{Ino, Kind, Level, Tree};
 use crate::util::escape;

@@ -6,6 +6,20 @@
 //!
 //! Each side also sends the latest boot id that it has seen from the other. A replica that does not
 //! recognize that id is running on a wiped or rolled-back data directory.
+//!
+//! A frame counts as coming from the member that the certificate names. Non-members are refused,
+//! with two exceptions:
+//!
+//! - A replica whose id is beyond the local log may have joined since. It may lead and send the
+//!   log, but no control messages.
+//! - A former member may ask whether it can stop.
+//!
+//! An observer's certificate names its join token. It is valid while the tree has that token, used
+//! and not revoked, which the listener checks every heartbeat. It allows following the log and
+//! fetching over the bulk channel.
+//!
+//! A token's id is authenticated with the cluster key, so an outsider cannot cause log writes. A
+//! joining host checks the fingerprint of the cluster's authority before it sends anything.
 
 use super::Shared;
 use super::identity::{Role, Subject};

@@ -1,4 +1,13 @@
 //! A client's session and pending changes, as one value that can move between replicas.
+//!
+//! A replica can have many clients, of which its mount is one. A client that moves to another
+//! replica proposes `MoveSession`, relies on the session once that is applied, and resends what is
+//! unanswered. Moves are numbered, so a duplicate of an earlier one does nothing. A move counts as
+//! a keep-alive, so the leader does not expire the session meanwhile. An observer's lease stays
+//! valid during a move, because the leader does not end the session earlier and no other client has
+//! it.
+//!
+//! After a restart, the next daemon moves the session to itself (`cluster/kept_session.rs`).
 
 use super::lease::{KeptSession, Lease, LeaseAction};
 use super::proposals::Proposals;

@@ -11,6 +11,14 @@
 //!   [`Client::depart`].
 //! * A client can leave its session open for the next process, which resumes it by such a move.
 //! * A mount's client resumes its session in the same way after its lease has expired.
+//!
+//! A client opens a session with its host, client name and a nonce, which ends an older session of
+//! the same host. It sends a keep-alive every eighth of `session_timeout`. The leader acknowledges
+//! it after a ReadIndex round, once it has applied what was committed by then. A pause of the
+//! leader counts for at most a second.
+//!
+//! A mount's session outlasts its lease: the client moves it until the log shows that it has moved
+//! or ended. Every other client gives its session up with the lease.
 
 mod breaker;
 mod client;

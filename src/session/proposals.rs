@@ -8,6 +8,11 @@
 //! A large change can take longer than the timer on a slow link, so the timer sends a *probe*
 //! instead: a no-op proposal that follows the same path. If the probe is applied first, the change
 //! was lost and is resent.
+//!
+//! A proposal also carries the first sequence number whose result the client has not acknowledged,
+//! and the tree caches the session's results from there on. A client normally learns a result by
+//! applying the entry itself. It consults the cache only after a snapshot skipped the entry, or
+//! after it moved from another replica.
 
 use super::{Answer, Failure, RETRY_AFTER};
 use crate::limits::PROPOSALS_IN_FLIGHT_MAX;

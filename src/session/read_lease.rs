@@ -1,6 +1,14 @@
 //! Decides when a mount's reads are current, when it renews its lease, and when it is offline.
 //!
 //! It reads no clock. Times are nanoseconds of `CLOCK_BOOTTIME`, which includes a suspend.
+//!
+//! A read lease is a barrier, and lasts 400 ms from its start. Any barrier that starts after a
+//! commit includes it, so no writer needs to wait for longer. A mount renews only while it is read.
+//! If its last barrier was slower than a lease, it asks for none, and each request waits for a
+//! barrier of its own.
+//!
+//! The root's attributes cannot wait, because `.keepfs` lies behind them. If a barrier is late, the
+//! mount drops the root's cached listing instead.
 
 use super::{Failure, READ_LEASE};
 

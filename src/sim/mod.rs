@@ -10,10 +10,20 @@
 //!                                             '-> checker
 //! ```
 //!
-//! The seed also chooses each host's timeouts, and the kinds of faults in the run.
-//!
 //! [`run`] injects faults for [`Settings::length`], lets the cluster recover, and then requires
 //! that operations succeed and that all members end with the same tree.
+//!
+//! In a *trial*, the seed chooses the kind of cluster: three or five replicas, observers, paused
+//! lock holders or ZooKeeper's clients. It also chooses each host's timeouts, and some or all of
+//! these faults. Four in ten runs end with one fault that lasts.
+//!
+//! - Network: Partitions, loss, duplicates and reordering. One direction of a connection is slow,
+//!   or is held for up to 5 s and then delivers in order, also after its successor has opened.
+//! - Process: Pauses, orderly stops, upgrades, and kills whose unsynced writes stay readable until
+//!   a power cut. The next process may resume the session.
+//! - Host: Power cuts, clock jumps, and disks that hang, fail, are lost or are rolled back. An
+//!   observer may start from a cache of another history.
+//! - Cluster: Changes of members, transfers of leadership, and lulls in which the ticks rest.
 
 mod check;
 mod env;

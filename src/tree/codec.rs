@@ -5,6 +5,21 @@
 //! The name selects the [`Op`], and the value is its payload in bincode. A newer result travels as
 //! the name in a `Reply::Created` of inode 0, and a [`Notice`] as a `Change::Broken` of no session.
 //! No other module depends on this.
+//!
+//! # Adding a command
+//!
+//! 1. Define its payload `T`, and add a variant with a `Payload<'a, T>` to `Op`. A new variant or
+//!    field in a released payload would have the old level, so it needs a new command too.
+//! 2. Follow the compiler's errors, which ask for its name, level, access rules and handler.
+//! 3. In the handler, change files through `Txn::execute`, which checks each step. List a new type
+//!    of result in `results!`.
+//! 4. Submit `payload.to_command()`, and add a sample to the new level's golden files.
+//!
+//! A command validates first and mutates afterward, so a rejected one changes nothing. The digest
+//! chains each entry with its reply and changes, so a replica that applied any entry differently
+//! has another digest from there on. It covers refusals, so the order of a released command's
+//! checks must not change. `replica/tests.rs` pins it for each level and kind of proposer, and for
+//! malformed payloads.
 
 use super::graft::{EditBatch, Publication, RefusedEdit};
 use super::history::{Attributed, Author, Authored, Erase, Origin};

@@ -5,6 +5,8 @@
 //!       level    stamp, nanoseconds (LE)     the proposal, bincode
 //! ```
 //!
+//! A proposal has its session, its sequence number, the acknowledged one and the command.
+//!
 //! A decoder stops at the first byte if it does not support that level, because a newer level may
 //! change the rest of the encoding.
 

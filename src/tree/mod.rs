@@ -3,7 +3,7 @@
 //! Every replica holds a [`Tree`] and applies the same Raft log to it. The tree is deterministic:
 //! it uses no threads, files, clocks or random numbers. Two trees that applied the same entries are
 //! therefore equal, which [`Tree::digest`] lets replicas verify. A tree also works on its own,
-//! without a cluster.
+//! without a cluster, as `cargo run --example tree` shows.
 //!
 //! # Changing the tree
 //!

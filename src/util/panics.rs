@@ -8,6 +8,11 @@
 //! returning an error. Threads started by such crates are unnamed, and their panics reach the
 //! caller, at the latest when it joins them. Every keepfs thread has a name, which a test enforces.
 //! The console contains its handlers too.
+//!
+//! Panics are contained in raft-engine and rustic_core, which panic on bad data from disk, in the
+//! S3 client, and in the parsers of settings, strategies, patterns, certificates and saved trees. A
+//! stack overflow or a failed allocation cannot be contained, so their input has limits. In library
+//! tests, where keepfs does not own the process, a panic fails only the node.
 
 use super::escape;
 use log::error;

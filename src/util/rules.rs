@@ -2,6 +2,10 @@
 //!
 //! Without the feature `testing`, [`Rule::holds`] is the constant `true`, so no shipped build has a
 //! switch. With it, a rule is out only on a thread that is inside `Rule::without`.
+//!
+//! `LogIsSyncedAtOpen` is taken out of the model of the disk, and all others out of the real code.
+//! Add a rule with each fix of a protocol. If no seed misses it, the simulator lacks a fault or an
+//! assertion.
 
 macro_rules! rules {
     ($($(#[$doc:meta])* $name:ident,)*) => {

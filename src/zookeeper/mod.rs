@@ -9,6 +9,14 @@
 //! belongs to a connection: its place in the [`protocol`], its identities ([`auth`]) and its
 //! watches. The [`server`] gives the gateway sockets and a clock. The [`reaper`] ends what no
 //! gateway is responsible for.
+//!
+//! A gateway has one ordinary session, in which it proposes the writes of all its clients, one log
+//! entry each. The entry's index is the zxid. Like a mount's write, it is applied once and answered
+//! when it is visible on the mounts.
+//!
+//! A gateway numbers each connection's writes, and the tree accepts only the next number. If a
+//! retry reorders them, the gateway closes the connection, and a prefix of its writes has taken
+//! effect.
 
 pub(crate) mod auth;
 pub(crate) mod backup;

@@ -1,5 +1,10 @@
 //! Stores prune records in the tree. They are kept next to the manifests, and are signed and
 //! protected from users in the same way.
+//!
+//! The node's owner writes one for each prune. A record with `indexes` and an empty `replaced`
+//! indexes data that a snapshot needs again. Tombstones are in further records, and name what
+//! `done.by` has deleted. Such a record is void once the log has taken a `rebuilt` manifest at or
+//! after `done.at`.
 
 use super::errors::failed;
 use super::{SNAPSHOTS, TreeCatalog, find_manifest, node_directory};

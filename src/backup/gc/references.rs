@@ -5,7 +5,8 @@
 //! soon as it learns of the snapshot, and never accepts another for it. Later tombstones or amended
 //! manifests from the node's host therefore cannot delete the files of an existing snapshot.
 //!
-//! A list is stored as `REPOSITORY/needs/SNAPSHOT-HASH`, in the format of a receipt request.
+//! A list is stored as `REPOSITORY/needs/SNAPSHOT-HASH`, in the format of a receipt request: a
+//! line `KIND ID` for each file, in order.
 
 use super::prune::has_manifest;
 use crate::backup::catalog::Catalog;

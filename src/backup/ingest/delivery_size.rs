@@ -2,6 +2,20 @@
 //!
 //! The delivery before it may be another job's, or another part of the same script's. So it is
 //! compared with an earlier one of the same names, and its night with earlier deliveries.
+//!
+//! A delivery's *night* is the distinct files in it and in the good ones of the twelve hours before
+//! it. It has shrunk in these cases:
+//!
+//! - It has less than a tenth of its job's earlier delivery, unless all its files were opened with
+//!   `>>`. That is the last good one with the same names. Otherwise the gate takes the deliveries
+//!   over twelve hours old whose names differ only in dates, and compares with the smallest of
+//!   their last 26 hours. A date is any number of two or more digits, or the English name of a day
+//!   or a month.
+//! - Its night has less than a tenth of each night, and of the largest delivery, in the 26 hours up
+//!   to the last good one.
+//! - For over twelve hours, all nights have had less than a tenth of an earlier delivery, and no
+//!   good night since then has had more, nor a good delivery with the same names. Forgetting that
+//!   earlier one can end the failure, as `accept` does.
 
 use crate::backup::model::delivery::{Delivery, DeliveryFacts};
 use crate::backup::model::shrinkage::{BYTES_MIN, has_shrunk, shrinkage};

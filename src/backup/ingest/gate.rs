@@ -3,6 +3,26 @@
 //!
 //! A snapshot is compared with the *baseline*: the newest earlier one of its source that has lost
 //! nothing. After a loss, later snapshots therefore stay suspect until one is accepted.
+//!
+//! `docs/reference/backup-strategies.md` lists the checks. These are their details:
+//!
+//! - Fewer entries count as a loss for all paths together if less than half of the bytes is left,
+//!   and for one path if at most a fifth is. Adding a `path` does not reset the baseline of the
+//!   others.
+//! - A restic client is compared with its own host name. If that name is new, it is compared with
+//!   any other, and gets at most a warning for its size or an empty directory, unless it holds no
+//!   data at all.
+//! - Mounts below a path whose directories are gone too fail no run if together they held at most a
+//!   tenth of the source's bytes and, from 20 entries on, of its entries. One run then warns, and
+//!   holds the last snapshot that has them. A filesystem of up to 32 KiB, such as a container's
+//!   token, may go without a warning.
+//! - Transient mounts are those of overlayfs, squashfs, disc images and AppImages, and those that
+//!   logins, systemd and container engines make in places such as `/run/user` and
+//!   `/var/lib/kubelet`.
+//! - Without a `keep` rule, streams of a third to three times the accepted size pass, even after a
+//!   large one. Sizes below 10 KiB count as alike.
+//! - An archive is an increment, also inside gzip or zstd, if it leaves out at least half of its
+//!   files, or some and has under half the size of the last full one.
 
 use super::delivery_size::{Comparison, NewDelivery};
 use crate::backup::catalog::{Catalog, deliveries, newest_first};

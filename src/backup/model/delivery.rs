@@ -14,6 +14,10 @@ pub(crate) const WINDOW: SignedDuration = SignedDuration::from_hours(12);
 
 /// The field `delivery` of a manifest. Earlier releases do not write it, and drop it when they
 /// amend a manifest.
+///
+/// Its files are stored as their `count` and `bytes`, a hash of all `names` and one of them
+/// `undated`, and up to 256 `listed` ones as `NAME BYTES [appended]`. A hash is 64 bits of SHA-256.
+/// The mount sends the list as a pax comment in the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeliveryFacts {
     #[serde(flatten)]

@@ -6,6 +6,8 @@
 //! One connection serves one stream, file, listing or control request. Each request gets one final
 //! reply. Until then the replica sends keep-alives, so the client can tell a hung replica from an
 //! operation that takes hours.
+//!
+//! The host that writes a stream checks its producers itself.
 
 mod call;
 mod client;

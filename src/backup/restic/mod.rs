@@ -14,8 +14,19 @@
 //! 3. takes twice as long, mostly for chunking and for passing data between threads;
 //! 4. panics at the first damaged blob of a restore.
 //!
-//! Index files are untrusted, because any holder of the key can write one. Readers check each blob
-//! against its id, and writers verify a pack before they deduplicate against it.
+//! # Indexes are untrusted
+//!
+//! Any holder of the key can write an index, so keepfs treats it as a hint:
+//!
+//! - Each blob is hashed when it is read, and before another pack with that blob is deleted.
+//! - Where indexes disagree on a location, a reader tries each, and a prune replaces the false
+//!   index (`backup/restic/read/duplicate_blobs.rs`).
+//! - Where they disagree on a length, the blob is read. All could be wrong alike, so a directory
+//!   also stores a hash of each file's blob lengths (`backup/restic/tree.rs`).
+//! - A pack's header could be forged too, so its blobs are hashed once before a writer deduplicates
+//!   against it (`backup/store/verified_packs.rs`), and before a restic client's index is accepted
+//!   (`backup/restic/verify_index.rs`). Otherwise the next prune could drop good packs in its
+//!   favor.
 //!
 //! # The writer
 //!

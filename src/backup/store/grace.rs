@@ -4,6 +4,11 @@
 //! period of its own. It counts the time during which it was running and knew of the mark, on the
 //! monotonic clock. A wrong date therefore cannot shorten the grace period, and a replica that was
 //! down starts counting when it returns.
+//!
+//! The file has a line `ID SECONDS` for each timer, with the time that it has waited. In `going`,
+//! ID is a file of this disk, and in `bucket-going` a pack or index in the bucket that this replica
+//! has no use for. In `waits`, it is a repository that other replicas should hold, or the SHA-256
+//! of the name of an absent replica.
 
 use crate::backup::file_id::FileId;
 use crate::util::atomic_file;

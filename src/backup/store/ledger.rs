@@ -9,6 +9,14 @@
 //! On disk it is an append-only text file with lines `KIND ID SIZE INODE CHANGED AT CHECK`, where
 //! the last line for a file wins. Appends are not synced: a lost or corrupt line causes another
 //! read, never a false verification.
+//!
+//! KIND is `pack`, `index` or `snapshot`. CHANGED is the file's ctime in nanoseconds since 1970,
+//! and AT the time of the verification in seconds. CHECK is the CRC-32 of what precedes it on the
+//! line. One of these can replace the four numbers from SIZE to AT:
+//!
+//! - `?`: The file is not verified.
+//! - `-`: The file need not be here.
+//! - `removed AT`: The file was deleted and must not be fetched again.
 
 use crate::backup::file_id::{FileId, FileKind};
 use crate::util::atomic_file;

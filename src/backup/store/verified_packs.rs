@@ -1,8 +1,9 @@
 //! Remembers which packs match their index entries, because this replica wrote the pack or read all
 //! its indexed blobs. Packs are immutable, so the result never expires.
 //!
-//! `REPOSITORY/checked` has one line `PACK HASH` per verified entry, where `HASH` is the hash of
-//! the index entry. The file is not synced: a lost line only causes the pack to be read again.
+//! `REPOSITORY/checked` has one line `PACK HASH` per verified entry, where `HASH` is the SHA-256 of
+//! `PACK` and of each blob's offset and header entry. The file is not synced: a lost line only
+//! causes the pack to be read again.
 
 use super::Store;
 use super::ledger::Ledger;

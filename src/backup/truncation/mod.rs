@@ -4,6 +4,23 @@
 //! bytes select the parser. gzip and zstd are decompressed, because they end correctly around a
 //! truncated input, as in `ssh db1 'pg_dump | gzip' > backup`. The parsers run on a thread of their
 //! own, in bounded memory. A stream in an unknown format is accepted.
+//!
+//! The format follows from the first 1,024 bytes. A stream is complete on these conditions:
+//!
+//! - tar (V7, ustar, GNU, pax): Each header is valid, and an end-of-archive block follows the last
+//!   member.
+//! - gzip, zstd: Each member or frame ends, only zeros follow the last, and the content is nonempty
+//!   and complete.
+//! - zip, xz: The end record is present.
+//! - `pg_dump`, `pg_dumpall`, `mysqldump` as text: Each dump has its last line, outside table data,
+//!   strings and routines.
+//! - `sqlite3 .dump`: It has its `COMMIT;`, and reports no error.
+//! - `pg_dump -Fc`: Each table in the table of contents has its data.
+//!
+//! A stream counts as empty if it is a cpio or zip archive without members, a tar archive with
+//! nothing but directories, an SQLite dump without tables, or nothing at all. That holds also
+//! inside gzip, zstd, xz, bzip2, lz4 or lzip. A dump counts as failed if it has the error line of
+//! `sqlite3`, `pg_dump`, `pg_dumpall`, `mysqldump` or `mariadb-dump`.
 
 mod archive;
 mod compressed;

@@ -4,6 +4,8 @@
 //! "keepfs history 1\n"
 //! frame*   length:u64le  crc32(block):u32le  block
 //! ```
+//!
+//! A block is the bincode of `Block` in `tree/history/record.rs`.
 
 use crate::tree::{Stamp, Zxid};
 use crate::util::atomic_file::{self, PRIVATE};

@@ -6,8 +6,9 @@
 //! writing to those blocks still needs the journal. This layer writes zeros instead, except
 //! before large appends ([`ZeroFill`]).
 //!
-//! **The first error is final.** After a failed write or sync, every later operation fails. In
-//! particular, an old file must not be deleted on the assumption that its contents were rewritten.
+//! **The first error is final.** After a failed write or sync, every later operation fails. The
+//! kernel may have dropped the pages, so a later successful sync proves nothing. In particular, an
+//! old file must not be deleted on the assumption that its contents were rewritten.
 
 use super::direct_append::DirectAppender;
 use super::format::{LogPath, Queue};

@@ -6,6 +6,17 @@
 //!
 //! The next daemon fetches the descriptors from the keeper's socket ([`Predecessor`]). It starts a
 //! keeper of its own and retires the old one, so no process of an old binary remains.
+//!
+//! The daemon reads requests from a clone of the FUSE descriptor, which the keeper holds too. After
+//! a crash, the keeper has the unanswered ones resent. It holds the reads and the waits that the
+//! holdings name, and enters closes there. The rest fail, so none is applied twice.
+//!
+//! The connection, the lookup counts (`mount/journal.rs`), the holders of locks
+//! (`mount/holdings/file.rs`) and the cache's zxid (`notes`) are kept current, so they survive a
+//! crash. They share the version of the keeper's protocol, which every later release must speak.
+//! The rest is saved at SIGTERM, with its own version (`mount/saved.rs`). All of it is in memory,
+//! and ends with the boot. The daemon notes the keeper's replies for the root (`root`) in a file
+//! that only its own keepers get.
 
 mod notes;
 mod predecessor;

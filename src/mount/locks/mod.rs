@@ -6,6 +6,11 @@
 //!
 //! The mount also tracks what each owner holds, so that closing a file without locks needs no
 //! proposal.
+//!
+//! The kernel forwards locks only if INIT asks for `FUSE_FLOCK_LOCKS` and `FUSE_POSIX_LOCKS`.
+//! Without the first, `flock` succeeds but excludes only local processes, so keepfs refuses to
+//! mount. fuser does not say which call made a request. A `flock` appears as the range
+//! `0..i64::MAX`, and only RELEASE marks it as one.
 
 mod call;
 mod close_detection;

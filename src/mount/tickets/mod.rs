@@ -7,6 +7,11 @@
 //! has to wait is queued and gets ESTALE. The kernel then looks up the name again, gets the
 //! caller's own ticket (even if earlier tickets have the same name), and sends an OPEN, which may
 //! wait. `PendingOpens` tracks the ticket in between.
+//!
+//! The reverse works too: ESTALE from OPEN leads to LOOKUP and CREATE. A second ESTALE in the same
+//! `open` reaches the application, and with `O_EXCL` the retry fails with EEXIST. A ticket's entry
+//! must have a TTL of 0 until it is granted. Because there is only one retry, any inode that was
+//! looked up in the last second outlives its last name by a second.
 
 mod contenders;
 mod enqueue;

@@ -15,6 +15,12 @@
 //! all other inodes it counts as up to date, because it asks this replica before it caches a new
 //! one. An observer that keeps confirming late is told so ([`delays`]), and shrinks its set.
 //! Other entries do not wait behind the ones that it has yet to confirm ([`unconfirmed`]).
+//!
+//! Only an observer stops caching in that way (`observer/driver/caching.rs`), never a replica's own
+//! mount.
+//!
+//! A stopping replica lets its observers' leases run out while it still serves, and then tells the
+//! leader. After a crash it reports nothing as visible for one lease.
 
 mod any_interest;
 mod delays;

@@ -1,4 +1,9 @@
 //! Tracks the persist jobs handed to the disk, and decides which messages must wait for them.
+//!
+//! A follower's responses wait for every log write up to their own Ready, even if they acknowledge
+//! nothing new. Heartbeat responses, read index requests and rejections promise nothing, so they
+//! bypass a slow disk. A leader sends its appends while it writes, except while its term and vote
+//! are not durable; that matters to a sole voter, which elects itself at once.
 
 use crate::replica::{PeerMessage, Persist, SnapshotMark};
 use crate::tree::ReplicaId;

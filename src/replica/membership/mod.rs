@@ -8,6 +8,10 @@
 //! The leader therefore dismisses it only after committing an entry that it proposed after applying
 //! the removal. Every replica in that quorum wrote the commit index along with the entry. See
 //! [`Membership::begin_dismissal`].
+//!
+//! A replica's id is the index of the entry that added it, so ids are never reused. A new log
+//! starts with one membership change per initial member, identical on all of them. A joining
+//! replica therefore learns everything from the log, and needs no snapshot of a young cluster.
 
 pub(crate) mod bootstrap;
 pub(crate) mod changes;

@@ -3,6 +3,8 @@
 //! Opening a file is not logged, so the tree assumes that every live session has a newly unlinked
 //! inode open. The inode is freed once each of them has released it or ended. The sessions of
 //! observers, which can be thousands, release it together by [`super::watermarks`].
+//!
+//! A mount that skipped part of the log asks the tree which orphans it holds.
 
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::tree::level::READ_SCOPE_LEVEL;

@@ -1,9 +1,10 @@
 //! Projections: trees that hold only some [`Subtrees`] of the cluster's tree.
 //!
-//! A host that may not read everything cannot apply the log. Its replica sends it an [`Image`] of
-//! its subtrees, and then a *patch* for each log entry that changes them. Both are sequences of the
-//! same records (`record`), which say what the state is and not how it came about. A host that has
-//! a projection gets only the parts of an image that are new to it (`delta`).
+//! A host that may not read everything cannot apply the log, because the result of an entry depends
+//! on the whole tree. Its replica sends it an [`Image`] of its subtrees, and then a *patch* for
+//! each log entry that changes them. Both are sequences of the same records (`record`), which say
+//! what the state is and not how it came about. A host that has a projection gets only the parts of
+//! an image that are new to it (`delta`).
 //!
 //! What a host gets depends only on the tree and on its paths (`paths`):
 //!
@@ -15,6 +16,10 @@
 //!   locks or own its entries.
 //!
 //! On a replica, [`Viewers`] finds the hosts that an entry concerns. No other host costs anything.
+//!
+//! Other observers stay with the log, which released observers need anyway, and which relays can
+//! carry. `undo` and `tree restore` with `--cluster` fetch all that they may read, because they
+//! first try their plan on a copy, against limits, quotas and fences anywhere in the tree.
 
 mod delta;
 mod effects;

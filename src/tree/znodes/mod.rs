@@ -12,6 +12,19 @@
 //!
 //! Both end in the tree's primitive operations, which keep the table current and record the events
 //! that fire watches ([`tracking`]). Clients and mounts therefore see one order of changes.
+//!
+//! A gateway's command carries paths and the caller's identities, so names, versions and ACLs are
+//! checked when it is applied. The tree cannot roll back: it first plays all steps of a `multi` on
+//! an overlay.
+//!
+//! # Why a znode changes from file to directory
+//!
+//! `cat` and `echo` work on a leaf only if it is a file. The kernel does not let an inode change
+//! its type, so the first child puts a new directory in the file's place, and the file becomes its
+//! `.zk-data`. It never turns back: a lock's parent would otherwise flip at every release.
+//!
+//! A rename gives a znode new zxids and versions. Old ones under a new name would defeat
+//! `setWatches` and compare-and-set.
 
 mod acl;
 mod built_in;

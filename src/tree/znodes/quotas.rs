@@ -3,6 +3,12 @@
 //! The quota of `/app` consists of the znodes `zookeeper_limits` and `zookeeper_stats` in
 //! `/zookeeper/quota/app`. A client is held only to the innermost quota above a znode, as in
 //! ZooKeeper.
+//!
+//! These quotas share the mount's check and `df` with those of directories. They have totals of
+//! their own, because ZooKeeper counts neither names, ACLs nor removed files that are still open.
+//!
+//! Hosts can differ in their settings, so a write says in the log whether quotas apply to it. The
+//! tree checks them with the rest of the write, which no concurrent client can overtake.
 
 use super::events::EventKind;
 use super::request::{Namespace, ZnodeError};

@@ -5,6 +5,10 @@
 //!
 //! The tree also records the *absence* of a gateway, during which the reaper times its sessions.
 //! `zookeeper/reaper.rs` explains why that is safe.
+//!
+//! The tree stores a session's timeout, its gateway, the SHA-256 of its password, and its *epoch*:
+//! the entry that opened or last resumed it. Requests and expiries name an epoch, and have no
+//! effect once the session has moved on.
 
 use super::event_path::SharedPaths;
 use super::events::EventKind;

@@ -11,6 +11,10 @@ binary, as root:
 
     CALLS='--first 1 --seconds 3600' bash tests/system/restarts/host.sh \\
         KEEPFS replica ../random_calls/scenario
+
+`--first SEED` replays one seed, and `--replay FILE` plays printed calls, which you can shorten.
+Concurrent calls may need several rounds (`--count`). A binary without the feature `testing` needs
+`--released`.
 """
 
 import argparse

@@ -8,6 +8,10 @@
 //!    that an unreadable object does not delay them.
 //! 3. The plan says which objects are uploaded and deleted. Deletions come last, and in the
 //!    opposite order.
+//!
+//! `REPOSITORY/bucket` is JSON. For each object name it has the size, the ETag and the time at
+//! which the object was read back or found archived. For an archived object, `archived ` precedes
+//! the size.
 
 use super::Mirror;
 use super::listed_manifests::short_id;

@@ -8,6 +8,14 @@
 //! uses up a connection, and the agent opens the next before it begins. During a step the agent
 //! sends and the replica replies. Its progress reports are also keep-alives, and their replies
 //! carry cancellations.
+//!
+//! A scheduler on the observer would need rights to the catalog and the status files, and a second
+//! one would still have to prune. The agent sends blobs that only TLS encrypts, and the replica
+//! checks and packs them. The observer thus writes no index, and cannot damage an earlier snapshot.
+//!
+//! The tree decides who may edit a strategy, and marks the edit in the same log entry
+//! (`tree/access/own_strategy.rs`). Code that deletes must use the reviewed text
+//! (`backup/run/status/observers.rs`).
 
 mod handle;
 mod protocol;

@@ -57,7 +57,8 @@ pub struct History {
     pub sources: SavedSources,
     #[serde(default)]
     pub prunes: PruneHistory,
-    /// Older releases do not write it.
+    /// Older releases do not write it. If the node's owner is not the replica that it names, that
+    /// owner is of such a release, and these facts are read from `status` and `prune`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<OwnerReport>,
     /// The host that last had the node. Releases up to 0.1.4 do not write it.

@@ -17,6 +17,14 @@
 //! When the lock is lost, the job gets SIGTERM and then SIGKILL. If the cause is an expired session
 //! lease, SIGKILL comes before the cluster can grant the lock to another host. With `--pause` the
 //! job is paused then, until the session resumes or ends.
+//!
+//! The lock must not pass on while any part of a job runs. The supervisor is a subreaper, so it has
+//! no children exactly when the whole job has exited. Descendants are found by each process's
+//! parent in `/proc`, not by lists of children: a dying process that waits for a mount keeps its
+//! children until it is answered.
+//!
+//! A mount knows its jobs (`mount/locks/status_ioctl.rs`), and stops them before it ends. Letting
+//! the session expire instead would be unsafe, because the next start ends it at once.
 
 mod cgroup;
 mod descendants;

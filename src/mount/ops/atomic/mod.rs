@@ -6,6 +6,9 @@
 //!
 //! A process can also tell others that it has written, by `fsync`, a lock, a rename or a link. That
 //! publishes first, and the descriptor then writes in place.
+//!
+//! The room is a hold of the session (`tree/writers`). Publishing ends it, so a publication with an
+//! unknown outcome can be repeated. Holds also tell other hosts which files are still open.
 
 mod access;
 mod create;

@@ -1,12 +1,14 @@
 //! Generates `docs/reference/commands.md` from the commands' `--help`.
 
-use super::{assert_current, output_of, paragraph, table};
+use super::{assert_current, escape, output_of, paragraph};
+use std::collections::HashMap;
 
 const INTRODUCTION: &str = "\
 # Commands
 
 `keepfs --help` lists the commands by task. `keepfs COMMAND --help` and `man keepfs-COMMAND` have
-each one's details and examples. `man mount.keepfs` describes `mount -t keepfs`.
+each one's synopsis, details and examples. `man mount.keepfs` describes `mount -t keepfs`.
+Arguments are listed in their order, and those in brackets are optional.
 
 ";
 const SHARED_INTRODUCTION: &str = "\
@@ -59,6 +61,7 @@ struct Group {
 }
 
 /// A subcommand, argument or option.
+#[derive(PartialEq, Eq, Hash)]
 pub struct Entry {
     term: String,
     description: String,
@@ -113,12 +116,30 @@ fn take_list(text: &mut &str, heading: &str) -> Vec<Entry> {
     entries
 }
 
+impl Entry {
+    /// Formats it as an item of a list, with a nested one for the values that clap explains.
+    fn item(&self) -> String {
+        let description = escape(self.description.trim());
+        let description = match description.split_once(" Possible values: - ") {
+            None => description,
+            Some((text, rest)) => {
+                let at = rest.find(" [default: ").unwrap_or(rest.len());
+                let (values, default) = rest.split_at(at);
+                let values = Vec::from_iter(values.split_whitespace()).join(" ");
+                format!("{text}{default}\n  - {}", values.replace(" - ", "\n  - "))
+            }
+        };
+
+        format!("- `{}`: {description}\n", self.term)
+    }
+}
+
 /// A command or subcommand.
 struct Command {
     /// The words after `keepfs`.
     name: String,
-    has_cluster_option: bool,
-    section: String,
+    summary: String,
+    help: Help,
 }
 
 /// Returns the commands of `group` below `parent`, each followed by its subcommands.
@@ -127,45 +148,79 @@ fn commands(parent: &[&str], group: &Group) -> Vec<Command> {
     for Entry { term, description } in &group.commands {
         let words = [parent, &[term]].concat();
         let help = Help::of(&words);
-        all.push(Command {
-            name: words[1..].join(" "),
-            has_cluster_option: help.option("--cluster").is_some(),
-            section: section(&words.join(" "), description, &help),
-        });
-        all.extend(help.groups.iter().flat_map(|group| commands(&words, group)));
+        let below = Vec::from_iter(help.groups.iter().flat_map(|group| commands(&words, group)));
+
+        all.push(Command { name: words[1..].join(" "), summary: description.clone(), help });
+        all.extend(below);
     }
     all
 }
 
-/// Describes a command, without the options that it shares.
-fn section(name: &str, summary: &str, help: &Help) -> String {
-    let is_shared = |word| {
-        ["--at", "--cluster", "--json", "--help"].contains(&word)
-            || SHARED_OPTIONS.contains(&word) && help.option("--cluster").is_some()
-    };
-    let mut own = Vec::from_iter(help.arguments.iter().chain(&help.options));
-    own.retain(|entry| !entry.term.split(' ').any(is_shared));
+impl Command {
+    fn has_cluster_option(&self) -> bool {
+        self.help.option("--cluster").is_some()
+    }
 
-    let summary = paragraph(&format!("{}.", summary.trim_end_matches('.')));
-    let mut text = format!("## {name}\n\n{summary}```text\n{}\n```\n\n", help.usage);
-    if !own.is_empty() {
-        let rows = own.iter().map(|it| [format!("`{}`", it.term), it.description.trim().into()]);
-        text += &table(["Argument", "Description"], rows);
+    /// Returns its arguments, and the options that it does not share with many commands.
+    fn own_entries(&self) -> Vec<&Entry> {
+        let is_shared = |word| {
+            ["--at", "--cluster", "--json", "--help"].contains(&word)
+                || SHARED_OPTIONS.contains(&word) && self.has_cluster_option()
+        };
+
+        let all = self.help.arguments.iter().chain(&self.help.options);
+        all.filter(|entry| !entry.term.split(' ').any(is_shared)).collect()
+    }
+
+    /// Returns the usage as a block, unless it says no more than the list of the arguments.
+    fn synopsis(&self) -> String {
+        let usage = self.help.usage.replace(" [OPTIONS]", "");
+        let arguments = self.help.arguments.iter().map(|it| format!(" {}", it.term));
+        let plain = format!("keepfs {}{}", self.name, String::from_iter(arguments));
+        if usage == plain || usage == plain + " <COMMAND>" {
+            return String::new();
+        }
+
+        let lines = usage.lines().map(|line| format!("    {}\n", line.trim()));
+        String::from_iter(lines) + "\n"
+    }
+}
+
+/// Describes each command. An option that an earlier command has too is not described again.
+fn sections(commands: &[Command]) -> String {
+    let mut first_use: HashMap<&Entry, &Command> = HashMap::new();
+    let mut text = String::new();
+
+    for command in commands {
+        let summary = paragraph(&format!("{}.", command.summary.trim_end_matches('.')));
+        text += &format!("## keepfs {}\n\n{summary}{}", command.name, command.synopsis());
+
+        let entries = command.own_entries();
+        for entry in &entries {
+            let first = first_use.entry(entry).or_insert(command);
+            if first.name != command.name && entry.term.starts_with('-') {
+                text += &format!("- `{}`: As for `{}`\n", entry.term, first.name);
+            } else {
+                text += &entry.item();
+            }
+        }
+        if !entries.is_empty() {
+            text.push('\n');
+        }
     }
     text
 }
 
 fn shared_options(commands: &[Command]) -> String {
     let help = Help::of(&["keepfs", "backup"]);
-    let options = SHARED_OPTIONS.iter().map(|flag| help.option(flag).expect(flag));
-    let rows = options.map(|it| [format!("`{}`", it.term), it.description.trim().into()]);
+    let items = SHARED_OPTIONS.iter().map(|flag| help.option(flag).expect(flag).item());
 
-    let mut remote = Vec::from_iter(commands.iter().filter(|it| it.has_cluster_option));
+    let mut remote = Vec::from_iter(commands.iter().filter(|it| it.has_cluster_option()));
     remote.dedup_by(|command, parent| command.name.starts_with(&format!("{} ", parent.name)));
     let names = Vec::from_iter(remote.iter().map(|it| format!("`{}`", it.name))).join(", ");
     let note = format!("Only these commands accept `--cluster`: {names}. {CLUSTER_EXCEPTIONS}");
 
-    [SHARED_INTRODUCTION, &table(["Option", "Description"], rows), &paragraph(&note)].concat()
+    [SHARED_INTRODUCTION, &String::from_iter(items), "\n", &paragraph(&note)].concat()
 }
 
 #[test]
@@ -173,7 +228,6 @@ fn the_page_is_current() {
     let groups = Help::of(&["keepfs"]).groups;
     let all = Vec::from_iter(groups.iter().flat_map(|group| commands(&["keepfs"], group)));
 
-    let sections = String::from_iter(all.iter().map(|command| &*command.section));
-    let page = [INTRODUCTION, &shared_options(&all), EXIT_CODES, "\n", &sections].concat();
+    let page = [INTRODUCTION, &shared_options(&all), EXIT_CODES, "\n", &sections(&all)].concat();
     assert_current("commands.md", &page);
 }

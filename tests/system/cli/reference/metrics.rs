@@ -11,7 +11,7 @@ const INTRODUCTION: &str = "\
 
 `/metrics` on the HTTP port and `.keepfs/metrics` in a mount are the same page, in the Prometheus
 text format. It is readable without a quorum. Counters start at 0 when the daemon starts. With more
-than 256 locks, their figures can be 5 seconds old.
+than 256 locks, their figures can be 5 seconds old. Labels are in braces.
 [Monitoring](../operations/monitoring.md) says what to alert on.
 
 ";
@@ -28,12 +28,12 @@ const FOLLOWING: &str = "
 
 Until the cut-over, the replicas of a cluster that follows an ensemble also report these metrics.
 
-| Metric | Type | Labels | Meaning |
-|---|---|---|---|
-| `keepfs_zookeeper_follow_live` | gauge |  | 1 while the ensemble's transactions arrive. |
-| `keepfs_zookeeper_follow_behind` | gauge |  | Transactions that /zk lacks, while live. |
-| `keepfs_zookeeper_follow_silent_seconds` | gauge |  | Time since the ensemble was heard. |
-| `keepfs_zookeeper_follow_diverged` | gauge |  | 1 while the digests lastingly differ. |
+| Metric | Type | Meaning |
+|---|---|---|
+| `keepfs_zookeeper_follow_live` | gauge | 1 while the ensemble's transactions arrive. |
+| `keepfs_zookeeper_follow_behind` | gauge | Transactions that /zk lacks, while live. |
+| `keepfs_zookeeper_follow_silent_seconds` | gauge | Time since the ensemble was heard. |
+| `keepfs_zookeeper_follow_diverged` | gauge | 1 while the digests lastingly differ. |
 ";
 /// The metrics that have no sample in this test's cluster, and the labels that a sample would have.
 const WITHOUT_SAMPLE: [(&str, &str); 4] = [
@@ -64,9 +64,10 @@ impl Metric {
         Metric { name: name.into(), kind: kind.into(), help: help.into(), labels }
     }
 
-    fn row(&self) -> [String; 4] {
-        let labels: Vec<_> = self.labels.iter().flatten().map(|name| format!("`{name}`")).collect();
-        [format!("`{}`", self.name), self.kind.clone(), labels.join(", "), self.help.clone()]
+    fn row(&self) -> [String; 3] {
+        let labels = self.labels.as_ref().filter(|names| !names.is_empty());
+        let labels = labels.map(|names| format!("{{{}}}", names.join(","))).unwrap_or_default();
+        [format!("`{}{labels}`", self.name), self.kind.clone(), self.help.clone()]
     }
 }
 
@@ -113,7 +114,7 @@ fn the_page_is_current() {
         ("ZooKeeper", ZOOKEEPER_INTRODUCTION, zookeeper),
     ] {
         page += &format!("## {title}\n\n{introduction}");
-        page += &table(["Metric", "Type", "Labels", "Meaning"], metrics.iter().map(Metric::row));
+        page += &table(["Metric", "Type", "Meaning"], metrics.iter().map(Metric::row));
     }
     assert_current("metrics.md", &(page + FOLLOWING));
 }

@@ -195,7 +195,7 @@ fn check_reports(cluster: &Cluster) {
     let reference = include_str!("../../../../docs/reference/metrics.md");
     for line in metrics.lines().filter(|it| it.starts_with("# HELP keepfs_zookeeper_follow")) {
         let (name, help) = line.trim_start_matches("# HELP ").split_once(' ').unwrap();
-        assert!(reference.contains(&format!("| `{name}` | gauge |  | {help} |")), "{line}");
+        assert!(reference.contains(&format!("| `{name}` | gauge | {help} |")), "{line}");
     }
 }
 
