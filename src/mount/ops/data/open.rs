@@ -10,6 +10,7 @@ use crate::mount::kernel::errno;
 use crate::mount::kernel::queue_lookups::OpenAction;
 use crate::mount::locks::dotlocks;
 use crate::mount::ops::atomic::Unlock;
+use crate::mount::pending::replies::is_killed;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::acting_process::acting_process;
 use crate::tree::{Attributes, Ino, Kind, LockOwner, NOBODY, SessionId, Tree};
@@ -278,12 +279,11 @@ impl Mount {
         handle.advance_to(Closing::Flushed);
 
         // At the end of a nested redirection of one file, a shell still has a spare copy of the
-        // outer descriptor. Only the close of that shows that the inner one is closed.
+        // outer descriptor. Only the close of that shows that the inner one is closed. If the shell
+        // has inherited the outer one, it is no lookalike, and only RELEASE ends the inner one.
         let is_inner = |it: &Arc<Handle>| {
-            it.lookalikes > 0
-                && it.has_reached(Closing::Flushed)
-                && it.fh > fh
-                && it.opener == caller.pid
+            let end = if it.lookalikes > 0 { Closing::Flushed } else { Closing::Released };
+            it.has_reached(end) && it.fh > fh && it.opener == caller.pid
         };
         let is_unused = handle.is_writable() && handle.position.load(Ordering::Relaxed) == 0;
         let similar = if is_unused { self.core.handles.similar(&handle) } else { Vec::new() };
@@ -297,6 +297,9 @@ impl Mount {
                 it.flush_own(caller, handle, owner, reply)
             })
         };
+        if inner.has_reached(Closing::Released) {
+            return then(self);
+        }
         if let Some(draft) = self.core.drafts.get(inner.ino, inner.fh) {
             return self.flush_draft(caller, draft, |mount, _| then(mount));
         }
@@ -315,7 +318,8 @@ impl Mount {
         });
     }
 
-    /// Waits for the RELEASE of `handle`, if one has arrived: it may be applying a truncation.
+    /// Waits for the RELEASE of `handle`, if one has arrived: it may be applying a truncation, or
+    /// publishing a draft. An exiting process waits too.
     fn after_release(
         self: &Arc<Self>,
         caller: Caller,
@@ -326,7 +330,8 @@ impl Mount {
             return then(self);
         }
 
-        let pending = self.core.register_reply(self, caller.pid, |mount, _| then(mount));
+        let on_result = |mount: &Arc<Mount>, _| then(mount);
+        let pending = self.core.register_reply_until(self, caller.pid, is_killed, on_result);
         self.core.handles.after_removal(handle.fh, move || _ = pending.complete(Ok(())));
     }
 
