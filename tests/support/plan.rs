@@ -195,6 +195,11 @@ impl Plan {
     }
 }
 
+/// Returns the time limit of the running test.
+pub fn time_limit() -> Duration {
+    PLAN.time_limit(&TestName(env::var(TEST_VARIABLE).unwrap_or_default()))
+}
+
 /// Returns whether the running test waits for a timeout, which its cluster then shortens.
 pub fn has_short_timeouts() -> bool {
     env::var(TEST_VARIABLE).is_ok_and(|name| any_matches(&PLAN.short_timeouts, &TestName(name)))

@@ -7,16 +7,17 @@ mod scoped_hosts;
 mod whole_files;
 
 use crate::support::cluster::quoted;
-use crate::support::plan::{SCOPED_VARIABLE, spread};
+use crate::support::plan::{SCOPED_VARIABLE, spread, time_limit};
 use crate::support::{
-    KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, seeds, shell,
+    KEEPFS, can_make_namespaces, can_mount, has_linux, has_programs, is_root, shell,
 };
 use crate::system::releases::Release;
 use crate::system::systemd::{boot, can_boot};
 use std::path::Path;
 use std::time::Duration;
 
-const TIMEOUT: Duration = Duration::from_secs(420);
+/// A script is ended this long before its test would be, so that its output is shown.
+const REPORT_TIME: Duration = Duration::from_secs(3);
 
 fn script(name: &str) -> String {
     quoted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/restarts").join(name))
@@ -46,7 +47,7 @@ pub fn run_on(kinds: &[&str], scenario: &str, variables: &dyn Fn() -> String) {
         return;
     }
 
-    let timeout = seeds::variable("TEST_SECONDS").map_or(TIMEOUT, Duration::from_secs);
+    let timeout = time_limit().saturating_sub(REPORT_TIME);
     let host = script("host.sh");
     let variables = variables();
     let is_scoped = std::env::var_os(SCOPED_VARIABLE).is_some();
