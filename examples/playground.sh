@@ -21,6 +21,6 @@ fi
 
 # With an example, Cargo chooses the same features as for the tests, so they reuse this build.
 target=$(realpath -m "${CARGO_TARGET_DIR:-$checkout/target}")
-[ -e "$target/debug/keepfs" ] || echo "Building keepfs, which takes about 6 minutes on two cores." >&2
+[ -e "$target/debug/keepfs" ] || echo "Building keepfs, which takes about 7 minutes on two cores." >&2
 (cd "$checkout" && cargo build --locked --target-dir "$target" --bin keepfs --example tree)
 exec "$target/debug/keepfs" playground "$@"

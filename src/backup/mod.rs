@@ -34,6 +34,9 @@
 //! replicas, the writer included, or from all holders if these are fewer. A snapshot with fewer
 //! copies than its strategy asks for is `pending` until more holders have it.
 //!
+//! With three replicas, all hold everything. The third copy costs disk space, but two copies would
+//! leave only one after a host fails.
+//!
 //! On every replica, the `Reconciler` compares the disk with the catalog and with the peers, and
 //! fetches missing files. One more copy can be kept in a *bucket*: on S3, or in a directory. Before
 //! a replica is removed, a `Departure` hands over what only that replica has.
@@ -62,6 +65,9 @@
 //! and only after checking that the remaining snapshots do not need them. A replica without the key
 //! (`key = host`) cannot check that. It follows the tombstones of a replica that has the key, and
 //! keeps every file that a snapshot referenced when it was written.
+//!
+//! The prune of `rustic_core` would not do: it knows neither the peers nor streams that are being
+//! written elsewhere. Indexes are rewritten at once, so that the two grace periods overlap.
 //!
 //! # Structure
 //!

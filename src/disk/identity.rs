@@ -56,7 +56,7 @@ struct FileMember {
     learner: bool,
     #[serde(default)]
     incarnation: Hex,
-    /// The latest boot id seen from this member.
+    /// The latest boot id seen from this member, or 0.
     #[serde(default)]
     start: Hex,
 }

@@ -7,9 +7,19 @@ use std::fs::File;
 use std::io::Write;
 use std::process::Command;
 
-/// Its section [`ALLOWED_SKIPS`] names the tests that CI may skip.
-const TESTING_DOC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/testing.md");
-const ALLOWED_SKIPS: &str = "### Skips that CI allows";
+/// The tests that CI may skip.
+const ALLOWED_SKIPS: &[&str] = &[
+    // These run in user-mode Linux, which does not boot on processors with more registers than it
+    // knows.
+    "system::systemd::the_unit_fstab_automounts_and_path_units_work",
+    "system::systemd::an_ordinary_user_can_take_the_readme_tour",
+    "system::package::install_init_upgrade_and_purge_work_under_systemd",
+    "system::package::a_host_boots_upgrades_and_shuts_down_under_running_programs",
+    // `tests/set-up` installs restic 0.18 as `restic-current` only where `micromamba` is installed.
+    "inprocess::backup::restic::current::it_backs_up_restores_and_shows_refusals_at_once",
+    // Containers often have no loop devices.
+    "system::backup::strategy::sources::a_path_to_a_block_device_stores_its_contents",
+];
 
 /// Starts the line that reports a skipped test.
 pub const SKIPPED: &str = "SKIPPED";
@@ -26,7 +36,7 @@ pub fn test_name() -> String {
 
 /// Reports that the current test, or a part of it, does not run.
 ///
-/// With `CI=true` the test fails instead, unless `docs/internals/testing.md` lists it.
+/// With `CI=true` the test fails instead, unless [`ALLOWED_SKIPS`] lists it.
 pub fn skip(reason: &str) {
     skip_test(&test_name(), reason);
 }
@@ -34,15 +44,8 @@ pub fn skip(reason: &str) {
 /// Like [`skip`], for a test that has not started.
 pub fn skip_test(test: &str, reason: &str) {
     let in_ci = std::env::var("CI").is_ok_and(|value| value == "true");
-    assert!(!in_ci || ci_may_skip(test), "CI must not skip {test}: {reason}");
+    assert!(!in_ci || ALLOWED_SKIPS.contains(&test), "CI must not skip {test}: {reason}");
     announce(&format!("{SKIPPED} {test}: {reason}"));
-}
-
-fn ci_may_skip(test: &str) -> bool {
-    let page = std::fs::read_to_string(TESTING_DOC).unwrap();
-    let (_, section) = page.split_once(ALLOWED_SKIPS).expect("the list of allowed skips");
-    let mut lines = section.lines().take_while(|line| !line.starts_with('#'));
-    lines.any(|line| line.starts_with(&format!("| `{test}` |")))
 }
 
 /// Prints a line that also shows if the test passes. The harness would capture `eprintln!`.

@@ -2,6 +2,26 @@
 //!
 //! So CI runs the cases that the developer ran, and each long run tries new ones. `KEEPFS_SEED=N`
 //! replaces the commit's seed. The library's unit tests include this file, so it stands alone.
+//!
+//! These variables set the size of a test. Their defaults are in parentheses.
+//!
+//! - `KEEPFS_SIM_SEEDS=1000`, for `simulator`: how many further fixed seeds the simulator plays
+//! - `SEEDS=1000`, for `replica::chaos`: how many fixed seeds of random faults (10)
+//! - `PARSER_SEEDS=20000`, for `parsers`: how many fixed seeds damage each kind of input (300)
+//! - `POSIX_SEEDS=200`, for `posix`: how many fixed seeds of 300 file operations (4)
+//! - `SCRIPTS=10000`, for `generated_scripts`: how many shell scripts are compared with a local
+//!   disk (60); raise `TEST_SECONDS` too
+//! - `CALLS_SECONDS=3600`, for `random_calls`: how long to play seeds from the commit's on, in
+//!   place of the fixed ones; raise `TEST_SECONDS` too
+//! - `ZOOKEEPER_SEEDS=100`, for `zookeeper::differential`: how many fixed seeds of 1,000 requests
+//!   (3)
+//! - `KEEPFS_STATIC=PATH`, for `cluster::observers`: a build for musl, which the container runs
+//!   without libraries
+//! - `KEEPFS_TEST_SIZE=100`, for `backup::faults`: multiples of 10,000 files and of a stream of 200
+//!   MB (1, also in CI); use `--release`
+//! - `KEEPFS_TEST_KEEPER_MS=2500`, for `backup`: the reconciler's interval in ms (50). A long one
+//!   exposes tests that do not wait for it.
+//! - `KEEPFS_TEST_KILLS=100`, for `durability`: how often all replicas are killed (4)
 
 use proptest::test_runner::{Config, RngSeed};
 use std::io::Write;

@@ -7,6 +7,9 @@
 //!
 //! A list is stored as `REPOSITORY/needs/SNAPSHOT-HASH`, in the format of a receipt request: a
 //! line `KIND ID` for each file, in order.
+//!
+//! A replica lists all existing files as needed if the manifest has no `needs`, if no replica has
+//! that list, or if the snapshot counts at the replica before it has a list.
 
 use super::prune::has_manifest;
 use crate::backup::catalog::Catalog;
