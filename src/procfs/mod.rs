@@ -15,6 +15,8 @@
 //! no `Vm` lines. It holds no exec lock. A request therefore reads `status` first, and `stat`, for
 //! the flags and exit code, only of an exiting process. It reads `exe` only of a thread that waits
 //! in a CREATE or in an OPEN for writing, neither of which `execve` sends.
+//!
+//! The crate `procfs` is avoided, because it gives no control over which files it opens.
 
 pub(crate) mod acting_process;
 pub(crate) mod ancestry;

@@ -10,9 +10,9 @@
 //! The end section holds a hash chain over all earlier frame headers, seeded with the level. It
 //! detects missing and reordered frames. Equal trees produce identical bytes.
 //!
-//! That hash is XXH3. Section 9 counts how many of a file's last changes were appends, 10 has the
+//! The chain uses XXH3. Section 9 counts how many of a file's last changes were appends, 10 has the
 //! znodes with their sessions and client addresses, 11 the scopes of tokens and of ZooKeeper
-//! sessions, and 12 the holds of writers.
+//! sessions, and 12 the watermarks, the orphans' paths and the holds of writers.
 //!
 //! Every version that supports the tree's feature level can read the snapshot. Older versions stop
 //! at the level byte.

@@ -1,4 +1,8 @@
 //! Writes metrics in the Prometheus text format, version 0.0.4.
+//!
+//! The crate `prometheus-client` is avoided: it keeps its own registry and writes OpenMetrics.
+//! Readers of the text format, such as node_exporter's textfile collector, take its counters for
+//! untyped.
 
 use std::fmt::{Display, Write};
 

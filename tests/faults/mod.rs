@@ -85,6 +85,11 @@
 //! A failed operation has an unknown outcome: it may take effect, even later. The checks of open
 //! files, E7, E9 and jobs depend on time, so they skip the moments in which the machine stalled. No
 //! check asserts `op_timeout`.
+//!
+//! # A longer run
+//!
+//! Set `KEEPFS_TEST_PROGRAM` to a release build, `KEEPFS_TEST_FAULTS=1000` and `TEST_SECONDS=7200`,
+//! and run `tests/run --test clusters promises_hold`.
 
 mod checkers;
 mod history;

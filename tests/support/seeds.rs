@@ -3,7 +3,7 @@
 //! So CI runs the cases that the developer ran, and each long run tries new ones. `KEEPFS_SEED=N`
 //! replaces the commit's seed. The library's unit tests include this file, so it stands alone.
 //!
-//! These variables set the size of a test. Their defaults are in parentheses.
+//! These variables lengthen or vary a test. Their defaults are in parentheses.
 //!
 //! - `KEEPFS_SIM_SEEDS=1000`, for `simulator`: how many further fixed seeds the simulator plays
 //! - `SEEDS=1000`, for `replica::chaos`: how many fixed seeds of random faults (10)

@@ -6,9 +6,7 @@
 //!
 //! `docs/reference/backup-strategies.md` lists the checks. These are their details:
 //!
-//! - Fewer entries count as a loss for all paths together if less than half of the bytes is left,
-//!   and for one path if at most a fifth is. Adding a `path` does not reset the baseline of the
-//!   others.
+//! - Adding a `path` does not reset the baseline of the others.
 //! - A restic client is compared with its own host name. If that name is new, it is compared with
 //!   any other, and gets at most a warning for its size or an empty directory, unless it holds no
 //!   data at all.

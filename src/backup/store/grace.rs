@@ -5,7 +5,7 @@
 //! monotonic clock. A wrong date therefore cannot shorten the grace period, and a replica that was
 //! down starts counting when it returns.
 //!
-//! The file has a line `ID SECONDS` for each timer, with the time that it has waited. In `going`,
+//! A file of timers has a line `ID SECONDS` for each, with the time that it has waited. In `going`,
 //! ID is a file of this disk, and in `bucket-going` a pack or index in the bucket that this replica
 //! has no use for. In `waits`, it is a repository that other replicas should hold, or the SHA-256
 //! of the name of an absent replica.

@@ -10,10 +10,11 @@
 //! an older keepfs recycled, the file's former content. Only a footer signed with the file's
 //! current number counts as a record.
 //!
-//! Recovery checks the footer of every record, but not its entries. A user's copy of a log file
-//! with the same number can be mistaken for later records, and the log is then refused. This
-//! happens if the copy lies in the former content of a recycled file, or in a write of which a
-//! power loss kept the middle but not the header.
+//! Recovery checks the footer of every record, but not its entries.
+//!
+//! A user's copy of a log file with the same number can be mistaken for later records, and the log
+//! is then refused. This happens if the copy lies in the former content of a recycled file, or in a
+//! write of which a power loss kept the middle but not the header.
 
 use super::format::{self, FILE_HEADER_BYTES, LogPath, Queue, RecordHeader};
 use std::fs::{self, File};

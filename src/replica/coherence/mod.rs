@@ -16,8 +16,7 @@
 //! one. An observer that keeps confirming late is told so ([`delays`]), and shrinks its set.
 //! Other entries do not wait behind the ones that it has yet to confirm ([`unconfirmed`]).
 //!
-//! Only an observer stops caching in that way (`observer/driver/caching.rs`), never a replica's own
-//! mount.
+//! A slow observer stops caching (`observer/driver/caching.rs`). A replica's own mount never does.
 //!
 //! A stopping replica lets its observers' leases run out while it still serves, and then tells the
 //! leader. After a crash it reports nothing as visible for one lease.

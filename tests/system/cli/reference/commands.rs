@@ -186,16 +186,20 @@ impl Command {
     }
 }
 
-/// Describes each command. An option that an earlier command has too is not described again.
+/// Describes each command, unless it only leads to subcommands. An option that an earlier command
+/// has too is not described again.
 fn sections(commands: &[Command]) -> String {
     let mut first_use: HashMap<&Entry, &Command> = HashMap::new();
     let mut text = String::new();
 
     for command in commands {
+        let entries = command.own_entries();
+        if entries.is_empty() && !command.help.groups.is_empty() {
+            continue;
+        }
+
         let summary = paragraph(&format!("{}.", command.summary.trim_end_matches('.')));
         text += &format!("## keepfs {}\n\n{summary}{}", command.name, command.synopsis());
-
-        let entries = command.own_entries();
         for entry in &entries {
             let first = first_use.entry(entry).or_insert(command);
             if first.name != command.name && entry.term.starts_with('-') {
