@@ -49,27 +49,21 @@ restart
 wait $script
 holds o/atomic/twice $'second\nthird'
 
-# A process has inherited one descriptor, and truncates the file through another. It does not go on,
-# or exit, before the cluster has the truncation.
-shell='{ : <began; : <go; } 2>$1'
-program='import os, sys
-descriptor = os.open(sys.argv[1], os.O_WRONLY | os.O_TRUNC)
-open("began"), open("go")
-os.close(descriptor)'
-export program
-for inner in "( $shell; : )" '/usr/bin/python3 -c "$program" $1'; do
-    for place in plain atomic; do
-        sh -c "{ /bin/echo old >\$1; $inner; : >ended; } 2>\$1" sh h/$place/nested & script=$!
-        : >began
-        cut_off
-        : >go
-        sleep 0.3
-        never test -e ended
-        signal_others CONT
-        wait $script
-        rm ended
-        holds o/$place/nested ''
-    done
+# A subshell has inherited one descriptor, and truncates the file through another. It does not get
+# past that redirection before the cluster has the truncation.
+for place in plain atomic; do
+    sh -c '{ /bin/echo old >$1; ( { : <began; : <go; } 2>$1; : >ended ); } 2>$1' sh h/$place/nested &
+    script=$!
+    : >began
+    cut_off
+    : >go
+    sleep 0.3
+    never test -e ended
+
+    signal_others CONT
+    wait $script
+    rm ended
+    holds o/$place/nested ''
 done
 
 # One rename ends any number of drafts.

@@ -10,7 +10,6 @@ use crate::mount::kernel::errno;
 use crate::mount::kernel::queue_lookups::OpenAction;
 use crate::mount::locks::dotlocks;
 use crate::mount::ops::atomic::Unlock;
-use crate::mount::pending::replies::is_killed;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::acting_process::acting_process;
 use crate::tree::{Attributes, Ino, Kind, LockOwner, NOBODY, SessionId, Tree};
@@ -319,7 +318,7 @@ impl Mount {
     }
 
     /// Waits for the RELEASE of `handle`, if one has arrived: it may be applying a truncation, or
-    /// publishing a draft. An exiting process waits too.
+    /// publishing a draft.
     fn after_release(
         self: &Arc<Self>,
         caller: Caller,
@@ -330,8 +329,7 @@ impl Mount {
             return then(self);
         }
 
-        let on_result = |mount: &Arc<Mount>, _| then(mount);
-        let pending = self.core.register_reply_until(self, caller.pid, is_killed, on_result);
+        let pending = self.core.register_reply(self, caller.pid, |mount, _| then(mount));
         self.core.handles.after_removal(handle.fh, move || _ = pending.complete(Ok(())));
     }
 
