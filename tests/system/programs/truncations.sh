@@ -49,6 +49,10 @@ restart
 wait $script
 holds o/atomic/twice $'second\nthird'
 
+# With one core the daemon has one request thread, so no FLUSH overtakes a RELEASE (F3).
+taskset -cp "$(awk '/^Cpus_allowed_list/ { print $2 + 0 }' /proc/self/status)" $$ >/dev/null
+restart
+
 # A subshell has inherited one descriptor, and truncates the file through another. It does not get
 # past that redirection before the cluster has the truncation.
 for place in plain atomic; do
@@ -65,6 +69,19 @@ for place in plain atomic; do
     rm ended
     holds o/$place/nested ''
 done
+
+# The exit of a script waits for a draft that it has closed beside a lookalike.
+sh -c 'exec 7>$1; /bin/echo old >$1; exec 9>$1 8>&7; : <began; : <go; exec 9>&-' sh h/atomic/exit &
+script=$!
+: >began
+cut_off
+: >go
+sleep 2
+never is_gone $script
+
+signal_others CONT
+wait $script
+holds o/atomic/exit ''
 
 # One rename ends any number of drafts.
 echo old >h/atomic/many

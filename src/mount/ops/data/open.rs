@@ -296,7 +296,7 @@ impl Mount {
                 it.flush_own(caller, handle, owner, reply)
             })
         };
-        if inner.has_reached(Closing::Released) {
+        if inner.lookalikes == 0 {
             return then(self);
         }
         if let Some(draft) = self.core.drafts.get(inner.ino, inner.fh) {
