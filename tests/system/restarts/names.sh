@@ -133,8 +133,10 @@ soon is_gone "${pid[w]}"
 wait "${pid[w]}" && fail "the observer has exited with 0" || equal $? 3
 
 : a missed rotation is reported without a name server
-touch silent
 end TERM c
+# A replica resolves a name only when it dials, and may have stayed connected to the old address.
+for host in a b; do soon knows $host c; done
+touch silent
 cp key c.key
 has_loaded() { [ "$(cat a.log b.log | grep -c 'changed; reloaded it')" = $1 ]; }
 loads=0
