@@ -18,9 +18,11 @@
 //! - `pg_dump -Fc`: Each table in the table of contents has its data.
 //!
 //! A stream counts as empty if it is a cpio or zip archive without members, a tar archive with
-//! nothing but directories, an SQLite dump without tables, or nothing at all. That holds also
-//! inside gzip, zstd, xz, bzip2, lz4 or lzip. A dump counts as failed if it has the error line of
-//! `sqlite3`, `pg_dump`, `pg_dumpall`, `mysqldump` or `mariadb-dump`.
+//! nothing but directories, an SQLite dump without tables, or nothing at all. An incremental tar
+//! archive is not empty if its directories list files. The same holds inside gzip or zstd, and
+//! inside xz, bzip2, lz4 or lzip if the stream has under 1 KiB and its content under 64 KiB. A dump
+//! counts as failed if it has the error line of `sqlite3`, `pg_dump`, `pg_dumpall`, `mysqldump` or
+//! `mariadb-dump`.
 
 mod archive;
 mod compressed;
