@@ -70,18 +70,24 @@ for place in plain atomic; do
     holds o/$place/nested ''
 done
 
-# The exit of a script waits for a draft that it has closed beside a lookalike.
-sh -c 'exec 7>$1; /bin/echo old >$1; exec 9>$1 8>&7; : <began; : <go; exec 9>&-' sh h/atomic/exit &
-script=$!
-: >began
+# The exit of a script waits for a draft that it has closed beside a lookalike, also if the RELEASE
+# of its lock is waiting. The daemon meets the two handles in any order, so several scripts try.
+scripts=()
+for n in {0..9}; do
+    lock='exec 6>>$1; flock 6; echo log >&6;'
+    ((n > 0)) || lock=
+    mkfifo began$n go$n
+    sh -c 'exec 7>$1; /bin/echo old >$1; '"$lock"' exec 9>$1 8>&7
+        : <$2; : <$3; exec 9>&- 6>&-' sh h/atomic/exit$n began$n go$n & scripts+=($!)
+    : >began$n
+done
 cut_off
-: >go
+for n in {0..9}; do : >go$n; done
 sleep 2
-never is_gone $script
+for script in "${scripts[@]}"; do never is_gone $script; done
 
 signal_others CONT
-wait $script
-holds o/atomic/exit ''
+for n in {0..9}; do wait ${scripts[n]}; holds o/atomic/exit$n ''; done
 
 # One rename ends any number of drafts.
 echo old >h/atomic/many

@@ -286,7 +286,10 @@ impl Mount {
         };
         let is_unused = handle.is_writable() && handle.position.load(Ordering::Relaxed) == 0;
         let similar = if is_unused { self.core.handles.similar(&handle) } else { Vec::new() };
-        let Some(inner) = similar.into_iter().rfind(is_inner) else {
+
+        // A lookalike takes precedence, because even an exiting process must wait for its draft.
+        let inner = similar.into_iter().filter(is_inner).max_by_key(|it| it.lookalikes > 0);
+        let Some(inner) = inner else {
             return self.flush_own(caller, handle, owner, reply);
         };
 
