@@ -49,9 +49,8 @@ restart
 wait $script
 holds o/atomic/twice $'second\nthird'
 
-# With one core the daemon has one request thread, so no FLUSH overtakes a RELEASE (F3).
-taskset -cp "$(awk '/^Cpus_allowed_list/ { print $2 + 0 }' /proc/self/status)" $$ >/dev/null
-restart
+# With one request thread, no FLUSH overtakes a RELEASE (F3).
+restart_on_one_core
 
 # A subshell has inherited one descriptor, and truncates the file through another. It does not get
 # past that redirection before the cluster has the truncation.
@@ -89,7 +88,8 @@ for script in "${scripts[@]}"; do never is_gone $script; done
 signal_others CONT
 for n in {0..9}; do wait ${scripts[n]}; holds o/atomic/exit$n ''; done
 
-# One rename ends any number of drafts.
+# One rename ends any number of drafts, with the usual number of request threads.
+restart
 echo old >h/atomic/many
 /usr/bin/python3 - <<'PY'
 import os

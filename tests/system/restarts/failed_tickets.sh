@@ -17,10 +17,7 @@ soon queued /lock/q 0
 
 # A crash between the two requests of one `open` does not cost the taker its ticket. On one core the
 # daemon has one request thread, whose pause leaves the second request unread.
-cores=$(taskset -pc $$ | cut -d ' ' -f 6)
-taskset -pc "${cores%%[-,]*}" $$ >/dev/null
-restart
-taskset -pc "$cores" $$ >/dev/null
+restart_on_one_core
 hold() { (echo $BASHPID >h/lock/q/me && : >holds && read -r -n 1 -u 7) & }
 touch o/lock/q/first
 arm CreateDispatched pause

@@ -81,6 +81,13 @@ crash_at() {
     wait "${pid[h]}" 2>/dev/null || :
 }
 restart() { stop; start "$@"; }
+# Restarts `h` on one core, where it has one request thread.
+restart_on_one_core() {
+    local cores=$(taskset -pc $$ | cut -d ' ' -f 6)
+    taskset -pc "${cores%%[-,]*}" $$ >/dev/null
+    restart
+    taskset -pc "$cores" $$ >/dev/null
+}
 # Restarts `o` with a ZooKeeper listener on the usual port.
 serve_zookeeper() {
     kill "${pid[o]}"
