@@ -87,6 +87,13 @@ level6b() {
     mkdir "$1/backup/node/large"
     yes large | head -c 3M >"$1/backup/node/large/dump"
 }
+# Stores two snapshots of a `backup` directory, each with another file.
+level6c() (
+    mkdir -p "$1/backup/node/steps/backup" && cd "$1/backup/node/steps"
+    seq 3000 >backup/first; echo >commit
+    seq 4000 >backup/second; echo >commit
+    jq -es 'map(.delivery.count) == [1, 1]' snapshots/*Z-*/manifest >/dev/null
+)
 
 # Three replicas, two of which joined, killed at different times: c lacks the last backup, and a
 # has entries that were never committed.
@@ -104,7 +111,8 @@ seq 1000 >"$work/c/backup/node/db/backup"
 [[ $kind != level[456]* ]] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
 [[ $kind != level[56]* ]] || level5 "$work/a"
 [[ $kind != level6* ]] || level6 "$work/a"
-[ "$kind" != level6b ] || level6b "$work/a"
+[[ $kind != level6[bc] ]] || level6b "$work/a"
+[ "$kind" != level6c ] || level6c "$work/a"
 hold "$work/a" web
 crash c
 files "$work/a/app/second"

@@ -365,10 +365,31 @@ fn level_6_opens_intact() {
 }
 
 #[test]
-fn the_data_of_0_1_7_opens_intact() {
+fn level_6b_opens_intact() {
     let Some(release) = assert_opens_with_znodes_and_history("level6b-cluster") else { return };
 
     assert_has_atomic_directory(&release);
+    assert_has_job_and_large_file(&release);
+}
+
+#[test]
+fn level_6c_opens_intact() {
+    let Some(release) = assert_opens_with_znodes_and_history("level6c-cluster") else { return };
+
+    assert_has_atomic_directory(&release);
+    assert_has_job_and_large_file(&release);
+
+    // Each snapshot of the `backup` directory has one file, and a restore combines them.
+    let out = quoted(&release.cluster.dir.path().join("combined"));
+    release.cluster.sh(&format!(
+        "cd $c/backup/node/steps/snapshots
+         jq -es 'map(.delivery.count) == [1, 1]' *Z-*/manifest
+         {KEEPFS} backup restore steps {out} --at $c
+         seq 3000 | cmp - {out}/first; seq 4000 | cmp - {out}/second"
+    ));
+}
+
+fn assert_has_job_and_large_file(release: &Archive) {
     release.cluster.sh("getfattr -n user.once.overdue $c/job
          mv $a/backup/node/large/{dump,backup}
          cmp <(yes large | head -c 3M) $c/backup/node/large/backup");

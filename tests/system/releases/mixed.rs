@@ -188,8 +188,13 @@ fn an_observer_continues_its_cache_beside_0_1_7() {
     check_cached_observer(Release::V0_1_7);
 }
 
-/// Restarts an observer and its replica with each pair of programs. Only this build's replica
-/// sends a digest, and only its observer compares that with the cache of either.
+#[test]
+fn an_observer_continues_its_cache_beside_0_1_8() {
+    check_cached_observer(Release::V0_1_8);
+}
+
+/// Restarts an observer and its replica with each pair of programs. From 0.1.8 on, a replica sends
+/// a digest, and an observer compares that with the cache of either program.
 fn check_cached_observer(release: Release) {
     if !can_mount() || !release.is_built() {
         return;

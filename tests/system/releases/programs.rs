@@ -22,6 +22,7 @@ impl Release {
     pub const V0_1_5: Release = Release { commit: "e9dd430", reported_version: "0.1.5", level: 5 };
     pub const V0_1_6: Release = Release { commit: "dc5da5c", reported_version: "0.1.6", level: 6 };
     pub const V0_1_7: Release = Release { commit: "eccd11f", reported_version: "0.1.7", level: 6 };
+    pub const V0_1_8: Release = Release { commit: "0a10c42", reported_version: "0.1.8", level: 6 };
 
     pub fn program(self) -> PathBuf {
         let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("releases");

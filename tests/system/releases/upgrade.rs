@@ -170,6 +170,16 @@ fn a_rolling_upgrade_from_0_1_7_works_on_an_aged_cluster() {
     upgrade_aged_cluster(Release::V0_1_7);
 }
 
+#[test]
+fn a_rolling_upgrade_from_0_1_8_works() {
+    upgrade_new_cluster(Release::V0_1_8);
+}
+
+#[test]
+fn a_rolling_upgrade_from_0_1_8_works_on_an_aged_cluster() {
+    upgrade_aged_cluster(Release::V0_1_8);
+}
+
 fn upgrade_new_cluster(release: Release) {
     if can_mount() && has_programs(&["flock", "jq"]) && release.is_built() {
         let mut cluster = release.start(LONG_TIMEOUTS);

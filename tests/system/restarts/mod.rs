@@ -127,6 +127,12 @@ fn a_mount_of_0_1_7_is_upgraded_with_its_files_locks_and_drafts() {
     upgrade_files_locks_and_drafts(Release::V0_1_7);
 }
 
+/// K1, K2, U4.
+#[test]
+fn a_mount_of_0_1_8_is_upgraded_with_its_files_locks_and_drafts() {
+    upgrade_files_locks_and_drafts(Release::V0_1_8);
+}
+
 fn upgrade_files_locks_and_drafts(release: Release) {
     if release.is_built() {
         for scenario in ["files", "locks", "draft_upgrade"] {
@@ -204,6 +210,14 @@ fn without_a_daemon_only_the_root_is_answered_for() {
 fn a_keeper_that_answers_for_the_root_hands_over_to_0_1_7() {
     if Release::V0_1_7.is_built() {
         run_from(Some(Release::V0_1_7), "root_rollback");
+    }
+}
+
+/// K1, K9, U4.
+#[test]
+fn a_keeper_that_answers_for_the_root_hands_over_to_0_1_8() {
+    if Release::V0_1_8.is_built() {
+        run_from(Some(Release::V0_1_8), "root_rollback");
     }
 }
 

@@ -1,4 +1,4 @@
-# A rotation needs upgraded replicas. `finish` names the observers that still run the last release.
+# A rotation needs upgraded replicas. `finish` names the observers that still run 0.1.7.
 . "$here/rotation_steps.sh"
 
 RELEASE=$release observe old "$(new_token)"

@@ -1,4 +1,4 @@
-# A replica of the last release, which keeps no records in the nodes, comes to coordinate.
+# A replica of 0.1.7, which keeps no records in the nodes, comes to coordinate.
 nodes=p/backup/node
 mkdir src $nodes/own
 echo data >src/file
