@@ -241,16 +241,15 @@ impl Backup {
         let engine = Arc::new(RusticEngine);
         let mut backup = Backup::with_parts(
             &root,
-            catalog,
+            catalog.clone(),
             Arc::new(replicas),
             engine,
             Some(cluster.clone()),
             &config,
         )?;
         backup.ingest.bulk.get_or_init(|| bulk.clone());
-        let runs =
-            run::Runs::start(backup.runs_config(config.location.clone(), key_file), client, &root)?;
-        let runs = Arc::new(runs);
+        let runs_config = backup.runs_config(config.location.clone(), key_file);
+        let runs = Arc::new(run::Runs::start(runs_config, catalog, client, &root)?);
         runs.serve_agents(&bulk);
         backup.start_deleter(runs.backup_dir(), &root, &config)?;
         backup.runs = Some(runs);

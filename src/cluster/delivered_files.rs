@@ -5,14 +5,20 @@
 
 use super::tar_header::PaxRecord;
 use crate::limits::DELIVERY_NAMES_MAX;
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::num::NonZeroU32;
+use std::os::unix::ffi::OsStrExt;
 
 const COMMENT_KEY: &str = "comment";
 const COMMENT_PREFIX: &str = "keepfs files ";
 /// A delivery is repeated only if at most this fraction of it is in files that were continued.
 const CONTINUED_DIVISOR: u64 = 10;
+/// A command line may have a password, so each guess at it must be slow.
+const COMMAND_HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 const DAYS_AND_MONTHS: &str = "monday tuesday wednesday thursday friday saturday sunday january \
     february march april may june july august september october november december";
 
@@ -31,8 +37,37 @@ pub(crate) struct DeliveredFiles {
     pub names: NameHash,
     /// Of all their names without dates.
     pub undated: NameHash,
-    /// Those whose names have the lowest hashes, in that order.
+    /// The appended ones, and then those whose names have the lowest hashes.
     pub listed: Vec<DeliveredFile>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_by: Option<StoredBy>,
+}
+
+/// The run of `keepfs backup store` whose command has written a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredBy {
+    pub command: CommandHash,
+    /// Whether the delivery is the only one of that run.
+    pub is_whole_run: bool,
+}
+
+/// The hash of a command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct CommandHash(NameHash);
+
+impl CommandHash {
+    pub fn of(node: &str, command: &[OsString]) -> CommandHash {
+        let line = Vec::from_iter(command.iter().map(|it| it.as_bytes())).join(&0);
+        let mut hash = [0; 8];
+
+        pbkdf2::derive(PBKDF2_HMAC_SHA256, COMMAND_HASH_ROUNDS, node.as_bytes(), &line, &mut hash);
+        CommandHash(NameHash(u64::from_be_bytes(hash)))
+    }
+
+    #[cfg(test)]
+    pub fn for_test(name: &str) -> CommandHash {
+        CommandHash(NameHash::of(name.as_bytes()))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,9 +91,10 @@ impl DeliveredFiles {
         let bytes = files.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
         let names = NameHash::of_all(files.iter().map(|it| it.name).collect());
 
-        files.sort_by_key(|it| it.name);
+        // A file that is not listed counts as one that replaces its earlier version.
+        files.sort_by_key(|it| (!it.is_appended, it.name));
         files.truncate(DELIVERY_NAMES_MAX);
-        DeliveredFiles { count, bytes, names, undated, listed: files }
+        DeliveredFiles { count, bytes, names, undated, listed: files, stored_by: None }
     }
 
     pub fn to_comment(&self) -> PaxRecord {
@@ -79,6 +115,10 @@ impl DeliveredFiles {
         is_valid.then_some(files)
     }
 
+    pub fn command(&self) -> Option<CommandHash> {
+        self.stored_by.map(|it| it.command)
+    }
+
     pub fn lists_all(&self) -> bool {
         self.listed.len() == self.count
     }
@@ -95,6 +135,8 @@ pub(crate) struct SeenNames {
     replaced: BTreeSet<NameHash>,
     appended: BTreeSet<NameHash>,
     sets: BTreeSet<NameHash>,
+    /// The commands of which they are a whole run.
+    commands: BTreeSet<CommandHash>,
 }
 
 impl SeenNames {
@@ -104,6 +146,26 @@ impl SeenNames {
             names.insert(file.name);
         }
         self.sets.insert(files.names);
+        self.commands.extend(files.stored_by.filter(|it| it.is_whole_run).map(|it| it.command));
+    }
+
+    /// Adds names that a manifest has no room for.
+    pub fn add_unlisted(&mut self, names: BTreeSet<NameHash>) {
+        self.replaced.extend(names);
+    }
+
+    /// Returns whether one of them is a whole run of the command that has written `files`.
+    pub fn have_rerun(&self, files: &DeliveredFiles) -> bool {
+        files.command().is_some_and(|it| self.commands.contains(&it))
+    }
+
+    /// Returns whether they are a later copy of `files`: of one that is listed, or of their run.
+    pub fn replace(&self, files: &DeliveredFiles) -> bool {
+        self.have_rerun(files) || files.listed.iter().any(|it| self.replaced.contains(&it.name))
+    }
+
+    pub fn replace_any(&self, names: &BTreeSet<NameHash>) -> bool {
+        !self.replaced.is_disjoint(names)
     }
 
     /// Returns whether each name of `files` is known to be among them.
@@ -117,18 +179,11 @@ impl SeenNames {
     /// A file that was only appended to has no later copy. That is tolerated for a small share of a
     /// delivery, such as a log beside a dump.
     pub fn cover(&self, files: &DeliveredFiles) -> bool {
-        self.contain(files)
-            && total(files, |it| self.continues(it)) <= files.bytes / CONTINUED_DIVISOR
-    }
+        let continued = files.listed.iter().filter(|it| self.continues(it));
+        let continued_bytes = continued.map(|it| it.bytes).fold(0, u64::saturating_add);
 
-    /// Returns the size of those `files` that they are not known to replace.
-    pub fn other_bytes(&self, files: &DeliveredFiles) -> u64 {
-        match self.contain(files) {
-            true => total(files, |it| self.continues(it)),
-            false => {
-                files.bytes.saturating_sub(total(files, |it| self.replaced.contains(&it.name)))
-            }
-        }
+        self.have_rerun(files)
+            || self.contain(files) && continued_bytes <= files.bytes / CONTINUED_DIVISOR
     }
 
     /// Returns whether they have only later parts of `file`.
@@ -137,13 +192,8 @@ impl SeenNames {
     }
 }
 
-/// Returns the size of the listed `files` that are counted.
-fn total(files: &DeliveredFiles, is_counted: impl Fn(&DeliveredFile) -> bool) -> u64 {
-    files.listed.iter().filter(|it| is_counted(it)).map(|it| it.bytes).fold(0, u64::saturating_add)
-}
-
 impl NameHash {
-    fn of(bytes: &[u8]) -> NameHash {
+    pub fn of(bytes: &[u8]) -> NameHash {
         let digest = Sha256::digest(bytes);
         NameHash(u64::from_be_bytes(std::array::from_fn(|at| digest[at])))
     }
@@ -223,6 +273,17 @@ mod tests {
         assert_ne!(undated("db-monitor"), undated("db-sunset"));
         assert_ne!(undated("db1.31"), undated("db2.31"));
         assert_ne!(undated("db.30 db.31"), undated("db.31"));
+    }
+
+    #[test]
+    fn the_hash_of_a_command_is_stable_and_tells_its_words_apart() {
+        let hash = |node, words: &[&str]| {
+            let words = Vec::from_iter(words.iter().map(OsString::from));
+            serde_json::to_string(&CommandHash::of(node, &words)).unwrap()
+        };
+
+        assert_eq!(hash("db", &["dump", "-p"]), r#""fea1869c87f24107""#);
+        assert_ne!(hash("db", &["dump", "-p"]), hash("db", &["dump -p"]));
     }
 
     #[test]

@@ -14,3 +14,23 @@ pub(crate) fn recent(catalog: &dyn Catalog, node: &str) -> Result<Vec<Delivery>,
     let all = names.iter().rev().take(DELIVERIES_COMPARED_MAX).filter_map(read);
     Ok(all.filter(|it| !it.manifest.is_forgotten() && !it.manifest.is_outsider()).collect())
 }
+
+/// Returns the snapshot `newest` and the deliveries that are near it and earlier, newest first.
+/// Returns none if it is no whole delivery.
+pub(crate) fn up_to(
+    catalog: &dyn Catalog,
+    node: &str,
+    newest: &str,
+) -> Result<Vec<Delivery>, Error> {
+    let read = |name: &str| Delivery::from_json(&catalog.manifest(node, name).ok()?);
+    let Some(last) = read(newest).filter(|it| it.manifest.is_whole()) else {
+        return Ok(Vec::new());
+    };
+
+    let names = catalog.shared_snapshots(node)?;
+    let earlier = names.iter().rev().skip_while(|it| *it != newest).skip(1);
+    let finished = last.finished;
+    let near = earlier.filter_map(|it| read(it)).take_while(|it| it.is_near(finished));
+
+    Ok([last].into_iter().chain(near).collect())
+}

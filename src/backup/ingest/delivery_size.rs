@@ -3,8 +3,8 @@
 //! The delivery before it may be another job's, or another part of the same script's. So it is
 //! compared with an earlier one of the same names, and its night with earlier deliveries.
 //!
-//! A delivery's *night* is the distinct files in it and in the good ones of the twelve hours before
-//! it. It has shrunk in these cases:
+//! A delivery's *night* is what a restore would give: its files, and those of the good deliveries
+//! that [belong with it](crate::backup::model::night). It has shrunk in these cases:
 //!
 //! - It has less than a tenth of its job's earlier delivery, unless all its files were opened with
 //!   `>>`. That is the last good one with the same names. Otherwise the gate takes the deliveries
@@ -18,9 +18,9 @@
 //!   earlier one can end the failure, as `accept` does.
 
 use crate::backup::model::delivery::{Delivery, DeliveryFacts};
+use crate::backup::model::night::{self, ReadListing};
 use crate::backup::model::shrinkage::{BYTES_MIN, has_shrunk, shrinkage};
 use crate::backup::model::walk_notes::Extent;
-use crate::cluster::delivered_files::{DeliveredFiles, SeenNames};
 use jiff::{SignedDuration, Timestamp};
 
 /// This time up to the last good delivery includes each step of a daily routine.
@@ -54,31 +54,20 @@ pub(super) struct NewDelivery<'a> {
 }
 
 impl<'a> NewDelivery<'a> {
-    pub fn new(
-        files: &DeliveredFiles,
-        finished: Timestamp,
-        archive_bytes: u64,
-        earlier: &'a [Delivery],
-    ) -> Self {
-        let mut seen = SeenNames::default();
-        let mut night_bytes = files.bytes;
-        seen.add(files);
-
-        let near = earlier.iter().take_while(|it| it.is_near(finished));
-        for delivery in near.filter(|it| it.is_good()) {
-            let more = delivery.files().map_or(delivery.bytes(), |it| seen.other_bytes(it));
-            night_bytes = night_bytes.saturating_add(more);
-            delivery.files().iter().for_each(|files| seen.add(files));
-        }
+    /// `new` must have the facts of a delivery that follows no other.
+    pub fn new(new: Delivery, earlier: &'a [Delivery], read: ReadListing<'_>) -> Self {
+        let parts = night::parts(&night::select(&new, earlier, read));
+        let sizes = parts.into_iter().filter(|it| it.is_good()).map(Delivery::bytes);
+        let night_bytes = sizes.fold(new.bytes(), u64::saturating_add);
 
         let accepted = earlier.iter().position(|it| it.manifest.is_accepted());
         let earlier = accepted.map_or(earlier, |at| &earlier[..=at]);
         let oldest = unmatched(earlier).last();
         let matched_before = oldest.map_or(0, |it| it.delivery.finished.as_second());
 
-        let files = files.clone();
-        let facts = DeliveryFacts { files, night_bytes, is_early: false, matched_before };
-        NewDelivery { facts, finished, archive_bytes, earlier }
+        let alone = new.facts.expect("a new delivery lists its files");
+        let facts = DeliveryFacts { night_bytes, matched_before, ..alone };
+        NewDelivery { facts, finished: new.finished, archive_bytes: new.manifest.bytes, earlier }
     }
 
     /// Returns a comparison that shows a loss, or else one that may deserve a warning.
@@ -209,4 +198,99 @@ fn last_day<'a>(mut all: impl Iterator<Item = &'a Delivery>) -> Vec<&'a Delivery
     let rest = all.take_while(|it| newest.finished.duration_since(it.finished) <= ROUTINE);
 
     [newest].into_iter().chain(rest).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::model::delivery::examples::{self, Example};
+    use crate::backup::model::manifest::State;
+
+    /// Passes each delivery through the check, oldest first, and returns the verdicts: `.` for
+    /// good, `!` for shrunk, and `?` if the rest of the night may still make up for it.
+    fn verdicts(history: &str) -> String {
+        let all = Vec::from_iter(history.split("; ").map(Example::parse));
+        let mut earlier = Vec::new();
+        let mut verdicts = String::new();
+
+        for example in &all {
+            let mut delivery = example.delivery();
+            let mut verdict = if delivery.is_good() { '.' } else { '!' };
+
+            if !example.is_old {
+                let read = &mut |it: &Delivery| examples::listing(&all, it);
+                let new = NewDelivery::new(example.delivery(), &earlier, read);
+                let loss = new.compare().filter(|it| it.loss().is_some());
+                let is_early = loss.as_ref().is_some_and(|it| it.may_be_early);
+
+                if loss.is_some() && !delivery.manifest.is_accepted() {
+                    delivery.manifest.state = State::Suspect;
+                    verdict = if is_early { '?' } else { '!' };
+                }
+                delivery.facts = Some(DeliveryFacts { is_early, ..new.facts });
+            }
+
+            verdicts.push(verdict);
+            earlier.insert(0, delivery);
+        }
+        verdicts
+    }
+
+    fn check(table: &[(&str, &str, &str)]) {
+        for (situation, history, expected) in table {
+            assert_eq!(verdicts(history), *expected, "{situation}");
+        }
+    }
+
+    #[test]
+    fn a_delivery_is_compared_with_its_own_job() {
+        check(&[
+            ("a tenth is left", "2 db=400; 26 db=40", ".."),
+            ("less is left", "2 db=400; 26 db=39", ".!"),
+            ("it stays small", "2 db=400; 26 db=1; 50 db=1", ".!!"),
+            ("it was too small to judge", "2 db=9; 26 db=0", ".."),
+            ("it declines gradually", "2 db=400; 26 db=100; 50 db=25", "..."),
+            ("beside another job", "2 www=400; 3 db=400; 26 www=400; 27 db=1", "...!"),
+            ("with dates", "2 www=400; 3 db-01=400; 26 www=400; 27 db-02=1", "...!"),
+            ("with weekdays", "2 www=400; 3 db.Mon=400; 26 www=400; 27 db.Tue=1", "...!"),
+            ("numbered parts of a night", "2 db-11=400; 3 db-12=1", ".."),
+            ("and of the next", "2 db-11-01=400; 3 db-12-01=1; 26 db-11-02; 27 db-12-02=1", "...."),
+            ("a log", "2 db=400; 3 >>log=400; 26 db=400; 27 >>log=1", "...."),
+            ("after an accept", "2 db=400; 26 accepted db=1; 50 db=1", "..."),
+            ("a failed copy is no baseline", "2 db=20; 26 suspect db=400; 50 db=20", ".!."),
+        ]);
+    }
+
+    #[test]
+    fn a_night_is_compared_with_the_last_day() {
+        check(&[
+            ("other names, and little data", "2 db=400; 26 error=1", ".!"),
+            ("a small step after a large one", "2 db=400; 3 conf=1", ".."),
+            ("a known small first step", "2 conf=1; 3 db=400; 26 conf=1; 27 db=400", "...."),
+            ("a new small first step", "2 db=400; 26 conf=1; 27 db=400", ".!."),
+            ("a new log", "2 db=400; 26 >>log=1; 27 db=400; 50 >>log=1", ".?.."),
+            ("a frequent job has had a break", "1 a; 2 b; 3 c; 20 d=11", "...."),
+            ("an hourly copy is emptied", "2 f*20 keep=0; 3 f*20 keep=0; 4 keep=0", "..!"),
+            ("a large one is emptied", "2 f*9000 keep=0; 3 keep=0", ".!"),
+            ("a command writes other names", "2 run:x db=400; 3 run:x error=1", ".!"),
+        ]);
+    }
+
+    #[test]
+    fn a_missing_dump_is_found_once_a_small_night_has_passed() {
+        check(&[
+            ("only the log comes", "2 >>log=1; 3 db=400; 26 >>log=1; 50 >>log=1", "...?"),
+            ("the dump comes too", "2 >>log=1; 3 db; 26 >>log=1; 27 db; 50 >>log=1", "....."),
+            ("accepted", "2 >>log=1; 3 db; 26 >>log=1; 50 accepted >>log=1; 74 >>log=1", "....."),
+        ]);
+    }
+
+    #[test]
+    fn deliveries_without_a_list_are_compared_by_their_archives() {
+        check(&[
+            ("empty files", "2 old f*60=0; 26 f*60=0", ".."),
+            ("a first step that was joined", "2 old conf=1 db=400; 26 conf=1; 27 db=400", ".?."),
+            ("a failure goes on", "2 old db=400; 26 old suspect db=1; 50 www=400; 51 db=1", ".!.!"),
+        ]);
+    }
 }

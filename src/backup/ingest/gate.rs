@@ -24,17 +24,22 @@
 
 use super::delivery_size::{Comparison, NewDelivery};
 use crate::backup::catalog::{Catalog, deliveries, newest_first};
-use crate::backup::model::delivery::DeliveryFacts;
+use crate::backup::engine::{Engine, SnapshotReader};
+use crate::backup::model::delivery::{Delivery, DeliveryFacts};
 use crate::backup::model::manifest::{Kind, Manifest, Missed, Run, State, timestamp};
+use crate::backup::model::night::Listing;
 use crate::backup::model::shrinkage::{are_alike, shrinkage};
 use crate::backup::model::stored_text::Marker;
 use crate::backup::model::walk_notes::Extent;
+use crate::backup::repository::Repository;
+use crate::backup::restore::delivered_names;
 use crate::backup::truncation::Content;
 use crate::cluster::delivered_files::DeliveredFiles;
 use crate::error::Error;
 use crate::tree::is_tree_node_name;
 use crate::util::size::bytes;
 use jiff::{SignedDuration, Timestamp};
+use std::sync::Arc;
 
 /// A snapshot that claims to be older than its upload by this much is taken for an old one.
 const BACKDATED_FROM: SignedDuration = SignedDuration::from_mins(5);
@@ -58,7 +63,14 @@ pub struct Findings {
     /// Whether a stream that has only shrunk stays complete, because no `keep` rule applies to it.
     pub may_shrink: bool,
     /// The files of a `backup` directory, unless the mount is of an earlier release.
-    pub delivered: Option<DeliveredFiles>,
+    pub delivered: Option<Delivered>,
+}
+
+/// The files of a new delivery, and the means to list those of earlier ones.
+pub struct Delivered {
+    pub files: DeliveredFiles,
+    pub engine: Arc<dyn Engine>,
+    pub repository: Arc<Repository>,
 }
 
 /// Sets the time, state, reason and warning of a new snapshot. Returns what the manifest of a
@@ -153,18 +165,31 @@ impl SizeChange {
     }
 }
 
-/// Compares a snapshot with its baseline, or a delivery that lists its `files` with the others.
+/// Compares a snapshot with its baseline, or a delivery that lists its files with the others.
 fn compare_size(
     catalog: &dyn Catalog,
     new: &Manifest,
     before: Option<&Manifest>,
-    files: Option<DeliveredFiles>,
+    delivered: Option<Delivered>,
 ) -> Result<(Option<DeliveryFacts>, SizeChange), Error> {
     let plain = before.map(|it| SizeChange::between(it, new)).unwrap_or_default();
-    let Some((files, finished)) = files.zip(new.finished_at()) else { return Ok((None, plain)) };
+    let Some((delivered, finished)) = delivered.zip(new.finished_at()) else {
+        return Ok((None, plain));
+    };
+
+    let Delivered { files, engine, repository } = delivered;
+    let mut reader: Option<Option<Box<dyn SnapshotReader>>> = None;
+    let read = &mut |delivery: &Delivery| -> Option<Listing> {
+        // The new snapshot cannot be opened before it is recorded.
+        let snapshot = Some(delivery.manifest.snapshot).filter(|it| *it != new.snapshot)?;
+        let reader = reader.get_or_insert_with(|| engine.browse(&repository, snapshot).ok());
+        delivered_names::read(reader.as_deref()?, delivery)
+    };
 
     let earlier = deliveries::recent(catalog, &new.host)?;
-    let delivery = NewDelivery::new(&files, finished, new.bytes, &earlier);
+    let facts = Some(DeliveryFacts::alone(files));
+    let delivery = Delivery { manifest: new.clone(), finished, facts };
+    let delivery = NewDelivery::new(delivery, &earlier, read);
     if before.is_none_or(|it| !it.directory) {
         return Ok((Some(delivery.facts), plain));
     }

@@ -8,7 +8,7 @@
 //! If a file cannot be stored locally, the writer's next write fails with that errno.
 
 use super::commit::{Committer, SnapshotCommit, StoreErrorChannel};
-use super::gate::Findings;
+use super::gate::{Delivered, Findings};
 use super::key_search::KeySearch;
 use super::sink::{Origin, Sink, StreamDigest, StreamEnd, StreamInput, StreamOp, WriterReply};
 use super::writer::Writer;
@@ -19,6 +19,7 @@ use crate::backup::io::priority;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::stored_text::CLUSTER_KEY;
+use crate::backup::repository::Repository;
 use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::strategy::StorageOptions;
 use crate::cluster::delivered_files::DeliveredFiles;
@@ -196,6 +197,7 @@ impl Stream {
         let hash = std::mem::take(&mut stream_digest.lock().hash);
         let digest = hash.finish().inspect_err(|error| commit.roll_back(error))?;
         let is_outsider = self.writer.is_outsider(&*self.ingest.catalog, &self.host)?;
+        let repository = Arc::clone(repository);
         let manifest = commit.finish(&archived, digest, None, |draft| {
             let unpacked = archived.unpacked.clone().unwrap_or_default();
             draft.writer.clone_from(&self.writer.name);
@@ -206,7 +208,7 @@ impl Stream {
             } else if is_outsider {
                 draft.mark_outsider();
             }
-            self.findings(&stream_digest.lock(), unpacked)
+            self.findings(&stream_digest.lock(), unpacked, repository)
         })?;
         match stream_digest.lock().end.take() {
             Some(StreamEnd::Finished(done)) => {
@@ -216,16 +218,24 @@ impl Stream {
         }
     }
 
-    fn findings(&self, digest: &StreamDigest, unpacked: Unpacked) -> Findings {
+    fn findings(
+        &self,
+        digest: &StreamDigest,
+        unpacked: Unpacked,
+        repository: Arc<Repository>,
+    ) -> Findings {
         let key_warning = digest.has_cluster_key.then(|| CLUSTER_KEY.to_owned());
         let damage = unpacked.flaw.filter(|_| digest.content.defect().is_none());
         let is_delivery = self.origin == Origin::Directory;
+        let files = is_delivery.then(|| DeliveredFiles::from_archive(&digest.start)).flatten();
+        let engine = Arc::clone(&self.ingest.engine);
+
         Findings {
             flaw: digest.flaw.clone().or(damage),
             content: digest.content.clone(),
             warnings: key_warning.into_iter().chain(unpacked.warning).collect(),
             may_shrink: !self.guards_size,
-            delivered: is_delivery.then(|| DeliveredFiles::from_archive(&digest.start)).flatten(),
+            delivered: files.map(|files| Delivered { files, engine, repository }),
             ..Findings::default()
         }
     }

@@ -5,6 +5,7 @@ pub(crate) mod delivery;
 pub mod entry;
 pub(crate) mod extra_fields;
 pub mod manifest;
+pub(crate) mod night;
 pub(crate) mod origin;
 pub(crate) mod owner_names;
 pub mod progress;

@@ -17,6 +17,7 @@
 
 mod compare;
 mod coverage;
+pub(crate) mod delivered_names;
 mod destination;
 mod details;
 mod diff;

@@ -1,4 +1,4 @@
-//! Restores a `backup` directory from several deliveries: each file in its newest version.
+//! Restores a `backup` directory from the deliveries of one night, as one tree.
 
 use super::merged::MergedReader;
 use super::search::{Skipped, Source};

@@ -1,17 +1,20 @@
 //! Finds the snapshots that a restore reads: the newest usable one of each series.
 
-use super::TargetOpener;
 use super::selector::Selector;
 use super::target::Target;
-use crate::backup::catalog::newest_first;
+use super::{TargetOpener, delivered_names};
+use crate::backup::catalog::{deliveries, newest_first};
 use crate::backup::engine::SnapshotReader;
 use crate::backup::model::delivery::Delivery;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::Manifest;
-use crate::cluster::delivered_files::SeenNames;
+use crate::backup::model::night::{self, Listing, Neighbor, Role};
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+const CONTINUED: &str = "its part of a file that was appended to later";
+const REPLACED: &str = "a later snapshot replaces it, so its other files are left out";
 
 /// Something that a restore does not use, although the user may expect it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -249,54 +252,66 @@ impl Searcher<'_> {
         Ok(())
     }
 
-    /// Returns the deliveries shortly before the one that was found, if they may have other files.
+    /// Returns the other parts of the night of the delivery that was found, and reports the
+    /// deliveries whose files the restore lacks.
     fn earlier_deliveries(&mut self) -> Result<Vec<Source>, Error> {
-        let catalog = &*self.opener.catalog;
-        let node = &self.target.node;
-        let newest = self.sources.iter().find(|it| it.is_delivered_directory());
-        let Some(newest) = newest.map(|it| it.name.clone()) else { return Ok(Vec::new()) };
+        let found = self.sources.iter().find(|it| it.is_delivered_directory());
+        let Some(found) = found else { return Ok(Vec::new()) };
+        let all = deliveries::up_to(&*self.opener.catalog, &self.target.node, &found.name)?;
+        let Some((newest, earlier)) = all.split_first() else { return Ok(Vec::new()) };
 
-        let names = catalog.snapshots(node)?.into_iter().rev().skip_while(|it| *it != newest);
-        let mut all =
-            names.filter_map(|it| Delivery::from_json(&catalog.manifest(node, &it).ok()?));
-        let Some(newest) = all.next() else { return Ok(Vec::new()) };
-        let mut seen = SeenNames::default();
-        newest.files().iter().for_each(|files| seen.add(files));
+        let neighbors = night::select(newest, earlier, &mut |it| self.read_listing(it));
+        let mut restored = None;
+        let mut sources = Vec::new();
 
-        let series = newest.manifest.series();
-        let mut earlier = Vec::new();
-        for delivery in all.take_while(|it| it.is_near(newest.finished)) {
+        for Neighbor { delivery, role, is_continued } in &neighbors {
             let manifest = &delivery.manifest;
-            let is_repeated = delivery.files().is_some_and(|it| it.count > 0 && seen.cover(it));
-            if is_repeated || manifest.series() != series || manifest.is_forgotten() {
-                continue;
-            }
-
             let name = manifest.name();
-            if !manifest.is_whole() {
-                let why = format!("it is {}", manifest.complaint().unwrap_or_default());
-                self.pass_over(series.clone(), Skipped::new(&name, why), true);
-                continue;
+            let mut why = is_continued.then(|| CONTINUED.to_owned());
+            match role {
+                Role::Failed => why = manifest.complaint().map(|it| format!("it is {it}")),
+                Role::Replaced if delivery.files().is_some_and(|it| newest.has_names_of(it)) => {}
+                Role::Replaced => {
+                    let restored = restored.get_or_insert_with(|| self.names(newest, &neighbors));
+                    why = self.has_other_files(delivery, restored).then(|| REPLACED.into()).or(why);
+                }
+                Role::Part => sources.extend(self.open_part(manifest)),
             }
 
-            if delivery.files().is_some_and(|it| it.listed.iter().any(|file| seen.continues(file)))
-            {
-                let why = "its part of a file that was appended to later".to_owned();
-                self.pass_over(series.clone(), Skipped::new(&name, why), true);
-            }
-
-            delivery.files().iter().for_each(|files| seen.add(files));
-            match self.find(manifest) {
-                Ok(Some(found)) => {
-                    earlier.push(Source { name, manifest: delivery.manifest, found })
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    self.pass_over(series.clone(), Skipped::unreadable(&name, &error), true)
-                }
+            if let Some(why) = why {
+                self.pass_over(manifest.series(), Skipped::new(&name, why), true);
             }
         }
-        Ok(earlier)
+        Ok(sources)
+    }
+
+    /// Returns a part of a night if it has the target, and reports one that is unreadable.
+    fn open_part(&mut self, manifest: &Manifest) -> Option<Source> {
+        let name = manifest.name();
+        match self.find(manifest) {
+            Ok(found) => Some(Source { name, manifest: manifest.clone(), found: found? }),
+            Err(error) => {
+                self.pass_over(manifest.series(), Skipped::unreadable(&name, &error), true);
+                None
+            }
+        }
+    }
+
+    /// Returns the names of all files of a night.
+    fn names(&mut self, newest: &Delivery, neighbors: &[Neighbor<'_>]) -> Listing {
+        let parts = night::parts(neighbors).into_iter().chain([newest]);
+        parts.flat_map(|part| night::listing(part, &mut |it| self.read_listing(it))).collect()
+    }
+
+    /// Returns whether a delivery may have the target, and has files that are not `restored`.
+    fn has_other_files(&mut self, delivery: &Delivery, restored: &Listing) -> bool {
+        let names = night::listing(delivery, &mut |it| self.read_listing(it));
+        !names.is_subset(restored) && !matches!(self.find(&delivery.manifest), Ok(None))
+    }
+
+    fn read_listing(&mut self, delivery: &Delivery) -> Option<Listing> {
+        self.find(&delivery.manifest).ok()?;
+        delivered_names::read(self.reader.as_deref()?, delivery)
     }
 
     /// Returns why a run has left out the target of a restore, which is absent or is `found`.

@@ -142,7 +142,7 @@ impl Target {
     }
 
     /// Returns whether it means one snapshot: by its name, its id, or its second.
-    pub(super) fn names_a_snapshot(&self) -> bool {
+    pub(crate) fn names_a_snapshot(&self) -> bool {
         match self.selector() {
             Ok(Selector::Latest) => false,
             Ok(Selector::Period(period)) => period.is_one_second(),

@@ -44,7 +44,7 @@ mod tree_watch;
 #[doc(hidden)]
 pub use crate::compat::backup_run::*;
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, TreeCatalog};
 use super::engine::Engine;
 use super::gc::prune::Pruner;
 use super::ingest::commit::Committer;
@@ -114,7 +114,7 @@ pub(crate) struct RunsConfig {
 
 /// The handle to this replica's backup scheduler.
 pub struct Runs {
-    catalog: Arc<dyn Catalog>,
+    catalog: Arc<TreeCatalog>,
     peers: Arc<dyn Peers>,
     opener: Arc<TargetOpener>,
     verifier: Arc<Verifier>,
@@ -132,6 +132,7 @@ impl Runs {
     /// Starts the scheduler. `cluster` must be a dedicated client named [`CLIENT`].
     pub(crate) fn start(
         config: RunsConfig,
+        catalog: Arc<TreeCatalog>,
         cluster: Arc<dyn Cluster>,
         root: &Path,
     ) -> Result<Runs, Error> {
@@ -151,7 +152,7 @@ impl Runs {
             let (node, text) = (node.to_owned(), format!("{} {why}\n", jiff::Timestamp::now()));
             drop(abort_sender.send(Message::Aborted { node, text }));
         }));
-        let (catalog, peers) = (config.catalog.clone(), config.peers.clone());
+        let peers = config.peers.clone();
         let (opener, verifier) = (config.opener.clone(), config.verifier.clone());
         let wake = sender.clone();
         let wake = move || drop(wake.send(Message::Changed(Concern::Everything)));
@@ -305,7 +306,7 @@ impl Runs {
     /// Holds a snapshot, or releases it if `request` starts with `release`. Returns the snapshot's
     /// full name.
     pub fn hold(&self, node: &str, request: &str) -> Result<String, Error> {
-        holds::hold(&*self.catalog, &*self.peers, &self.backup_dir, node, request)
+        holds::hold(&self.catalog, &*self.peers, &self.backup_dir, node, request)
     }
 
     /// Verifies the snapshots of `node` that `selector` selects, or the newest complete ones if it

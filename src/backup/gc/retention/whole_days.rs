@@ -37,7 +37,8 @@ impl Parts<'_> {
         days.into_iter().flat_map(of_day).collect()
     }
 
-    /// Returns the deliveries that a restore reads if the one at `index` is the newest.
+    /// Returns the deliveries that a restore reads if the one at `index` is the newest, and those
+    /// that it names because it leaves some of their files out.
     pub fn of_window(&self, index: usize) -> Vec<usize> {
         let Some(last) = self.0.get(&index) else { return Vec::new() };
         let earlier = self.0.range(index..);
@@ -45,11 +46,12 @@ impl Parts<'_> {
     }
 
     /// Returns those of `indexes` that `last` counts. A run of deliveries counts once, until one
-    /// replaces a file of another, or [`WINDOW`] has passed.
+    /// replaces another, or [`WINDOW`] has passed.
     pub fn last_of_runs(&self, indexes: &[usize]) -> Vec<usize> {
         let mut counted = Vec::new();
         let mut end: Option<Timestamp> = None;
         let mut names = BTreeSet::new();
+        let mut later = SeenNames::default();
 
         for index in indexes {
             let part = self.0.get(index).and_then(|it| Some((it.at, it.files?)));
@@ -58,12 +60,15 @@ impl Parts<'_> {
 
             let at = part.map(|(at, _)| at);
             let is_near = end.zip(at).is_some_and(|(end, at)| end.duration_since(at) <= WINDOW);
-            if !is_near || !own.is_disjoint(&names) {
+            let is_rerun = part.is_some_and(|(_, files)| later.have_rerun(files));
+            if !is_near || is_rerun || !own.is_disjoint(&names) {
                 counted.push(*index);
                 end = at;
                 names.clear();
+                later = SeenNames::default();
             }
             names.extend(own);
+            part.iter().for_each(|(_, files)| later.add(files));
         }
         counted
     }

@@ -2,9 +2,13 @@
 //!
 //! `echo SNAPSHOT > hold` places a hold and `echo release SNAPSHOT > hold` removes it. Any host can
 //! do this, even if the node's own host is down.
+//!
+//! A hold by a time also keeps the other parts of a [night](crate::backup::model::night). Each
+//! part records for which snapshots it is held, and is released with the last of them.
 
-use crate::backup::catalog::{Catalog, newest_first};
+use crate::backup::catalog::{Catalog, TreeCatalog, deliveries, newest_first};
 use crate::backup::model::manifest::{Manifest, Note, timestamp};
+use crate::backup::model::night;
 use crate::backup::restore::Target;
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::transfer::peers::Peers;
@@ -20,7 +24,7 @@ pub const RELEASE: &str = "release ";
 /// # Errors
 /// Fails if no snapshot matches or the catalog cannot be updated.
 pub fn hold(
-    catalog: &dyn Catalog,
+    catalog: &TreeCatalog,
     peers: &dyn Peers,
     backup_dir: &BackupDir,
     node: &str,
@@ -33,33 +37,73 @@ pub fn hold(
 
     let by = peers.me().name;
     let note = Note { at: timestamp(catalog.now()?), by };
-    let mut chosen = choose(catalog, Target::whole(node, name), is_held).inspect_err(|error| {
+    let report = |error: &Error| {
         // The write can only return an errno, so put the reason in the file.
         let reason = error.to_string().replace(char::is_control, "?");
         let _ = publish(catalog, backup_dir, node, &format!("refused: {reason}\n"));
-    })?;
-    for (snapshot, _) in &chosen {
-        catalog.amend(node, snapshot, &|manifest| {
-            if is_held {
-                manifest.going = None;
-                manifest.held.get_or_insert_with(|| note.clone());
-            } else {
-                manifest.held = None;
-            }
-        })?;
+    };
+    let target = Target::whole(node, name).in_zone(&moment::now(), catalog).inspect_err(report)?;
+    let chosen = choose(catalog, &target, is_held).inspect_err(report)?;
+    let mut chosen = Vec::from_iter(chosen.into_iter().map(|(name, _)| name));
+
+    if is_held {
+        chosen.iter().try_for_each(|snapshot| place(catalog, &target, snapshot, &note))?;
+    } else {
+        release(catalog, &target, &chosen)?;
     }
     publish(catalog, backup_dir, node, "")?;
-    Ok(chosen.swap_remove(0).0)
+    Ok(chosen.swap_remove(0))
+}
+
+/// Holds `snapshot`, and those that a restore of `target` reads with it. Listings are not read, so
+/// beside a large delivery it can hold one that the restore leaves out.
+fn place(catalog: &TreeCatalog, target: &Target, snapshot: &str, note: &Note) -> Result<(), Error> {
+    let mut names = vec![snapshot.to_owned()];
+    if !target.names_a_snapshot()
+        && let [newest, earlier @ ..] = &deliveries::up_to(catalog, &target.node, snapshot)?[..]
+    {
+        let neighbors = night::select(newest, earlier, &mut |_| None);
+        names.extend(night::parts(&neighbors).iter().map(|it| it.manifest.name()));
+    }
+
+    for name in names {
+        catalog.amend_stored(&target.node, &name, &|manifest, extra| {
+            let mut held_for = extra.held_for(manifest);
+            held_for.insert(snapshot.to_owned());
+
+            extra.set_held_for(manifest, held_for);
+            manifest.going = None;
+            manifest.held.get_or_insert_with(|| note.clone());
+        })?;
+    }
+    Ok(())
+}
+
+/// Ends the holds of the `chosen` snapshots. One that `target` names is released even if it is a
+/// part of another's night.
+fn release(catalog: &TreeCatalog, target: &Target, chosen: &[String]) -> Result<(), Error> {
+    let held = newest_first(catalog, &target.node)?.filter(|(_, it)| it.held.is_some());
+
+    for (name, _) in held {
+        let is_named = target.names_a_snapshot() && chosen.contains(&name);
+        catalog.amend_stored(&target.node, &name, &|manifest, extra| {
+            let mut held_for = extra.held_for(manifest);
+            held_for.retain(|it| !is_named && !chosen.contains(it));
+
+            manifest.held.take_if(|_| held_for.is_empty());
+            extra.set_held_for(manifest, held_for);
+        })?;
+    }
+    Ok(())
 }
 
 /// Returns the snapshots to hold or to release, the newest first. A release exposes snapshots to
 /// deletion, so its time does not fall back to earlier ones.
 fn choose(
     catalog: &dyn Catalog,
-    target: Target,
+    target: &Target,
     is_held: bool,
 ) -> Result<Vec<(String, Manifest)>, Error> {
-    let target = target.in_zone(&moment::now(), catalog)?;
     let mut chosen = target.choose_each(catalog)?;
     if is_held || target.is_latest() {
         return Ok(chosen);

@@ -161,9 +161,13 @@ impl TaskStatuses<'_> {
         if let Some(failed) = open_failures(&recent).next() {
             let name = failed.manifest.name();
             let why = complaint(&failed.manifest).unwrap_or_default();
+            let end = match failed.command() {
+                Some(_) => "its command succeeds",
+                None => "its files arrive again",
+            };
             record.failed = Some(format!(
-                "{name} stays a failure until its files arrive again, or `keepfs backup forget` \
-                 drops it; it is {why}"
+                "{name} stays a failure until {end}, or `keepfs backup forget` drops it; it is \
+                 {why}"
             ));
             record.ended = Some(failed.manifest.finished.clone());
         }

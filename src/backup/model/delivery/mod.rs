@@ -1,0 +1,266 @@
+//! Deliveries: the snapshots of a `backup` directory.
+//!
+//! keepfs cannot know where a script's delivery ends, and several jobs may share a directory. So
+//! retention, restores, the gate and the status each judge a delivery together with its neighbors.
+
+#[cfg(test)]
+pub(crate) mod examples;
+
+use super::manifest::Manifest;
+use crate::cluster::delivered_files::{CommandHash, DeliveredFiles, SeenNames};
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A restore reads the deliveries of this time before the newest one.
+pub(crate) const WINDOW: SignedDuration = SignedDuration::from_hours(12);
+
+/// The field `delivery` of a manifest. Earlier releases do not write it, and drop it when they
+/// amend a manifest.
+///
+/// Its files are stored as their `count` and `bytes`, a hash of all `names` and one of them
+/// `undated`, and up to 256 `listed` ones as `NAME BYTES [appended]`. A hash is 64 bits of SHA-256.
+/// `stored_by` names a run of `keepfs backup store`. The mount sends all this as a pax comment in
+/// the stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeliveryFacts {
+    #[serde(flatten)]
+    pub files: DeliveredFiles,
+    /// Its size with that of the good parts of its [night](super::night).
+    pub night_bytes: u64,
+    /// Whether it has failed only because the rest of its night had not arrived yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_early: bool,
+    /// Each good delivery before this Unix time has been followed by a night or a replacement with
+    /// a tenth of its size. The manifests that show this may be pruned.
+    #[serde(default)]
+    pub matched_before: i64,
+}
+
+impl DeliveryFacts {
+    /// Returns the facts of a delivery that follows no other.
+    pub fn alone(files: DeliveredFiles) -> DeliveryFacts {
+        DeliveryFacts { night_bytes: files.bytes, files, is_early: false, matched_before: 0 }
+    }
+
+    fn of(manifest: &[u8]) -> Option<DeliveryFacts> {
+        #[derive(Deserialize)]
+        struct Stored {
+            delivery: DeliveryFacts,
+        }
+        serde_json::from_slice(manifest).ok().map(|it: Stored| it.delivery)
+    }
+}
+
+pub(crate) struct Delivery {
+    pub manifest: Manifest,
+    pub finished: Timestamp,
+    pub facts: Option<DeliveryFacts>,
+}
+
+impl Delivery {
+    /// Parses a manifest. Returns `None` for any other kind of snapshot.
+    pub fn from_json(json: &[u8]) -> Option<Delivery> {
+        let manifest = Manifest::from_json(json).ok().filter(|it| it.directory)?;
+        Some(Delivery {
+            finished: manifest.finished_at()?,
+            facts: DeliveryFacts::of(json),
+            manifest,
+        })
+    }
+
+    pub fn files(&self) -> Option<&DeliveredFiles> {
+        self.facts.as_ref().map(|facts| &facts.files)
+    }
+
+    /// Returns whether it is at most [`WINDOW`] away from `time`.
+    pub fn is_near(&self, time: Timestamp) -> bool {
+        time.duration_since(self.finished).abs() <= WINDOW
+    }
+
+    /// Returns whether it is whole, and has not shrunk.
+    pub fn is_good(&self) -> bool {
+        self.manifest.is_baseline()
+    }
+
+    /// Returns whether any good delivery after it makes up for it, if it has failed.
+    pub fn may_be_early(&self) -> bool {
+        self.facts.as_ref().is_none_or(|it| it.is_early)
+    }
+
+    /// Returns the size of its files, or that of its archive if they are not known.
+    pub fn bytes(&self) -> u64 {
+        self.files().map_or(self.manifest.bytes, |it| it.bytes)
+    }
+
+    pub fn night_bytes(&self) -> u64 {
+        self.facts.as_ref().map_or(self.manifest.bytes, |it| it.night_bytes)
+    }
+
+    pub fn has_names_of(&self, files: &DeliveredFiles) -> bool {
+        self.files().is_some_and(|own| own.names == files.names)
+    }
+
+    /// Returns the command that has written it under `keepfs backup store`.
+    pub fn command(&self) -> Option<CommandHash> {
+        self.files()?.command()
+    }
+
+    fn has_command_of(&self, other: &Delivery) -> bool {
+        self.command().is_some() && self.command() == other.command()
+    }
+
+    /// Returns whether it comes from the same job as `earlier`: it has the same command, or is of
+    /// another night and has the same names apart from dates.
+    fn is_rerun_of(&self, earlier: &Delivery) -> bool {
+        let both = self.files().zip(earlier.files());
+        let is_alike = both.is_some_and(|(own, other)| own.undated == other.undated);
+
+        self.has_command_of(earlier) || is_alike && !self.is_near(earlier.finished)
+    }
+}
+
+/// Returns the failed deliveries for which no later one has made up. Both are ordered newest first.
+pub(crate) fn open_failures(all: &[Delivery]) -> impl Iterator<Item = &Delivery> {
+    let failed = all.iter().enumerate().filter(|(_, it)| !it.is_good());
+    failed.filter(|(at, it)| !is_made_up_for(it, &all[..*at], &all[*at..])).map(|(_, it)| it)
+}
+
+/// Returns the newest open failure of each set of names or command that was once delivered, and
+/// that last good delivery. `all` is ordered newest first.
+pub(crate) fn evidence_of_failures(all: &[Delivery]) -> Vec<String> {
+    let mut routines = BTreeSet::new();
+    let mut commands = BTreeSet::new();
+    let mut snapshots = Vec::new();
+
+    for failed in open_failures(all) {
+        let Some(files) = failed.files() else { continue };
+        let good = || all.iter().filter(|it| it.is_good());
+
+        let mut last_good = Vec::new();
+        if routines.insert(files.names) {
+            last_good.extend(good().find(|it| it.has_names_of(files)));
+        }
+        if failed.command().is_some_and(|it| commands.insert(it)) {
+            last_good.extend(good().find(|it| it.has_command_of(failed)));
+        }
+
+        for delivery in last_good {
+            snapshots.extend([failed.manifest.name(), delivery.manifest.name()]);
+        }
+    }
+    snapshots
+}
+
+/// Returns the newest good delivery of each file and job that has come again after a failure.
+/// Without them, that failure would be open again. `all` is ordered newest first.
+pub(crate) fn evidence_of_recoveries(all: &[Delivery]) -> Vec<String> {
+    let mut routines = BTreeSet::new();
+    let mut snapshots = Vec::new();
+
+    for (at, failed) in all.iter().enumerate().filter(|(_, it)| !it.is_good()) {
+        let rerun = all[..at].iter().find(|it| it.is_good() && it.is_rerun_of(failed));
+        snapshots.extend(rerun.map(|it| it.manifest.name()));
+
+        let files = failed.files().filter(|it| is_routine(it, &all[at..]));
+        let Some(files) = files.filter(|it| routines.insert(it.names)) else { continue };
+
+        let mut missing = BTreeSet::from_iter(files.listed.iter().map(|it| it.name));
+        for later in all[..at].iter().filter(|it| it.is_good()) {
+            let listed = later.files().into_iter().flat_map(|it| &it.listed);
+            if listed.filter(|it| missing.remove(&it.name)).count() > 0 {
+                snapshots.push(later.manifest.name());
+            }
+        }
+    }
+    snapshots
+}
+
+/// Returns whether these names can be expected again. Dated or new names never come again, and
+/// those beyond a list cannot be found in a larger one.
+fn is_routine(files: &DeliveredFiles, earlier: &[Delivery]) -> bool {
+    files.lists_all() && earlier.iter().any(|it| it.is_good() && it.has_names_of(files))
+}
+
+fn is_made_up_for(failed: &Delivery, later: &[Delivery], earlier: &[Delivery]) -> bool {
+    let Some(files) = failed.files().filter(|_| !failed.may_be_early()) else {
+        return later.iter().any(Delivery::is_good);
+    };
+
+    let other_jobs = other_commands(failed, earlier);
+    let needs_its_names = is_routine(files, earlier);
+    let mut seen = SeenNames::default();
+
+    for next in later.iter().rev().filter(|it| it.is_good()) {
+        let Some(again) = next.files() else { return true };
+        if next.command().is_some_and(|it| other_jobs.contains(&it)) {
+            continue;
+        }
+
+        seen.add(again);
+        let is_next_night = !next.is_near(failed.finished);
+        if files.count == 0
+            || next.is_rerun_of(failed)
+            || is_next_night && !needs_its_names
+            || seen.contain(files)
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns the other commands that had succeeded in the node, if that of `failed` had too. They are
+/// jobs of their own, and no corrected form of its line.
+fn other_commands(failed: &Delivery, earlier: &[Delivery]) -> BTreeSet<CommandHash> {
+    let good = earlier.iter().filter(|it| it.is_good());
+    let mut commands = BTreeSet::from_iter(good.filter_map(Delivery::command));
+
+    let had_succeeded = failed.command().is_some_and(|it| commands.remove(&it));
+    if had_succeeded { commands } else { BTreeSet::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::examples::Example;
+    use super::*;
+
+    fn deliveries(history: &str) -> Vec<Delivery> {
+        history.rsplit("; ").map(|it| Example::parse(it).delivery()).collect()
+    }
+
+    #[test]
+    fn a_failure_ends_when_its_job_has_succeeded() {
+        for (situation, history, is_open) in [
+            ("its files come again", "2 db; 26 suspect db; 27 db", false),
+            ("they come in two steps", "2 a b; 26 suspect a b; 27 a; 28 b", false),
+            ("only some come", "2 a b; 26 suspect a b; 50 a", true),
+            ("another job succeeds", "2 db; 26 suspect db; 50 www", true),
+            ("the next weekday", "2 db-Mon; 170 suspect db-Mon; 194 db-Tue", false),
+            ("the next number of its night", "2 db-11; 26 suspect db-11; 27 db-12", true),
+            ("new names, and the next night", "2 suspect db; 26 www", false),
+            ("new names, and the same night", "2 suspect db; 3 www", true),
+            ("no file", "2 db; 26 suspect; 27 www", false),
+            ("no file, and nothing good", "2 db; 26 suspect; 27 suspect db", true),
+            ("its command, with other names", "2 run:x a; 26 suspect run:x a; 27 run:x b", false),
+            ("a corrected command", "2 run:x a; 26 suspect run:x; 27 run:y a", false),
+            ("a mistyped command", "2 run:x a; 26 suspect run:y; 27 run:x a", false),
+            ("another job's command", "1 run:y b; 2 run:x a; 26 suspect run:x; 50 run:y b", true),
+            ("a release without lists", "2 db; 26 suspect db; 27 old www", false),
+        ] {
+            let all = deliveries(history);
+            assert_eq!(open_failures(&all).next().is_some(), is_open, "{situation}");
+        }
+    }
+
+    #[test]
+    fn the_snapshots_that_decide_a_failure_of_a_command_stay() {
+        let name = |all: &[Delivery], at: usize| all[at].manifest.name();
+
+        let open = deliveries("1 run:y b; 2 run:x a; 26 suspect run:x; 50 run:y b");
+        assert_eq!(evidence_of_failures(&open), [name(&open, 1), name(&open, 2)]);
+
+        let ended = deliveries("2 suspect run:x a; 3 run:x b; 4 run:y c");
+        assert_eq!(evidence_of_recoveries(&ended), [name(&ended, 1)]);
+    }
+}

@@ -1,0 +1,197 @@
+//! Selects the deliveries that belong with a later one: its *night*. A restore, the size check and
+//! a hold all use this selection.
+//!
+//! A delivery of the twelve hours before belongs to the night as a whole, or not at all. It is left
+//! out if a later one replaces any of its files, or is a whole run of the same command. Otherwise a
+//! file that was deleted between two copies would come back beside the newer files.
+
+use super::delivery::Delivery;
+use crate::cluster::delivered_files::{DeliveredFiles, NameHash, SeenNames};
+use std::collections::BTreeSet;
+
+/// The names of all files of a delivery.
+pub(crate) type Listing = BTreeSet<NameHash>;
+
+/// Reads the listing of a delivery from its snapshot. With `None`, only the names in its manifest
+/// are compared, so the night may get too many parts.
+pub(crate) type ReadListing<'a> = &'a mut dyn FnMut(&Delivery) -> Option<Listing>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It belongs to the night.
+    Part,
+    /// A later delivery takes its place.
+    Replaced,
+    /// It is not whole, and its files have not all come again.
+    Failed,
+}
+
+/// What an earlier delivery is to a night.
+pub(crate) struct Neighbor<'a> {
+    pub delivery: &'a Delivery,
+    pub role: Role,
+    /// Whether it has the beginning of a file that a later delivery has appended to.
+    pub is_continued: bool,
+}
+
+/// Judges those of the `earlier` deliveries that are near `newest`. Both lists are ordered newest
+/// first.
+pub(crate) fn select<'a>(
+    newest: &Delivery,
+    earlier: &'a [Delivery],
+    read: ReadListing<'_>,
+) -> Vec<Neighbor<'a>> {
+    let series = newest.manifest.series();
+    let mut later = LaterFiles::of(newest);
+    let mut neighbors = Vec::new();
+
+    for delivery in earlier.iter().take_while(|it| it.is_near(newest.finished)) {
+        if delivery.manifest.series() != series || delivery.manifest.is_forgotten() {
+            continue;
+        }
+
+        let is_repeated = delivery.files().is_some_and(|it| later.repeat(it));
+        if !delivery.manifest.is_whole() {
+            let failed = Neighbor { delivery, role: Role::Failed, is_continued: false };
+            neighbors.extend((!is_repeated).then_some(failed));
+            continue;
+        }
+
+        let is_continued =
+            !is_repeated && delivery.files().is_some_and(|it| later.have_appended_to(it));
+        let role = later.judge_and_add(delivery, read);
+        neighbors.push(Neighbor { delivery, role, is_continued });
+    }
+    neighbors
+}
+
+/// Returns the deliveries among `neighbors` that belong to the night.
+pub(crate) fn parts<'a>(neighbors: &[Neighbor<'a>]) -> Vec<&'a Delivery> {
+    neighbors.iter().filter(|it| it.role == Role::Part).map(|it| it.delivery).collect()
+}
+
+/// Returns all names of a delivery, or as many as are known.
+pub(crate) fn listing(delivery: &Delivery, read: ReadListing<'_>) -> Listing {
+    let mut names = unlisted(delivery, read);
+    names.extend(delivery.files().iter().flat_map(|it| &it.listed).map(|it| it.name));
+    names
+}
+
+/// Returns the names of a delivery that its manifest lacks.
+fn unlisted(delivery: &Delivery, read: ReadListing<'_>) -> Listing {
+    if delivery.files().is_some_and(DeliveredFiles::lists_all) {
+        return Listing::new();
+    }
+
+    let mut names = read(delivery).unwrap_or_default();
+    for file in delivery.files().iter().flat_map(|it| &it.listed) {
+        names.remove(&file.name);
+    }
+    names
+}
+
+/// The files of the whole deliveries after the one that is judged.
+struct LaterFiles<'a> {
+    seen: SeenNames,
+    /// The newest delivery, until its listing is needed.
+    unread: Option<&'a Delivery>,
+}
+
+impl<'a> LaterFiles<'a> {
+    fn of(newest: &'a Delivery) -> LaterFiles<'a> {
+        let mut seen = SeenNames::default();
+        newest.files().iter().for_each(|files| seen.add(files));
+        LaterFiles { seen, unread: Some(newest) }
+    }
+
+    fn repeat(&self, files: &DeliveredFiles) -> bool {
+        self.seen.have_rerun(files) || files.count > 0 && self.seen.cover(files)
+    }
+
+    fn have_appended_to(&self, files: &DeliveredFiles) -> bool {
+        files.listed.iter().any(|file| self.seen.continues(file))
+    }
+
+    /// Reads listings only if the manifests do not show that the delivery is replaced.
+    fn judge_and_add(&mut self, delivery: &Delivery, read: ReadListing<'_>) -> Role {
+        let is_replaced = |seen: &SeenNames| delivery.files().is_some_and(|it| seen.replace(it));
+        let mut role = Role::Replaced;
+
+        if !is_replaced(&self.seen) {
+            if let Some(newest) = self.unread.take() {
+                self.seen.add_unlisted(unlisted(newest, read));
+            }
+
+            let names = unlisted(delivery, read);
+            if !is_replaced(&self.seen) && !self.seen.replace_any(&names) {
+                role = Role::Part;
+            }
+            self.seen.add_unlisted(names);
+        }
+
+        delivery.files().iter().for_each(|files| self.seen.add(files));
+        role
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::model::delivery::examples::{self, Example};
+
+    /// Returns the role of each delivery before the last, oldest first: `+` for a part, `-` if it
+    /// is replaced, `!` if it has failed, and `.` for none.
+    fn roles(history: &str, can_read: bool) -> String {
+        let all = Vec::from_iter(history.rsplit("; ").map(Example::parse));
+        let deliveries = Vec::from_iter(all.iter().map(Example::delivery));
+        let read = &mut |it: &Delivery| examples::listing(&all, it).filter(|_| can_read);
+        let neighbors = select(&deliveries[0], &deliveries[1..], read);
+
+        let sign = |delivery: &Delivery| {
+            let neighbor = neighbors.iter().find(|it| std::ptr::eq(it.delivery, delivery));
+            match neighbor.map(|it| it.role) {
+                Some(Role::Part) => '+',
+                Some(Role::Replaced) => '-',
+                Some(Role::Failed) => '!',
+                None => '.',
+            }
+        };
+        deliveries[1..].iter().rev().map(sign).collect()
+    }
+
+    #[test]
+    fn a_delivery_belongs_to_a_night_whole_or_not_at_all() {
+        for (situation, history, expected) in [
+            ("two dumps of one script", "2 crm; 3 shop", "+"),
+            ("the night before", "2 crm; 15 shop", "."),
+            ("a file was deleted between two copies", "2 db wal; 3 db", "-"),
+            ("another job between two copies", "2 db wal; 3 www; 4 db", "-+"),
+            ("files that rotate", "2 a b; 3 b c; 4 c d", "--"),
+            ("a log that is continued", "2 db >>log; 3 >>log", "+"),
+            ("a log that is begun anew", "2 db >>log; 3 log", "-"),
+            ("a failed copy replaces nothing", "2 db wal; 3 suspect db; 4 www", "+!"),
+            ("a failed copy that was repeated", "2 suspect db; 3 db", "."),
+            ("two runs of one command", "2 run:x a; 3 run:x b", "-"),
+            ("runs of two commands", "2 run:x a; 3 run:y b", "+"),
+            ("a run with its own commits", "2 part:x a; 3 part:x b", "+"),
+            ("a failed run that was repeated", "2 suspect run:x; 3 run:x b", "."),
+            ("a release without lists", "2 old db wal; 3 old db; 4 old www", "-+"),
+        ] {
+            assert_eq!(roles(history, true), expected, "{situation}");
+        }
+    }
+
+    #[test]
+    fn names_beyond_the_manifest_are_read_from_the_snapshot() {
+        for (situation, history, expected, by_manifests) in [
+            ("a large copy has shrunk", "2 f*9000 db; 3 db", "-", "+"),
+            ("a small copy has grown", "2 db wal; 3 f*9000 db", "-", "+"),
+            ("two large jobs", "2 f*9000; 3 g*9000", "+", "+"),
+            ("two large copies", "2 f*9000 wal; 3 f*9000", "-", "-"),
+            ("a large step continues a log", "2 db >>log; 3 f*9000 >>log", "+", "+"),
+        ] {
+            assert_eq!(roles(history, true), expected, "{situation}");
+            assert_eq!(roles(history, false), by_manifests, "{situation}");
+        }
+    }
+}
