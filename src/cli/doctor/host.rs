@@ -86,7 +86,8 @@ pub fn examine_mount(mount: &Path) -> Vec<Finding> {
         let has_atomic = full.status.level >= WRITERS_LEVEL;
         let of_tree = find_mount::with_timeout(mount, move || {
             let znodes = check_znodes(&root).filter(|_| has_atomic);
-            Vec::from_iter(check_streams(&root).into_iter().chain(znodes))
+            let scripts = super::backup_directories::examine(&root);
+            Vec::from_iter(check_streams(&root).into_iter().chain(scripts).chain(znodes))
         });
         findings.extend(of_tree.unwrap_or_default());
     }
