@@ -9,7 +9,7 @@ use crate::mount::history::REQUEST_FILE;
 use crate::mount::locks::Range;
 use crate::mount::read_lease::{Read, Scope};
 use crate::mount::uncached::Needs;
-use crate::mount::{Caller, Mount, ops};
+use crate::mount::{Caller, Mount, control, ops};
 use crate::tree::Ino;
 use crate::util::test_points::Point;
 use fuser::{
@@ -487,6 +487,9 @@ impl Filesystem for Adapter {
                 (command, data),
                 reply,
             );
+        }
+        if control::is_control(Ino(ino.0)) {
+            return self.0.store_ioctl(self.caller(request), fh.0, command, data, reply);
         }
         self.0.locks.serve_ioctl(
             self.caller(request),

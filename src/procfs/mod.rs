@@ -36,7 +36,7 @@ pub mod mountinfo;
 pub(crate) mod open_files;
 pub(crate) mod own_arguments;
 pub(crate) mod pause;
-mod pidfd;
+pub(crate) mod pidfd;
 pub(crate) mod pipes;
 pub mod processes;
 pub(crate) mod producers;

@@ -12,6 +12,6 @@ pub(super) fn exits_within(pidfd: &OwnedFd, timeout: Duration) -> bool {
 }
 
 /// Returns whether the process has exited. Does not block.
-pub(super) fn has_exited(pidfd: &OwnedFd) -> bool {
+pub(crate) fn has_exited(pidfd: &OwnedFd) -> bool {
     exits_within(pidfd, Duration::ZERO)
 }

@@ -39,7 +39,7 @@ pub(crate) const REGISTRY_PATH: &str = "/lock";
 const NAMES_MAX: usize = 8;
 /// The most symbolic links followed in one path, as in the kernel.
 const SYMLINKS_MAX: usize = 40;
-pub(super) const LAST_BYTE: u64 = i64::MAX as u64;
+pub(crate) const LAST_BYTE: u64 = i64::MAX as u64;
 
 /// The lock that a job was granted.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

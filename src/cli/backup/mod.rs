@@ -16,6 +16,7 @@ mod report;
 mod restore;
 mod schedule;
 mod store;
+mod store_script;
 mod times;
 
 pub(super) use restore::progress_bar;
@@ -148,6 +149,8 @@ enum BackupCommand {
         dry_run: bool,
     },
     /// Protect a snapshot from pruning, regardless of retention rules.
+    ///
+    /// A time or `latest` holds all snapshots that a restore of it reads.
     #[command(after_help = "\
 Examples:
   keepfs backup hold web1@2026-12-24             hold the last snapshot of that day
@@ -252,7 +255,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
 
     if let BackupCommand::Store(what) = &args.verb {
-        return store::run(&site, what, args.json).map(|()| ExitCode::SUCCESS);
+        return store::run(&site, what, args.json);
     }
     times::show(&args.verb);
 

@@ -1,9 +1,11 @@
-//! `keepfs backup store`: writes a stream to a node's `backup` file, and reports the result.
+//! `keepfs backup store`: writes a stream to a node's `backup` file, and reports the result. If
+//! `backup` is a directory, `store_script` runs the command instead.
 //!
 //! The mount judges this process like any other writer. A failure before the `close` aborts the
 //! stream, and one after it would make the snapshot suspect.
 
 use super::names::{self, NodeArg};
+use super::store_script::{BeginError, ScriptEnd, ScriptRun};
 use crate::backup::model::manifest::Manifest;
 use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
@@ -19,26 +21,32 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::mem::ManuallyDrop;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 
 const BUFFER_BYTES: usize = 512 << 10;
 
-/// Back up standard input, or the output of a command, and report the result.
+/// Back up standard input, the output of a command, or the files that a script writes.
 ///
 /// Exits with 0 once the snapshot is stored and replicated. It needs a mount, and the permission to
 /// write /backup/node/NODE/backup there. If it creates that file, only you can read the node's
 /// streams. Prefer COMMAND to a pipe: keepfs cannot see the failure of a program that has ended
 /// before this command starts.
+///
+/// If the node's `backup` is a directory, the files that COMMAND writes there become one snapshot
+/// when it exits. COMMAND keeps its standard input and output, and finds the directory in
+/// $KEEPFS_BACKUP_DIR. If it fails or writes no file, the snapshot is suspect and the node fails.
+/// The exit code is then that of COMMAND, unless that is 0.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   keepfs backup store db1 -- pg_dump app
-  keepfs backup store db1 < dump.sql")]
+  keepfs backup store db1 < dump.sql
+  keepfs backup store app1 -- /usr/local/bin/nightly-backup    if `backup` is a directory")]
 pub struct Args {
     /// Name of the backup node. `mkdir` in /backup/node creates one.
     #[arg(value_parser = names::node)]
     pub(super) node: NodeArg,
-    /// Command to run. Its output counts only if it succeeds.
+    /// Command to run. What it writes counts only if it succeeds.
     #[arg(last = true)]
     command: Vec<OsString>,
 }
@@ -59,6 +67,21 @@ enum StoreError {
     Suspect { snapshot: String, why: String },
     #[error("{}", explain(.0))]
     Stream(io::Error),
+    #[error("the node's `backup` is a directory: add `-- COMMAND`, which writes files into it")]
+    NoScript,
+    #[error("{0}")]
+    Busy(String),
+    #[error("{}", explain_for_script(.0))]
+    Script(io::Error),
+}
+
+impl From<BeginError> for StoreError {
+    fn from(error: BeginError) -> StoreError {
+        match error {
+            BeginError::Busy(why) => StoreError::Busy(why),
+            BeginError::Mount(error) => StoreError::Script(error),
+        }
+    }
 }
 
 impl From<StoreError> for Error {
@@ -67,8 +90,57 @@ impl From<StoreError> for Error {
     }
 }
 
-pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<(), Error> {
-    let node = find_node(site, &args.node)?;
+pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<ExitCode, Error> {
+    if !at::is_name(Path::new(&*args.node)) {
+        return Err(StoreError::NodeName(args.node.to_string()).into());
+    }
+
+    let mount = site.tree_unless_at().mount()?;
+    let node = mount.join("backup/node").join(&*args.node);
+    if at::is_missing(&node) {
+        return Err(StoreError::NoNode(node).into());
+    }
+
+    match node.join("backup").is_dir() {
+        true => store_files(&mount, &node, args, json),
+        false => store_stream(&node, args, json).map(|()| ExitCode::SUCCESS),
+    }
+}
+
+fn store_files(mount: &Path, node: &Path, args: &Args, json: bool) -> Result<ExitCode, Error> {
+    if args.command.is_empty() {
+        return Err(StoreError::NoScript.into());
+    }
+
+    let name = args.node.trim_end_matches('/');
+    let directory = std::path::absolute(node.join("backup")).map_err(Error::file("find", node))?;
+    let run = ScriptRun::begin(mount, name, &directory, &args.command);
+    let ScriptEnd { code, snapshot } = run.map_err(StoreError::from)?.finish()?;
+
+    let stored = snapshot.map_err(StoreError::Script).and_then(|it| match it.flaw {
+        Some(why) => Err(StoreError::Suspect { snapshot: it.name, why: format!("suspect: {why}") }),
+        None => Ok(it),
+    });
+    match stored {
+        Ok(stored) => {
+            let manifest = read_manifest(node, &stored.name);
+            let line = report(name, stored.bytes, Some(stored.name), manifest.as_ref(), json);
+            // Standard output is the command's.
+            if json {
+                print_line(line)
+            } else {
+                eprintln!("{line}")
+            }
+            Ok(ExitCode::from(code))
+        }
+        Err(error) => {
+            print_error(Error::from(error));
+            Ok(ExitCode::from(code.max(1)))
+        }
+    }
+}
+
+fn store_stream(node: &Path, args: &Args, json: bool) -> Result<(), Error> {
     if args.command.is_empty() && io::stdin().is_terminal() {
         return Err(StoreError::Terminal.into());
     }
@@ -77,7 +149,7 @@ pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<(), Error> {
     let stream = File::options().write(true).create(true).truncate(true).mode(PRIVATE).open(path);
     // Closing it after an error would commit a part of the data.
     let stream = ManuallyDrop::new(stream.map_err(StoreError::Stream)?);
-    let earlier = snapshots(&node);
+    let earlier = snapshots(node);
     let bytes = match args.command.split_first() {
         Some((program, arguments)) => copy_output(program, arguments, &stream)?,
         None => copy(io::stdin().lock(), &stream)?,
@@ -87,24 +159,16 @@ pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<(), Error> {
     }
 
     let closed = nix::unistd::close(ManuallyDrop::into_inner(stream));
-    let manifest = find_manifest(&node, &earlier, bytes);
+    let manifest = find_manifest(node, &earlier, bytes);
     if let Err(errno) = closed {
         let suspect =
             |it: Manifest| Some(StoreError::Suspect { snapshot: it.name(), why: it.complaint()? });
         return Err(manifest.and_then(suspect).unwrap_or(StoreError::Stream(errno.into())).into());
     }
 
-    report(args.node.trim_end_matches('/'), bytes, manifest.as_ref(), json);
+    let snapshot = manifest.as_ref().map(Manifest::name);
+    print_line(report(args.node.trim_end_matches('/'), bytes, snapshot, manifest.as_ref(), json));
     Ok(())
-}
-
-fn find_node(site: &TargetArgs, name: &str) -> Result<PathBuf, Error> {
-    if !at::is_name(Path::new(name)) {
-        return Err(StoreError::NodeName(name.into()).into());
-    }
-
-    let node = site.tree_unless_at().mount()?.join("backup/node").join(name);
-    if at::is_missing(&node) { Err(StoreError::NoNode(node).into()) } else { Ok(node) }
 }
 
 fn copy_output(program: &OsString, arguments: &[OsString], stream: &File) -> Result<u64, Error> {
@@ -142,8 +206,7 @@ fn snapshots(node: &Path) -> BTreeSet<PathBuf> {
 
 /// Returns the manifest of the only new stream of this length. Other hosts may add streams too.
 fn find_manifest(node: &Path, earlier: &BTreeSet<PathBuf>, bytes: u64) -> Option<Manifest> {
-    // A replica has recorded the snapshot. This barrier brings it to an observer's mount.
-    File::open(node).and_then(|directory| directory.sync_all()).ok()?;
+    catch_up(node)?;
 
     let read = |it: &PathBuf| Manifest::from_json(&fs::read(it.join("manifest")).ok()?).ok();
     let all = snapshots(node);
@@ -152,8 +215,25 @@ fn find_manifest(node: &Path, earlier: &BTreeSet<PathBuf>, bytes: u64) -> Option
     matching.next().filter(|_| matching.next().is_none())
 }
 
-fn report(node: &str, bytes: u64, manifest: Option<&Manifest>, json: bool) {
-    let snapshot = manifest.map(Manifest::name);
+/// Returns `None` if this user may not read it.
+fn read_manifest(node: &Path, snapshot: &str) -> Option<Manifest> {
+    catch_up(node)?;
+    Manifest::from_json(&fs::read(node.join("snapshots").join(snapshot)).ok()?).ok()
+}
+
+/// Brings a snapshot that a replica has recorded to an observer's mount.
+fn catch_up(node: &Path) -> Option<()> {
+    File::open(node).and_then(|directory| directory.sync_all()).ok()
+}
+
+/// Prints the snapshot's warnings, and returns the line that confirms it.
+fn report(
+    node: &str,
+    bytes: u64,
+    snapshot: Option<String>,
+    manifest: Option<&Manifest>,
+    json: bool,
+) -> String {
     let copies = manifest.map(|it| Vec::from_iter(it.holders.iter().map(|it| &*it.replica)));
     let warning = manifest.and_then(|it| it.warning.as_ref());
 
@@ -168,14 +248,16 @@ fn report(node: &str, bytes: u64, manifest: Option<&Manifest>, json: bool) {
     }
 
     if json {
-        return print_line(json!({
+        let report = json!({
             "node": node, "snapshot": snapshot, "bytes": bytes, "copies": copies,
             "outsider": manifest.map(Manifest::is_outsider), "warning": warning,
-        }));
+        });
+        return report.to_string();
     }
-    let place = snapshot.zip(copies).map(|(name, all)| format!("@{name} on {}", all.join(", ")));
-    let size = size::bytes(bytes);
-    print_line(escape::line(format!("stored {size} as {node}{}", place.unwrap_or_default())));
+
+    let name = snapshot.map(|name| format!("@{name}")).unwrap_or_default();
+    let place = copies.map(|all| format!(" on {}", all.join(", "))).unwrap_or_default();
+    escape::line(format!("stored {} as {node}{name}{place}", size::bytes(bytes))).to_string()
 }
 
 fn explain(error: &io::Error) -> String {
@@ -187,6 +269,18 @@ fn explain(error: &io::Error) -> String {
         Some(libc::EISDIR) => "the node's `backup` is a directory: copy files into it",
         Some(libc::EACCES) => "this user or host may not write the node's `backup`",
         _ => return format!("{error}; the daemon's log has the cause"),
+    };
+    cause.into()
+}
+
+/// Explains an error of the mount at the beginning or the end of a run.
+fn explain_for_script(error: &io::Error) -> String {
+    let cause = match error.raw_os_error() {
+        Some(libc::ENOTTY) => "the mount's daemon is older than 0.1.9: upgrade and restart it",
+        Some(libc::ESRCH) => "keepfs was restarted while the command ran",
+        Some(libc::ENOTDIR) => "the node's `backup` directory is gone: make it again",
+        Some(libc::EBUSY) => "another host writes the node's `backup`, or too many copies are open",
+        _ => return explain(error),
     };
     cause.into()
 }

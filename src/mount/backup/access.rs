@@ -11,6 +11,7 @@ use std::ops::Range;
 pub(in crate::mount) enum Access {
     Read = 0o4,
     Write = 0o2,
+    Search = 0o1,
 }
 
 impl MountCore {
@@ -19,7 +20,7 @@ impl MountCore {
     pub(in crate::mount) fn grants(&self, caller: Caller, file: &Attributes, to: Access) -> bool {
         let writes = to == Access::Write;
         if self.cluster.squashes(caller.uid) {
-            return self.cluster.tree().opens_for_nobody(file.ino, !writes, writes);
+            return self.cluster.tree().opens_for_nobody(file.ino, to == Access::Read, writes);
         }
 
         // Root may replace a file without a capability, but needs one to read another user's.

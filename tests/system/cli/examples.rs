@@ -284,6 +284,25 @@ fn a_nightly_backup_is_scheduled_and_can_be_restored() {
 }
 
 #[test]
+fn the_files_of_a_backup_script_become_a_snapshot() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(3);
+    let run = |body: &str| {
+        let script = format!(
+            "printf '#!/bin/sh\\n%s\\n' '{body}' > $out; chmod +x $out
+             $x/backup_script.sh $a app $out 2>&1"
+        );
+        cluster.try_sh(&with_examples(&cluster, "script", &script), SOON)
+    };
+
+    let ran = run("seq 9 > $KEEPFS_BACKUP_DIR/orders.sql");
+    assert!(ran.out.contains("orders.sql") && ran.out.contains("0 2 * * *"), "{ran:?}");
+    assert_eq!(run("exit 3").code, Some(3));
+}
+
+#[test]
 fn a_database_is_dumped_and_can_be_loaded() {
     if !can_mount() {
         return;

@@ -77,6 +77,21 @@ impl Descendants {
         });
     }
 
+    /// Like [`Self::signal`], for the selected processes.
+    pub fn signal_if(&self, signal: Signal, is_selected: impl Fn(u32) -> bool) {
+        walk(&mut || false, |process| {
+            if is_selected(process.id) {
+                send(process, signal);
+            }
+        });
+    }
+
+    pub fn has_any(&self, is_selected: impl Fn(u32) -> bool) -> bool {
+        let mut is_found = false;
+        walk(&mut || false, |process| is_found |= is_selected(process.id));
+        is_found
+    }
+
     /// Records the processes that have received SIGTERM from another sender.
     pub fn note_terminated(&mut self, has_received: impl Fn(u32) -> bool, stop: ShouldStop<'_>) {
         walk(stop, |process| {

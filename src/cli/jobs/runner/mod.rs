@@ -29,6 +29,7 @@
 mod cgroup;
 mod descendants;
 pub(crate) mod exit_code;
+mod foreground;
 mod grant;
 mod ipc;
 mod lock_file;
@@ -41,6 +42,7 @@ mod supervisor;
 mod task;
 mod watchdog;
 
+pub(crate) use foreground::Foreground;
 pub use grant::{LockLoss, now};
 pub use lock_file::{Lockable, Ownership};
 pub use lock_request::LockRequest;

@@ -68,16 +68,25 @@ pub fn list_recursive(tree: &Tree, directory: Ino) -> Vec<ArchiveEntry> {
     items
 }
 
-/// Writes the entries as a tar archive. Skips sockets, which tar cannot represent.
+/// Returns the entry `.` for a directory. An archive needs a member to carry its list of files.
+pub fn top_entry(tree: &Tree, directory: Ino) -> Option<ArchiveEntry> {
+    let (parent, name) = tree.place(directory)?;
+    let attributes = tree.attributes(directory)?;
+    Some(ArchiveEntry { parent, name: name.into(), path: ".".into(), attributes })
+}
+
+/// Writes the entries as a tar archive that starts with their list of `files`. Skips sockets, which
+/// tar cannot represent.
 pub fn write(
     tree: &Tree,
     spool: &Spool,
     items: &[ArchiveEntry],
+    files: &DeliveredFiles,
     output: impl Write,
 ) -> io::Result<()> {
     let mut tar = Builder::new(output);
     let mut first_names = BTreeMap::new();
-    let mut comment = Some(list_files(spool, items).to_comment());
+    let mut comment = Some(files.to_comment());
     for ArchiveEntry { path, attributes, .. } in items {
         let Attributes { ino, kind, mode, uid, gid, rdev, .. } = *attributes;
         let Some(mut header) = tar_header::header(kind, mode, uid, gid, rdev)? else { continue };
@@ -104,7 +113,7 @@ pub fn write(
     tar.into_inner()?.flush()
 }
 
-fn list_files(spool: &Spool, items: &[ArchiveEntry]) -> DeliveredFiles {
+pub fn list_files(spool: &Spool, items: &[ArchiveEntry]) -> DeliveredFiles {
     let describe = |item: &ArchiveEntry| {
         let spooled = spool.get(item.attributes.ino);
         let bytes = spooled.as_ref().map_or(0, |it| it.size());

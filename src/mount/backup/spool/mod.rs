@@ -5,6 +5,8 @@
 //! this host's disk instead, so files can have any size and be written in any order. Once the
 //! copying processes have exited, a thread streams the files to the backup store as a tar archive.
 //! It deletes them when the snapshot is stored. Their directories stay while their script runs.
+//!
+//! Under `keepfs backup store`, the mount is told where the script begins and ends (`store_runs`).
 
 mod archive;
 mod directories;
@@ -12,6 +14,9 @@ pub(crate) mod files;
 pub(in crate::mount) mod spill;
 mod spill_watch;
 pub(crate) mod state;
+mod store_records;
+pub(in crate::mount) mod store_run;
+pub(in crate::mount) mod store_runs;
 mod turns;
 mod worker;
 
@@ -31,6 +36,7 @@ use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use store_run::StoreRun;
 use turns::Turns;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -41,7 +47,11 @@ pub(crate) struct SpooledBackups {
     /// The spool root. Each backup has a subdirectory `INODE.ZXID`, named by its directory and its
     /// start.
     spool: Option<PathBuf>,
+    /// The hash of the mount point.
+    mount_hash: u64,
     active: Mutex<BTreeMap<Ino, Arc<SpooledBackup>>>,
+    /// By node. No other lock is taken while this one is held.
+    runs: Mutex<BTreeMap<Ino, StoreRun>>,
     /// By `backup` directory. Shared with the operations in flight.
     scripts: Arc<Mutex<BTreeMap<Ino, ScriptWork>>>,
     /// Whether all snapshots stored since the last `commit` are complete, per directory.
@@ -57,13 +67,15 @@ impl SpooledBackups {
     /// Creates the table. Mounts that share a `spool` each use a subdirectory named by a hash of
     /// the mount point.
     pub fn new(core: &Arc<MountCore>, config: &MountConfig) -> Arc<SpooledBackups> {
-        let subdirectory = format!("{:016x}", xxh3_64(config.mountpoint.as_os_str().as_bytes()));
-        let spool = config.spool.as_ref().map(|spool| spool.join(subdirectory));
+        let mount_hash = xxh3_64(config.mountpoint.as_os_str().as_bytes());
+        let spool = config.spool.as_ref().map(|spool| spool.join(format!("{mount_hash:016x}")));
         Arc::new(SpooledBackups {
             core: Arc::clone(core),
             store: config.streams.clone(),
             spool,
+            mount_hash,
             active: Mutex::default(),
+            runs: Mutex::default(),
             scripts: Arc::default(),
             all_complete: Mutex::default(),
             cut: Mutex::default(),
@@ -128,6 +140,11 @@ pub fn backup_directory_of(tree: &Tree, ino: Ino) -> Option<Ino> {
         (below, node) = (Some(node), ancestor);
     }
     None
+}
+
+/// Returns the node whose `backup` directory this is.
+fn node_of(tree: &Tree, directory: Ino) -> Option<Ino> {
+    tree.parent(directory).filter(|_| backup_directory_of(tree, directory) == Some(directory))
 }
 
 fn is_empty(tree: &Tree, directory: Ino) -> bool {
@@ -255,9 +272,7 @@ impl SpooledBackups {
 
         // A backup without files removes the directories.
         let Ok(guard) = self.join(directory) else { return done(Err(Errno::BUSY.into())) };
-        let mut state = guard.0.state.lock();
-        state.commit_requested_at = Some(state.changes);
-        state.waiting.push(done);
+        guard.0.request_commit(done);
     }
 
     /// Joins the active backup into `directory`, or starts a new one.
@@ -294,6 +309,7 @@ impl SpooledBackups {
             return Err(Refusal::Busy);
         }
 
+        self.forget_run_if_over(node);
         let backup = SpooledBackup::new(directory, Some(node), spool, None);
         let guard = backup.begin_change().expect("a new backup is not finished");
         self.give_turns(&backup).map_err(|_| Refusal::Busy)?;

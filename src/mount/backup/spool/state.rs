@@ -94,6 +94,15 @@ impl SpooledBackup {
         Some(BusyGuard(Arc::clone(self)))
     }
 
+    /// Declares the copy complete. The caller must have a guard.
+    pub(super) fn request_commit(&self, done: StreamDone<()>) {
+        let mut state = self.state.lock();
+        assert!(!state.is_finished, "a backup with a guard is not finished");
+
+        state.commit_requested_at = Some(state.changes);
+        state.waiting.push(done);
+    }
+
     /// Tracks the process of a thread that makes a change: the backup waits for it and checks its
     /// exit status. Shells are exempt, because they move on to other commands. May block on
     /// processes.

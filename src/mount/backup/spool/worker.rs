@@ -7,7 +7,8 @@
 use super::archive::{self, ArchiveEntry};
 use super::directories::ScriptWork;
 use super::state::SpooledBackup;
-use super::{SpooledBackups, backup_directory_of};
+use super::{SpooledBackups, node_of};
+use crate::cluster::delivered_files::{DeliveredFiles, StoredBy};
 use crate::cluster::mount_host::is_clone;
 use crate::cluster::streams::{StreamSink, wait};
 use crate::cluster::{Answer, Failure};
@@ -21,6 +22,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,6 +42,14 @@ pub(super) struct Worker {
     phase: Phase,
     /// The time of the next attempt after a failure, or of the next look at the scripts.
     due: Instant,
+}
+
+/// The contents of a snapshot, and what is known of its writers.
+struct NewSnapshot<'a> {
+    tree: &'a Tree,
+    items: &'a [ArchiveEntry],
+    flaw: Option<String>,
+    stored_by: Option<StoredBy>,
 }
 
 enum Phase {
@@ -120,6 +130,7 @@ impl SpooledBackups {
             return;
         }
 
+        let mut of_runs = self.resume_runs();
         let number = |name: std::ffi::OsString| name.to_str()?.split('.').next()?.parse().ok();
         for leftover in self.spool.iter().flat_map(fs::read_dir).flatten().flatten() {
             let Some(directory) = number(leftover.file_name()).map(Ino) else { continue };
@@ -130,14 +141,24 @@ impl SpooledBackups {
             }
 
             self.core.view.spooled.add_all(&path);
-            let backup = SpooledBackup::new(directory, None, path, Some(INTERRUPTED.into()));
-            self.active.lock().insert(directory, Arc::clone(&backup));
-            if let Err(error) = self.give_turns(&backup) {
-                log::error!("cannot resume the copy in {}: {error}", backup.spool.display());
-            }
+            self.resume_backup(directory, path);
+            of_runs.remove(&directory);
         }
 
+        // A backup without files records that these runs have failed.
+        for directory in of_runs {
+            let Some(spool) = &self.spool else { break };
+            self.resume_backup(directory, spool.join(format!("{}.0", directory.0)));
+        }
         self.resume_spilled();
+    }
+
+    fn resume_backup(self: &Arc<Self>, directory: Ino, path: PathBuf) {
+        let backup = SpooledBackup::new(directory, None, path, Some(INTERRUPTED.into()));
+        self.active.lock().insert(directory, Arc::clone(&backup));
+        if let Err(error) = self.give_turns(&backup) {
+            log::error!("cannot resume the copy in {}: {error}", backup.spool.display());
+        }
     }
 
     /// Continues if directories remain and no other worker watches their scripts.
@@ -174,7 +195,8 @@ impl SpooledBackups {
     }
 
     /// Polls a backup. One that has lost its directory and has no file waits for no writer. The
-    /// tree may be too old to tell that of an earlier daemon's.
+    /// tree may be too old to tell that of an earlier daemon's. During a run of `keepfs backup
+    /// store`, only a `commit` completes it.
     fn poll(&self, backup: &SpooledBackup) -> Option<(u64, Option<String>)> {
         let is_void = || {
             backup.node.is_some()
@@ -183,7 +205,12 @@ impl SpooledBackups {
         };
 
         let void = backup.poll_idle().filter(|_| is_void());
-        void.or_else(|| backup.poll_complete(self.core.view.trusts_producers))
+        let may_complete = || {
+            let is_awaited = !backup.state.lock().waiting.is_empty();
+            is_awaited || !self.is_held_by_run(backup.directory)
+        };
+        let complete = || backup.poll_complete(self.core.view.trusts_producers);
+        void.or_else(|| complete().filter(|_| may_complete()))
     }
 
     /// Stores the backup as of change count `changes`, then deletes its files. Fails with EAGAIN if
@@ -222,31 +249,25 @@ impl SpooledBackups {
 
         // Without a file, a snapshot only records that a writer or a whole script has failed.
         let mut has_ended = self.have_scripts_ended(backup, changes);
-        let is_delivery = items.iter().any(ArchiveEntry::is_file)
-            || flaw.as_deref().is_some_and(|it| it != INTERRUPTED) && !items.is_empty();
+        let has_file = items.iter().any(ArchiveEntry::is_file);
+        let is_delivery =
+            has_file || flaw.as_deref().is_some_and(|it| it != INTERRUPTED) && !items.is_empty();
         let is_fruitless = !is_delivery
             && has_ended
             && self.scripts.lock().get(&backup.directory).is_some_and(|it| it.is_fruitless(&items));
-        let flaw = flaw.or(others.first().map(elsewhere)).or_else(removed);
+        let node = node_of(&tree, backup.directory);
+        let run = self.run_facts(node, has_file);
+        let flaw = run.failure.or(flaw).or(others.first().map(elsewhere)).or_else(removed);
         let flaw = flaw.or(is_fruitless.then(|| NO_FILE.to_owned()));
 
-        if let (Some(streams), true) = (&self.store, is_delivery || is_fruitless) {
-            let node =
-                node_name(&self.core.cluster.tree(), backup.directory).ok_or(Errno::STALE)?;
-            let mut sink = streams.begin_directory(&node)?;
-            let writer = SinkWriter { sink: &mut *sink, offset: 0, backup, changes };
-            archive::write(
-                &tree,
-                &self.core.view.spooled,
-                &items,
-                BufWriter::with_capacity(WRITE_CHUNK_BYTES, writer),
-            )?;
-            flaw.iter().for_each(|why| sink.doubt(why));
-            let is_complete = wait(|done| sink.finish(done))?.flaw.is_none();
-            *self.all_complete.lock().entry(backup.directory).or_insert(true) &= is_complete;
+        if self.store.is_some() && (is_delivery || is_fruitless || run.is_end && flaw.is_some()) {
+            let snapshot =
+                NewSnapshot { tree: &tree, items: &items, flaw, stored_by: run.stored_by };
+            self.store_snapshot(backup, changes, snapshot)?;
         } else if flaw.is_some() {
             self.all_complete.lock().insert(backup.directory, false);
         }
+        node.filter(|_| run.is_end).into_iter().for_each(|node| self.note_end_recorded(node));
 
         if is_delivery {
             self.scripts.lock().entry(backup.directory).or_default().note_delivery();
@@ -256,8 +277,39 @@ impl SpooledBackups {
         self.clear_directory(backup, changes, items, has_ended)
     }
 
-    /// Drops the records of directories that no longer exist.
+    fn store_snapshot(
+        &self,
+        backup: &SpooledBackup,
+        changes: u64,
+        NewSnapshot { tree, items, flaw, stored_by }: NewSnapshot<'_>,
+    ) -> io::Result<()> {
+        let streams = self.store.as_ref().ok_or(Errno::NOTSUP)?;
+        let name = node_name(&self.core.cluster.tree(), backup.directory).ok_or(Errno::STALE)?;
+        let spooled = &self.core.view.spooled;
+        let files = DeliveredFiles { stored_by, ..archive::list_files(spooled, items) };
+
+        let has_member = items.iter().any(|it| it.attributes.kind != Kind::Socket);
+        let top = archive::top_entry(tree, backup.directory);
+        let members = if has_member { items } else { top.as_slice() };
+
+        let mut sink = streams.begin_directory(&name)?;
+        let writer = SinkWriter { sink: &mut *sink, offset: 0, backup, changes };
+        let output = BufWriter::with_capacity(WRITE_CHUNK_BYTES, writer);
+        archive::write(tree, spooled, members, &files, output)?;
+        flaw.iter().for_each(|why| sink.doubt(why));
+        let stored = wait(|done| sink.finish(done))?;
+
+        *self.all_complete.lock().entry(backup.directory).or_insert(true) &= stored.flaw.is_none();
+        if let Some(node) = node_of(tree, backup.directory) {
+            self.note_run_snapshot(node, stored, files.bytes);
+        }
+        Ok(())
+    }
+
+    /// Drops the records of directories and nodes that no longer exist.
     fn forget_removed(&self) {
+        self.forget_runs_of_removed_nodes();
+
         let mut scripts = self.scripts.lock();
         let mut all_complete = self.all_complete.lock();
         let tree = self.core.cluster.tree();
@@ -359,7 +411,7 @@ impl SpooledBackups {
 }
 
 fn is_backup_directory(tree: &Tree, directory: Ino) -> bool {
-    backup_directory_of(tree, directory) == Some(directory)
+    node_of(tree, directory).is_some()
 }
 
 /// Writes to the store, and fails with EAGAIN once the spooled backup changes.

@@ -6,21 +6,18 @@
 //!   host, before the WRITE is answered.
 //! * A write to a strategy is validated before it is committed.
 
-use super::errno_of_unfinished;
+use super::await_request;
 use crate::cluster::backup_files::BackupFileKind;
 use crate::cluster::streams::{COMMIT, RESTORE, StreamStore};
-use crate::error::errno_of;
 use crate::limits::CONTROL_WRITE_BYTES_MAX;
 use crate::mount::backup::spool::SpooledBackups;
 use crate::mount::handles::strategy_save::StrategySave;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::locks::Locks;
-use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::mount::{Caller, MountCore};
 use fuser::{Errno, ReplyWrite};
 use rustix::process::geteuid;
-use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The part of a mount that serves writes to backup control files and strategies.
 pub(crate) struct BackupControls {
@@ -82,29 +79,15 @@ impl BackupControls {
         if data.len() > CONTROL_WRITE_BYTES_MAX {
             return reply.error(Errno::EFBIG);
         }
-        let outcome = Arc::new(OnceLock::new());
-        let (ended, length) = (Arc::clone(&outcome), data.len() as u32);
-        let on_end = move |end| match (end, ended.get()) {
-            (WaitOutcome::Done, Some(0)) => reply.written(length),
-            (WaitOutcome::Done, Some(errno)) => reply.error(Errno::from_i32(*errno)),
-            _ => reply.error(errno_of_unfinished(end)),
-        };
-        let wait = Wait::BackupRequest(handle.fh);
-        let deadline = self.core.pending.deadlines.of(caller.pid);
-        let on_end = Box::new(on_end);
-        self.core
-            .pending
-            .waiters
-            .register(wait, Waiter { session: None, thread: caller.pid, deadline, on_end });
-        let waiters = Arc::clone(&self.core.pending.waiters);
-        let done = move |result: io::Result<()>| {
-            let errno = result.map_or_else(|error| errno_of(&error), |()| 0);
-            let _ = outcome.set(errno);
-            waiters.end(wait, WaitOutcome::Done);
-        };
+
+        let length = data.len() as u32;
+        let done = await_request(&self.core, caller, handle.fh, move |result| match result {
+            Ok(()) => reply.written(length),
+            Err(errno) => reply.error(errno),
+        });
         match *file {
-            COMMIT => self.spool.commit(node, Box::new(done)),
-            _ => streams.order(node, file, data, Box::new(done)),
+            COMMIT => self.spool.commit(node, done),
+            _ => streams.order(node, file, data, done),
         }
     }
 }

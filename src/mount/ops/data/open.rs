@@ -463,8 +463,8 @@ impl Mount {
             HandleKind::Stream(stream) => self.streams.release(stream),
             HandleKind::Ticket => self.tickets.on_release(&handle),
             HandleKind::Control(_) if handle.ino == REQUEST_FILE => self.history_requests.close(fh),
+            HandleKind::Control(_) => self.spool.release_runs(fh),
             HandleKind::File
-            | HandleKind::Control(_)
             | HandleKind::BackupControl(_)
             | HandleKind::Spooled(_)
             | HandleKind::Snapshot(_) => {}

@@ -240,6 +240,54 @@ fn deliveries_keep_their_verdict_through_an_upgrade() {
     }
 }
 
+/// B34, B61, B62
+#[test]
+fn a_restore_mixes_no_two_copies_of_a_directory() {
+    if has_programs(&["faketime", "nc"]) {
+        run("observer", "whole_restores");
+    }
+}
+
+/// B63
+#[test]
+fn a_script_under_store_is_one_snapshot() {
+    run_on(&["replica", "observer"], "../backup/scenarios/store_script", &String::new);
+}
+
+/// B63, K4
+#[test]
+fn no_part_of_an_interrupted_script_under_store_is_good() {
+    run_on(&["observer", "replica"], "../backup/scenarios/store_interrupted", &String::new);
+}
+
+/// B63
+#[test]
+fn a_script_under_store_works_beside_0_1_8() {
+    let release = || format!("RELEASE={}", quoted(&Release::V0_1_8.program()));
+    if Release::V0_1_8.is_built() {
+        run_on(&["observer", "replica"], "../backup/scenarios/store_mixed", &release);
+    }
+}
+
+/// B63
+#[test]
+fn database_tools_work_under_store() {
+    if has_programs(&["autopostgresqlbackup", "pg_basebackup", "sqlite3"]) {
+        run("observer", "store_tools");
+    }
+}
+
+/// B19, B63
+#[test]
+fn a_restore_equals_the_last_good_run_of_a_generated_script_under_store() {
+    if has_programs(&["faketime", "nc"]) {
+        seeds::each([1], |seed| {
+            let variables = || format!("SEED={seed} NIGHTS={}", seeds::sized(4, 10));
+            run_on(&["observer"], "../backup/scenarios/store_nights", &variables);
+        });
+    }
+}
+
 /// B7, B27, B62
 #[test]
 fn a_script_keeps_its_directories() {

@@ -1,0 +1,132 @@
+//! The state of one run of `keepfs backup store` in a `backup` directory, and what it means for the
+//! snapshots of that directory.
+
+use crate::cluster::delivered_files::{CommandHash, StoredBy};
+use crate::cluster::streams::StoredStream;
+use crate::procfs::pidfd::has_exited;
+use crate::procfs::processes;
+use crate::tree::{LockOwner, SessionId};
+use serde::{Deserialize, Serialize};
+use std::os::fd::OwnedFd;
+
+const NO_FILE: &str = "its command has written no file";
+
+pub(super) struct StoreRun {
+    pub command: CommandHash,
+    /// Set while `store` waits for its command or for the snapshot.
+    pub holder: Option<Holder>,
+    /// The command's process, if the daemon can see it.
+    process: Option<CommandProcess>,
+    phase: Phase,
+    /// Why the run has failed.
+    failure: Option<String>,
+    /// Its first suspect snapshot, or else its last.
+    pub stored: Option<RunSnapshot>,
+}
+
+/// The handle through which `store` has begun a run, and its lock on the node.
+#[derive(Clone, Copy)]
+pub(super) struct Holder {
+    pub fh: u64,
+    pub session: SessionId,
+    pub owner: LockOwner,
+}
+
+struct CommandProcess {
+    pid: u32,
+    pidfd: OwnedFd,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Running,
+    /// It has ended, and the next snapshot records how.
+    Ending,
+    Recorded,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct RunSnapshot {
+    pub name: String,
+    /// The size of its files.
+    pub bytes: u64,
+    /// Why it is suspect.
+    pub flaw: Option<String>,
+}
+
+/// What a run adds to the next snapshot.
+#[derive(Default)]
+pub(super) struct RunFacts {
+    pub stored_by: Option<StoredBy>,
+    pub failure: Option<String>,
+    /// Whether the snapshot records the end of the run, so that a flaw needs one even without
+    /// files.
+    pub is_end: bool,
+}
+
+impl StoreRun {
+    pub fn new(command: CommandHash, holder: Option<Holder>) -> StoreRun {
+        StoreRun {
+            command,
+            holder,
+            process: None,
+            phase: Phase::Running,
+            failure: None,
+            stored: None,
+        }
+    }
+
+    pub fn set_process(&mut self, pid: Option<u32>) {
+        let watch = |pid| Some(CommandProcess { pid, pidfd: processes::pidfd(pid).ok()? });
+        self.process = pid.and_then(watch);
+    }
+
+    /// Returns the pid of the command while it runs. Never blocks.
+    pub fn living_process(&mut self) -> Option<u32> {
+        self.process.take_if(|it| has_exited(&it.pidfd));
+        self.process.as_ref().map(|it| it.pid)
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.phase == Phase::Running
+    }
+
+    /// Returns whether nothing that is written from now on belongs to it. A command can outlive
+    /// `store`, and its later files must not pass for a whole backup.
+    pub fn is_over(&mut self) -> bool {
+        self.living_process().is_none() && self.phase == Phase::Recorded && self.holder.is_none()
+    }
+
+    /// Ends the run, unless it has ended.
+    pub fn end(&mut self, failure: Option<String>) {
+        if self.is_running() {
+            self.phase = Phase::Ending;
+            self.failure = failure;
+        }
+    }
+
+    pub fn facts(&self, has_file: bool) -> RunFacts {
+        let is_end = self.phase == Phase::Ending;
+        let is_whole_run = is_end && self.stored.is_none();
+        let no_file = (is_whole_run && !has_file).then(|| NO_FILE.to_owned());
+        let failure = self.failure.clone().or(no_file);
+
+        // A good snapshot of the command would end the failure of an earlier part of this run.
+        let follows_failure = self.stored.as_ref().is_some_and(|it| it.flaw.is_some());
+        let is_named = failure.is_some() || !follows_failure;
+        let stored_by = is_named.then_some(StoredBy { command: self.command, is_whole_run });
+
+        RunFacts { stored_by, failure, is_end }
+    }
+
+    pub fn note_snapshot(&mut self, stored: StoredStream, bytes: u64) {
+        if self.stored.as_ref().is_none_or(|it| it.flaw.is_none()) {
+            self.stored = Some(RunSnapshot { name: stored.snapshot, bytes, flaw: stored.flaw });
+        }
+    }
+
+    pub fn note_end_recorded(&mut self) {
+        assert!(!self.is_running(), "only the end of a run is recorded");
+        self.phase = Phase::Recorded;
+    }
+}

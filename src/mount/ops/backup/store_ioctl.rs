@@ -1,0 +1,132 @@
+//! The `ioctl`s with which `keepfs backup store` begins and ends a run in a `backup` directory.
+//!
+//! They go through an open file of `.keepfs/`, so the script sees no file of keepfs's, and the
+//! close of that file tells the mount that `store` is gone. Requests and replies are JSON that ends
+//! in NUL.
+
+use super::await_request;
+use crate::cluster::delivered_files::CommandHash;
+use crate::cluster::streams::describe_failure;
+use crate::mount::backup::spool::store_run::RunSnapshot;
+use crate::mount::backup::spool::store_runs::Obstacle;
+use crate::mount::{Caller, Mount};
+use crate::tree::Ino;
+use fuser::{Errno, ReplyIoctl};
+use rustix::ioctl::{NoArg, Opcode, Updater, ioctl, opcode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fs::File;
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+use std::sync::Arc;
+
+type Buffer = [u8; 8192];
+const BEGIN: Opcode = opcode::read_write::<Buffer>(b'k', 0xe0);
+const ATTACH: Opcode = opcode::none(b'k', 0xe1);
+const END: Opcode = opcode::read_write::<Buffer>(b'k', 0xe2);
+/// A reply has this many characters of a flaw. JSON needs up to six bytes for one.
+const FLAW_CHARS_MAX: usize = 1000;
+
+#[derive(Serialize, serde::Deserialize)]
+struct Begin {
+    /// The inode number of the `backup` directory.
+    directory: u64,
+    command: CommandHash,
+}
+
+/// Begins a run that lasts while `control` is open, or returns why it cannot begin yet.
+///
+/// # Errors
+/// ENOTTY from a daemon of release 0.1.8 or earlier.
+pub(crate) fn begin_run(
+    control: &File,
+    directory: u64,
+    command: CommandHash,
+) -> io::Result<Option<Obstacle>> {
+    call::<BEGIN, _>(control, &Begin { directory, command })
+}
+
+/// Declares the calling process to be the run's command. It is safe between `fork` and `exec`.
+pub(crate) fn attach_to_run(control: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: the request has no argument.
+    Ok(unsafe { ioctl(control, NoArg::<ATTACH>::new()) }?)
+}
+
+/// Ends the run with its command's `status`, and waits for the snapshot.
+pub(crate) fn end_run(control: &File, status: ExitStatus) -> io::Result<RunSnapshot> {
+    call::<END, _>(control, &status.into_raw())
+}
+
+fn call<const OPCODE: Opcode, T: DeserializeOwned>(
+    control: &File,
+    request: &impl Serialize,
+) -> io::Result<T> {
+    let mut buffer = [0; size_of::<Buffer>()];
+    serde_json::to_writer(&mut buffer[..], request)?;
+
+    // SAFETY: the opcode holds the size of the buffer, and the kernel copies no more than that.
+    unsafe { ioctl(control, Updater::<OPCODE, Buffer>::new(&mut buffer)) }?;
+    Ok(decode(&buffer).ok_or(io::ErrorKind::InvalidData)?)
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    serde_json::from_slice(bytes.split(|byte| *byte == 0).next()?).ok()
+}
+
+fn answer(reply: ReplyIoctl, result: Result<impl Serialize, Errno>) {
+    match result {
+        Ok(value) => {
+            let mut json = serde_json::to_vec(&value).expect("a reply is plain data");
+            json.push(0);
+            reply.ioctl(0, &json);
+        }
+        Err(errno) => reply.error(errno),
+    }
+}
+
+impl Mount {
+    /// Handles an `ioctl` on a file of `.keepfs/`.
+    pub(in crate::mount) fn store_ioctl(
+        &self,
+        caller: Caller,
+        fh: u64,
+        code: u32,
+        data: &[u8],
+        reply: ReplyIoctl,
+    ) {
+        let spool = Arc::clone(&self.spool);
+        match code as Opcode {
+            BEGIN => {
+                let Some(Begin { directory, command }) = decode(data) else {
+                    return reply.error(Errno::EINVAL);
+                };
+                self.core.pending.pool.run(move || {
+                    answer(reply, spool.begin_run(caller, fh, Ino(directory), command));
+                });
+            }
+            ATTACH => self.core.pending.pool.run(move || {
+                spool.attach_to_run(caller, fh);
+                reply.ioctl(0, &[]);
+            }),
+            END => match decode(data) {
+                Some(status) => self.end_store_run(caller, fh, ExitStatus::from_raw(status), reply),
+                None => reply.error(Errno::EINVAL),
+            },
+            _ => self.locks.status_ioctl(caller.pid, fh, code, reply),
+        }
+    }
+
+    fn end_store_run(&self, caller: Caller, fh: u64, status: ExitStatus, reply: ReplyIoctl) {
+        let failure =
+            (!status.success()).then(|| format!("its command {}", describe_failure(status)));
+        let shorten = |snapshot: RunSnapshot| RunSnapshot {
+            flaw: snapshot.flaw.map(|it| it.chars().take(FLAW_CHARS_MAX).collect()),
+            ..snapshot
+        };
+
+        let done = await_request(&self.core, caller, fh, move |it| answer(reply, it.map(shorten)));
+        self.spool.end_run(fh, failure, done);
+    }
+}
