@@ -12,13 +12,13 @@ equal "$(restored ends)" 'd/e/a=1 d/e/b=1'
 equal "$(restored commits)" 'd/a=1 gone=1'
 is_ok ends commits empty remade
 
-# Directories alone are no backup, and other files do not make up for them.
+# Directories alone are no backup. They name no job, so the next good snapshot ends that failure.
 cron empty 'mkdir -p d/e'
 soon is_empty empty
 fails_with 'only directories' backup status empty
 equal "$(restored empty)" a=1
 cron empty 'dump 1 >b'
-has_failed empty
+is_ok empty
 fails_with 'Input/output error' bash -c "mkdir $nodes/empty/backup/d; echo >$nodes/empty/commit"
 
 rm -r $nodes/remade/backup
