@@ -224,6 +224,8 @@ pub(crate) const SPOOLED_PER_NODE_MAX: usize = 64;
 pub(crate) const SPOOLED_PER_HOST_MAX: usize = 1024;
 /// The most threads that watch and store those directories. Further directories take turns.
 pub(crate) const SPOOL_THREADS_MAX: usize = 32;
+/// The most background jobs of a failed `keepfs backup store` whose later files are suspect.
+pub(crate) const STORE_LEFTOVERS_MAX: usize = 16;
 /// The most files of a `backup` directory that the manifest of its snapshot lists.
 pub(crate) const DELIVERY_NAMES_MAX: usize = 256;
 /// That list is within this many bytes from the start of the archive.

@@ -39,16 +39,9 @@ pub(crate) struct DeliveredFiles {
     pub undated: NameHash,
     /// The appended ones, and then those whose names have the lowest hashes.
     pub listed: Vec<DeliveredFile>,
+    /// The command that has written them under `keepfs backup store`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stored_by: Option<StoredBy>,
-}
-
-/// The run of `keepfs backup store` whose command has written a delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredBy {
-    pub command: CommandHash,
-    /// Whether the delivery is the only one of that run.
-    pub is_whole_run: bool,
+    pub command: Option<CommandHash>,
 }
 
 /// The hash of a command line.
@@ -94,7 +87,7 @@ impl DeliveredFiles {
         // A file that is not listed counts as one that replaces its earlier version.
         files.sort_by_key(|it| (!it.is_appended, it.name));
         files.truncate(DELIVERY_NAMES_MAX);
-        DeliveredFiles { count, bytes, names, undated, listed: files, stored_by: None }
+        DeliveredFiles { count, bytes, names, undated, listed: files, command: None }
     }
 
     pub fn to_comment(&self) -> PaxRecord {
@@ -115,8 +108,8 @@ impl DeliveredFiles {
         is_valid.then_some(files)
     }
 
-    pub fn command(&self) -> Option<CommandHash> {
-        self.stored_by.map(|it| it.command)
+    pub fn listed_names(&self) -> impl Iterator<Item = NameHash> {
+        self.listed.iter().map(|it| it.name)
     }
 
     pub fn lists_all(&self) -> bool {
@@ -135,8 +128,6 @@ pub(crate) struct SeenNames {
     replaced: BTreeSet<NameHash>,
     appended: BTreeSet<NameHash>,
     sets: BTreeSet<NameHash>,
-    /// The commands of which they are a whole run.
-    commands: BTreeSet<CommandHash>,
 }
 
 impl SeenNames {
@@ -146,7 +137,6 @@ impl SeenNames {
             names.insert(file.name);
         }
         self.sets.insert(files.names);
-        self.commands.extend(files.stored_by.filter(|it| it.is_whole_run).map(|it| it.command));
     }
 
     /// Adds names that a manifest has no room for.
@@ -154,18 +144,9 @@ impl SeenNames {
         self.replaced.extend(names);
     }
 
-    /// Returns whether one of them is a whole run of the command that has written `files`.
-    pub fn have_rerun(&self, files: &DeliveredFiles) -> bool {
-        files.command().is_some_and(|it| self.commands.contains(&it))
-    }
-
-    /// Returns whether they are a later copy of `files`: of one that is listed, or of their run.
-    pub fn replace(&self, files: &DeliveredFiles) -> bool {
-        self.have_rerun(files) || files.listed.iter().any(|it| self.replaced.contains(&it.name))
-    }
-
-    pub fn replace_any(&self, names: &BTreeSet<NameHash>) -> bool {
-        !self.replaced.is_disjoint(names)
+    /// Returns whether they have a later copy of one of these files.
+    pub fn replace_any(&self, mut names: impl Iterator<Item = NameHash>) -> bool {
+        names.any(|it| self.replaced.contains(&it))
     }
 
     /// Returns whether each name of `files` is known to be among them.
@@ -182,8 +163,7 @@ impl SeenNames {
         let continued = files.listed.iter().filter(|it| self.continues(it));
         let continued_bytes = continued.map(|it| it.bytes).fold(0, u64::saturating_add);
 
-        self.have_rerun(files)
-            || self.contain(files) && continued_bytes <= files.bytes / CONTINUED_DIVISOR
+        self.contain(files) && continued_bytes <= files.bytes / CONTINUED_DIVISOR
     }
 
     /// Returns whether they have only later parts of `file`.

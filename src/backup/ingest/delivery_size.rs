@@ -18,7 +18,7 @@
 //!   earlier one can end the failure, as `accept` does.
 
 use crate::backup::model::delivery::{Delivery, DeliveryFacts};
-use crate::backup::model::night::{self, ReadListing};
+use crate::backup::model::night::{self, ReadListing, Role};
 use crate::backup::model::shrinkage::{BYTES_MIN, has_shrunk, shrinkage};
 use crate::backup::model::walk_notes::Extent;
 use jiff::{SignedDuration, Timestamp};
@@ -49,6 +49,8 @@ pub(super) struct NewDelivery<'a> {
     pub facts: DeliveryFacts,
     finished: Timestamp,
     archive_bytes: u64,
+    /// The newest delivery with other files that its night lacks, because that is replaced.
+    pub left_out: Option<&'a Delivery>,
     /// Back to the last one that was accepted.
     earlier: &'a [Delivery],
 }
@@ -56,7 +58,12 @@ pub(super) struct NewDelivery<'a> {
 impl<'a> NewDelivery<'a> {
     /// `new` must have the facts of a delivery that follows no other.
     pub fn new(new: Delivery, earlier: &'a [Delivery], read: ReadListing<'_>) -> Self {
-        let parts = night::parts(&night::select(&new, earlier, read));
+        let neighbors = night::select(&new, earlier, read);
+        let mut replaced =
+            neighbors.iter().filter(|it| it.role == Role::Replaced).map(|it| it.delivery);
+        let left_out = replaced.find(|it| it.files().is_none_or(|files| !new.has_names_of(files)));
+
+        let parts = night::parts(&neighbors);
         let sizes = parts.into_iter().filter(|it| it.is_good()).map(Delivery::bytes);
         let night_bytes = sizes.fold(new.bytes(), u64::saturating_add);
 
@@ -67,7 +74,13 @@ impl<'a> NewDelivery<'a> {
 
         let alone = new.facts.expect("a new delivery lists its files");
         let facts = DeliveryFacts { night_bytes, matched_before, ..alone };
-        NewDelivery { facts, finished: new.finished, archive_bytes: new.manifest.bytes, earlier }
+        NewDelivery {
+            facts,
+            finished: new.finished,
+            archive_bytes: new.manifest.bytes,
+            left_out,
+            earlier,
+        }
     }
 
     /// Returns a comparison that shows a loss, or else one that may deserve a warning.
@@ -272,7 +285,8 @@ mod tests {
             ("a frequent job has had a break", "1 a; 2 b; 3 c; 20 d=11", "...."),
             ("an hourly copy is emptied", "2 f*20 keep=0; 3 f*20 keep=0; 4 keep=0", "..!"),
             ("a large one is emptied", "2 f*9000 keep=0; 3 keep=0", ".!"),
-            ("a command writes other names", "2 run:x db=400; 3 run:x error=1", ".!"),
+            ("a large one has lost its dump", "2 db=400; 3 f*9000=0 db=0", ".!"),
+            ("a script rewrites a status file", "2 db=400 status=0; 3 status=0", ".!"),
         ]);
     }
 

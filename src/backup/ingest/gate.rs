@@ -180,8 +180,7 @@ fn compare_size(
     let Delivered { files, engine, repository } = delivered;
     let mut reader: Option<Option<Box<dyn SnapshotReader>>> = None;
     let read = &mut |delivery: &Delivery| -> Option<Listing> {
-        // The new snapshot cannot be opened before it is recorded.
-        let snapshot = Some(delivery.manifest.snapshot).filter(|it| *it != new.snapshot)?;
+        let snapshot = delivery.manifest.snapshot;
         let reader = reader.get_or_insert_with(|| engine.browse(&repository, snapshot).ok());
         delivered_names::read(reader.as_deref()?, delivery)
     };
@@ -195,11 +194,22 @@ fn compare_size(
     }
 
     let found = delivery.compare();
-    let loss = found.as_ref().and_then(Comparison::loss);
+    let advice = delivery.left_out.map(|it| advise_store(&it.manifest)).unwrap_or_default();
+    let loss = found.as_ref().and_then(Comparison::loss).map(|loss| advice + &loss);
     let is_early = loss.is_some() && found.as_ref().is_some_and(|it| it.may_be_early);
     let warning = found.and_then(|it| less_than_half(it.now, it.before, &it.since));
 
     Ok((Some(DeliveryFacts { is_early, ..delivery.facts }), SizeChange { loss, warning }))
+}
+
+/// Returns the words before a loss that may only mean that a script has rewritten a small file.
+/// After an `accept`, its restores would lack the other files.
+fn advise_store(replaced: &Manifest) -> String {
+    format!(
+        "a restore would leave out {}, because a file of it was written again. If one run of a \
+         script made both, do not accept this, but run it under `keepfs backup store`. Otherwise ",
+        replaced.name()
+    )
 }
 
 fn join(parts: impl IntoIterator<Item = String>) -> Option<String> {

@@ -2,8 +2,8 @@
 //! a hold all use this selection.
 //!
 //! A delivery of the twelve hours before belongs to the night as a whole, or not at all. It is left
-//! out if a later one replaces any of its files, or is a whole run of the same command. Otherwise a
-//! file that was deleted between two copies would come back beside the newer files.
+//! out if a later one replaces any of its files. Otherwise a file that was deleted between two
+//! copies would come back beside the newer files.
 
 use super::delivery::Delivery;
 use crate::cluster::delivered_files::{DeliveredFiles, NameHash, SeenNames};
@@ -73,8 +73,12 @@ pub(crate) fn parts<'a>(neighbors: &[Neighbor<'a>]) -> Vec<&'a Delivery> {
 /// Returns all names of a delivery, or as many as are known.
 pub(crate) fn listing(delivery: &Delivery, read: ReadListing<'_>) -> Listing {
     let mut names = unlisted(delivery, read);
-    names.extend(delivery.files().iter().flat_map(|it| &it.listed).map(|it| it.name));
+    names.extend(listed(delivery));
     names
+}
+
+fn listed(delivery: &Delivery) -> impl Iterator<Item = NameHash> {
+    delivery.files().into_iter().flat_map(DeliveredFiles::listed_names)
 }
 
 /// Returns the names of a delivery that its manifest lacks.
@@ -84,8 +88,8 @@ fn unlisted(delivery: &Delivery, read: ReadListing<'_>) -> Listing {
     }
 
     let mut names = read(delivery).unwrap_or_default();
-    for file in delivery.files().iter().flat_map(|it| &it.listed) {
-        names.remove(&file.name);
+    for name in listed(delivery) {
+        names.remove(&name);
     }
     names
 }
@@ -105,7 +109,7 @@ impl<'a> LaterFiles<'a> {
     }
 
     fn repeat(&self, files: &DeliveredFiles) -> bool {
-        self.seen.have_rerun(files) || files.count > 0 && self.seen.cover(files)
+        files.count > 0 && self.seen.cover(files)
     }
 
     fn have_appended_to(&self, files: &DeliveredFiles) -> bool {
@@ -114,16 +118,15 @@ impl<'a> LaterFiles<'a> {
 
     /// Reads listings only if the manifests do not show that the delivery is replaced.
     fn judge_and_add(&mut self, delivery: &Delivery, read: ReadListing<'_>) -> Role {
-        let is_replaced = |seen: &SeenNames| delivery.files().is_some_and(|it| seen.replace(it));
         let mut role = Role::Replaced;
 
-        if !is_replaced(&self.seen) {
+        if !self.seen.replace_any(listed(delivery)) {
             if let Some(newest) = self.unread.take() {
                 self.seen.add_unlisted(unlisted(newest, read));
             }
 
             let names = unlisted(delivery, read);
-            if !is_replaced(&self.seen) && !self.seen.replace_any(&names) {
+            if !self.seen.replace_any(listed(delivery).chain(names.iter().copied())) {
                 role = Role::Part;
             }
             self.seen.add_unlisted(names);
@@ -171,10 +174,7 @@ mod tests {
             ("a log that is begun anew", "2 db >>log; 3 log", "-"),
             ("a failed copy replaces nothing", "2 db wal; 3 suspect db; 4 www", "+!"),
             ("a failed copy that was repeated", "2 suspect db; 3 db", "."),
-            ("two runs of one command", "2 run:x a; 3 run:x b", "-"),
-            ("runs of two commands", "2 run:x a; 3 run:y b", "+"),
-            ("a run with its own commits", "2 part:x a; 3 part:x b", "+"),
-            ("a failed run that was repeated", "2 suspect run:x; 3 run:x b", "."),
+            ("one command with two settings", "2 run:x a; 3 run:x b", "+"),
             ("a release without lists", "2 old db wal; 3 old db; 4 old www", "-+"),
         ] {
             assert_eq!(roles(history, true), expected, "{situation}");

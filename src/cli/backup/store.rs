@@ -129,7 +129,7 @@ fn store_files(mount: &Path, node: &Path, args: &Args, json: bool) -> Result<Exi
             if json {
                 print_line(line)
             } else {
-                eprintln!("{line}")
+                drop(writeln!(io::stderr(), "{line}"))
             }
             Ok(ExitCode::from(code))
         }

@@ -1,8 +1,8 @@
 //! `keepfs backup store` for a node whose `backup` is a directory: runs a command, and has the
 //! mount store what it has written there as one snapshot.
 
-use crate::cli::jobs::runner::Foreground;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN};
+use crate::cli::jobs::runner::{CommandEnd, Foreground};
 use crate::cli::print_error;
 use crate::cluster::delivered_files::CommandHash;
 use crate::error::Error;
@@ -88,15 +88,16 @@ impl<'a> ScriptRun<'a> {
             command.pre_exec(move || attach_to_run(BorrowedFd::borrow_raw(control)).or(Ok(())));
         }
 
-        let status = Foreground::new()?.run(&mut command).unwrap_or_else(|error| {
+        let ended = Foreground::new()?.run(&mut command);
+        let CommandEnd { status, leftovers } = ended.unwrap_or_else(|error| {
             let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_RUN };
             print_error(Error::file("start", program)(error));
-            ExitStatus::from_raw(i32::from(code) << 8)
+            CommandEnd { status: ExitStatus::from_raw(i32::from(code) << 8), leftovers: Vec::new() }
         });
 
         let code = status.code().or(status.signal().map(|signal| 128 + signal));
         let code = code.and_then(|it| u8::try_from(it).ok()).unwrap_or(1);
-        Ok(ScriptEnd { code, snapshot: end_run(&self.control, status) })
+        Ok(ScriptEnd { code, snapshot: end_run(&self.control, status, leftovers) })
     }
 }
 

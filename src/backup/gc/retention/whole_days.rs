@@ -46,12 +46,11 @@ impl Parts<'_> {
     }
 
     /// Returns those of `indexes` that `last` counts. A run of deliveries counts once, until one
-    /// replaces another, or [`WINDOW`] has passed.
+    /// replaces a file of another, or [`WINDOW`] has passed.
     pub fn last_of_runs(&self, indexes: &[usize]) -> Vec<usize> {
         let mut counted = Vec::new();
         let mut end: Option<Timestamp> = None;
         let mut names = BTreeSet::new();
-        let mut later = SeenNames::default();
 
         for index in indexes {
             let part = self.0.get(index).and_then(|it| Some((it.at, it.files?)));
@@ -60,15 +59,12 @@ impl Parts<'_> {
 
             let at = part.map(|(at, _)| at);
             let is_near = end.zip(at).is_some_and(|(end, at)| end.duration_since(at) <= WINDOW);
-            let is_rerun = part.is_some_and(|(_, files)| later.have_rerun(files));
-            if !is_near || is_rerun || !own.is_disjoint(&names) {
+            if !is_near || !own.is_disjoint(&names) {
                 counted.push(*index);
                 end = at;
                 names.clear();
-                later = SeenNames::default();
             }
             names.extend(own);
-            part.iter().for_each(|(_, files)| later.add(files));
         }
         counted
     }

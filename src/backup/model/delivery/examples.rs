@@ -2,9 +2,7 @@
 
 use super::{Delivery, DeliveryFacts};
 use crate::backup::model::manifest::{Kind, Manifest, State, timestamp};
-use crate::cluster::delivered_files::{
-    CommandHash, DeliveredFile, DeliveredFiles, NameHash, StoredBy,
-};
+use crate::cluster::delivered_files::{CommandHash, DeliveredFile, DeliveredFiles, NameHash};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
@@ -13,7 +11,7 @@ use std::collections::BTreeSet;
 /// - `NAME`, `NAME=KIB` and `>>NAME`: a file of 100 KiB, one of that size, and an appended one;
 /// - `NAME*COUNT`: as many files;
 /// - `suspect`, `accepted`, and `old` for a release that lists no files;
-/// - `run:COMMAND` for a whole run of `keepfs backup store`, and `part:COMMAND` for a part of one.
+/// - `run:COMMAND` for a run of `keepfs backup store`.
 pub(crate) struct Example {
     pub manifest: Manifest,
     pub files: DeliveredFiles,
@@ -27,16 +25,13 @@ impl Example {
         let hour: i64 = words.next().unwrap().parse().unwrap();
         let mut manifest = manifest_at(Timestamp::from_second(hour * 3600).unwrap());
         let mut is_old = false;
-        let mut stored_by = None;
+        let mut command = None;
         let mut paths = Vec::new();
         let mut files = Vec::new();
 
         for word in words {
-            match word.split_once(':') {
-                Some((kind, command)) => {
-                    let command = CommandHash::for_test(command);
-                    stored_by = Some(StoredBy { command, is_whole_run: kind == "run" });
-                }
+            match word.strip_prefix("run:") {
+                Some(name) => command = Some(CommandHash::for_test(name)),
                 None if word == "suspect" => manifest.state = State::Suspect,
                 None if word == "accepted" => manifest.warning = Some("accepted at a".into()),
                 None if word == "old" => is_old = true,
@@ -46,7 +41,7 @@ impl Example {
 
         let names = files.iter().map(|it| it.name).collect();
         let undated = NameHash::undated(paths.iter().map(String::as_bytes));
-        let files = DeliveredFiles { stored_by, ..DeliveredFiles::new(files, undated) };
+        let files = DeliveredFiles { command, ..DeliveredFiles::new(files, undated) };
         manifest.bytes = files.bytes + 1024 * files.count as u64;
         Example { manifest, files, is_old, names }
     }

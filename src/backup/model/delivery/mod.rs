@@ -20,8 +20,8 @@ pub(crate) const WINDOW: SignedDuration = SignedDuration::from_hours(12);
 ///
 /// Its files are stored as their `count` and `bytes`, a hash of all `names` and one of them
 /// `undated`, and up to 256 `listed` ones as `NAME BYTES [appended]`. A hash is 64 bits of SHA-256.
-/// `stored_by` names a run of `keepfs backup store`. The mount sends all this as a pax comment in
-/// the stream.
+/// `command` is the hash of a command line under `keepfs backup store`. The mount sends all this as
+/// a pax comment in the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeliveryFacts {
     #[serde(flatten)]
@@ -103,7 +103,7 @@ impl Delivery {
 
     /// Returns the command that has written it under `keepfs backup store`.
     pub fn command(&self) -> Option<CommandHash> {
-        self.files()?.command()
+        self.files()?.command
     }
 
     fn has_command_of(&self, other: &Delivery) -> bool {
@@ -187,16 +187,11 @@ fn is_made_up_for(failed: &Delivery, later: &[Delivery], earlier: &[Delivery]) -
         return later.iter().any(Delivery::is_good);
     };
 
-    let other_jobs = other_commands(failed, earlier);
     let needs_its_names = is_routine(files, earlier);
     let mut seen = SeenNames::default();
 
     for next in later.iter().rev().filter(|it| it.is_good()) {
         let Some(again) = next.files() else { return true };
-        if next.command().is_some_and(|it| other_jobs.contains(&it)) {
-            continue;
-        }
-
         seen.add(again);
         let is_next_night = !next.is_near(failed.finished);
         if files.count == 0
@@ -208,16 +203,6 @@ fn is_made_up_for(failed: &Delivery, later: &[Delivery], earlier: &[Delivery]) -
         }
     }
     false
-}
-
-/// Returns the other commands that had succeeded in the node, if that of `failed` had too. They are
-/// jobs of their own, and no corrected form of its line.
-fn other_commands(failed: &Delivery, earlier: &[Delivery]) -> BTreeSet<CommandHash> {
-    let good = earlier.iter().filter(|it| it.is_good());
-    let mut commands = BTreeSet::from_iter(good.filter_map(Delivery::command));
-
-    let had_succeeded = failed.command().is_some_and(|it| commands.remove(&it));
-    if had_succeeded { commands } else { BTreeSet::new() }
 }
 
 #[cfg(test)]
@@ -243,9 +228,13 @@ mod tests {
             ("no file", "2 db; 26 suspect; 27 www", false),
             ("no file, and nothing good", "2 db; 26 suspect; 27 suspect db", true),
             ("its command, with other names", "2 run:x a; 26 suspect run:x a; 27 run:x b", false),
-            ("a corrected command", "2 run:x a; 26 suspect run:x; 27 run:y a", false),
-            ("a mistyped command", "2 run:x a; 26 suspect run:y; 27 run:x a", false),
-            ("another job's command", "1 run:y b; 2 run:x a; 26 suspect run:x; 50 run:y b", true),
+            ("another command", "2 run:x a; 26 suspect run:x a; 27 run:y b", true),
+            ("a corrected command", "2 run:x a; 26 suspect run:x a; 27 run:y a", false),
+            (
+                "a weekday in the command",
+                "1 run:y a; 2 run:x a; 26 suspect run:x; 50 run:y a",
+                false,
+            ),
             ("a release without lists", "2 db; 26 suspect db; 27 old www", false),
         ] {
             let all = deliveries(history);
@@ -257,7 +246,7 @@ mod tests {
     fn the_snapshots_that_decide_a_failure_of_a_command_stay() {
         let name = |all: &[Delivery], at: usize| all[at].manifest.name();
 
-        let open = deliveries("1 run:y b; 2 run:x a; 26 suspect run:x; 50 run:y b");
+        let open = deliveries("1 run:y b; 2 run:x a; 26 suspect run:x c; 27 run:y b");
         assert_eq!(evidence_of_failures(&open), [name(&open, 1), name(&open, 2)]);
 
         let ended = deliveries("2 suspect run:x a; 3 run:x b; 4 run:y c");

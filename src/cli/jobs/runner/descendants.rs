@@ -86,10 +86,11 @@ impl Descendants {
         });
     }
 
-    pub fn has_any(&self, is_selected: impl Fn(u32) -> bool) -> bool {
-        let mut is_found = false;
-        walk(&mut || false, |process| is_found |= is_selected(process.id));
-        is_found
+    /// Returns the pids of the selected processes.
+    pub fn find(&self, is_selected: impl Fn(u32) -> bool) -> Vec<u32> {
+        let mut found = Vec::new();
+        walk(&mut || false, |process| found.extend(Some(process.id).filter(|it| is_selected(*it))));
+        found
     }
 
     /// Records the processes that have received SIGTERM from another sender.

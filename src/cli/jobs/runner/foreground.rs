@@ -29,6 +29,12 @@ pub(crate) struct Foreground {
     has_sent_sigterm: bool,
 }
 
+pub(crate) struct CommandEnd {
+    pub status: ExitStatus,
+    /// Its background jobs that still run.
+    pub leftovers: Vec<u32>,
+}
+
 impl Foreground {
     /// Blocks the signals that are passed on, until the value is dropped.
     pub fn new() -> Result<Foreground, Error> {
@@ -42,7 +48,7 @@ impl Foreground {
     }
 
     /// Returns once the command has ended. Fails only if it cannot be started.
-    pub fn run(mut self, command: &mut Command) -> io::Result<ExitStatus> {
+    pub fn run(mut self, command: &mut Command) -> io::Result<CommandEnd> {
         let mask = self.inherited_mask;
         // SAFETY: the closure runs between fork and exec, and makes one system call.
         let child = unsafe { command.pre_exec(move || Ok(mask.thread_set_mask()?)) }.spawn()?;
@@ -65,7 +71,9 @@ impl Foreground {
         // A signal that is still pending was meant for the command.
         self.signals.stop_witness();
         self.signals.receive(true, std::process::id());
-        Ok(status)
+
+        let is_job = |pid| is_in_group(pid) && is_child(pid) && processes::is_alive(pid);
+        Ok(CommandEnd { status, leftovers: self.descendants.find(is_job) })
     }
 
     /// Waits for a moment, and passes on the signals that have not reached the command directly.
@@ -98,7 +106,7 @@ impl Foreground {
         }
 
         let deadline = Instant::now() + LEFTOVER_TIMEOUT;
-        while self.descendants.has_any(is_in_group) && Instant::now() < deadline {
+        while !self.descendants.find(is_in_group).is_empty() && Instant::now() < deadline {
             if !matches!(self.descendants.reap(), Reaped::Child { .. }) {
                 self.receive();
             }
@@ -108,4 +116,8 @@ impl Foreground {
 
 fn is_in_group(process: u32) -> bool {
     processes::group(process) == processes::group(std::process::id())
+}
+
+fn is_child(process: u32) -> bool {
+    processes::with_ancestors(process).nth(1) == Some(std::process::id())
 }

@@ -42,7 +42,7 @@ mod supervisor;
 mod task;
 mod watchdog;
 
-pub(crate) use foreground::Foreground;
+pub(crate) use foreground::{CommandEnd, Foreground};
 pub use grant::{LockLoss, now};
 pub use lock_file::{Lockable, Ownership};
 pub use lock_request::LockRequest;

@@ -1,8 +1,9 @@
 //! The state of one run of `keepfs backup store` in a `backup` directory, and what it means for the
 //! snapshots of that directory.
 
-use crate::cluster::delivered_files::{CommandHash, StoredBy};
+use crate::cluster::delivered_files::CommandHash;
 use crate::cluster::streams::StoredStream;
+use crate::limits::STORE_LEFTOVERS_MAX;
 use crate::procfs::pidfd::has_exited;
 use crate::procfs::processes;
 use crate::tree::{LockOwner, SessionId};
@@ -17,6 +18,8 @@ pub(super) struct StoreRun {
     pub holder: Option<Holder>,
     /// The command's process, if the daemon can see it.
     process: Option<CommandProcess>,
+    /// The pidfds of the background jobs that a failed command has left.
+    leftovers: Vec<OwnedFd>,
     phase: Phase,
     /// Why the run has failed.
     failure: Option<String>,
@@ -57,7 +60,7 @@ pub(crate) struct RunSnapshot {
 /// What a run adds to the next snapshot.
 #[derive(Default)]
 pub(super) struct RunFacts {
-    pub stored_by: Option<StoredBy>,
+    pub command: Option<CommandHash>,
     pub failure: Option<String>,
     /// Whether the snapshot records the end of the run, so that a flaw needs one even without
     /// files.
@@ -70,6 +73,7 @@ impl StoreRun {
             command,
             holder,
             process: None,
+            leftovers: Vec::new(),
             phase: Phase::Running,
             failure: None,
             stored: None,
@@ -79,6 +83,11 @@ impl StoreRun {
     pub fn set_process(&mut self, pid: Option<u32>) {
         let watch = |pid| Some(CommandProcess { pid, pidfd: processes::pidfd(pid).ok()? });
         self.process = pid.and_then(watch);
+    }
+
+    pub fn set_leftovers(&mut self, pids: &[u32]) {
+        let pids = pids.iter().take(STORE_LEFTOVERS_MAX);
+        self.leftovers = pids.filter_map(|pid| processes::pidfd(*pid).ok()).collect();
     }
 
     /// Returns the pid of the command while it runs. Never blocks.
@@ -92,9 +101,12 @@ impl StoreRun {
     }
 
     /// Returns whether nothing that is written from now on belongs to it. A command can outlive
-    /// `store`, and its later files must not pass for a whole backup.
+    /// `store`, and a job its command. Their later files must not pass for a whole backup.
     pub fn is_over(&mut self) -> bool {
-        self.living_process().is_none() && self.phase == Phase::Recorded && self.holder.is_none()
+        self.leftovers.retain(|it| !has_exited(it));
+        let has_processes = self.living_process().is_some() || !self.leftovers.is_empty();
+
+        !has_processes && self.phase == Phase::Recorded && self.holder.is_none()
     }
 
     /// Ends the run, unless it has ended.
@@ -107,16 +119,14 @@ impl StoreRun {
 
     pub fn facts(&self, has_file: bool) -> RunFacts {
         let is_end = self.phase == Phase::Ending;
-        let is_whole_run = is_end && self.stored.is_none();
-        let no_file = (is_whole_run && !has_file).then(|| NO_FILE.to_owned());
+        let no_file = (is_end && self.stored.is_none() && !has_file).then(|| NO_FILE.to_owned());
         let failure = self.failure.clone().or(no_file);
 
         // A good snapshot of the command would end the failure of an earlier part of this run.
         let follows_failure = self.stored.as_ref().is_some_and(|it| it.flaw.is_some());
-        let is_named = failure.is_some() || !follows_failure;
-        let stored_by = is_named.then_some(StoredBy { command: self.command, is_whole_run });
+        let command = (failure.is_some() || !follows_failure).then_some(self.command);
 
-        RunFacts { stored_by, failure, is_end }
+        RunFacts { command, failure, is_end }
     }
 
     pub fn note_snapshot(&mut self, stored: StoredStream, bytes: u64) {

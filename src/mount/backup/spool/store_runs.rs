@@ -2,7 +2,8 @@
 //!
 //! While a run lasts, only a `commit` stores the node's `backup` directory. Its end is a `commit`
 //! too. If `store` or the daemon ends first, the run has failed, and so has each snapshot until its
-//! command has exited.
+//! command has exited. The same holds for the background jobs of a failed command, but those do not
+//! keep the next run from beginning: one may be a service that the script has started again.
 //!
 //! A run locks the node's directory in the tree, which keeps the runs of all hosts apart. No
 //! program can take that lock, because the kernel passes no lock on a directory to FUSE. A run that
@@ -173,10 +174,13 @@ impl SpooledBackups {
         self: &Arc<Self>,
         fh: u64,
         failure: Option<String>,
+        leftovers: &[u32],
         done: StreamDone<RunSnapshot>,
     ) {
         let error = io::Error::from_raw_os_error;
         let Some(node) = self.node_held_by(fh) else { return done(Err(error(libc::ESRCH))) };
+
+        self.runs.lock().entry(node).and_modify(|run| run.set_leftovers(leftovers));
 
         let this = Arc::clone(self);
         let on_committed = move |result: io::Result<()>| {

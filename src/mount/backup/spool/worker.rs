@@ -8,7 +8,7 @@ use super::archive::{self, ArchiveEntry};
 use super::directories::ScriptWork;
 use super::state::SpooledBackup;
 use super::{SpooledBackups, node_of};
-use crate::cluster::delivered_files::{DeliveredFiles, StoredBy};
+use crate::cluster::delivered_files::{CommandHash, DeliveredFiles};
 use crate::cluster::mount_host::is_clone;
 use crate::cluster::streams::{StreamSink, wait};
 use crate::cluster::{Answer, Failure};
@@ -49,7 +49,7 @@ struct NewSnapshot<'a> {
     tree: &'a Tree,
     items: &'a [ArchiveEntry],
     flaw: Option<String>,
-    stored_by: Option<StoredBy>,
+    command: Option<CommandHash>,
 }
 
 enum Phase {
@@ -261,8 +261,7 @@ impl SpooledBackups {
         let flaw = flaw.or(is_fruitless.then(|| NO_FILE.to_owned()));
 
         if self.store.is_some() && (is_delivery || is_fruitless || run.is_end && flaw.is_some()) {
-            let snapshot =
-                NewSnapshot { tree: &tree, items: &items, flaw, stored_by: run.stored_by };
+            let snapshot = NewSnapshot { tree: &tree, items: &items, flaw, command: run.command };
             self.store_snapshot(backup, changes, snapshot)?;
         } else if flaw.is_some() {
             self.all_complete.lock().insert(backup.directory, false);
@@ -281,12 +280,12 @@ impl SpooledBackups {
         &self,
         backup: &SpooledBackup,
         changes: u64,
-        NewSnapshot { tree, items, flaw, stored_by }: NewSnapshot<'_>,
+        NewSnapshot { tree, items, flaw, command }: NewSnapshot<'_>,
     ) -> io::Result<()> {
         let streams = self.store.as_ref().ok_or(Errno::NOTSUP)?;
         let name = node_name(&self.core.cluster.tree(), backup.directory).ok_or(Errno::STALE)?;
         let spooled = &self.core.view.spooled;
-        let files = DeliveredFiles { stored_by, ..archive::list_files(spooled, items) };
+        let files = DeliveredFiles { command, ..archive::list_files(spooled, items) };
 
         let has_member = items.iter().any(|it| it.attributes.kind != Kind::Socket);
         let top = archive::top_entry(tree, backup.directory);

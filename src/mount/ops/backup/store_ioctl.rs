@@ -7,14 +7,15 @@
 use super::await_request;
 use crate::cluster::delivered_files::CommandHash;
 use crate::cluster::streams::describe_failure;
+use crate::limits::STORE_LEFTOVERS_MAX;
 use crate::mount::backup::spool::store_run::RunSnapshot;
 use crate::mount::backup::spool::store_runs::Obstacle;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use fuser::{Errno, ReplyIoctl};
 use rustix::ioctl::{NoArg, Opcode, Updater, ioctl, opcode};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -29,11 +30,21 @@ const END: Opcode = opcode::read_write::<Buffer>(b'k', 0xe2);
 /// A reply has this many characters of a flaw. JSON needs up to six bytes for one.
 const FLAW_CHARS_MAX: usize = 1000;
 
-#[derive(Serialize, serde::Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Begin {
     /// The inode number of the `backup` directory.
     directory: u64,
     command: CommandHash,
+}
+
+#[derive(Serialize, Deserialize)]
+struct End {
+    /// The command's wait status.
+    status: i32,
+    /// The pids of the processes that a failed command has left.
+    leftovers: Vec<u32>,
+    /// The caller's own, which shows whether those mean the same to the daemon.
+    pid: u32,
 }
 
 /// Begins a run that lasts while `control` is open, or returns why it cannot begin yet.
@@ -54,9 +65,15 @@ pub(crate) fn attach_to_run(control: BorrowedFd<'_>) -> io::Result<()> {
     Ok(unsafe { ioctl(control, NoArg::<ATTACH>::new()) }?)
 }
 
-/// Ends the run with its command's `status`, and waits for the snapshot.
-pub(crate) fn end_run(control: &File, status: ExitStatus) -> io::Result<RunSnapshot> {
-    call::<END, _>(control, &status.into_raw())
+/// Ends the run with its command's `status`, and waits for the snapshot. While one of the
+/// `leftovers` runs, later files belong to this run.
+pub(crate) fn end_run(
+    control: &File,
+    status: ExitStatus,
+    mut leftovers: Vec<u32>,
+) -> io::Result<RunSnapshot> {
+    leftovers.truncate(STORE_LEFTOVERS_MAX);
+    call::<END, _>(control, &End { status: status.into_raw(), leftovers, pid: std::process::id() })
 }
 
 fn call<const OPCODE: Opcode, T: DeserializeOwned>(
@@ -111,14 +128,19 @@ impl Mount {
                 reply.ioctl(0, &[]);
             }),
             END => match decode(data) {
-                Some(status) => self.end_store_run(caller, fh, ExitStatus::from_raw(status), reply),
+                Some(end) => self.end_store_run(caller, fh, end, reply),
                 None => reply.error(Errno::EINVAL),
             },
             _ => self.locks.status_ioctl(caller.pid, fh, code, reply),
         }
     }
 
-    fn end_store_run(&self, caller: Caller, fh: u64, status: ExitStatus, reply: ReplyIoctl) {
+    fn end_store_run(&self, caller: Caller, fh: u64, mut end: End, reply: ReplyIoctl) {
+        let status = ExitStatus::from_raw(end.status);
+        if status.success() || end.pid != caller.pid {
+            end.leftovers.clear();
+        }
+
         let failure =
             (!status.success()).then(|| format!("its command {}", describe_failure(status)));
         let shorten = |snapshot: RunSnapshot| RunSnapshot {
@@ -127,6 +149,6 @@ impl Mount {
         };
 
         let done = await_request(&self.core, caller, fh, move |it| answer(reply, it.map(shorten)));
-        self.spool.end_run(fh, failure, done);
+        self.spool.end_run(fh, failure, &end.leftovers, done);
     }
 }

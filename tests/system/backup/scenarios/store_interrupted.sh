@@ -1,6 +1,6 @@
 # No part of a script passes for a backup if the script, `store` or the daemon is interrupted.
 . "$here/../backup/scenarios/stored_scripts.sh"
-names='handles signaled orphans killed restarted crashed idle'
+names='handles signaled orphans background killed restarted crashed idle'
 directories $names
 for name in $names; do store $name 'echo good >a' 2>/dev/null; done
 keeps_good() { soon has_health failed $1; equal "$(restored $1)" a:good; }
@@ -31,6 +31,16 @@ kill -9 $(<3)
 exits_with 137 wait $job
 is_gone $(<2)
 keeps_good orphans
+
+# A failed script's background job makes no good snapshot, and keeps no run from beginning.
+job="($until_go; echo late >b; exec sleep 600) &>/dev/null &"
+exits_with 1 store background "$job false" 2>/dev/null
+touch go
+soon has_states background 'complete suspect suspect'
+keeps_good background
+store background 'echo good >a; echo 3 >b' 2>/dev/null
+soon has_health ok background
+rm go
 
 # These scripts go on, and write another file when their first one is stored.
 declare -A jobs

@@ -1,5 +1,5 @@
-# Generated scripts run under `keepfs backup store` for $NIGHTS nights, twice in some of them. After
-# each prune, a restore equals what the last successful run has left in a local directory.
+# Generated scripts run under `keepfs backup store` for $NIGHTS nights, and some failed ones again.
+# After each prune, a restore equals what the last successful run has left in a local directory.
 . "$here/../backup/scenarios/nights.sh"
 directories 'daily 1' a b
 directories 'last 1' c d
@@ -29,17 +29,15 @@ run() {
 }
 run_all() {
     local jobs=
-    for name in $all; do run $name $1 & jobs+=" $!"; done
+    for name in "${@:2}"; do run $name $1 & jobs+=" $!"; done
     for job in $jobs; do wait $job; done
 }
 
 for n in $(seq $NIGHTS); do
     set_clock $n 2
-    run_all $n
-    if ((n % 3 == 2)); then
-        set_clock $n 9
-        run_all $n.5
-    fi
+    run_all $n $all
+    set_clock $n 9
+    run_all $n.5 $(grep -l failed {a,c,e}.health | cut -c 1)
 
     prune $n $all
     for name in $all; do

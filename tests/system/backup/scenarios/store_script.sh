@@ -1,6 +1,6 @@
 # A script under `keepfs backup store` is one snapshot, and only its success makes that a good one.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories db streams commits anew users jobs
+directories db streams commits anew users jobs settings
 
 # The directory is the script's alone, and keeps its files and directories through a pause.
 store db '[ -z "$(ls -A)" ] && mkdir day && echo 1 >day/a && sleep 3 && echo 2 >>day/a && cp day/a b' 2>said
@@ -16,12 +16,12 @@ never grep -r secret $nodes/streams/{status,snapshots/latest/}
 fails_with 'add `-- COMMAND`' keepfs backup store db --at h </dev/null
 
 # Each of these fails the node, and the next good run of the same line ends that.
-script='echo $RANDOM >$RANDOM.$RANDOM; eval "$fault"'
+script='echo $RANDOM >db; echo $RANDOM >$RANDOM.$RANDOM; eval "$fault"'
 while IFS=: read -r code why fault; do
     fault= store jobs "$script" 2>/dev/null
     soon has_health ok jobs
     good=$(restored jobs)
-    equal "$(wc -w <<<"$good")" 1
+    equal "$(wc -w <<<"$good")" 2
 
     fault=$fault exits_with $code store jobs "$script" 2>said
     grep -q "is suspect: .*$why" said || fail "$fault: $(<said)"
@@ -36,6 +36,10 @@ done <<'END'
 END
 exits_with 127 keepfs backup store streams --at h -- /no/such/script 2>/dev/null
 soon has_health failed streams
+
+# One line with two settings is two jobs.
+for name in crm shop; do db=$name store settings 'echo 1 >$db' 2>/dev/full; done
+equal "$(restored settings)" 'crm:1 shop:1'
 
 # A `commit` of the script stores the files so far.
 commit='echo >../commit'

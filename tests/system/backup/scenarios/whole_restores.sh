@@ -22,6 +22,7 @@ dump 20 | tee {deleted,grown,large}/db {grown,jobs}/new >/dev/null
 for name in deleted grown large jobs; do copy $name; done
 never copy emptied 2>/dev/null
 has_failed emptied
+fails_with 'run it under `keepfs backup store`' backup status emptied
 
 for name in deleted large; do
     equal "$(restored $name)" db=2
@@ -35,12 +36,17 @@ equal "$(restored jobs | wc -w)" 601
 backup restore deleted:/wal file >/dev/null 2>&1
 equal "$(head -n 1 file)" 1
 
-# The size check reads such a listing too.
+# The size check reads such listings too, of an earlier snapshot and of the new one.
 set_clock 2 2
 dump 1 | tee large/f{1..600} large/keep >/dev/null
 copy large
 rm large/{db,f*}
 never copy large 2>/dev/null
+rm grown/new
+dump 400 >grown/db
+copy grown
+touch grown/f{1..600} && : >grown/db
+never copy grown 2>/dev/null
 
 # A hold of a day keeps what a restore of it reads, until no held day needs it.
 step() { dump 20 >$nodes/$1/backup/$2; echo >$nodes/$1/commit; }
