@@ -37,8 +37,11 @@ pub(crate) struct DeliveredFiles {
     pub names: NameHash,
     /// Of all their names without dates.
     pub undated: NameHash,
-    /// The appended ones, and then those whose names have the lowest hashes.
+    /// Those whose names have the lowest hashes, in that order.
     pub listed: Vec<DeliveredFile>,
+    /// The names of as many others that were opened to append. Release 0.1.8 records none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more_appended: Vec<NameHash>,
     /// The command that has written them under `keepfs backup store`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<CommandHash>,
@@ -84,10 +87,12 @@ impl DeliveredFiles {
         let bytes = files.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
         let names = NameHash::of_all(files.iter().map(|it| it.name).collect());
 
-        // A file that is not listed counts as one that replaces its earlier version.
-        files.sort_by_key(|it| (!it.is_appended, it.name));
-        files.truncate(DELIVERY_NAMES_MAX);
-        DeliveredFiles { count, bytes, names, undated, listed: files, command: None }
+        files.sort_by_key(|it| it.name);
+        let others = files.split_off(count.min(DELIVERY_NAMES_MAX));
+        let appended = others.iter().filter(|it| it.is_appended).map(|it| it.name);
+        let more_appended = appended.take(DELIVERY_NAMES_MAX).collect();
+
+        DeliveredFiles { count, bytes, names, undated, listed: files, more_appended, command: None }
     }
 
     pub fn to_comment(&self) -> PaxRecord {
@@ -104,8 +109,14 @@ impl DeliveredFiles {
         let json = record.value().ok()?.strip_prefix(COMMENT_PREFIX)?;
         let files: DeliveredFiles = serde_json::from_str(json).ok()?;
         let is_valid = record.key() == Ok(COMMENT_KEY)
-            && files.listed.len() == files.count.min(DELIVERY_NAMES_MAX);
+            && files.listed.len() == files.count.min(DELIVERY_NAMES_MAX)
+            && files.more_appended.len() <= DELIVERY_NAMES_MAX;
         is_valid.then_some(files)
+    }
+
+    /// Returns whether a file that is not listed may have been opened to append.
+    pub fn may_append_to(&self, name: NameHash) -> bool {
+        self.more_appended.len() == DELIVERY_NAMES_MAX || self.more_appended.contains(&name)
     }
 
     pub fn listed_names(&self) -> impl Iterator<Item = NameHash> {
@@ -128,6 +139,8 @@ pub(crate) struct SeenNames {
     replaced: BTreeSet<NameHash>,
     appended: BTreeSet<NameHash>,
     sets: BTreeSet<NameHash>,
+    /// Read from their snapshots, and not known to be appended.
+    unlisted: BTreeSet<NameHash>,
 }
 
 impl SeenNames {
@@ -140,13 +153,21 @@ impl SeenNames {
     }
 
     /// Adds names that a manifest has no room for.
-    pub fn add_unlisted(&mut self, names: BTreeSet<NameHash>) {
-        self.replaced.extend(names);
+    pub fn add_unlisted(&mut self, names: impl IntoIterator<Item = NameHash>) {
+        self.unlisted.extend(names);
     }
 
-    /// Returns whether they have a later copy of one of these files.
-    pub fn replace_any(&self, mut names: impl Iterator<Item = NameHash>) -> bool {
-        names.any(|it| self.replaced.contains(&it))
+    /// Returns whether they have a later copy of a listed file. Release 0.1.8 has not recorded how
+    /// an unlisted file was opened, so that replaces no log.
+    pub fn replace(&self, files: &DeliveredFiles) -> bool {
+        files.listed.iter().any(|file| match file.is_appended {
+            true => self.replaced.contains(&file.name),
+            false => self.replace_name(file.name),
+        })
+    }
+
+    pub fn replace_name(&self, name: NameHash) -> bool {
+        self.replaced.contains(&name) || self.unlisted.contains(&name)
     }
 
     /// Returns whether each name of `files` is known to be among them.
@@ -280,16 +301,15 @@ mod tests {
 
     #[test]
     fn the_longest_list_is_read_from_the_start_of_an_archive() {
-        let all = files(0..9000);
+        let log = |number: u32| DeliveredFile::new(&number.to_be_bytes(), u64::MAX, true);
+        let mut all = DeliveredFiles::new((0..9000).map(log).collect(), NameHash::undated([]));
+        all.command = Some(CommandHash::for_test("dump"));
         let (key, value) = all.to_comment();
         let mut builder = tar::Builder::new(Vec::new());
         builder.append_pax_extensions([(&*key, &*value)]).unwrap();
 
         let archive = builder.into_inner().unwrap();
-        assert!(
-            archive.len() + " appended".len() * DELIVERY_NAMES_MAX
-                <= crate::limits::DELIVERY_LIST_BYTES_MAX
-        );
+        assert!(archive.len() <= crate::limits::DELIVERY_LIST_BYTES_MAX);
         assert_eq!(DeliveredFiles::from_archive(&archive), Some(all));
         assert_eq!(DeliveredFiles::from_archive(&archive[..900]), None);
     }

@@ -268,6 +268,11 @@ mod tests {
             ("with weekdays", "2 www=400; 3 db.Mon=400; 26 www=400; 27 db.Tue=1", "...!"),
             ("numbered parts of a night", "2 db-11=400; 3 db-12=1", ".."),
             ("and of the next", "2 db-11-01=400; 3 db-12-01=1; 26 db-11-02; 27 db-12-02=1", "...."),
+            (
+                "dumps beside logs",
+                "1 www=9000; 2 t*260 >>l*260=0; 25 www=9000; 26 t*260=0 >>l*260=0",
+                "...!",
+            ),
             ("a log", "2 db=400; 3 >>log=400; 26 db=400; 27 >>log=1", "...."),
             ("after an accept", "2 db=400; 26 accepted db=1; 50 db=1", "..."),
             ("a failed copy is no baseline", "2 db=20; 26 suspect db=400; 50 db=20", ".!."),

@@ -182,7 +182,11 @@ fn compare_size(
     let read = &mut |delivery: &Delivery| -> Option<Listing> {
         let snapshot = delivery.manifest.snapshot;
         let reader = reader.get_or_insert_with(|| engine.browse(&repository, snapshot).ok());
-        delivered_names::read(reader.as_deref()?, delivery)
+        let names = delivered_names::read(reader.as_deref()?, delivery);
+
+        // The writer must not wait for a stalled holder once for each snapshot.
+        reader.take_if(|_| names.is_none());
+        names
     };
 
     let earlier = deliveries::recent(catalog, &new.host)?;
@@ -194,7 +198,8 @@ fn compare_size(
     }
 
     let found = delivery.compare();
-    let advice = delivery.left_out.map(|it| advise_store(&it.manifest)).unwrap_or_default();
+    let left_out = delivery.left_out.filter(|_| delivery.facts.files.command.is_none());
+    let advice = left_out.map(|it| advise_store(&it.manifest)).unwrap_or_default();
     let loss = found.as_ref().and_then(Comparison::loss).map(|loss| advice + &loss);
     let is_early = loss.is_some() && found.as_ref().is_some_and(|it| it.may_be_early);
     let warning = found.and_then(|it| less_than_half(it.now, it.before, &it.since));

@@ -70,6 +70,22 @@ pub(crate) fn parts<'a>(neighbors: &[Neighbor<'a>]) -> Vec<&'a Delivery> {
     neighbors.iter().filter(|it| it.role == Role::Part).map(|it| it.delivery).collect()
 }
 
+/// Returns the neighbors that must stay for the night to restore as it does now: its parts, and the
+/// replaced deliveries without which an earlier one would become a part.
+pub(crate) fn needed<'a>(newest: &Delivery, neighbors: &[Neighbor<'a>]) -> Vec<&'a Delivery> {
+    let mut restored = SeenNames::default();
+    let all_parts = parts(neighbors).into_iter().chain([newest]);
+    all_parts.filter_map(Delivery::files).for_each(|files| restored.add(files));
+
+    let could_return =
+        |it: &Neighbor<'_>| it.role == Role::Replaced && !is_replaced(it.delivery, &restored);
+    let (before_last, rest) =
+        neighbors.split_at(neighbors.iter().rposition(could_return).unwrap_or(0));
+
+    let whole = before_last.iter().filter(|it| it.role != Role::Failed).map(|it| it.delivery);
+    whole.chain(parts(rest)).collect()
+}
+
 /// Returns all names of a delivery, or as many as are known.
 pub(crate) fn listing(delivery: &Delivery, read: ReadListing<'_>) -> Listing {
     let mut names = unlisted(delivery, read);
@@ -120,21 +136,31 @@ impl<'a> LaterFiles<'a> {
     fn judge_and_add(&mut self, delivery: &Delivery, read: ReadListing<'_>) -> Role {
         let mut role = Role::Replaced;
 
-        if !self.seen.replace_any(listed(delivery)) {
+        if !is_replaced(delivery, &self.seen) {
             if let Some(newest) = self.unread.take() {
-                self.seen.add_unlisted(unlisted(newest, read));
+                self.add_unlisted(newest, unlisted(newest, read));
             }
 
             let names = unlisted(delivery, read);
-            if !self.seen.replace_any(listed(delivery).chain(names.iter().copied())) {
+            let has_replaced_name = names.iter().any(|it| self.seen.replace_name(*it));
+            if !has_replaced_name && !is_replaced(delivery, &self.seen) {
                 role = Role::Part;
             }
-            self.seen.add_unlisted(names);
+            self.add_unlisted(delivery, names);
         }
 
         delivery.files().iter().for_each(|files| self.seen.add(files));
         role
     }
+
+    fn add_unlisted(&mut self, delivery: &Delivery, mut names: Listing) {
+        names.retain(|name| !delivery.files().is_some_and(|it| it.may_append_to(*name)));
+        self.seen.add_unlisted(names);
+    }
+}
+
+fn is_replaced(delivery: &Delivery, later: &SeenNames) -> bool {
+    delivery.files().is_some_and(|it| later.replace(it))
 }
 
 #[cfg(test)]
@@ -189,9 +215,30 @@ mod tests {
             ("two large jobs", "2 f*9000; 3 g*9000", "+", "+"),
             ("two large copies", "2 f*9000 wal; 3 f*9000", "-", "-"),
             ("a large step continues a log", "2 db >>log; 3 f*9000 >>log", "+", "+"),
+            ("release 0.1.8 has not recorded that", "2 db >>log; 3 f*9000 log", "+", "+"),
+            ("it also replaces a file", "2 db >>log; 3 f*9000 db >>log", "-", "+"),
+            ("two large steps share a file", "2 f*9000 db; 3 g*9000 db", "-", "+"),
+            ("two large steps share a log", "2 f*9000 >>log; 3 g*9000 >>log", "+", "+"),
+            ("two steps share many logs", "2 crm >>log*9000; 3 shop >>log*9000", "+", "+"),
         ] {
             assert_eq!(roles(history, true), expected, "{situation}");
             assert_eq!(roles(history, false), by_manifests, "{situation}");
+        }
+    }
+
+    #[test]
+    fn a_night_needs_a_replaced_delivery_only_if_that_keeps_another_out() {
+        for (history, expected) in [
+            ("2 db wal; 3 db wal; 4 db", ""),
+            ("2 www; 3 db wal; 4 db", "2"),
+            ("1 www; 2 a b; 3 b c; 4 c d", "3 1"),
+        ] {
+            let all = Vec::from_iter(history.rsplit("; ").map(|it| Example::parse(it).delivery()));
+            let neighbors = select(&all[0], &all[1..], &mut |_| None);
+
+            let hour = |it: &Delivery| (it.finished.as_second() / 3600).to_string();
+            let hours = Vec::from_iter(needed(&all[0], &neighbors).into_iter().map(hour));
+            assert_eq!(hours.join(" "), expected, "{history}");
         }
     }
 }

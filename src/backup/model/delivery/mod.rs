@@ -20,8 +20,8 @@ pub(crate) const WINDOW: SignedDuration = SignedDuration::from_hours(12);
 ///
 /// Its files are stored as their `count` and `bytes`, a hash of all `names` and one of them
 /// `undated`, and up to 256 `listed` ones as `NAME BYTES [appended]`. A hash is 64 bits of SHA-256.
-/// `command` is the hash of a command line under `keepfs backup store`. The mount sends all this as
-/// a pax comment in the stream.
+/// `more_appended` has the hashes of further appended files, and `command` that of a command line
+/// under `keepfs backup store`. The mount sends all this as a pax comment in the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeliveryFacts {
     #[serde(flatten)]

@@ -55,7 +55,7 @@ pub fn hold(
     Ok(chosen.swap_remove(0))
 }
 
-/// Holds `snapshot`, and those that a restore of `target` reads with it. Listings are not read, so
+/// Holds `snapshot`, and those that a restore of `target` needs with it. Listings are not read, so
 /// beside a large delivery it can hold one that the restore leaves out.
 fn place(catalog: &TreeCatalog, target: &Target, snapshot: &str, note: &Note) -> Result<(), Error> {
     let mut names = vec![snapshot.to_owned()];
@@ -63,7 +63,7 @@ fn place(catalog: &TreeCatalog, target: &Target, snapshot: &str, note: &Note) ->
         && let [newest, earlier @ ..] = &deliveries::up_to(catalog, &target.node, snapshot)?[..]
     {
         let neighbors = night::select(newest, earlier, &mut |_| None);
-        names.extend(night::parts(&neighbors).iter().map(|it| it.manifest.name()));
+        names.extend(night::needed(newest, &neighbors).iter().map(|it| it.manifest.name()));
     }
 
     for name in names {

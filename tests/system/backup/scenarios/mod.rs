@@ -281,10 +281,8 @@ fn database_tools_work_under_store() {
 #[test]
 fn a_restore_equals_the_last_good_run_of_a_generated_script_under_store() {
     if has_programs(&["faketime", "nc"]) {
-        seeds::each([1], |seed| {
-            let variables = || format!("SEED={seed} NIGHTS={}", seeds::sized(4, 10));
-            run_on(&["observer"], "../backup/scenarios/store_nights", &variables);
-        });
+        let variables = || format!("SEED={} NIGHTS={}", seeds::of_commit(), seeds::sized(4, 9));
+        run_on(&["observer"], "../backup/scenarios/store_nights", &variables);
     }
 }
 
