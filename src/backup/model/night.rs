@@ -71,19 +71,32 @@ pub(crate) fn parts<'a>(neighbors: &[Neighbor<'a>]) -> Vec<&'a Delivery> {
 }
 
 /// Returns the neighbors that must stay for the night to restore as it does now: its parts, and the
-/// replaced deliveries without which an earlier one would become a part.
+/// replaced deliveries that may keep an earlier one out. It needs no listing.
 pub(crate) fn needed<'a>(newest: &Delivery, neighbors: &[Neighbor<'a>]) -> Vec<&'a Delivery> {
     let mut restored = SeenNames::default();
     let all_parts = parts(neighbors).into_iter().chain([newest]);
     all_parts.filter_map(Delivery::files).for_each(|files| restored.add(files));
 
-    let could_return =
-        |it: &Neighbor<'_>| it.role == Role::Replaced && !is_replaced(it.delivery, &restored);
-    let (before_last, rest) =
-        neighbors.split_at(neighbors.iter().rposition(could_return).unwrap_or(0));
+    let mut needed = Vec::new();
+    let mut has_earlier_part = false;
+    let mut could_one_return = false;
 
-    let whole = before_last.iter().filter(|it| it.role != Role::Failed).map(|it| it.delivery);
-    whole.chain(parts(rest)).collect()
+    for &Neighbor { delivery, role, .. } in neighbors.iter().rev() {
+        let is_large = !delivery.files().is_some_and(DeliveredFiles::lists_all);
+        match role {
+            Role::Part => {
+                needed.push(delivery);
+                has_earlier_part = true;
+            }
+            Role::Replaced => {
+                needed
+                    .extend((could_one_return || is_large && has_earlier_part).then_some(delivery));
+                could_one_return |= !is_replaced(delivery, &restored);
+            }
+            Role::Failed => {}
+        }
+    }
+    needed
 }
 
 /// Returns all names of a delivery, or as many as are known.
@@ -113,15 +126,15 @@ fn unlisted(delivery: &Delivery, read: ReadListing<'_>) -> Listing {
 /// The files of the whole deliveries after the one that is judged.
 struct LaterFiles<'a> {
     seen: SeenNames,
-    /// The newest delivery, until its listing is needed.
-    unread: Option<&'a Delivery>,
+    /// Those whose listings have not been needed yet.
+    unread: Vec<&'a Delivery>,
 }
 
 impl<'a> LaterFiles<'a> {
     fn of(newest: &'a Delivery) -> LaterFiles<'a> {
         let mut seen = SeenNames::default();
         newest.files().iter().for_each(|files| seen.add(files));
-        LaterFiles { seen, unread: Some(newest) }
+        LaterFiles { seen, unread: vec![newest] }
     }
 
     fn repeat(&self, files: &DeliveredFiles) -> bool {
@@ -133,12 +146,14 @@ impl<'a> LaterFiles<'a> {
     }
 
     /// Reads listings only if the manifests do not show that the delivery is replaced.
-    fn judge_and_add(&mut self, delivery: &Delivery, read: ReadListing<'_>) -> Role {
+    fn judge_and_add(&mut self, delivery: &'a Delivery, read: ReadListing<'_>) -> Role {
         let mut role = Role::Replaced;
 
-        if !is_replaced(delivery, &self.seen) {
-            if let Some(newest) = self.unread.take() {
-                self.add_unlisted(newest, unlisted(newest, read));
+        if is_replaced(delivery, &self.seen) {
+            self.unread.push(delivery);
+        } else {
+            for later in std::mem::take(&mut self.unread) {
+                self.add_unlisted(later, unlisted(later, read));
             }
 
             let names = unlisted(delivery, read);
@@ -212,6 +227,7 @@ mod tests {
         for (situation, history, expected, by_manifests) in [
             ("a large copy has shrunk", "2 f*9000 db; 3 db", "-", "+"),
             ("a small copy has grown", "2 db wal; 3 f*9000 db", "-", "+"),
+            ("one that is replaced itself", "2 db wal; 3 f*9000 db; 4 f*9000", "--", "+-"),
             ("two large jobs", "2 f*9000; 3 g*9000", "+", "+"),
             ("two large copies", "2 f*9000 wal; 3 f*9000", "-", "-"),
             ("a large step continues a log", "2 db >>log; 3 f*9000 >>log", "+", "+"),
@@ -231,7 +247,8 @@ mod tests {
         for (history, expected) in [
             ("2 db wal; 3 db wal; 4 db", ""),
             ("2 www; 3 db wal; 4 db", "2"),
-            ("1 www; 2 a b; 3 b c; 4 c d", "3 1"),
+            ("1 www; 2 a b; 3 b c; 4 c d", "1 3"),
+            ("2 db wal; 3 f*9000 db; 4 f*9000", "2 3"),
         ] {
             let all = Vec::from_iter(history.rsplit("; ").map(|it| Example::parse(it).delivery()));
             let neighbors = select(&all[0], &all[1..], &mut |_| None);

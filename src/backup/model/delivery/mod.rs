@@ -110,43 +110,98 @@ impl Delivery {
         self.command().is_some() && self.command() == other.command()
     }
 
-    /// Returns whether it comes from the same job as `earlier`: it has the same command, or is of
-    /// another night and has the same names apart from dates.
-    fn is_rerun_of(&self, earlier: &Delivery) -> bool {
-        let both = self.files().zip(earlier.files());
-        let is_alike = both.is_some_and(|(own, other)| own.undated == other.undated);
+    fn has_undated_names_of(&self, other: &Delivery) -> bool {
+        self.files().zip(other.files()).is_some_and(|(own, other)| own.undated == other.undated)
+    }
 
-        self.has_command_of(earlier) || is_alike && !self.is_near(earlier.finished)
+    /// Returns whether it seems to come from the same job as `earlier`: it has the same command, or
+    /// is of another night and has the same names apart from dates.
+    fn is_rerun_of(&self, earlier: &Delivery) -> bool {
+        self.has_command_of(earlier)
+            || self.has_undated_names_of(earlier) && !self.is_near(earlier.finished)
     }
 }
 
-/// Returns the failed deliveries for which no later one has made up. Both are ordered newest first.
-pub(crate) fn open_failures(all: &[Delivery]) -> impl Iterator<Item = &Delivery> {
-    let failed = all.iter().enumerate().filter(|(_, it)| !it.is_good());
-    failed.filter(|(at, it)| !is_made_up_for(it, &all[..*at], &all[*at..])).map(|(_, it)| it)
+/// A failed delivery among the others of its node, which are ordered newest first.
+struct Failure<'a> {
+    failed: &'a Delivery,
+    later: &'a [Delivery],
+    earlier: &'a [Delivery],
 }
 
-/// Returns the newest open failure of each set of names or command that was once delivered, and
-/// that last good delivery. `all` is ordered newest first.
+impl<'a> Failure<'a> {
+    fn all_in(all: &'a [Delivery]) -> impl Iterator<Item = Failure<'a>> {
+        let failed = all.iter().enumerate().filter(|(_, it)| !it.is_good());
+        failed.map(|(at, failed)| Failure { failed, later: &all[..at], earlier: &all[at..] })
+    }
+
+    fn later_good(&self) -> impl DoubleEndedIterator<Item = &'a Delivery> {
+        self.later.iter().filter(|it| it.is_good())
+    }
+
+    /// Returns whether the node need not fail for it. Another job can cause that, so it does not
+    /// decide what a prune keeps.
+    fn has_ended(&self) -> bool {
+        let has_no_file = self.failed.files().is_some_and(|it| it.count == 0);
+        self.is_made_up_for()
+            || self.later_good().any(|it| has_no_file || it.is_rerun_of(self.failed))
+    }
+
+    /// Returns whether its files or its command have come again, or cannot be expected to.
+    fn is_made_up_for(&self) -> bool {
+        let failed = self.failed;
+        let Some(files) = failed.files().filter(|_| !failed.may_be_early()) else {
+            return self.later_good().next().is_some();
+        };
+
+        let needs_its_names = is_routine(files, self.earlier);
+        let mut seen = SeenNames::default();
+        self.later_good().rev().any(|next| {
+            let Some(again) = next.files() else { return true };
+            seen.add(again);
+
+            next.has_command_of(failed)
+                || !needs_its_names && !next.is_near(failed.finished)
+                || files.count > 0 && seen.contain(files)
+        })
+    }
+
+    /// Returns the last good delivery of its command, unless the command has succeeded since, or
+    /// another has delivered such files.
+    fn last_good_of_command(&self) -> Option<&'a Delivery> {
+        let last = self.earlier.iter().find(|it| it.is_good() && it.has_command_of(self.failed))?;
+        let is_followed =
+            self.later_good().any(|it| it.has_command_of(last) || it.has_undated_names_of(last));
+
+        (!is_followed).then_some(last)
+    }
+}
+
+/// Returns the failed deliveries that still fail their node. Both are ordered newest first.
+pub(crate) fn open_failures(all: &[Delivery]) -> impl Iterator<Item = &Delivery> {
+    Failure::all_in(all).filter(|it| !it.has_ended()).map(|it| it.failed)
+}
+
+/// Returns the newest failure of each set of names or command that has not come again, and its last
+/// good delivery. `all` is ordered newest first.
 pub(crate) fn evidence_of_failures(all: &[Delivery]) -> Vec<String> {
     let mut routines = BTreeSet::new();
     let mut commands = BTreeSet::new();
     let mut snapshots = Vec::new();
 
-    for failed in open_failures(all) {
-        let Some(files) = failed.files() else { continue };
-        let good = || all.iter().filter(|it| it.is_good());
+    for failure in Failure::all_in(all) {
+        let Some(files) = failure.failed.files() else { continue };
 
         let mut last_good = Vec::new();
-        if routines.insert(files.names) {
-            last_good.extend(good().find(|it| it.has_names_of(files)));
+        if !failure.is_made_up_for() && routines.insert(files.names) {
+            last_good.extend(all.iter().find(|it| it.is_good() && it.has_names_of(files)));
         }
-        if failed.command().is_some_and(|it| commands.insert(it)) {
-            last_good.extend(good().find(|it| it.has_command_of(failed)));
+        if files.command.is_some_and(|it| commands.insert(it)) {
+            last_good.extend(failure.last_good_of_command());
         }
 
         for delivery in last_good {
-            snapshots.extend([failed.manifest.name(), delivery.manifest.name()]);
+            snapshots.extend([failure.failed.manifest.name(), delivery.manifest.name()]);
         }
     }
     snapshots
@@ -180,29 +235,6 @@ pub(crate) fn evidence_of_recoveries(all: &[Delivery]) -> Vec<String> {
 /// those beyond a list cannot be found in a larger one.
 fn is_routine(files: &DeliveredFiles, earlier: &[Delivery]) -> bool {
     files.lists_all() && earlier.iter().any(|it| it.is_good() && it.has_names_of(files))
-}
-
-fn is_made_up_for(failed: &Delivery, later: &[Delivery], earlier: &[Delivery]) -> bool {
-    let Some(files) = failed.files().filter(|_| !failed.may_be_early()) else {
-        return later.iter().any(Delivery::is_good);
-    };
-
-    let needs_its_names = is_routine(files, earlier);
-    let mut seen = SeenNames::default();
-
-    for next in later.iter().rev().filter(|it| it.is_good()) {
-        let Some(again) = next.files() else { return true };
-        seen.add(again);
-        let is_next_night = !next.is_near(failed.finished);
-        if files.count == 0
-            || next.is_rerun_of(failed)
-            || is_next_night && !needs_its_names
-            || seen.contain(files)
-        {
-            return true;
-        }
-    }
-    false
 }
 
 #[cfg(test)]
@@ -242,14 +274,30 @@ mod tests {
         }
     }
 
+    /// Returns the hours of the deliveries that `select` names.
+    fn hours(history: &str, select: fn(&[Delivery]) -> Vec<String>) -> String {
+        let all = deliveries(history);
+        let names = select(&all);
+
+        let selected = all.iter().rev().filter(|it| names.contains(&it.manifest.name()));
+        Vec::from_iter(selected.map(|it| (it.finished.as_second() / 3600).to_string())).join(" ")
+    }
+
     #[test]
-    fn the_snapshots_that_decide_a_failure_of_a_command_stay() {
-        let name = |all: &[Delivery], at: usize| all[at].manifest.name();
+    fn a_failed_job_keeps_its_last_good_delivery_although_another_ends_the_failure() {
+        for (situation, history, expected) in [
+            ("numbers are taken for dates", "2 pg15; 26 suspect pg15; 50 pg16", "2 26"),
+            ("its files have come again", "2 pg15; 26 suspect pg15; 50 pg15", ""),
+            ("a command without files", "2 run:x a; 26 suspect run:x; 27 run:y b", "2 26"),
+            ("it has succeeded again", "2 run:x a; 26 suspect run:x; 27 run:x b", ""),
+            ("its line was corrected", "2 run:x a-01; 26 suspect run:x; 27 run:y a-02", ""),
+        ] {
+            assert_eq!(hours(history, evidence_of_failures), expected, "{situation}");
+        }
+    }
 
-        let open = deliveries("1 run:y b; 2 run:x a; 26 suspect run:x c; 27 run:y b");
-        assert_eq!(evidence_of_failures(&open), [name(&open, 1), name(&open, 2)]);
-
-        let ended = deliveries("2 suspect run:x a; 3 run:x b; 4 run:y c");
-        assert_eq!(evidence_of_recoveries(&ended), [name(&ended, 1)]);
+    #[test]
+    fn the_run_that_has_ended_a_failure_stays() {
+        assert_eq!(hours("2 suspect run:x a; 3 run:x b; 4 run:y c", evidence_of_recoveries), "3");
     }
 }

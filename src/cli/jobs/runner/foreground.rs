@@ -31,7 +31,7 @@ pub(crate) struct Foreground {
 
 pub(crate) struct CommandEnd {
     pub status: ExitStatus,
-    /// Its background jobs that still run.
+    /// The processes that it has left, without their descendants.
     pub leftovers: Vec<u32>,
 }
 
@@ -72,7 +72,7 @@ impl Foreground {
         self.signals.stop_witness();
         self.signals.receive(true, std::process::id());
 
-        let is_job = |pid| is_in_group(pid) && is_child(pid) && processes::is_alive(pid);
+        let is_job = |pid| is_child(pid) && processes::is_alive(pid);
         Ok(CommandEnd { status, leftovers: self.descendants.find(is_job) })
     }
 

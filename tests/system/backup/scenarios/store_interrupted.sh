@@ -33,7 +33,7 @@ is_gone $(<2)
 keeps_good orphans
 
 # A failed script's background job makes no good snapshot, and keeps no run from beginning.
-job="($until_go; echo late >b; exec sleep 600) &>/dev/null &"
+job="timeout 600 sh -c '$until_go; echo late >b; exec sleep 600' &>/dev/null &"
 exits_with 1 store background "$job false" 2>/dev/null
 touch go
 soon has_states background 'complete suspect suspect'
