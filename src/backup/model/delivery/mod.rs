@@ -110,15 +110,13 @@ impl Delivery {
         self.command().is_some() && self.command() == other.command()
     }
 
-    fn has_undated_names_of(&self, other: &Delivery) -> bool {
-        self.files().zip(other.files()).is_some_and(|(own, other)| own.undated == other.undated)
-    }
-
     /// Returns whether it seems to come from the same job as `earlier`: it has the same command, or
     /// is of another night and has the same names apart from dates.
     fn is_rerun_of(&self, earlier: &Delivery) -> bool {
-        self.has_command_of(earlier)
-            || self.has_undated_names_of(earlier) && !self.is_near(earlier.finished)
+        let both = self.files().zip(earlier.files());
+        let is_alike = both.is_some_and(|(own, other)| own.undated == other.undated);
+
+        self.has_command_of(earlier) || is_alike && !self.is_near(earlier.finished)
     }
 }
 
@@ -167,11 +165,12 @@ impl<'a> Failure<'a> {
     }
 
     /// Returns the last good delivery of its command, unless the command has succeeded since, or
-    /// another has delivered such files.
+    /// another has delivered exactly its names.
     fn last_good_of_command(&self) -> Option<&'a Delivery> {
         let last = self.earlier.iter().find(|it| it.is_good() && it.has_command_of(self.failed))?;
+        let files = last.files()?;
         let is_followed =
-            self.later_good().any(|it| it.has_command_of(last) || it.has_undated_names_of(last));
+            self.later_good().any(|it| it.has_command_of(last) || it.has_names_of(files));
 
         (!is_followed).then_some(last)
     }
@@ -290,7 +289,8 @@ mod tests {
             ("its files have come again", "2 pg15; 26 suspect pg15; 50 pg15", ""),
             ("a command without files", "2 run:x a; 26 suspect run:x; 27 run:y b", "2 26"),
             ("it has succeeded again", "2 run:x a; 26 suspect run:x; 27 run:x b", ""),
-            ("its line was corrected", "2 run:x a-01; 26 suspect run:x; 27 run:y a-02", ""),
+            ("its line was corrected", "2 run:x a; 26 suspect run:x; 27 run:y a", ""),
+            ("another number", "2 run:x pg15; 26 suspect run:x; 27 run:y pg16", "2 26"),
         ] {
             assert_eq!(hours(history, evidence_of_failures), expected, "{situation}");
         }
