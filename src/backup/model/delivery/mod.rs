@@ -145,7 +145,7 @@ impl<'a> Failure<'a> {
             || self.later_good().any(|it| has_no_file || it.is_rerun_of(self.failed))
     }
 
-    /// Returns whether its files or its command have come again, or cannot be expected to.
+    /// Returns whether its files have come again, or cannot be expected to.
     fn is_made_up_for(&self) -> bool {
         let failed = self.failed;
         let Some(files) = failed.files().filter(|_| !failed.may_be_early()) else {
@@ -158,8 +158,7 @@ impl<'a> Failure<'a> {
             let Some(again) = next.files() else { return true };
             seen.add(again);
 
-            next.has_command_of(failed)
-                || !needs_its_names && !next.is_near(failed.finished)
+            !needs_its_names && !next.is_near(failed.finished)
                 || files.count > 0 && seen.contain(files)
         })
     }
@@ -290,6 +289,7 @@ mod tests {
             ("a command without files", "2 run:x a; 26 suspect run:x; 27 run:y b", "2 26"),
             ("it has succeeded again", "2 run:x a; 26 suspect run:x; 27 run:x b", ""),
             ("its line was corrected", "2 run:x a; 26 suspect run:x; 27 run:y a", ""),
+            ("one line for two jobs", "2 run:x a; 26 suspect run:x a; 27 run:x b", "2 26"),
             ("another number", "2 run:x pg15; 26 suspect run:x; 27 run:y pg16", "2 26"),
         ] {
             assert_eq!(hours(history, evidence_of_failures), expected, "{situation}");
