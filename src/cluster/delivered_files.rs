@@ -181,16 +181,29 @@ impl SeenNames {
     /// A file that was only appended to has no later copy. That is tolerated for a small share of a
     /// delivery, such as a log beside a dump.
     pub fn cover(&self, files: &DeliveredFiles) -> bool {
-        let continued = files.listed.iter().filter(|it| self.continues(it));
-        let continued_bytes = continued.map(|it| it.bytes).fold(0, u64::saturating_add);
+        self.contain(files)
+            && total(files, |it| self.continues(it)) <= files.bytes / CONTINUED_DIVISOR
+    }
 
-        self.contain(files) && continued_bytes <= files.bytes / CONTINUED_DIVISOR
+    /// Returns the size of those `files` that they are not known to replace.
+    pub fn other_bytes(&self, files: &DeliveredFiles) -> u64 {
+        match self.contain(files) {
+            true => total(files, |it| self.continues(it)),
+            false => {
+                files.bytes.saturating_sub(total(files, |it| self.replaced.contains(&it.name)))
+            }
+        }
     }
 
     /// Returns whether they have only later parts of `file`.
     pub fn continues(&self, file: &DeliveredFile) -> bool {
         self.appended.contains(&file.name) && !self.replaced.contains(&file.name)
     }
+}
+
+/// Returns the size of the listed `files` that are counted.
+fn total(files: &DeliveredFiles, is_counted: impl Fn(&DeliveredFile) -> bool) -> u64 {
+    files.listed.iter().filter(|it| is_counted(it)).map(|it| it.bytes).fold(0, u64::saturating_add)
 }
 
 impl NameHash {

@@ -21,6 +21,7 @@ use crate::backup::model::delivery::{Delivery, DeliveryFacts};
 use crate::backup::model::night::{self, ReadListing, Role};
 use crate::backup::model::shrinkage::{BYTES_MIN, has_shrunk, shrinkage};
 use crate::backup::model::walk_notes::Extent;
+use crate::cluster::delivered_files::SeenNames;
 use jiff::{SignedDuration, Timestamp};
 
 /// This time up to the last good delivery includes each step of a daily routine.
@@ -49,6 +50,7 @@ pub(super) struct NewDelivery<'a> {
     pub facts: DeliveryFacts,
     finished: Timestamp,
     archive_bytes: u64,
+    restored_bytes: u64,
     /// The newest delivery with other files that its night lacks, because that is replaced.
     pub left_out: Option<&'a Delivery>,
     /// Back to the last one that was accepted.
@@ -65,7 +67,9 @@ impl<'a> NewDelivery<'a> {
 
         let parts = night::parts(&neighbors);
         let sizes = parts.into_iter().filter(|it| it.is_good()).map(Delivery::bytes);
-        let night_bytes = sizes.fold(new.bytes(), u64::saturating_add);
+        let restored_bytes = sizes.fold(new.bytes(), u64::saturating_add);
+
+        let night_bytes = distinct_bytes(&new, earlier);
 
         let accepted = earlier.iter().position(|it| it.manifest.is_accepted());
         let earlier = accepted.map_or(earlier, |at| &earlier[..=at]);
@@ -73,11 +77,17 @@ impl<'a> NewDelivery<'a> {
         let matched_before = oldest.map_or(0, |it| it.delivery.finished.as_second());
 
         let alone = new.facts.expect("a new delivery lists its files");
-        let facts = DeliveryFacts { night_bytes, matched_before, ..alone };
+        let facts = DeliveryFacts {
+            night_bytes,
+            restored_bytes: Some(restored_bytes),
+            matched_before,
+            ..alone
+        };
         NewDelivery {
             facts,
             finished: new.finished,
             archive_bytes: new.manifest.bytes,
+            restored_bytes,
             left_out,
             earlier,
         }
@@ -130,11 +140,11 @@ impl<'a> NewDelivery<'a> {
     fn with_last_day(&self) -> Option<Comparison> {
         let steps = last_day(self.steps());
 
-        let smallest = steps.iter().min_by_key(|it| it.night_bytes())?;
+        let smallest = steps.iter().min_by_key(|it| it.restored_bytes())?;
         let largest = steps.iter().map(|it| it.bytes()).max()?;
         Some(Comparison {
-            now: comparable_size(self.facts.night_bytes, self.archive_bytes, smallest),
-            before: smallest.night_bytes().min(largest),
+            now: comparable_size(self.restored_bytes, self.archive_bytes, smallest),
+            before: smallest.restored_bytes().min(largest),
             since: smallest.manifest.name(),
             // An earlier release has joined some steps into one delivery.
             may_be_early: self.facts.files.are_appended() || smallest.facts.is_none(),
@@ -144,7 +154,7 @@ impl<'a> NewDelivery<'a> {
     /// Compares its night with the last delivery that was much larger, if a whole small night has
     /// passed. This finds a missing dump that should have followed a small first step.
     fn with_former_size(&self) -> Option<Comparison> {
-        let now = |other| comparable_size(self.facts.night_bytes, self.archive_bytes, other);
+        let now = |other| comparable_size(self.restored_bytes, self.archive_bytes, other);
         let has_lasted =
             |it: &Unmatched<'_>| it.first_small.is_some_and(|it| !it.is_near(self.finished));
 
@@ -153,6 +163,21 @@ impl<'a> NewDelivery<'a> {
         let since = other.manifest.name();
         Some(Comparison { now: now(other), before: other.bytes(), since, may_be_early: true })
     }
+}
+
+/// Returns [`DeliveryFacts::night_bytes`].
+fn distinct_bytes(new: &Delivery, earlier: &[Delivery]) -> u64 {
+    let mut seen = SeenNames::default();
+    let mut bytes = new.bytes();
+    new.files().iter().for_each(|files| seen.add(files));
+
+    let near = earlier.iter().take_while(|it| it.is_near(new.finished));
+    for delivery in near.filter(|it| it.is_good()) {
+        let more = delivery.files().map_or(delivery.bytes(), |it| seen.other_bytes(it));
+        bytes = bytes.saturating_add(more);
+        delivery.files().iter().for_each(|files| seen.add(files));
+    }
+    bytes
 }
 
 /// Returns the size to compare with `other`. An earlier release has recorded only the size of its
@@ -192,7 +217,7 @@ fn is_match(earlier: &Delivery, later: &Delivery) -> bool {
     let size = match later.is_near(earlier.finished) {
         // Its night can include the earlier one, so it counts only if it replaces that.
         true => earlier.files().filter(|it| later.has_names_of(it)).map(|_| later.bytes()),
-        false => Some(comparable_size(later.night_bytes(), later.manifest.bytes, earlier)),
+        false => Some(comparable_size(later.restored_bytes(), later.manifest.bytes, earlier)),
     };
     later.is_good() && size.is_some_and(|it| !has_shrunk(earlier.bytes(), it))
 }
@@ -293,6 +318,15 @@ mod tests {
             ("a large one has lost its dump", "2 db=400; 3 f*9000=0 db=0", ".!"),
             ("a script rewrites a status file", "2 db=400 status=0; 3 status=0", ".!"),
         ]);
+    }
+
+    #[test]
+    fn retention_is_told_of_the_files_that_a_restore_leaves_out() {
+        let earlier = [Example::parse("2 crm=300 stamp=1").delivery()];
+        let new = Example::parse("3 shop=200 stamp=1").delivery();
+
+        let facts = NewDelivery::new(new, &earlier, &mut |_| None).facts;
+        assert_eq!((facts.night_bytes, facts.restored_bytes), (501 << 10, Some(201 << 10)));
     }
 
     #[test]

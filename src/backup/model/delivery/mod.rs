@@ -26,8 +26,13 @@ pub(crate) const WINDOW: SignedDuration = SignedDuration::from_hours(12);
 pub(crate) struct DeliveryFacts {
     #[serde(flatten)]
     pub files: DeliveredFiles,
-    /// Its size with that of the good parts of its [night](super::night).
+    /// The size of the distinct files in it and in the good deliveries of the [`WINDOW`] before it.
+    /// Retention reads this, so that it protects the files that a restore leaves out too.
     pub night_bytes: u64,
+    /// Its size with that of the good parts of its [night](super::night), for the size check.
+    /// Release 0.1.8 does not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_bytes: Option<u64>,
     /// Whether it has failed only because the rest of its night had not arrived yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_early: bool,
@@ -40,7 +45,13 @@ pub(crate) struct DeliveryFacts {
 impl DeliveryFacts {
     /// Returns the facts of a delivery that follows no other.
     pub fn alone(files: DeliveredFiles) -> DeliveryFacts {
-        DeliveryFacts { night_bytes: files.bytes, files, is_early: false, matched_before: 0 }
+        DeliveryFacts {
+            night_bytes: files.bytes,
+            restored_bytes: None,
+            files,
+            is_early: false,
+            matched_before: 0,
+        }
     }
 
     fn of(manifest: &[u8]) -> Option<DeliveryFacts> {
@@ -95,6 +106,11 @@ impl Delivery {
 
     pub fn night_bytes(&self) -> u64 {
         self.facts.as_ref().map_or(self.manifest.bytes, |it| it.night_bytes)
+    }
+
+    /// Returns the size of what a restore gives if it is the newest.
+    pub fn restored_bytes(&self) -> u64 {
+        self.facts.as_ref().and_then(|it| it.restored_bytes).unwrap_or(self.night_bytes())
     }
 
     pub fn has_names_of(&self, files: &DeliveredFiles) -> bool {
