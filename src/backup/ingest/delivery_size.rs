@@ -12,7 +12,7 @@
 //!   their last 26 hours. A date is any number of two or more digits, or the English name of a day
 //!   or a month.
 //! - Its night has less than a tenth of each night, and of the largest delivery, in the 26 hours up
-//!   to the last good one.
+//!   to the last good one. This is also checked with the files that a restore leaves out.
 //! - For over twelve hours, all nights have had less than a tenth of an earlier delivery, and no
 //!   good night since then has had more, nor a good delivery with the same names. Forgetting that
 //!   earlier one can end the failure, as `accept` does.
@@ -95,7 +95,13 @@ impl<'a> NewDelivery<'a> {
 
     /// Returns a comparison that shows a loss, or else one that may deserve a warning.
     pub fn compare(&self) -> Option<Comparison> {
-        let all = [self.with_own_job(), self.with_last_day(), self.with_former_size()];
+        let all = [
+            self.with_own_job(),
+            self.with_last_day(self.restored_bytes, Delivery::restored_bytes),
+            // Beside a small job that replaces the others, only this shows that they have stopped.
+            self.with_last_day(self.facts.night_bytes, Delivery::night_bytes),
+            self.with_former_size(),
+        ];
         let all = all.into_iter().flatten().filter(|it| it.before >= BYTES_MIN);
         all.min_by_key(|it| it.loss().is_none())
     }
@@ -137,14 +143,14 @@ impl<'a> NewDelivery<'a> {
 
     /// Compares its night so far with the smallest step of the last day. A night that has as much
     /// as the largest delivery has not shrunk, because a frequent job may have had a break.
-    fn with_last_day(&self) -> Option<Comparison> {
+    fn with_last_day(&self, own_night: u64, night: fn(&Delivery) -> u64) -> Option<Comparison> {
         let steps = last_day(self.steps());
 
-        let smallest = steps.iter().min_by_key(|it| it.restored_bytes())?;
+        let smallest = steps.iter().min_by_key(|it| night(it))?;
         let largest = steps.iter().map(|it| it.bytes()).max()?;
         Some(Comparison {
-            now: comparable_size(self.restored_bytes, self.archive_bytes, smallest),
-            before: smallest.restored_bytes().min(largest),
+            now: comparable_size(own_night, self.archive_bytes, smallest),
+            before: night(smallest).min(largest),
             since: smallest.manifest.name(),
             // An earlier release has joined some steps into one delivery.
             may_be_early: self.facts.files.are_appended() || smallest.facts.is_none(),
@@ -314,6 +320,11 @@ mod tests {
             ("a new log", "2 db=400; 26 >>log=1; 27 db=400; 50 >>log=1", ".?.."),
             ("a frequent job has had a break", "1 a; 2 b; 3 c; 20 d=11", "...."),
             ("an hourly copy is emptied", "2 f*20 keep=0; 3 f*20 keep=0; 4 keep=0", "..!"),
+            (
+                "a dump stops beside a small job",
+                "1 db=400 x=0; 2 accepted c=20 x=0; 3 db=400 x=0; 16 c=20 x=0",
+                "...!",
+            ),
             ("a large one is emptied", "2 f*9000 keep=0; 3 keep=0", ".!"),
             ("a large one has lost its dump", "2 db=400; 3 f*9000=0 db=0", ".!"),
             ("a script rewrites a status file", "2 db=400 status=0; 3 status=0", ".!"),
