@@ -3,10 +3,11 @@
 //! ```text
 //! cargo run --features sim --example simulate -- SEED [--replicas N] [--seeds COUNT] [--quiet]
 //! cargo run --features sim --example simulate -- SEED --trials [--without RULE] [--seconds N]
+//! cargo run --features sim --example simulate -- SEED --slow [--without RULE] [--seconds N]
 //! ```
 
 use clap::Parser;
-use keepfs::sim::trials::{Rule, run_trial};
+use keepfs::sim::trials::{Rule, run_slow_trial, run_trial};
 use keepfs::sim::{Report, Settings, run};
 use std::io::{BufWriter, Write, stdout};
 use std::panic::catch_unwind;
@@ -39,7 +40,10 @@ struct Arguments {
     /// Let each seed choose the kind of cluster, as in the tests.
     #[arg(long, conflicts_with_all = ["replicas", "observers", "faultless", "sleepers"])]
     trials: bool,
-    /// Take out this safety rule.
+    /// Let each seed choose slow disks and links, and assert progress.
+    #[arg(long, conflicts_with_all = ["replicas", "observers", "faultless", "sleepers", "trials"])]
+    slow: bool,
+    /// Take out this rule.
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     without: Option<Rule>,
     /// Print only the result, without the trace.
@@ -55,6 +59,9 @@ fn parse_rule(name: &str) -> Result<Rule, String> {
 fn simulate(seed: u64, arguments: &Arguments) -> Report {
     if arguments.trials {
         return run_trial(seed, !arguments.quiet);
+    }
+    if arguments.slow {
+        return run_slow_trial(seed, !arguments.quiet);
     }
 
     let settings = Settings {

@@ -3,8 +3,8 @@
 
 use super::health::HostFacts;
 use super::session_lease::SessionLease;
-use super::{Cluster, Failure};
-use crate::tree::LockView;
+use super::{Cluster, Done, Failure, Yielding};
+use crate::tree::{Command, LockView, SessionId};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -31,6 +31,9 @@ pub(crate) trait MountHost {
 
     /// Runs a barrier, and asks that writers wait for this client for one read lease from now.
     fn request_read_lease(&self, done: LeaseCallback);
+
+    /// Like [`Cluster::submit`], for a large change that lets small ones pass while it waits.
+    fn submit_yielding(&self, session: SessionId, command: Command, yielding: Yielding, done: Done);
 
     fn session_lease(&self) -> &SessionLease;
 
@@ -63,7 +66,7 @@ pub(crate) trait HostedMount: Send + Sync {
     /// Tells a mount, which does not poll for that while it is idle.
     fn on_quorum_lost(&self) {}
 
-    /// Tells an observer's mount that its reads wait for a download that makes progress.
+    /// Tells a mount that its reads wait for a download that makes progress.
     fn on_download(&self) {}
 
     /// Returns whether the mount has had a current tree since its start, or needs none.
@@ -91,6 +94,10 @@ impl HostedMounts {
 
     pub fn on_quorum_lost(&self) {
         self.all().iter().for_each(|mount| mount.on_quorum_lost());
+    }
+
+    pub fn on_download(&self) {
+        self.all().iter().for_each(|mount| mount.on_download());
     }
 
     pub fn all(&self) -> Vec<Arc<dyn HostedMount>> {

@@ -105,10 +105,11 @@ settings! {
     /// four times `election_timeout`, so that sessions survive a leader change.
     session_timeout: Span = Span::secs(10);
     /// How long a replica waits without hearing from a leader before it starts an election. Unless
-    /// a majority misses the leader too, the wait is randomized up to twice this value. A shorter
-    /// timeout speeds up failover, but risks needless elections. 100ms to 1m, and at least four
-    /// times `heartbeat`, so that one late message causes no election. If `heartbeat` is over
-    /// 125ms, the default is 1s.
+    /// a majority misses the leader too, the wait is randomized up to twice this value. During an
+    /// election, slow disks and each failed attempt extend it, up to 16 times. A shorter timeout
+    /// speeds up failover, but risks needless elections. 100ms to 1m, and at least four times
+    /// `heartbeat`, so that one late message causes no election. If `heartbeat` is over 125ms, the
+    /// default is 1s.
     election_timeout: Span = Span::millis(500);
     /// The interval between an idle leader's heartbeats. A shorter interval allows a shorter
     /// `election_timeout`, but sends more messages. 10ms to 10s.

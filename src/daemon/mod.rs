@@ -39,6 +39,7 @@ use crate::mount::MountHandle;
 use crate::mount::keeper::Predecessors;
 use crate::node::{Node, Start, founders};
 use crate::tree::Program;
+use crate::util::atomic_file;
 use crate::util::{daemon_directory, host_names, panics};
 use crossbeam_channel::{Receiver, never};
 use health::HealthMonitor;
@@ -285,7 +286,13 @@ impl PidFile {
     fn write(data: &Path) -> Result<PidFile, Error> {
         let path = data.join("pid");
         let pid = format!("{}\n", std::process::id());
-        permissions::replace_file(&path, pid.as_bytes()).map_err(Error::file("write", &path))?;
+
+        // A pid means nothing after a power cut, so a restart does not wait for a sync of it.
+        let temporary = path.with_extension(atomic_file::EXTENSION);
+        let _ = fs::remove_file(&temporary);
+        permissions::write(&temporary, pid.as_bytes())
+            .and_then(|()| fs::rename(&temporary, &path))
+            .map_err(Error::file("write", &path))?;
         Ok(PidFile(path))
     }
 }

@@ -8,7 +8,7 @@ use super::{fingerprint, permissions, replacement, seed};
 use crate::error::Error;
 use crate::replica::SnapshotMark;
 use crate::tree::{Incarnation, Tree};
-use crate::util::{atomic_file, fsync};
+use crate::util::{atomic_file, fsync, threads};
 use rustix::fs::FlockOperation;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -47,6 +47,14 @@ impl DataDirectory {
     /// [`Error::DataDirectory`] if another process holds the lock, or the directory holds unrelated
     /// files.
     pub fn open(path: &Path) -> Result<DataDirectory, Error> {
+        let directory = DataDirectory::open_unsynced(path)?;
+        directory.sync_inherited()?;
+        Ok(directory)
+    }
+
+    /// Like [`DataDirectory::open`], but the caller must call [`DataDirectory::sync_inherited`]
+    /// before it relies on the identity or on a name.
+    pub(crate) fn open_unsynced(path: &Path) -> Result<DataDirectory, Error> {
         permissions::create_directory(path)?;
         reject_foreign(path)?;
         let lock = lock(path)?;
@@ -54,9 +62,18 @@ impl DataDirectory {
         for part in ["log", "snapshots", "backup"] {
             permissions::create_directory(&path.join(part))?;
         }
-        sync_inherited(path).map_err(Error::file("sync", path))?;
+
+        // What these two leave is deleted because the identity exists.
+        if seed::exists(path) || replacement::is_staged(path) {
+            sync_inherited(path).map_err(Error::file("sync", path))?;
+        }
         replacement::complete(path)?;
         Ok(DataDirectory { path: path.to_path_buf(), lock, is_unlocked: AtomicBool::new(false) })
+    }
+
+    /// Makes the identity durable, and the names in and above the directory.
+    pub(crate) fn sync_inherited(&self) -> Result<(), Error> {
+        sync_inherited(&self.path).map_err(Error::file("sync", &self.path))
     }
 
     /// Releases the lock before the drop. All writers must have ended.
@@ -211,12 +228,16 @@ impl DataDirectory {
 /// identity, and a seed is deleted because it exists.
 fn sync_inherited(directory: &Path) -> io::Result<()> {
     let identity = directory.join("identity");
-    if identity.exists() {
-        fsync::sync_file(&identity)?;
-    }
+    let mut own = vec![directory.to_owned()];
+    own.extend(identity.exists().then_some(identity));
+    let names = fsync::names_leading_to(directory)?;
 
-    fsync::sync_directory(directory)?;
-    fsync::names_leading_to(directory)?.iter().try_for_each(|name| fsync::sync_name(name))
+    let (own, names) = threads::both(
+        "sync",
+        || fsync::at_once(&own, &|path| fsync::sync_file(path)),
+        || fsync::at_once(&names, &|name| fsync::sync_name(name)),
+    );
+    own.and(names)
 }
 
 /// Rejects a directory that has no identity and holds unrelated files, whose permissions keepfs

@@ -38,6 +38,11 @@ pub(super) fn replace(
     complete(data)
 }
 
+/// Returns whether a replacement has begun and not ended.
+pub(super) fn is_staged(data: &Path) -> bool {
+    data.join(STAGING).exists()
+}
+
 /// Runs step 3 if step 2 was done and step 3 was not. The caller holds the directory's lock.
 pub(super) fn complete(data: &Path) -> Result<(), Error> {
     let staging = data.join(STAGING);

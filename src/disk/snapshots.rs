@@ -85,11 +85,10 @@ impl Snapshots {
     /// answered, on the strength of them.
     pub(super) fn sync(&self) -> io::Result<()> {
         // Recovery skips a file that it cannot open.
-        for file in self.list()?.iter().filter_map(|it| File::open(&it.path).ok()) {
-            file.sync_all()?;
-        }
+        let mut files = Vec::from_iter(self.list()?.iter().flat_map(|it| File::open(&it.path)));
+        files.push(File::open(&self.path)?);
 
-        fsync::sync_directory(&self.path)
+        fsync::at_once(&files, &File::sync_all)
     }
 
     /// Lists the snapshots, newest first.

@@ -21,8 +21,8 @@ pub fn record_peer(
     incarnation: Incarnation,
     boot_id: u64,
 ) -> Result<(), String> {
-    let mut stored = shared.services.identity.lock();
-    let mut identity = stored.clone();
+    let _writing = shared.services.identity_writer.lock();
+    let mut identity = shared.services.identity.lock().clone();
     let Some(member) = identity.members.iter_mut().find(|member| member.id == id) else {
         return Ok(());
     };
@@ -36,7 +36,7 @@ pub fn record_peer(
     member.incarnation = incarnation;
     identity.heard.insert(id, boot_id);
     shared.published.foreign_members.lock().remove(&id);
-    store_if_changed(shared, &mut stored, identity)?;
+    store_if_changed(shared, identity)?;
     if is_first_contact {
         shared.services.peers.keep_met(id, incarnation);
         let _ = shared.queues.inbox.send(Job::Input(Input::Met { peer: id, incarnation }));
@@ -53,7 +53,8 @@ pub fn store_membership(
     cluster: Option<u128>,
     mut members: Vec<Member>,
 ) -> Vec<Member> {
-    let mut stored = shared.services.identity.lock();
+    let _writing = shared.services.identity_writer.lock();
+    let stored = shared.services.identity.lock().clone();
     let mut identity = stored.clone();
     identity.cluster = cluster.or(identity.cluster);
     merge_incarnations(&mut members, &identity.members);
@@ -66,21 +67,18 @@ pub fn store_membership(
         });
         identity.members = members.clone();
     }
-    if let Err(error) = store_if_changed(shared, &mut stored, identity) {
+    if let Err(error) = store_if_changed(shared, identity) {
         shared.fail(error);
     }
     members
 }
 
-/// Writes `identity` to disk if it differs from `stored`.
-fn store_if_changed(
-    shared: &Shared,
-    stored: &mut Identity,
-    identity: Identity,
-) -> Result<(), String> {
-    if *stored != identity {
+/// Writes `identity` to disk if it has changed. The caller holds `identity_writer`.
+fn store_if_changed(shared: &Shared, identity: Identity) -> Result<(), String> {
+    let has_changed = *shared.services.identity.lock() != identity;
+    if has_changed {
         shared.services.directory.write_identity(&identity).map_err(|error| error.to_string())?;
-        *stored = identity;
+        *shared.services.identity.lock() = identity;
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::cluster::mount_host::LeaseCallback;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::rpc::observer::PREPARE_RESTART_TIMEOUT;
 use crate::replica::{ClientId, Failure, Input, MembersAnswer, PeerMessage, Persist, SnapshotMark};
+use crate::session::Yielding;
 use crate::tree::projection::Viewer;
 use crate::tree::{Command, Incarnation, Level, Name, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
@@ -54,6 +55,7 @@ pub enum Job {
     Submit {
         session: SessionId,
         command: Command,
+        yielding: Option<Yielding>,
         done: Done,
         submitted: Instant,
     },

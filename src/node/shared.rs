@@ -53,6 +53,9 @@ pub struct Services {
     pub directory: DataDirectory,
     /// The current content of the identity file.
     pub identity: Mutex<Identity>,
+    /// Held while that file is changed. Every handshake reads `identity`, and must not wait for
+    /// the disk: a restarted peer would not hear from its leader meanwhile.
+    pub identity_writer: Mutex<()>,
     pub boot_ids: BootIds,
     /// `None` once the node has stopped. The log holds a lock and a thread of its own.
     disk: RwLock<Option<Arc<dyn Disk>>>,
@@ -170,6 +173,7 @@ impl Shared {
             services: Services {
                 directory: parts.directory,
                 identity: Mutex::new(parts.identity),
+                identity_writer: Mutex::default(),
                 boot_ids: parts.boot_ids,
                 disk: RwLock::new(Some(parts.disk)),
                 snapshots: parts.snapshots,

@@ -60,6 +60,7 @@ use rpc::join;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use wire::framed::Frames;
@@ -154,6 +155,8 @@ struct Shared {
     hints: hints::Hints,
     /// The time of the last message from each peer.
     last_message: Mutex<BTreeMap<ReplicaId, Instant>>,
+    /// Whether a part of a large message or of a snapshot has arrived since it was last asked for.
+    has_download: AtomicBool,
     last_addresses: LastAddresses,
     links: Mutex<BTreeMap<ReplicaId, Arc<Link>>>,
     listener: Listener,
@@ -188,12 +191,25 @@ impl Shared {
         self.last_message.lock().insert(id, Instant::now());
     }
 
+    fn note_download(&self) {
+        self.has_download.store(true, Ordering::Relaxed);
+    }
+
     fn has_message_since(&self, id: ReplicaId, since: Instant) -> bool {
         self.last_message.lock().get(&id).is_some_and(|at| *at > since)
     }
 }
 
 impl Peers {
+    pub(crate) fn note_download(&self) {
+        self.shared.note_download();
+    }
+
+    /// Returns whether a part of a large message or of a snapshot has arrived since the last call.
+    pub(crate) fn take_download(&self) -> bool {
+        self.shared.has_download.swap(false, Ordering::Relaxed)
+    }
+
     /// Creates the transport. It neither accepts nor dials until [`Peers::run`] is called.
     pub fn new(listener: Listener, config: PeersConfig) -> Result<Peers, Error> {
         let subject = replica_subject(&config.name, config.incarnation, config.cluster);
@@ -211,6 +227,7 @@ impl Peers {
             ex_members: ExMembers::default(),
             hints: hints::Hints::default(),
             last_message: Mutex::default(),
+            has_download: AtomicBool::new(false),
             last_addresses: LastAddresses::default(),
             links: Mutex::default(),
             listener,

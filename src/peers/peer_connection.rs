@@ -96,6 +96,9 @@ impl PeerConnection {
         while self.frames.has_frame()? {
             self.read_message(messages)?;
         }
+        if self.frames.unparsed_bytes() > 0 {
+            shared.note_download();
+        }
         read_result
     }
 

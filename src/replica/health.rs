@@ -31,6 +31,9 @@ use std::time::Duration;
 /// disk. One is not enough: disks on shared storage do not stop or resume at the same instant.
 const PROBES: u32 = 10;
 
+/// A download counts as going on for this many nanoseconds after its last bytes.
+const DOWNLOAD_GAP_MAX: u64 = 2_000_000_000;
+
 /// A replica's ability to store and to apply the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Health {
@@ -50,6 +53,11 @@ pub(super) struct HealthMonitor {
     applied: Zxid,
     /// Since when this replica is behind and has applied nothing.
     stuck_since: Option<u64>,
+    /// The highest index that a barrier has had to wait for. Unlike `leader_index`, it does not
+    /// travel behind the entries.
+    read_index: Zxid,
+    /// When this replica last applied an entry, or got a part of a message or snapshot.
+    downloaded_at: Option<u64>,
     probes: Option<Probes>,
 }
 
@@ -82,13 +90,35 @@ impl HealthMonitor {
         }
     }
 
+    pub(super) fn record_read_index(&mut self, index: Zxid) {
+        self.read_index = self.read_index.max(index);
+    }
+
+    pub(super) fn record_download(&mut self, now: u64) {
+        self.downloaded_at = Some(now);
+    }
+
+    pub(super) fn is_downloading(&self, ctx: &Context) -> bool {
+        self.downloaded_at.is_some_and(|at| ctx.now.monotonic < at + DOWNLOAD_GAP_MAX)
+    }
+
+    /// Returns whether this replica lacks committed entries, and is getting them.
+    pub(super) fn is_catching_up(&self, ctx: &Context) -> bool {
+        let is_held_up = self.health.cannot_apply && self.health.disk_stalled_for.is_some();
+        let is_behind = ctx.applied < self.read_index.max(self.leader_index);
+
+        is_behind && self.is_downloading(ctx) && !is_held_up
+    }
+
     /// Updates the health. `stall` is the duration of the current stall, if there is one.
     pub(super) fn update(&mut self, ctx: &Context, stall: Option<u64>) {
         let now = ctx.now.monotonic;
         let is_behind = ctx.applied < self.leader_index.max(ctx.raw.raft.raft_log.committed);
         let is_stuck = is_behind && ctx.applied == self.applied;
         self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
-        self.applied = ctx.applied;
+        if std::mem::replace(&mut self.applied, ctx.applied) < ctx.applied {
+            self.record_download(now);
+        }
 
         // With a working disk, a large entry or a snapshot may still be on its way.
         let limit = if stall.is_some() { STALL } else { ctx.config.session_timeout };

@@ -94,8 +94,11 @@ use consensus::commit_notice::LastAck;
 use consensus::detour::Detour;
 use consensus::early_commit::EarlyCommit;
 use consensus::fast_failover::Failover;
+use consensus::late_votes::Campaign;
+use consensus::patience::Patience;
 use consensus::propose::Proposer;
 use consensus::read_index::{ContextSerials, ReadIndexQueue};
+use consensus::receipts::Receipts;
 use context::{Context, Leadership};
 use divergence::DivergenceCheck;
 use health::HealthMonitor;
@@ -125,7 +128,10 @@ pub struct Replica {
     context_serials: ContextSerials,
     early_commit: EarlyCommit,
     last_ack: LastAck,
+    receipts: Receipts,
     failover: Failover,
+    patience: Patience,
+    campaign: Campaign,
     detour: Detour,
 
     clients: Clients,
@@ -179,7 +185,10 @@ impl Replica {
             context_serials: ContextSerials::default(),
             early_commit: EarlyCommit::default(),
             last_ack: LastAck::default(),
+            receipts: Receipts::default(),
             failover: Failover::default(),
+            patience: Patience::new(raw.raft.term),
+            campaign: Campaign::default(),
             detour: Detour::default(),
             clients: Clients::default(),
             relay: Relay::default(),

@@ -149,6 +149,8 @@ impl Replica {
             old_followers::prevent_early_ack(&self.ctx, &self.sessions, &mut batch.entries);
         }
 
+        self.receipts.on_append(&self.ctx, &batch.entries);
+
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.ctx.config.id.0;
@@ -162,6 +164,7 @@ impl Replica {
             }
             Err(error) => {
                 ::log::debug!("raft dropped proposals: {error}");
+                self.receipts.on_dropped(&self.ctx);
                 self.clients.dropped(self.ctx.now.monotonic);
             }
         }
@@ -264,7 +267,12 @@ impl Replica {
         messages.extend(ready.take_persisted_messages());
         self.coherence.peer_leases.mark(&mut messages, self.ctx.now.monotonic);
         ContextSerials::remove_from_responses(&mut messages);
+        for message in &messages {
+            self.patience.on_sent(message, self.ctx.now.monotonic);
+            self.campaign.on_sent(message);
+        }
         for state in ready.take_read_states() {
+            self.monitor.record_read_index(state.index);
             self.reads.confirm(&state.request_ctx, state.index);
         }
 

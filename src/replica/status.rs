@@ -67,6 +67,16 @@ impl Replica {
         self.monitor.health()
     }
 
+    /// Records that a part of a large message, or of a snapshot, has arrived.
+    pub(crate) fn note_download(&mut self) {
+        self.monitor.record_download(self.ctx.now.monotonic);
+    }
+
+    /// Returns whether this replica has a leader, and is downloading what that has committed.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.ctx.leadership.leader.is_some() && self.monitor.is_catching_up(&self.ctx)
+    }
+
     /// Returns the index up to which the log on disk is this replica's log.
     pub(crate) fn durable_index(&self) -> u64 {
         self.ctx.raw.raft.raft_log.persisted

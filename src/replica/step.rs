@@ -2,16 +2,17 @@
 
 use super::clients::observers::InterestUpdate;
 use super::coherence::old_followers;
-use super::consensus::probing;
+use super::consensus::patience::Patience;
 use super::consensus::read_index::ReadRequest;
+use super::consensus::{late_votes, probing};
 use super::inbound::validate::{self, MessageVerdict};
 use super::log::slabs;
 use super::membership::Requester;
 use super::membership::plan::MemberRequest;
 use super::membership::recovery::{self, RecoveredTerm};
 use super::{Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
-use crate::session::signals::Pledged;
-use crate::session::{Client, ClientId};
+use crate::session::signals::{Pledged, Receipt};
+use crate::session::{Client, ClientId, Yielding};
 use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::rules::Rule;
 use protobuf::Message as _;
@@ -29,7 +30,7 @@ impl Replica {
         match input {
             Input::Tick => self.tick(),
             Input::Received { from, message } => self.receive(from, message),
-            Input::Submit { id, session, command } => self.on_submit(id, session, command),
+            Input::Submit { id, session, command } => self.on_submit(id, session, command, None),
             Input::Attach { client, name } => self.clients.attach(&self.ctx, client, &name),
             Input::AwaitSession { client, id } => {
                 self.clients.await_session(&self.ctx, &mut self.outbox, client, id)
@@ -114,8 +115,12 @@ impl Replica {
             PeerMessage::Recall { term, zxid } => {
                 old_followers::release_open_early_ack(&self.ctx, &mut self.outbox, from, term, zxid)
             }
-            // Addressed to an earlier process of this replica, which ran an older version.
-            PeerMessage::Discharge { .. } => {}
+            // Any other is addressed to an earlier process, which ran an older version.
+            PeerMessage::Discharge { term, zxid, end, filler } => {
+                if let Some(receipt) = Receipt::decode(term, zxid, end, &filler) {
+                    self.on_receipt(from, receipt);
+                }
+            }
             PeerMessage::Digest { zxid, digest } => {
                 self.divergence.on_digest(&self.ctx, &mut self.outbox, from, zxid, digest);
                 self.check_divergence();
@@ -172,6 +177,16 @@ impl Replica {
         probing::on_applied(&mut self.ctx.raw.raft, from.0, zxid);
     }
 
+    pub(super) fn on_receipt(&mut self, from: ReplicaId, receipt: Receipt) {
+        match receipt {
+            Receipt::Log { term, index } => self.receipts.on_received(&self.ctx, from, term, index),
+            Receipt::Changes { session, sequence } => {
+                self.clients.note_arrival(session, sequence);
+                self.relay.forward_arrival(&mut self.outbox, session, sequence);
+            }
+        }
+    }
+
     /// Renews sessions on the leader. The acknowledgment waits until a quorum has confirmed its
     /// leadership.
     fn on_keep_alive(&mut self, from: ReplicaId, mut sessions: Vec<SessionId>, sent: u64) {
@@ -216,10 +231,18 @@ impl Replica {
             return ::log::debug!("ignoring entries from replica {from}: the disk has stalled");
         }
 
+        if late_votes::is_old_pre_vote(&self.ctx.raw.raft, &message) {
+            return;
+        }
+
         self.learn_of_skip(&message);
         let writing = self.persistence.has_outstanding_jobs();
         let verdict = self.inbound.validate(&self.ctx, writing, from, &message);
-        self.act_on_verdict(verdict, from, message);
+        let is_late = self.campaign.is_late(&self.ctx.raw.raft, &message);
+        match verdict {
+            MessageVerdict::Step if writing && is_late => self.inbound.defer_vote(from, message),
+            verdict => self.act_on_verdict(verdict, from, message),
+        }
     }
 
     fn act_on_verdict(&mut self, verdict: MessageVerdict, from: ReplicaId, message: Message) {
@@ -234,6 +257,9 @@ impl Replica {
     pub(super) fn step_raft(&mut self, mut message: Message) {
         if matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             self.failover.on_leader_message(message.term);
+            if message.term >= self.ctx.raw.raft.term {
+                self.patience = Patience::new(message.term);
+            }
         }
         if message.get_msg_type() == MessageType::MsgRequestPreVote {
             self.detour.on_vote_request(&self.ctx, &mut self.outbox, ReplicaId(message.from));
@@ -241,6 +267,7 @@ impl Replica {
         self.coherence.peer_leases.on_message(&message, self.ctx.now.monotonic);
         self.context_serials.append_to_request(&self.ctx.raw.raft, &mut message);
         let Some(message) = self.early_commit.intercept(&self.ctx, message) else { return };
+        self.campaign.before_step(&mut self.ctx.raw.raft, &message);
         probing::before_step(&mut self.ctx.raw.raft, &message);
         if let Err(error) = self.last_ack.step(&mut self.ctx.raw, message) {
             ::log::debug!("raft dropped a message: {error}");
@@ -248,7 +275,9 @@ impl Replica {
     }
 
     fn persisted(&mut self, number: u64) {
-        let Some(number) = self.persistence.persisted(number) else { return };
+        let Some(number) = self.persistence.persisted(number, self.ctx.now.monotonic) else {
+            return;
+        };
         self.ctx.raw.on_persist_ready(number);
         if let Some(index) = self.persistence.take_restored()
             && index > self.ctx.raw.raft.raft_log.applied
@@ -302,6 +331,10 @@ impl Replica {
         }
         self.reads.leader_changed();
         self.early_commit = Default::default();
+        self.receipts = Default::default();
+        if self.ctx.leadership.leader.is_some() {
+            self.campaign = Default::default();
+        }
         if let Some(deposed) = self.failover.deposed_leader(&self.ctx, &self.inbound, previous) {
             self.coherence.on_peer_exited(deposed);
         }
@@ -349,13 +382,36 @@ impl Replica {
         self.relay.forward_keep_alive_ack(&mut self.outbox, sessions, sent);
     }
 
-    fn on_submit(&mut self, id: u64, session: SessionId, command: Command) {
+    /// Like [`Input::Submit`], for a change that may let later ones pass.
+    pub(crate) fn submit(
+        &mut self,
+        now: Moment,
+        id: u64,
+        session: SessionId,
+        command: Command,
+        yielding: Option<Yielding>,
+    ) {
+        self.advance_clock(now);
+        if !self.stopped {
+            self.on_submit(id, session, command, yielding);
+        }
+    }
+
+    fn on_submit(
+        &mut self,
+        id: u64,
+        session: SessionId,
+        command: Command,
+        yielding: Option<Yielding>,
+    ) {
         let admitted = if self.divergence.has_diverged() {
             Err(Failure::NoQuorum)
         } else {
             self.levels.check_command(&command)
         };
-        if let Err(failure) = self.clients.submit(&self.ctx, id, session, command, admitted) {
+
+        let submitted = self.clients.submit(&self.ctx, id, session, command, yielding, admitted);
+        if let Err(failure) = submitted {
             self.outbox.answer(id, Err(failure));
         }
     }

@@ -1,11 +1,13 @@
 //! Timer-driven work, run on each [`super::Input::Tick`].
 
+use super::clients::Transfer;
 use super::consensus::{fast_failover, propose};
 use super::health::StallAction;
 use super::inbound::validate;
 use super::membership::changes::LeaderAction;
 use super::membership::plan::MemberChange;
 use super::{Replica, rng, start};
+use crate::session::signals::Receipt;
 use crate::tree::{Command, ReplicaId, entry};
 use raft::eraftpb::{Message, MessageType};
 
@@ -19,11 +21,13 @@ impl Replica {
         }
         self.monitor.update(&self.ctx, self.persistence.stall(self.ctx.now.monotonic));
         self.campaign_after_skip();
+        self.patience.update(&self.ctx, &self.persistence);
         self.tick_raft();
         self.observe_leader();
         self.failover.check_silence(&self.ctx, &self.inbound);
         self.tick_failover();
         self.tick_sessions();
+        self.send_receipts();
         self.balance_observers();
         self.levels.tick(&self.ctx, &mut self.outbox, &self.inbound);
         self.watermarks.tick(&self.ctx, &mut self.outbox);
@@ -71,6 +75,22 @@ impl Replica {
         let sessions = self.clients.tick(&self.ctx, &mut self.outbox, may_open);
         if !sessions.is_empty() {
             self.send_keep_alive(sessions, self.ctx.now.monotonic);
+        }
+    }
+
+    /// Reports the large entries that have arrived, and wait only for disks.
+    fn send_receipts(&mut self) {
+        if !self.ctx.leadership.is_local {
+            return self.receipts.report(&self.ctx, &mut self.outbox, &self.persistence);
+        }
+
+        for (session, sequence) in self.receipts.take_arrived(&self.ctx) {
+            let receipt = Receipt::Changes { session, sequence };
+            match self.sessions.replica(session) {
+                Some(own) if own == self.ctx.config.id => self.on_receipt(own, receipt),
+                Some(origin) => self.outbox.send(origin, receipt.into()),
+                None => {}
+            }
         }
     }
 
@@ -135,15 +155,31 @@ impl Replica {
         let ticks = rng::election_ticks(self.ctx.config.seed, raft.term, base);
         let grace = self.ctx.leadership.leader.map_or(0, |_| fast_failover::GRACE_TICKS);
         raft.set_randomized_election_timeout(ticks.max(base + grace));
-        self.ctx.raw.tick();
+        if !self.patience.stops_timer(&self.ctx, &self.persistence, self.failover.agreed_at()) {
+            self.ctx.raw.tick();
+        }
     }
 
     /// Fails the requests that have timed out, or all changes and barriers.
     pub(crate) fn expire(&mut self, fail_all: bool) {
         let (now, limit) = (self.ctx.now.monotonic, self.ctx.config.op_timeout);
         let barriers = self.reads.expire(now, if fail_all { 0 } else { limit });
-        self.clients.expire_requests(&self.ctx, &mut self.outbox, barriers, fail_all);
+        let transfer = self.transfer();
+        self.clients.expire_requests(&self.ctx, &mut self.outbox, barriers, transfer, fail_all);
         self.members.expire_requests(&self.ctx, &mut self.outbox);
+    }
+
+    /// Returns the transfer behind which requests may wait although the cluster works.
+    fn transfer(&self) -> Option<Transfer> {
+        self.ctx.leadership.leader?;
+        if self.is_catching_up() {
+            return Some(Transfer::CatchUp);
+        }
+
+        let is_large = self.monitor.is_downloading(&self.ctx)
+            || self.receipts.is_sending()
+            || self.clients.is_sending();
+        is_large.then_some(Transfer::LargeChange)
     }
 
     /// Advances membership requests on the leader, one change at a time. Waits until all entries of
@@ -202,7 +238,11 @@ impl Replica {
     pub(super) fn tick_failover(&mut self) {
         let can_campaign =
             self.ctx.raw.raft.promotable() && !self.members.is_removed() && self.recovery.is_none();
-        if can_campaign && self.failover.poll_campaign(&self.ctx, &mut self.outbox, &self.inbound) {
+        let allowance = self.patience.allowance(&self.ctx, &self.persistence);
+
+        if can_campaign
+            && self.failover.poll_campaign(&self.ctx, &mut self.outbox, &self.inbound, allowance)
+        {
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgTimeoutNow);
             (message.from, message.to) = (self.ctx.config.id.0, self.ctx.config.id.0);

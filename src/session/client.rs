@@ -10,7 +10,7 @@
 //! After a restart, the next daemon moves the session to itself (`cluster/kept_session.rs`).
 
 use super::lease::{KeptSession, Lease, LeaseAction};
-use super::proposals::Proposals;
+use super::proposals::{Proposals, Yielding};
 use super::{Answer, Failure, revoke_grant};
 use crate::tree::{Command, FIRST_LEVEL, Name, Proposal, Reply, SessionId, Tree, Zxid};
 
@@ -189,11 +189,38 @@ impl Client {
         command: Command,
         now: u64,
     ) -> Result<(), Failure> {
+        self.enqueue(id, session, command, None, now)
+    }
+
+    /// Like [`Client::submit`], for a change that may let later ones pass.
+    pub(crate) fn enqueue(
+        &mut self,
+        id: u64,
+        session: SessionId,
+        command: Command,
+        yielding: Option<Yielding>,
+        now: u64,
+    ) -> Result<(), Failure> {
         if self.lease.session() != Some(session) {
             return Err(Failure::SessionLost);
         }
-        self.proposals.submit(id, session, command, now);
+        self.proposals.enqueue(id, session, command, yielding, now);
         Ok(())
+    }
+
+    /// Removes the changes that were withdrawn in time, and returns their request ids.
+    pub(crate) fn take_withdrawn(&mut self) -> Vec<u64> {
+        self.proposals.take_withdrawn()
+    }
+
+    /// Returns whether a large change is on the network.
+    pub(crate) fn is_sending(&self) -> bool {
+        self.proposals.is_sending()
+    }
+
+    /// Records that a majority has received the changes up to `sequence`.
+    pub(crate) fn note_arrival(&mut self, sequence: u64) {
+        self.proposals.note_arrival(sequence);
     }
 
     /// Registers request `id` as waiting for the next session.
@@ -266,6 +293,12 @@ impl Client {
         self.lease.moving()
     }
 
+    /// Returns that session if the move was requested before `now`. It then needs keep-alives,
+    /// because its commit may take longer than a lease.
+    pub(crate) fn slow_move(&self, now: u64) -> Option<SessionId> {
+        self.lease.slow_move(now)
+    }
+
     /// Like [`Client::acknowledged`], for that session. Returns the new end of an observer's lease.
     pub(crate) fn renew_moving(&mut self, session: SessionId, sent: u64, now: u64) -> Option<u64> {
         self.lease.renew_moving(session, sent.min(now))
@@ -279,6 +312,7 @@ impl Client {
     /// Makes the next session request or keep-alive due immediately.
     pub fn leader_changed(&mut self) {
         self.lease.leader_changed();
+        self.proposals.leader_changed();
     }
 
     /// Calls `send` with each proposal of the leased session that is due to be sent to the leader
@@ -286,7 +320,7 @@ impl Client {
     pub fn hand_over(&mut self, term: u64, now: u64, is_leader: bool, send: impl FnMut(&Proposal)) {
         let leased = self.lease.leased();
         if let Some(session) = leased {
-            self.proposals.assign_sequences(session);
+            self.proposals.assign_sequences(session, now);
         }
         self.proposals.send_due(leased, term, now, is_leader, send);
     }
@@ -339,18 +373,30 @@ impl Client {
         self.lease.opened(session, nonce)
     }
 
+    /// Like [`Client::opened`], if little would be left of the lease. The client then resumes the
+    /// session by a move.
+    pub(super) fn opened_late(&mut self, session: SessionId, nonce: u64, now: u64) -> bool {
+        self.lease.opened_late(session, nonce, now)
+    }
+
     /// Switches to a newly opened session, and closes it if that was requested meanwhile.
     ///
     /// Returns the ids of the requests that waited for a session, and of the changes from older
     /// sessions that must now fail.
     pub fn settle(&mut self, session: SessionId, now: u64) -> (Vec<u64>, Vec<u64>) {
+        let dropped = self.switch_to(session, now);
+        let awaiting = std::mem::take(&mut self.awaiting);
+        (awaiting.into_iter().map(|(id, _)| id).collect(), dropped)
+    }
+
+    /// Like [`Client::settle`], but the requests that wait for a session go on waiting.
+    pub(super) fn switch_to(&mut self, session: SessionId, now: u64) -> Vec<u64> {
         let mut dropped = self.proposals.session_ended();
         dropped.extend(self.proposals.drop_older_sessions(session));
         if let Some(id) = self.close_request.take() {
             self.proposals.submit(id, session, Command::CloseSession, now);
         }
-        let awaiting = std::mem::take(&mut self.awaiting);
-        (awaiting.into_iter().map(|(id, _)| id).collect(), dropped)
+        dropped
     }
 
     /// Records that move number `moves` has brought `session` to this replica.

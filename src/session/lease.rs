@@ -6,6 +6,8 @@
 //! timeout after it sent the keep-alive, so it always ends first.
 //!
 //! The lease of a newly opened or moved session likewise starts when the request was first sent.
+//! On slow disks, the commit can take longer than that. Keep-alives need no disk, so they renew a
+//! move while it waits. A session that opens too late is resumed by such a move.
 
 use super::RETRY_AFTER;
 use crate::tree::SessionId;
@@ -47,6 +49,8 @@ enum State {
         nonce: u64,
         first_sent: Option<u64>,
         retry_at: u64,
+        /// Whether the leader has changed since the last request.
+        is_interrupted: bool,
     },
     Open {
         session: OpenSession,
@@ -59,6 +63,12 @@ enum State {
         first_sent: Option<u64>,
         retry_at: u64,
     },
+}
+
+impl State {
+    fn opening(nonce: u64) -> State {
+        State::Opening { nonce, first_sent: None, retry_at: 0, is_interrupted: false }
+    }
 }
 
 /// The identity of an open session.
@@ -80,7 +90,7 @@ pub enum LeaseAction {
 impl Lease {
     /// Creates the state of a client without a session. `timeout` is in nanoseconds.
     pub(super) fn new(timeout: u64, seed: u64) -> Lease {
-        let state = State::Opening { nonce: mix(seed, 1), first_sent: None, retry_at: 0 };
+        let state = State::opening(mix(seed, 1));
         Lease {
             wants_session: true,
             timeout,
@@ -233,23 +243,24 @@ impl Lease {
     fn start_opening(&mut self) {
         self.timeout = self.configured_timeout;
         self.openings += 1;
-        let nonce = mix(self.seed, self.openings);
-        self.state = State::Opening { nonce, first_sent: None, retry_at: 0 };
+        self.state = State::opening(mix(self.seed, self.openings));
     }
 
     /// Requests a session. The lease starts when a nonce is first sent, so an old nonce is
-    /// replaced.
+    /// replaced for a new leader. With the same leader, it may only be waiting for its commit.
     fn request_open(&mut self, now: u64) -> LeaseAction {
-        if let State::Opening { first_sent: Some(sent), .. } = self.state
+        if let State::Opening { first_sent: Some(sent), is_interrupted, .. } = self.state
             && now - sent > self.timeout / 3
+            && (is_interrupted || !Rule::SessionsOutwaitCommits.holds())
         {
             self.start_opening();
         }
-        let State::Opening { nonce, first_sent, retry_at } = &mut self.state else {
+        let State::Opening { nonce, first_sent, retry_at, is_interrupted } = &mut self.state else {
             unreachable!("request_open needs the Opening state");
         };
         first_sent.get_or_insert(now);
         *retry_at = now + RETRY_AFTER;
+        *is_interrupted = false;
         LeaseAction::Open { nonce: *nonce }
     }
 
@@ -270,7 +281,10 @@ impl Lease {
     /// Makes the next request or keep-alive due immediately.
     pub(super) fn leader_changed(&mut self) {
         match &mut self.state {
-            State::Opening { retry_at, .. } | State::Moving { retry_at, .. } => *retry_at = 0,
+            State::Opening { retry_at, is_interrupted, .. } => {
+                (*retry_at, *is_interrupted) = (0, true)
+            }
+            State::Moving { retry_at, .. } => *retry_at = 0,
             State::Open { keep_alive_at, .. } => *keep_alive_at = 0,
         }
     }
@@ -297,6 +311,28 @@ impl Lease {
             }
             _ => false,
         }
+    }
+
+    /// Starts to move session `id` here, if this client has requested it too long ago to have much
+    /// of a lease left. Returns whether it has.
+    pub(super) fn opened_late(&mut self, id: SessionId, nonce: u64, now: u64) -> bool {
+        let State::Opening { nonce: requested, first_sent: Some(sent), .. } = self.state else {
+            return false;
+        };
+
+        let is_late = requested == nonce && now > sent + self.timeout / 2;
+        if is_late {
+            let session = OpenSession { id, nonce, moves: 1 };
+            self.state = State::Moving { session, first_sent: None, retry_at: 0 };
+            self.resuming = Some(KeptSession { session: id, nonce });
+        }
+        is_late
+    }
+
+    /// Returns the session whose move was requested before `now`.
+    pub(super) fn slow_move(&self, now: u64) -> Option<SessionId> {
+        let State::Moving { session, first_sent: Some(sent), .. } = self.state else { return None };
+        (sent < now && Rule::SessionsOutwaitCommits.holds()).then_some(session.id)
     }
 
     fn open(&self, session: OpenSession, sent: u64) -> State {

@@ -24,6 +24,7 @@ mod breaker;
 mod client;
 pub mod interest;
 mod lease;
+mod path_effect;
 mod proposals;
 pub(crate) mod read_lease;
 pub(crate) mod signals;
@@ -31,11 +32,15 @@ pub(crate) mod signals;
 mod tests;
 mod transition;
 mod unanswered_names;
+mod window;
 
 pub(crate) use breaker::Breaker;
 pub(crate) use lease::KeptSession;
+pub(crate) use path_effect::PathEffect;
+pub(crate) use proposals::Yielding;
 pub(crate) use transition::{LeaseChange, Transition, has_ended};
 pub(crate) use unanswered_names::UnansweredNames;
+pub(crate) use window::LARGE_BYTES;
 
 #[doc(hidden)]
 pub use crate::compat::session::*;

@@ -1,7 +1,9 @@
 //! Tests of sessions that pass to another process or replica, against a real tree.
 
 use super::*;
-use crate::tree::{Command, Create, Ino, NewNode, Proposal, ReplicaId, SessionId, Tree};
+use crate::tree::{
+    Command, Create, Ino, NewNode, Proposal, ReplicaId, SessionId, Tree, Write, WritePosition,
+};
 
 const SECOND: u64 = 1_000_000_000;
 const TIMEOUT: u64 = 9 * SECOND;
@@ -180,4 +182,90 @@ fn a_snapshot_without_the_session_ends_it_once_and_fails_its_changes() {
     assert_eq!(ended.lease, LeaseChange::Lost);
     assert_eq!(Vec::from_iter(ended.into_answers()), [(1, Err(Failure::SessionLost))]);
     assert!(client.on_session_ended(session).is_none());
+}
+
+/// Submits a write of `bytes`, whose request id is also its file.
+fn write(client: &mut Client, id: u64, bytes: usize, yielding: Option<Yielding>) {
+    let data = vec![0; bytes].into();
+    let write = Write { ino: Ino(id), place: WritePosition::End, data, clear_set_id: false };
+    client.enqueue(id, client.session().unwrap(), Command::Write(write), yielding, 0).unwrap();
+}
+
+/// Returns the files of the writes that are sent now, and 0 for any other command.
+fn sent(client: &mut Client, now: u64) -> Vec<u64> {
+    let mut files = Vec::new();
+    client.hand_over(1, now, true, |proposal| match &proposal.command {
+        Command::Write(write) => files.push(write.ino.0),
+        _ => files.push(0),
+    });
+    files
+}
+
+/// Returns a client whose write 1 fills the window.
+fn sending() -> Client {
+    let mut client = start(None, TIMEOUT, 0);
+    connect(&mut client, &mut Tree::new(), 0);
+    write(&mut client, 1, 1 << 20, None);
+    assert_eq!(sent(&mut client, 0), [1]);
+    client
+}
+
+#[test]
+fn small_changes_pass_only_a_large_one_that_yields() {
+    let mut client = sending();
+    write(&mut client, 2, 1 << 20, Some(Yielding::default()));
+    write(&mut client, 3, 1, None);
+    write(&mut client, 4, 1 << 20, None);
+    write(&mut client, 5, 1, None);
+    assert_eq!(sent(&mut client, 0), [3]);
+
+    client.note_arrival(1);
+    assert_eq!(sent(&mut client, 1), [2, 4, 5]);
+}
+
+#[test]
+fn a_withdrawn_change_is_never_sent_and_a_close_waits_for_the_others() {
+    let mut client = sending();
+    let yielding = Yielding::default();
+    write(&mut client, 2, 1 << 20, Some(yielding.clone()));
+    write(&mut client, 3, 1 << 20, Some(Yielding::default()));
+    client.close(4, 0);
+    assert!(sent(&mut client, 0).is_empty());
+
+    yielding.withdraw();
+    client.note_arrival(1);
+    assert!(!sent(&mut client, 1).contains(&2));
+    assert_eq!(client.take_withdrawn(), [2]);
+    assert_eq!(sent(&mut client, 1), [3, 0]);
+}
+
+#[test]
+fn a_change_that_has_timed_out_fills_the_window_until_it_arrives() {
+    let mut client = sending();
+    write(&mut client, 2, 1 << 20, None);
+    let failed = client.expire(5 * SECOND, 5 * SECOND, true, false);
+    assert_eq!(failed, [(2, Failure::Unknown), (1, Failure::Unknown)]);
+
+    write(&mut client, 3, 1 << 20, None);
+    assert!(sent(&mut client, 5 * SECOND).is_empty());
+    client.applied(client.session().unwrap(), 1);
+    assert_eq!(sent(&mut client, 5 * SECOND), [3]);
+}
+
+#[test]
+fn a_session_that_opens_too_late_for_a_lease_begins_with_a_move() {
+    let mut log = Tree::new();
+    let mut client = start(None, TIMEOUT, 0);
+    let open = request(&mut client, &log, 0);
+    assert_eq!(request(&mut client, &log, TIMEOUT), open);
+
+    let late = client.on_session_command(&open.command, &apply(&mut log, &open), TIMEOUT).unwrap();
+    assert_eq!((late.lease, client.session()), (LeaseChange::Late, None));
+
+    let moving = request(&mut client, &log, TIMEOUT);
+    client.renew_moving(late.session, 2 * TIMEOUT, 2 * TIMEOUT);
+    let reply = apply(&mut log, &moving);
+    let began = client.on_session_command(&moving.command, &reply, 2 * TIMEOUT).unwrap();
+    assert_eq!((began.lease, client.session()), (LeaseChange::Began, Some(late.session)));
+    assert_eq!(client.deadline(), 2 * TIMEOUT + TIMEOUT / 3 * 2);
 }

@@ -24,6 +24,8 @@ pub(crate) enum LeaseChange {
     Unchanged,
     /// The session is new to this process: it was opened, or resumed from a predecessor.
     Began,
+    /// The session was opened too late to give a lease. It begins once it has been moved.
+    Late,
     /// The session has arrived at the client's replica.
     Moved,
     Lost,
@@ -67,7 +69,7 @@ impl Client {
         })
     }
 
-    /// Handles an applied command. Returns `None` unless it gives this client the lease that it
+    /// Handles an applied command. Returns `None` unless it gives this client the session that it
     /// has asked for.
     pub(crate) fn on_session_command(
         &mut self,
@@ -77,9 +79,17 @@ impl Client {
     ) -> Option<Transition> {
         let transition = match (command, reply) {
             (&Command::OpenSession { nonce, .. }, &Ok(Reply::Session { session })) => {
+                if self.opened_late(session, nonce, now) {
+                    let failed = self.switch_to(session, now);
+                    return Some(Transition {
+                        failed,
+                        ..Transition::new(session, LeaseChange::Late)
+                    });
+                }
                 if !self.opened(session, nonce) {
                     return None;
                 }
+
                 let (awaiting, failed) = self.settle(session, now);
                 Transition { awaiting, failed, ..Transition::new(session, LeaseChange::Began) }
             }

@@ -7,30 +7,40 @@
 //!
 //! Only earlier replies keep a reply's entry hidden, so such waits form no cycle.
 
+use super::PathEffect;
 use crate::tree::{Change, Ino, Tree, Zxid};
 use crate::util::rules::Rule;
+use std::collections::BTreeSet;
 
 /// The applied entries that have given a name, and whose replies are still held.
 #[derive(Default)]
 pub(crate) struct UnansweredNames {
     names: Vec<NewName>,
+    /// An observer is not asked to confirm a change to an inode that it has never seen. So it does
+    /// not show the entry that has named a directory or link, and its replica judges later ones.
+    is_of_observer: bool,
 }
 
 struct NewName {
     index: Zxid,
-    ino: Ino,
+    /// The inodes to which it leads.
+    inodes: BTreeSet<Ino>,
     /// The first entry that the mount does not show without this name.
     first_hidden: Option<Zxid>,
 }
 
 impl UnansweredNames {
+    pub(crate) fn of_observer() -> UnansweredNames {
+        UnansweredNames { names: Vec::new(), is_of_observer: true }
+    }
+
     /// Follows the tree's last entry. `is_unanswered` tells whether the mount's kernel has asked
     /// for it, and waits for the reply.
     pub(crate) fn on_applied(&mut self, tree: &Tree, changes: &[Change], is_unanswered: bool) {
         let index = tree.zxid();
         for name in self.names.iter_mut().filter(|name| name.first_hidden.is_none()) {
-            let is_touched = changes.iter().flat_map(Change::touched).any(|ino| ino == name.ino);
-            name.first_hidden = is_touched.then_some(index);
+            let mut touched = changes.iter().flat_map(Change::touched);
+            name.first_hidden = touched.any(|ino| name.inodes.contains(&ino)).then_some(index);
         }
 
         if !is_unanswered || !Rule::UnansweredNamesHideChanges.holds() {
@@ -38,9 +48,21 @@ impl UnansweredNames {
         }
 
         for change in changes {
-            if let Change::Added { ino, .. } | Change::Replaced { new: ino, .. } = *change {
+            if let Change::Added { parent, ino, .. } | Change::Replaced { parent, new: ino, .. } =
+                *change
+            {
                 let leads_on = tree.attributes(ino).is_some_and(|it| it.leads_to_others());
-                self.names.push(NewName { index, ino, first_hidden: leads_on.then_some(index) });
+                let effect = match self.is_of_observer && leads_on {
+                    true => PathEffect::Any,
+                    false => PathEffect::of_name(tree, parent, ino),
+                };
+
+                self.names.push(match effect {
+                    PathEffect::LeadsTo(inodes) => NewName { index, inodes, first_hidden: None },
+                    PathEffect::Any => {
+                        NewName { index, inodes: BTreeSet::new(), first_hidden: Some(index) }
+                    }
+                });
             }
         }
     }
@@ -104,6 +126,7 @@ mod tests {
     #[test]
     fn other_changes_pass() {
         assert!(!hides(MKDIR, WRITE) && !hides(CREATE, WRITE) && !hides(WRITE, WRITE));
+        assert!(!hides(|it| it.rename("/v2", "/current"), CREATE));
         assert!(!hides(CREATE, MKDIR) && !hides(MKDIR, CREATE));
     }
 }

@@ -24,6 +24,9 @@
 //! - Host: Power cuts, clock jumps, and disks that hang, fail, are lost or are rolled back. An
 //!   observer may start from a cache of another history.
 //! - Cluster: Changes of members, transfers of leadership, and lulls in which the ticks rest.
+//!
+//! A *slow trial* asserts progress instead, on disks and links that stay slow
+//! (`world/progress.rs`).
 
 mod check;
 mod env;

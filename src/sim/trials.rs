@@ -1,5 +1,6 @@
 //! The runs with which keepfs tests itself. The seed also chooses the kind of cluster.
 
+pub use super::world::progress::run_slow_trial;
 pub use crate::util::rules::Rule;
 
 use super::{Report, SECOND, Settings, run, run_with_zookeeper};

@@ -18,6 +18,7 @@ impl Tree {
     /// correction of a wrong clock.
     pub fn apply(&mut self, zxid: Zxid, stamp: Stamp, proposal: &Proposal) -> Outcome {
         self.zxid = zxid;
+        self.access_changes.clear();
         let step_back = self.stamp.saturating_sub(stamp);
         self.stamp = if step_back <= STANDSTILL { self.stamp.max(stamp) } else { stamp };
         let outcome = match self.deduplicate(proposal) {

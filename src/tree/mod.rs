@@ -186,6 +186,8 @@ pub struct Tree {
     /// The units of deferred work per entry: [`WORK_IN_ONE_ENTRY_MAX`], except in tests.
     work_budget: usize,
     journal: history::Journal,
+    /// The directories whose mode, owner or xattrs the last entry has changed. No snapshot has them.
+    access_changes: Vec<Ino>,
     /// In a [`projection`], the token of the host that it is for.
     projected_for: Option<u64>,
     /// In a projection, the jobs of its host. No snapshot has them.
@@ -354,6 +356,7 @@ impl Tree {
             bytes: 0,
             ledger: space::Ledger::default(),
             work_budget: WORK_IN_ONE_ENTRY_MAX,
+            access_changes: Vec::new(),
             journal: history::Journal::default(),
             projected_for: None,
             own_jobs: Arc::default(),

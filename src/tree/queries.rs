@@ -48,6 +48,17 @@ impl Tree {
         self.inodes.get(ino)?.parent_hint.parent()
     }
 
+    /// Returns the inodes of a directory's entries, including those that no listing shows.
+    pub(crate) fn entry_inodes(&self, directory: Ino) -> impl Iterator<Item = Ino> {
+        let directory = self.inodes.get(directory).and_then(|inode| inode.directory());
+        directory.into_iter().flat_map(|it| it.entries.after(0)).map(|(_, entry)| entry.ino)
+    }
+
+    /// Returns the directories whose mode, owner or xattrs the last entry has changed.
+    pub(crate) fn access_changes(&self) -> &[Ino] {
+        &self.access_changes
+    }
+
     /// Returns the ancestors of an inode, nearest first.
     pub fn above(&self, ino: Ino) -> impl Iterator<Item = Ino> {
         let next =

@@ -3,10 +3,29 @@
 //! A killed process leaves what it had not synced in the page cache, where its successor can read
 //! it until the power fails. A process therefore syncs what it finds before it relies on it.
 
+use super::threads;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+/// The most syncs that [`at_once`] runs together.
+const CONCURRENT_MAX: usize = 32;
+
+/// Calls `sync` for all items at the same time, so that a slow disk delays them only once. Their
+/// order must not matter.
+pub(crate) fn at_once<T: Sync>(
+    items: &[T],
+    sync: &(impl Fn(&T) -> io::Result<()> + Sync),
+) -> io::Result<()> {
+    items.chunks(CONCURRENT_MAX).try_for_each(|chunk| match chunk {
+        [first, rest @ ..] if !rest.is_empty() => {
+            let (own, others) = threads::both("sync", || sync(first), || at_once(rest, sync));
+            own.and(others)
+        }
+        single => single.iter().try_for_each(sync),
+    })
+}
 
 /// Syncs a directory, so that the creations, renames and removals in it survive a crash.
 pub fn sync_directory(path: &Path) -> io::Result<()> {

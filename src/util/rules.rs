@@ -1,4 +1,5 @@
-//! Rules on which safety rests, and which the simulator can take out to show that it notices.
+//! Rules on which safety or progress rests. The simulator can take each out, to show that it
+//! notices.
 //!
 //! Without the feature `testing`, [`Rule::holds`] is the constant `true`, so no shipped build has a
 //! switch. With it, a rule is out only on a thread that is inside `Rule::without`.
@@ -61,6 +62,12 @@ rules! {
     ResumeWaitsForOldGateway,
     /// A resumed session keeps its timeout.
     ResumeKeepsTimeout,
+    /// An election gets the time that the disks need.
+    ElectionsWaitForDisks,
+    /// A client gets a session however long a commit takes.
+    SessionsOutwaitCommits,
+    /// A client bounds the bytes of large changes that it has on the network.
+    LargeChangesWait,
 }
 
 #[cfg(not(feature = "testing"))]

@@ -347,6 +347,21 @@ pub fn spawn_scoped<'scope>(
     Builder::new().name(name.into()).spawn_scoped(scope, run).map(drop).map_err(SpawnError)
 }
 
+/// Runs two functions at the same time, or one after the other if no thread can be started.
+pub(crate) fn both<A: Send, B>(
+    name: &str,
+    first: impl Fn() -> A + Sync,
+    second: impl FnOnce() -> B,
+) -> (A, B) {
+    let mut first_result = None;
+    let second_result = std::thread::scope(|scope| {
+        let _ = spawn_scoped(scope, name, || first_result = Some(first()));
+        second()
+    });
+
+    (first_result.unwrap_or_else(first), second_result)
+}
+
 /// Starts a thread that nothing waits for, because it may block forever in normal use. `run` must
 /// hold no node, observer, mount or file lock. `tests/tidy/threads.rs` lists the callers.
 pub fn detach(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), SpawnError> {

@@ -2,7 +2,7 @@
 //! `KEEPFS_SIM_SEEDS=N` runs N further trials. A failure says how to print its history.
 
 use crate::support::seeds;
-use keepfs::sim::trials::{Rule, run_trial};
+use keepfs::sim::trials::{Rule, run_slow_trial, run_trial};
 use keepfs::sim::{Counts, Report, Settings, run, run_with_zookeeper};
 use std::sync::Mutex;
 
@@ -180,12 +180,42 @@ fn clusters_survive_a_new_seed() {
     pass_trial(seeds::fresh(), false);
 }
 
-/// Each rule is taken out in turn. The same seeds pass with all rules, in the tests above.
+/// The rules on which progress rests. Without them, the code behaves as in 0.1.8.
+const OF_PROGRESS: [Rule; 3] =
+    [Rule::ElectionsWaitForDisks, Rule::SessionsOutwaitCommits, Rule::LargeChangesWait];
+
+/// E11, E12
+#[test]
+fn clusters_make_progress_on_slow_disks_and_links() {
+    let further = seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(0);
+
+    in_parallel(1..=seeds::sized(LAST_OF_CI, LAST_OF_LONG) + further, |seed| {
+        let violations = run_slow_trial(seed, false).violations;
+        assert!(
+            violations.is_empty(),
+            "seed {seed}: {violations:#?}\n\
+             replay: cargo run --features sim --example simulate -- {seed} --slow"
+        );
+    });
+}
+
+#[test]
+fn progress_ends_when_one_of_its_rules_is_taken_out() {
+    for rule in OF_PROGRESS {
+        let stalls = |seed| {
+            let violations = rule.without(|| run_slow_trial(seed, false)).violations;
+            violations.iter().any(|violation| violation.contains("writes nothing"))
+        };
+        assert!((1..=LAST_OF_CI).any(stalls), "no seed misses {rule:?}");
+    }
+}
+
+/// Each rule of safety is taken out in turn. The same seeds pass with all rules, in the tests above.
 #[test]
 fn every_rule_is_missed_when_it_is_taken_out() {
     let caught = Mutex::new(Vec::new());
 
-    in_parallel(Rule::ALL.iter(), |rule| {
+    in_parallel(Rule::ALL.iter().filter(|rule| !OF_PROGRESS.contains(rule)), |rule| {
         let violation = |seed| {
             let violations = rule.without(|| run_trial(seed, false)).violations;
             Some((seed, violations.into_iter().next()?))

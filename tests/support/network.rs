@@ -65,6 +65,12 @@ impl Network {
         shell::sh(&format!("tc -n {} qdisc replace dev eth0 root {bucket}", self.hosts[host]));
     }
 
+    /// Likewise limits the traffic to the host, with a queue of 50 ms.
+    pub fn limit_incoming_rate(&self, host: usize, kilobits: u32) {
+        let bucket = format!("tbf rate {kilobits}kbit burst 32kb latency 50ms");
+        shell::sh(&format!("tc -n {} qdisc replace dev port{host} root {bucket}", self.hub));
+    }
+
     /// Makes the host's own queue drop all that it sends, until [`Network::limit_rate`].
     pub fn drop_at_sender(&self, host: usize) {
         shell::sh(&format!("tc -n {} qdisc replace dev eth0 root pfifo limit 0", self.hosts[host]));

@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/fuse.h>
+#include <stdatomic.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,7 +18,7 @@
 
 // In the order of `Field` in probe.rs.
 struct state {
-    _Atomic uint64_t delay_micros, syncs, fuse_requests, allocations;
+    _Atomic uint64_t delay_micros, syncs, fuse_requests, allocations, syncs_in_a_row;
 };
 
 // Other libraries allocate before the constructor runs.
@@ -33,6 +34,10 @@ __attribute__((constructor)) static void share_state(void) {
     state = mmap(NULL, sizeof *state, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (state == MAP_FAILED) abort();
     close(fd);
+
+    // For the syncs of a start.
+    const char *delay = getenv("PROBE_DELAY_MICROS");
+    if (delay) state->delay_micros = strtoull(delay, NULL, 10);
 }
 
 // Without a delay, a benchmark must not pay for this library.
@@ -46,8 +51,12 @@ static int is_active(void) {
 
 static void before_sync(void) {
     uint64_t delay = state->delay_micros;
+    uint64_t earlier = state->syncs_in_a_row;
     state->syncs++;
     if (delay > 0) usleep(delay);
+
+    // If another sync has ended meanwhile, it has counted for both.
+    atomic_compare_exchange_strong(&state->syncs_in_a_row, &earlier, earlier + 1);
 }
 
 int fsync(int fd) {

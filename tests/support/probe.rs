@@ -17,6 +17,8 @@ pub enum Field {
     Syncs,
     FuseRequests,
     Allocations,
+    /// The longest series of syncs, of which each began after the previous one had ended.
+    SyncsInARow,
 }
 
 impl Field {

@@ -63,6 +63,9 @@ pub(crate) struct Health {
     /// The replicas that are behind this one, and apply nothing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stuck_replicas: Vec<String>,
+    /// The replicas that need longer to catch up than a lock survives without a quorum.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub slow_replicas: Vec<String>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub clones: BTreeSet<ClonedHost>,
     pub lost_mounts: Vec<LostMount>,

@@ -1,7 +1,7 @@
 //! Judges which of the replicas that answer could also form a quorum.
 
 use super::{FullStatus, Kind, LAG_MAX, MemberStatus, Problem};
-use crate::cluster::health::BlockedLink;
+use crate::cluster::health::{BlockedLink, Health};
 use serde::Serialize;
 
 /// How far the cluster is from losing its quorum.
@@ -30,7 +30,9 @@ impl Margin {
 /// Returns the names of the voters that make progress and all reach each other.
 pub(crate) fn working_voters(full: &FullStatus) -> Vec<&String> {
     let works = |member: &&MemberStatus| {
-        seems_to_work(full, member) && !full.health.stuck_replicas.contains(&member.name)
+        let Health { stuck_replicas, slow_replicas, .. } = &full.health;
+        let keeps_up = !stuck_replicas.iter().chain(slow_replicas).any(|it| *it == member.name);
+        keeps_up && seems_to_work(full, member)
     };
     let mut names = Vec::from_iter(full.status.members.iter().filter(works).map(|it| &it.name));
 
@@ -69,6 +71,13 @@ pub(super) fn add(found: &mut Vec<Problem>, full: &FullStatus) {
         } else if full.health.stuck_replicas.contains(name) && seems_to_work(full, member) {
             let message = format!("replica {name} answers, but applies no changes");
             found.push(Kind::Lagging.problem(message, "if this lasts, read its log"));
+        } else if full.health.slow_replicas.contains(name) && seems_to_work(full, member) {
+            found.push(Kind::Lagging.problem(
+                format!(
+                    "replica {name} is behind, and needs longer to catch up than a lock survives"
+                ),
+                "stop no other replica until it has caught up; if this lasts, check its link",
+            ));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What a health monitor has found.
 
 use super::mount_table::MountTable;
-use super::peer_faults::PeerFaults;
+use super::peer_faults::{PeerFaults, Position};
 use super::tree_scan::TreeScan;
 use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
@@ -61,6 +61,8 @@ pub(super) struct Findings {
     pub wrong_key_file: Mutex<Option<WrongKeyFile>>,
     old_ensemble: Mutex<Option<OldEnsemble>>,
     name: String,
+    /// How long a lock survives without a quorum: a lease, less a keep-alive and an election.
+    lock_survival: Duration,
     mount: Option<PathBuf>,
     mount_table: Mutex<MountTable>,
     was_mount_lost: AtomicBool,
@@ -78,8 +80,10 @@ impl Findings {
         mount: Option<PathBuf>,
         listener: Option<Listener>,
     ) -> Findings {
+        let status = cluster.status();
         Findings {
-            name: cluster.status().name,
+            name: status.name,
+            lock_survival: Duration::from_millis(status.session_timeout_ms / 2),
             cluster,
             wrong_key_file: Mutex::default(),
             old_ensemble: Mutex::default(),
@@ -134,7 +138,14 @@ impl Findings {
         let mut faults = reports.remove(member).map(|it| it.faults).unwrap_or_default();
         faults.note_links(blocked.cloned());
         faults.note_progress(report.applied, applied_here);
-        reports.insert(member.to_owned(), Received { report, at: Instant::now(), faults });
+
+        let at = Instant::now();
+        if let Some(applied) = report.applied {
+            let others = reports.values().filter_map(|other| other.report.applied);
+            let newest = others.fold(applied_here, Zxid::max);
+            faults.note_position(Position { at, applied, newest }, self.lock_survival);
+        }
+        reports.insert(member.to_owned(), Received { report, at, faults });
     }
 
     pub fn add_clone(&self, clone: ClonedHost) {

@@ -5,9 +5,12 @@
 
 use crate::cluster::health::{BlockedLink, Health};
 use crate::tree::Zxid;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
 
 const REPORTS_MIN: u32 = 4;
+/// A replica's speed is measured over this time. Reports come once a second, so it takes three.
+const SPEED_PERIOD: Duration = Duration::from_millis(1900);
 
 /// What the reports of one replica have shown.
 #[derive(Default)]
@@ -17,6 +20,18 @@ pub(super) struct PeerFaults {
     applied: Option<Zxid>,
     /// The number of reports in a row in which the replica was behind and had applied nothing.
     stuck: u32,
+    /// The reports of the last [`SPEED_PERIOD`], and one before them.
+    positions: VecDeque<Position>,
+    is_slow: bool,
+}
+
+/// How far a replica was at one time.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    pub at: Instant,
+    pub applied: Zxid,
+    /// The highest index that any replica had applied.
+    pub newest: Zxid,
 }
 
 impl PeerFaults {
@@ -35,11 +50,31 @@ impl PeerFaults {
         self.applied = applied;
     }
 
+    /// Judges whether the replica needs longer than `limit` to catch up. That is so once it has
+    /// been behind for a [`SPEED_PERIOD`], if its speed in that time would not be enough.
+    pub fn note_position(&mut self, now: Position, limit: Duration) {
+        self.positions.push_back(now);
+        let is_old = |position: &Position| now.at >= position.at + SPEED_PERIOD;
+        while self.positions.get(1).is_some_and(is_old) {
+            self.positions.pop_front();
+        }
+
+        let then = self.positions[0];
+        let done = now.applied.saturating_sub(then.applied) as f64;
+        let left = now.newest.saturating_sub(now.applied) as f64;
+        let is_behind = is_old(&then) && now.applied < then.newest;
+        let is_far = left > done * limit.div_duration_f64(now.at - then.at);
+
+        // Entries differ in size, so one good period proves nothing.
+        self.is_slow = is_behind && (is_far || self.is_slow);
+    }
+
     pub fn report(&self, member: &str, health: &mut Health) {
         let lasting = self.blocked.iter().filter(|(_, count)| **count >= REPORTS_MIN);
 
         health.blocked_links.extend(lasting.map(|(link, _)| link.clone()));
         health.stuck_replicas.extend((self.stuck >= REPORTS_MIN).then(|| member.to_owned()));
+        health.slow_replicas.extend(self.is_slow.then(|| member.to_owned()));
     }
 }
 
@@ -62,5 +97,31 @@ mod tests {
         for healthy in [[9; 6], [1, 2, 3, 4, 5, 6], [1, 1, 1, 1, 1, 2], [1, 1, 1, 2, 2, 2]] {
             assert!(!is_stuck(healthy), "{healthy:?}");
         }
+    }
+
+    /// Returns a `!` for each second in which a replica is slow.
+    fn verdicts(applied: [Zxid; 6], newest: [Zxid; 6]) -> String {
+        let start = Instant::now();
+        let mut faults = PeerFaults::default();
+
+        let verdict = |second: usize| {
+            let at = start + Duration::from_secs(second as u64);
+            let position = Position { at, applied: applied[second], newest: newest[second] };
+            faults.note_position(position, Duration::from_secs(5));
+            if faults.is_slow { '!' } else { '.' }
+        };
+        (0..6).map(verdict).collect()
+    }
+
+    #[test]
+    fn a_replica_is_slow_if_it_would_not_catch_up_in_time() {
+        assert_eq!(verdicts([0, 1, 2, 3, 4, 5], [20; 6]), "..!!!!");
+        assert_eq!(verdicts([0, 1, 2, 15, 19, 20], [20; 6]), "..!!!.");
+        assert_eq!(verdicts([0, 1, 2, 3, 4, 5], [0, 10, 20, 30, 40, 50]), "...!!!");
+
+        // A burst, a replica that is quick enough, and one that trails a busy cluster by a second.
+        assert_eq!(verdicts([0, 0, 0, 900, 900, 900], [0, 900, 900, 900, 900, 900]), "......");
+        assert_eq!(verdicts([0, 4, 8, 12, 16, 20], [20; 6]), "......");
+        assert_eq!(verdicts([0, 10, 20, 30, 40, 50], [10, 20, 30, 40, 50, 60]), "......");
     }
 }

@@ -61,9 +61,8 @@ impl Segments {
         let directory = &self.directory.path;
         let Some(newest) = self.all.back() else { return Ok(()) };
 
-        fsync::sync_file(&newest.path(directory))?;
-        fsync::sync_directory(directory)?;
-        fsync::sync_name(directory)
+        let paths = [newest.path(directory), directory.clone(), directory.join("..")];
+        fsync::at_once(&paths, &|path| fsync::sync_file(path))
     }
 
     fn cut_at(&mut self, position: Position) -> io::Result<bool> {

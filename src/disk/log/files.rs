@@ -52,6 +52,7 @@ struct Health {
     failed: AtomicBool,
     /// Whether the engine is recovering. Truncations are then checked for corruption first.
     recovering: AtomicBool,
+    closing: AtomicBool,
     faults: Option<FaultInjector>,
 }
 
@@ -62,6 +63,7 @@ impl LogFiles {
                 failure: Mutex::new(None),
                 failed: AtomicBool::new(false),
                 recovering: AtomicBool::new(true),
+                closing: AtomicBool::new(false),
                 faults,
             }),
         }
@@ -70,6 +72,12 @@ impl LogFiles {
     /// Marks recovery as finished.
     pub fn finish_recovery(&self) {
         self.health.recovering.store(false, Ordering::Release);
+    }
+
+    /// Skips all further syncs. The engine's last one only covers the removal of the zeros after
+    /// the last record, which recovery does too.
+    pub(super) fn begin_closing(&self) {
+        self.health.closing.store(true, Ordering::Release);
     }
 
     /// Fails if any file operation has failed.
@@ -235,7 +243,8 @@ impl Handle for LogFile {
         let _ = self.health.attempt(&self.path, "sync", || {
             self.health.inject(FileOperation::Sync, &self.path)?;
             let mut unsynced = self.unsynced.lock();
-            if std::mem::take(&mut *unsynced) { self.file.sync_data() } else { Ok(()) }
+            let is_due = !self.health.closing.load(Ordering::Acquire);
+            if is_due && std::mem::take(&mut *unsynced) { self.file.sync_data() } else { Ok(()) }
         });
         Ok(())
     }

@@ -209,6 +209,12 @@ impl RaftLog {
     }
 }
 
+impl Drop for RaftLog {
+    fn drop(&mut self) {
+        self.files.begin_closing();
+    }
+}
+
 impl Disk for RaftLog {
     fn write(&self, writes: &[LogWrite]) -> io::Result<()> {
         let mut durable = self.metadata.lock();

@@ -5,7 +5,7 @@
 //! of the latter count as clean, so no later sync writes them.
 
 use super::format::{self, Queue};
-use crate::util::fsync::sync_file;
+use crate::util::fsync;
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io;
@@ -13,14 +13,14 @@ use std::path::Path;
 
 /// Syncs the log's files, and drops the cached pages of those in which a sync can have failed.
 pub fn flush(directory: &Path) -> io::Result<()> {
-    for queue in [Queue::Append, Queue::Rewrite] {
-        let files = format::list(directory, queue)?;
-        files.iter().try_for_each(|file| sync_file(&file.path))?;
+    let queues =
+        [format::list(directory, Queue::Append)?, format::list(directory, Queue::Rewrite)?];
+    let files = Vec::from_iter(queues.iter().flatten());
+    fsync::at_once(&files, &|file| fsync::sync_file(&file.path))?;
 
-        // A log that has failed creates no further file.
-        if let Some(newest) = files.last() {
-            fadvise(File::open(&newest.path)?, 0, None, Advice::DontNeed)?;
-        }
+    // A log that has failed creates no further file.
+    for newest in queues.iter().filter_map(|files| files.last()) {
+        fadvise(File::open(&newest.path)?, 0, None, Advice::DontNeed)?;
     }
     Ok(())
 }

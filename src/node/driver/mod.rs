@@ -172,9 +172,9 @@ impl Driver {
     fn handle(&mut self, now: Moment, job: Job) {
         match job {
             Job::Input(input) => self.replica.step(now, input),
-            Job::Submit { session, command, done, submitted } => {
+            Job::Submit { session, command, yielding, done, submitted } => {
                 let id = self.register(Pending { done, submitted: Some(submitted) });
-                self.replica.step(now, Input::Submit { id, session, command });
+                self.replica.submit(now, id, session, command, yielding);
             }
             Job::Attach { state, name, kept } => self.attach_client(now, state, name, kept),
             Job::KeepSession { client, reply } => {
@@ -289,7 +289,14 @@ impl Driver {
     fn tick(&mut self, now: Moment) {
         let at = Instant::now();
         if at >= self.next_tick {
+            if self.shared.services.peers.take_download() {
+                self.replica.note_download();
+            }
             self.replica.step(now, Input::Tick);
+            if self.replica.is_catching_up() {
+                self.shared.published.metrics.host.mounts.on_download();
+            }
+
             self.next_tick = at + self.shared.config.heartbeat / 2;
             self.remove_dropped_readers();
             self.release_orphans(now);

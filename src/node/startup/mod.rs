@@ -13,13 +13,13 @@ use super::storage::log_writer;
 use super::storage::snapshots;
 use super::{NodeConfig, Running};
 use crate::cluster::kept_session::KeptSession;
-use crate::disk::{DataDirectory, Disk, FaultInjector, Identity, RaftLog};
+use crate::disk::{BootIds, DataDirectory, Disk, FaultInjector, Identity, RaftLog, Snapshots};
 use crate::error::Error;
 use crate::peers::{Listener, Peers, PeersConfig};
 use crate::replica::{ClientId, LogBounds, Replica, ReplicaConfig, Runs};
 use crate::tree::NameKey;
 use crate::util::random;
-use crate::util::threads::ThreadGroup;
+use crate::util::threads::{self, ThreadGroup};
 use crate::util::waker::Waker;
 use log::{info, warn};
 use recovery::DiskLogReader;
@@ -34,24 +34,26 @@ pub fn start(
     history: HistoryLimits,
     kept: Option<KeptSession>,
 ) -> Result<Running, Error> {
-    let directory = DataDirectory::open(&config.data)?;
+    let directory = DataDirectory::open_unsynced(&config.data)?;
     let listener = Listener::bind(&config.listen)?;
     single_member::adopt_seed(&config, &directory, &listener)?;
     let is_new = directory.identity()?.is_none() || !has_log(&directory);
+    if is_new {
+        // Peers learn its identity when it asks to join.
+        directory.sync_inherited()?;
+    }
+
     let (identity, keyring) = identity::load_or_create(&config, &directory, &listener)?;
-    let disk: Arc<dyn Disk> = Arc::new(RaftLog::open_with_faults(&directory.log(), faults)?);
-    let snapshots = directory.snapshots()?;
     let may_be_stale = identity.cluster.is_some() && directory.is_displaced()?;
-    if !may_be_stale {
-        directory.settle()?;
-    } else if !is_new {
+    let Opened { disk, snapshots, boot_ids } = open(&directory, faults, may_be_stale)?;
+    if may_be_stale && !is_new {
         warn!(
             "{} was moved, or is an older copy; this replica will check its state with its peers \
              before it votes",
             directory.path().display()
         );
     }
-    let boot_ids = directory.note_start()?;
+
     let max_level = config.program.level;
     let (recovered, mut tree) = recovery::recover(directory.path(), &*disk, &snapshots, max_level)?;
     let history = History::new(directory.path(), history, &mut tree);
@@ -97,6 +99,33 @@ pub fn start(
     address::announce_if_changed(&shared)?;
     info!("replica {} runs, listening on {}", shared.config.name, shared.services.peers.address());
     Ok(running)
+}
+
+/// The parts of a data directory that a start makes durable before it contacts a peer.
+struct Opened {
+    disk: Arc<dyn Disk>,
+    snapshots: Snapshots,
+    boot_ids: BootIds,
+}
+
+/// Opens them at the same time. Each takes up to two syncs, and a restart has only as long as its
+/// session's lease.
+fn open(
+    directory: &DataDirectory,
+    faults: Option<FaultInjector>,
+    may_be_stale: bool,
+) -> Result<Opened, Error> {
+    let settle = || if may_be_stale { Ok(()) } else { directory.settle() };
+    let record = || threads::both("sync", settle, || directory.note_start());
+    let open_log = || RaftLog::open_with_faults(&directory.log(), faults);
+    let sync_rest = || directory.sync_inherited().and_then(|()| directory.snapshots());
+    let open_state = || threads::both("sync", sync_rest, open_log);
+    let ((settled, boot_ids), (snapshots, log)) = threads::both("sync", record, open_state);
+
+    let disk = Arc::new(log?);
+    let snapshots = snapshots?;
+    settled?;
+    Ok(Opened { disk, snapshots, boot_ids: boot_ids? })
 }
 
 /// Starts the driver, the writers of the log, snapshots and history, and the observers' threads.

@@ -17,6 +17,7 @@ use crate::disk::SnapshotReader;
 use crate::node::queues::Job;
 use crate::node::received_snapshot::LoadedSnapshot;
 use crate::node::shared::Shared;
+use crate::peers::Peers;
 use crate::peers::rpc::bulk::BulkHandler;
 use crate::peers::rpc::call::Call;
 use crate::peers::rpc::observer;
@@ -252,7 +253,9 @@ impl BulkHandler for SnapshotHandler {
             ));
         };
         self.check_leader(from)?;
-        let file = self.shared.services.snapshots.receive(index, term, length, data)?;
+
+        let mut data = Download { data, peers: &self.shared.services.peers };
+        let file = self.shared.services.snapshots.receive(index, term, length, &mut data)?;
         let loaded = SnapshotReader::open(file.path())
             .and_then(|reader| reader.load(self.shared.config.program.level));
         let (mark, tree) = loaded.inspect_err(|error| {
@@ -283,6 +286,18 @@ impl BulkHandler for SnapshotHandler {
         data.seek(SeekFrom::Start(offset))?;
         let length = newest.bytes.saturating_sub(offset).min(length);
         Ok((length, Box::new(data.take(length))))
+    }
+}
+
+/// A snapshot that is arriving. The mounts' reads wait for it while it makes progress.
+struct Download<'a> {
+    data: &'a mut dyn Read,
+    peers: &'a Peers,
+}
+
+impl Read for Download<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.data.read(buffer).inspect(|_| self.peers.note_download())
     }
 }
 

@@ -50,7 +50,7 @@ impl Driver {
             LinkEvent::Downloading => {
                 self.health.excuse_probe();
                 self.stall.excuse(self.published);
-                self.shared.metrics.host.mounts.all().iter().for_each(|mount| mount.on_download());
+                self.shared.metrics.host.mounts.on_download();
             }
             // The replica works, so it is the connection that has failed.
             LinkEvent::Confirmed if self.health.is_silent() => {

@@ -58,7 +58,7 @@ impl Driver {
     pub(super) fn carry_out(&mut self, mut transition: Transition) {
         let session = transition.session;
         match transition.lease {
-            LeaseChange::Unchanged => {}
+            LeaseChange::Unchanged | LeaseChange::Late => {}
             LeaseChange::Began => {
                 self.shared.lease.begin(session, self.client.deadline());
                 self.notify(Event::SessionOpened(session));

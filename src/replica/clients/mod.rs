@@ -12,6 +12,8 @@ mod requests;
 mod tests;
 pub(crate) mod watermarks;
 
+pub(crate) use requests::Transfer;
+
 use super::coherence::{Coherence, Extent, PendingReply};
 use super::context::Context;
 use super::outbox::Outbox;
@@ -139,6 +141,7 @@ impl Clients {
         for session in sessions {
             if let Some((id, client)) = self.owner_of(*session) {
                 client.acknowledged(*session, sent, now);
+                client.renew_moving(*session, sent, now);
                 self.extended.push(id);
             }
         }
@@ -249,12 +252,14 @@ impl Clients {
             return Vec::new();
         }
 
+        let mut sessions = self.keep_alive(now);
         for client in self.by_id.values_mut().filter(|it| may_open || it.session().is_some()) {
             if let Some(command) = client.session_command(ctx.config.id, ctx.applied, now) {
                 outbox.propose(command);
+                sessions.extend(client.slow_move(now));
             }
         }
-        self.keep_alive(now)
+        sessions
     }
 
     /// Expires all overdue session leases.
@@ -418,6 +423,7 @@ impl Clients {
         let session = transition.session;
         match transition.lease {
             LeaseChange::Unchanged => {}
+            LeaseChange::Late => _ = self.by_session.insert(session, id),
             LeaseChange::Began | LeaseChange::Moved => {
                 self.by_session.insert(session, id);
                 self.busy.insert(id);

@@ -39,7 +39,9 @@ use super::outbox::Outbox;
 use super::{Answer, PeerMessage};
 use crate::session::interest::Mark;
 use crate::session::signals::{InterestReply, Position};
-use crate::session::{ClientId, Interest, PendingResult, UnansweredNames, revoke_grant};
+use crate::session::{
+    ClientId, Interest, PathEffect, PendingResult, UnansweredNames, revoke_grant,
+};
 use crate::tree::{Change, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::rules::Rule;
 use any_interest::AnyInterest;
@@ -47,7 +49,7 @@ use delays::ObserverDelays;
 use local_leases::AbandonedLease;
 use peer_leases::PeerLeases;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use unconfirmed::{PathEffect, Unconfirmed};
+use unconfirmed::Unconfirmed;
 
 /// The maximum number of entries tracked for peers. It is reached only if a mount is stuck. The
 /// origin of a dropped entry has stopped waiting, or gets the index with the next heartbeat.
@@ -322,11 +324,12 @@ impl Coherence {
                 && (cache.interest.as_ref().is_none_or(is_touched) || names_one(cache))
                 && (Rule::OwnEntriesAreUnconfirmed.holds() || Some(*client) != by)
             {
-                if effect != PathEffect::None && by == Some(*client) {
+                let is_own = by == Some(*client);
+                if is_own && !effect.is_none() {
                     cache.own_barriers.insert(index);
                 }
 
-                cache.unconfirmed.push(index, effect);
+                cache.unconfirmed.push(index, &effect, is_own);
                 self.unsettled.insert(*client);
                 self.confirm_requests.insert(*client, index);
             }

@@ -3,8 +3,8 @@
 use super::*;
 use crate::session::interest::mark;
 use crate::session::signals::Pledged;
-use crate::tree::znodes::tests::fixture::Fixture;
-use crate::tree::{LEVEL, NewNode, Refusal, Reply, entry};
+use crate::tree::znodes::tests::fixture::{Fixture, create};
+use crate::tree::{Ino, LEVEL, NewNode, Refusal, Reply, entry};
 
 const READERS_REPLICA: ReplicaId = ReplicaId(1);
 const PEER: ReplicaId = ReplicaId(2);
@@ -12,8 +12,8 @@ const READER: ClientId = ClientId(7);
 
 type Step = fn(&mut Fixture) -> Result<Reply, Refusal>;
 
-/// Makes two changes. Returns whether the second waits for a reader that caches `/app` and
-/// `/app/status`, with its writer on the reader's replica and on another.
+/// Makes two changes. Returns whether the second waits for a reader that caches `/`, `/zk`, `/app`
+/// and `/app/status`, with its writer on the reader's replica and on another.
 fn second_waits(steps: [Step; 2], extent: Extent, is_ordered: bool) -> [bool; 2] {
     let waits = second_waits_behind(None, steps, extent, is_ordered);
     let behind_own = second_waits_behind(Some(READER), steps, extent, is_ordered);
@@ -30,11 +30,15 @@ fn second_waits_behind(
 ) -> [bool; 2] {
     let mut it = Fixture::new();
     ["/app", "/other"].iter().for_each(|path| _ = it.make(path, NewNode::Directory, 0o755));
-    ["/app/status", "/other/f"].iter().for_each(|path| _ = it.make(path, NewNode::File, 0o644));
+    it.make("/app/v1", NewNode::Directory, 0o755).unwrap();
+    for path in ["/app/status", "/app/unread", "/app/v1/f", "/other/f"] {
+        it.make(path, NewNode::File, 0o644).unwrap();
+    }
     let mut tree = it.tree.clone();
 
     let [mut near, mut peer] = [READERS_REPLICA, PEER].map(|id| Coherence::new(id, u64::MAX));
-    let marks = ["/app", "/app/status"].map(|path| mark(it.ino(path).unwrap()));
+    let marks = ["/app", "/app/status", "/zk"].map(|path| mark(it.ino(path).unwrap()));
+    let marks = [&marks[..], &[mark(Ino::ROOT)]].concat();
     near.applied(tree.zxid());
     near.add_observer(READER, tree.zxid());
     near.update_interest(READER, Some(tree.zxid()), &marks);
@@ -92,21 +96,37 @@ const NEW_DIRECTORY: Step = |it| it.make("/app/new", NewNode::Directory, 0o755);
 fn a_write_passes_a_change_that_cannot_hide_it() {
     let removal: Step = |it| it.remove("/app/status");
     let rename: Step = |it| it.rename("/app/status", "/app/old");
+    let of_paths: [Step; 4] = [
+        |it| it.rename("/app/v1", "/app/v2"),
+        |it| it.chmod("/app", 0o700),
+        |it| link(it, "/app/current", "v1"),
+        |it| Ok(it.run(["/a", "/b", "/a/c"].map(create)).map(|()| Reply::Done).unwrap()),
+    ];
 
-    for first in [POLLED, NEW_FILE, NEW_DIRECTORY, removal, rename] {
-        assert_eq!(second_waits([first, UNRELATED], Extent::Entry, false), [false; 2]);
+    let firsts = [POLLED, NEW_FILE, NEW_DIRECTORY, removal, rename].into_iter().chain(of_paths);
+    for (number, first) in firsts.enumerate() {
+        let waits = second_waits([first, UNRELATED], Extent::Entry, false);
+        assert_eq!(waits, [false; 2], "case {number}");
     }
+}
+
+fn link(it: &mut Fixture, path: &str, target: &str) -> Result<Reply, Refusal> {
+    it.make(path, NewNode::Symlink { target: target.as_bytes().into() }, 0o777)
 }
 
 #[test]
 fn a_write_waits_for_a_change_to_its_file_or_to_a_path() {
-    let cases: [[Step; 2]; 6] = [
+    let cases: [[Step; 2]; 10] = [
         [NEW_DIRECTORY, |it| it.make("/app/new/f", NewNode::File, 0o644)],
         [POLLED, POLLED],
         [NEW_FILE, |it| it.write("/app/new", "x")],
         [|it| it.rename("/other/f", "/app/status"), POLLED],
         [|it| it.rename("/other", "/app/d"), |it| it.write("/app/d/f", "x")],
-        [|it| it.chmod("/app", 0o700), UNRELATED],
+        [|it| it.chmod("/app", 0o700), |it| it.write("/app/unread", "x")],
+        [|it| link(it, "/to", "other/f"), UNRELATED],
+        [|it| link(it, "/to", "other/new"), |it| it.make("/other/new", NewNode::File, 0o644)],
+        [|it| link(it, "/app/to", "../other"), UNRELATED],
+        [|it| link(it, "/app/to", "/mnt/keepfs/other"), UNRELATED],
     ];
 
     for (number, steps) in cases.into_iter().enumerate() {

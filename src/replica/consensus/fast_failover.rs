@@ -3,8 +3,8 @@
 //! A leader has failed if its process has exited ([`crate::replica::Input::Deserted`]), or if it
 //! has been silent for `election_timeout`. A replica that detects either reports it to its peers
 //! every heartbeat. Once a majority of the voters, itself included, report the same, the voter with
-//! the longest log campaigns. If that fails, the next one follows a heartbeat later. One follower's
-//! broken link therefore triggers nothing.
+//! the longest log campaigns. If that fails, the next one follows a heartbeat later, plus the time
+//! that slow disks need (`patience.rs`). One follower's broken link therefore triggers nothing.
 //!
 //! The campaign bypasses the followers' leader lease, like one after a leadership transfer. That
 //! lease only prevents needless elections; Raft is safe whenever an election happens. A late,
@@ -71,14 +71,20 @@ impl Failover {
         due
     }
 
-    /// Returns how many heartbeats this replica waits for better candidates before it campaigns, or
-    /// `None` if no majority agrees with its `own` report.
+    /// Returns when the first candidate may campaign, once a majority agrees.
+    pub(crate) fn agreed_at(&self) -> Option<u64> {
+        self.agreed
+    }
+
+    /// Returns how long this replica waits for better candidates before it campaigns, or `None` if
+    /// no majority agrees with its `own` report.
     fn campaign_delay(
         &self,
         id: ReplicaId,
         own: FailureReport,
         voters: &Electorate,
         heartbeat: u64,
+        allowance: u64,
     ) -> Option<u64> {
         let report =
             |id: &ReplicaId| self.reports.get(id).filter(|report| report.confirms(own, heartbeat));
@@ -91,7 +97,8 @@ impl Failover {
         let before =
             reported.iter().filter(|other| rank(**other) < rank((id, own.log))).count() as u64;
         // A voter that has not reported yet may have a longer log, or may also campaign.
-        Some(before + u64::from(reported.len() < voters.active.len()))
+        let for_report = u64::from(reported.len() < voters.active.len()) * heartbeat;
+        Some(before * (heartbeat + allowance) + for_report)
     }
 
     /// Starts a failover if the failed `peer` is the leader. Returns whether a new one has started.
@@ -146,12 +153,13 @@ impl Failover {
     }
 
     /// Returns `true` if the leader has failed and it is this replica's turn to campaign. Otherwise
-    /// reports a failure to the peers.
+    /// reports a failure to the peers. `allowance` is the extra time for each earlier candidate.
     pub(crate) fn poll_campaign(
         &mut self,
         ctx: &Context,
         outbox: &mut Outbox,
         inbound: &InboundFilter,
+        allowance: u64,
     ) -> bool {
         let (now, heartbeat) = (ctx.now.monotonic, ctx.config.heartbeat);
         let Some(leader) = ctx.leadership.leader else { return false };
@@ -161,11 +169,11 @@ impl Failover {
         }
         let log = (raft.raft_log.last_term(), raft.raft_log.last_index());
         let own = FailureReport { term: raft.term, log, received_at: now };
-        let delay =
-            self.campaign_delay(ctx.config.id, own, &electorate(ctx, inbound, leader), heartbeat);
+        let voters = electorate(ctx, inbound, leader);
+        let delay = self.campaign_delay(ctx.config.id, own, &voters, heartbeat, allowance);
         let earliest = ctx.leadership.since + ctx.config.election_timeout;
         if let Some(delay) = delay
-            && now >= *self.agreed.get_or_insert(now.max(earliest)) + delay * heartbeat
+            && now >= *self.agreed.get_or_insert(now.max(earliest)) + delay
             && validate::may_tick(&ctx.raw)
         {
             return true;

@@ -31,6 +31,8 @@ pub(crate) struct Persistence {
     /// The jobs that are not yet durable, oldest first.
     backlog: VecDeque<PendingJob>,
     backlog_bytes: usize,
+    /// How long the last jobs that wrote something have taken, in nanoseconds.
+    last_write_time: u64,
     /// The latest hard state handed to the disk.
     hard_state: HardState,
     /// The job that contains the current term and vote.
@@ -47,6 +49,7 @@ struct PendingJob {
     number: u64,
     since: u64,
     bytes: usize,
+    writes: bool,
 }
 
 /// The disk work that one Ready requires.
@@ -67,6 +70,7 @@ impl Persistence {
             durable: 0,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
+            last_write_time: 0,
             hard_state: if bootstrap_entries.is_empty() {
                 hard_state
             } else {
@@ -93,6 +97,16 @@ impl Persistence {
     /// Returns the number of jobs that are not yet durable.
     pub(crate) fn backlog(&self) -> usize {
         self.backlog.len()
+    }
+
+    /// Returns the memory that they take, in bytes.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes
+    }
+
+    /// Returns how long the last write has taken, or the current one if that is longer.
+    pub(crate) fn write_time(&self, now: u64) -> u64 {
+        self.backlog.front().map_or(0, |job| now - job.since).max(self.last_write_time)
     }
 
     /// Returns for how long the oldest job has waited, if that is a stall.
@@ -153,7 +167,8 @@ impl Persistence {
         entries.splice(..0, self.bootstrap_entries.drain(..));
 
         let bytes = JOB_BYTES + entries.iter().map(super::size).sum::<usize>();
-        self.backlog.push_back(PendingJob { number, since: now, bytes });
+        let writes = !entries.is_empty() || hard_state != self.hard_state;
+        self.backlog.push_back(PendingJob { number, since: now, bytes, writes });
         self.backlog_bytes += bytes;
         self.emitted = number;
 
@@ -178,7 +193,7 @@ impl Persistence {
     /// Records that all jobs up to `number` are durable.
     ///
     /// Returns the Ready number to report to Raft, or `None` if it was already reported.
-    pub(crate) fn persisted(&mut self, number: u64) -> Option<u64> {
+    pub(crate) fn persisted(&mut self, number: u64, now: u64) -> Option<u64> {
         assert!(number <= self.emitted, "the disk reports job {number}, which it was never given");
         if number <= self.durable {
             return None;
@@ -186,6 +201,10 @@ impl Persistence {
 
         self.durable = number;
         let done = self.backlog.partition_point(|job| job.number <= number);
+        if let Some(oldest) = self.backlog.range(..done).find(|job| job.writes) {
+            self.last_write_time = now - oldest.since;
+        }
+
         self.backlog_bytes -= self.backlog.drain(..done).map(|job| job.bytes).sum::<usize>();
         Some(if self.has_outstanding_jobs() { number } else { self.last_ready })
     }

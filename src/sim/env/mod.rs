@@ -1,5 +1,6 @@
 //! The simulated machine: clock, disk, network, mounts and timeouts.
 
+pub(crate) mod bandwidth;
 pub(crate) mod clock;
 pub(crate) mod connection;
 pub(crate) mod disk;

@@ -17,6 +17,15 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
+    /// The defaults of the settings.
+    pub const DEFAULT: Timing = Timing {
+        heartbeat: 100 * MILLISECOND,
+        election_timeout: 500 * MILLISECOND,
+        session_timeout: 10 * SECOND,
+        op_timeout: 10 * SECOND,
+        visibility_timeout: 200 * MILLISECOND,
+    };
+
     /// Returns values that the settings accept. Any two hosts can work together, because every
     /// election timeout is at least four times every heartbeat.
     pub fn draw(rng: &mut Rng) -> Timing {

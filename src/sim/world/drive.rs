@@ -3,10 +3,12 @@
 use super::coherence::LEASE_REQUEST;
 use super::observer_links::FIRST_BARRIER;
 use super::stops::CLOSE_REQUEST;
-use super::{Event, Packet, World};
+use super::{Event, FIRST_DIRECT_REQUEST, Packet, World};
 use crate::replica::{
     Answer, Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, SessionEvent,
 };
+use crate::session::LARGE_BYTES;
+use crate::sim::env::bandwidth::{self, Route};
 use crate::sim::env::disk::Snapshot;
 use crate::sim::env::network::Delivery;
 use crate::sim::host::Host;
@@ -138,6 +140,11 @@ impl World {
             return self.schedule(0, Event::Request { host, boot, id, request });
         }
 
+        if id >= FIRST_DIRECT_REQUEST {
+            self.answers.insert(id, answer);
+            return;
+        }
+
         self.counts.answered += u64::from(answer.is_ok());
         self.with_clients(host, |workload, context| workload.on_reply(id, answer, context));
         self.check_visibility(host);
@@ -261,6 +268,15 @@ impl World {
         if let PeerMessage::Snapshot { index, message, .. } = message {
             return self.send_snapshot(from, to, index, message);
         }
+        if let Some(links) = &mut self.bandwidth {
+            let route = Route { from, to, is_urgent: message.is_urgent() };
+            let bytes = message.weight() as u64;
+            if links.send(route, bytes, Packet { from, to, sent_at: self.now, message }) {
+                self.schedule(bandwidth::STEP, Event::Transmit);
+            }
+            return;
+        }
+
         match self.network.delivery(&mut self.rng, self.now, from, to) {
             Delivery::Arrives(delays) => {
                 for delay in delays {
@@ -276,10 +292,25 @@ impl World {
         }
     }
 
+    pub fn transmit(&mut self) {
+        let links = self.bandwidth.as_mut().expect("only they schedule this");
+        let latency = links.latency;
+        let sent = links.step();
+
+        if !links.is_idle() {
+            self.schedule(bandwidth::STEP, Event::Transmit);
+        }
+        sent.into_iter().for_each(|packet| self.schedule(latency, Event::Deliver(packet)));
+    }
+
     pub fn deliver(&mut self, packet: Packet) {
         let Packet { from, to, .. } = packet;
         let raft = decode(&packet.message);
-        let summary = raft.as_ref().map_or_else(|| format!("{:?}", packet.message), summarize);
+        let summary = match (&raft, packet.message.weight()) {
+            (Some(raft), _) => summarize(raft),
+            (None, bytes) if bytes > LARGE_BYTES => format!("{bytes} bytes"),
+            (None, _) => format!("{:?}", packet.message),
+        };
         self.trace.record(self.now, format_args!("h{from} > h{to} {summary}"));
         if !self.handshake(from, to) {
             return;

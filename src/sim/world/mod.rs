@@ -10,6 +10,8 @@ mod membership;
 mod migration;
 mod observer_links;
 mod plan;
+#[cfg(feature = "testing")]
+pub(super) mod progress;
 mod projections;
 mod steps;
 mod stops;
@@ -19,6 +21,7 @@ mod zookeeper;
 
 use super::check::Checker;
 use super::check::voters::Voters;
+use super::env::bandwidth::Bandwidth;
 use super::env::disk::Snapshot;
 use super::env::network::Network;
 use super::env::timing::{SESSION_TIMEOUT_MAX, Timing};
@@ -29,12 +32,14 @@ use super::workload::Workload;
 use super::workload::context::Request;
 use super::workload::migrants::Migrants;
 use super::{Counts, Report, SECOND, Settings, ZooKeeperCounts};
-use crate::replica::{ClientId, Input, PeerMessage};
+use crate::replica::{Answer, ClientId, Input, PeerMessage};
 use crate::tree::{Command, Level, Zxid};
 use expiry::Expiry;
 use observer_links::{Observers, ToObserver, ToReplica};
 use plan::Plan;
 use std::collections::BTreeMap;
+
+const FIRST_DIRECT_REQUEST: u64 = 1 << 47;
 
 /// A message between two replicas' hosts.
 pub(super) struct Packet {
@@ -57,6 +62,8 @@ pub(super) enum Event {
         boot: u64,
     },
     Deliver(Packet),
+    /// The links with a bandwidth carry their next share.
+    Transmit,
     Written {
         host: usize,
         boot: u64,
@@ -160,6 +167,8 @@ pub(super) struct World {
     pub rng: Rng,
     pub hosts: Vec<Host>,
     pub network: Network,
+    /// If set, it carries the replicas' messages in place of `network`.
+    bandwidth: Option<Bandwidth<Packet>>,
     pub workload: Workload,
     pub migrants: Migrants,
     pub observers: Observers,
@@ -176,6 +185,8 @@ pub(super) struct World {
     pub counts: Counts,
     /// Changes that wait for a session, by request id.
     pub awaiting: BTreeMap<u64, Command>,
+    /// The answers to the requests from [`FIRST_DIRECT_REQUEST`] on, which no client has made.
+    answers: BTreeMap<u64, Answer>,
     /// Whether fault injection has ended, so that the cluster can recover.
     pub faults_ended: bool,
 }
@@ -226,20 +237,7 @@ fn play(world: &mut World, seed: u64, settings: &Settings) -> (Report, ZooKeeper
     world.check_migrants();
     world.check_observers();
     world.check_zookeeper();
-    let report = Report {
-        seed,
-        trace: world.trace.hash(),
-        violations: world.checker.violations().to_vec(),
-        counts: Counts {
-            entries: world.checker.entries(),
-            raised: world.checker.raised(),
-            held: world.workload.held + world.counts.held,
-            guarded: world.workload.fenced_writes,
-            ..world.counts
-        },
-        lines: std::mem::replace(&mut world.trace, Trace::new(false)).into_lines(),
-    };
-    (report, world.zookeeper.counts)
+    (world.report(seed), world.zookeeper.counts)
 }
 
 impl World {
@@ -254,6 +252,7 @@ impl World {
             event_count: 0,
             hosts,
             network: Network::reliable(),
+            bandwidth: None,
             migrants: Migrants::default(),
             observers: Observers::default(),
             zookeeper: zookeeper::ZooKeeper::default(),
@@ -267,9 +266,26 @@ impl World {
             trace: Trace::new(settings.keep_trace),
             counts: Counts::default(),
             awaiting: BTreeMap::new(),
+            answers: BTreeMap::new(),
             faults_ended: false,
             rng,
             settings: settings.clone(),
+        }
+    }
+
+    fn report(&mut self, seed: u64) -> Report {
+        Report {
+            seed,
+            trace: self.trace.hash(),
+            violations: self.checker.violations().to_vec(),
+            counts: Counts {
+                entries: self.checker.entries(),
+                raised: self.checker.raised(),
+                held: self.workload.held + self.counts.held,
+                guarded: self.workload.fenced_writes,
+                ..self.counts
+            },
+            lines: std::mem::replace(&mut self.trace, Trace::new(false)).into_lines(),
         }
     }
 
@@ -308,6 +324,7 @@ impl World {
             Event::Tick { host, boot } if self.is_up(host, boot) => self.on_tick_timer(host),
             Event::MountTick { host, boot } if self.is_up(host, boot) => self.tick_mount(host),
             Event::Deliver(packet) => self.deliver(packet),
+            Event::Transmit => self.transmit(),
             Event::Written { host, boot } if self.is_up(host, boot) => self.finish_write(host),
             Event::SnapshotWritten { host, boot, snapshot } if self.is_up(host, boot) => {
                 self.snapshot_written(host, snapshot);
@@ -394,6 +411,7 @@ impl World {
             Event::MigrantTurn { .. }
             | Event::Observer { .. }
             | Event::ZooKeeperTurn
+            | Event::Transmit
             | Event::Fault
             | Event::LastingFault
             | Event::Isolation { .. }
@@ -418,7 +436,7 @@ impl World {
         }
         let founders = if host < self.settings.replicas { self.settings.replicas } else { 0 };
         self.choose_program(host);
-        if self.rng.chance(250) {
+        if self.bandwidth.is_none() && self.rng.chance(250) {
             self.hosts[host].timing = Timing::draw(&mut self.rng);
         }
 

@@ -53,6 +53,9 @@ impl Txn<'_> {
             let offset = old.min(new);
             self.emit(Change::Data { ino, offset, length: old.max(new) - offset });
         }
+        if set.mode.or(set.uid).or(set.gid).is_some() {
+            self.note_access_change(ino);
+        }
         self.emit(Change::Attributes { ino });
         if resized.is_some() {
             self.track_write(ino);
@@ -146,7 +149,14 @@ impl Txn<'_> {
             inode.aversion = inode.aversion.saturating_add(1);
             inode.ctime = now;
         }
+        self.note_access_change(ino);
         self.emit(Change::Attributes { ino });
+    }
+
+    fn note_access_change(&mut self, ino: Ino) {
+        if self.inode(ino).is_ok_and(Inode::is_directory) {
+            self.tree.access_changes.push(ino);
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests of crashes, partitions, hung disks, slow links and external unmounts.
+//! Tests of crashes, partitions, slow or hung disks, slow links and external unmounts.
 
 mod durability;
 mod hung_disks;
@@ -7,5 +7,6 @@ mod observers;
 mod partition;
 mod set_back;
 mod sick_observers;
+mod slow_disks;
 mod slow_links;
 mod unmount;

@@ -2,7 +2,7 @@
 
 use crate::support::cluster::{Cluster, Settings};
 use crate::support::network::Network;
-use crate::support::{KEEPFS, can_make_namespaces, can_mount};
+use crate::support::{KEEPFS, can_make_namespaces, can_mount, eventually};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -61,4 +61,107 @@ fn packets_that_the_sender_drops_do_not_throttle_its_connections() {
         network.limit_rate(leader, 100_000);
     });
     write();
+}
+
+const WAIT: Duration = Duration::from_secs(120);
+
+/// Returns a cluster with the default settings, in which `a` leads.
+fn cluster_on(network: &Network) -> Cluster {
+    let cluster = Cluster::at(network.addresses()[..3].to_vec());
+    cluster.transfer_leadership(0);
+    cluster
+}
+
+/// E12: together, the large writes would need 26 s.
+#[test]
+fn small_writes_pass_large_ones_on_any_host() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let network = Network::new(4);
+    let mut cluster = cluster_on(&network);
+    cluster.add_observer(network.addresses()[3].1.clone(), Vec::new());
+    cluster.sh("for n in $(seq 32) small; do touch $a/$n; done");
+    (0..4).for_each(|host| network.limit_rate(host, 10_000));
+
+    for host in ["a", "b", "d"] {
+        let write = format!("dd if=/dev/zero of=${host}/{{}} bs=500K count=1 conv=notrunc");
+        let script = format!(
+            "seq 32 | xargs -P 32 -I {{}} {write} status=none 2>&1 & large=$!
+             while kill -0 $large 2>/dev/null; do
+                 date >> $c/small && date >> ${host}/small || exit 1
+                 sleep 0.3
+             done"
+        );
+
+        let ran = cluster.try_sh(&script, WAIT);
+        assert_eq!(ran.code, Some(0), "beside {host}: {}", ran.err);
+        let [errors, timeouts] = ["dd: ", "timed out"].map(|text| ran.out.matches(text).count());
+        assert!(errors == timeouts && (1..32).contains(&errors), "{}", ran.out);
+    }
+}
+
+/// E12, L7: its host has not sent the write when the writer is killed.
+#[test]
+fn a_killed_writer_changes_nothing_under_the_next_lock() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let network = Network::new(3);
+    let cluster = cluster_on(&network);
+    cluster.sh("touch $a/ahead $a/guard $a/f");
+    network.limit_rate(0, 3000);
+
+    let script = "exec 3< $a/guard 4<> $a/f; flock 3
+        dd if=/dev/zero of=$a/ahead bs=1M count=1 conv=notrunc 3<&- & sleep 1
+        timeout -s KILL 1 dd if=/dev/zero bs=500K count=1 >&4 || true
+        exec 3<&- 4<&-
+        flock $b/guard sh -c \"echo next > $b/f\"
+        wait; sleep 4; touch $a/ahead; cat $a/f";
+    assert_eq!(cluster.try_sh(script, WAIT).out.trim_end(), "next");
+}
+
+/// C7, O6: `c` needs 25 s for the copy.
+#[test]
+fn a_replica_that_is_behind_says_so_and_reads_nothing_old() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let network = Network::new(3);
+    let cluster = cluster_on(&network);
+    cluster.sh("echo old > $a/setting; touch $a/log");
+    network.limit_incoming_rate(2, 2000);
+
+    let script = format!(
+        "exec 3<> $c/log; echo >&3
+         for n in $(seq 10); do dd if=/dev/zero of=$a/$n bs=600K count=1 status=none; done
+         echo new > $a/setting
+         for n in 1 2; do echo $n >&3 || true; done &
+         cat $c/setting &
+         for host in $a $b $c; do
+             until {KEEPFS} status --check $host | grep -q 'replica c is behind'; do sleep 0.2; done
+         done
+         wait"
+    );
+    let ran = cluster.try_sh(&script, WAIT);
+
+    assert_eq!(ran.out.trim_end(), "new", "{}", ran.err);
+    assert!(ran.err.contains("timed out") && !ran.err.contains("Read-only"), "{}", ran.err);
+    let check = format!("{KEEPFS} status --check $a | grep '1 may fail'");
+    eventually("the warning ends", WAIT, || cluster.try_sh(&check, WAIT).code == Some(0));
+}
+
+/// E12: the file needs 14 s, so its first proposal times out.
+#[test]
+fn an_atomic_file_that_takes_longer_than_op_timeout_is_saved() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let network = Network::new(3);
+    let cluster = cluster_on(&network);
+    cluster.sh("mkdir $a/d; setfattr -n user.keepfs.atomic -v 1 $a/d");
+    network.limit_rate(0, 1200);
+
+    let ran = cluster.try_sh("dd if=/dev/zero of=$a/d/f bs=1M count=1 && wc -c < $b/d/f", WAIT);
+    assert_eq!(ran.out.trim_end(), "1048576", "{}", ran.err);
 }

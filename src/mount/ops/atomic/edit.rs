@@ -112,7 +112,7 @@ impl Mount {
         }
 
         let session = draft.progress.lock().session;
-        let writer = Writer { issuer: draft.issuer.lock().clone(), stays_open: false };
+        let writer = Writer { issuer: draft.issuer.lock().clone(), ..Writer::default() };
         let command = WriteCommand::Reserve(need).to_command();
 
         self.core.submit_for(self, caller, writer, session, command, move |mount, answer| {

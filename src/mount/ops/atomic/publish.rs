@@ -1,14 +1,14 @@
 //! Publishes a draft, at its last close or when its writer tells others of it.
 
 use crate::cluster::graft::explain;
-use crate::cluster::{Answer, Failure};
-use crate::mount::drafts::{Draft, OnPublished};
+use crate::cluster::{Answer, Failure, LARGE_BYTES};
+use crate::mount::drafts::{Draft, OnPublished, Progress};
 use crate::mount::handles::Closing;
 use crate::mount::kernel::errno;
 use crate::mount::pending::replies::is_killed;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
-use crate::tree::{Close, Publish, Refusal, Reply, WriteCommand};
+use crate::tree::{Close, Command, FIRST_LEVEL, Publish, Refusal, Reply, WriteCommand};
 use fuser::Errno;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -139,7 +139,8 @@ impl Mount {
             ..progress.to_publish(draft.handle.ino)
         };
         let command = WriteCommand::Publish(publish).to_command();
-        let writer = Writer { issuer: draft.issuer.lock().clone(), stays_open: false };
+        let is_large = command.data_bytes() > LARGE_BYTES && self.shows_hold(&draft) == Some(true);
+        let writer = Writer { issuer: draft.issuer.lock().clone(), ..Writer::default() };
 
         let on_answer = move |mount: &Arc<Mount>, answer: Answer| match answer {
             Ok(reply) => {
@@ -151,11 +152,8 @@ impl Mount {
             // The earlier proposal has ended the hold.
             Err(Failure::Refused(Refusal::Stale)) if is_repeated => mount.on_published(draft),
             Err(failure) if failure.may_take_effect() && mount.may_repeat(&draft) => {
-                let this = Arc::clone(mount);
-                mount.core.pending.pool.run(move || {
-                    std::thread::sleep(RETRY_DELAY);
-                    this.propose_draft(draft, occasion, true);
-                });
+                let next = if is_large { Mount::await_draft } else { Mount::repeat_draft };
+                mount.after_pause(move |mount| next(mount, draft, occasion));
             }
             Err(failure) => {
                 let why = match failure {
@@ -168,6 +166,46 @@ impl Mount {
         };
         let caller = Caller { uid: progress.uid, ..Caller::KERNEL };
         self.core.submit_for(self, caller, writer, progress.session, command, on_answer);
+    }
+
+    fn after_pause(self: &Arc<Self>, step: impl FnOnce(&Arc<Mount>) + Send + 'static) {
+        let mount = Arc::clone(self);
+        self.core.pending.pool.run(move || {
+            std::thread::sleep(RETRY_DELAY);
+            step(&mount);
+        });
+    }
+
+    /// Finds out what has become of a large publication that has timed out. It may still be on a
+    /// slow link, which its copies would block for good. So a probe travels behind it instead.
+    fn await_draft(self: &Arc<Self>, draft: Arc<Draft>, occasion: Occasion) {
+        let session = draft.progress.lock().session.expect("a held draft has a session");
+        let mount = Arc::clone(self);
+
+        let done = move |answer: Answer| {
+            mount.after_pause(move |mount| match answer {
+                Err(failure) if failure.may_take_effect() && mount.may_repeat(&draft) => {
+                    mount.await_draft(draft, occasion)
+                }
+                // The publication has ended the hold.
+                Ok(_) if mount.shows_hold(&draft) == Some(false) => mount.on_published(draft),
+                _ => mount.repeat_draft(draft, occasion),
+            });
+        };
+        self.core.cluster.submit(session, Command::Probe { level: FIRST_LEVEL }, Box::new(done));
+    }
+
+    fn repeat_draft(self: &Arc<Self>, draft: Arc<Draft>, occasion: Occasion) {
+        self.propose_draft(draft, occasion, true);
+    }
+
+    /// Returns whether the tree has the draft's hold, or `None` if it lacks the draft's session.
+    fn shows_hold(&self, draft: &Draft) -> Option<bool> {
+        let Progress { session, hold, .. } = *draft.progress.lock();
+        let tree = self.core.cluster.tree();
+
+        let session = session.filter(|session| tree.session(*session).is_some())?;
+        Some(tree.has_hold(session, draft.handle.ino, hold))
     }
 
     /// A draft is proposed again for as long as its session may live.
