@@ -223,6 +223,11 @@ impl Client {
         self.proposals.note_arrival(sequence);
     }
 
+    /// Sets whether large changes are sent at once. See [`Tree::lacks_receipts`].
+    pub(crate) fn set_unbounded(&mut self, is_unbounded: bool) {
+        self.proposals.set_unbounded(is_unbounded);
+    }
+
     /// Registers request `id` as waiting for the next session.
     pub fn await_session(&mut self, id: u64, now: u64) {
         self.awaiting.push((id, now));
@@ -286,6 +291,7 @@ impl Client {
     /// Renews the lease after the leader has acknowledged the keep-alive sent at `sent`.
     pub fn acknowledged(&mut self, session: SessionId, sent: u64, now: u64) {
         self.lease.renew(session, sent, now);
+        self.proposals.note_round_trip(sent, now);
     }
 
     /// Returns the session whose move the log has yet to confirm.

@@ -42,6 +42,8 @@ pub(super) struct Proposals {
     session: Option<SessionId>,
     progress: SendProgress,
     window: Window,
+    /// The earliest time for [`Proposals::probe_window`].
+    probe_at: u64,
 }
 
 /// Marks a change that small ones may pass while it waits for room. No later change can depend on
@@ -166,9 +168,17 @@ impl Proposals {
         self.window.note_arrival(sequence.min(self.last_sequence));
     }
 
+    pub(super) fn note_round_trip(&mut self, sent_at: u64, now: u64) {
+        self.window.note_round_trip(sent_at, now);
+    }
+
+    pub(super) fn set_unbounded(&mut self, is_unbounded: bool) {
+        self.window.is_unbounded = is_unbounded;
+    }
+
     /// Forgets the transfers to the previous leader, of which nothing more may be heard.
     pub(super) fn leader_changed(&mut self) {
-        self.window = Window::default();
+        self.window.clear();
     }
 
     /// Continues a predecessor's `session`, with sequence numbers above `last_sequence`.
@@ -195,7 +205,8 @@ impl Proposals {
     /// that replica's clock.
     pub(super) fn arrive(&mut self, rebase: impl Fn(u64) -> u64) {
         self.progress = SendProgress::default();
-        self.window = Window::default();
+        self.window.clear();
+        self.probe_at = 0;
         self.queue.iter_mut().for_each(|queued| queued.since = rebase(queued.since));
         for pending in self.pending.values_mut() {
             (pending.since, pending.last_send) = (rebase(pending.since), SendAttempt::default());
@@ -263,7 +274,9 @@ impl Proposals {
         if leased != self.session {
             return;
         }
-        let Some(acknowledged) = self.pending.keys().next().copied() else { return };
+        let Some(acknowledged) = self.pending.keys().next().copied() else {
+            return self.probe_window(now, send);
+        };
         let rescan = self.progress.term != term || now >= self.progress.retry_at;
         let from = if rescan { 0 } else { self.progress.up_to + 1 };
         if rescan {
@@ -288,6 +301,19 @@ impl Proposals {
             send(&Proposal { session, sequence: self.last_sequence, acknowledged, command });
         }
         self.progress.up_to = self.last_sequence;
+    }
+
+    /// Sends a probe if changes wait behind one that has timed out, because that may be lost.
+    fn probe_window(&mut self, now: u64, mut send: impl FnMut(&Proposal)) {
+        let is_due = self.is_sending() && !self.queue.is_empty() && now >= self.probe_at;
+        let Some(session) = self.session.filter(|_| is_due) else { return };
+
+        self.probe_at = now + RETRY_AFTER;
+        self.last_sequence += 1;
+
+        let sequence = self.last_sequence;
+        let command = Command::Probe { level: FIRST_LEVEL };
+        send(&Proposal { session, sequence, acknowledged: sequence, command });
     }
 
     /// Schedules a retry after Raft has dropped proposals. Ones that it accepted earlier may be
@@ -326,7 +352,7 @@ impl Proposals {
         let mut answers = Vec::new();
         let Some(session) = self.session else { return answers };
 
-        self.window = Window::default();
+        self.window.clear();
         self.pending.retain(|sequence, pending| match tree.answer(session, *sequence) {
             None => true,
             Some(answer) => {
@@ -353,7 +379,7 @@ impl Proposals {
     /// Drops the numbered proposals of the ended session, and returns their request ids.
     pub(super) fn session_ended(&mut self) -> Vec<u64> {
         (self.last_sequence, self.session, self.progress) = (0, None, SendProgress::default());
-        self.window = Window::default();
+        self.window.clear();
         std::mem::take(&mut self.pending).into_values().map(|pending| pending.id).collect()
     }
 

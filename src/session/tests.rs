@@ -240,16 +240,28 @@ fn a_withdrawn_change_is_never_sent_and_a_close_waits_for_the_others() {
 }
 
 #[test]
-fn a_change_that_has_timed_out_fills_the_window_until_it_arrives() {
+fn a_change_that_has_timed_out_fills_the_window_until_a_probe_has_passed() {
     let mut client = sending();
     write(&mut client, 2, 1 << 20, None);
     let failed = client.expire(5 * SECOND, 5 * SECOND, true, false);
     assert_eq!(failed, [(2, Failure::Unknown), (1, Failure::Unknown)]);
 
     write(&mut client, 3, 1 << 20, None);
+    assert_eq!(sent(&mut client, 5 * SECOND), [0], "a probe");
     assert!(sent(&mut client, 5 * SECOND).is_empty());
-    client.applied(client.session().unwrap(), 1);
+
+    client.applied(client.session().unwrap(), 2);
     assert_eq!(sent(&mut client, 5 * SECOND), [3]);
+}
+
+#[test]
+fn nothing_waits_beside_a_replica_without_receipts() {
+    let mut client = sending();
+    write(&mut client, 2, 1 << 20, None);
+    assert!(sent(&mut client, 0).is_empty());
+
+    client.set_unbounded(true);
+    assert_eq!(sent(&mut client, 0), [2]);
 }
 
 #[test]

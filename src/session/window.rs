@@ -1,11 +1,15 @@
 //! Bounds the bytes of large changes that one client has on the network.
 //!
 //! The log is ordered, so every change in the cluster waits behind those bytes. The window is what
-//! the network has carried to a majority in one [`PERIOD`]. One change of any size always fits.
-//! Further ones wait on their own host, where they delay nobody else.
+//! the network carries to a majority in one [`PERIOD`], and what fills the way there. One change of
+//! any size always fits. Further ones wait on their own host, where they delay nobody else.
+//!
+//! A keep-alive goes the same way, and tells how much of a transfer's time is latency. A long link
+//! therefore does not shrink the window.
 //!
 //! A change has left the network when it is applied, or when the leader says that a majority has
-//! received it. A slow disk therefore does not shrink the window.
+//! received it. So neither does a slow disk. Earlier releases do not say that, and there is no
+//! bound while a replica runs one.
 
 use crate::util::rules::Rule;
 use std::collections::VecDeque;
@@ -13,8 +17,7 @@ use std::collections::VecDeque;
 /// A change with more data than this is large.
 pub(crate) const LARGE_BYTES: usize = 16 << 10;
 
-/// The nanoseconds for which a client's large changes may delay others. It must exceed the round
-/// trips of a change, or the window would not grow on a long link.
+/// The nanoseconds for which a client's large changes may delay others.
 const PERIOD: u64 = 1_000_000_000;
 /// The smallest window, with which each burst begins.
 const WINDOW_BYTES_MIN: usize = 128 << 10;
@@ -33,6 +36,9 @@ pub(super) struct Window {
     arrived: u64,
     /// When the last transfer ended.
     measured_at: u64,
+    /// The round trip of the last keep-alive that has met no transfer.
+    latency: u64,
+    pub(super) is_unbounded: bool,
 }
 
 #[derive(Debug)]
@@ -51,6 +57,7 @@ impl Window {
 
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.is_empty()
+            || self.is_unbounded
             || self.used_bytes + bytes <= self.size_bytes.max(WINDOW_BYTES_MIN)
             || !Rule::LargeChangesWait.holds()
     }
@@ -66,6 +73,21 @@ impl Window {
         self.transfers.push_back(Transfer { sequence, bytes, sent_at: now, queued_bytes });
     }
 
+    /// Forgets the transfers, of which nothing more may be heard.
+    pub(super) fn clear(&mut self) {
+        let Window { latency, is_unbounded, .. } = *self;
+        *self = Window { latency, is_unbounded, ..Window::default() };
+    }
+
+    /// Records the acknowledgment of a keep-alive.
+    pub(super) fn note_round_trip(&mut self, sent_at: u64, now: u64) {
+        let is_behind_transfer = self.transfers.front().is_some_and(|it| it.sent_at <= sent_at);
+
+        if !is_behind_transfer && sent_at >= self.measured_at {
+            self.latency = now.saturating_sub(sent_at);
+        }
+    }
+
     /// Records that the changes up to `sequence` have arrived, or are lost.
     pub(super) fn note_arrival(&mut self, sequence: u64) {
         self.arrived = self.arrived.max(sequence);
@@ -74,12 +96,14 @@ impl Window {
     /// Ends the transfers that have arrived, and adapts the window to the time that they took.
     pub(super) fn update(&mut self, now: u64) {
         while let Some(first) = self.transfers.front() {
-            let time = now.saturating_sub(first.sent_at).max(PERIOD / GROWTH_MAX);
-            if first.sequence > self.arrived && time < TRANSFER_MAX {
+            let age = now.saturating_sub(first.sent_at);
+            if first.sequence > self.arrived && age < TRANSFER_MAX {
                 return;
             }
 
-            let carried = (first.queued_bytes as u64 * PERIOD / time) as usize;
+            let time = age.saturating_sub(self.latency).max(PERIOD / GROWTH_MAX);
+            let carried = (first.queued_bytes as u64).saturating_mul(PERIOD + self.latency) / time;
+            let carried = carried as usize;
             self.size_bytes = if time <= PERIOD { self.size_bytes.max(carried) } else { carried };
             self.used_bytes -= first.bytes;
             self.measured_at = now;
@@ -109,6 +133,7 @@ mod tests {
         let mut longest_wait = 0;
         let mut delivered = 0;
 
+        window.note_round_trip(start_ms * MILLISECOND, (start_ms + round_trip_ms) * MILLISECOND);
         for ms in start_ms..start_ms + LENGTH_MS {
             if arrivals.front().is_some_and(|at| *at <= ms) {
                 window.note_arrival(arrivals.pop_front().unwrap());
@@ -133,11 +158,12 @@ mod tests {
     #[test]
     fn a_link_is_kept_busy_and_its_queue_short() {
         for transfer_ms in [1, 16, 160, 1600] {
-            for round_trip_ms in [1, 100, 300] {
+            for round_trip_ms in [1, 100, 300, 600, 2000] {
                 let (used, wait_ms) = flood(&mut Window::default(), 0, transfer_ms, round_trip_ms);
                 let case =
                     format!("{transfer_ms} ms per MB, {round_trip_ms} ms: {used}, {wait_ms}");
-                assert!(used > 0.8 && wait_ms <= transfer_ms.max(1100), "{case}");
+                let wait_max_ms = transfer_ms.max(1100) + round_trip_ms;
+                assert!(used > 0.8 && wait_ms <= wait_max_ms, "{case}");
             }
         }
     }

@@ -186,7 +186,7 @@ pub struct Tree {
     /// The units of deferred work per entry: [`WORK_IN_ONE_ENTRY_MAX`], except in tests.
     work_budget: usize,
     journal: history::Journal,
-    /// The directories whose mode, owner or xattrs the last entry has changed. No snapshot has them.
+    /// The directories whose mode, owner or xattrs the last entry has changed. Not in a snapshot.
     access_changes: Vec<Ino>,
     /// In a [`projection`], the token of the host that it is for.
     projected_for: Option<u64>,

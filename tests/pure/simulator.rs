@@ -210,7 +210,7 @@ fn progress_ends_when_one_of_its_rules_is_taken_out() {
     }
 }
 
-/// Each rule of safety is taken out in turn. The same seeds pass with all rules, in the tests above.
+/// Each rule of safety is taken out in turn. The same seeds pass above with all rules.
 #[test]
 fn every_rule_is_missed_when_it_is_taken_out() {
     let caught = Mutex::new(Vec::new());

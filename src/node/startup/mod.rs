@@ -15,6 +15,7 @@ use super::{NodeConfig, Running};
 use crate::cluster::kept_session::KeptSession;
 use crate::disk::{BootIds, DataDirectory, Disk, FaultInjector, Identity, RaftLog, Snapshots};
 use crate::error::Error;
+use crate::peers::identity::Keyring;
 use crate::peers::{Listener, Peers, PeersConfig};
 use crate::replica::{ClientId, LogBounds, Replica, ReplicaConfig, Runs};
 use crate::tree::NameKey;
@@ -60,19 +61,7 @@ pub fn start(
     let reader = Box::new(DiskLogReader(disk.clone()));
     let replica =
         Replica::new(replica_config(&config, &identity, may_be_stale)?, recovered, reader)?;
-    let peers = Peers::new(
-        listener,
-        PeersConfig {
-            id: identity.id,
-            name: identity.name.clone(),
-            incarnation: identity.incarnation,
-            start: boot_ids.newest(),
-            bootstrap: identity::bootstrap_hash(&identity),
-            cluster: identity.cluster,
-            members: identity.members.clone(),
-            keyring,
-        },
-    )?;
+    let peers = Peers::new(listener, peers_config(&identity, &boot_ids, keyring))?;
     peers.set_hints(address::hints(&config));
     let threads = ThreadGroup::default();
     let shared = Arc::new(Shared::new(Parts {
@@ -99,6 +88,19 @@ pub fn start(
     address::announce_if_changed(&shared)?;
     info!("replica {} runs, listening on {}", shared.config.name, shared.services.peers.address());
     Ok(running)
+}
+
+fn peers_config(identity: &Identity, boot_ids: &BootIds, keyring: Keyring) -> PeersConfig {
+    PeersConfig {
+        id: identity.id,
+        name: identity.name.clone(),
+        incarnation: identity.incarnation,
+        start: boot_ids.newest(),
+        bootstrap: identity::bootstrap_hash(identity),
+        cluster: identity.cluster,
+        members: identity.members.clone(),
+        keyring,
+    }
 }
 
 /// The parts of a data directory that a start makes durable before it contacts a peer.
